@@ -12,6 +12,7 @@ use crate::{campaigns, tools, workspace};
 /// The tests start their own instances, so they need no running service.
 const PACKAGES: &[Package] = &[
     ("/usr/bin/pg_ctlcluster", "postgresql", "is a database server for the SQL tests"),
+    ("/usr/sbin/pgbouncer", "pgbouncer", "is a connection pooler for the SQL tests"),
     ("/usr/sbin/mariadbd", "mariadb-server-core", "is a database server for the SQL tests"),
     ("/usr/bin/mariadb-dump", "mariadb-client", "administers and dumps MariaDB"),
     ("npm", "npm", "installs Turso"),

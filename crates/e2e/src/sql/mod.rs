@@ -8,10 +8,12 @@ pub mod bench;
 mod database;
 pub mod faults;
 mod kind;
+mod pooler;
 mod process;
 mod programs;
 mod server;
 
 pub use database::Database;
 pub use kind::Kind;
+pub use pooler::Pooler;
 pub use server::{DbServer, Setup};

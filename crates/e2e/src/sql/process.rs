@@ -70,6 +70,12 @@ impl Process {
         !self.parent.is_finished()
     }
 
+    pub(super) fn signal(&self, signal: Signal) {
+        if self.is_running() {
+            let _ = kill_process(self.pid, signal);
+        }
+    }
+
     /// Sends a signal to the process, and waits for it to end.
     pub(super) fn end(&self, signal: Signal) {
         if self.is_running() {
@@ -80,8 +86,16 @@ impl Process {
 
     /// Sends SIGKILL to the process and its children, and waits until all have ended.
     pub(super) fn kill(&self) {
+        let children = self.signal_all(Signal::KILL);
+        wait_until(ENDS_WITHIN, || {
+            !self.is_running() && children.iter().all(|child| status(*child).is_none())
+        });
+    }
+
+    /// Sends a signal to the process and its children, and returns the children.
+    pub(super) fn signal_all(&self, signal: Signal) -> Vec<Pid> {
         if !self.is_running() {
-            return;
+            return Vec::new();
         }
         // A stopped process starts no more children.
         let _ = kill_process(self.pid, Signal::STOP);
@@ -92,10 +106,10 @@ impl Process {
             .filter(|pid| status(*pid).is_some_and(|(_, parent)| parent == Some(self.pid)))
             .collect();
         for child in &children {
-            let _ = kill_process(*child, Signal::KILL);
+            let _ = kill_process(*child, signal);
         }
-        self.end(Signal::KILL);
-        wait_until(ENDS_WITHIN, || children.iter().all(|child| status(*child).is_none()));
+        self.signal(signal);
+        children
     }
 }
 

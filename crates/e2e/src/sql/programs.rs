@@ -31,6 +31,11 @@ pub(super) fn pgbench() -> Result<PathBuf> {
     tool(Kind::Postgres, ["pgbench", "", ""])
 }
 
+/// Returns the path of `pg_basebackup`.
+pub(super) fn base_backup() -> Result<PathBuf> {
+    tool(Kind::Postgres, ["pg_basebackup", "", ""])
+}
+
 fn tool(kind: Kind, [postgres, mariadb, mysql]: [&str; 3]) -> Result<PathBuf> {
     let target = workspace().join("target");
     let path = match kind {

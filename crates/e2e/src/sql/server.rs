@@ -49,11 +49,16 @@ impl Setup {
 
     /// Starts the server, and waits until it accepts queries.
     pub fn start(self) -> Result<DbServer> {
+        let kind = self.kind;
+        self.start_from(|data| programs::initialize(kind, data))
+    }
+
+    fn start_from(self, initialize: impl FnOnce(&Path) -> Result<()>) -> Result<DbServer> {
         let Self { kind, settings, files } = self;
         let directory = tempfile::Builder::new().prefix("courant-db-").tempdir()?;
         let (user, data) = (other_user(kind), directory.path().join("data"));
         chown(directory.path(), user, user)?;
-        programs::initialize(kind, &data)?;
+        initialize(&data)?;
         for (name, contents) in files {
             let path = data.join(name);
             fs::write(&path, contents)?;
@@ -95,6 +100,35 @@ impl DbServer {
     /// Starts a server with the default settings, and waits until it accepts queries.
     pub fn start(kind: Kind) -> Result<Self> {
         Setup::new(kind).start()
+    }
+
+    /// Starts a streaming replica of a PostgreSQL server.
+    pub fn replica(&self) -> Result<Self> {
+        Setup::new(self.kind).start_from(|data| {
+            let program = programs::base_backup()?;
+            let mut backup = command(self.kind, &program);
+            backup.args(self.connect(&program)?.get_args());
+            output(backup.args(["-R", "--no-sync", "--checkpoint=fast", "-D"]).arg(data)).map(drop)
+        })
+    }
+
+    /// Returns the address of a server that has users.
+    pub fn address(&self) -> SocketAddr {
+        self.port.address
+    }
+
+    /// Stops every process of the server and leaves its sockets open, or lets them continue.
+    pub fn set_frozen(&self, is_frozen: bool) {
+        for process in self.instances().iter().filter_map(|it| it.process.as_ref()) {
+            process.signal_all(if is_frozen { Signal::STOP } else { Signal::CONT });
+        }
+    }
+
+    /// Shuts a PostgreSQL server down cleanly.
+    pub fn stop(&self) {
+        for process in self.instances().iter().filter_map(|it| it.process.as_ref()) {
+            process.end(Signal::INT);
+        }
     }
 
     /// Returns the product.
@@ -293,6 +327,7 @@ impl DbServer {
 impl Drop for DbServer {
     fn drop(&mut self) {
         if self.kind == Kind::Postgres {
+            self.set_frozen(false);
             // Unlike SIGKILL, this frees the server's shared memory segment.
             for process in self.instances().iter().filter_map(|it| it.process.as_ref()) {
                 process.end(Signal::QUIT);

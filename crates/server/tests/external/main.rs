@@ -18,6 +18,7 @@ mod netcat;
 mod otel;
 mod promtool;
 mod sql_drivers;
+mod sql_outages;
 mod sql_outbox;
 mod sql_storage;
 mod terminal;

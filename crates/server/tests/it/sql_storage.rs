@@ -242,3 +242,20 @@ fn a_broker_names_the_reason_why_it_cannot_use_a_file() {
     let error = start_error(&launch(&root, "a.db").with("COURANT_STORAGE_MIGRATE", &false));
     assert!(error.contains("courant sql schema"), "{error}");
 }
+
+#[test]
+fn ordering_keys_do_not_reorder_a_stored_backlog_for_an_auto_ack_consumer() {
+    let root = tempfile::tempdir().unwrap();
+    let server = launch(&root, "a.db").start().unwrap();
+    client(&server).line("DECLARE queue:keyed").unwrap();
+    for (number, key) in (0_u8..).zip(["a", "a", "b"]) {
+        client(&server).publish(&format!("queue:keyed ordering:{key}"), &[number]).unwrap();
+    }
+    server.stop().unwrap();
+    let server = launch(&root, "a.db").start().unwrap();
+    let mut consumer = client(&server);
+    consumer.line("SUB queue:keyed ack:auto").unwrap();
+    for number in 0..3 {
+        assert_eq!(consumer.message().unwrap().body, [number]);
+    }
+}

@@ -1,0 +1,334 @@
+//! A broker and its outbox through the ordinary events of a database: restarts, failovers, changed
+//! passwords, poolers, and the application's own use of it.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use courant_e2e::broker::{Broker, bodies, until};
+use courant_e2e::campaign::outbox::App;
+use courant_e2e::client::Client;
+use courant_e2e::http::Http;
+use courant_e2e::random::soak_seed;
+use courant_e2e::sql::{Database, DbServer, Kind, Pooler};
+use tempfile::NamedTempFile;
+
+const WITHIN: Duration = Duration::from_secs(30);
+
+fn start(kind: Kind) -> (DbServer, Database) {
+    let server = DbServer::start(kind).unwrap();
+    let database = server.database().unwrap();
+    (server, database)
+}
+
+/// Returns a URL with two hosts.
+fn url_of(database: &Database, [first, second]: [SocketAddr; 2]) -> String {
+    database.url_via(second).replace('@', &format!("@{first},")) + "?connect_timeout=2"
+}
+
+fn numbers() -> Vec<String> {
+    (0..20).map(|number| number.to_string()).collect()
+}
+
+/// A broker with the queues `orders` and `relayed`, whose cache holds only the last message.
+struct Site {
+    broker: Broker,
+    _configuration: NamedTempFile,
+}
+
+impl Site {
+    fn start(url: &str, has_outbox: bool) -> Self {
+        let file = NamedTempFile::with_suffix(".toml").unwrap();
+        let outbox = format!("[[outboxes]]\nname = 'shop'\nurl = '{url}'\nlisten = true\n");
+        let outbox = if has_outbox { outbox.as_str() } else { "" };
+        let storage = format!("[storage]\nurl = '{url}'\n[memory]\ncache_bytes = 1\n");
+        std::fs::write(&file, storage + outbox).unwrap();
+        let path = file.path().to_str().unwrap();
+        let broker = Broker::launched(|it| it.http().arguments(&["--config", path]));
+        broker.client().lines("DECLARE queue:orders\nDECLARE queue:relayed").unwrap();
+        Self { broker, _configuration: file }
+    }
+
+    fn fill(&self) {
+        let mut client = self.broker.client();
+        for number in numbers() {
+            client.publish("queue:orders", number.as_bytes()).unwrap();
+        }
+    }
+
+    fn subscribe(&self) -> Client {
+        let mut client = self.broker.client();
+        client.line("SUB queue:orders ack:auto").unwrap();
+        client
+    }
+
+    fn assert_receives_all(&self, mut client: Client) {
+        for number in numbers() {
+            let message = client.message_within(WITHIN);
+            let message = message.unwrap_or_else(|error| panic!("{error}: {}", self.log()));
+            assert_eq!((message.body, message.attempt), (number.into_bytes(), 1), "{}", self.log());
+        }
+        drop(client);
+        until("the consumer has left", || !self.broker.done("ls consumers").contains("orders"));
+    }
+
+    fn assert_relays(&self, url: &str) {
+        let mut app = App::new(url).unwrap();
+        app.insert("queue:relayed", &numbers()).unwrap();
+        until("the rows are relayed", || app.pending() == Some(0));
+        assert_eq!(bodies(&self.broker.client().drain("relayed").unwrap()), numbers());
+    }
+
+    fn await_readiness(&self, part: &str) {
+        let mut http = Http::connect(self.broker.server().http_address().unwrap()).unwrap();
+        until(part, || http.call("GET /readyz", "").unwrap().body.contains(part));
+    }
+
+    fn await_log(&self, part: &str) {
+        until(part, || self.log().contains(part));
+    }
+
+    fn log(&self) -> String {
+        self.broker.server().stderr()
+    }
+}
+
+#[test]
+fn a_replica_that_lags_after_a_restart_of_the_primary_is_not_read() {
+    let (primary, database) = start(Kind::Postgres);
+    let replica = primary.replica().unwrap();
+    let site = Site::start(&url_of(&database, [primary.address(), replica.address()]), false);
+    site.fill();
+    primary.stop();
+    let consumer = site.subscribe();
+    site.await_readiness("the database is unavailable");
+    primary.restart().unwrap();
+    site.assert_receives_all(consumer);
+    replica.admin("postgres", "SELECT pg_wal_replay_pause()").unwrap();
+    site.fill();
+    site.assert_receives_all(site.subscribe());
+}
+
+/// One broker connects directly, and the others through a pooler on each host.
+#[test]
+fn the_replica_of_a_frozen_primary_takes_over() {
+    let (primary, database) = start(Kind::Postgres);
+    let replica = primary.replica().unwrap();
+    primary.admin("postgres", "ALTER SYSTEM SET synchronous_standby_names = '*'").unwrap();
+    primary.admin("postgres", "SELECT pg_reload_conf()").unwrap();
+    until("the replica is synchronous", || {
+        primary.admin("postgres", "SELECT sync_state FROM pg_stat_replication").unwrap() == "sync"
+    });
+    let mut poolers = Vec::new();
+    let sites = [None, Some("session"), Some("transaction")].map(|mode| {
+        let schema = format!("via_{}", mode.unwrap_or("nothing"));
+        database.query(&format!("CREATE SCHEMA {schema}")).unwrap();
+        let hosts = [primary.address(), replica.address()].map(|address| {
+            let Some(mode) = mode else { return address };
+            poolers.push(Pooler::start(&Database { address, ..database.clone() }, mode).unwrap());
+            poolers.last().unwrap().address()
+        });
+        App::with_outbox(&format!("{}?search_path={schema}", database.url())).unwrap();
+        let site = Site::start(&format!("{}&search_path={schema}", url_of(&database, hosts)), true);
+        // This opens a connection for reading.
+        site.fill();
+        site.assert_receives_all(site.subscribe());
+        site.fill();
+        (site, format!("{}?search_path={schema}", database.url_via(replica.address())))
+    });
+    primary.set_frozen(true);
+    let consumers = sites.each_ref().map(|(site, _)| site.subscribe());
+    replica.admin("postgres", "SELECT pg_promote()").unwrap();
+    for ((site, url), consumer) in sites.iter().zip(consumers) {
+        site.assert_receives_all(consumer);
+        site.fill();
+        // The relay first waits for its query to time out.
+        if soak_seed().is_some() {
+            site.assert_relays(url);
+        }
+    }
+}
+
+fn change_password(server: &DbServer, database: &mut Database) {
+    "Changed-7".clone_into(&mut database.password);
+    let word = if server.kind() == Kind::Postgres { "PASSWORD" } else { "IDENTIFIED BY" };
+    let Database { name, user, password, .. } = &*database;
+    server.admin(name, &format!("ALTER USER {user} {word} '{password}'")).unwrap();
+}
+
+/// Ends the connections of the database's user.
+fn disconnect(server: &DbServer, Database { name, user, .. }: &Database) {
+    let sql = match server.kind() {
+        Kind::Postgres => format!(
+            "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE usename = '{user}'"
+        ),
+        _ => format!("KILL USER {user}"),
+    };
+    server.admin(name, &sql).unwrap();
+}
+
+fn check_changed_password(server: &DbServer, mode: Option<&str>) {
+    let (mut database, file) = (server.database().unwrap(), NamedTempFile::new().unwrap());
+    App::with_outbox(&database.url()).unwrap();
+    let pooler = mode.map(|mode| Pooler::start(&database, mode).unwrap());
+    let url = database.url_via(pooler.as_ref().map_or(database.address, Pooler::address));
+    std::fs::write(&file, &database.password).unwrap();
+    let has_outbox = server.kind() == Kind::Postgres;
+    let site = Site::start(&format!("{url}?password_file={}", file.path().display()), has_outbox);
+    site.fill();
+    change_password(server, &mut database);
+    pooler.iter().for_each(|pooler| pooler.reload(&database).unwrap());
+    disconnect(server, &database);
+    let consumer = site.subscribe();
+    // In transaction mode, the pooler keeps the connections of its clients open.
+    if mode != Some("transaction") {
+        site.await_readiness("the database is unavailable");
+    }
+    std::fs::write(&file, format!("{}\n", database.password)).unwrap();
+    site.assert_receives_all(consumer);
+    site.fill();
+    if has_outbox {
+        site.assert_relays(&database.url());
+    }
+    site.await_readiness("\"ok\"");
+}
+
+/// These cases share a server, which takes seconds to start.
+#[test]
+fn passwords_privileges_and_policies_can_change() {
+    let server = &DbServer::start(Kind::Postgres).unwrap();
+    std::thread::scope(|scope| {
+        for mode in [None, Some("session"), Some("transaction")] {
+            scope.spawn(move || check_changed_password(server, mode));
+        }
+        scope.spawn(|| an_auto_ack_consumer_loses_nothing_while_logins_fail(server));
+        scope.spawn(|| a_read_error_costs_no_attempt_and_no_position(server));
+        scope.spawn(|| a_publication_of_all_tables_causes_a_warning(server));
+        scope.spawn(|| row_security_that_hides_rows_fails_readiness(server));
+    });
+}
+
+#[test]
+fn mariadb_can_change_its_password_and_is_not_read_as_a_replica() {
+    let (server, database) = start(Kind::Mariadb);
+    check_changed_password(&server, None);
+    server.admin("mysql", "SET GLOBAL read_only = 1").unwrap();
+    assert!(database.query("SELECT 1").unwrap_err().to_string().contains("read_only"));
+}
+
+fn an_auto_ack_consumer_loses_nothing_while_logins_fail(server: &DbServer) {
+    let database = server.database().unwrap();
+    let site = Site::start(&database.url(), false);
+    site.fill();
+    change_password(server, &mut database.clone());
+    if soak_seed().is_some() {
+        // A connection that has been idle for two minutes stays in use.
+        std::thread::sleep(Duration::from_secs(135));
+        site.broker.client().publish("queue:relayed", b"late").unwrap();
+    }
+    let impatient = site.subscribe();
+    site.await_log("password authentication failed");
+    site.await_readiness("the database is unavailable");
+    drop(impatient);
+    until("the consumer has left", || !site.broker.done("ls consumers").contains("orders"));
+    let Database { name, user, password, .. } = &database;
+    server.admin(name, &format!("ALTER USER {user} PASSWORD '{password}'")).unwrap();
+    site.assert_receives_all(site.subscribe());
+}
+
+fn a_read_error_costs_no_attempt_and_no_position(server: &DbServer) {
+    let database = server.database().unwrap();
+    let site = Site::start(&database.url(), false);
+    site.fill();
+    database.query("REVOKE SELECT ON courant_wal_1 FROM CURRENT_USER").unwrap();
+    let mut consumer = site.broker.client();
+    consumer.line("SUB queue:orders").unwrap();
+    site.await_log("permission denied");
+    database.query("GRANT SELECT ON courant_wal_1 TO CURRENT_USER").unwrap();
+    site.assert_receives_all(consumer);
+}
+
+#[test]
+fn a_turso_server_that_does_not_sync_each_commit_causes_a_warning() {
+    let (_server, database) = start(Kind::Turso);
+    database.query("PRAGMA synchronous = NORMAL").unwrap();
+    Site::start(&database.url(), false).await_log("durability_mode to strong");
+}
+
+/// Returns the state of a session as the application sees it.
+fn session_state(url: &str) -> String {
+    let sql = "SELECT name || '=' || setting FROM pg_settings WHERE source = 'session' \
+               AND name NOT IN ('application_name', 'client_encoding', 'transaction_isolation') \
+               UNION ALL SELECT name FROM pg_prepared_statements \
+               UNION ALL SELECT pg_listening_channels() \
+               UNION ALL SELECT current_setting('transaction_isolation')";
+    let psql = std::process::Command::new("psql").args(["-XAt", "-c", sql, url]).output().unwrap();
+    String::from_utf8([psql.stdout, psql.stderr].concat()).unwrap()
+}
+
+#[test]
+fn a_pooler_works_through_a_restart_and_passes_no_setting_to_the_application() {
+    let server = DbServer::start(Kind::Postgres).unwrap();
+    let sites = ["session", "transaction"].map(|mode| {
+        let database = server.database().unwrap();
+        let setup = "CREATE SCHEMA mq; \
+                     ALTER ROLE CURRENT_USER SET default_transaction_isolation = serializable";
+        App::new(&database.url()).unwrap().run(setup).unwrap();
+        let direct = format!("{}?search_path=mq", database.url());
+        App::with_outbox(&direct).unwrap();
+        let pooler = Pooler::start(&database, mode).unwrap();
+        let pooled = database.url_via(pooler.address());
+        let site = Site::start(&format!("{pooled}?search_path=mq"), true);
+        site.await_log("is relaying");
+        assert_eq!(session_state(&pooled), "serializable\n");
+        assert_eq!(site.log().contains("polls instead"), mode == "transaction");
+        site.fill();
+        (site, direct, pooled, pooler)
+    });
+    server.stop();
+    server.restart().unwrap();
+    for (site, direct, pooled, _) in &sites {
+        site.assert_receives_all(site.subscribe());
+        site.assert_relays(direct);
+        assert_eq!(session_state(pooled), "serializable\n");
+    }
+}
+
+#[test]
+fn brokers_wait_for_a_database_that_is_down_at_startup() {
+    let server = DbServer::start(Kind::Postgres).unwrap();
+    let launches = [("5m", false), ("1s", true), ("3s", false)].map(|(outage_max, standby)| {
+        let launch = server.database().unwrap().launch().unwrap();
+        launch
+            .with("COURANT_STORAGE_OUTAGE_MAX", &outage_max)
+            .with("COURANT_STORAGE_STANDBY", &standby)
+    });
+    server.stop();
+    let [mut patient, mut standby, impatient] = launches.map(|launch| launch.spawn().unwrap());
+    assert!(impatient.wait_exit(WITHIN).unwrap().stderr.contains("cannot connect"));
+    server.restart().unwrap();
+    patient.wait_ready().unwrap();
+    standby.wait_ready().unwrap();
+}
+
+fn a_publication_of_all_tables_causes_a_warning(server: &DbServer) {
+    let database = server.database().unwrap();
+    server.admin(&database.name, "CREATE PUBLICATION everything FOR ALL TABLES").unwrap();
+    Site::start(&database.url(), false).await_log("includes the broker's tables");
+}
+
+fn row_security_that_hides_rows_fails_readiness(server: &DbServer) {
+    let database = server.database().unwrap();
+    let mut app = App::with_outbox(&database.url()).unwrap();
+    let site = Site::start(&database.url(), true);
+    app.run(
+        "ALTER TABLE courant_outbox ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; \
+         CREATE POLICY tenant ON courant_outbox USING (routing_key = 'tenant')",
+    )
+    .unwrap();
+    site.await_readiness("an outbox is not relaying");
+    site.await_log("USING (true)");
+    let log = site.log();
+    app.run(log.split("and run: ").nth(1).unwrap().lines().next().unwrap()).unwrap();
+    site.await_readiness("\"ok\"");
+    site.assert_relays(&database.url());
+}
