@@ -1,8 +1,8 @@
 //! Programs that were written for a released version must keep compiling.
 //!
 //! These modules name every public module, type, function, constant, variant, field and method of
-//! the first release of the three stable libraries. The compiler does the checking. Never remove a
-//! name from them: give a renamed item an alias instead.
+//! the releases of the three stable libraries. The compiler does the checking. Never remove a name
+//! from them: give a renamed item an alias instead.
 
 #![allow(deprecated, unused_imports, reason = "naming the items is the test")]
 
@@ -39,6 +39,7 @@ macro_rules! variants {
 mod broker;
 mod client;
 mod doors;
+mod latest;
 
 #[test]
 fn the_former_names_are_the_same_items() {
