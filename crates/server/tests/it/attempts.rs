@@ -120,9 +120,10 @@ fn a_crash_does_not_fail_the_job_of_another_queue() {
 
 #[test]
 fn with_fair_share_a_delayed_retry_keeps_its_place_in_its_key() {
-    let mut broker = Broker::start();
-    fill(&broker, "fair_share:yes key_concurrency:1 retry_delay:300", 0);
+    let now_ms = 1_800_000_000_000;
     for restarts in [false, true] {
+        let mut broker = Broker::at(now_ms);
+        fill(&broker, "fair_share:yes key_concurrency:1 retry_delay:600000", 0);
         broker.run_with("pub queue:q --lines --ordering-key k", "1\n2\n3\n").success().unwrap();
         let mut client = broker.client();
         let first = claim(&mut client);
@@ -130,6 +131,8 @@ fn with_fair_share_a_delayed_retry_keeps_its_place_in_its_key() {
         if restarts {
             broker.kill();
         }
+        assert!(broker.client().drain("q").unwrap().is_empty(), "2 and 3 wait for the retry");
+        broker.set_clock(now_ms + 3_600_000);
         assert_eq!(broker.done("sub queue:q -n 3"), "1\n2\n3\n");
     }
 }
