@@ -23,6 +23,9 @@ use crate::limits::{LEASE_MAX, LEASE_MIN, PREFETCH_MAX, SHUTDOWN_STEP_WITHIN, mi
 use crate::message::Message;
 use crate::subscription::{Mode, Subscribe, Subscription};
 
+/// The pause after a subscription has lost its permission.
+const RESUBSCRIBE_AFTER: Duration = Duration::from_secs(1);
+
 /// The reason that a [`Worker`] stopped before it was told to.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -169,10 +172,23 @@ impl Worker {
     pub async fn run<A: 'static>(self, handler: impl Handler<A>) -> Result<(), WorkerError> {
         let Self { client, sources, mode, settings, mut stop } = self;
         let mut subscriptions = tokio::select! {
-            subscribed = subscribe(&client, sources, mode, settings) => subscribed?,
+            subscribed = subscribe(&client, &sources, &mode, settings) => subscribed?,
             () = &mut stop => return Ok(()),
         };
         let mut pool = Pool::new(client.clone(), settings);
+        // A removed user's subscriptions are canceled, and then its connection is closed. The user
+        // may be back soon, whereas a revoked permission fails the new subscription.
+        let resubscribe = |end| {
+            let (client, sources, mode) = (&client, &sources, &mode);
+            async move {
+                sleep(RESUBSCRIBE_AFTER).await;
+                let _ = client.status().wait_for(|it| it.is_connected || it.is_closed).await;
+                subscribe(client, sources, mode, settings)
+                    .await
+                    .map_err(|_| WorkerError::Ended(end))
+            }
+        };
+        let mut resubscribing = None;
         let result = loop {
             pool.start_waiting(&handler);
             tokio::select! {
@@ -181,19 +197,36 @@ impl Worker {
                 event = pool.next_event() => pool.apply(event).await,
                 message = next_message(&mut subscriptions) => match message {
                     Ok(message) => pool.add(message).await,
+                    Err(end) if end == EndOfSubscription::Cancelled("not_allowed".into()) => {
+                        subscriptions.clear();
+                        resubscribing = Some(Box::pin(resubscribe(end)));
+                    }
                     Err(end) => break Err(WorkerError::Ended(end)),
+                },
+                subscribed = when_set(resubscribing.as_mut()) => match subscribed {
+                    Ok(subscribed) => (subscriptions, resubscribing) = (subscribed, None),
+                    Err(error) => break Err(error),
                 },
             }
         };
+        drop(resubscribing);
         shut_down(&client, subscriptions, pool, settings.grace).await;
         result
     }
 }
 
+/// Waits for a future, or forever if there is none.
+async fn when_set<F: Future>(future: Option<F>) -> F::Output {
+    match future {
+        Some(future) => future.await,
+        None => pending().await,
+    }
+}
+
 async fn subscribe(
     client: &Client,
-    sources: Vec<Destination>,
-    mode: Mode,
+    sources: &[Destination],
+    mode: &Mode,
     settings: Settings,
 ) -> Result<Vec<Subscription>, WorkerError> {
     if sources.is_empty() {
@@ -203,7 +236,7 @@ async fn subscribe(
     let mut subscriptions = Vec::new();
     for source in sources {
         let mode = if source.is_queue() { Mode::Session } else { mode.clone() };
-        let subscribe = Subscribe::new(source)
+        let subscribe = Subscribe::new(source.clone())
             .mode(mode)
             .credit(prefetch.unwrap_or(PREFETCH_MAX).min(PREFETCH_MAX))
             .visibility_ms(milliseconds(settings.lease));

@@ -2,31 +2,31 @@
 //! redelivered after a lost connection is not handled twice.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
 use courant_wire::MessageId;
 use tokio::time::Instant;
 
 use super::handler::Failure;
-use crate::message::{Message, Origin};
+use crate::message::Message;
 
 /// The most outcomes that are remembered for one connection, and for all lost ones.
 const OUTCOMES_MAX: usize = 65_536;
 
 pub(super) type Outcome = Result<(), Failure>;
 
-/// Identifies a message across connections. One message can be in the queues of several
-/// subscriptions, whose origins live as long as the worker.
+/// Identifies a message of a queue across connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Identity {
-    origin: usize,
+    queue_hash: u64,
     id: Option<MessageId>,
 }
 
 impl Identity {
     pub(super) fn of(message: &Message) -> Self {
-        Self { origin: Arc::<Origin>::as_ptr(&message.origin).addr(), id: message.id() }
+        let queue_hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(message.queue());
+        Self { queue_hash, id: message.id() }
     }
 }
 
@@ -69,8 +69,9 @@ impl Outcomes {
         self.lost.values_mut().for_each(|(since, _)| *since = now);
     }
 
-    pub(super) fn has_sent(&self) -> bool {
-        !self.sent.is_empty()
+    /// Returns a message whose outcome may not be stored yet.
+    pub(super) fn last_sent(&self) -> Option<MessageId> {
+        self.sent.back()?.1.id
     }
 
     /// Forgets the outcomes that were sent before this time.

@@ -8,7 +8,7 @@ use courant_wire::Handle;
 use courant_wire::binary::Verdict;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, Id, JoinError, JoinSet};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, timeout};
 
 use super::Settings;
 use super::handler::{Failure, Handler, Job, JobError};
@@ -19,9 +19,10 @@ use crate::limits::{SHUTDOWN_STEP_WITHIN, milliseconds};
 use crate::message::Message;
 use crate::trace::TraceContext;
 
-/// The longest interval at which the pool checks for overdue handlers and stored outcomes. The
-/// broker stores an ack well within this time.
+/// The longest interval at which the pool checks for overdue handlers.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The pause before the pool asks the broker to store its outcomes.
+const SYNC_EVERY: Duration = Duration::from_millis(20);
 
 /// Something that the pool must react to.
 pub(super) enum Event {
@@ -29,8 +30,8 @@ pub(super) enum Event {
     RenewalDue,
     CheckDue,
     LeasesLost(Vec<Handle>),
-    /// The broker has stored the outcomes that were sent before this time.
-    Stored(Instant),
+    /// The broker has stored the outcomes that were sent before this time, if there is one.
+    Synced(Option<Instant>),
     ConnectionChanged,
 }
 
@@ -46,7 +47,8 @@ pub(super) struct Pool {
     running: HashMap<Id, Running>,
     outcomes: Outcomes,
     handlers: JoinSet<Result<(), JobError>>,
-    requests: JoinSet<Option<Event>>,
+    renewals: JoinSet<Vec<Handle>>,
+    sync: JoinSet<Option<Instant>>,
     renewal_timer: Interval,
     check_timer: Interval,
 }
@@ -78,7 +80,7 @@ impl Running {
     }
 
     fn handles(&self, message: &Message) -> bool {
-        Identity::of(&self.job) == Identity::of(message) && self.job.payload() == message.payload()
+        self.job.id() == message.id() && self.job.queue() == message.queue()
     }
 }
 
@@ -99,7 +101,8 @@ impl Pool {
             running: HashMap::new(),
             outcomes: Outcomes::default(),
             handlers: JoinSet::new(),
-            requests: JoinSet::new(),
+            renewals: JoinSet::new(),
+            sync: JoinSet::new(),
             renewal_timer: timer(settings.lease / 3),
             check_timer: timer(CHECK_EVERY.min(settings.lease)),
         }
@@ -152,18 +155,15 @@ impl Pool {
 
     /// Waits for the next event. This method is cancel safe.
     pub(super) async fn next_event(&mut self) -> Event {
-        loop {
-            return tokio::select! {
-                biased;
-                Ok(()) = self.status.changed() => Event::ConnectionChanged,
-                _ = self.renewal_timer.tick() => Event::RenewalDue,
-                _ = self.check_timer.tick() => Event::CheckDue,
-                Some(finished) = self.handlers.join_next_with_id() => Event::Finished(finished),
-                Some(response) = self.requests.join_next() => match response {
-                    Ok(Some(event)) => event,
-                    _ => continue,
-                },
-            };
+        self.sync_outcomes();
+        tokio::select! {
+            biased;
+            Ok(()) = self.status.changed() => Event::ConnectionChanged,
+            _ = self.renewal_timer.tick() => Event::RenewalDue,
+            _ = self.check_timer.tick() => Event::CheckDue,
+            Some(synced) = self.sync.join_next() => Event::Synced(synced.unwrap_or_default()),
+            Some(finished) = self.handlers.join_next_with_id() => Event::Finished(finished),
+            Some(lost) = self.renewals.join_next() => Event::LeasesLost(lost.unwrap_or_default()),
         }
     }
 
@@ -175,7 +175,9 @@ impl Pool {
             Event::RenewalDue => self.renew(),
             Event::CheckDue => {
                 self.check_handlers().await;
-                self.check_outcomes();
+                if self.client.current_status().is_connected {
+                    self.outcomes.expire(self.settings.lease);
+                }
             }
             Event::LeasesLost(lost) => {
                 let is_lost = |job: &Job| job.handle().is_some_and(|it| lost.contains(&it));
@@ -183,7 +185,8 @@ impl Pool {
                 let running = self.running.values_mut();
                 running.filter(|it| it.held().is_some_and(is_lost)).for_each(Running::cancel);
             }
-            Event::Stored(before) => self.outcomes.note_stored(before),
+            Event::Synced(Some(before)) => self.outcomes.note_stored(before),
+            Event::Synced(None) => {}
             Event::ConnectionChanged => self.outcomes.note_reconnect(),
         }
     }
@@ -195,7 +198,7 @@ impl Pool {
             return;
         }
         self.waiting.clear();
-        self.requests.abort_all();
+        self.renewals.abort_all();
         self.outcomes.note_disconnect();
         for running in self.running.values_mut().filter(|it| it.held().is_some()) {
             running.delivery = Delivery::Awaited(Instant::now());
@@ -226,17 +229,17 @@ impl Pool {
         }
     }
 
-    /// Forgets the outcomes that are not needed, so that a rewind can repeat their messages.
-    fn check_outcomes(&mut self) {
-        if !self.client.current_status().is_connected {
-            return;
-        }
-        self.outcomes.expire(self.settings.lease);
-        if self.outcomes.has_sent() && self.requests.is_empty() {
-            let (client, before) = (self.client.clone(), Instant::now().checked_sub(CHECK_EVERY));
-            self.requests
-                .spawn(async move { client.ping().await.ok().and(before).map(Event::Stored) });
-        }
+    /// Asks the broker to store the sent outcomes. They are then forgotten, so that a rewind can
+    /// repeat their messages.
+    fn sync_outcomes(&mut self) {
+        let Some(id) = self.outcomes.last_sent().filter(|_| self.sync.is_empty()) else { return };
+        let client = self.client.clone();
+        self.sync.spawn(async move {
+            sleep(SYNC_EVERY).await;
+            let before = Instant::now();
+            // A handle without a lease acks nothing, but its response covers all earlier acks.
+            client.settle(Verdict::Ack, &[Handle { id, lease: None }]).await.ok().map(|_| before)
+        });
     }
 
     /// Returns the messages whose handlers have not started.
@@ -295,10 +298,10 @@ impl Pool {
         let handles: Vec<_> = jobs.filter_map(|job| job.handle()).collect();
         if !handles.is_empty() {
             let client = self.client.clone();
-            self.requests.spawn(async move {
+            self.renewals.spawn(async move {
                 // Without a response for a whole lease, the leases cannot be relied on.
                 let lost = timeout(lease, extend(&client, &handles, lease)).await;
-                Some(Event::LeasesLost(lost.unwrap_or(handles)))
+                lost.unwrap_or(handles)
             });
         }
     }
