@@ -10,10 +10,10 @@ import (
 )
 
 // unmarshalJSON differs from [json.Unmarshal] in two ways. A string receives the text of any
-// payload that is not a JSON string. An interface receives an integer that a float64 would round
+// payload but a JSON string or null. An interface receives an integer that a float64 would round
 // as an int64, a uint64 or a [json.Number].
 func unmarshalJSON(payload []byte, target any) error {
-	if text, ok := target.(*string); ok && utf8.Valid(payload) {
+	if text, ok := target.(*string); ok && utf8.Valid(payload) && string(payload) != "null" {
 		*text = string(payload)
 		_ = json.Unmarshal(payload, text) // Only a JSON string replaces the text.
 		return nil
