@@ -21,6 +21,8 @@ use crate::trace::TraceContext;
 
 /// The longest interval at which the pool checks for overdue handlers.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// How long a retry waits for the canceled handler of its message.
+const STOP_WITHIN: Duration = Duration::from_secs(10);
 /// The pause before the pool asks the broker to store its outcomes.
 const SYNC_EVERY: Duration = Duration::from_millis(20);
 
@@ -65,12 +67,15 @@ enum Delivery {
     Held(Job),
     /// The connection was lost at this time, and the message has not been redelivered yet.
     Awaited(Instant),
-    Canceled,
+    /// The handler was canceled at this time.
+    Canceled(Instant),
 }
 
 impl Running {
     fn cancel(&mut self) {
-        self.delivery = Delivery::Canceled;
+        if !matches!(self.delivery, Delivery::Canceled(_)) {
+            self.delivery = Delivery::Canceled(Instant::now());
+        }
         self.job.cancel();
         self.task.abort();
     }
@@ -109,7 +114,7 @@ impl Pool {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.running.values().all(|it| matches!(it.delivery, Delivery::Canceled))
+        self.running.values().all(|it| matches!(it.delivery, Delivery::Canceled(_)))
     }
 
     /// Adds a delivery. If a lost connection interrupted an earlier one of the same message, this
@@ -150,7 +155,11 @@ impl Pool {
     }
 
     fn is_running(&self, job: &Job) -> bool {
-        job.may_be_repeated() && self.running.values().any(|it| it.handles(job))
+        let is_stuck = |it: &Running| match it.delivery {
+            Delivery::Canceled(at) => at.elapsed() > STOP_WITHIN,
+            _ => false,
+        };
+        job.may_be_repeated() && self.running.values().any(|it| it.handles(job) && !is_stuck(it))
     }
 
     /// Waits for the next event. This method is cancel safe.
@@ -210,7 +219,7 @@ impl Pool {
     async fn check_handlers(&mut self) {
         let Settings { lease, timeout: time_max, .. } = self.settings;
         // A handler that blocks its thread does not stop, so other workers get a turn.
-        if self.running.values().any(|it| matches!(it.delivery, Delivery::Canceled)) {
+        if self.running.values().any(|it| matches!(it.delivery, Delivery::Canceled(_))) {
             for job in std::mem::take(&mut self.waiting) {
                 let _ = job.snooze(0).await;
             }
@@ -267,7 +276,7 @@ impl Pool {
         match delivery {
             Delivery::Held(held) => self.report(&held, outcome).await,
             Delivery::Awaited(_) => self.outcomes.note_lost(Identity::of(&job), outcome),
-            Delivery::Canceled => {}
+            Delivery::Canceled(_) => {}
         }
     }
 
