@@ -133,7 +133,7 @@ impl Verdict {
     /// decoding error.
     // A new variant would break exhaustive matches, so this is a nack that is never retried. Nodes
     // of earlier releases return an error for this delay, and keep the message.
-    pub const DEAD_LETTER: Self = Self::NackFor(u64::MAX);
+    pub const DEAD_LETTER: Self = Self::NackFor(0xdead << 48);
 
     /// Returns true for `Reject` and [`Self::DEAD_LETTER`].
     #[inline]

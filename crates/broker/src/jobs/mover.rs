@@ -18,26 +18,44 @@ use crate::shard::Shard;
 use crate::stats::Stats;
 use courant_engine::limits::TTL_MS_MAX;
 use courant_engine::{
-    Cause, DeadLetters, Header, Leaving, Properties, Publish, Refusal, Value, dead_letter_queue,
+    Cause, DeadLetters, Header, Leaving, Properties, Publish, QueueId, Refusal, Value,
+    dead_letter_queue,
 };
 use courant_storage::{Purpose, ReadError, Urgency};
+use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 /// The delay before retrying a move whose destination had no capacity.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// The longest sleep while there is nothing to move.
 const IDLE: Duration = Duration::from_millis(500);
+/// The interval at which the warnings about a queue repeat.
+const WARN_EVERY: Duration = Duration::from_mins(1);
+
+/// The queues about which a warning was logged since a recent time.
+#[derive(Default)]
+struct Warnings(Option<(Instant, HashSet<QueueId>)>);
+
+impl Warnings {
+    fn is_due(&mut self, queue: QueueId) -> bool {
+        self.0.take_if(|(since, _)| since.elapsed() >= WARN_EVERY);
+        self.0.get_or_insert_with(|| (Instant::now(), HashSet::new())).1.insert(queue)
+    }
+}
 
 /// Moves dead letters until the shutdown.
 pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
     let (mut waiting, mut tried) = (Waiting::default(), Instant::now());
     let (mut is_behind, mut pause) = (true, PAUSE);
     let mut crossing = shard.partition.get().cloned().map(Crossing::new);
+    let mut warnings = Warnings::default();
     while !shutdown.park(pause) {
         is_behind = is_behind && shard.find_dead();
         while !shutdown.is_requested() {
             if !waiting.is_empty() && tried.elapsed() >= PAUSE {
-                waiting.retry(&mut |it, paused| shard.try_move(it, paused, crossing.as_mut()));
+                waiting.retry(&mut |it, paused| {
+                    shard.try_move(it, paused, crossing.as_mut(), &mut warnings)
+                });
                 tried = Instant::now();
             }
             let mut dead = Vec::new();
@@ -49,8 +67,9 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
                 break;
             }
             for next in dead {
-                waiting
-                    .offer(next, &mut |it, paused| shard.try_move(it, paused, crossing.as_mut()));
+                waiting.offer(next, &mut |it, paused| {
+                    shard.try_move(it, paused, crossing.as_mut(), &mut warnings)
+                });
             }
         }
         let is_crossing = crossing.as_ref().is_some_and(Crossing::is_busy);
@@ -78,6 +97,7 @@ impl Shard {
         leaving: &mut Leaving,
         paused: &Paused,
         crossing: Option<&mut Crossing>,
+        warnings: &mut Warnings,
     ) -> Result<(), Group> {
         let mut group = Group::Unread;
         let mut check_order = |moved: &Moved<'_>| {
@@ -103,14 +123,34 @@ impl Shard {
             Ok(())
         });
         match moved {
-            Ok(Ok(())) => Ok(()),
+            Ok(Ok(())) => {
+                if leaving.is_unroutable && warnings.is_due(leaving.queue) {
+                    tracing::warn!(
+                        queue = death.queue.as_str(),
+                        kept_in = dead_letter_queue(death.queue.as_str()),
+                        "the dead-letter destination did not accept a message; check that it \
+                         exists and has a matching binding"
+                    );
+                }
+                Ok(())
+            }
             Ok(Err(refusal)) | Err(refusal) if may_pass(refusal) => Err(group),
             // `NAME/dead` is the last resort, so a quota or a size limit only delays the move.
-            Ok(Err(_)) if death.is_own && self.lock().engine.must_keep(leaving) => Err(group),
+            Ok(Err(refusal)) if death.is_own && self.lock().engine.must_keep(leaving) => {
+                if warnings.is_due(leaving.queue) {
+                    tracing::warn!(
+                        queue = death.queue.as_str(),
+                        to = dead_letter_queue(death.queue.as_str()),
+                        reason = refusal.summary(),
+                        "dead letters wait in their queue; raise the limit that stops them"
+                    );
+                }
+                Err(group)
+            }
             _ => {
                 let Some(redirected) = self.redirect_or_drop(leaving) else { return Ok(()) };
                 *leaving = redirected;
-                self.try_move(leaving, paused, None)
+                self.try_move(leaving, paused, None, warnings)
             }
         }
     }
@@ -162,8 +202,14 @@ impl Shard {
         let death = {
             let state = self.lock();
             let (queue, policies) = state.engine.policies_of(leaving.queue)?;
+            let must_keep = state.engine.must_keep(leaving);
             let (to, is_own) = match policies.dead_letters() {
-                DeadLetters::None if !state.engine.must_keep(leaving) => (None, false),
+                DeadLetters::None if !must_keep => (None, false),
+                DeadLetters::Own
+                    if !must_keep && state.engine.has_enough_dead_letters(leaving.queue) =>
+                {
+                    (None, false)
+                }
                 DeadLetters::To(place) if !leaving.is_unroutable => {
                     (Some(Target::parse(place, policies.dead_letter_key.as_deref())), false)
                 }
@@ -226,14 +272,6 @@ impl Shard {
         match self.forward(leaving, moved, how) {
             Err(Refusal::NoSuchQueue) if death.is_own => {
                 self.declare_dead_letter_queue(leaving)?;
-                if leaving.is_unroutable {
-                    tracing::warn!(
-                        queue = death.queue.as_str(),
-                        kept_in = dead_letter_queue(death.queue.as_str()),
-                        "the dead-letter destination did not accept a message; check that it \
-                         exists and has a matching binding"
-                    );
-                }
                 self.forward(leaving, moved, Forwarding::default())
             }
             forwarded => forwarded,

@@ -198,8 +198,8 @@ async fn a_panic_is_a_failed_attempt_at_the_first_message() {
         }
         let mut consumer = broker.session("consumer").unwrap();
         let worker = tokio::spawn(async move {
-            let all = consumer.subscribe(Subscribed::Queue("q"), SubscribeOptions::default());
-            let all = all.await.unwrap();
+            let options = SubscribeOptions { credit: 1, ..SubscribeOptions::default() };
+            let all = consumer.subscribe(Subscribed::Queue("q"), options).await.unwrap();
             let delivered = consumer.next(all).await.unwrap();
             panic!("{} is too much", String::from_utf8_lossy(&delivered.payload));
         });

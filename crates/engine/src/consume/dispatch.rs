@@ -4,7 +4,7 @@
 //! dirty queues in turn. Within a queue, each subscription gets up to [`TURN_MESSAGES_MAX`]
 //! messages and then moves to the back of the line, so shares differ by at most one turn.
 
-use crate::consume::isolation::unacked;
+use crate::consume::isolation::{WAIT_MS_MAX, unacked};
 use crate::delivery::{Cause, Lease};
 use crate::effect::{Delivery, DeliveryRun, Effects};
 use crate::engine::Engine;
@@ -180,9 +180,11 @@ impl Hands<'_> {
             queue.consumers.push_front(turn);
             return true;
         };
-        let subscription = self.subscriptions.get(turn.0.0);
-        let key = subscription.filter(|it| it.runs_jobs && queue.is_isolated(next.seq));
-        let key = key.map(|it| it.session);
+        let (id, delivered) = (turn.0, effects.deliveries.len());
+        let subscription = self.subscriptions.get_mut(id.0);
+        let subscription = subscription.filter(|it| it.runs_jobs && queue.is_isolated(next.seq));
+        let key = subscription.as_ref().map(|it| it.session);
+        let has_waited = subscription.is_some_and(|it| std::mem::take(&mut it.has_waited));
         let mut pause_if_busy = |hands: &mut Self, reason| {
             if let Some(session) = key.and_then(|key| hands.sessions.get_mut(key))
                 && session.isolation.is_none()
@@ -192,9 +194,14 @@ impl Hands<'_> {
                 isolating.extend(key);
             }
         };
-        pause_if_busy(self, Isolation::Waiting(turn.0));
+        if !has_waited {
+            let until_ms = self.now_ms.saturating_add(WAIT_MS_MAX);
+            pause_if_busy(self, Isolation::Waiting { subscription: id, until_ms });
+        }
         let is_empty = self.give_turn(queue, turn, effects);
-        pause_if_busy(self, Isolation::Running);
+        if let Some(delivery) = effects.deliveries.get(delivered) {
+            pause_if_busy(self, Isolation::Running(delivery.lease));
+        }
         is_empty
     }
 

@@ -2,8 +2,8 @@
 //!
 //! A consumer can work on all of its unacked messages at once, so a crash proves nothing about any
 //! one of them. They become *suspects* instead of failing an attempt. After a second crash, a
-//! suspect is delivered only to a session that holds nothing else, and that session gets nothing
-//! else meanwhile. A crash then counts as a failed attempt.
+//! session first finishes its other jobs, then gets one suspect, and gets nothing else
+//! meanwhile. A crash then counts as a failed attempt.
 //!
 //! Auto-ack subscriptions and exclusive queues are exempt, because they carry the replies that a
 //! job may be waiting for.
@@ -11,13 +11,17 @@
 use crate::delivery::{Outcome, ReturnCause};
 use crate::effect::Effects;
 use crate::engine::Engine;
-use crate::id::{SessionId, SubscriptionId};
+use crate::id::SessionId;
 use crate::internal::is_internal;
 use crate::queue::Queue;
 use crate::queue::leases::Open;
 use crate::slab::Slab;
 use crate::state::session::{Isolation, Session};
 use crate::state::subscription::Subscription;
+
+/// How long a suspect waits for the other jobs of a session. A job that has run for this long is
+/// unlikely to cause the next crash, and may itself be waiting for the suspect's queue.
+pub(super) const WAIT_MS_MAX: u64 = 30_000;
 
 /// Returns the number of unacked deliveries that can share a crash.
 pub(super) fn unacked(session: &Session, subscriptions: &Slab<Subscription>) -> u64 {
@@ -38,6 +42,15 @@ impl Engine {
         let Some(who) = self.volatile.sessions.get_mut(session.0) else { return };
         who.is_stalled = true;
         let holds_several = unacked(who, &self.volatile.subscriptions) > 1;
+        let suspect = match who.isolation {
+            Some(Isolation::Running(lease)) => self.volatile.leases.at(lease),
+            _ => None,
+        };
+        let lost = Outcome::Ready(ReturnCause::ConsumerLost).into();
+        if let Some(open) = suspect {
+            self.close((open.subscription, open.lease), &lost, effects);
+            return;
+        }
         for id in who.subscriptions.clone() {
             let Some(list) = self.volatile.subscriptions.get(id.0).map(|it| it.open) else {
                 continue;
@@ -53,8 +66,7 @@ impl Engine {
                         .for_each(|it| suspects.note_crash(it.taken.seq));
                 });
             } else if !oldest.is_buffered {
-                let outcome = Outcome::Ready(ReturnCause::ConsumerLost);
-                self.close((id, oldest.lease), &outcome.into(), effects);
+                self.close((id, oldest.lease), &lost, effects);
             }
         }
     }
@@ -97,28 +109,35 @@ impl Engine {
             && !queue.is_isolated(open.taken.seq)
     }
 
-    /// Resumes the sessions that hold nothing, or whose suspect another consumer has taken.
+    /// Resumes the sessions whose suspect has ended, can be delivered, or went to another consumer.
     #[cold]
     pub(super) fn end_isolations(&mut self, now_ms: u64, effects: &mut Effects) {
         for key in std::mem::take(&mut self.volatile.isolating) {
             let Some(who) = self.volatile.sessions.get_mut(key) else { continue };
-            let subscriptions = &self.volatile.subscriptions;
-            let still_waits = |id: SubscriptionId| {
-                let queue = subscriptions.get(id.0).filter(|it| !it.is_ended).map(|it| it.queue);
-                let check = |it: &mut Queue| is_next_isolated(it, now_ms, effects);
-                queue.and_then(|queue| self.queues.edit(queue, check)) == Some(true)
+            let mut resumed = Vec::new();
+            let continues = match who.isolation {
+                Some(Isolation::Running(lease)) => self.volatile.leases.at(lease).is_some(),
+                Some(Isolation::Waiting { subscription, until_ms }) => {
+                    // The suspect goes first, so that a busy queue cannot delay it again.
+                    resumed.push(subscription);
+                    let is_busy = unacked(who, &self.volatile.subscriptions) > 0;
+                    let waiting = self.volatile.subscriptions.get_mut(subscription.0);
+                    waiting.filter(|it| is_busy && !it.is_ended).is_some_and(|it| {
+                        let check = |queue: &mut Queue| is_next_isolated(queue, now_ms, effects);
+                        let is_next = self.queues.edit(it.queue, check) == Some(true);
+                        it.has_waited = is_next && now_ms >= until_ms;
+                        is_next && !it.has_waited
+                    })
+                }
+                None => false,
             };
-            let waiting = match who.isolation {
-                Some(Isolation::Waiting(id)) => Some(id),
-                _ => None,
-            };
-            if unacked(who, subscriptions) > 0 && waiting.is_none_or(still_waits) {
+            if continues {
                 self.volatile.isolating.push(key);
                 continue;
             }
             who.isolation = None;
-            // The suspect goes first, so that a busy queue cannot delay it again.
-            for id in waiting.into_iter().chain(who.subscriptions.clone()) {
+            resumed.extend(&who.subscriptions);
+            for id in resumed {
                 self.offer_turn(id);
             }
         }

@@ -18,12 +18,12 @@ use crate::setting::rule::DEAD_SUFFIX;
 use crate::name::{Name, NamespaceId, QueueId};
 use crate::queue::chunks::{Entry, Next};
 use crate::queue::ready::Rank;
-use crate::queue::{DeadLetters, Leaving, Need, Overflow, Queue, QueueOptions, QueuePolicies};
+use crate::queue::{Leaving, Need, Queue, QueuePolicies};
 use crate::refusal::Refusal;
 use crate::state::route::{Publish, Route, RouteBy};
 use crate::state::topology::Admission;
 
-/// The length limit of an automatic dead-letter queue whose source has a TTL or `drop-oldest`.
+/// The length at which a `NAME/dead` without limits takes no expired or overflowing messages.
 pub const DEAD_LETTERS_MAX: u64 = 100_000;
 
 /// Returns the name of a queue's default dead-letter queue.
@@ -99,6 +99,17 @@ impl Engine {
     pub fn must_keep(&self, leaving: &Leaving) -> bool {
         matches!(leaving.cause, Cause::Rejected | Cause::MaxAttempts)
             && self.queues.get(leaving.queue).is_some_and(Queue::keeps_failures)
+    }
+
+    /// Returns true if `NAME/dead` has reached [`DEAD_LETTERS_MAX`]. If it took every message that
+    /// a TTL or `drop-oldest` removes, those limits would free no space.
+    pub fn has_enough_dead_letters(&self, queue: QueueId) -> bool {
+        let find = |it: &Queue| self.find_queue(it.namespace, &dead_letter_queue(it.name.as_str()));
+        let dead = self.queues.get(queue).and_then(find).and_then(|id| self.queues.get(id));
+        dead.is_some_and(|it| {
+            it.policies.max_length.or(it.policies.max_bytes).is_none()
+                && it.present() + it.in_flight() >= DEAD_LETTERS_MAX
+        })
     }
 
     /// The name of the namespace that a queue is in; empty if it is gone.
@@ -203,15 +214,7 @@ impl Engine {
         if self.find_queue(namespace, name.as_str()).is_some() {
             return Ok(Admission::Done);
         }
-        let mut options = QueueOptions::default();
-        // Without a limit here, the queue's own limits would free no space.
-        let settings = &there.policies;
-        if settings.dead_letters() == DeadLetters::Own
-            && (settings.message_ttl_ms.is_some() || there.drops_oldest())
-        {
-            (options.max_length, options.overflow) = (Some(DEAD_LETTERS_MAX), Overflow::DropOldest);
-        }
-        self.declare_durable(namespace, name, &QueuePolicies::from(options))
+        self.declare_durable(namespace, name, &QueuePolicies::default())
     }
 }
 

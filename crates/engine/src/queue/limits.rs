@@ -78,7 +78,7 @@ impl Queue {
         self.drops_oldest() || !self.arrivals.is_empty() || self.is_holding()
     }
 
-    pub(crate) fn drops_oldest(&self) -> bool {
+    fn drops_oldest(&self) -> bool {
         self.is_limited && self.policies.overflow == Overflow::DropOldest
     }
 

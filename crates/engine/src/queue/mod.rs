@@ -53,7 +53,7 @@ use retention::Retention;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 use stored::{Appended, Past, Stored};
-use suspects::Suspects;
+use suspects::CrashSuspects;
 use totals::Totals;
 
 /// The message and subscription counts of a queue.
@@ -184,7 +184,7 @@ pub(crate) struct Queue {
     /// Whose turn it is, where ordering keys take turns.
     pub(crate) fair: Option<Box<Fair>>,
     /// The messages that may crash their consumers; created at the first crash.
-    pub(crate) suspects: Option<Box<Suspects>>,
+    pub(crate) suspects: Option<Box<CrashSuspects>>,
     /// Under which it stands in the timers of the shard; [`NEVER`] if it does not.
     pub(crate) timer: u64,
     /// The settings that are in effect.

@@ -29,7 +29,12 @@ impl Queue {
         attempts.count(why);
         if let Some(suspects) = &mut self.suspects {
             match why {
-                ReturnCause::ConsumerLost | ReturnCause::TimedOut => suspects.note_charged(seq),
+                ReturnCause::ConsumerLost => suspects.note_charged(seq),
+                // Its consumer may be waiting for a whole batch.
+                ReturnCause::TimedOut => {
+                    suspects.note_charged(seq);
+                    suspects.clear(seq, seq);
+                }
                 // Its consumer has survived it.
                 ReturnCause::Nacked | ReturnCause::Snoozed => suspects.clear(seq, seq),
                 ReturnCause::Released => {}

@@ -6,14 +6,14 @@ use std::collections::BTreeSet;
 
 /// Sequence numbers of messages. Each is in at most one of the sets.
 #[derive(Debug, Default)]
-pub(crate) struct Suspects {
+pub(crate) struct CrashSuspects {
     /// These are delivered normally, because most crashes are not caused by a message.
     crashed_once: BTreeSet<u64>,
     /// These are delivered alone.
     isolated: BTreeSet<u64>,
 }
 
-impl Suspects {
+impl CrashSuspects {
     #[inline]
     pub(crate) fn has_isolated(&self) -> bool {
         !self.isolated.is_empty()

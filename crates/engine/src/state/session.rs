@@ -32,9 +32,9 @@ pub enum Presence {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Isolation {
     /// This subscription's next message is a suspect, and the session still holds other messages.
-    Waiting(SubscriptionId),
+    Waiting { subscription: SubscriptionId, until_ms: u64 },
     /// The session holds a suspect.
-    Running,
+    Running(crate::delivery::Lease),
 }
 
 #[derive(Debug)]

@@ -113,6 +113,43 @@ fn only_the_message_that_crashes_its_consumer_runs_out_of_attempts() {
     assert_eq!(bench.counts(), (0, 1));
 }
 
+/// Returns a queue of four messages that have shared two crashes.
+fn with_suspects() -> Bench {
+    let mut bench = Bench::new(4);
+    for _ in 0..2 {
+        bench.subscribe();
+        assert_eq!(bench.dispatch().len(), 4);
+        bench.come_again(true);
+    }
+    bench
+}
+
+#[test]
+fn a_consumer_that_waits_for_a_batch_gets_it_after_one_timeout() {
+    let mut bench = with_suspects();
+    bench.subscribe();
+    assert_eq!(bench.dispatch().len(), 1);
+    bench.wait(1_000);
+    assert_eq!(bench.dispatch().len(), 4);
+}
+
+#[test]
+fn a_suspect_waits_for_a_long_job_for_a_limited_time() {
+    let mut bench = with_suspects();
+    let Bench { engine, effects, me, .. } = &mut bench;
+    let options = QueueOptions { durable: false, ..QueueOptions::default() };
+    engine.admit_topology(*me, Topology::DeclareQueue("long", options), effects).unwrap();
+    let long = engine.resolve(*me, Publish::Queue("long")).unwrap().transient;
+    let seq = engine.admit(1).unwrap();
+    engine.place(seq, 1, Conditions::default(), &long);
+    engine.subscribe(*me, long[0], SubscribeOptions::default()).unwrap();
+    assert_eq!(bench.dispatch().len(), 1);
+    bench.subscribe();
+    assert_eq!(bench.dispatch().len(), 0);
+    bench.wait(30_000);
+    assert_eq!(bench.dispatch().len(), 1);
+}
+
 #[test]
 fn a_nack_fails_but_behind_the_end_of_its_subscription() {
     let mut bench = Bench::new(2);

@@ -133,3 +133,20 @@ fn messages_with_a_short_ttl_are_dead_lettered_in_order() {
         assert!(broker.done("sub queue:late -n 10000") == lines, "out of order in a {kind} queue");
     }
 }
+
+#[test]
+fn expired_messages_do_not_push_failed_ones_out_of_the_default_queue() {
+    let broker = Broker::start();
+    let mut client = broker.client();
+    client.line("DECLARE queue:q max_attempts:1").unwrap();
+    client.put("queue:q", b"first").unwrap();
+    settle(&mut client, "q", "NACK");
+    until("it is dead-lettered", || ready(&broker, "q/dead") == 1);
+    broker.run_with("pub queue:q/dead --lines", &"x\n".repeat(99_999)).success().unwrap();
+    broker.done("pub queue:q late --ttl 1ms");
+    until("it has expired", || ready(&broker, "q") == 0);
+    client.put("queue:q", b"second").unwrap();
+    settle(&mut client, "q", "NACK");
+    until("only the failed one is added", || ready(&broker, "q/dead") == 100_001);
+    assert_eq!(broker.done("get queue:q/dead"), "first\n");
+}

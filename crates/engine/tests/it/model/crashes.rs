@@ -14,16 +14,14 @@ impl Queue {
     }
 
     pub(crate) fn note_return(&mut self, seq: u64, why: ReturnCause) {
-        match why {
-            ReturnCause::Nacked | ReturnCause::Snoozed => {
-                self.messages.get_mut(&seq).expect("it is there").crashes = 0;
+        if matches!(why, ReturnCause::ConsumerLost | ReturnCause::TimedOut) && self.is_isolated(seq)
+        {
+            for (_, other) in self.messages.iter_mut().filter(|it| *it.0 != seq) {
+                other.crashes = other.crashes.min(1);
             }
-            ReturnCause::ConsumerLost | ReturnCause::TimedOut if self.is_isolated(seq) => {
-                for (_, other) in self.messages.iter_mut().filter(|it| *it.0 != seq) {
-                    other.crashes = other.crashes.min(1);
-                }
-            }
-            _ => {}
+        }
+        if !matches!(why, ReturnCause::ConsumerLost | ReturnCause::Released) {
+            self.messages.get_mut(&seq).expect("it is there").crashes = 0;
         }
     }
 }
@@ -73,13 +71,16 @@ impl Oracle {
     }
 
     pub(crate) fn lose(&mut self, id: SessionId) {
-        let holds_several = self.jobs(id).len() > 1;
+        let jobs = self.jobs(id);
         let session = self.sessions.get_mut(&id).expect("it is there");
         session.is_stalled = true;
+        if let Some(suspect) = jobs.iter().find(|it| it.is_alone) {
+            return self.close(suspect.handle, Outcome::Ready(ReturnCause::ConsumerLost));
+        }
         for holder in session.holders.clone() {
             let held = self.held_by(id, holder);
             let Some(oldest) = held.first() else { continue };
-            if holds_several && self.attempts_left(oldest).is_some() {
+            if jobs.len() > 1 && self.attempts_left(oldest).is_some() {
                 self.add_crashes(&held, 1);
             } else if !oldest.is_buffered {
                 self.close(oldest.handle, Outcome::Ready(ReturnCause::ConsumerLost));
@@ -97,11 +98,9 @@ impl Oracle {
                 && queues.any(|it| it.next(self.now_ms).is_some_and(|seq| it.is_isolated(seq)))
     }
 
-    /// Checks that a new delivery shares its session with no suspect.
+    /// Checks that a session gets no job while it holds a suspect.
     pub(crate) fn check_isolation(&self, new: &Open) {
-        let other = self.open.iter().find(|it| it.session == new.session && it.is_job);
-        if let Some(other) = other.filter(|_| new.is_job) {
-            assert!(!new.is_alone && !other.is_alone, "{new:?} beside {other:?}");
-        }
+        let last = self.open.iter().rfind(|it| it.session == new.session && it.is_job);
+        assert!(!new.is_job || last.is_none_or(|it| !it.is_alone), "{new:?} beside {last:?}");
     }
 }

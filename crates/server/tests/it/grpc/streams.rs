@@ -108,7 +108,7 @@ fn only_a_call_that_is_not_closed_cleanly_counts_a_failed_attempt() {
     call.close();
     call.end().is(OK, "");
     assert_eq!(counts(&site, "w"), [2, 0, 0]);
-    receive(&mut consume(&client, "queue:w", 0), 2);
+    receive(&mut consume(&client, "queue:w", 1), 1);
     until("one is dead-lettered", || counts(&site, "w") == [1, 0, 0]);
     assert_eq!(texts(&claim(&client, "w", 2)), ["b"]);
 }
