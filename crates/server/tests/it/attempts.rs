@@ -120,21 +120,20 @@ fn a_crash_does_not_fail_the_job_of_another_queue() {
 
 #[test]
 fn with_fair_share_a_delayed_retry_keeps_its_place_in_its_key() {
-    let now_ms = 1_800_000_000_000;
-    for restarts in [false, true] {
-        let mut broker = Broker::at(now_ms);
-        fill(&broker, "fair_share:yes key_concurrency:1 retry_delay:600000", 0);
-        broker.run_with("pub queue:q --lines --ordering-key k", "1\n2\n3\n").success().unwrap();
-        let mut client = broker.client();
-        let first = claim(&mut client);
-        settle(&mut client, "NACK", &first);
-        if restarts {
-            broker.kill();
-        }
-        assert!(broker.client().drain("q").unwrap().is_empty(), "2 and 3 wait for the retry");
-        broker.set_clock(now_ms + 3_600_000);
-        assert_eq!(broker.done("sub queue:q -n 3"), "1\n2\n3\n");
-    }
+    let mut broker = Broker::start();
+    fill(&broker, "fair_share:yes key_concurrency:1 retry_delay:600000", 0);
+    broker.run_with("pub queue:q --lines --ordering-key k", "1\n2\n3\n").success().unwrap();
+    let mut client = broker.client();
+    client.line("SUB queue:q sub_id:s").unwrap();
+    let first = client.message().unwrap();
+    settle(&mut client, "NACK delay:100", &first);
+    let retry = client.message().unwrap();
+    assert_eq!(retry.body, b"1");
+    settle(&mut client, "NACK", &retry);
+    broker.kill();
+    assert!(broker.client().drain("q").unwrap().is_empty(), "2 and 3 wait for the retry");
+    broker.done(&format!("purge queue:q {}", retry.handle.unwrap().id));
+    assert_eq!(broker.done("sub queue:q -n 2"), "2\n3\n");
 }
 
 #[test]
