@@ -32,7 +32,8 @@ const LOCAL_SETTINGS: &str = "SET LOCAL enable_seqscan = off; SET LOCAL enable_b
     SELECT set_config('synchronous_commit', 'on', true) \
     WHERE current_setting('synchronous_commit') = 'off'";
 
-const SKIP_LOCKED: &str = "FOR UPDATE SKIP LOCKED";
+/// Only MySQL executes the comment. It requires `OF` with `JSON_TABLE`, and the others do not.
+const SKIP_LOCKED: &str = "FOR UPDATE /*!80001 OF o */ SKIP LOCKED";
 
 /// The columns that make up a message. A result has them after `id`, `created_at` and the size.
 pub(super) const COLUMNS: [&str; 11] = [
