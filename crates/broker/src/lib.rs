@@ -81,6 +81,7 @@ pub use courant_engine::{
     ListedSubscription, Name, QueueId, SessionId,
 };
 pub use courant_engine::{Grant, Operation, Operations, Principal};
+pub use courant_engine::{LABEL_NOTE, split_label};
 pub use delivery::client_info::{Client, SubscriptionNames};
 pub use delivery::outbox::Outbox;
 pub use delivery::outlet::{Discard, Flush, LiveFormat, LiveMessage, Message, Outlet, Tag};

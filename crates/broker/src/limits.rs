@@ -1,8 +1,8 @@
 //! Limits and defaults that the broker shares with the protocol adapters and their options.
 
 pub use courant_engine::limits::{
-    CREDIT_DEFAULT, CREDIT_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX, SUBSCRIPTIONS_MAX,
-    VISIBILITY_MS_DEFAULT, VISIBILITY_MS_MAX, VISIBILITY_MS_MIN,
+    ARGUMENTS_BYTES_MAX, CREDIT_DEFAULT, CREDIT_MAX, MESSAGE_BYTES_MAX, NAME_BYTES_MAX,
+    SUBSCRIPTIONS_MAX, VISIBILITY_MS_DEFAULT, VISIBILITY_MS_MAX, VISIBILITY_MS_MIN,
 };
 
 /// The bytes buffered for one connection at which its deliveries and commands are paused.

@@ -121,6 +121,8 @@ impl Engine {
         presence: Presence,
     ) -> Result<SessionId, Refusal> {
         let id = self.durable.namespace_names.get(namespace).copied();
+        // Shards copy the state of a deleted namespace through internal sessions.
+        let id = id.filter(|id| presence == Presence::Internal || !self.durable.is_deleted(*id));
         let id = id.ok_or(Refusal::NoSuchNamespace)?;
         let space = self.durable.namespaces.get(&id).ok_or(Refusal::NoSuchNamespace)?;
         let session = Session::new((id, space.name.clone()), principal, (presence, None));
@@ -321,6 +323,7 @@ impl Engine {
         let has_changed = durable.apply(record, |id| queues.all.contains_key(&id));
         match *record {
             Record::Opened { term, block } => {
+                self.apply_policies();
                 self.volatile.leases.begin_term(term);
                 // The first number of the block is this record's own.
                 let next = first_of(block).saturating_add(1);

@@ -77,5 +77,11 @@ pub const PUSHES_PER_NAMESPACE_MAX: usize = 1000;
 pub const PUSHES_MAX: usize = 10_000;
 /// The longest pattern of a policy, in bytes.
 pub const POLICY_PATTERN_BYTES_MAX: usize = 4096;
+/// The estimated memory that the compiled pattern of a new policy may use.
+pub const POLICY_COMPILED_BYTES_MAX: usize = 4 << 20;
+/// A namespace accepts no more policies once their compiled patterns use this much memory.
+pub const POLICIES_COMPILED_BYTES_MAX: usize = 64 << 20;
+/// The longest JSON of the arguments of a queue or an exchange, or the metadata of a namespace.
+pub const ARGUMENTS_BYTES_MAX: usize = 60_000;
 /// The most labels of one binding.
 pub const BINDING_LABELS_MAX: usize = 1000;

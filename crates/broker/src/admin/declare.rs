@@ -202,7 +202,8 @@ fn changed(
     // The ranges of some settings depend on the type.
     changes.sort_by_key(|(policy, _)| policy.name != "queue_type");
     for (policy, value) in changes {
-        match value {
+        // Resuming a queue must not exempt it from a policy that pauses queues.
+        match value.filter(|it| policy.name != "paused" || *it != PolicyValue::Number(0)) {
             Some(value) => {
                 policy.set(&mut policies, value).map_err(|_| Refusal::BadPolicy)?;
             }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use courant_engine::limits::POLICIES_MAX;
+use courant_engine::limits::{POLICIES_COMPILED_BYTES_MAX, POLICIES_MAX};
 use courant_engine::{
     AppliedPolicies, BindTo, ExchangeExtras, ExchangeOptions, Name, PolicyRule, QueueCounts,
-    QueuePolicies, Refusal,
+    QueuePolicies, Refusal, split_label,
 };
 use serde_bytes::Bytes;
 
@@ -43,8 +43,9 @@ impl Session {
         match admitted {
             Err(refusal @ Refusal::NamespaceQuota) => {
                 let problem = format!(
-                    "the namespace has reached its limit of {POLICIES_MAX} policies. Delete one \
-                     first"
+                    "the namespace has reached its limit of {POLICIES_MAX} policies, or of {} MiB \
+                     for their compiled patterns. Delete a policy first",
+                    POLICIES_COMPILED_BYTES_MAX >> 20
                 );
                 return Err(invalid(refusal, problem));
             }
@@ -151,9 +152,10 @@ impl Session {
         options: ExchangeOptions<'_>,
         extras: &ExchangeExtras,
     ) -> Result<bool, Refusal> {
-        let id = self.id;
+        let (id, mut extras) = (self.id, extras.clone());
+        extras.arguments.take_if(|_| self.check_written_format(name).is_err());
         self.write_records(|engine, effects| {
-            engine.admit_exchange(id, (name, options, extras), effects)
+            engine.admit_exchange(id, (name, options, &extras), effects)
         })
         .await
     }
@@ -174,7 +176,9 @@ impl Session {
         let before = self.labels_on_owner(binding).await?;
         self.admin(AdminRequest::Bind(from, to, rule.clone())).await?;
         let labels = before.as_deref().unwrap_or_default();
-        if labels.is_empty() && label.is_empty() || labels.iter().any(|it| **it == *label) {
+        // An existing binding keeps its note, or remains without one.
+        let known = if before.is_some() { split_label(label).0 } else { label };
+        if labels.is_empty() && known.is_empty() || labels.iter().any(|it| is_same(it, label)) {
             return Ok(());
         }
         if before.is_some() && labels.is_empty() {
@@ -192,10 +196,11 @@ impl Session {
     ) -> Result<(), Refused> {
         let (from, to, rule) = binding;
         let labels = self.labels_on_owner(binding).await?.unwrap_or_default();
-        if labels.iter().all(|it| **it == *label) {
+        if labels.iter().all(|it| is_same(it, label)) {
             return self.admin(AdminRequest::Unbind(from, to, rule.clone())).await.map(drop);
         }
-        self.label(binding, label, false).await
+        let stored = labels.iter().find(|it| is_same(it, label));
+        self.label(binding, stored.map_or(split_label(label).0, |it| &it[..]), false).await
     }
 
     /// Like [`Self::binding_labels`], on the shard of the binding's destination.
@@ -232,8 +237,13 @@ impl Session {
     async fn write_label(
         &mut self,
         binding: (&str, BindTo<'_>, &[u8]),
-        change: (&[u8], bool),
+        mut change: (&[u8], bool),
     ) -> Result<(), Refusal> {
+        if let (label, Some(_)) = split_label(change.0)
+            && self.check_written_format(binding.0).is_err()
+        {
+            change.0 = label;
+        }
         let id = self.id;
         let written = self.write_records(|engine, _| {
             Ok(engine.admit_label(id, binding, change)?.into_iter().collect())
@@ -244,6 +254,10 @@ impl Session {
     pub(super) fn explained(&self, refusal: Refusal, name: &str) -> Refused {
         self.with_details(Refused::about(refusal, name))
     }
+}
+
+fn is_same(label: &[u8], other: &[u8]) -> bool {
+    split_label(label).0 == split_label(other).0
 }
 
 calls! {

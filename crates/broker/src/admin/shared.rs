@@ -3,6 +3,7 @@
 //! A namespace is created on shard 0 last, so one that shard 0 lists exists everywhere. A policy is
 //! changed on shard 0 first, which puts concurrent changes in order. The other shards never receive
 //! a change. They fetch the current policies instead, so a late request cannot undo a newer one.
+//! The state of a namespace, which includes its deletion, travels with its policies.
 //!
 //! [`reconcile`] completes the requests that have failed halfway.
 
@@ -12,10 +13,10 @@ use crate::options::partition::Partition;
 use crate::session::Session;
 use crate::shard::Shard;
 use courant_engine::partition::ShardSet;
-use courant_engine::{Name, PolicyRule, Refusal, Topology};
+use courant_engine::{Name, NamespaceState, PolicyRule, Refusal, Topology};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
-use std::hash::{DefaultHasher, Hasher};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -38,6 +39,49 @@ impl Session {
         };
         self.shard.lock().engine.permit_change(self.id, &change)?;
         partition.declare_namespace(name).await
+    }
+
+    /// Returns the metadata of the session's namespace, which is a JSON object.
+    pub fn namespace_metadata(&self) -> Option<String> {
+        let name = self.namespace_name().ok()?;
+        self.shard.lock().engine.namespace_state(name.as_str())?.metadata.clone()
+    }
+
+    /// Declares a namespace, and replaces its metadata with what `update` makes of the current one.
+    /// The second step fails with [`Refusal::ClusterConflict`] if a node lacks storage format 11.
+    pub async fn declare_namespace_with(
+        &mut self,
+        name: &str,
+        update: impl FnOnce(Option<&str>) -> Option<String>,
+    ) -> Result<(), Refused> {
+        self.change(Topology::DeclareNamespace(name))
+            .await
+            .map_err(|it| self.explained(it, name))?;
+        let now = self.shard.lock().engine.namespace_state(name).cloned().unwrap_or_default();
+        let state = NamespaceState { metadata: update(now.metadata.as_deref()), is_deleted: false };
+        if state == now { Ok(()) } else { self.set_namespace(name, state).await }
+    }
+
+    /// Marks the session's namespace as deleted, so that clients can neither enter it nor declare
+    /// anything in it. The caller deletes its contents. The namespace `/` only loses its metadata.
+    /// This fails with [`Refusal::ClusterConflict`] if a node lacks storage format 11.
+    pub async fn delete_namespace(&mut self) -> Result<(), Refused> {
+        let name = self.namespace_name().map_err(|it| Refused::about(it, ""))?;
+        let state = NamespaceState { metadata: None, is_deleted: name.as_str() != "/" };
+        self.set_namespace(name.as_str(), state).await
+    }
+
+    async fn set_namespace(&mut self, name: &str, state: NamespaceState) -> Result<(), Refused> {
+        self.check_written_format(name).map_err(|cause| Refused {
+            refusal: Refusal::ClusterConflict,
+            sentence: format!("cannot change namespace {name:?}: {cause}"),
+        })?;
+        let mut done = self.set_namespace_at(0, name, state).await.flatten();
+        if let (Ok(()), Some(partition)) = (done, self.shard.partition.get()) {
+            let spread = partition.run_on_the_rest(name, request::copy_policies_at());
+            done = spread.await.map_err(|(_, refusal)| refusal);
+        }
+        done.map_err(|refusal| self.explained(refusal, name))
     }
 
     pub(super) async fn set_policy_everywhere(&mut self, rule: PolicyRule) -> Result<(), Refused> {
@@ -86,9 +130,16 @@ impl Session {
         // Without the lock, an older state could be written after a newer one.
         let _alone = shard.copying_policies.lock().await;
         let wanted = partition.first_policies(namespace.as_str()).await?;
+        let state = match partition.call(0, "/", request::namespace_at(namespace.as_str())).await {
+            // An earlier release stores no state.
+            Err(Refusal::NotSupported) => None,
+            state => state?,
+        };
         // A canceled copy may have left records that are not applied yet.
         self.write_records(|_, _| Ok(Vec::new())).await?;
-        let records = shard.lock().engine.copy_policies(self.id, &wanted)?;
+        let mut records = shard.lock().engine.copy_policies(self.id, &wanted)?;
+        let record = |state| shard.lock().engine.namespace_record(namespace.as_str(), state);
+        records.extend(state.as_ref().and_then(record));
         for records in records.chunks(PAGE_MAX) {
             self.write_records(|_, _| Ok(records.to_vec())).await?;
         }
@@ -198,9 +249,12 @@ pub(crate) async fn reconcile(shard: Weak<Shard>) {
     }
 }
 
-/// Hashes policies. Releases may hash differently, which only causes a needless comparison.
-fn digest(rules: &[Arc<PolicyRule>]) -> u64 {
+/// Hashes a namespace. Releases may hash differently, which only causes a needless comparison.
+fn digest(state: Option<&NamespaceState>, rules: &[Arc<PolicyRule>]) -> u64 {
     let mut hasher = DefaultHasher::new();
+    if let Some(state) = state.filter(|it| **it != NamespaceState::default()) {
+        state.hash(&mut hasher);
+    }
     for rule in rules {
         hasher.write(&encode(rule).unwrap_or_default());
     }
@@ -210,6 +264,19 @@ fn digest(rules: &[Arc<PolicyRule>]) -> u64 {
 calls! {
     async fn declare_namespace_at(session, name: &str) -> Result<(), Refusal> {
         session.change_one(Topology::DeclareNamespace(name)).await
+    }
+
+    async fn set_namespace_at(session, name: &str, state: NamespaceState) -> Result<(), Refusal> {
+        let id = session.id;
+        let written = session.write_records(|engine, _| {
+            engine.permit_change(id, &Topology::DeclareNamespace(name))?;
+            Ok(engine.namespace_record(name, &state).into_iter().collect())
+        });
+        written.await.map(drop)
+    }
+
+    async fn namespace_at(session, name: &str) -> Option<NamespaceState> {
+        session.shard.lock().engine.namespace_state(name).cloned()
     }
 
     async fn set_policy_at(session, rule: PolicyRule) -> Result<(), Refused> {
@@ -236,6 +303,10 @@ calls! {
 
     async fn policy_digests_at(session, after: Option<&str>) -> Vec<(Name, u64)> {
         let page = session.shard.lock().engine.policies_by_namespace(after, PAGE_MAX);
-        page.into_iter().map(|(name, rules)| (name, digest(&rules))).collect()
+        let digests = page.into_iter().map(|(name, rules)| {
+            let state = session.shard.lock().engine.namespace_state(name.as_str()).cloned();
+            (name, digest(state.as_ref(), &rules))
+        });
+        digests.collect()
     }
 }

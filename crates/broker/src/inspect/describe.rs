@@ -89,13 +89,13 @@ fn describe(record: &Record<'_>, fields: &mut Vec<(&'static str, String)>) {
             field("namespace", &namespace.0);
             field("visibility-ms", &policies.visibility_ms);
             field("name", name);
-            for (policy, value) in policies.chosen() {
+            for (policy, value) in policies.declared() {
                 field(policy.name, &policy.text(&value));
             }
         }
         Record::QueueChanged { id, ref policies } => {
             field("queue", &id.0);
-            for (policy, value) in policies.chosen() {
+            for (policy, value) in policies.declared() {
                 field(policy.name, &policy.text(&value));
             }
         }
@@ -179,6 +179,9 @@ fn describe_definition(
         Definition::PushDeleted(namespace, name) => {
             field("namespace", &namespace.0);
             field("deleted-push", name);
+        }
+        Definition::Namespace(id, state) => {
+            field(if state.is_deleted { "deleted-namespace" } else { "changed-namespace" }, &id.0);
         }
         Definition::Exchange(id, _) => field("exchange", &id.0),
         Definition::Listeners { exchange, shards, are_added } => {

@@ -61,6 +61,7 @@ pub(crate) fn replay(
     if let Some(error) = failed {
         return Err(error);
     }
+    engine.apply_policies();
     engine.evict(entries_bytes_max);
     Ok((engine, replay.replayed))
 }
@@ -154,6 +155,9 @@ impl Replay {
         if let Record::Published { conditions, .. } = record {
             replayed.messages += 1;
             replayed.last_stamp_ms = replayed.last_stamp_ms.max(conditions.admitted_ms);
+        }
+        if engine.defer_policy(&record) {
+            return Ok(());
         }
         for page in engine.pages_for(&record) {
             self.install(engine, store, page)?;

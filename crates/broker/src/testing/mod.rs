@@ -42,6 +42,13 @@ pub fn keep_up(broker: &Broker) -> bool {
     broker.keep_up()
 }
 
+/// Makes a broker act as the leader of a cluster in which a node supports no format above `newest`.
+pub fn limit_format(broker: &Broker, newest: u32) {
+    let check =
+        move |format| if format > newest { Err("a node is older".to_owned()) } else { Ok(()) };
+    let _ = broker.shard().pushes.format_check.set(Box::new(check));
+}
+
 /// Samples all queues now, unless they have already been sampled at the current time.
 pub fn sample(broker: &Broker) {
     broker.sample();

@@ -51,7 +51,7 @@ impl Engine {
         let exchange = self.exchange_in(session, name)?;
         self.check_shareable(exchange)?;
         let Exchange { id, spec, listeners, .. } = *exchange;
-        let extras = exchange.extras.clone();
+        let extras = ExchangeExtras { arguments: None, ..exchange.extras.clone() };
         Ok(Original { id, kind: spec.kind, is_internal: spec.is_internal, extras, listeners })
     }
 

@@ -9,8 +9,8 @@ use crate::engine::Engine;
 use crate::exchange::{BindTo, ExchangeExtras, ExchangeOptions, Key, Target};
 use crate::id::SessionId;
 use crate::internal;
-use crate::limits::{BINDING_LABELS_MAX, POLICIES_MAX};
-use crate::name::{ExchangeId, NamespaceId, QueueId};
+use crate::limits::{BINDING_LABELS_MAX, POLICIES_COMPILED_BYTES_MAX, POLICIES_MAX};
+use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::queue::{QueueCounts, QueuePolicies};
 use crate::record::Record;
 use crate::refusal::Refusal;
@@ -18,6 +18,9 @@ use crate::setting::definition::Definition;
 use crate::setting::rule::{AppliedPolicies, PolicyRule};
 use crate::state::session::Session;
 use crate::state::topology::{Admission, Topology};
+
+/// The most changed patterns that a replay holds in memory.
+const DEFERRED_MAX: usize = 256;
 
 /// The source, the destination and the key of a binding.
 type Binding<'a> = (&'a str, BindTo<'a>, &'a [u8]);
@@ -58,9 +61,8 @@ impl Engine {
         if !self.shared_under_policy(session, rule)?.is_empty() {
             return Err(Refusal::CrossShard);
         }
-        let is_other =
-            |it: &&Arc<PolicyRule>| it.name != rule.name || it.is_operator != rule.is_operator;
-        if self.durable.policies.of(who.namespace).filter(is_other).count() >= POLICIES_MAX {
+        let (count, bytes) = self.durable.policies.usage_beside(who.namespace, rule);
+        if count >= POLICIES_MAX || bytes >= POLICIES_COMPILED_BYTES_MAX {
             return Err(Refusal::NamespaceQuota);
         }
         Ok(defined(Definition::Policy(who.namespace, Arc::clone(rule))))
@@ -222,26 +224,49 @@ impl Engine {
     /// Updates queues and routes after a definition has been applied.
     pub(crate) fn follow_definition(&mut self, definition: &Definition) {
         match definition {
-            Definition::Policy(namespace, _) | Definition::PolicyDeleted(namespace, ..) => {
-                self.apply_policies(*namespace);
-            }
+            Definition::Policy(..) | Definition::PolicyDeleted(..) => self.apply_policies(),
             Definition::Exchange(exchange, _) | Definition::Listeners { exchange, .. } => {
                 self.exchange_changed(*exchange);
             }
-            Definition::Label { .. } | Definition::Push(..) | Definition::PushDeleted(..) => {}
+            _ => {}
         }
     }
 
-    fn apply_policies(&mut self, namespace: NamespaceId) {
-        let exchanges = self.durable.exchanges.values().filter(|it| it.namespace == namespace);
+    /// Lets a replay apply a run of policy changes at once. Returns true if the record is such a
+    /// change, and has been stored. Otherwise, the run ends, and the caller applies the record.
+    #[inline]
+    pub fn defer_policy(&mut self, record: &Record<'_>) -> bool {
+        if let Record::Defined(definition) = record
+            && matches!(**definition, Definition::Policy(..) | Definition::PolicyDeleted(..))
+            && self.durable.policies.changed.len() < DEFERRED_MAX
+        {
+            self.durable.define(definition);
+            return true;
+        }
+        if !self.durable.policies.changed.is_empty() {
+            self.apply_policies();
+        }
+        false
+    }
+
+    /// Updates the queues and exchanges that a changed policy matches, or matched before.
+    pub fn apply_policies(&mut self) {
+        let patterns = std::mem::take(&mut self.durable.policies.changed);
+        if patterns.is_empty() {
+            return;
+        }
+        let is_affected = |namespace: NamespaceId, name: &Name| {
+            patterns.iter().any(|(of, pattern)| *of == namespace && pattern.matches(name.as_str()))
+        };
+        let exchanges = self.durable.exchanges.values();
+        let exchanges = exchanges.filter(|it| is_affected(it.namespace, &it.name));
         for id in exchanges.map(|it| it.id).collect::<Vec<_>>() {
             self.durable.name_alternate(id);
         }
         let queues = self.queues.all.values().filter(|queue| {
-            let applied = || {
-                self.durable.policies.apply((namespace, queue.name.as_str()), queue.own_settings())
-            };
-            queue.namespace == namespace && applied().settings != queue.policies
+            let key = (queue.namespace, queue.name.as_str());
+            is_affected(queue.namespace, &queue.name)
+                && self.durable.policies.apply(key, queue.own_settings()).settings != queue.policies
         });
         let changed: Vec<_> =
             queues.map(|queue| (queue.id, queue.own_settings().clone())).collect();

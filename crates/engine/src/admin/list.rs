@@ -181,13 +181,12 @@ impl Engine {
         count: usize,
     ) -> Result<Part<()>, Refusal> {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        let names = self.durable.namespaces.values().map(|space| &space.name);
-        let mut names: Vec<&Name> = names
-            .filter(|name| after.is_none_or(|after| name.as_str() > after))
-            .filter(|name| who.principal.may_enter(name.as_str()))
-            .collect();
-        names.sort_unstable();
+        let start = range_after(after);
         let count = count.clamp(1, LOOKED_AT_MAX);
+        let names = self.durable.namespace_names.range::<str, _>((start, Bound::Unbounded));
+        let names = names.filter(|(_, id)| !self.durable.is_deleted(**id)).map(|(name, _)| name);
+        let mut names: Vec<&Name> =
+            names.filter(|name| who.principal.may_enter(name.as_str())).take(count + 1).collect();
         let is_cut = names.len() > count;
         names.truncate(count);
         let more = names.last().filter(|_| is_cut).map(|name| Name::clone(name));

@@ -1,6 +1,7 @@
-//! Answers the questions that the shards of a cluster ask each other, and copies policies between
-//! them.
+//! Answers the questions that the shards of a cluster ask each other, and copies policies and the
+//! state of namespaces between them.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use crate::id::SessionId;
 use crate::name::Name;
 use crate::record::Record;
 use crate::refusal::Refusal;
-use crate::setting::definition::Definition;
+use crate::setting::definition::{Definition, NamespaceState};
 use crate::setting::rule::PolicyRule;
 use crate::state::topology::Topology;
 
@@ -25,6 +26,24 @@ impl Engine {
     pub fn kind_unchecked(&self, session: SessionId, name: &str) -> Option<ExchangeKind> {
         let id = self.find_exchange(self.session(session).ok()?.namespace, name)?;
         self.durable.exchanges.get(&id).map(|exchange| exchange.spec.kind)
+    }
+
+    /// Returns the state of a namespace, even of a deleted one. This checks no permission.
+    pub fn namespace_state(&self, name: &str) -> Option<&NamespaceState> {
+        self.durable.namespaces.get(self.durable.namespace_names.get(name)?).map(|it| &it.state)
+    }
+
+    /// Returns the record that gives a namespace a state, unless it has that state or is unknown.
+    /// This checks no permission.
+    pub fn namespace_record(&self, name: &str, state: &NamespaceState) -> Option<Record<'static>> {
+        let definition =
+            Definition::Namespace(*self.durable.namespace_names.get(name)?, state.clone());
+        (self.namespace_state(name)? != state).then(|| Record::Defined(Arc::new(definition)))
+    }
+
+    /// Returns true if this shard has stored a definition of format 11.
+    pub fn has_written_format(&self) -> bool {
+        self.durable.has_written_format
     }
 
     /// Returns up to `count` namespaces that follow a name, each with its policies. This checks no
@@ -48,13 +67,13 @@ impl Engine {
         wanted: &[Arc<PolicyRule>],
     ) -> Result<Vec<Record<'static>>, Refusal> {
         let namespace = self.session(session)?.namespace;
-        let present = || self.durable.policies.of(namespace);
-        let set = wanted.iter().filter(|rule| !present().any(|it| it == *rule));
-        let set = set.map(|rule| Definition::Policy(namespace, Arc::clone(rule)));
-        let deleted = present().filter(|rule| {
-            !wanted.iter().any(|it| it.name == rule.name && it.is_operator == rule.is_operator)
-        });
-        let deleted = deleted
+        let present = self.durable.policies.of(namespace);
+        let mut present: BTreeMap<_, _> = present.map(|rule| (rule.key(), rule)).collect();
+        let set: Vec<_> =
+            wanted.iter().filter(|it| present.remove(&it.key()) != Some(*it)).collect();
+        let set = set.into_iter().map(|rule| Definition::Policy(namespace, Arc::clone(rule)));
+        let deleted = present
+            .into_values()
             .map(|rule| Definition::PolicyDeleted(namespace, rule.name.clone(), rule.is_operator));
         Ok(set.chain(deleted).map(|definition| Record::Defined(Arc::new(definition))).collect())
     }

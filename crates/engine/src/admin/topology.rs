@@ -15,6 +15,7 @@ use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::queue::{Queue, QueuePolicies};
 use crate::record::Record;
 use crate::refusal::Refusal;
+use crate::setting::definition::NamespaceState;
 use crate::state::credit::Credit;
 use crate::state::session::check_name;
 use crate::state::topology::{Admission, GIVEN, Topology, is_generated};
@@ -31,6 +32,11 @@ impl Engine {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let namespace = who.namespace;
         who.allow_change(&request, |name| self.is_own((session, namespace), name))?;
+        let adds = !matches!(request, Topology::DeclareNamespace(_) | Topology::Unbind { .. })
+            && !matches!(request, Topology::DeleteQueue { .. } | Topology::DeleteExchange { .. });
+        if adds && self.durable.is_deleted(namespace) {
+            return Err(Refusal::NoSuchNamespace);
+        }
         self.check_shards(namespace, &request)?;
         match request {
             Topology::DeclareNamespace(name) => self.declare_namespace(name),
@@ -75,8 +81,10 @@ impl Engine {
     }
 
     fn declare_namespace<'a>(&mut self, name: &'a str) -> Result<Admission<'a>, Refusal> {
-        if self.durable.namespace_names.contains_key(name) {
-            return Ok(Admission::Done);
+        if let Some(id) = self.durable.namespace_names.get(name) {
+            let again = self.durable.is_deleted(*id).then(NamespaceState::default);
+            let again = again.and_then(|state| self.namespace_record(name, &state));
+            return Ok(again.map_or(Admission::Done, Admission::Log));
         }
         let pending = &mut self.volatile.pending;
         if pending.namespaces.contains_key(name) {
@@ -196,6 +204,7 @@ impl Engine {
 
     /// Replaces a queue's own settings, and applies the matching policies to them.
     pub(crate) fn set_policies(&mut self, id: QueueId, own: &QueuePolicies) -> bool {
+        self.durable.has_written_format |= own.needs_written_format();
         self.queues.edit(id, |queue| {
             let applied = self.durable.policies.apply((queue.namespace, queue.name.as_str()), own);
             queue.set_policies(own.clone(), applied.settings);

@@ -277,6 +277,9 @@ pub struct ExchangeExtras {
     pub hash_header: Option<String>,
     /// The property that it uses instead: `message_id`, `correlation_id` or `timestamp`.
     pub hash_property: Option<String>,
+    /// The declared arguments that have no effect, as a JSON object.
+    #[serde(default)]
+    pub arguments: Option<String>,
 }
 
 impl Exchange {

@@ -1,15 +1,17 @@
 //! The stored form of policies, the AMQP options of exchanges, the labels of bindings, push
-//! subscriptions, and the listeners of exchanges.
+//! subscriptions, the listeners of exchanges, and the state of namespaces.
 //!
 //! Records and snapshots use the same encoding, which `docs/internals/storage-format.md` describes.
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
 use crate::exchange::{ExchangeExtras, Key, Target};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::partition::ShardSet;
-use crate::setting::policy::{Policy, PolicyValue};
+use crate::setting::policy::{Policy, PolicyValue, WRITTEN_FORMAT};
 use crate::setting::push::Push;
 use crate::setting::rule::{ApplyTo, PolicyRule};
 
@@ -20,10 +22,32 @@ const LABEL: u8 = 4;
 const PUSH: u8 = 5;
 const PUSH_DELETED: u8 = 6;
 const LISTENERS: u8 = 7;
+const EXCHANGE_WITH_ARGUMENTS: u8 = 8;
+const NAMESPACE: u8 = 9;
+
+/// Separates the label of a binding from a note, which is stored but never compared.
+pub const LABEL_NOTE: &[u8] = b"\xffnote\xff";
+
+/// Splits a label into the part that identifies it and its [note](LABEL_NOTE).
+pub fn split_label(label: &[u8]) -> (&[u8], Option<&[u8]>) {
+    let at = label.windows(LABEL_NOTE.len()).position(|it| it == LABEL_NOTE);
+    at.map_or((label, None), |at| (&label[..at], Some(&label[at + LABEL_NOTE.len()..])))
+}
+
+/// The state of a namespace, apart from its contents.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
+pub struct NamespaceState {
+    /// A JSON object that only the adapters interpret.
+    pub metadata: Option<String>,
+    /// A deleted namespace is hidden from clients, and keeps its ID until it is declared again.
+    pub is_deleted: bool,
+}
 
 /// A change to one of these definitions.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Definition {
+    /// A namespace has this state.
+    Namespace(NamespaceId, NamespaceState),
     /// A policy was created or replaced.
     Policy(NamespaceId, Arc<PolicyRule>),
     /// The policy with this name was deleted. The flag is set for an operator policy.
@@ -60,14 +84,27 @@ impl Definition {
         matches!(self, Self::Push(..) | Self::PushDeleted(..))
     }
 
-    /// Returns true if it is about the listeners of an exchange.
-    pub fn is_listeners(&self) -> bool {
-        matches!(self, Self::Listeners { .. })
+    /// Returns the lowest storage format that can hold it.
+    pub fn format(&self) -> u32 {
+        match self {
+            Self::Namespace(..) => WRITTEN_FORMAT,
+            Self::Exchange(_, extras) if extras.arguments.is_some() => WRITTEN_FORMAT,
+            Self::Label { label, .. } if split_label(label).1.is_some() => WRITTEN_FORMAT,
+            Self::Listeners { .. } => 10,
+            Self::Push(..) | Self::PushDeleted(..) => 9,
+            _ => 7,
+        }
     }
 
     /// Appends the stored form.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
+            Self::Namespace(namespace, state) => {
+                out.push(NAMESPACE);
+                put_u32(out, namespace.0);
+                out.push(state.is_deleted.into());
+                put_bytes(out, state.metadata.as_deref().unwrap_or_default().as_bytes());
+            }
             Self::Policy(namespace, rule) => {
                 out.push(POLICY);
                 put_u32(out, namespace.0);
@@ -80,7 +117,7 @@ impl Definition {
                 out.push((*is_operator).into());
             }
             Self::Exchange(id, extras) => {
-                out.push(EXCHANGE);
+                out.push(extras.arguments.as_ref().map_or(EXCHANGE, |_| EXCHANGE_WITH_ARGUMENTS));
                 put_u32(out, id.0);
                 out.push(extras.durable.is_some().into());
                 out.extend(extras.durable.map(u8::from));
@@ -88,6 +125,7 @@ impl Definition {
                 put_optional(out, extras.alternate.as_ref().map(Name::as_str));
                 put_optional(out, extras.hash_header.as_deref());
                 put_optional(out, extras.hash_property.as_deref());
+                extras.arguments.iter().for_each(|it| put_bytes(out, it.as_bytes()));
             }
             Self::Label { binding: (target, exchange, key), label, is_added } => {
                 let (Target::Queue(QueueId(id)) | Target::Exchange(ExchangeId(id))) = *target;
@@ -131,16 +169,26 @@ impl Definition {
             POLICY_DELETED => {
                 Self::PolicyDeleted(NamespaceId(input.u32()?), take_text(input)?, take_flag(input)?)
             }
-            EXCHANGE => {
+            NAMESPACE => {
+                let (id, is_deleted) = (NamespaceId(input.u32()?), take_flag(input)?);
+                let metadata = Some(take_text(input)?).filter(|it| !it.is_empty());
+                Self::Namespace(id, NamespaceState { metadata, is_deleted })
+            }
+            kind @ (EXCHANGE | EXCHANGE_WITH_ARGUMENTS) => {
                 let id = ExchangeId(input.u32()?);
                 let durable = take_flag(input)?.then(|| take_flag(input)).transpose()?;
                 let is_delayed = take_flag(input)?;
                 let alternate = take_optional(input)?.map(|it| Name::new(it.as_bytes()));
                 let alternate =
                     alternate.transpose().map_err(|_| input.bad("invalid alternate exchange"))?;
-                let (hash_header, hash_property) = (take_optional(input)?, take_optional(input)?);
-                let extras =
-                    ExchangeExtras { durable, is_delayed, alternate, hash_header, hash_property };
+                let extras = ExchangeExtras {
+                    durable,
+                    is_delayed,
+                    alternate,
+                    hash_header: take_optional(input)?,
+                    hash_property: take_optional(input)?,
+                    arguments: (kind != EXCHANGE).then(|| take_text(input)).transpose()?,
+                };
                 Self::Exchange(id, extras)
             }
             LABEL => {

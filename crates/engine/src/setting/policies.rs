@@ -109,6 +109,13 @@ pub struct QueuePolicies {
     pub amqp_overflow: AmqpOverflow,
     /// How long an AMQP consumer may leave a message unacked. The default is 12 hours.
     pub consumer_timeout_ms: Option<u64>,
+    /// The AMQP arguments of the declaration as a JSON object, if the settings do not reproduce
+    /// them.
+    #[serde(default)]
+    pub arguments: Option<Arc<str>>,
+    /// The settings that were explicitly set to their defaults, as one bit per tag.
+    #[serde(default)]
+    pub(crate) explicit: u64,
 }
 
 impl From<QueueOptions> for QueuePolicies {
@@ -134,6 +141,8 @@ impl From<QueueOptions> for QueuePolicies {
             queue_type: QueueType::Native,
             amqp_overflow: AmqpOverflow::Unset,
             consumer_timeout_ms: None,
+            arguments: None,
+            explicit: 0,
         }
     }
 }
@@ -173,6 +182,20 @@ impl QueuePolicies {
     #[inline]
     pub fn follows_rabbitmq(&self) -> bool {
         self.queue_type != QueueType::Native
+    }
+
+    /// Returns true for a quorum queue that has the limit of 20 redeliveries without having
+    /// declared it, as in `RabbitMQ` 4. A policy's `delivery-limit` replaces such a limit.
+    pub fn has_default_delivery_limit(&self) -> bool {
+        self.queue_type == QueueType::Quorum
+            && self.max_attempts == Some(21)
+            && self.arguments.as_ref().is_some_and(|it| !it.contains("\"x-delivery-limit\""))
+    }
+
+    /// Returns the values alone, without the record of how they were declared.
+    #[must_use]
+    pub fn values_only(&self) -> Self {
+        Self { arguments: None, explicit: 0, ..self.clone() }
     }
 
     /// Returns true if the queue stores the size of each body instead of the whole message's.

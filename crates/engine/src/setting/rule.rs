@@ -1,28 +1,25 @@
 //! Policies: settings that apply to all queues and exchanges whose names match a pattern.
 
 use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use fancy_regex::{Regex, RegexBuilder};
-
-use crate::limits::POLICY_PATTERN_BYTES_MAX;
+use crate::internal;
+use crate::limits::{POLICY_COMPILED_BYTES_MAX, POLICY_PATTERN_BYTES_MAX};
 use crate::name::{Name, NamespaceId};
+use crate::setting::name_pattern::NamePattern;
 use crate::setting::options::Overflow;
 use crate::setting::policies::{AmqpOverflow, QueuePolicies, QueueType};
-use crate::setting::policy::{Policy, PolicyValue};
+use crate::setting::policy::{DECLARED_ONLY, Policy, PolicyValue};
 
-/// These settings are fixed when a queue is declared.
-const DECLARED_ONLY: [&str; 5] =
-    ["durable", "exclusive", "auto_delete", "queue_type", "max_priority"];
 /// If several sources set one of these, the lowest value applies.
 const LIMITS: [&str; 6] =
     ["max_length", "max_bytes", "max_message_bytes", "message_ttl", "expires", "max_attempts"];
-/// A name that takes more backtracking steps than this does not match.
-const BACKTRACKS_MAX: usize = 10_000;
+/// The queue of a session depends on its other settings, so it takes only these.
+const SESSION_LIMITS: [&str; 4] = ["max_length", "max_bytes", "max_message_bytes", "message_ttl"];
 /// The end of the name of a default dead-letter queue.
 pub(crate) const DEAD_SUFFIX: &str = "/dead";
-const COMPILED_BYTES_MAX: usize = 1 << 20;
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
 
 /// The objects that a policy applies to. The numbers are part of the storage format.
@@ -123,8 +120,21 @@ impl PolicyRule {
 
     /// Returns a function that tells whether the pattern matches a name.
     pub(crate) fn matcher(&self) -> impl Fn(&str) -> bool + use<> {
-        let regex = compile(&self.pattern).ok();
-        move |name| is_match(regex.as_ref(), name)
+        let pattern = compile(&self.pattern).unwrap_or_default();
+        move |name| pattern.matches(name)
+    }
+
+    fn has_delivery_limit(&self) -> bool {
+        self.rabbitmq_definition.as_ref().is_some_and(|it| it.contains("\"delivery-limit\""))
+    }
+
+    /// Identifies a policy within its namespace.
+    pub(crate) fn key(&self) -> (bool, &str) {
+        (self.is_operator, &self.name)
+    }
+
+    fn rank(&self) -> (bool, Reverse<i32>, &str) {
+        (self.is_operator, Reverse(self.priority), &self.name)
     }
 
     /// Returns true if a policy may contain this setting.
@@ -159,19 +169,20 @@ impl PolicyRule {
     }
 }
 
-fn compile(pattern: &str) -> Result<Regex, String> {
+fn compile(pattern: &str) -> Result<NamePattern, String> {
     if pattern.len() > POLICY_PATTERN_BYTES_MAX {
         return Err(format!("the pattern is longer than {POLICY_PATTERN_BYTES_MAX} bytes"));
     }
-    let mut builder = RegexBuilder::new(pattern);
-    builder.backtrack_limit(BACKTRACKS_MAX).delegate_size_limit(COMPILED_BYTES_MAX);
-    builder
-        .build()
-        .map_err(|error| format!("the pattern is not a valid regular expression: {error}"))
+    NamePattern::new(pattern, POLICY_COMPILED_BYTES_MAX)
 }
 
-fn is_match(regex: Option<&Regex>, name: &str) -> bool {
-    regex.is_some_and(|regex| regex.is_match(name).unwrap_or(false))
+/// Returns true if an operator policy can give a setting to the queue with this name.
+fn reaches(setting: &Policy, name: &str, own: &QueuePolicies) -> bool {
+    if name.starts_with(internal::SESSION) || name.starts_with("$session.") {
+        return SESSION_LIMITS.contains(&setting.name);
+    }
+    // Each dead-letter queue would get one of its own, and expired messages would move forever.
+    setting.name != "max_attempts" || own.follows_rabbitmq() || !name.ends_with(DEAD_SUFFIX)
 }
 
 /// The settings of a queue after its policies have been applied.
@@ -190,9 +201,13 @@ pub struct AppliedPolicies {
 }
 
 impl AppliedPolicies {
-    fn add(&mut self, own: &QueuePolicies, rule: &Arc<PolicyRule>) {
+    fn add(&mut self, name: &str, own: &QueuePolicies, rule: &Arc<PolicyRule>) {
+        if !rule.is_operator && rule.has_delivery_limit() && own.has_default_delivery_limit() {
+            self.settings.options.max_attempts = None;
+        }
         let mut changes: Vec<_> =
             rule.settings.iter().filter(|it| self.takes(own, rule, it)).collect();
+        changes.retain(|(setting, _)| !rule.is_operator || reaches(setting, name, own));
         // A setting that depends on another one comes later in the table.
         let place = |setting| super::policy::POLICIES.iter().position(|it| it == setting);
         changes.sort_by_key(|(setting, _)| place(*setting));
@@ -218,9 +233,7 @@ impl AppliedPolicies {
         rule: &PolicyRule,
         (setting, value): &(&Policy, PolicyValue),
     ) -> bool {
-        let has_limit = |definition: &String| definition.contains("\"delivery-limit\"");
-        let is_for_quorum = setting.name == "max_attempts"
-            && rule.rabbitmq_definition.as_ref().is_some_and(has_limit);
+        let is_for_quorum = setting.name == "max_attempts" && rule.has_delivery_limit();
         match (setting.get(&self.settings), value) {
             _ if is_for_quorum && own.queue_type != QueueType::Quorum => false,
             (Some(PolicyValue::Number(now)), PolicyValue::Number(new))
@@ -229,8 +242,8 @@ impl AppliedPolicies {
                 *new < now
             }
             _ if rule.is_operator => true,
-            _ if setting.name == "overflow" => !chose_overflow(own),
-            (now, _) => now == setting.usual(),
+            _ if matches!(setting.name, "overflow" | "amqp_overflow") => !chose_overflow(own),
+            _ => setting.declared(&self.settings).is_none(),
         }
     }
 }
@@ -239,61 +252,91 @@ fn has_capacity(settings: &QueuePolicies) -> bool {
     settings.max_length.is_some() || settings.max_bytes.is_some()
 }
 
-/// Returns true unless a queue has the default overflow behavior of its type.
+/// Returns true unless a queue leaves its overflow behavior to the default of its type.
 fn chose_overflow(own: &QueuePolicies) -> bool {
     let drops = own.follows_rabbitmq() && has_capacity(own);
     own.amqp_overflow != AmqpOverflow::Unset
+        || Policy::find("overflow").is_some_and(|it| it.is_explicit_default(own))
         || own.overflow != if drops { Overflow::DropOldest } else { Overflow::Reject }
 }
 
 #[derive(Debug)]
 struct Compiled {
     rule: Arc<PolicyRule>,
-    /// `None` if the pattern is invalid, in which case the policy matches nothing.
-    regex: Option<Regex>,
+    pattern: Arc<NamePattern>,
 }
 
-/// All policies, by namespace, and then by whether they are operator policies and by name.
+/// All policies.
 #[derive(Debug, Default)]
-pub(crate) struct PolicyRules(BTreeMap<NamespaceId, BTreeMap<(bool, String), Compiled>>);
+pub(crate) struct PolicyRules {
+    /// The policies of each namespace, by [rank](PolicyRule::rank).
+    ranked: BTreeMap<NamespaceId, Vec<Compiled>>,
+    /// The patterns that were added or removed since policies were last applied.
+    pub(crate) changed: Vec<(NamespaceId, Arc<NamePattern>)>,
+}
 
 impl PolicyRules {
     pub(crate) fn set(&mut self, namespace: NamespaceId, rule: &Arc<PolicyRule>) {
-        let compiled = Compiled { rule: Arc::clone(rule), regex: compile(&rule.pattern).ok() };
-        self.0
-            .entry(namespace)
-            .or_default()
-            .insert((rule.is_operator, rule.name.clone()), compiled);
+        self.delete(namespace, &rule.name, rule.is_operator);
+        // A stored policy keeps its effect, even if it exceeds the limit for new ones.
+        let pattern = Arc::new(NamePattern::new(&rule.pattern, usize::MAX).unwrap_or_default());
+        self.changed.push((namespace, Arc::clone(&pattern)));
+        let rules = self.ranked.entry(namespace).or_default();
+        let at = rules.partition_point(|it| it.rule.rank() < rule.rank());
+        rules.insert(at, Compiled { rule: Arc::clone(rule), pattern });
     }
 
     pub(crate) fn delete(&mut self, namespace: NamespaceId, name: &str, is_operator: bool) -> bool {
-        let rules = self.0.get_mut(&namespace);
-        rules.is_some_and(|rules| rules.remove(&(is_operator, name.to_owned())).is_some())
+        let Some(rules) = self.ranked.get_mut(&namespace) else { return false };
+        let at = rules.iter().position(|it| it.rule.key() == (is_operator, name));
+        self.changed.extend(at.map(|at| (namespace, rules.remove(at).pattern)));
+        at.is_some()
     }
 
+    fn ranked(&self, namespace: NamespaceId) -> &[Compiled] {
+        self.ranked.get(&namespace).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the policies of a namespace by name, and then its operator policies.
     pub(crate) fn of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<PolicyRule>> {
-        self.0.get(&namespace).into_iter().flat_map(BTreeMap::values).map(|it| &it.rule)
+        let mut rules: Vec<_> = self.ranked(namespace).iter().map(|it| &it.rule).collect();
+        rules.sort_by_key(|rule| rule.key());
+        rules.into_iter()
     }
 
-    /// Returns the policy for a queue of a type, or for an exchange if `queue` is `None`. The
-    /// queues that the broker names with a `$` have no policies.
+    /// Returns the number and the compiled size of the policies that share a quota with `rule`.
+    /// Operator policies have their own, so that a tenant cannot crowd them out.
+    pub(crate) fn usage_beside(&self, namespace: NamespaceId, rule: &PolicyRule) -> (usize, usize) {
+        let all = self.ranked(namespace).iter();
+        all.filter(|it| it.rule.is_operator == rule.is_operator && it.rule.name != rule.name)
+            .fold((0, 0), |(count, bytes), it| (count + 1, bytes + it.pattern.bytes))
+    }
+
+    /// Returns the policy for a queue of a type, or for an exchange if `queue` is `None`.
     pub(crate) fn find(
         &self,
         (namespace, name): (NamespaceId, &str),
         queue: Option<QueueType>,
         is_operator: bool,
     ) -> Option<&Arc<PolicyRule>> {
-        let rules = self.0.get(&namespace).filter(|_| !name.starts_with('$'))?;
-        // A policy for a queue must not expire or drop that queue's dead letters.
-        let source = name.strip_suffix(DEAD_SUFFIX).filter(|_| queue == Some(QueueType::Native));
-        let matching = rules.values().filter(|Compiled { rule, regex }| {
-            let matches = |name: &str| is_match(regex.as_ref(), name);
-            rule.is_operator == is_operator
-                && rule.apply_to.includes(queue)
-                && matches(name)
-                && !source.is_some_and(matches)
+        let all = self.ranked(namespace);
+        let (ordinary, operator) = all.split_at(all.partition_point(|it| !it.rule.is_operator));
+        let (rules, source) = match is_operator {
+            true if internal::holds_records(name) || name.starts_with(internal::DELAYED) => {
+                return None;
+            }
+            true => (operator, None),
+            false if name.starts_with('$') => return None,
+            // A policy for a queue must not expire or drop that queue's dead letters.
+            false => (ordinary, name.strip_suffix(DEAD_SUFFIX)),
+        };
+        let source = source.filter(|_| queue == Some(QueueType::Native));
+        let found = rules.iter().find(|Compiled { rule, pattern }| {
+            rule.apply_to.includes(queue)
+                && pattern.matches(name)
+                && !source.is_some_and(|source| pattern.matches(source))
         });
-        matching.map(|it| &it.rule).min_by_key(|rule| std::cmp::Reverse(rule.priority))
+        found.map(|it| &it.rule)
     }
 
     /// Returns the alternates of all policies that match an exchange, whatever their priority.
@@ -302,9 +345,8 @@ impl PolicyRules {
         namespace: NamespaceId,
         name: &str,
     ) -> impl Iterator<Item = &str> {
-        let all = self.0.get(&namespace).into_iter().flat_map(BTreeMap::values);
-        all.filter_map(move |Compiled { rule, regex }| {
-            rule.effective_alternate().filter(|_| is_match(regex.as_ref(), name))
+        self.ranked(namespace).iter().filter_map(move |Compiled { rule, pattern }| {
+            rule.effective_alternate().filter(|_| pattern.matches(name))
         })
     }
 
@@ -316,7 +358,7 @@ impl PolicyRules {
         let (settings, sources) = (own.clone(), BTreeMap::new());
         let mut applied = AppliedPolicies { settings, policy, operator_policy, sources };
         for rule in rules.iter().flatten() {
-            applied.add(own, rule);
+            applied.add(queue.1, own, rule);
         }
         let is_unset = !chose_overflow(own) && !applied.sources.contains_key("overflow");
         if own.follows_rabbitmq() && is_unset && has_capacity(&applied.settings) {

@@ -116,6 +116,7 @@ pub(super) fn take(
             return Err(input.bad("invalid definition"));
         }
     }
+    durable.policies.changed.clear();
     for id in durable.exchanges.keys().copied().collect::<Vec<_>>() {
         durable.name_alternate(id);
     }

@@ -3,16 +3,21 @@
 use std::sync::Arc;
 
 use crate::exchange::ExchangeExtras;
-use crate::name::{ExchangeId, Name};
+use crate::name::{ExchangeId, Name, NamespaceId};
 use crate::partition::ShardSet;
-use crate::setting::definition::Definition;
+use crate::setting::definition::{Definition, NamespaceState};
+use crate::setting::policy::WRITTEN_FORMAT;
 use crate::state::durable::DurableState;
 
 impl DurableState {
     /// Stores a definition, and returns true if its object exists. After a change of policies, the
     /// caller has to apply them again.
     pub(crate) fn define(&mut self, definition: &Definition) -> bool {
+        self.has_written_format |= definition.format() == WRITTEN_FORMAT;
         match definition {
+            Definition::Namespace(id, state) => {
+                self.namespaces.get_mut(id).map(|it| it.state = state.clone()).is_some()
+            }
             Definition::Policy(namespace, rule) => {
                 let exists = self.namespaces.contains_key(namespace);
                 if exists {
@@ -54,6 +59,10 @@ impl DurableState {
         }
     }
 
+    pub(crate) fn is_deleted(&self, namespace: NamespaceId) -> bool {
+        self.namespaces.get(&namespace).is_some_and(|it| it.state.is_deleted)
+    }
+
     /// Updates the alternate exchange that an exchange has by its extras or by a policy.
     pub(crate) fn name_alternate(&mut self, id: ExchangeId) {
         let Some(exchange) = self.exchanges.get_mut(&id) else { return };
@@ -92,6 +101,8 @@ impl DurableState {
         let listeners = self.exchanges.values().filter(|it| !it.listeners.is_empty()).map(|it| {
             Definition::Listeners { exchange: it.id, shards: it.listeners, are_added: true }
         });
-        policies.chain(exchanges).chain(labels).chain(pushes).chain(listeners)
+        let states = self.namespaces.iter().filter(|(_, it)| it.state != NamespaceState::default());
+        let states = states.map(|(id, it)| Definition::Namespace(*id, it.state.clone()));
+        policies.chain(exchanges).chain(labels).chain(pushes).chain(listeners).chain(states)
     }
 }

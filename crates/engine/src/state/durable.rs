@@ -13,6 +13,7 @@ use crate::exchange::{Exchange, Target, bindable};
 use crate::id::WorkerId;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::record::Record;
+use crate::setting::definition::NamespaceState;
 use crate::setting::push::Push;
 use crate::setting::rule::PolicyRules;
 use crate::state::dedup::UsedKeys;
@@ -25,6 +26,7 @@ use std::hash::{Hash, Hasher};
 #[derive(Debug)]
 pub(crate) struct Namespace {
     pub(crate) name: Name,
+    pub(crate) state: NamespaceState,
     pub(crate) exchanges: BTreeMap<Name, ExchangeId>,
     pub(crate) queues: BTreeMap<Name, QueueId>,
 }
@@ -58,6 +60,8 @@ pub(crate) struct DurableState {
     pub(crate) schedules: BTreeMap<(NamespaceId, Name), Schedule>,
     pub(crate) pushes: BTreeMap<(NamespaceId, Name), Push>,
     pub(crate) last_seq: u64,
+    /// Whether a definition of format 11 was applied or restored. This is not hashed.
+    pub(crate) has_written_format: bool,
 }
 
 impl Default for DurableState {
@@ -88,13 +92,15 @@ impl Default for DurableState {
             schedules: BTreeMap::new(),
             pushes: BTreeMap::new(),
             last_seq: 0,
+            has_written_format: false,
         }
     }
 }
 
 impl Namespace {
     pub(crate) fn new(name: Name) -> Self {
-        Self { name, exchanges: BTreeMap::new(), queues: BTreeMap::new() }
+        let state = NamespaceState::default();
+        Self { name, state, exchanges: BTreeMap::new(), queues: BTreeMap::new() }
     }
 }
 

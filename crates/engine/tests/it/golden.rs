@@ -328,7 +328,7 @@ fn shown(record: &Record<'_>) -> String {
             let cause = cause.map_or("", ReturnCause::as_str);
             format!("Returned {} {cause}: {}", queue.0, attempts.join(" "))
         }
-        other => format!("{other:?}"),
+        other => format!("{other:?}").replace(", arguments: None, explicit: 0", ""),
     }
 }
 

@@ -140,13 +140,10 @@ impl Form {
             }
             // An older release would ignore the MQTT state in these queues.
             Record::QueueDeclared { name, policies, .. } if is_internal(name.as_str()) => {
-                (if policies.is_old() { 2 } else { 3 }, 7)
+                (if policies.is_old() { 2 } else { 3 }, policies.folder_version().max(7))
             }
-            Record::Defined(definition) if definition.is_push() => (VERSION, 9),
-            Record::Defined(definition) if definition.is_listeners() => (VERSION, 10),
-            Record::QueueRenamed { .. } | Record::KeyUsed { .. } | Record::Defined(_) => {
-                (VERSION, 7)
-            }
+            Record::Defined(definition) => (VERSION, definition.format()),
+            Record::QueueRenamed { .. } | Record::KeyUsed { .. } => (VERSION, 7),
             Record::QueueDeclared { policies, .. } if policies.is_old() => (2, 2),
             Record::QueueDeclared { policies, .. } => (3, policies.folder_version()),
             Record::QueueChanged { policies, .. } => (VERSION, policies.folder_version().max(4)),

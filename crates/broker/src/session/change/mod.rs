@@ -13,7 +13,7 @@ pub(crate) mod routed;
 use super::Session;
 use courant_engine::{
     Admission, BindTo, Effects, Engine, ExchangeKind, ExchangeOptions, QueueOptions, QueuePolicies,
-    Record, Refusal, Topology,
+    Record, Refusal, Topology, WRITTEN_FORMAT,
 };
 use courant_storage::{Purpose, Ticket, Urgency};
 
@@ -33,6 +33,18 @@ impl Session {
         self.change_one(request).await
     }
 
+    /// Checks that all members of a cluster can store the definition of `name` as it was written.
+    /// If they cannot, this logs a warning, and the caller stores only what has always been stored.
+    pub(crate) fn check_written_format(&self, name: &str) -> Result<(), String> {
+        let Some(check) = self.shard.pushes.format_check.get() else { return Ok(()) };
+        if self.shard.lock().engine.has_written_format() {
+            return Ok(());
+        }
+        check(WRITTEN_FORMAT).inspect_err(|cause| {
+            tracing::warn!(name, cause, "cannot store every detail of a definition");
+        })
+    }
+
     /// Makes a change on this shard only.
     pub(crate) async fn change_one(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
         let ticket = loop {
@@ -49,6 +61,16 @@ impl Session {
 
     /// Atomically admits a change and writes its record. Returns the ticket to wait for.
     fn begin_change(&mut self, request: Topology<'_>) -> Result<Option<Ticket>, Refusal> {
+        let values;
+        let mut request = request;
+        if let Topology::DeclareQueueWith(name, settings) | Topology::ChangeQueue(name, settings) =
+            &mut request
+            && settings.needs_written_format()
+            && self.check_written_format(name).is_err()
+        {
+            values = settings.values_only();
+            *settings = &values;
+        }
         let Self { shard, id, outbox, touched, .. } = self;
         shard.update_with(touched, |state| {
             shard.flush_settles(state);

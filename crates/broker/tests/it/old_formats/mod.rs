@@ -3,6 +3,7 @@
 //! `2a4f856` was written by that commit and has every kind of record that it writes. What came
 //! later is in the others, and all together have all that can be written.
 
+mod as_written;
 mod definitions;
 mod listeners;
 mod memory;
@@ -31,7 +32,9 @@ const BULK: usize = 4_200;
 const LEFT: usize = 10;
 
 /// What is in some fixture, beside every kind: a kind with a field, or with a field of this value.
-const FACTS: [&str; 34] = [
+const FACTS: [&str; 36] = [
+    "defined changed-namespace",
+    "defined deleted-namespace",
     "defined listeners",
     "defined removed-listeners",
     "defined push",
@@ -285,6 +288,7 @@ async fn written() -> BTreeMap<String, Vec<u8>> {
     definitions::write(&broker, "early").await;
     pushes::write(&broker, "early").await;
     listeners::write(&broker, "early").await;
+    as_written::write(&broker, "early").await;
     for _ in 0..2 {
         assert!(tokio::task::block_in_place(|| keep_up(&broker)));
     }
@@ -299,6 +303,7 @@ async fn written() -> BTreeMap<String, Vec<u8>> {
     definitions::write(&broker, "late").await;
     pushes::write(&broker, "late").await;
     listeners::write(&broker, "late").await;
+    as_written::write(&broker, "late").await;
     // Without a close: the next opening says so in a record.
     disk.kill();
     drop(broker);
@@ -372,6 +377,10 @@ async fn check(files: BTreeMap<String, Vec<u8>>) -> BTreeSet<String> {
     if facts.contains("defined listeners") {
         listeners::check(&broker, "early");
         listeners::check(&broker, "late");
+    }
+    if facts.contains("defined changed-namespace") {
+        as_written::check(&broker, "early");
+        as_written::check(&broker, "late");
     }
     if facts.contains("rewound") {
         memory::check(&broker, "early").await;

@@ -115,3 +115,24 @@ async fn a_failed_request_is_completed_by_a_repeat_or_in_the_background() {
     assert!(brokers.iter().all(|broker| session_in(broker, "abandoned").is_ok()));
     close(&brokers).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_metadata_and_the_deletion_of_a_namespace_reach_every_shard() {
+    let brokers = courant::testing::shards(SHARDS);
+    let all_have = |expected: Result<Option<String>, Refusal>| {
+        for broker in &brokers {
+            let found = session_in(broker, "shop").map(|mut it| it.session().namespace_metadata());
+            assert_eq!(found, expected);
+        }
+    };
+    let mut admin = session_in(&brokers[1], "/").unwrap();
+    admin.session().declare_namespace_with("shop", |_| Some("{}".to_owned())).await.unwrap();
+    all_have(Ok(Some("{}".to_owned())));
+    let mut shop = session_in(&brokers[2], "shop").unwrap();
+    shop.session().delete_namespace().await.unwrap();
+    all_have(Err(Refusal::NoSuchNamespace));
+    assert!(shop.declare_queue("q", QueueOptions::default()).await.is_err());
+    admin.session().admin(AdminRequest::DeclareNamespace("shop")).await.unwrap();
+    all_have(Ok(None));
+    close(&brokers).await;
+}

@@ -5,7 +5,7 @@
 
 mod table;
 
-use crate::limits::PRIORITY_DEFAULT_MAX;
+use crate::limits::{ARGUMENTS_BYTES_MAX, PRIORITY_DEFAULT_MAX};
 use crate::setting::policies::{Backoff, QueuePolicies, weights_in};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -85,6 +85,15 @@ const LAST_OF_VERSION_4: u8 = 17;
 const LAST_OF_VERSION_5: u8 = 18;
 /// The last tag of format 6.
 const LAST_OF_VERSION_6: u8 = 25;
+/// These two tags are not settings. They record how the settings were declared.
+const EXPLICIT: u8 = 254;
+const ARGUMENTS: u8 = 255;
+/// The storage format that keeps definitions as they were written.
+pub const WRITTEN_FORMAT: u32 = 11;
+
+/// These settings are fixed when a queue is declared.
+pub(crate) const DECLARED_ONLY: [&str; 5] =
+    ["durable", "exclusive", "auto_delete", "queue_type", "max_priority"];
 
 /// Records always contain this setting, because its default may change.
 const VISIBILITY: u8 = 1;
@@ -108,7 +117,18 @@ impl Policy {
         self.get(&QueuePolicies::default())
     }
 
-    /// Resets this setting to its default.
+    /// Returns the value if it differs from the default or was given to [`Self::set`]. A policy
+    /// does not replace such a value.
+    pub fn declared(&self, policies: &QueuePolicies) -> Option<PolicyValue> {
+        let value = self.get(policies);
+        if self.is_explicit_default(policies) || value != self.usual() { value } else { None }
+    }
+
+    pub(crate) fn is_explicit_default(&self, policies: &QueuePolicies) -> bool {
+        policies.explicit & (1 << self.tag) != 0
+    }
+
+    /// Resets this setting to its default, which a policy can replace.
     pub fn reset(&self, policies: &mut QueuePolicies) {
         // The type comes first, because the ranges of other settings depend on it.
         let mut others = QueuePolicies::default();
@@ -121,6 +141,8 @@ impl Policy {
                 let _ = policy.set(&mut others, value);
             }
         }
+        others.explicit = policies.explicit & !(1 << self.tag);
+        others.arguments = policies.arguments.take();
         *policies = others;
     }
 
@@ -164,6 +186,10 @@ impl Policy {
             | (Access::Text(..), PolicyValue::Number(_)) => return Err(BadValue::Form),
             _ => return Err(BadValue::Range),
         }
+        // The default of `amqp_overflow` means that nothing was declared.
+        let counts = !DECLARED_ONLY.contains(&self.name) && self.name != "amqp_overflow";
+        policies.explicit &= !(1 << self.tag);
+        policies.explicit |= u64::from(counts && self.get(policies) == self.usual()) << self.tag;
         Ok(())
     }
 
@@ -221,7 +247,9 @@ impl QueuePolicies {
             let value = policy.get(self);
             value.is_none_or(|value| policy.set(&mut self.clone(), value).is_ok())
         };
-        POLICIES.iter().all(is_taken) && self.contradiction().is_none()
+        self.arguments.as_ref().is_none_or(|it| it.len() <= ARGUMENTS_BYTES_MAX)
+            && POLICIES.iter().all(is_taken)
+            && self.contradiction().is_none()
     }
 
     /// Returns a sentence that describes the first conflict between settings and how to fix it.
@@ -267,6 +295,11 @@ impl QueuePolicies {
         POLICIES.iter().filter_map(chosen)
     }
 
+    /// Like [`Self::chosen`], but includes the settings that were explicitly set to their defaults.
+    pub fn declared(&self) -> impl Iterator<Item = (&'static Policy, PolicyValue)> {
+        POLICIES.iter().filter_map(|setting| Some((setting, setting.declared(self)?)))
+    }
+
     /// Returns the first setting in which this declaration differs from an existing queue. The
     /// settings that come from AMQP count only if the declaration names them.
     pub fn differing(&self, other: &Self) -> Option<&'static str> {
@@ -281,11 +314,19 @@ impl QueuePolicies {
     /// Returns a durable queue's settings as records store them: tags and values, in ascending
     /// order of tag.
     pub fn tags(&self) -> impl Iterator<Item = (u8, PolicyValue)> {
-        POLICIES.iter().filter(|policy| policy.tag != 0).filter_map(|policy| {
+        let settings = POLICIES.iter().filter(|policy| policy.tag != 0).filter_map(|policy| {
             let value = policy.get(self)?;
             let is_there = policy.tag == VISIBILITY || policy.usual().as_ref() != Some(&value);
             is_there.then_some((policy.tag, value))
-        })
+        });
+        settings
+            .chain((self.explicit != 0).then_some((EXPLICIT, PolicyValue::Number(self.explicit))))
+            .chain(self.arguments.clone().map(|text| (ARGUMENTS, PolicyValue::Text(text))))
+    }
+
+    /// Returns true if storing the settings needs format 11.
+    pub fn needs_written_format(&self) -> bool {
+        self.durable && (self.explicit != 0 || self.arguments.is_some())
     }
 
     /// Returns true if all settings fit the original record layout, which has tags 1 to 9.
@@ -296,6 +337,7 @@ impl QueuePolicies {
     /// Returns the lowest data directory format that can store these settings.
     pub fn folder_version(&self) -> u32 {
         match self.tags().last() {
+            _ if self.needs_written_format() => WRITTEN_FORMAT,
             _ if self.max_priority > PRIORITY_DEFAULT_MAX => 7,
             Some((tag, _)) if tag > LAST_OF_VERSION_6 => 7,
             Some((tag, _)) if tag > LAST_OF_VERSION_5 => 6,
@@ -341,14 +383,11 @@ impl QueuePolicies {
         while let Some((tag, rest)) = bytes.split_first() {
             let (len, rest) = rest.split_first_chunk()?;
             let (value, rest) = rest.split_at_checked(usize::from(u16::from_le_bytes(*len)))?;
-            let policy = POLICIES.iter().find(|policy| policy.tag == *tag)?;
-            tags.push(match policy.access {
-                Access::Number(..) => {
-                    (*tag, PolicyValue::Number(u64::from_le_bytes(value.try_into().ok()?)))
-                }
-                Access::Text(..) => {
-                    (*tag, PolicyValue::Text(std::str::from_utf8(value).ok()?.into()))
-                }
+            let is_text = |it: &Policy| it.tag == *tag && it.form == PolicyForm::Text;
+            tags.push(if *tag == ARGUMENTS || POLICIES.iter().any(is_text) {
+                (*tag, PolicyValue::Text(std::str::from_utf8(value).ok()?.into()))
+            } else {
+                (*tag, PolicyValue::Number(u64::from_le_bytes(value.try_into().ok()?)))
             });
             bytes = rest;
         }
@@ -368,13 +407,15 @@ impl QueuePolicies {
                 return None;
             }
             last = tag;
-            let policy = POLICIES.iter().find(|policy| policy.tag == tag)?;
-            match (policy.access, value.clone()) {
-                (Access::Number(_, set), PolicyValue::Number(number)) => set(&mut policies, number),
-                (Access::Text(_, set), PolicyValue::Text(text)) => set(&mut policies, text),
+            let setting = POLICIES.iter().find(|setting| setting.tag == tag);
+            match (setting.map(|it| it.access), value.clone()) {
+                (Some(Access::Number(_, set)), PolicyValue::Number(it)) => set(&mut policies, it),
+                (Some(Access::Text(_, set)), PolicyValue::Text(it)) => set(&mut policies, it),
+                (_, PolicyValue::Number(bits)) if tag == EXPLICIT => policies.explicit = bits,
+                (_, PolicyValue::Text(text)) if tag == ARGUMENTS => policies.arguments = Some(text),
                 _ => return None,
             }
-            if policy.get(&policies) != Some(value) {
+            if setting.is_some_and(|it| it.get(&policies) != Some(value)) {
                 return None;
             }
         }

@@ -1,0 +1,98 @@
+//! Compiles the regular expressions of policies within a memory limit.
+//!
+//! The library limits the size of each automaton, but an expression with lookarounds or
+//! backreferences has many. The size of a pattern is therefore estimated as the number of automata
+//! that it can have, times the lowest limit at which it compiles.
+
+use fancy_regex::{Assertion, Expr, Regex, RegexBuilder};
+
+/// A name that takes more backtracking steps than this does not match.
+const BACKTRACKS_MAX: usize = 10_000;
+const AUTOMATON_BYTES_MIN: usize = 8 << 10;
+const AUTOMATON_BYTES_MAX: usize = 1 << 20;
+
+/// A compiled regular expression. The default matches nothing.
+#[derive(Debug, Default)]
+pub(crate) struct NamePattern {
+    regex: Option<Regex>,
+    /// Every matching name begins with this.
+    prefix: String,
+    /// The estimated size.
+    pub(crate) bytes: usize,
+}
+
+impl NamePattern {
+    pub(crate) fn new(pattern: &str, bytes_max: usize) -> Result<Self, String> {
+        let invalid = |error| format!("the pattern is not a valid regular expression: {error}");
+        let expr = Expr::parse_tree(pattern).map_err(invalid)?.expr;
+        let automata =
+            if expr.has_descendant_or_self(needs_backtracking) { parts(&expr) } else { 1 };
+        let (mut builder, mut limit) = (RegexBuilder::new(pattern), AUTOMATON_BYTES_MIN);
+        // Subroutine calls are expanded, so the program can be longer than the pattern.
+        builder.backtrack_limit(BACKTRACKS_MAX).max_prog_size(bytes_max / AUTOMATON_BYTES_MIN);
+        while automata.saturating_mul(limit) <= bytes_max {
+            match builder.delegate_size_limit(limit).delegate_dfa_size_limit(4 * limit).build() {
+                Ok(regex) => {
+                    let bytes = automata.saturating_mul(limit);
+                    return Ok(Self { regex: Some(regex), prefix: prefix(&expr), bytes });
+                }
+                Err(error) if limit == AUTOMATON_BYTES_MAX => return Err(invalid(error)),
+                Err(_) => limit *= 2,
+            }
+        }
+        Err(format!(
+            "the pattern does not compile within {} MiB of memory. Use fewer lookarounds, or \
+             ASCII classes such as [a-z0-9_] instead of \\w",
+            bytes_max >> 20
+        ))
+    }
+
+    pub(crate) fn matches(&self, name: &str) -> bool {
+        name.starts_with(&self.prefix)
+            && self.regex.as_ref().is_some_and(|regex| regex.is_match(name).unwrap_or(false))
+    }
+}
+
+fn needs_backtracking(expr: &Expr) -> bool {
+    use Expr::{Alt, Any, Concat, Delegate, Empty, Group, Literal, Repeat};
+    !(matches!(expr, Empty | Any { .. } | Literal { .. } | Delegate { .. })
+        || matches!(expr, Concat(_) | Alt(_) | Group(_) | Repeat { .. })
+        || matches!(expr, Expr::Assertion(Assertion::StartText | Assertion::EndText)))
+}
+
+/// Counts the parts of an expression that can need an automaton.
+fn parts(expr: &Expr) -> usize {
+    let own = usize::from(!matches!(expr, Expr::Literal { .. } | Expr::Concat(_)));
+    own + expr.children_iter().map(parts).sum::<usize>()
+}
+
+fn prefix(expr: &Expr) -> String {
+    let Expr::Concat(parts) = expr else { return String::new() };
+    let [Expr::Assertion(Assertion::StartText), rest @ ..] = &parts[..] else {
+        return String::new();
+    };
+    let literals = rest.iter().map_while(|part| match part {
+        Expr::Literal { val, casei: false } => Some(val.as_str()),
+        _ => None,
+    });
+    literals.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::limits::POLICY_COMPILED_BYTES_MAX;
+
+    #[test]
+    fn ordinary_patterns_fit_and_match_as_in_the_library() {
+        let patterns = r"^ab ^ab* ^ab?c ^a|b (?i)^ab ^a(?i)b ^(ab) b$ ^ab{0}c ^\w+\.\w+$ \bab\b
+                         ^(?!amq\.).* ^(?!a\.)(?!.*_error$)\w+\.\w+$";
+        for pattern in patterns.split_whitespace() {
+            let ours = NamePattern::new(pattern, POLICY_COMPILED_BYTES_MAX).unwrap();
+            let theirs = Regex::new(pattern).unwrap();
+            for name in ["a", "ab", "ac", "aB", "AB", "b", "cb", "a.b", "amq.b"] {
+                assert_eq!(ours.matches(name), theirs.is_match(name).unwrap(), "{pattern} {name}");
+            }
+        }
+    }
+}
