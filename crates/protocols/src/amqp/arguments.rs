@@ -1,16 +1,18 @@
 //! Translates the arguments of queues and bindings to queue settings and header filters.
 //!
 //! [`POLICIES`] lists the arguments that have an effect. Like `RabbitMQ`, the adapter accepts and
-//! ignores all others, because frameworks send arguments meant for old versions and for plugins.
+//! stores all others, because frameworks send arguments meant for old versions and for plugins.
 
 use super::message::{json, value_of};
 use super::problem::{Problem, code};
-use courant::limits::{VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
+use courant::limits::{ARGUMENTS_BYTES_MAX, VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
 use courant::{
     AmqpOverflow, Header, HeaderFilter, HeaderMode, Overflow, Policy, PolicyRule, PolicyValue,
     QueueOptions, QueuePolicies, QueueType, Value,
 };
 use courant_wire::amqp::{Field, List, Table, TableWriter};
+
+type Object = serde_json::Map<String, serde_json::Value>;
 
 /// The supported queue arguments, each with the name of its queue setting.
 pub(super) const POLICIES: &[(&str, &str)] = &[
@@ -79,6 +81,14 @@ impl QueueArguments {
             // The default exchange routes to the queue that the routing key names.
             policies.dead_letter = Some(format!("queue:{key}").into());
         }
+        let written = object(table);
+        let derived = arguments_of(&policies);
+        let mut names = written.keys().chain(derived.keys());
+        if names.any(|name| name != "x-queue-type" && written.get(name) != derived.get(name)) {
+            let text =
+                stored(&written).map_err(|it| Problem::channel(code::PRECONDITION_FAILED, it));
+            policies.arguments = Some(text?.into());
+        }
         let named = POLICIES.iter().map(|(argument, _)| *argument);
         let named = named.filter(|argument| table.get(argument).is_some()).collect();
         Ok(Self { policies, named })
@@ -112,8 +122,40 @@ pub fn is_argument(name: &str) -> bool {
     name == "x-queue-type" || POLICIES.iter().any(|(argument, _)| *argument == name)
 }
 
-/// Returns the arguments that `RabbitMQ` would show for a queue with these settings.
-pub(crate) fn arguments_of(policies: &QueuePolicies) -> serde_json::Value {
+/// Converts a table to JSON.
+pub(super) fn object(table: Table<'_>) -> Object {
+    table.iter().map(|(name, field)| (name.to_owned(), json(field))).collect()
+}
+
+/// Returns the text in which the broker stores arguments or metadata.
+pub(crate) fn stored(object: &Object) -> Result<String, String> {
+    let text = serde_json::to_string(object).ok().filter(|it| it.len() <= ARGUMENTS_BYTES_MAX);
+    text.ok_or_else(|| {
+        format!("the arguments can have at most {ARGUMENTS_BYTES_MAX} bytes as JSON")
+    })
+}
+
+/// Reverses [`stored`].
+pub(crate) fn parsed(text: Option<&str>) -> Object {
+    text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
+}
+
+/// Returns the arguments with which a queue was declared. An argument whose setting has been
+/// changed since then has the current value.
+pub(crate) fn declared_arguments(settings: &QueuePolicies) -> Object {
+    let (mut written, mut now) = (parsed(settings.arguments.as_deref()), arguments_of(settings));
+    if settings.has_default_delivery_limit() {
+        now.remove("x-delivery-limit");
+    }
+    let then = queue_policies((true, false, false), &written);
+    let then = then.map(|it| arguments_of(&it)).unwrap_or_default();
+    written.retain(|name, _| then.get(name) == now.get(name));
+    now.extend(written);
+    now
+}
+
+/// Returns the arguments that express these settings.
+pub(crate) fn arguments_of(policies: &QueuePolicies) -> Object {
     let mut arguments = serde_json::Map::new();
     for (argument, name) in POLICIES {
         let Some(policy) = Policy::find(name) else { continue };
@@ -149,7 +191,7 @@ pub(crate) fn arguments_of(policies: &QueuePolicies) -> serde_json::Value {
     if policies.queue_type == QueueType::Quorum {
         arguments.insert("x-queue-type".to_owned(), "quorum".into());
     }
-    arguments.into()
+    arguments
 }
 
 /// Converts a `RabbitMQ` queue's flags (durable, exclusive and auto-delete) and its JSON arguments
@@ -282,8 +324,7 @@ fn set(policies: &mut QueuePolicies, name: &str, field: Field<'_>) -> Result<(),
     };
     let Some(policy) = Policy::find(policy) else { return Ok(()) };
     let accepted = match name {
-        // The argument counts redeliveries, so it is one less than `max_attempts`.
-        "x-delivery-limit" => format!("an integer of at most {}", policy.range.1 - 1),
+        "x-delivery-limit" => "an integer".to_owned(),
         "x-single-active-consumer" => "a boolean".to_owned(),
         _ => policy.accepted(policies),
     };
@@ -301,8 +342,12 @@ fn set(policies: &mut QueuePolicies, name: &str, field: Field<'_>) -> Result<(),
             PolicyValue::Number(ms.unsigned_abs().clamp(VISIBILITY_MS_MIN, VISIBILITY_MS_MAX))
         }
         ("x-delivery-limit", Field::Int(_, limit)) if limit < 0 => return Ok(()),
+        // The argument counts redeliveries. Applications use huge limits to mean no limit.
         ("x-delivery-limit", Field::Int(_, limit)) => {
-            PolicyValue::Number(u64::try_from(limit).unwrap_or(0).saturating_add(1))
+            PolicyValue::Number((limit.unsigned_abs() + 1).min(policy.range.1))
+        }
+        ("x-max-length" | "x-max-length-bytes", Field::Int(_, limit)) if limit >= 0 => {
+            PolicyValue::Number(limit.unsigned_abs().min(policy.range.1))
         }
         (_, Field::Int(_, number)) => match u64::try_from(number) {
             Ok(number) => PolicyValue::Number(number),

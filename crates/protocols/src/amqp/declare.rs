@@ -1,13 +1,14 @@
 //! Declares queues, exchanges and bindings from AMQP arguments. The management API uses this too.
 
 use courant::{
-    AdminRequest, BindTo, BindingRule, ExchangeExtras, ExchangeKind, ExchangeOptions, Name,
-    Operation, Refusal, Resource, Session,
+    AdminRequest, BindTo, BindingRule, ExchangeExtras, ExchangeKind, ExchangeOptions, LABEL_NOTE,
+    Name, Operation, QueueType, Refusal, Resource, Session,
 };
 use courant_wire::amqp::{Field, Table, TableWriter};
 
-use super::arguments::{QueueArguments, filter, nested_values};
+use super::arguments::{QueueArguments, filter, nested_values, object, stored};
 use super::problem::{Problem, admin_problem, code, exchange_problem, queue_problem};
+use super::vhost;
 
 /// Clients cannot create names with this prefix.
 pub(super) const RESERVED: &str = "amq.";
@@ -27,7 +28,7 @@ pub(crate) async fn queue(
     flags: (bool, bool, bool),
     arguments: Table<'_>,
 ) -> Result<bool, Problem> {
-    let wanted = QueueArguments::read(flags, arguments)?;
+    let mut wanted = QueueArguments::read(flags, arguments)?;
     match session.routed().queue_policies(name, Operation::Configure).await {
         Ok(there) if there.exclusive != wanted.policies.exclusive => {
             Err(queue_problem(Refusal::QueueExclusive, name))
@@ -40,6 +41,13 @@ pub(crate) async fn queue(
             Err(reserved("queue", name))
         }
         Err(Refusal::NoSuchQueue) => {
+            // As in RabbitMQ, the default applies only to queues that a quorum queue can replace.
+            if flags == (true, false, false)
+                && arguments.get("x-queue-type").is_none()
+                && vhost::defaults_to_quorum(&vhost::metadata(session))
+            {
+                wanted.policies.queue_type = QueueType::Quorum;
+            }
             session.admin(AdminRequest::DeclareQueue(name, wanted.policies)).await?;
             Ok(true)
         }
@@ -154,6 +162,15 @@ fn exchange_arguments(
         extras.hash_header = header.map(str::to_owned);
         extras.hash_property = property.map(str::to_owned);
     }
+    let mut others = object(arguments);
+    others.retain(|name, _| match name.as_str() {
+        ALTERNATE => extras.alternate.is_none(),
+        "x-delayed-type" => !extras.is_delayed,
+        "hash-header" | "hash-property" => kind != ExchangeKind::Hash,
+        _ => true,
+    });
+    let others = (!others.is_empty()).then(|| stored(&others)).transpose();
+    extras.arguments = others.map_err(|it| Problem::channel(code::PRECONDITION_FAILED, it))?;
     Ok((kind, extras))
 }
 
@@ -170,7 +187,8 @@ async fn connect_stand_in(session: &mut Session, name: &str) -> Result<(), Probl
 /// Creates a binding, or removes it if it exists.
 ///
 /// The part of a binding that does not affect routing becomes its label: the routing key for a
-/// headers exchange, and otherwise the encoded arguments, sorted by name.
+/// headers exchange, and otherwise the encoded arguments, sorted by name. If a header filter does
+/// not reproduce its arguments, the label has them as a note.
 pub(crate) async fn binding(
     session: &mut Session,
     (from, to): (&str, Resource<'_>),
@@ -186,7 +204,13 @@ pub(crate) async fn binding(
     let kind = session.routed().exchange_kind(from, target).await;
     let (nested, mut encoded) = (nested_values(arguments), Vec::new());
     let (rule, label) = if kind == Some(ExchangeKind::Headers) {
-        (BindingRule::Headers(filter(arguments, &nested)?), key)
+        encoded.extend_from_slice(key);
+        if (arguments.get("x-match").is_none() || !nested.is_empty())
+            && let Ok(note) = stored(&object(arguments))
+        {
+            encoded.extend([LABEL_NOTE, note.as_bytes()].concat());
+        }
+        (BindingRule::Headers(filter(arguments, &nested)?), &encoded[..])
     } else {
         let mut entries: Vec<_> = arguments.entries().collect();
         entries.sort_by_key(|(name, _)| *name);

@@ -25,6 +25,7 @@ mod publish;
 mod topology;
 mod transaction;
 mod unsettled;
+pub(crate) mod vhost;
 
 use crate::net::acceptor::{Listening, Port, Serve, Work};
 use crate::net::connection::{converse, read_more};
@@ -45,6 +46,7 @@ use std::time::Duration;
 pub(crate) use arguments::{OWN_KEY, arguments_of};
 pub use arguments::{define_policy, is_argument, queue_policies};
 pub use declare::STAND_IN;
+pub use vhost::{defaults_to_quorum, vhost_metadata};
 
 /// How long a client may take to close its end after the broker has closed the connection.
 const LINGER: Duration = Duration::from_secs(2);

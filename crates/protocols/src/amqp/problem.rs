@@ -77,7 +77,7 @@ impl Problem {
     }
 
     /// Returns the text without the name of the reply code, for use outside of AMQP.
-    pub(super) fn into_reason(self) -> String {
+    pub(crate) fn into_reason(self) -> String {
         match self.text.split_once(" - ") {
             Some((_, reason)) => reason.to_owned(),
             None => self.text,

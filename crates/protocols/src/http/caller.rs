@@ -172,6 +172,16 @@ impl Caller {
         session.inspect(denial::watch).map_err(|refusal| self.not_admitted(refusal, namespace))
     }
 
+    /// Starts a session with the user's permissions in a namespace that has been deleted.
+    pub(crate) fn session_in_deleted(
+        &self,
+        name: &str,
+    ) -> Result<courant::EmbeddedSession, Problem> {
+        let session =
+            self.connection.gate.broker.internal_session(name, &self.principal, self.client());
+        session.map_err(|_| self.not_admitted(Refusal::NotAllowed, name))
+    }
+
     /// Starts a session in any namespace that the user may enter, if one exists.
     pub(crate) fn any_session(&self) -> Result<Option<Session>, Problem> {
         for grant in self.principal.grants.iter() {

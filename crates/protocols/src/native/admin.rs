@@ -128,6 +128,13 @@ async fn run(session: &mut Session, command: &Command<'_>) -> Result<AdminAnswer
             let headers = headers.collect::<Result<Vec<_>, _>>()?;
             let key = text(options, Key::RoutingKey)?.unwrap_or_default();
             let rule = binding_rule(options, &headers, &key);
+            if let Some(arguments) = policy::object(options, policy::ARGUMENTS)? {
+                let (Resource::Exchange(_), BindingRule::Key(key)) = (from, rule) else {
+                    let sentence = "arguments: requires an exchange, and no option other than key:";
+                    return Err(Refused::bad_option(sentence));
+                };
+                return Box::pin(policy::bind(session, (from, to), (key, &arguments))).await;
+            }
             session
                 .admin(match command {
                     Command::Bind { .. } => AdminRequest::Bind(from, to, rule),
@@ -374,7 +381,12 @@ async fn declare(
     }
     if kind == DestinationKind::Namespace {
         let name = destination.name(&mut buffer)?;
-        no_policies(options, &[])?;
+        no_policies(options, &["metadata"])?;
+        if let Some(metadata) = policy::object(options, "metadata")? {
+            let fields = serde_json::Map::from_iter([("metadata".to_owned(), metadata.into())]);
+            Box::pin(crate::amqp::vhost::declare(session, name, &fields)).await?;
+            return Ok(AdminAnswer::Done);
+        }
         return Ok(session.admin(AdminRequest::DeclareNamespace(name)).await?);
     }
     if kind == DestinationKind::Queue && destination.raw_name.raw().is_empty() {
@@ -420,7 +432,7 @@ async fn declare_with_extras(
     if !session.declare_exchange_with(name, options, extras).await? {
         let found = session.routed().probe_exchange(name).await;
         let (mut there, _) = found.map_err(|it| Refused::about(it, name))?;
-        there.durable = extras.durable;
+        (there.durable, there.arguments) = (extras.durable, extras.arguments.clone());
         if there != *extras {
             return Err(Refused::about(Refusal::DeclaredOtherwise, name));
         }
@@ -456,6 +468,7 @@ const USUAL: &str = "default";
 /// Returns the settings of a queue declaration.
 fn policies(options: &Options<'_>) -> Result<QueuePolicies, Refused> {
     let mut policies = QueuePolicies::default();
+    policies.arguments = policy::arguments(options)?.map(Into::into);
     for (policy, value) in changes(options, false)? {
         if let Some(value) = value {
             // The value has been validated.
@@ -473,6 +486,7 @@ fn changes(
     let (mut seen, mut checked): (Vec<(&Policy, _)>, _) = (Vec::new(), QueuePolicies::default());
     // The ranges of some settings depend on the type.
     let mut named: Vec<_> = options.policies().collect();
+    named.retain(|(name, _)| is_change || *name != policy::ARGUMENTS);
     named.sort_by_key(|(name, _)| *name != "queue_type");
 
     for (name, value) in named {

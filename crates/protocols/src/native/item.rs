@@ -306,9 +306,9 @@ fn said_of<'o>(mut line: Line<'o>, binding: &ListedBinding) -> Line<'o> {
     }
 }
 
-/// Writes the non-default settings of a queue as options of DECLARE.
+/// Writes the declared settings of a queue as options of DECLARE.
 fn policies<'o>(line: Line<'o>, policies: &QueuePolicies) -> Line<'o> {
     policies
-        .chosen()
+        .declared()
         .fold(line, |line, (policy, value)| line.text(policy.name, policy.text(&value).as_bytes()))
 }

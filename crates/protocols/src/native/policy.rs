@@ -1,13 +1,16 @@
-//! Policies, and the AMQP options of exchanges, in the text protocol.
+//! Policies, and the AMQP options of other objects, in the text protocol.
 
 use courant::{
     AdminAnswer, AppliedPolicies, ApplyTo, Entry, ExchangeExtras, ExchangeKind, Item, ListedQueue,
-    Name, Policy, PolicyRule, PolicyValue, QueuePolicies, QueueType, Refusal, Session,
+    Name, Policy, PolicyRule, PolicyValue, QueuePolicies, QueueType, Refusal, Resource, Session,
 };
 use courant_wire::Excerpt;
+use courant_wire::amqp::Table;
 use courant_wire::text::{Key, Line, Options};
+use serde_json::{Map, Value};
 
-use crate::amqp::define_policy;
+use crate::amqp::arguments::{encode_json, stored};
+use crate::amqp::{self, define_policy};
 use crate::native::option::{not_text, text};
 use crate::refusal::Refused;
 
@@ -23,6 +26,41 @@ fn words<'a>(options: &Options<'a>) -> Result<Vec<(&'a str, String)>, Refused> {
         Ok((name, value.map_err(|_| not_text("an option"))?.to_owned()))
     });
     unescaped.collect()
+}
+
+/// The option that has the AMQP arguments of a queue, an exchange or a binding.
+pub(super) const ARGUMENTS: &str = "arguments";
+
+/// Returns the value of an option that takes a JSON object.
+pub(super) fn object(
+    options: &Options<'_>,
+    name: &str,
+) -> Result<Option<Map<String, Value>>, Refused> {
+    let Some((_, text)) = options.policies().find(|(it, _)| *it == name) else { return Ok(None) };
+    let object = serde_json::from_slice(text.bytes(&mut Vec::new()).unwrap_or(text.raw()));
+    object.map(Some).map_err(|_| invalid(format!("{name} must be a percent-encoded JSON object")))
+}
+
+/// Returns the AMQP arguments of a DECLARE, in the form that the broker stores.
+pub(super) fn arguments(options: &Options<'_>) -> Result<Option<String>, Refused> {
+    object(options, ARGUMENTS)?.map(|it| stored(&it).map_err(invalid)).transpose()
+}
+
+/// Handles a BIND that has AMQP arguments.
+pub(super) async fn bind(
+    session: &mut Session,
+    (from, to): (Resource<'_>, Resource<'_>),
+    (key, arguments): (&[u8], &Map<String, Value>),
+) -> Result<AdminAnswer, Refused> {
+    let table = encode_json(arguments);
+    let table = Table::new(&table).map_err(|it| invalid(it.to_string()))?;
+    let bound = amqp::declare::binding(session, (from.name(), to), (key, table), true).await;
+    bound.map_err(|it| Refused {
+        refusal: it.refusal,
+        sentence: it.into_reason(),
+        closes: false,
+    })?;
+    Ok(AdminAnswer::Done)
 }
 
 /// Handles `DECLARE policy:NAME`, which creates or replaces a policy.
@@ -146,8 +184,8 @@ fn queue_details<'o>(
 }
 
 /// The options of `DECLARE exchange:NAME` that make up [`ExchangeExtras`].
-pub(super) const EXTRAS: [&str; 5] =
-    ["amqp_durable", "delayed", "alternate_name", "hash_header", "hash_property"];
+pub(super) const EXTRAS: [&str; 6] =
+    ["amqp_durable", "delayed", "alternate_name", "hash_header", "hash_property", ARGUMENTS];
 
 /// Returns the AMQP options that a DECLARE gives an exchange, if it has any.
 pub(super) fn extras(
@@ -155,6 +193,7 @@ pub(super) fn extras(
     options: &Options<'_>,
 ) -> Result<Option<ExchangeExtras>, Refused> {
     let mut extras = ExchangeExtras::default();
+    extras.arguments = arguments(options)?;
     for (word, value) in words(options)? {
         let flag = || match &*value {
             "yes" | "no" => Ok(value == "yes"),

@@ -40,7 +40,6 @@ fn a_rabbitmq_argument_is_described_with_its_own_range() {
         ("x-max-length-bytes", -1, "from 0 to "),
         ("x-message-ttl", -1, "from 0 to "),
         ("x-expires", 0, "from 1 to "),
-        ("x-delivery-limit", 65_534, "at most 65533"),
     ] {
         let mut amqp = site.amqp(ADMIN);
         let closed = amqp.declare("q", 2, |table| _ = table.add(argument, Field::Int(b'l', value)));

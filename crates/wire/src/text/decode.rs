@@ -320,7 +320,7 @@ fn check_subject(
             Key::Req => (true, ""),
             Key::Name => (kind == Topic, "anything but a topic"),
             Key::Operator => (kind == Policy, "anything but a policy"),
-            Key::Alternate | Key::Priority if kind == Policy => (true, ""),
+            Key::Alternate | Key::Priority | Key::Visibility if kind == Policy => (true, ""),
             Key::Kind | Key::Internal | Key::Alternate => {
                 (kind == Exchange, "anything but an exchange")
             }

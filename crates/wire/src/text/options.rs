@@ -311,7 +311,7 @@ fn is_policy(name: &[u8]) -> bool {
 fn check_word(word: &[u8], verb: Verb) -> Result<Option<(Key, &[u8])>, WireError> {
     let (name, value) = split_at_colon(word)
         .ok_or_else(|| WireError::UnexpectedWord { verb, word: Excerpt::from(word) })?;
-    if verb == Verb::Declare && is_policy(name) {
+    if verb == Verb::Declare && is_policy(name) || verb == Verb::Bind && name == b"arguments" {
         let is_whole = is_well_formed(value);
         let escaped = || WireError::BadEscape { word: Excerpt::from(word) };
         return if is_whole { Ok(None) } else { Err(escaped()) };

@@ -211,6 +211,8 @@ const GENERAL: &str = "GET /v1/calendar, /openapi.json, /docs, /ping, /api/whoam
     /api/cluster-name,
     /api/version, /api/feature-flags, /api/deprecated-features, /api/deprecated-features/used,
     /api/extensions, /api/parameters, /api/global-parameters, /api/vhost-limits, /api/user-limits,
+    /api/vhost-limits/{vhost}, /api/user-limits/{user}, /api/parameters/{component},
+    /api/parameters/{component}/{vhost},
     /api/topic-permissions, /api/topic-permissions/{vhost}/{user}";
 
 fn fill(row: &str, own_id: &str) -> String {
@@ -220,6 +222,7 @@ fn fill(row: &str, own_id: &str) -> String {
         ("{type}", "q"),
         ("{destination}", "secret"),
         ("{key}", "k"),
+        ("{component}", "shovel"),
         ("{end}", "source"),
         ("{policy}", "p"),
         ("{user}", ADMIN),

@@ -9,7 +9,7 @@ use axum::http::header::LOCATION;
 use axum::response::IntoResponse as _;
 use courant::{
     BindTo, BindingRule, Collection, ExchangeKind, HeaderFilter, HeaderMode, Item, ListedBinding,
-    Refusal, Resource, Session, Target,
+    Refusal, Resource, Session, Target, split_label,
 };
 use courant_wire::amqp::{Field, Table};
 use serde::Deserialize;
@@ -34,6 +34,8 @@ pub(super) struct Binding {
     pub(super) is_to_queue: bool,
     routing_key: String,
     arguments: Map<String, Value>,
+    /// The arguments as they were declared, if `arguments` has them in a normalized form.
+    written: Option<Map<String, Value>>,
     /// The key and the label with which the broker stores the binding. JSON cannot reproduce them,
     /// because it has fewer types than AMQP.
     stored: [Vec<u8>; 2],
@@ -57,8 +59,9 @@ impl Binding {
             labels.push([].into());
         }
         let with_label = |label: &[u8]| {
+            let (plain, note) = split_label(label);
             let (key, arguments) = if listed.kind == ExchangeKind::Headers {
-                (label, HeaderFilter::decode(&listed.key).map(|it| filter_arguments(&it)))
+                (plain, HeaderFilter::decode(&listed.key).map(|it| filter_arguments(&it)))
             } else {
                 let table = Table::new(label).map(|it| amqp::message::json(Field::Table(it)));
                 (&listed.key[..], table.ok().and_then(|it| it.as_object().cloned()))
@@ -66,6 +69,7 @@ impl Binding {
             Self {
                 routing_key: String::from_utf8_lossy(key).into_owned(),
                 arguments: arguments.unwrap_or_default(),
+                written: note.and_then(|note| serde_json::from_slice(note).ok()),
                 stored: [listed.key.to_vec(), label.to_vec()],
                 ..ends.clone()
             }
@@ -137,7 +141,7 @@ impl Binding {
             "destination": self.destination,
             "destination_type": if self.is_to_queue { "queue" } else { "exchange" },
             "routing_key": self.routing_key,
-            "arguments": self.arguments,
+            "arguments": self.written.as_ref().unwrap_or(&self.arguments),
         })
     }
 

@@ -13,6 +13,7 @@ use super::fields::Fields;
 use super::listing::Scope;
 use super::policies::{self, OPERATOR_POLICY};
 use super::{Answer, Reply, VERSION, exchanges, queues, translate, vhosts};
+use crate::amqp;
 use crate::http::caller::Caller;
 use crate::http::problem::Problem;
 
@@ -54,7 +55,11 @@ async fn sections(caller: &Caller, vhost: &str) -> Result<[Vec<Value>; 5], Probl
 pub(super) async fn export(caller: Caller, scope: Scope) -> Answer {
     let vhosts = scope.vhosts(&caller).await?;
     let mut entries = SECTIONS.map(|_| Vec::new());
+    let mut listed = Vec::new();
     for vhost in &vhosts {
+        let metadata = amqp::vhost::metadata(&caller.session_in(vhost)?);
+        let metadata = (!metadata.is_empty()).then(|| ("metadata", Value::Object(metadata)));
+        listed.push(metadata.into_iter().chain([("name", json!(vhost))]).collect::<Value>());
         let found = sections(&caller, vhost).await?;
         entries.iter_mut().zip(found).for_each(|(all, more)| all.extend(more));
     }
@@ -65,11 +70,14 @@ pub(super) async fn export(caller: Caller, scope: Scope) -> Answer {
         "product_version": env!("CARGO_PKG_VERSION"),
     });
     if scope.0.is_some() {
+        if let Some(metadata) = listed.first().and_then(|it| it.get("metadata")) {
+            document["metadata"] = metadata.clone();
+        }
         for entry in entries.iter_mut().flatten().filter_map(Value::as_object_mut) {
             entry.remove("vhost");
         }
     } else {
-        document["vhosts"] = vhosts.iter().map(|name| json!({"name": name})).collect();
+        document["vhosts"] = listed.into();
         for section in ACCESS_SECTIONS.into_iter().chain(["global_parameters"]) {
             document[section] = json!([]);
         }
@@ -94,9 +102,12 @@ pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fie
     let mut current = None;
     if let Some(vhost) = &only {
         current = Some((vhost.as_str(), caller.session_in(vhost)?));
+        if !amqp::vhost_metadata(&document.0).is_empty() && caller.principal().may_make(vhost) {
+            vhosts::create(&caller, vhost, &document).await?;
+        }
     } else {
         for vhost in document.take_list("vhosts")? {
-            vhosts::create(&caller, vhost.required("name")?).await?;
+            vhosts::create(&caller, vhost.required("name")?, &vhost).await?;
         }
     }
     for (section, entries) in &sections {

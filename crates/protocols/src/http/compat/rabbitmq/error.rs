@@ -1,8 +1,8 @@
 //! Gives errors the statuses and fields that `RabbitMQ`'s tools expect.
 
 use axum::body::Body;
-use axum::http::header::CONTENT_LENGTH;
-use axum::http::{Method, StatusCode};
+use axum::http::header::{CONTENT_LENGTH, WWW_AUTHENTICATE};
+use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::Response;
 use courant::Refusal;
 use serde_json::json;
@@ -27,6 +27,10 @@ pub(crate) fn translate(method: &Method, mut response: Response) -> Response {
         _ if status.is_server_error() => "unavailable",
         _ => "bad_request",
     });
+    // Some tools send their credentials only to this realm.
+    if let Some(challenge) = response.headers_mut().get_mut(WWW_AUTHENTICATE) {
+        *challenge = HeaderValue::from_static(r#"Basic realm="RabbitMQ Management""#);
+    }
     *response.status_mut() = status;
     response.headers_mut().remove(CONTENT_LENGTH);
     *response.body_mut() = Body::from(body.to_string());

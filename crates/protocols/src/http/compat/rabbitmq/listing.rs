@@ -6,7 +6,7 @@ use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::response::IntoResponse as _;
-use courant::{Collection, Entry, Item, ListRequest, Refusal, Resource, Session};
+use courant::{Collection, Entry, Item, ListRequest, PolicyRule, Refusal, Resource, Session};
 use fancy_regex::RegexBuilder;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -176,6 +176,8 @@ impl Listing {
             "true" => self.name.as_str().into(),
             _ => fancy_regex::escape(&self.name),
         };
+        // The builder limits only each part of an expression.
+        PolicyRule::new("filter", &pattern).check().map_err(Problem::bad)?;
         let regex = RegexBuilder::new(&pattern)
             .case_insensitive(true)
             .backtrack_limit(BACKTRACKS_MAX)

@@ -9,6 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::fields::Fields;
 use super::queues::Applied;
+use crate::amqp::arguments::{declared_arguments, parsed};
 use crate::amqp::{self, STAND_IN, arguments_of, declare};
 use crate::http::problem::Problem;
 
@@ -102,7 +103,7 @@ pub(super) async fn declare_queue(
 /// Returns the fields with which a queue was declared.
 pub(super) fn queue(settings: &QueuePolicies) -> Value {
     let kind = if settings.queue_type == QueueType::Quorum { "quorum" } else { "classic" };
-    let mut arguments = arguments_of(settings);
+    let mut arguments = Value::Object(declared_arguments(settings));
     if settings.follows_rabbitmq() {
         arguments["x-queue-type"] = kind.into();
     }
@@ -136,7 +137,9 @@ pub(super) fn exchange(exchange: &ListedExchange, details: &Details) -> Value {
         ("hash-header", extras.hash_header.as_deref()),
         ("hash-property", extras.hash_property.as_deref()),
     ];
-    let arguments = arguments.into_iter().filter_map(|(key, value)| Some((key, value?)));
+    let arguments =
+        arguments.into_iter().filter_map(|(key, it)| Some((key.to_owned(), json!(it?))));
+    let arguments = parsed(extras.arguments.as_deref()).into_iter().chain(arguments);
     let mut object = json!({
         "type": if extras.is_delayed { "x-delayed-message" } else { kind },
         "durable": extras.durable.unwrap_or(true),
@@ -181,7 +184,7 @@ pub(super) fn policy_definition(rule: &PolicyRule) -> Map<String, Value> {
         // The broker has checked the values.
         let _ = setting.set(&mut settings, value.clone());
     }
-    let Value::Object(arguments) = arguments_of(&settings) else { return Map::new() };
+    let arguments = arguments_of(&settings);
     let keys = arguments.into_iter().map(|(key, it)| (key.trim_start_matches("x-").to_owned(), it));
     let mut definition: Map<_, _> = keys.collect();
     if rule.settings.iter().all(|(setting, _)| setting.name != "overflow") {

@@ -2,28 +2,34 @@
 
 use axum::Json;
 use axum::http::StatusCode;
-use courant::{AdminRequest, Collection, Item, Resource};
+use courant::{
+    AdminAnswer, AdminRequest, BindingRule, Collection, Item, Refusal, Resource, Session,
+    SessionId, Target,
+};
 use serde_json::{Value, json};
 
 use super::error::declared;
 use super::fields::Fields;
 use super::listing::{Listing, Scope, all, merge};
 use super::queues::{self, Conditions, Totals};
-use super::{Answer, NODE, Reply, Status, exchanges};
+use super::{Answer, NODE, Reply, Status, connections, exchanges};
+use crate::amqp::vhost;
 use crate::http::caller::Caller;
 use crate::http::input::Path;
 use crate::http::problem::Problem;
 
 async fn render(caller: &Caller, name: &str) -> Result<Value, Problem> {
-    let mut totals = Totals::default();
-    totals.add_vhost(&mut caller.session_in(name)?).await?;
+    let (mut totals, mut session) = (Totals::default(), caller.session_in(name)?);
+    totals.add_vhost(&mut session).await?;
+    let mut metadata = json!({"description": "", "tags": []});
+    merge(&mut metadata, vhost::metadata(&session).into());
     let mut object = json!({
         "name": name,
-        "description": "",
-        "tags": [],
-        "metadata": {"description": "", "tags": []},
-        "default_queue_type": "undefined",
-        "tracing": false,
+        "description": metadata["description"],
+        "tags": metadata["tags"],
+        "default_queue_type": metadata["default_queue_type"].as_str().unwrap_or("undefined"),
+        "tracing": metadata.get("tracing").is_some(),
+        "metadata": metadata,
         "cluster_state": {NODE: "running"},
         "message_stats": totals.activity.render(),
     });
@@ -43,32 +49,78 @@ pub(super) async fn show(caller: Caller, Path(name): Path<String>, listing: List
     Ok(Json(listing.select(render(&caller, &name).await?)))
 }
 
-/// Creates a virtual host unless it exists. Returns true if it is new.
-pub(super) async fn create(caller: &Caller, name: &str) -> Result<bool, Problem> {
-    let is_new = !Scope(None).vhosts(caller).await?.iter().any(|vhost| vhost == name);
-    let mut session = caller.any_session()?.map_or_else(|| caller.session(), Ok)?;
-    session.admin(AdminRequest::DeclareNamespace(name)).await?;
+/// Lists a type of object that no virtual host has.
+pub(super) async fn nothing(caller: Caller, Scope(name): Scope, listing: Listing) -> Reply {
+    caller.session_in(&name.unwrap_or_default())?;
+    listing.values(Vec::new())
+}
+
+/// Creates a virtual host or updates its metadata. Returns true if it is new.
+pub(super) async fn create(caller: &Caller, name: &str, fields: &Fields) -> Result<bool, Problem> {
+    let is_new = caller.principal().may_enter(name) && caller.session_in(name).is_err();
+    if let Some(mut session) = caller.any_session()? {
+        vhost::declare(&mut session, name, &fields.0).await?;
+    } else {
+        // The user's only virtual host may have been deleted.
+        let mut session = caller.session_in_deleted(name)?;
+        vhost::declare(session.session(), name, &fields.0).await?;
+    }
     Ok(is_new)
 }
 
-pub(super) async fn declare(caller: Caller, Path(name): Path<String>, _: Fields) -> Status {
-    create(&caller, &name).await.map(declared)
+pub(super) async fn declare(caller: Caller, Path(name): Path<String>, fields: Fields) -> Status {
+    create(&caller, &name, &fields).await.map(declared)
 }
 
-/// Deletes the contents of a virtual host. The broker cannot delete the namespace itself.
+/// Deletes a virtual host with its contents, and closes its connections. `/` is only emptied.
 pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Status {
-    let mut session = caller.session_in(&name)?;
-    // These two calls require `configure` and `inspect` on the whole namespace.
+    let session = &mut caller.session_in(&name)?;
+    // These calls change nothing, but require every permission that the deletion does.
     session.admin(AdminRequest::DeclareNamespace(&name)).await?;
     session.admin(AdminRequest::Stats).await?;
-    let schedules = all(&mut session, Collection::Schedules, None).await?;
-    let queues = queues::of_vhost(&mut session).await?;
-    let exchanges = all(&mut session, Collection::Exchanges, None).await?;
+    let has_operator_policy = session.policies()?.iter().any(|rule| rule.is_operator);
+    session.delete_policy("", has_operator_policy).await?;
+    // The contents go first, so that a request that fails halfway can be repeated.
+    empty(session).await?;
+    match session.delete_namespace().await {
+        // During a rolling upgrade, the empty namespace remains. The broker logs a warning.
+        Err(it) if it.refusal == Refusal::ClusterConflict => {}
+        deleted => deleted?,
+    }
+    if name != "/" {
+        for report in connections::reports(session).await? {
+            let SessionId(key) = report.listed.id;
+            session.close_any_connection(&format!("{}.{}", key.index, key.generation)).await?;
+        }
+        // Clients may have declared their queues again in the meantime.
+        empty(session).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn empty(session: &mut Session) -> Result<(), Problem> {
+    while let AdminAnswer::Pushes(pushes, _) =
+        session.admin(AdminRequest::ListPushes(None, 100)).await?
+        && !pushes.is_empty()
+    {
+        for push in pushes {
+            session.admin(AdminRequest::DeletePush(&push.name)).await?;
+        }
+    }
+    let schedules = all(session, Collection::Schedules, None).await?;
+    let bindings = all(session, Collection::Bindings, None).await?;
+    let queues = queues::of_vhost(session).await?;
+    let exchanges = all(session, Collection::Exchanges, None).await?;
     let delete = |what| Conditions::default().delete(what);
     let mut requests = Vec::new();
-    for entry in schedules.iter().chain(&exchanges) {
+    for entry in schedules.iter().chain(&bindings).chain(&exchanges) {
         match &entry.item {
             Item::Schedule(schedule) => requests.push(AdminRequest::EndSchedule(&schedule.name)),
+            // The built-in exchanges remain, and would keep the bindings between them.
+            Item::Binding(it) if matches!(it.target, Target::Exchange(_)) => {
+                let [from, to] = [&it.exchange, &it.to].map(|it| Resource::Exchange(it.as_str()));
+                requests.push(AdminRequest::Unbind(from, to, BindingRule::Key(&it.key)));
+            }
             Item::Exchange(name, _) if !exchanges::is_built_in(name) => {
                 requests.push(delete(Resource::Exchange(name)));
             }
@@ -87,5 +139,5 @@ pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Status {
     for rule in session.policies()? {
         session.delete_policy(&rule.name, rule.is_operator).await?;
     }
-    Ok(StatusCode::NO_CONTENT)
+    Ok(())
 }
