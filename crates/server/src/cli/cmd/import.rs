@@ -109,6 +109,15 @@ impl Rabbitmq {
         let mut definitions = self.read()?;
         definitions.default_to(self.endpoint.namespace());
         let mut plan = Plan::new(&definitions);
+        let is_elsewhere = |name: &&String| *name != "/" && self.endpoint.namespace() == "/";
+        if let Some(name) = definitions.original_vhost_name.as_ref().filter(is_elsewhere) {
+            let argument =
+                self.endpoint.in_namespace(name).namespace_argument().unwrap_or_default();
+            plan.left_out.push(format!(
+                "virtual host {name}: its definitions go into the namespace /. To keep its name, \
+                 add --namespace {argument}"
+            ));
+        }
         let (configuration, without) = users::configuration(&definitions);
         plan.left_out.extend(without);
         if let Some(file) = &self.users {

@@ -1,6 +1,9 @@
 //! The parts of a `definitions.json` file that Courant uses. Unknown fields are ignored, because
 //! every version of `RabbitMQ` adds some.
 
+use std::collections::BTreeSet;
+
+use courant_protocols::amqp::{defaults_to_quorum, vhost_metadata};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
@@ -15,6 +18,9 @@ pub(super) const BUILT_IN_EXCHANGES: [&str; 5] =
 pub(crate) struct Definitions {
     pub(crate) rabbit_version: Option<String>,
     pub(crate) rabbitmq_version: Option<String>,
+    /// These two describe the virtual host of a file that has only one.
+    pub(crate) original_vhost_name: Option<String>,
+    pub(crate) metadata: Value,
     pub(crate) users: Vec<User>,
     pub(crate) vhosts: Vec<Vhost>,
     pub(crate) permissions: Vec<Permission>,
@@ -27,7 +33,8 @@ pub(crate) struct Definitions {
 }
 
 impl Definitions {
-    /// Puts everything that names no virtual host into `namespace`.
+    /// Puts everything that names no virtual host into `namespace`, and gives queues the default
+    /// type of their virtual host.
     pub(crate) fn default_to(&mut self, namespace: &str) {
         let vhosts = (self.permissions.iter_mut().map(|it| &mut it.vhost))
             .chain(self.topic_permissions.iter_mut().map(|it| &mut it.vhost))
@@ -37,6 +44,18 @@ impl Definitions {
             .chain(self.exchanges.iter_mut().map(|it| &mut it.vhost))
             .chain(self.bindings.iter_mut().map(|it| &mut it.vhost));
         vhosts.filter(|vhost| vhost.is_empty()).for_each(|vhost| namespace.clone_into(vhost));
+        if self.vhosts.is_empty() && self.metadata.is_object() {
+            let fields = Map::from_iter([("metadata".to_owned(), self.metadata.take())]);
+            self.vhosts.push(Vhost { name: namespace.to_owned(), limits: Value::Null, fields });
+        }
+        let quorum =
+            self.vhosts.iter().filter(|it| defaults_to_quorum(&vhost_metadata(&it.fields)));
+        let quorum: BTreeSet<_> = quorum.map(|it| &it.name).collect();
+        for queue in &mut self.queues {
+            if queue.durable && !queue.auto_delete && quorum.contains(&queue.vhost) {
+                queue.kind.get_or_insert_with(|| "quorum".to_owned());
+            }
+        }
     }
 
     /// Returns the major version of the `RabbitMQ` that wrote the file, if the file states it.
@@ -73,6 +92,8 @@ pub(crate) struct User {
 #[derive(Debug, Deserialize)]
 pub(crate) struct Vhost {
     pub(crate) name: String,
+    #[serde(flatten)]
+    pub(crate) fields: Map<String, Value>,
     #[serde(default)]
     pub(crate) limits: Value,
 }

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use courant::{ExchangeKind, HeaderMode};
-use courant_protocols::amqp::queue_policies;
-use courant_wire::text::{DestinationKind, HeaderForm, Line, request};
-use serde_json::{Map, Value};
+use courant::ExchangeKind;
+use courant_protocols::amqp::{queue_policies, vhost_metadata};
+use courant_wire::text::{DestinationKind, Line, request};
+use serde_json::{Map, Value, json};
 
-use crate::import::rabbitmq::definitions::{Binding, Definitions, Exchange, Queue};
+use crate::import::rabbitmq::definitions::{Binding, Definitions, Exchange, Queue, Vhost};
 use crate::import::rabbitmq::limits::VHOST_LIMITS;
 use crate::import::rabbitmq::policy::{OPERATOR_POLICY, Policies};
 
@@ -15,6 +15,9 @@ use crate::import::rabbitmq::policy::{OPERATOR_POLICY, Policies};
 const KINDS: [&str; 4] = ["namespaces", "exchanges", "queues", "bindings"];
 /// Policies are created after the namespaces and before everything else.
 const POLICIES: &str = "policies";
+
+/// The metadata of namespaces is stored along with the policies, and is not counted.
+const METADATA: &str = "metadata";
 
 /// One command.
 #[derive(Debug)]
@@ -62,6 +65,7 @@ impl Plan {
             };
             plan.add("/", (KINDS[0], format!("virtual host {name}")), line);
         }
+        definitions.vhosts.iter().for_each(|vhost| plan.metadata(vhost));
         for policy in &policies.all {
             let what = (POLICIES, format!("policy {}", policy.rule.name));
             plan.add(&policy.vhost, what, |out| *out = policy.command());
@@ -117,6 +121,20 @@ impl Plan {
         KINDS.map(|kind| (kind, self.steps.iter().filter(|step| step.kind == kind).count()))
     }
 
+    fn metadata(&mut self, Vhost { name, fields, .. }: &Vhost) {
+        let metadata = Value::Object(vhost_metadata(fields));
+        if metadata["default_queue_type"] == "stream" {
+            let note = "streams are not supported, so its queues are classic by default";
+            self.left_out.push(format!("virtual host {name}: {note}"));
+        }
+        if metadata != json!({}) {
+            self.add(name, (METADATA, format!("the metadata of virtual host {name}")), |out| {
+                let line = Line::new(out, b"DECLARE").text("namespace", name.as_bytes());
+                line.text(METADATA, metadata.to_string().as_bytes()).end();
+            });
+        }
+    }
+
     fn exchange(&mut self, exchange: &Exchange) {
         let Exchange { name, vhost, kind, .. } = exchange;
         let is_delayed = kind == "x-delayed-message";
@@ -131,10 +149,11 @@ impl Plan {
             self.skipped.insert(("exchange", vhost.clone(), name.clone()));
             return;
         };
-        let mut options = Vec::new();
+        let (mut options, mut others) = (Vec::new(), Map::new());
         for (key, value) in &exchange.arguments {
             match (key.as_str(), value.as_str()) {
-                ("x-delayed-type", _) | ("alternate-exchange", Some("")) => {}
+                ("x-delayed-type", _) if is_delayed => {}
+                ("alternate-exchange", Some("")) => _ = others.insert(key.clone(), value.clone()),
                 ("alternate-exchange", Some(text)) => options.push(("alternate_name", text)),
                 ("hash-header", Some(text)) if kind == ExchangeKind::Hash => {
                     options.push(("hash_header", text));
@@ -142,11 +161,15 @@ impl Plan {
                 ("hash-property", Some(text)) if kind == ExchangeKind::Hash => {
                     options.push(("hash_property", text));
                 }
-                _ => self
-                    .left_out
-                    .push(format!("exchange {name}: ignored unsupported argument {key}")),
+                _ => {
+                    others.insert(key.clone(), value.clone());
+                    let note = format!("exchange {name}: ignored unsupported argument {key}");
+                    self.left_out.push(note);
+                }
             }
         }
+        let others = (!others.is_empty()).then(|| Value::Object(others).to_string());
+        options.extend(others.as_deref().map(|text| ("arguments", text)));
         let flags = [
             ("internal", exchange.internal),
             ("auto_delete", exchange.auto_delete),
@@ -168,8 +191,8 @@ impl Plan {
 
     fn queue(&mut self, queue: &Queue, policies: &Policies) {
         let Queue { name, vhost, durable, auto_delete, .. } = queue;
-        let arguments = policies.arguments(queue, &mut self.left_out);
-        let read = match queue_policies((*durable, false, *auto_delete), &arguments) {
+        let mut arguments = policies.arguments(queue, &mut self.left_out);
+        let mut read = match queue_policies((*durable, false, *auto_delete), &arguments) {
             Ok(read) => read,
             Err(why) => {
                 self.left_out.push(format!("queue {name}: not imported: {why}"));
@@ -177,6 +200,11 @@ impl Plan {
                 return;
             }
         };
+        // A default limit applies, but is not among the declared arguments.
+        let limit = "x-delivery-limit";
+        if !queue.arguments.contains_key(limit) && arguments.remove(limit).is_some() {
+            read.arguments = Some(Value::Object(arguments).to_string().into());
+        }
         let names: Vec<_> = policies.of(queue).iter().map(|it| it.rule.name.as_str()).collect();
         if names.is_empty() {
             self.without_policy.push(format!("queue {name} in {vhost}: no policy"));
@@ -185,8 +213,9 @@ impl Plan {
         }
         self.add(vhost, (KINDS[2], format!("queue {name}")), |out| {
             let line = request::declare_line(out, DestinationKind::Queue, name.as_bytes());
-            let chosen = read.chosen();
-            let line = chosen.fold(line, |line, (policy, value)| {
+            let line =
+                read.arguments.iter().fold(line, |it, text| it.text("arguments", text.as_bytes()));
+            let line = read.declared().fold(line, |line, (policy, value)| {
                 line.text(policy.name, policy.text(&value).as_bytes())
             });
             line.end();
@@ -208,46 +237,17 @@ impl Plan {
                 return;
             }
         }
-        let filter = if is_headers { filter(arguments) } else { Some(Vec::new()) };
-        let Some(filter) = filter else {
-            self.left_out.push(format!(
-                "{what}: not imported: a header value is a number that is not a 64-bit integer"
-            ));
-            return;
-        };
         self.add(vhost, (KINDS[3], what), |out| {
             let mut line = Line::new(out, b"BIND")
                 .destination(DestinationKind::Exchange, source.as_bytes())
                 .destination(to, destination.as_bytes());
-            if is_headers {
-                let mode = arguments.get("x-match").and_then(Value::as_str);
-                let mode = mode.and_then(HeaderMode::from_word).unwrap_or(HeaderMode::All);
-                line = line.token("match", mode.as_str().as_bytes());
-                for (form, name, value) in filter {
-                    line = line.typed_header(form, name.as_bytes(), value.as_bytes());
-                }
-            } else if !routing_key.is_empty() {
+            if is_headers || !arguments.is_empty() {
+                line = line.text("arguments", json!(arguments).to_string().as_bytes());
+            }
+            if !routing_key.is_empty() {
                 line = line.text("key", routing_key.as_bytes());
             }
             line.end();
         });
     }
-}
-
-/// Returns the headers that a binding matches, in the form that commands use.
-fn filter(arguments: &Map<String, Value>) -> Option<Vec<(HeaderForm, &str, String)>> {
-    let headers = arguments.iter().filter(|(name, _)| *name != "x-match");
-    let headers = headers.map(|(name, value)| {
-        Some(match value {
-            Value::Null => (HeaderForm::Null, name.as_str(), String::new()),
-            Value::Bool(is_so) => {
-                (HeaderForm::Bool, name.as_str(), if *is_so { "yes" } else { "no" }.to_owned())
-            }
-            Value::Number(number) => (HeaderForm::Int, name.as_str(), number.as_i64()?.to_string()),
-            Value::String(text) => (HeaderForm::Text, name.as_str(), text.clone()),
-            // The broker compares lists and tables by their JSON.
-            nested => (HeaderForm::Text, name.as_str(), nested.to_string()),
-        })
-    });
-    headers.collect()
 }

@@ -100,19 +100,19 @@ impl Converted {
     }
 }
 
-/// Returns the keys of a policy's definition that have an effect, and reports the others.
+/// Returns the keys of a policy's definition that are valid, and reports those without effect.
 fn supported(policy: &Policy, notes: &mut Vec<String>) -> Map<String, Value> {
     let mut definition = with_integers(&policy.definition);
     let name = &policy.name;
     definition.retain(|key, value| {
         let single = Map::from_iter([(key.clone(), value.clone())]);
-        let note = match define_policy(&mut PolicyRule::default(), &single) {
-            Ok(ignored) if ignored.is_empty() => return true,
-            Ok(_) => format!("policy {name}: ignored unsupported key {key}"),
-            Err(why) => format!("policy {name}: ignored key {key}: {why}"),
-        };
-        notes.push(note);
-        false
+        let defined = define_policy(&mut PolicyRule::default(), &single);
+        match &defined {
+            Ok(ignored) if ignored.is_empty() => {}
+            Ok(_) => notes.push(format!("policy {name}: ignored unsupported key {key}")),
+            Err(why) => notes.push(format!("policy {name}: ignored key {key}: {why}")),
+        }
+        defined.is_ok()
     });
     definition
 }

@@ -6,12 +6,12 @@ use courant_e2e::http::Http;
 use courant_wire::amqp::{Basic, Field, MethodId};
 use serde_json::{Value, json};
 
-struct Api(Http);
+pub(super) struct Api(pub(super) Http);
 
 impl Api {
     /// Sends `METHOD /PATH [BODY]`, checks the status, and returns the JSON of the response.
     #[track_caller]
-    fn call(&mut self, status: u16, request: &str) -> Value {
+    pub(super) fn call(&mut self, status: u16, request: &str) -> Value {
         let words: Vec<_> = request.splitn(3, ' ').chain([""]).collect();
         let reply = self.0.call(&format!("{} /api{}", words[0], words[1]), words[2]).unwrap();
         assert_eq!(reply.status, status, "{request}: {}", reply.body);
@@ -22,32 +22,32 @@ impl Api {
 
     /// Runs one request per line. Each line begins with the expected status.
     #[track_caller]
-    fn run(&mut self, lines: &str) {
+    pub(super) fn run(&mut self, lines: &str) {
         for (status, request) in lines.lines().filter_map(|line| line.trim().split_once(' ')) {
             self.call(status.parse().unwrap(), request);
         }
     }
 
     #[track_caller]
-    fn get(&mut self, path: &str) -> Value {
+    pub(super) fn get(&mut self, path: &str) -> Value {
         self.call(200, &format!("GET {path}"))
     }
 
     #[track_caller]
-    fn publish(&mut self, exchange: &str, key: &str, properties: &Value) -> bool {
+    pub(super) fn publish(&mut self, exchange: &str, key: &str, properties: &Value) -> bool {
         let body = json!({"routing_key": key, "payload": "hello", "payload_encoding": "string",
                           "properties": properties});
         self.call(200, &format!("POST /exchanges/%2F/{exchange}/publish {body}"))["routed"] == true
     }
 
     #[track_caller]
-    fn fetch(&mut self, queue: &str, mode: &str) -> Vec<Value> {
+    pub(super) fn fetch(&mut self, queue: &str, mode: &str) -> Vec<Value> {
         let body = json!({"count": "10", "ackmode": mode, "encoding": "auto"});
         self.call(200, &format!("POST /queues/%2F/{queue}/get {body}")).as_array().unwrap().clone()
     }
 }
 
-fn start(configuration: &str) -> (Site, Api) {
+pub(super) fn start(configuration: &str) -> (Site, Api) {
     let site = Site::start(configuration);
     let api = Api(site.http(ADMIN));
     (site, api)

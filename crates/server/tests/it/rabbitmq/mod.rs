@@ -1,10 +1,12 @@
 //! Programs on which Courant once differed from `RabbitMQ`, with the outcomes that `RabbitMQ` has.
 
+mod as_written;
 mod dead_letters;
 mod declarations;
 mod delivery;
 mod limits;
 mod management;
+mod operator;
 mod plugins;
 pub(crate) mod program;
 mod properties;

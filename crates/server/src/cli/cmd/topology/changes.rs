@@ -73,7 +73,7 @@ impl Plan {
                     "cannot change the durable setting of the existing queue \"{name}\". Correct \
                      the file, or drain and delete the queue first"
                 ),
-                Some(now) if now != policies => {
+                Some(now) if !changes(now, policies).is_empty() => {
                     let changes = changes(now, policies);
                     plan.steps.push(Step::ChangeQueue(name.clone(), changes));
                 }
@@ -229,8 +229,10 @@ fn policy_word((is_operator, name): &(bool, String)) -> String {
 
 /// Returns the settings that differ, with both values.
 fn changes(now: &QueuePolicies, wanted: &QueuePolicies) -> Vec<(&'static str, String, String)> {
-    let text = |policy: &Policy, policies| {
-        let value = policy.get(policies).filter(|value| policy.usual().as_ref() != Some(value));
+    let text = |policy: &Policy, policies: &QueuePolicies| {
+        // Resuming a queue resets `paused`, so `no` cannot differ from the default.
+        let value =
+            policy.declared(policies).filter(|_| policy.name != "paused" || policies.paused);
         value.map_or(USUAL.to_owned(), |value| policy.text(&value))
     };
     let both = POLICIES.iter().map(|policy| (policy.name, text(policy, now), text(policy, wanted)));
@@ -282,7 +284,7 @@ impl Step {
             }
             Self::MakeQueue(name, policies) => {
                 let mut line = request::declare_line(out, queue, name.as_bytes());
-                for (policy, value) in policies.chosen() {
+                for (policy, value) in policies.declared() {
                     line = line.text(policy.name, policy.text(&value).as_bytes());
                 }
                 line.end();
@@ -322,7 +324,7 @@ impl fmt::Display for Step {
             }
             Self::MakeQueue(name, policies) => {
                 write!(f, "+ queue:{}", Escaped(name))?;
-                policies.chosen().try_for_each(|(policy, value)| {
+                policies.declared().try_for_each(|(policy, value)| {
                     write!(f, " {}:{}", policy.name, Escaped(&policy.text(&value)))
                 })
             }

@@ -169,7 +169,7 @@ impl Topology {
     pub(super) fn toml(&self) -> String {
         let queues = self.queues.iter().map(|(name, policies)| {
             let policies = policies
-                .chosen()
+                .declared()
                 .map(|(policy, value)| (policy.name.to_owned(), filed(policy, &value)));
             (name.clone(), policies.collect())
         });

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use courant::{POLICIES, QueuePolicies};
 use courant_wire::admin::Collection;
+use courant_wire::text::Fields;
 use serde::Deserialize as _;
 use serde::de::IntoDeserializer as _;
 use serde::de::value::Error as NoKind;
@@ -39,6 +40,22 @@ pub(super) async fn all(session: &Session, what: Collection) -> anyhow::Result<V
     Ok(all)
 }
 
+/// Lists the queues with a text command, whose reply has only the settings that were declared.
+async fn queues(session: &Session) -> anyhow::Result<Vec<Item>> {
+    let (mut all, mut after) = (Vec::new(), String::new());
+    loop {
+        let page = session.client.command(&format!("LIST queues{after}")).await;
+        let page = page.map_err(|error| session.failed(error))?;
+        all.extend(page.items.iter().map(|item| Item::of(Fields::new(item.as_bytes()))));
+        let end = Fields::new(page.fields.as_bytes());
+        if end.get("missing_shards").is_some() {
+            anyhow::bail!("cannot list the queues of all shards. Check courant cluster status");
+        }
+        let Some(next) = end.get("after") else { return Ok(all) };
+        after = format!(" after:{}", String::from_utf8_lossy(next.raw()));
+    }
+}
+
 pub(super) fn is_own(name: &str) -> bool {
     OWN.iter().any(|own| name.starts_with(own))
 }
@@ -50,8 +67,8 @@ fn is_set(item: &Item, key: &str) -> bool {
 impl There {
     /// Reads everything except the schedules from the broker.
     pub(super) async fn read(session: &Session) -> anyhow::Result<Self> {
-        let queues = all(session, Collection::Queues).await?;
         let exchanges = all(session, Collection::Exchanges).await?;
+        let queues = queues(session).await?;
         let mut there = Self::of(&queues, &exchanges, &all(session, Collection::Bindings).await?);
         for item in all(session, Collection::Policies).await? {
             let key =
