@@ -192,7 +192,10 @@ impl Relay {
             session.session().published().await.context("cannot commit the messages")?;
             self.status.add_published(outcome.published.len());
             if !table.delete(&outcome.published).await? {
-                outcome.published_at.clear();
+                let mut keys = outcome.published.iter();
+                outcome
+                    .published_at
+                    .retain(|_| keys.next().is_some_and(|it| !table.undeleted.contains(it)));
             }
             if let AnyReceipts::Local(receipts) = receipts {
                 receipts.keep_last(usize::from(!table.undeleted.is_empty())).await?;

@@ -17,7 +17,7 @@ const BLOCKED_SHOWN_MAX: usize = 20;
 /// The shortest interval between log messages about rejected rows, or about a lasting error.
 const LOG_INTERVAL_MS: u64 = 60_000;
 /// How long errors must last, and how long one page must take, before readiness fails.
-const FAILING_MAX: Duration = Duration::from_secs(1);
+const FAILING_MAX: Duration = Duration::from_secs(5);
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
 const NOT_RELAYING: &str =

@@ -32,6 +32,9 @@ const LOCAL_SETTINGS: &str = "SET LOCAL enable_seqscan = off; SET LOCAL enable_b
     SELECT set_config('synchronous_commit', 'on', true) \
     WHERE current_setting('synchronous_commit') = 'off'";
 
+/// The most statements with which one deletion looks for the rows that make it fail.
+const DELETES_MAX: usize = 128;
+
 /// Only MySQL executes the comment. It requires `OF` with `JSON_TABLE`, and the others do not.
 const SKIP_LOCKED: &str = "FOR UPDATE /*!80001 OF o */ SKIP LOCKED";
 
@@ -151,14 +154,16 @@ impl Table {
         }
     }
 
-    /// Describes the problem if row security applies, and its policies can hide a row.
+    /// Describes the problem if row security applies, and its policies can hide a row. A policy
+    /// that names the user or tests a role is assumed to exempt the relay.
     pub(super) async fn visibility_problem(&mut self) -> Result<Option<String>> {
         if self.db.dialect() != Dialect::Postgres {
             return Ok(None);
         }
         let sql = "SELECT quote_ident(current_user) WHERE row_security_active($1::text) AND (\
             SELECT bool_or(polpermissive AND is_all) AND bool_and(polpermissive OR is_all) \
-            FROM pg_policy, LATERAL (SELECT pg_get_expr(polqual, polrelid) = 'true' AS is_all) q \
+            FROM pg_policy, pg_get_expr(polqual, polrelid) e, LATERAL (SELECT e = 'true' OR \
+            strpos(e, quote_literal(current_user)) + strpos(e, 'pg_has_role') > 0 AS is_all) q \
             WHERE polrelid = $1::text::regclass AND polcmd IN ('r', '*') AND EXISTS \
             (SELECT FROM unnest(polroles) r WHERE r = 0 OR pg_has_role(r, 'USAGE'))) IS NOT TRUE";
         let name = &self.name;
@@ -186,7 +191,10 @@ impl Table {
     /// Retries the rows that are set aside. Returns true if it deleted the last published one.
     pub(super) async fn retry(&mut self) -> Result<bool> {
         (self.unmarked, self.row_error) = (Vec::new(), None);
-        let keys = std::mem::take(&mut self.undeleted);
+        let mut keys = std::mem::take(&mut self.undeleted);
+        // One retry may reach only the last rows, so they take turns.
+        let turn = keys.len().min(DELETES_MAX / 4);
+        keys.rotate_right(turn);
         Ok(!keys.is_empty() && self.delete(&keys).await?)
     }
 
@@ -273,7 +281,8 @@ impl Table {
     /// Deletes exactly these rows, and returns true if none remains. It sets the others aside.
     pub(super) async fn delete(&mut self, keys: &[Key]) -> Result<bool> {
         let (mut parts, mut deleted) = (vec![keys], 0);
-        while let Some(part) = parts.pop() {
+        for _ in 0..DELETES_MAX {
+            let Some(part) = parts.pop() else { break };
             match self.delete_unlocked(part).await.context("cannot delete published rows")? {
                 Some(count) => deleted += count,
                 None if part.len() > 1 => parts.extend(part.chunks(part.len().div_ceil(2))),
@@ -356,7 +365,13 @@ impl Table {
         let marked = self.db.batch(&statements).await;
         if self.unless_row_error(marked).context("cannot set the error of rejected rows")?.is_none()
         {
-            self.unmarked.extend(rejected.drain(..).map(|it| it.0));
+            for (row, statement) in std::mem::take(rejected).into_iter().zip(statements) {
+                let marked = self.db.batch(&[statement]).await;
+                match self.unless_row_error(marked)? {
+                    Some(_) => rejected.push(row),
+                    None => self.unmarked.push(row.0),
+                }
+            }
         }
         Ok(rejected.len() == keys.len())
     }

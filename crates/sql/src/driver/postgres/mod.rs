@@ -208,10 +208,12 @@ impl Driver for Postgres {
                     Ok(vec![self.one(sql, params).await?])
                 }
                 Request::One(sql, params) => Ok(vec![self.autocommit(sql, params).await?]),
-                Request::Script(sql) => {
-                    self.is_in_transaction &= sql != "COMMIT";
-                    self.script_with(&self.settings, sql).await
+                // The settings would fail in an aborted transaction, which must still end.
+                Request::Script("COMMIT") => {
+                    self.is_in_transaction = false;
+                    self.script("COMMIT").await
                 }
+                Request::Script(sql) => self.script_with(&self.settings, sql).await,
                 Request::Batch(statements) => self.batch(statements).await,
                 Request::Begin => {
                     let begun = self.script_with(&self.settings, "BEGIN").await;
