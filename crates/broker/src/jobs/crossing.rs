@@ -289,7 +289,7 @@ impl Crossing {
             });
             match packed {
                 Err(refusal) if !may_pass(refusal) => {
-                    waiting.extend(shard.redirect_or_drop(leaving))
+                    waiting.extend(shard.redirect_or_drop(leaving));
                 }
                 packed => return packed.map(Some),
             }

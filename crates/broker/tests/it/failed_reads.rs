@@ -154,9 +154,9 @@ async fn a_disk_that_hangs_fails_readiness() {
         client.send("q", b"a").await;
         client.send("q", b"b").await;
         if is_read {
-            gate.shut_reader()
+            gate.shut_reader();
         } else {
-            gate.shut()
+            gate.shut();
         }
         let consumer = subscribe(&broker, Settling::Auto, None).await;
         tokio::join!(client.send("q", b"c"), async {

@@ -41,7 +41,7 @@ impl From<Outcome> for Closing<'_> {
 /// Returns true if a client may say that.
 pub(crate) fn check_verdict(verdict: Verdict) -> Result<(), Refusal> {
     let (ms, max) = match verdict {
-        Verdict::DEAD_LETTER => return Ok(()),
+        Verdict::DEAD_LETTER => (0, 0),
         Verdict::Extend(ms) => (ms.unwrap_or(0), VISIBILITY_MS_MAX),
         Verdict::NackFor(ms) | Verdict::Snooze(ms) => (ms, TTL_MS_MAX),
         _ => return Ok(()),
