@@ -5,6 +5,7 @@ import enum
 from collections.abc import Iterable, MutableMapping
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
+from decimal import Decimal
 from ipaddress import IPv4Address
 from pathlib import Path
 from typing import Annotated, Any, Generic, Literal, NamedTuple, NewType, TypeVar
@@ -47,6 +48,8 @@ class CreatedBox(Box[Created]):
 @dataclass
 class Generated:
     id: UUID = field(init=False, default_factory=uuid4)
+    is_verified: bool = field(init=False, default=False)
+    size: int = field(init=False)
 
 
 @attrs.frozen
@@ -125,7 +128,6 @@ VALUES: list[Any] = [
     pydantic.TypeAdapter(Validated).validate_python({"Day": NOW.date()}),
     Attrs(NOW, Created(1)),
     CreatedBox([Created(1)]),
-    Generated(),
     Pair(NOW.date()),
     Color.RED,
     Corner.TOP,
@@ -148,7 +150,7 @@ CASES: list[tuple[Any, Any]] = [
     (Literal[Corner.TOP], Corner.TOP),
     (Name, "12"),
     (str | None, "text"),
-    (int | str, "12"),
+    (int | str, "twelve"),
     (bytes | None, b"\xff"),
     (dict[Level, float], {Level.LOW: 1.0}),
     (MutableMapping[float, Created], {0.5: Created(1)}),
@@ -203,3 +205,27 @@ def test_an_unsupported_type_fails_at_registration() -> None:
 def test_a_text_handler_accepts_json() -> None:
     assert Message({"id": 1234567890123456789}).data_as(str) == '{"id":1234567890123456789}'
     assert Message("text", content_type=courant.JSON).data_as(str) == "text"
+
+
+@pytest.mark.parametrize(
+    ("target", "value", "expected"),
+    [
+        (Created | dict[str, Any], {"id": 1, "new": 2}, Created(1)),
+        (Refunded | dict[str, int], {"id": 1}, Refunded(1)),
+        (Refunded | Any, {"id": 1}, Refunded(1)),
+        (Created | dict[str, Any] | Refunded, {"id": 1, "amount": 5}, Refunded(1, 5)),
+        (list[Refunded] | list[dict[str, Any]], [{"id": 1}], [Refunded(1)]),
+        (set[int] | list[int], [1, 1], {1}),
+        (Decimal | float, 5, Decimal(5)),
+        (str | None, "null", None),
+        (int | str, "5", 5),
+    ],
+)
+def test_a_looser_member_of_a_union_is_a_fallback(target: Any, value: Any, expected: Any) -> None:
+    result = Message(value).data_as(target)
+    assert (result, type(result)) == (expected, type(expected))
+
+
+def test_a_payload_does_not_override_a_field_that_the_class_sets() -> None:
+    result = Message({"id": "foreign", "is_verified": True, "size": 3}).data_as(Generated)
+    assert (type(result.id), result.is_verified, result.size) == (UUID, False, 3)

@@ -173,10 +173,6 @@ class Message:
             return self._convert(self._as_text(), str)
         if is_structured:
             return self._convert(self.data, target)
-        # A string that was published as text remains one, even if it looks like a number.
-        if content_type.startswith("text/") and self.payload.lstrip()[:1] not in b'{["':
-            with contextlib.suppress(ValueError):
-                return from_plain(self.data, target)
         try:
             return self._convert(self._decode(JSON), target)
         except DecodeError as error:

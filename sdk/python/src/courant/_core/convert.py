@@ -14,6 +14,7 @@ from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from fractions import Fraction
+from itertools import product
 from pathlib import PurePath
 from typing import Any, Literal, Union
 from uuid import UUID
@@ -203,13 +204,15 @@ def _key(key: Any, target: Any, path: str) -> Any:
 
 
 def _union(value: Any, choices: tuple[Any, ...], path: str) -> Any:
-    """Returns the match that is closest to the payload, and the first of several equal ones."""
+    """Returns the first match, unless a comparable member is closer to the payload."""
     if type(value) in choices:
         return value
-    matches: list[tuple[int, Any]] = []
+    matches: list[tuple[int, Any, Any]] = []
     errors = []
     choices = tuple(each for each in choices if each is not type(None))
     for choice in choices:
+        if matches and not _are_comparable(matches[0][2], choice):
+            continue
         try:
             match = from_plain(value, choice, path)
         except Exception as error:
@@ -219,10 +222,27 @@ def _union(value: Any, choices: tuple[Any, ...], path: str) -> Any:
             continue
         if len(choices) == 1 or not (distance := _distance(value, match)):
             return match
-        matches.append((distance, match))
+        matches.append((distance, match, choice))
     if not matches:
         raise ValueError(", or ".join(errors))
     return min(matches, key=lambda each: each[0])[1]
+
+
+def _are_comparable(first: Any, second: Any, outer: tuple[Any, ...] = ()) -> bool:
+    """Returns whether both annotations have a record, or both a date, in the same position."""
+    if (first, second) in outer:
+        return False
+    (a, a_parts), (b, b_parts) = _split(first), _split(second)
+    pairs: abc.Iterable[tuple[Any, Any]] = zip(a_parts, b_parts, strict=False)
+    if Union in (a, b):
+        pairs = product(a_parts if a is Union else [first], b_parts if b is Union else [second])
+    elif not (isinstance(a, type) and isinstance(b, type)):
+        return False
+    elif any(found := [records.is_record(c) or pydantic_models.is_model(c) for c in (a, b)]):
+        return all(found)
+    elif issubclass(a, date):
+        return issubclass(b, date)
+    return any(_are_comparable(*pair, (*outer, (first, second))) for pair in pairs)
 
 
 def _distance(value: Any, result: Any) -> int:
@@ -258,9 +278,8 @@ def _record(value: Any, cls: Any, arguments: tuple[Any, ...], path: str) -> Any:
             others.append(name)
     record = cls(**given)
     for name in others:
-        # A payload must not override a field that the class derives itself.
-        is_derived = hasattr(cls, "__post_init__") or hasattr(cls, "__attrs_post_init__")
-        if not is_derived or not hasattr(record, name):
+        # A payload must not override a field that the class sets itself.
+        if not hasattr(record, name):
             item = from_plain(value[name], fields[name].hint, f"{path}.{name}")
             object.__setattr__(record, name, item)
     return record
