@@ -8,7 +8,7 @@ from test_session import Fake, frame, refused
 import courant
 from courant._core.calls import advance
 from courant._core.consumer import Consumer, WorkerSpec
-from courant._core.wire import Command, Verdict
+from courant._core.wire import Command, Verdict, session_prefetch
 
 
 class Rig(Fake):
@@ -26,10 +26,17 @@ class Rig(Fake):
 
     def deliver(self, payload: bytes = b"job", flags: int = 2) -> courant.Message | None:
         """Delivers the message with the next lease, and returns it if a handler starts."""
-        self.lease += 1
-        head = struct.pack(">IB10sQHI", 1, flags, b"id", self.lease, 1, len(payload))
-        self.on_data(frame(0x82, head + payload))
+        self.receive(b"id", payload, flags)
         return self.consumer.take()
+
+    def receive(self, id: bytes, payload: bytes = b"job", flags: int = 2) -> None:
+        self.lease += 1
+        head = struct.pack(">IB10sQHI", 1, flags, id, self.lease, 1, len(payload))
+        self.on_data(frame(0x82, head + payload))
+
+    def reject_login(self) -> None:
+        self.on_open()
+        self.on_data(frame(0x8F, struct.pack(">IIIHBB", 1, 0, 0, 301, 2, 1) + b"\1x"))
 
     def verdicts(self) -> list[tuple[int, int]]:
         """Returns each verdict that was sent, with its lease."""
@@ -172,6 +179,50 @@ def test_a_worker_stops_if_its_login_stays_rejected() -> None:
     for _ in range(16):
         assert not rig.consumer.is_stopping
         rig.wait(rig.dial_at - rig.now + 0.001)
-        rig.on_open()
-        rig.on_data(frame(0x8F, struct.pack(">IIIHBB", 1, 0, 0, 301, 2, 1) + b"\1x"))
+        rig.reject_login()
+        rig.reject_login()
     assert "301" in str(rig.consumer.error)
+
+
+@pytest.mark.parametrize("is_reachable", [False, True])
+def test_a_rejected_login_tries_the_other_addresses(is_reachable: bool) -> None:
+    rig = Rig()
+    rig.on_lost("reset")
+    rig.wait(1)
+    call = rig.request(Command.PING, b"")
+    rig.reject_login()
+    assert not call.is_done
+    assert rig.dial_at <= rig.now
+    if is_reachable:
+        rig.log_in()
+        assert call.was_sent
+    else:
+        rig.on_lost("unreachable")
+        assert "301" in str(call.error)
+
+
+def test_an_unconfirmed_ack_does_not_keep_leases_in_a_partition() -> None:
+    rig = Rig()
+    rig.receive(b"running")
+    running = rig.consumer.take()
+    assert running
+    rig.receive(b"buffered")
+    rig.consumer.finish(rig.job, None)
+    for _ in range(4):
+        rig.wait(2)
+    assert not rig.consumer.take()
+    assert not running.cancelled
+    for _ in range(3):
+        rig.wait(2)
+    assert running.cancelled
+
+
+def test_a_stuck_handler_counts_once_against_the_prefetch() -> None:
+    rig = Rig()
+    rig.reconnect(after=7)
+    rig.wait(1)
+    assert rig.take_output().endswith(session_prefetch(3))
+    assert not rig.deliver()
+    assert rig.take_output().endswith(session_prefetch(4))
+    rig.reconnect()
+    assert frame(Command.CREDIT, bytes(4) + session_prefetch(3)) in rig.take_output()

@@ -117,6 +117,8 @@ class Consumer:
         self._overdue: dict[Message, float] = {}
         self._revoked: CourantError | None = None
         self._stuck: set[Message] = set()
+        #: The prefetch limit of the connection, or 0 for none.
+        self._prefetch = 0
         #: The redeliveries that wait for the response to an earlier ack or reject.
         self._undecided: list[Message] = []
         self._outcomes = Outcomes(session, spec.lease, self._decide)
@@ -260,7 +262,12 @@ class Consumer:
 
     def _extend(self) -> None:
         now = self.session.clock()
-        self._lose([message for message in self._held.values() if message._expires < now])
+        expired = [message for message in self._held.values() if message._expires < now]
+        if self._outcomes.unconfirmed:
+            # The replies may be waiting for the broker's disk, so handlers get one more lease.
+            limit = now - self.spec.lease
+            expired = [m for m in expired if m._id not in self._jobs or m._expires < limit]
+        self._lose(expired)
         for message in [each for each, until in self._detached.items() if until <= now]:
             self._cancel(message, LEASE_LOST)
         if self.session.state is State.READY:
@@ -285,9 +292,6 @@ class Consumer:
             Command.SETTLE, body, on_stale=lambda index: stale.append(messages[index])
         )
         call.notify = on_reply
-        if self._outcomes.unconfirmed:
-            # The reply waits for the broker's disk, which is no reason to give up the leases.
-            on_reply()
 
     def _holds(self, delivery: Message) -> bool:
         return self._held.get(delivery._id) is delivery
@@ -344,13 +348,20 @@ class Consumer:
         """Leaves to other workers the messages that the stuck handlers keep from starting."""
         usable = self.spec.concurrency - len(self._stuck)
         was_paused, self._is_paused = self._is_paused, not usable
-        limit = usable + self.spec.buffer if self._stuck else 0
-        self.session.send(Command.CREDIT, wire.session_prefetch(limit))
+        self._send_prefetch()
         if was_paused != self._is_paused and self.session.state is State.READY:
             # The subscriptions overlap, because an auto-delete queue ends with its last consumer.
             self._subscribe(self._is_paused)
             self._unsubscribe(was_paused)
         self._dispatch()
+
+    def _send_prefetch(self) -> None:
+        # The broker already counts a stuck handler that holds a redelivery.
+        uncounted = sum(message._id not in self._held for message in self._stuck)
+        limit = self.spec.concurrency + self.spec.buffer - uncounted if self._stuck else 0
+        if limit != self._prefetch:
+            self._prefetch = limit
+            self.session.send(Command.CREDIT, wire.session_prefetch(limit))
 
     def _defer(self, retry: Message, message: Message) -> Outcome:
         """Offers the retry of a hung handler to other workers, and fails it once per timeout."""
@@ -363,7 +374,7 @@ class Consumer:
     # The session's side
 
     def on_ready(self) -> None:
-        self._revoked = None
+        self._revoked, self._prefetch = None, 0
         self._outcomes.renew()
         if self._stuck:
             self._limit_prefetch()
@@ -445,6 +456,7 @@ class Consumer:
             self._return_waiting()
             return
         if self._stuck:
+            self._send_prefetch()
             self._return_waiting(self.spec.concurrency - len(self.running) + self.spec.buffer)
         self.on_change()
 

@@ -102,6 +102,8 @@ class Session:
         self._has_logged_in = self._fails_fast = self._is_quitting = False
         self._has_heard = self._has_pinged = False
         self._is_buffered = sender.is_buffered
+        #: A rejected login among the failures of this round of addresses.
+        self._rejection: BrokerError | None = None
         #: When the broker first and last rejected the login, since it last accepted it.
         self._rejected: tuple[float, float] | None = None
 
@@ -288,7 +290,7 @@ class Session:
                 logger.info("connected to %s", self.address)
             self.state, self.error, self._rejected = State.READY, None, None
             self._has_logged_in, self._fails_fast = True, False
-            self._failures, self._rounds = [], 0
+            self._failures, self._rejection, self._rounds = [], None, 0
             unsent = list(self._requests.values())
             for subscriber in list(self.subscribers.values()):
                 subscriber.on_ready()
@@ -298,17 +300,19 @@ class Session:
             self._changed.notify()
 
     def _on_rejected_login(self, error: BrokerError) -> None:
-        """Fails the waiting calls. The session stays open, because the user can be restored."""
         if self._fails_fast:
             self.close(error)
             return
         if not self._rejected:
             logger.warning("cannot log in to %s: %s", self.address, error)
+        self._rejection = error
+        self.on_lost(error)
+
+    def _on_rejected_round(self, error: BrokerError) -> None:
+        """Fails the waiting calls. The session stays open, because the user can be restored."""
         now = self.clock()
         first = self._rejected[0] if self._rejected else now
-        self.state, self.error, self._rejected = State.DOWN, error, (first, now)
-        self._connection += 1
-        self.address_index = (self.address_index + 1) % len(self.settings.addresses)
+        self.error, self._rejection, self._rejected = error, None, (first, now)
         self.dial_at = math.inf
         self._fail_requests(list(self._requests), error)
         if not (self._is_buffered and self._is_patient()):
@@ -318,7 +322,6 @@ class Session:
                 subscriber.on_close(error)
         elif self.subscribers or self.outbox.waiting:
             self.dial_at = now + LOGIN_INTERVAL
-        self.wake()
 
     def _on_frame(self, number: int, body: bytes) -> None:
         if number == Reply.CONFIRM:
@@ -388,6 +391,9 @@ class Session:
         self._failures, self._rounds = [], self._rounds + 1
         if self._fails_fast and all(reply.number != NO_LEADER for reply in replies):
             self.close(replies[0] if replies else self.error)
+            return
+        if self._rejection:
+            self._on_rejected_round(self._rejection)
             return
         logger.log(logging.WARNING if self._rounds == 1 else logging.DEBUG, "%s", self.error)
         delay = min(0.05 * 2 ** min(self._rounds, 10), 3.0)
