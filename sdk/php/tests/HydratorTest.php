@@ -70,4 +70,55 @@ final class HydratorTest extends TestCase
         $this->expectExceptionMessage('no public properties');
         (new Codecs([]))->encode(['inner' => new Codecs([])], null);
     }
+
+    public function testThePayloadDoesNotOverrideTheConstructor(): void
+    {
+        $computed = new class (2) {
+            public int $double;
+            public int $triple = 0;
+
+            public function __construct(int $size)
+            {
+                [$this->double, $this->triple] = [2 * $size, 3 * $size];
+            }
+        };
+        $bare = new class extends Entity {
+            private bool $isVerified = false;
+            public int $double;
+
+            public function __construct()
+            {
+                $this->double = (int) $this->isVerified;
+            }
+        };
+        $value = ['size' => 2, 'double' => 9, 'triple' => 9, 'isVerified' => true, 'id' => 9];
+        foreach ([$computed, $bare] as $expected) {
+            self::assertEquals($expected, (new Codecs([]))->instantiate($expected::class, $value));
+        }
+    }
+
+    public function testAnInheritedPrivatePropertyIsFilled(): void
+    {
+        $target = new class extends Entity {
+        };
+        self::assertSame(7, (new Codecs([]))->instantiate($target::class, ['id' => 7])->id());
+    }
+
+    public function testAFloatThatIsWrittenAsDigitsRemainsAFloat(): void
+    {
+        $target = new class (0) {
+            public function __construct(public int|float $size)
+            {
+            }
+        };
+        foreach ([1e19, 1e20] as $size) {
+            $json = sprintf('{"size":%.0f}', $size);
+            self::assertSame($size, (new Codecs([]))->instantiate($target::class, $json)->size);
+        }
+        $digits = '100000000000000000000';
+        self::assertSame(
+            [[1e20, -1e20], $digits, "{$digits}1"],
+            (new Json())->decode("[[$digits,-$digits],\"$digits\",{$digits}1]"),
+        );
+    }
 }

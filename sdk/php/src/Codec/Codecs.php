@@ -74,8 +74,10 @@ final class Codecs
             return $value;
         }
         // A message without a content type can still be JSON.
-        if (is_string($value)) {
-            $value = json_decode($value, true, flags: JSON_BIGINT_AS_STRING);
+        try {
+            $value = is_string($value) ? (new Json())->decode($value) : $value;
+        } catch (\JsonException) {
+            $value = null;
         }
         return Hydrator::build($class, $value);
     }

@@ -48,42 +48,22 @@ final class Hydrator
 
     /**
      * @param array<mixed> $entries
-     * @param bool $isBare Whether the constructor has no parameters, so that it has set nothing.
+     * @param bool $isBare Whether the constructor has no parameters.
      */
     private static function fill(object $object, array $entries, bool $isBare): void
     {
-        foreach (self::properties($object, $isBare) as $name => $property) {
+        foreach (Fields::all($object, $isBare) as $name => $property) {
             $isSet = $property->isInitialized($object);
             if (!array_key_exists($name, $entries)) {
                 if ($isBare && !$isSet && $property->isPublic()) {
                     $property->getType()?->allowsNull()
-                        ? self::assign($object, $property, null)
+                        ? Fields::assign($object, $property, null)
                         : throw new \ValueError("it lacks the entry \"$name\"");
                 }
-            } elseif (!$isSet || !$property->isReadOnly()) {
-                self::assign($object, $property, self::convert($property, $entries[$name]));
+            } elseif (!$isSet || Fields::isReplaceable($object, $property)) {
+                Fields::assign($object, $property, self::convert($property, $entries[$name]));
             }
         }
-    }
-
-    /** @return iterable<string, \ReflectionProperty> */
-    private static function properties(object $object, bool $withPrivate): iterable
-    {
-        foreach ((new \ReflectionClass($object))->getProperties() as $property) {
-            $isStored = !$property->isStatic()
-                && $property->getDeclaringClass()->isUserDefined()
-                && (PHP_VERSION_ID < 80400 || !$property->isVirtual());
-            if ($isStored && ($withPrivate || $property->isPublic())) {
-                yield $property->name => $property;
-            }
-        }
-    }
-
-    /** Unlike `setValue`, an assignment obeys strict types. */
-    private static function assign(object $object, \ReflectionProperty $to, mixed $value): void
-    {
-        $assign = static fn (): mixed => $object->{$to->name} = $value;
-        $assign->bindTo(null, $to->class)->__invoke();
     }
 
     /** Builds the date, enum or object that a parameter or property requires. */
@@ -93,7 +73,8 @@ final class Hydrator
         $type = $type === 'self' ? $target->getDeclaringClass()->name : $type;
         return match (true) {
             // The codecs return an integer that is too large for `int` as a string.
-            $type === 'float' && is_string($value) && preg_match('/^-?\d{19,}$/D', $value) === 1
+            is_string($value) && preg_match('/^-?\d{19,}$/D', $value) === 1
+                && array_intersect(['float', 'string'], explode('|', $type)) === ['float']
                 => (float) $value,
             $target->getType() instanceof \ReflectionUnionType => self::union($type, $value),
             $value === null, !$target->getType() instanceof \ReflectionNamedType,
@@ -127,7 +108,7 @@ final class Hydrator
             } catch (DecodeException | \TypeError | \ValueError) {
                 continue;
             }
-            $fields = is_object($match) ? iterator_to_array(self::properties($match, true)) : [];
+            $fields = is_object($match) ? iterator_to_array(Fields::all($match, true)) : [];
             $cost = [count(array_diff_key((array) $value, $fields)), count($fields)];
             if (is_object($match) && $cost < $least) {
                 [$best, $least] = [$match, $cost];
