@@ -58,9 +58,11 @@ final class Message extends Envelope
      */
     public function data(?string $class = null): mixed
     {
-        $this->received->decoded ??= [$this->decodePayload()];
+        $codecs = $this->session->codecs;
+        $contentType = $this->properties->contentType;
+        $this->received->decoded ??= [$codecs->decode($this->payload, $contentType)];
         $value = $this->received->decoded[0];
-        return $class === null ? $value : $this->session->codecs->instantiate($class, $value);
+        return $class === null ? $value : $codecs->instantiate($class, $value);
     }
 
     /** Publishes the response to a request. */
@@ -99,18 +101,6 @@ final class Message extends Envelope
         $reason = $this->received->awaitCancel($seconds);
         if ($reason !== null) {
             throw new CanceledException($reason);
-        }
-    }
-
-    private function decodePayload(): mixed
-    {
-        try {
-            return $this->session->codecs->decode($this->payload, $this->properties->contentType);
-        } catch (DecodeException $error) {
-            // A compressed payload is valid, and the handler decompresses it.
-            $encoding = strtolower($this->properties->contentEncoding ?? '');
-            $isPlain = in_array($encoding, ['', 'identity', 'utf-8', 'utf8', 'binary'], true);
-            return $isPlain ? throw $error : $this->payload;
         }
     }
 }

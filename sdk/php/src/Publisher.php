@@ -20,9 +20,9 @@ use Courant\Internal\Tally;
  * Sends messages in batches, from a queue of limited size.
  *
  * PHP has no background threads, so messages move only during calls of `publish`, `poll` and
- * `flush`. Call `flush` before your code goes idle. `Client::work` flushes after each handler. The
- * destructor also flushes, but can only log a failure. After a fork, the queued messages remain the
- * parent's.
+ * `flush`. Call `flush` before your code goes idle. `work` and `drain` flush after each handler.
+ * The destructor also flushes, but outside a handler it can only log a failure. After a fork, the
+ * queued messages remain the parent's.
  */
 final class Publisher
 {
@@ -57,6 +57,7 @@ final class Publisher
             $this->flush();
         } catch (CourantException $error) {
             $this->session->warn("a publisher ended with a failure: {$error->getMessage()}");
+            Publishers::fail($this, $error);
         }
     }
 

@@ -8,6 +8,7 @@ use Courant\Admin\QueueSettings;
 use Courant\Bytes;
 use Courant\Message;
 use Courant\Properties;
+use Courant\Reject;
 
 /** Ordinary code in a handler. */
 final class HandlerTest extends WorkerCase
@@ -71,5 +72,52 @@ final class HandlerTest extends WorkerCase
         $this->app->publish('queue:q', new Bytes(gzencode('[7]')), properties: $properties);
         $this->app->drain('queue:q', fn (Message $job) => $this->note(gzdecode($job->payload)));
         self::assertSame(1, $this->noted('[7]'));
+    }
+
+    /**
+     * @testWith ["gzip", 1]
+     *           ["ISO-8859-1", 0]
+     */
+    public function testAnEncodingDoesNotHideAFailedDecode(string $encoding, int $starts): void
+    {
+        $properties = new Properties(contentType: 'application/json', contentEncoding: $encoding);
+        $this->app->publish('queue:q', new Bytes("\"\xe9\""), properties: $properties);
+        $this->app->drain('queue:q', function (Message $job): void {
+            $this->note('started');
+            $job->data();
+        });
+        self::assertSame([$starts, 1], [$this->noted('started'), $this->noted('DecodeException')]);
+    }
+
+    public function testAFailureOfALocalPublisherFailsTheAttempt(): void
+    {
+        $this->app->publish('queue:q', 'job');
+        $this->work(fn () => $this->app->publisher()->publish('queue:missing', 'result'));
+        $this->await(fn () => $this->app->admin->queue('q')->delayed);
+    }
+
+    public function testDrainFlushesBeforeTheAck(): void
+    {
+        $publisher = $this->app->publisher();
+        $this->app->admin->changeQueue('q', new QueueSettings(retryDelay: 3600));
+        $this->app->publish('queue:q', 'job');
+        $this->app->drain('queue:q', fn () => $publisher->publish('queue:missing', 'result'));
+        self::assertSame(1, $this->app->admin->queue('q')->delayed);
+    }
+
+    /**
+     * @testWith ["queue:missing", null]
+     *           ["queue:next", 0.001]
+     */
+    public function testAFailedOrSlowFlushDoesNotReplaceAReject(string $to, ?float $rate): void
+    {
+        $publisher = $this->app->publisher(rate: $rate);
+        $this->app->publish('queue:q', 'job');
+        $this->work(function () use ($publisher, $to): void {
+            array_map(fn (int $number) => $publisher->publish($to, $number), range(1, 3));
+            throw new Reject('invalid');
+        });
+        $this->awaitEmpty();
+        self::assertSame(1, $this->noted('publisher failed'));
     }
 }

@@ -4,12 +4,14 @@ declare(strict_types=1);
 
 namespace Courant\Internal;
 
-use Courant\Exception\CourantException;
 use Courant\Publisher;
 use Courant\WhenFull;
 
 /**
- * Tracks the publishers that a forked handler uses, because its process runs no destructors.
+ * Tracks the publishers that a handler uses, so that its message is acked only after theirs.
+ *
+ * The references are weak, so that a local publisher flushes and closes its connections at the end
+ * of its scope. Its destructor reports a failure here.
  *
  * @internal
  */
@@ -17,39 +19,64 @@ final class Publishers
 {
     /** The seconds to wait for a publisher whose user prefers dropping messages to waiting. */
     private const LOSSY_WAIT = 1;
+    /** The seconds to wait if no ack depends on the result. */
+    private const SHORT_WAIT = 3;
 
-    /** @var ?\WeakMap<Publisher, WhenFull> */
-    private static ?\WeakMap $used = null;
+    private static ?self $current = null;
 
-    public static function track(): void
+    /** @var \WeakMap<Publisher, bool> Whether each publisher may drop messages. */
+    private readonly \WeakMap $used;
+    private ?\Throwable $failure = null;
+
+    private function __construct()
     {
-        self::$used = new \WeakMap();
+        $this->used = new \WeakMap();
+    }
+
+    /**
+     * Calls a function and flushes the publishers that it has used, also if it throws.
+     *
+     * @return ?\Throwable The first failure of a publisher that may not drop messages.
+     */
+    public static function flushAfter(
+        Session $session,
+        \Closure $function,
+        float $wait = self::SHORT_WAIT,
+    ): ?\Throwable {
+        [$outer, $limit] = [self::$current, min($wait, self::SHORT_WAIT)];
+        $scope = self::$current = new self();
+        try {
+            $function();
+            $limit = $wait;
+        } finally {
+            self::flush($session, $limit);
+            self::$current = $outer;
+        }
+        return $scope->failure;
     }
 
     public static function add(Publisher $publisher, WhenFull $whenFull): void
     {
-        self::$used?->offsetSet($publisher, $whenFull);
+        $isLossy = $whenFull === WhenFull::DropNew || $whenFull === WhenFull::DropOld;
+        self::$current?->used->offsetSet($publisher, $isLossy);
     }
 
-    /**
-     * Flushes them all. The worker's timeout limits the wait.
-     *
-     * @throws CourantException The first failure of a publisher that may not drop messages.
-     */
-    public static function flush(Session $session): void
+    public static function fail(Publisher $publisher, \Throwable $error): void
     {
-        $first = null;
-        foreach (self::$used ?? [] as $publisher => $whenFull) {
-            $isLossy = $whenFull === WhenFull::DropNew || $whenFull === WhenFull::DropOld;
-            try {
-                $publisher->flush($isLossy ? self::LOSSY_WAIT : INF);
-            } catch (CourantException $error) {
-                $session->warn("a handler's publisher failed: {$error->getMessage()}");
-                $first ??= $isLossy ? null : $error;
-            }
+        if ((self::$current?->used[$publisher] ?? null) === false) {
+            self::$current->failure ??= $error;
         }
-        if ($first !== null) {
-            throw $first;
+    }
+
+    private static function flush(Session $session, float $wait): void
+    {
+        foreach (self::$current->used as $publisher => $isLossy) {
+            try {
+                $publisher->flush($isLossy ? self::LOSSY_WAIT : $wait);
+            } catch (\Throwable $error) {
+                $session->warn("a handler's publisher failed: {$error->getMessage()}");
+                self::fail($publisher, $error);
+            }
         }
     }
 }

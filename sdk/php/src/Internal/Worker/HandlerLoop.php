@@ -41,7 +41,6 @@ final class HandlerLoop
             );
             self::ignoreSignals($pid);
             mt_srand();
-            Publishers::track();
             $isReady = $this->setUp();
             while (($json = $this->next()) !== null) {
                 $received = new Received($json, $this->queue, $this->pipe);
@@ -82,7 +81,7 @@ final class HandlerLoop
     private function setUp(): bool
     {
         try {
-            $this->settings->onFork?->__invoke();
+            Publishers::flushAfter($this->session, fn () => $this->settings->onFork?->__invoke());
             return true;
         } catch (\Throwable $error) {
             $this->session->warn("onFork failed, so a message returns to $this->queue: $error");

@@ -19,24 +19,30 @@ use Courant\Snooze;
  */
 final class Invoker
 {
-    public static function invoke(Session $session, \Closure $handler, Received $received): Verdict
-    {
+    private const COMPRESSED = '/zip|deflate|zlib|compress|zstd|snappy|brotli|\b(br|bz2|lz|xz)/i';
+
+    /** @param float $flushWait The seconds to wait for each publisher that the handler has used. */
+    public static function invoke(
+        Session $session,
+        \Closure $handler,
+        Received $received,
+        float $flushWait = INF,
+    ): Verdict {
         $outer = Session::$trace;
         [$endSpan, $error] = [null, null];
         try {
             $message = new Message($session, $received);
-            $message->data();
+            // The handler decompresses a payload itself.
+            if (preg_match(self::COMPRESSED, $message->properties->contentEncoding ?? '') !== 1) {
+                $message->data();
+            }
             $headers = $message->properties->headers;
             Session::$trace = isset($headers['traceparent'])
                 ? array_intersect_key($headers, ['traceparent' => 0, 'tracestate' => 0])
                 : [];
             $endSpan = $session->options->tracer?->startHandler($received->queue, $message);
-            try {
-                $handler($message);
-            } finally {
-                Publishers::flush($session);
-            }
-            return new Verdict('ack');
+            $failure = Publishers::flushAfter($session, fn () => $handler($message), $flushWait);
+            return $failure === null ? new Verdict('ack') : throw $failure;
         } catch (Snooze $error) {
             return Verdict::giveBack($error->delay);
         } catch (\Throwable $error) {

@@ -75,7 +75,7 @@ final class Supervisor
         for ($count = 0; $messages = $session->declaring($destinations, $claim); $count++) {
             $expires = Clock::now() + $settings->lease;
             $received = new Received($messages[0], $queue);
-            $verdict = Invoker::invoke($session, $settings->handler, $received);
+            $verdict = Invoker::invoke($session, $settings->handler, $received, $settings->lease);
             if ($verdict->action === 'ack' || Clock::now() < $expires) {
                 $this->settle($received, $verdict);
             }
