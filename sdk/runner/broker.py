@@ -91,11 +91,18 @@ class Broker:
         await asyncio.wait_for(self._process.wait(), DEADLINE)
         await self.kill()
 
-    def reconfigure(self, changes: Mapping[str, Any]) -> None:
+    async def reconfigure(self, changes: Mapping[str, Any]) -> None:
+        """Reloads the configuration, and waits until the broker logs that it has done so."""
         assert self._process
-        self._config.update(changes)
+        log = self.directory / "broker.log"
+        start, deadline = log.stat().st_size, time.monotonic() + DEADLINE
+        self._config.update({**changes, "log.level": "info"})
         self._write_config()
         self._process.send_signal(signal.SIGHUP)
+        while b"configuration: reloaded" not in log.read_bytes()[start:]:
+            if time.monotonic() > deadline:
+                raise CheckError(f"the broker did not reload its configuration:\n{self.log()}")
+            await asyncio.sleep(0.02)
 
     def _write_config(self) -> None:
         lines = (f"{key} = {_toml(value)}\n" for key, value in self._config.items())

@@ -112,7 +112,7 @@ class Run:
 
     async def step_broker(self, action: str | Step, _: Step) -> None:
         if isinstance(action, dict):
-            self.nodes[0].reconfigure(action)
+            await self.nodes[0].reconfigure(action)
         else:
             node = self.nodes[0]
             await {"kill": node.kill, "stop": node.stop, "start": node.start}[action]()
