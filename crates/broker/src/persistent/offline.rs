@@ -4,10 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use courant_engine::internal::SESSION;
-use courant_engine::{Engine, QueueId};
-
 use crate::session::Session;
+use crate::session::capacity::is_offline;
 use crate::session::publish::{Backpressure, DestinationId, Outgoing};
 
 /// The part of a cached route that is replaced for one batch.
@@ -84,10 +82,4 @@ impl Session {
         let durable = std::mem::replace(&mut route.durable, others);
         Some(Replaced { version: known.version, durable, offline })
     }
-}
-
-fn is_offline(engine: &Engine, queue: QueueId) -> bool {
-    queue.is_durable()
-        && engine.queue_name(queue).is_some_and(|(_, name)| name.as_str().starts_with(SESSION))
-        && engine.counts(queue).is_some_and(|counts| counts.subscriptions == 0)
 }

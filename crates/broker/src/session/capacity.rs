@@ -1,11 +1,36 @@
 //! Publishes a message to those of its queues that have capacity for it.
 
-use courant_engine::{NoRoom, PartialRoute, Route};
+use courant_engine::internal::SESSION;
+use courant_engine::{Engine, NoRoom, PartialRoute, Publish, QueueId, Refusal, Route};
 
 use crate::session::Session;
-
 use crate::session::route_cache::CachedRoute;
 use crate::shard::state::State;
+
+/// Which queues a message may skip if they reject it.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Skipping {
+    /// Whether it may skip any.
+    pub(crate) is_allowed: bool,
+    /// Whether a full queue fails the publish even so.
+    pub(crate) fails_when_full: bool,
+}
+
+impl Skipping {
+    /// Returns true if a message continues without a queue that has this error.
+    pub(crate) fn tolerates(self, refusal: Refusal) -> bool {
+        self.is_allowed
+            && (refusal == Refusal::MessageTooLargeForQueue
+                || refusal == Refusal::QueueFull && !self.fails_when_full)
+    }
+}
+
+/// Returns true for the queue of a persistent MQTT session without a connection.
+pub(crate) fn is_offline(engine: &Engine, queue: QueueId) -> bool {
+    queue.is_durable()
+        && engine.queue_name(queue).is_some_and(|(_, name)| name.as_str().starts_with(SESSION))
+        && engine.counts(queue).is_some_and(|counts| counts.subscriptions == 0)
+}
 
 impl Session {
     /// Enables partial delivery: a message that some of its queues reject still goes to the other
@@ -14,7 +39,14 @@ impl Session {
     /// Each queue that it misses counts a dropped message. If no recipient remains, the message is
     /// rejected. Transactions are always all or nothing.
     pub fn accept_partial_delivery(&mut self) {
-        self.buffers.accepts_partial = true;
+        self.set_partial_delivery(true, true);
+    }
+
+    /// Enables partial delivery separately for queues that the message is too large for, and in
+    /// addition for those that are full.
+    #[inline]
+    pub fn set_partial_delivery(&mut self, if_too_large: bool, if_full: bool) {
+        self.buffers.skipping = Skipping { is_allowed: if_too_large, fails_when_full: !if_full };
     }
 
     /// Returns true if a message of the last batch was accepted, but rejected by some queue.
@@ -22,24 +54,36 @@ impl Session {
         self.buffers.partial.binary_search(&index).is_ok()
     }
 
-    /// Checks the limits of a route. Returns the remaining route if the message skips some queues.
+    /// Checks the limits of a route. Returns the remaining route if the message skips some queues,
+    /// and whether that concerns the publisher. An offline session on a topic never does.
     #[inline(never)]
     pub(super) fn find_capacity(
         state: &mut State,
         (known, route): (&CachedRoute, &Route),
         sizes: (u32, u32),
-        (may_hold, accepts_partial): (bool, bool),
-    ) -> Result<Option<Box<PartialRoute>>, NoRoom> {
-        match state.engine.find_room(route, sizes, may_hold) {
-            Err(NoRoom::Refused(refusal)) if accepts_partial => {
-                let partial = state.engine.without_full(route, sizes);
-                if partial.route.reach() == 0 && known.live.is_empty() {
-                    return Err(NoRoom::Refused(refusal));
-                }
-                Ok(Some(Box::new(partial)))
-            }
-            found => found.map(|()| None),
+        (may_hold, skipping): (bool, Skipping),
+    ) -> Result<(Option<Box<PartialRoute>>, bool), NoRoom> {
+        let engine = &mut state.engine;
+        if engine.find_room(route, sizes, false).is_ok() {
+            return Ok((None, false));
         }
+        let is_direct = matches!(known.publish(), Publish::Queue(_));
+        let mut needed = route.clone();
+        needed.retain(|id| is_direct || !is_offline(engine, id));
+        let partial = Box::new(engine.without_full(route, sizes));
+        let refusal = match engine.find_room(&needed, sizes, may_hold) {
+            Ok(()) => return Ok((Some(partial), false)),
+            Err(NoRoom::Refused(it)) if skipping.is_allowed || skipping.fails_when_full => it,
+            Err(error) => return Err(error),
+        };
+        let mut full = partial.full.iter().filter(|(id, _)| !is_offline(engine, *id));
+        if let Some((_, refusal)) = full.find(|(_, refusal)| !skipping.tolerates(*refusal)) {
+            return Err(NoRoom::Refused(*refusal));
+        }
+        if partial.route.reach() == 0 && known.live.is_empty() {
+            return Err(NoRoom::Refused(refusal));
+        }
+        Ok((Some(partial), true))
     }
 
     /// Notes that the message `seq` takes a partial route, and returns that route.

@@ -27,11 +27,12 @@ crate::delivery::link::calls! {
     pub(crate) async fn publish_keyed_at(session, parcel: Parcel, accepts_partial: bool)
         -> Result<bool, Refusal>
     {
-        let mut local = session.local_twin()?;
-        local.buffers.accepts_partial = accepts_partial;
-        let published = local.publish_keyed(&parcel).await;
-        session.take_denial_of(&local);
-        published
+        session.publish_parcel(&parcel, |it| it.set_partial_delivery(accepts_partial, true)).await
+    }
+
+    /// Like `publish_keyed_at`, with all modes of the publisher.
+    async fn publish_with_modes_at(session, parcel: Parcel, modes: u8) -> Result<bool, Refusal> {
+        session.publish_parcel(&parcel, |it| _ = it.set_modes(modes)).await
     }
 }
 
@@ -78,8 +79,8 @@ impl Session {
             }
         };
         match published {
-            Err(full @ (Refusal::QueueFull | Refusal::MessageTooLargeForQueue))
-                if self.buffers.accepts_partial
+            Err(full)
+                if self.buffers.skipping.tolerates(full)
                     && (sent.is_routed || matches!(self.local_route(&message), Ok(Some(_)))) =>
             {
                 self.drop_rejected(message.to, full);
@@ -104,7 +105,14 @@ impl Session {
         let mut rejection = None;
         for shard in ShardSet(shards.0 & !sent.shards.0).iter() {
             let parcel = self.parcel_of(&message, key)?;
-            match self.publish_keyed_at(shard, parcel, self.buffers.accepts_partial).await? {
+            let mut reply = self.publish_with_modes_at(shard, parcel, self.modes(false)).await;
+            if reply == Err(Refusal::NotSupported) {
+                // That shard's leader runs an earlier release.
+                let accepts_partial = self.buffers.skipping.tolerates(Refusal::QueueFull);
+                let parcel = self.parcel_of(&message, key)?;
+                reply = self.publish_keyed_at(shard, parcel, accepts_partial).await;
+            }
+            match reply? {
                 Ok(is_routed) => {
                     sent.shards = sent.shards.with(shard);
                     sent.is_routed |= is_routed;
@@ -112,7 +120,8 @@ impl Session {
                 Err(refusal) if is_unroutable(refusal) => sent.missing = Some(refusal),
                 // Callers may tolerate a full queue, so it must not hide another error.
                 Err(full @ (Refusal::QueueFull | Refusal::MessageTooLargeForQueue)) => {
-                    rejection = rejection.or(Some(full));
+                    let is_final = |it: &Refusal| !self.buffers.skipping.tolerates(*it);
+                    rejection = rejection.filter(is_final).or(Some(full));
                 }
                 Err(refusal) => rejection = Some(refusal),
             }
@@ -157,6 +166,18 @@ impl Session {
         }
     }
 
+    async fn publish_parcel(
+        &mut self,
+        parcel: &Parcel,
+        set_modes: impl FnOnce(&mut Self),
+    ) -> Result<bool, Refusal> {
+        let mut local = self.local_twin()?;
+        set_modes(&mut local);
+        let published = local.publish_keyed(parcel).await;
+        self.take_denial_of(&local);
+        published
+    }
+
     async fn publish_keyed(&mut self, parcel: &Parcel) -> Result<bool, Refusal> {
         let mut headers = Vec::new();
         let (properties, payload, is_durable) = parcel.content(&mut headers)?;
@@ -180,7 +201,8 @@ impl Session {
         }
         let is_full =
             matches!(published, Err(Refusal::QueueFull | Refusal::MessageTooLargeForQueue));
-        if !is_full || !self.buffers.accepts_partial {
+        let skipping = self.buffers.skipping;
+        if !is_full || !skipping.is_allowed && !skipping.fails_when_full {
             return published;
         }
         // A transaction neither skips a full queue nor waits for one, so the key follows by itself.

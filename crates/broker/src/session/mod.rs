@@ -4,7 +4,7 @@
 //! releases its subscriptions, unacked deliveries and exclusive queues.
 
 pub(crate) mod backpressure;
-mod capacity;
+pub(crate) mod capacity;
 pub(crate) mod change;
 pub(crate) mod claim;
 pub(crate) mod dedup;

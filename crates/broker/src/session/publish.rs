@@ -10,6 +10,7 @@ use crate::message::confirm::ConfirmLevel;
 use crate::message::envelope;
 use crate::session::Session;
 use crate::session::backpressure::Hold;
+use crate::session::capacity::Skipping;
 use crate::session::dedup::{self, Sent};
 use crate::session::route_cache::CachedRoute;
 use crate::session::transaction::{TransactionError, With};
@@ -102,7 +103,7 @@ pub(crate) struct PublishBuffers {
     /// Whether a batch ends at the first message that lacks memory or disk space.
     pub(crate) blocks_when_full: bool,
     /// Whether a message that some of its queues reject still goes to the others.
-    pub(crate) accepts_partial: bool,
+    pub(crate) skipping: Skipping,
     /// The indexes of the messages of the batch for which that happened, in ascending order.
     pub(crate) partial: Vec<usize>,
     /// Whether any destination's messages also go to other shards.
@@ -459,13 +460,22 @@ impl Session {
                 }
             };
             buffers.outcomes.push(outcome);
-            if matches!(outcome, Err(Refusal::MemoryFull | Refusal::DiskFull))
-                && buffers.blocks_when_full
-            {
+            if outcome.is_err_and(|refusal| self.ends_batch(refusal, buffers)) {
                 break;
             }
         }
         buffers.routes = routes;
+    }
+
+    /// Returns true if a rejected message will be offered again, with all that follow it.
+    #[cold]
+    fn ends_batch(&self, refusal: Refusal, buffers: &PublishBuffers) -> bool {
+        let Skipping { is_allowed, fails_when_full } = buffers.skipping;
+        // An adapter that cannot report errors closes its connection instead.
+        let closes = is_allowed && fails_when_full && self.shard.partition.get().is_none();
+        buffers.blocks_when_full
+            && (matches!(refusal, Refusal::MemoryFull | Refusal::DiskFull)
+                || refusal == Refusal::QueueFull && closes)
     }
 
     fn admit_one(
@@ -504,12 +514,13 @@ impl Session {
         let mut partial = None;
         if route.is_limited {
             let sizes = (size, u32::try_from(message.payload.len()).unwrap_or(size));
-            let modes = (buffers.may_hold, buffers.accepts_partial);
-            partial = Self::find_capacity(state, (known, route), sizes, modes)?;
-            buffers.partial.extend(partial.as_ref().map(|_| buffers.outcomes.len()));
+            let modes = (buffers.may_hold, buffers.skipping);
+            let is_partial;
+            (partial, is_partial) = Self::find_capacity(state, (known, route), sizes, modes)?;
+            buffers.partial.extend(is_partial.then_some(buffers.outcomes.len()));
             conditions.head_bytes = if route.counts_bodies { size - sizes.1 } else { 0 };
             // The publisher may send it again for the queues that missed it.
-            key = key.filter(|_| partial.is_none());
+            key = key.filter(|_| !is_partial);
         }
         let seq = state.engine.admit(size).map_err(NoRoom::Refused)?;
         let route = partial.as_ref().map_or(route, |it| self.accept_partial(state, it, seq));

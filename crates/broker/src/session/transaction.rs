@@ -5,6 +5,7 @@ use crate::log::codec;
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
 use crate::session::Session;
+use crate::session::capacity::Skipping;
 use crate::session::publish::DestinationId;
 use crate::session::publish::{Backpressure, Outgoing, PublishBuffers};
 use crate::shard::Shard;
@@ -278,7 +279,8 @@ impl Session {
                 return Err(undone(Refusal::NamespaceQuota));
             }
             let body = u32::try_from(message.payload.len()).unwrap_or(size);
-            let room = state.engine.find_room(route, (size, body), false);
+            let modes = (false, Skipping::default());
+            let room = Self::find_capacity(state, (known, route), (size, body), modes);
             room.map_err(|why| match why {
                 NoRoom::Refused(refusal) => undone(refusal),
                 NoRoom::Held => undone(Refusal::QueueFull),

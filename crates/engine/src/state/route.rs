@@ -79,7 +79,7 @@ impl Route {
     }
 
     /// Leaves out the queues that `stays` does not want.
-    pub(crate) fn retain(&mut self, stays: impl Fn(QueueId) -> bool) {
+    pub fn retain(&mut self, stays: impl Fn(QueueId) -> bool) {
         let all: Vec<_> = self.queues().filter(|id| stays(*id)).collect();
         self.set_queues(&all);
     }

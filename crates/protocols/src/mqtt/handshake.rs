@@ -255,7 +255,6 @@ async fn open(
     let session = door.door.gate.broker.attach(NAMESPACE, &principal, Box::new(outlet));
     let mut session = session.map_err(|refusal| not_admitted(refusal, &principal.name))?;
     session.block_when_full();
-    session.accept_partial_delivery();
     let _ = deliveries.reporter.set(session.reporter().clone());
     let lifetime = (expiry_s, limits.max_length);
     let state = ClientState::open(&mut session, &client_id, connect.is_clean, lifetime)

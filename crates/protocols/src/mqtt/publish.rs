@@ -145,13 +145,21 @@ impl Handler {
         let wants_ids = self.state.is_persistent();
         let publish = |it: &mut Session| publish::publish(it, messages, &batch.said, wants_ids);
         // A batch has either only `QoS` 0 messages or none.
-        if batch.messages.first().is_some_and(|(first, _)| first.qos == 0) {
+        let qos = batch.messages.first().map_or(0, |(first, _)| first.qos);
+        self.set_guarantee(qos);
+        if qos == 0 {
             let destinations = batch.messages.iter().map(|(_, outgoing)| outgoing.to);
             self.session.without_offline_sessions(&destinations, publish);
         } else {
             publish(&mut self.session);
         }
         self.finish(&batch)
+    }
+
+    /// Makes an ack mean that every queue has the message. MQTT 3 has to ack a message that is too
+    /// large for a queue, so the other queues still get that one.
+    fn set_guarantee(&mut self, qos: u8) {
+        self.session.set_partial_delivery(qos == 0 || self.agreed.version < Version::V5, qos == 0);
     }
 
     /// Sends the replies to a batch that has been published.
@@ -288,6 +296,7 @@ impl Handler {
             self.deny(&publish, topic);
             return Ok(Ok(()));
         }
+        self.set_guarantee(publish.qos);
         // A message for a queue is not retained, and the session keeps no copy of it.
         let is_stored =
             (publish.is_retained || self.keeps_copy(&publish)) && !topic.starts_with(QUEUE);
@@ -385,11 +394,15 @@ pub(super) fn reason_for(
         }
         Err(refusal) => *refusal,
     };
-    let closes = version != Version::V5 && refusal.retry() == Retry::Later;
+    // Closing would cost a `QoS` 0 publisher its messages for other topics too.
+    let is_dropped = qos == 0 && refusal == Refusal::QueueFull;
+    let closes = version != Version::V5 && refusal.retry() == Retry::Later && !is_dropped;
     if qos == 0 || version != Version::V5 && !closes {
         session.drop_rejected(to, refusal);
     }
     match version {
+        // An ack must not have the code "Packet too large".
+        Version::V5 if reason_of(refusal) == reason::TOO_LARGE => Ok(reason::QUOTA),
         Version::V5 => Ok(reason_of(refusal)),
         _ if closes => {
             Err(Problem { text: session.rejection(to, refusal).sentence, ..refusal.into() })

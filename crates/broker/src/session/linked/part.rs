@@ -1,6 +1,7 @@
 //! One shard's part of a batch, and the combination of the outcomes on several shards.
 
 use crate::session::Session;
+use crate::session::capacity::Skipping;
 use crate::session::links::{Outcome, Share, Wait};
 use crate::session::publish::{DestinationId, Outgoing, Published, REFUSED_PAUSE};
 use courant_engine::Refusal;
@@ -8,7 +9,7 @@ use courant_engine::Refusal;
 impl Outcome {
     /// Combines the outcomes on two shards into what one shard would have reported. The ID and the
     /// error of `self` take precedence.
-    pub(super) fn and(self, other: Self, accepts_partial: bool) -> Self {
+    pub(super) fn and(self, other: Self, skipping: Skipping) -> Self {
         use Refusal::{
             MessageTooLargeForQueue, NoSuchExchange, NoSuchQueue, NoSuchTopic, QueueFull,
         };
@@ -18,15 +19,15 @@ impl Outcome {
             // Each shard has only some of the names.
             (_, Err(NoSuchQueue | NoSuchTopic | NoSuchExchange)) => self,
             (Err(NoSuchQueue | NoSuchTopic | NoSuchExchange), _) => other,
-            (Ok(published), Err(QueueFull | MessageTooLargeForQueue))
-            | (Err(QueueFull | MessageTooLargeForQueue), Ok(published))
-                if accepts_partial && !published.is_unroutable =>
+            (Ok(published), Err(refusal)) | (Err(refusal), Ok(published))
+                if skipping.tolerates(refusal) && !published.is_unroutable =>
             {
                 Self { result: Ok(published), is_partial: true }
             }
             // A full queue may be tolerated later, so it must not hide another error.
             (Err(QueueFull | MessageTooLargeForQueue), Err(next))
-                if !matches!(next, QueueFull | MessageTooLargeForQueue) =>
+                if !matches!(next, QueueFull | MessageTooLargeForQueue)
+                    || next == QueueFull && skipping.fails_when_full =>
             {
                 other
             }
@@ -108,18 +109,20 @@ impl Session {
     }
 
     /// Returns the settings that a link's session needs for a batch, as bits.
-    pub(super) fn modes(&self, wants_ids: bool) -> u8 {
+    pub(crate) fn modes(&self, wants_ids: bool) -> u8 {
         let it = &self.buffers;
-        let modes = [wants_ids, it.never_holds, it.blocks_when_full, it.accepts_partial];
+        let Skipping { is_allowed, fails_when_full } = it.skipping;
+        let modes = [wants_ids, it.never_holds, it.blocks_when_full, is_allowed, fails_when_full];
         modes.into_iter().rev().fold(0, |bits, is_set| bits << 1 | u8::from(is_set))
     }
 
     /// Applies the result of [`Self::modes`], and returns `wants_ids`.
     pub(crate) fn set_modes(&mut self, bits: u8) -> bool {
-        let [wants_ids, never_holds, blocks, accepts] =
-            [0, 1, 2, 3].map(|nth| bits >> nth & 1 == 1);
+        let [wants_ids, never_holds, blocks, is_allowed, fails_when_full] =
+            [0, 1, 2, 3, 4].map(|nth| bits >> nth & 1 == 1);
         let it = &mut self.buffers;
-        (it.never_holds, it.blocks_when_full, it.accepts_partial) = (never_holds, blocks, accepts);
+        (it.never_holds, it.blocks_when_full) = (never_holds, blocks);
+        it.skipping = Skipping { is_allowed, fails_when_full };
         wants_ids
     }
 }

@@ -10,6 +10,7 @@ use super::batch::{put_messages, read_outcome};
 use crate::delivery::joint::Part;
 use crate::delivery::link::frame::{Fields, request};
 use crate::session::Session;
+use crate::session::capacity::Skipping;
 use crate::session::links::{Entry, Outcome, Share, Spread};
 use crate::session::publish::{Backpressure, DestinationId, Outgoing, Published};
 use courant_engine::partition::ShardSet;
@@ -25,12 +26,12 @@ impl Entry {
         }
     }
 
-    fn add(&mut self, shard: u16, outcome: Outcome, accepts_partial: bool) {
+    fn add(&mut self, shard: u16, outcome: Outcome, skipping: Skipping) {
         self.left = self.left.without(shard);
         self.outcome = Some(match self.outcome {
             None => outcome,
-            Some(other) if shard == self.first => outcome.and(other, accepts_partial),
-            Some(other) => other.and(outcome, accepts_partial),
+            Some(other) if shard == self.first => outcome.and(other, skipping),
+            Some(other) => other.and(outcome, skipping),
         });
     }
 }
@@ -175,7 +176,7 @@ impl Session {
             let (shard, mut fields) = (*shard, Fields(&reply));
             for entry in spread.entries.iter_mut().filter(|it| it.left.has(shard)) {
                 let outcome = read_outcome(&mut fields).ok_or(Refusal::LeaderChanged)?;
-                entry.add(shard, outcome, self.buffers.accepts_partial);
+                entry.add(shard, outcome, self.buffers.skipping);
             }
             spread.parts.push(Part { shard, is_publish: true, id: pending.id() });
             spread.sent.pop();
@@ -214,6 +215,14 @@ impl Session {
     /// Publishes this shard's part. It comes last, in the offer that returns its outcomes.
     fn publish_own_part(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>], wants_ids: bool) {
         let (here, mut own, mut outcomes) = (self.here(), Vec::new(), Vec::new());
+        if self.buffers.skipping.fails_when_full {
+            // The subscribers here would otherwise get a copy of every failed attempt.
+            for entry in &mut spread.entries {
+                if entry.outcome.is_some_and(|it| it.result == Err(Refusal::QueueFull)) {
+                    entry.left = entry.left.without(here);
+                }
+            }
+        }
         for (message, entry) in batch.iter().zip(&spread.entries).filter(|it| it.1.left.has(here)) {
             self.set_share(message.to, entry.share(here));
             own.push(*message);
@@ -224,7 +233,7 @@ impl Session {
         }
         let waiting = spread.entries.iter_mut().filter(|it| it.left.has(here));
         for (entry, outcome) in waiting.zip(outcomes) {
-            entry.add(here, outcome, self.buffers.accepts_partial);
+            entry.add(here, outcome, self.buffers.skipping);
         }
     }
 

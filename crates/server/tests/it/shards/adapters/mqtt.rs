@@ -128,7 +128,7 @@ fn a_retained_message_reaches_other_shards_once_while_its_client_makes_room_for_
 }
 
 #[test]
-fn a_retained_message_fails_only_if_no_shard_can_take_it() {
+fn a_full_queue_on_another_shard_fails_the_publish() {
     let shards = Shards::start(1);
     let topic = name_on("topic", 3);
     let subscriber = format!("DECLARE topic:{topic} name:full max_length:1 overflow:reject");
@@ -139,8 +139,21 @@ fn a_retained_message_fails_only_if_no_shard_can_take_it() {
     let mut reader = connect(&shards, "reader", true);
     assert_eq!(reader.subscribe(&topic, 1).unwrap(), 1);
     assert_eq!(reader.message().unwrap().payload, "first");
-    assert_eq!(client.publish_acked((&topic, "partial"), true, &[]).unwrap(), 0);
-    assert_eq!(reader.message().unwrap().payload, "partial");
+    // This queue has capacity, and is on the shard of the full one.
+    shards.client().line(&format!("DECLARE topic:{topic} name:copy")).unwrap();
+    for first_byte in [0x32, 0x33, 0x34, 0x35] {
+        let mut client = connect(&shards, "persistent", false);
+        client.send(&packet(first_byte, &[&text(&topic), &[0, 7, 0], b"rejected"])).unwrap();
+        assert_eq!(client.hear().unwrap().body.get(2), Some(&0x97), "{first_byte:#x}");
+        let hello = Hello { id: "old", is_clean: false, will: None, expiry_s: 0 };
+        let mut client = Mqtt::open(shards.mqtt.local_addr(), Version::V311, &hello).unwrap().0;
+        client.send(&packet(first_byte, &[&text(&topic), &[0, 7], b"rejected"])).unwrap();
+        assert!(client.is_closed(), "{first_byte:#x}");
+    }
+    shards.client().line(&format!("DELETE topic:{topic} name:full")).unwrap();
+    assert_eq!(client.publish_acked((&topic, "last"), false, &[]).unwrap(), 0);
+    assert_eq!(reader.message().unwrap().payload, "last");
+    assert_eq!(shards.drain(&format!("{topic}/copy")), ["last"]);
 }
 
 #[test]
