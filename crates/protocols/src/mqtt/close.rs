@@ -18,7 +18,7 @@ impl Handler {
             if !self.state.is_persistent() {
                 // No other member may receive a `QoS` 2 message that this one may have received.
                 for (_, open) in state.list(|open| open.tag != OWN && open.options.qos == 2) {
-                    state.settle(open.handle, Verdict::Reject);
+                    state.settle(open.handle, Verdict::DEAD_LETTER);
                 }
             }
             (state.take_done(), state.unacked())

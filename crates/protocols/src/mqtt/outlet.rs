@@ -251,8 +251,8 @@ impl MqttOutlet {
         if tag == OWN {
             self.deliveries.report(reason, &String::from_utf8_lossy(&self.topic));
         }
-        // A shared queue reports the rejection itself, and may dead-letter the message.
-        state.settle(Some(handle), if tag == OWN { Verdict::Ack } else { Verdict::Reject });
+        // A shared queue keeps the message as a dead letter.
+        state.settle(Some(handle), if tag == OWN { Verdict::Ack } else { Verdict::DEAD_LETTER });
     }
 
     /// Writes a packet, with a topic alias if one is available. Its topic and properties are in the
