@@ -179,6 +179,11 @@ impl Session {
         let _ = self.step(|engine, _| begun.into_iter().for_each(|id| engine.offer_turn(id)));
     }
 
+    /// Returns true if the session has a subscription, a claim or an exclusive queue.
+    pub fn is_consumer(&self) -> bool {
+        !self.held.is_empty() || self.shard.lock().engine.is_consumer(self.id)
+    }
+
     /// Cancels a subscription.
     pub fn unsubscribe(&mut self, tag: Tag) -> Result<(), Refusal> {
         let held = self.held.remove(&tag).ok_or(Refusal::NoSuchSubscription)?;

@@ -25,6 +25,12 @@ impl Engine {
         all.map(|(key, session)| (SessionId(key), Arc::clone(&session.principal))).collect()
     }
 
+    /// Returns true if a session has a subscription, a claim or an exclusive queue.
+    pub fn is_consumer(&self, id: SessionId) -> bool {
+        let who = self.volatile.sessions.get(id.0);
+        who.is_some_and(|who| !who.subscriptions.is_empty() || !who.owned.is_empty())
+    }
+
     /// Puts another principal in a session's place and takes back what that one may not have, a
     /// step's worth of messages at a time. Returns true if there is more to take back: call it
     /// again.

@@ -176,6 +176,10 @@ impl Protocol for Handler {
         outbox.notice(&heartbeat);
     }
 
+    fn is_awaited(&mut self, _: &[u8]) -> bool {
+        self.session.is_consumer() || self.open_channels().any(|it| it.session.is_consumer())
+    }
+
     fn refuse(&mut self, refusal: Refusal) {
         let problem = Problem::about(refusal, "");
         let _ = self.tell((0, MethodId::default()), &problem);

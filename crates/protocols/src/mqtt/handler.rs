@@ -158,6 +158,21 @@ impl Protocol for Handler {
     /// The client asks, not the broker.
     fn ping(&self, _: &Outbox) {}
 
+    /// A live client's PINGREQ is among the packets that are not being read.
+    fn probe(&self, outbox: &Outbox) {
+        Self::pong_ahead(outbox, &[(PacketKind::PingReq as u8) << 4, 0]);
+    }
+
+    fn is_awaited(&mut self, mut carry: &[u8]) -> bool {
+        while let Read::Packet(packet) = self.read(carry) {
+            if packet.kind == PacketKind::Disconnect {
+                return false;
+            }
+            carry = &carry[packet.size..];
+        }
+        self.will.is_some() || !self.subscriptions.is_empty()
+    }
+
     fn refuse(&mut self, refusal: Refusal) {
         let _ = self.tell(refusal.into());
     }

@@ -6,9 +6,14 @@
 //! commands stay in order.
 //!
 //! A batch for other shards waits here too, for one round trip.
+//!
+//! The keepalive check continues meanwhile. After the end of the stream, the remaining commands
+//! still run, unless they stay blocked while other clients wait for this one's deliveries or will.
 
 use crate::clock::ahead;
 use crate::net::connection::{Protocol, read_more};
+use crate::net::keepalive::{self, Timer};
+use crate::net::log::End;
 use crate::net::socket::Reader;
 use courant::Session;
 use std::sync::Arc;
@@ -25,6 +30,9 @@ const READ_AFTER: Duration = Duration::from_millis(10);
 /// The length of a [`Wait::Pause`].
 const PAUSE: Duration = Duration::from_millis(20);
 
+/// How long the commands of a lost client may make no progress.
+const LOST_AFTER: Duration = Duration::from_secs(1);
+
 /// What a blocked command waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Wait {
@@ -35,12 +43,13 @@ pub(crate) enum Wait {
 }
 
 /// Waits until there may be room again, or another command can run. Returns false if the
-/// connection ends.
+/// session has been closed, and an error if the client is lost.
 pub(crate) async fn wait_for_room<P: Protocol>(
     protocol: &mut P,
     (reader, carry): (&mut Reader, &mut Vec<u8>),
     wait: Wait,
-) -> bool {
+    (activity, mut quiet, every): Timer<'_>,
+) -> Result<bool, End> {
     let outbox = Arc::clone(protocol.session().outbox());
     let waits_for_shards = protocol.session().waits_for_shards();
     if waits_for_shards && P::ACKS_MAY_OVERTAKE {
@@ -51,29 +60,51 @@ pub(crate) async fn wait_for_room<P: Protocol>(
         outbox.flush();
         tokio::select! {
             biased;
-            () = protocol.session().room() => return true,
-            () = outbox.closed() => return false,
+            () = protocol.session().room() => return Ok(true),
+            () = outbox.closed() => return Ok(false),
             () = tokio::time::sleep(READ_AFTER) => {}
         }
     }
-    let (mut is_ended, pause_end) = (false, (wait == Wait::Pause).then(|| ahead(PAUSE)));
+    let pause_end = (wait == Wait::Pause).then(|| ahead(PAUSE));
     loop {
         let waiting = protocol.settle_ahead(carry);
         outbox.flush();
         if protocol.has_overtaken(carry) {
-            return true;
+            return Ok(true);
         }
+        if activity.ended.is_some_and(|(bytes, _)| bytes != carry.len()) {
+            activity.ended = Some((carry.len(), ahead(LOST_AFTER)));
+        }
+        let is_ended = activity.ended.is_some();
+        let lost_at = activity.ended.filter(|_| protocol.is_awaited(carry)).map(|(_, at)| at);
         let may_read = !is_ended && carry.len() < waiting + AHEAD_BYTES_MAX;
         tokio::select! {
             biased;
-            () = retry_due(protocol.session(), pause_end) => return true,
-            () = outbox.closed() => return false,
-            read = read_more(reader, carry), if may_read => {
-                // What was sent before the end is still done.
-                is_ended = !matches!(read, Ok(1..));
+            () = retry_due(protocol.session(), pause_end) => return Ok(true),
+            () = outbox.closed() => return Ok(false),
+            read = read_more(reader, carry), if may_read => match read {
+                Ok(1..) => activity.has_read = true,
+                _ => activity.ended = Some((carry.len(), ahead(LOST_AFTER))),
+            },
+            Some(()) = reach(lost_at) => return Err(End::Disconnected),
+            () = quiet.as_mut(), if !is_ended || lost_at.is_some() => {
+                if !may_read && !is_ended {
+                    // Silence cannot be observed without reading.
+                    activity.has_read = true;
+                    if protocol.is_awaited(carry) {
+                        protocol.probe(&outbox);
+                    }
+                }
+                let asked = keepalive::ask(protocol, activity, &[], quiet.as_mut(), every);
+                asked.map_err(End::Refused)?;
             }
         }
     }
+}
+
+async fn reach(time: Option<Instant>) -> Option<()> {
+    Box::pin(tokio::time::sleep_until(time?)).await;
+    Some(())
 }
 
 async fn retry_due(session: &Session, pause_end: Option<Instant>) {

@@ -13,7 +13,7 @@
 use crate::clock;
 use crate::net::backpressure::{self, Wait};
 use crate::net::door::Door;
-use crate::net::keepalive::{self, Activity, Ahead};
+use crate::net::keepalive::{self, Activity, Ahead, Timer};
 use crate::net::log::End;
 pub(crate) use crate::net::read_buffer::read_more;
 use crate::net::read_buffer::{READ_BYTES, consume, poll_take};
@@ -82,6 +82,16 @@ pub(crate) trait Protocol {
 
     /// Asks whether the client is there.
     fn ping(&self, outbox: &Outbox);
+
+    /// Sends something harmless, because only a write detects a dead client that is not being read.
+    fn probe(&self, outbox: &Outbox) {
+        self.ping(outbox);
+    }
+
+    /// Returns true if other clients would wait for the end of this connection if it were lost.
+    fn is_awaited(&mut self, _carry: &[u8]) -> bool {
+        self.session().is_consumer()
+    }
 
     /// Sends the reason why the connection closes.
     fn refuse(&mut self, refusal: Refusal);
@@ -201,7 +211,8 @@ async fn do_all(
             return closed_by(&outbox);
         }
         let Stop::Incomplete(wanted) = stop else {
-            if let Some(end) = resume(protocol, (reader, carry), stop, &outbox).await {
+            let timer = (&mut activity, quiet.as_mut(), ping_every);
+            if let Some(end) = resume(protocol, (reader, carry), stop, timer, &outbox).await {
                 return end;
             }
             stop = take(protocol, carry, &mut room);
@@ -246,6 +257,7 @@ async fn resume(
     protocol: &mut impl Protocol,
     (reader, carry): (&mut Reader, &mut Vec<u8>),
     stop: Stop,
+    timer: Timer<'_>,
     outbox: &Outbox,
 ) -> Option<End> {
     let wait = match stop {
@@ -258,8 +270,14 @@ async fn resume(
         Stop::Backpressure => Wait::Room,
         Stop::Incomplete(_) => return None,
     };
-    let has_room = backpressure::wait_for_room(protocol, (reader, carry), wait).await;
-    (!has_room).then(|| closed_by(outbox))
+    match backpressure::wait_for_room(protocol, (reader, carry), wait, timer).await {
+        Ok(has_room) => (!has_room).then(|| closed_by(outbox)),
+        Err(end) => {
+            let (client_id, bytes) = (&*outbox.client().id, carry.len());
+            tracing::warn!(client_id, bytes, "dropped the blocked publishes of a lost client");
+            Some(end)
+        }
+    }
 }
 
 /// Enforces the connection's memory limit. Returns an outbox that has to drain before the next

@@ -35,7 +35,12 @@ pub(crate) struct Activity {
     pub(crate) has_read: bool,
     /// How often the client was asked since it said something.
     asked: u32,
+    /// After the end of the stream: the bytes that are still blocked, and when to give them up.
+    pub(crate) ended: Option<(usize, tokio::time::Instant)>,
 }
+
+/// A connection's activity, its keepalive timer, and the timer's interval.
+pub(crate) type Timer<'a> = (&'a mut Activity, Pin<&'a mut Sleep>, Duration);
 
 /// Looks whether the connection is still there; if not, it is refused.
 pub(crate) fn ask<P: Protocol>(
@@ -46,7 +51,7 @@ pub(crate) fn ask<P: Protocol>(
     every: Duration,
 ) -> Result<(), Refusal> {
     if activity.has_read {
-        *activity = Activity::default();
+        (activity.has_read, activity.asked) = (false, 0);
     } else if activity.asked >= P::PINGS_MAX {
         let refusal = if carry.is_empty() { Refusal::IdleTimeout } else { Refusal::CommandTimeout };
         protocol.session().note_silent();
@@ -72,7 +77,7 @@ pub(crate) async fn wait_drained<P: Protocol>(
     protocol: &mut P,
     (reader, carry): (&mut Reader, &mut Vec<u8>),
     outbox: &Outbox,
-    (activity, mut quiet, every): (&mut Activity, Pin<&mut Sleep>, Duration),
+    (activity, mut quiet, every): Timer<'_>,
 ) -> Result<usize, Refusal> {
     let (mut appended, mut may_read, mut pressure) = (0, true, outbox.pressure());
     loop {
