@@ -4,6 +4,7 @@
 //! matches, in one namespace or in all of them. Anything that no grant allows is denied. Checking
 //! an operation on a name does not allocate.
 
+mod expression;
 mod pattern;
 
 use crate::exchange::steps;
@@ -163,7 +164,7 @@ impl Principal {
         self.grants.iter().any(|Grant { namespace: only, pattern, operations }| {
             operations.has(Operation::Publish)
                 && only.as_ref().is_none_or(|only| only == namespace)
-                && pattern.scope.is_none_or(|only| only == scope)
+                && pattern.has_scope(scope)
                 && name
                     .map_or(pattern.has_every_name(), |it| pattern.applies(Operation::Publish, it))
         })

@@ -1,6 +1,7 @@
 //! The name patterns of grants: parsing, matching, and comparison with topic binding keys.
 
 use super::Operation;
+use super::expression::{self, Expression};
 use crate::exchange::{ALL_TOPICS, Step};
 use crate::internal;
 use crate::name::{Name, NameError};
@@ -22,12 +23,17 @@ const SEGMENTS: &str = "\u{1}";
 /// The prefix `$queue:` or `$exchange:` limits a publish permission to queues, or to exchanges and
 /// topics. Only a pattern that begins with `$mqtt/` permits more than inspecting the broker's
 /// [internal queues](crate::internal).
+///
+/// After `$regex:`, the rest is a regular expression that is searched for in the name. It does not
+/// match names that start with `$`, or the routing keys of `amq.topic`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pattern {
     /// In a run of wildcards, the single-segment ones come first, followed by at most one `#`.
     segments: Box<[Box<str>]>,
     /// The only type of destination that the pattern applies to.
-    pub(super) scope: Option<Scope>,
+    scope: Option<Scope>,
+    /// If this is set, there are no segments.
+    expression: Option<Expression>,
 }
 
 /// A type of destination.
@@ -36,34 +42,43 @@ pub(crate) enum Scope {
     Queue,
     /// An exchange or a topic.
     Exchange,
+    /// A topic that is named by a routing key on `amq.topic`.
+    Key,
 }
 
 impl Scope {
     fn prefix(self) -> &'static str {
         match self {
             Self::Queue => "$queue:",
-            Self::Exchange => "$exchange:",
+            Self::Exchange | Self::Key => "$exchange:",
         }
+    }
+
+    fn split(text: &str) -> (Option<Self>, &str) {
+        let strip = |it: Self| Some((Some(it), text.strip_prefix(it.prefix())?));
+        strip(Self::Queue).or_else(|| strip(Self::Exchange)).unwrap_or((None, text))
     }
 }
 
 impl Pattern {
     /// Returns the pattern that matches every name.
     pub fn every() -> Self {
-        Self { segments: Box::from([Box::from(SEGMENTS)]), scope: None }
+        Self { segments: Box::from([Box::from(SEGMENTS)]), scope: None, expression: None }
     }
 
     /// Returns the pattern that matches the broker's internal queues.
     pub(super) fn internal() -> Self {
         let segments = Box::from([format!("{}{TEXT}", internal::PREFIX).into(), SEGMENTS.into()]);
-        Self { segments, scope: None }
+        Self { segments, scope: None, expression: None }
     }
 
-    /// Parses a pattern. It has the same length limit and allowed characters as a name.
+    /// Parses a pattern. It has the same length limit and allowed characters as a name, unless it
+    /// is a valid regular expression. See also [`Self::regex_error`].
     pub fn new(text: &str) -> Result<Self, NameError> {
-        let scope =
-            [Scope::Queue, Scope::Exchange].into_iter().find(|it| text.starts_with(it.prefix()));
-        let text = scope.and_then(|it| text.strip_prefix(it.prefix())).unwrap_or(text);
+        let (scope, text) = Scope::split(text);
+        if let Some(Ok(expression)) = Expression::parse(text) {
+            return Ok(Self { segments: Box::default(), scope, expression: Some(expression) });
+        }
         let mut segments: Vec<Box<str>> = Vec::new();
         for segment in Name::check(text.as_bytes())?.split('.') {
             let ends_run = segments.last().is_some_and(|last| &**last == SEGMENTS);
@@ -76,7 +91,26 @@ impl Pattern {
                 _ => segments.push(segment.replace('*', TEXT).into()),
             }
         }
-        Ok(Self { segments: segments.into(), scope })
+        Ok(Self { segments: segments.into(), scope, expression: None })
+    }
+
+    /// Returns the error in a `$regex:` pattern. [`Self::new`] takes such a pattern literally, so
+    /// it matches no queue or exchange.
+    pub fn regex_error(text: &str) -> Option<String> {
+        Expression::parse(Scope::split(text).1)?.err()
+    }
+
+    /// Returns true if the pattern applies to a type of destination.
+    pub(super) fn has_scope(&self, scope: Scope) -> bool {
+        match scope {
+            Scope::Key => self.expression.is_none() && self.scope != Some(Scope::Queue),
+            _ => self.scope.is_none_or(|only| only == scope),
+        }
+    }
+
+    /// Returns true if the pattern can permit consuming topics through `amq.topic`.
+    pub(super) fn has_topics(&self) -> bool {
+        self.scope.is_none() && self.expression.is_none()
     }
 
     /// Returns true if the pattern contains `%u` or `%c`.
@@ -109,7 +143,11 @@ impl Pattern {
             }
             segments.push(filled.into());
         }
-        Some(Self { segments: segments.into(), scope: self.scope })
+        Some(Self {
+            segments: segments.into(),
+            scope: self.scope,
+            expression: self.expression.clone(),
+        })
     }
 
     /// Returns true if the pattern matches every name, of queues and exchanges alike.
@@ -144,8 +182,11 @@ impl Pattern {
         self.matches(name)
     }
 
-    /// Returns true if `name` matches. The cost is at most the product of the two lengths.
+    /// Returns true if `name` matches. Wildcards cost at most the product of the two lengths.
     pub fn matches(&self, name: &str) -> bool {
+        if let Some(expression) = &self.expression {
+            return expression.matches(name);
+        }
         if self.has_every_name() {
             return true;
         }
@@ -192,7 +233,7 @@ impl Pattern {
     /// For each suffix of the pattern, shortest first, `covered` records which suffixes of the key
     /// it covers.
     pub(super) fn covers(&self, key: &[Step<'_>]) -> bool {
-        if self.scope.is_some() {
+        if !self.has_topics() {
             return false;
         }
         if self.is_every() {
@@ -268,6 +309,9 @@ fn segment_matches(pattern: &[u8], text: &[u8]) -> bool {
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.scope.map_or("", Scope::prefix))?;
+        if let Some(it) = &self.expression {
+            return write!(f, "{}{}", expression::PREFIX, it.as_str());
+        }
         f.write_str(&self.segments.join(".").replace(TEXT, "*").replace(SEGMENTS, "#"))
     }
 }

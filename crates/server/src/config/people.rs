@@ -106,6 +106,15 @@ pub(super) fn take(
         access.users = entries.all(node, USERS);
     } else {
         access.roles = entries.all(node, ROLES);
+        for (index, role) in access.roles.iter().enumerate() {
+            let lists = [&role.publish, &role.consume, &role.configure, &role.inspect];
+            for pattern in lists.into_iter().flatten() {
+                if let Some(error) = courant::Pattern::regex_error(pattern) {
+                    let allowed = format!("a valid regular expression ({error})");
+                    entries.wrong(format!("roles[{index}]"), pattern, &allowed);
+                }
+            }
+        }
     }
 }
 

@@ -93,7 +93,7 @@ fn only_the_default_exchange_permits_publishing_to_queues() {
         (r"^app\.", json!(["$exchange:app.*.#"])),
         (r"^(amq\.default|logs)$", json!(["$exchange:logs", "$queue:#"])),
         (r"^amq\.", json!(["$exchange:amq.*.#", "$queue:#"])),
-        (r"^amq\.defaul[t]$", json!(["$queue:#"])),
+        (r"^amq\.defaul[t]$", json!([r"$exchange:$regex:^amq\.defaul[t]$", "$queue:#"])),
         (".*", json!(["#"])),
         ("", json!([])),
     ] {
@@ -125,12 +125,54 @@ fn a_user_of_the_default_exchange_publishes_to_a_queue_over_amqp() {
 }
 
 #[test]
-fn an_inexact_permission_covers_the_matching_names_of_the_file() {
-    let queues = ["my.app.a", "my-app", "q7", "qx", "a${HOME}7"].map(|it| queue(it, &json!({})));
-    let (report, role) = role(json!({"queues": queues}), ["[0-9]$", "", "^my.app.*"]);
-    assert_eq!(role["consume"], json!(["my.app*.#", "my-app"]));
-    assert_eq!(role["configure"], json!(["a${HOME}7", "q7"]));
-    assert!(report.contains("cannot express the configure permission"), "{report}");
+fn a_permission_grants_exactly_the_names_that_its_expression_matches() {
+    let long = format!("^({}|z+)$", ["some-long-name"; 30].join("|"));
+    let cases = [
+        (r"^billing\..+$", "billing.new billing.a.b", "billing. billing xbilling.a"),
+        (r"^(shop\.(paid|failed)|audit)$", "shop.paid audit", "shop.new audit2"),
+        (r"^invoices(\.dead)?$", "invoices invoices.dead", "invoices.x"),
+        (r"^(?!amq\.|secret).*", "open", "secrets"),
+        (r"^[\w-.]{2,4}$", "a-b a.b", "a abcde ωω"),
+        (r"(?i)^\Qa+b\E\d$", "A+B1", "aab1"),
+        ("^[^a&&b]x$", "cx", "ax bx"),
+        ("^my.app", "my-app my.app.a", "myapp"),
+        ("^é+t$", "ét", "et"),
+        (&long, "zz", "some"),
+        (".+", "any", ""),
+        ("(", "", "any"),
+    ];
+    let hash = "YWJjZCUocPu+lAjLXU4Se7RFyins8lJaz+A5gv/b19IpfqUF";
+    let entries = cases.iter().enumerate().map(|(nth, (it, ..))| {
+        let user = format!("u{nth}");
+        let permission = json!({"user": user, "configure": it, "write": it, "read": it});
+        (json!({"name": user, "password_hash": hash}), permission)
+    });
+    let (users, permissions): (Vec<_>, Vec<_>) = entries.unzip();
+    let broker = start();
+    let file = write(&broker, &json!({"users": users, "permissions": permissions}));
+    let path = broker.folder().join("users.toml");
+    let report = broker.done(&format!("import rabbitmq {file} --users {}", path.display()));
+    let site = Site::start(&std::fs::read_to_string(path).unwrap());
+    for (nth, (regex, granted, denied)) in cases.iter().enumerate() {
+        for (names, expected) in [(granted, true), (denied, false)] {
+            for name in names.split_whitespace() {
+                let ended = site.run(&format!("declare queue {name} --user u{nth} --password pw"));
+                assert_eq!(ended.code() == Some(0), expected, "{regex} {name}: {ended:?}");
+            }
+        }
+    }
+    assert!(report.contains("'(' grants nothing"), "{report}");
+    // The expression matches the routing key, but not the exchange.
+    let mut amqp = Amqp::raw(site.addresses().amqp).unwrap().open_as("u3", "pw").unwrap();
+    amqp.publish(("amq.topic", "open"), Basic::default(), b"x").unwrap();
+    assert_eq!(amqp.hear().unwrap().code(), 403);
+    let shown = site.http(ADMIN).call("GET /api/permissions/%2F/u0", "").unwrap().json();
+    assert_eq!([&shown["read"], &shown["write"]], [cases[0].0; 2]);
+
+    let invalid = "[[roles]]\nname = 'r'\nconsume = ['$regex:(']";
+    std::fs::write(broker.folder().join("bad.toml"), invalid).unwrap();
+    let ended = broker.shell("courant config check bad.toml");
+    assert!(ended.stderr.contains("a valid regular expression"), "{ended:?}");
 }
 
 #[test]
@@ -142,7 +184,7 @@ fn a_topic_permission_is_not_widened_to_the_whole_exchange() {
                                "write": "^eu", "read": ".*"}],
     });
     let (report, role) = role(definitions, ["", "^app", "^app"]);
-    assert_eq!(role["publish"], json!(["$exchange:app.logs"]));
+    assert_eq!(role["publish"], json!([r"$exchange:$regex:^(?!(?:app\.events)$).*?(?:^app)"]));
     assert_eq!(role["consume"], json!(["app*.#"]));
     assert!(report.contains("omits exchange app.events"), "{report}");
 }

@@ -8,10 +8,6 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
-/// The exchanges that every virtual host has, and that an export leaves out.
-pub(super) const BUILT_IN_EXCHANGES: [&str; 5] =
-    ["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
-
 /// The whole file. That of a single virtual host has no users, and names none.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]

@@ -1,15 +1,15 @@
 //! Converts the regular expression of a `RabbitMQ` permission to name patterns.
 //!
-//! Names, prefixes, suffixes, substrings and alternatives of these are supported. The patterns
-//! never match a name that the expression does not match.
+//! Names, prefixes, suffixes, substrings and alternatives of these become wildcard patterns, which
+//! are easier to read. Anything else stays a regular expression.
 
-/// The patterns that match the same names; none match nothing. `None` if there are none.
+/// Returns the wildcard patterns that match exactly the same names, if there are any.
 pub(super) fn patterns(regex: &str) -> Option<Vec<String>> {
     // In a permission, RabbitMQ treats the empty expression as `^$`.
     if regex.is_empty() {
         return Some(Vec::new());
     }
-    if [r"\(", r"\)", r"\|", r"\\"].iter().any(|escape| regex.contains(escape)) {
+    if [r"\(", r"\)", r"\|", r"\\", r"\$"].iter().any(|escape| regex.contains(escape)) {
         return None;
     }
     let mut found = Vec::new();
@@ -19,17 +19,39 @@ pub(super) fn patterns(regex: &str) -> Option<Vec<String>> {
     Some(found).filter(|found| found.iter().all(|it| courant::Pattern::new(it).is_ok()))
 }
 
-/// Returns true if the expression has a dot that [`patterns`] takes literally.
-pub(super) fn has_wildcard_dot(regex: &str) -> bool {
-    regex.replace(r"\.", "").replace(".*", "").contains('.')
-}
-
-/// Returns true if `name` can be used as a pattern that matches only itself.
-pub(super) fn is_literal(name: &str) -> bool {
-    !name.contains(['*', '#'])
-        && !name.contains("%u")
-        && !name.contains("%c")
-        && courant::Pattern::new(name).is_ok()
+/// Rewrites the syntax of PCRE that `$regex:` patterns lack, or read in another way.
+pub(super) fn from_pcre(mut rest: &str) -> String {
+    // `class` is the position in `out` at which the members of an open class start.
+    let (mut out, mut class) = (String::new(), None);
+    while let Some(first) = rest.chars().next() {
+        let length = match first {
+            '\\' if rest.starts_with(r"\Q") => rest.find(r"\E").map_or(rest.len(), |at| at + 2),
+            '\\' => rest.chars().take(2).map(char::len_utf8).sum(),
+            '[' if class.is_none() => 1 + usize::from(rest.starts_with("[^")),
+            '[' if rest.starts_with("[:") => rest.find(":]").map_or(1, |at| at + 2),
+            _ => first.len_utf8(),
+        };
+        let token;
+        (token, rest) = rest.split_at(length);
+        let follows_set = [r"\w", r"\d", r"\s", ":]", "-"].iter().any(|it| out.ends_with(it));
+        match token {
+            _ if token.starts_with(r"\Q") => {
+                out.push_str(&fancy_regex::escape(token[2..].trim_end_matches(r"\E")));
+            }
+            r"\<" | r"\>" => out.push_str(&token[1..]),
+            r"\h" => out.push_str(r"[\t ]"),
+            r"\H" => out.push_str(r"[^\t ]"),
+            "[" | "&" | "~" if class.is_some() => out.extend(['\\', first]),
+            "-" if class.is_some() && follows_set => out.push_str(r"\-"),
+            _ => out.push_str(token),
+        }
+        class = match token {
+            "[" | "[^" => class.or(Some(out.len())),
+            "]" => class.filter(|start| start + 1 == out.len()),
+            _ => class,
+        };
+    }
+    out
 }
 
 /// The parts of `a|b`, and of `^(a|b)$` with its ends at each.
@@ -53,6 +75,10 @@ fn one(regex: &str) -> Option<String> {
     let (has_begin, rest) = strip(regex, |text| text.strip_prefix('^'));
     let (has_end, rest) =
         strip(rest, |text| text.strip_suffix('$').filter(|it| !it.ends_with('\\')));
+    if rest == ".+" {
+        // No name is empty.
+        return Some("#".to_owned());
+    }
     let (any_before, rest) = strip(rest, |text| text.strip_prefix(".*"));
     let (any_behind, rest) =
         strip(rest, |text| text.strip_suffix(".*").filter(|it| !it.ends_with('\\')));
@@ -65,9 +91,8 @@ fn one(regex: &str) -> Option<String> {
                     letters.next().filter(|it| !it.is_alphanumeric() && !"*#".contains(*it))?,
                 );
             }
-            // These have a special meaning in an expression or in a pattern. An unescaped dot
-            // matches any character, but it is nearly always meant literally, and that grants less.
-            '*' | '+' | '?' | '[' | ']' | '{' | '}' | '^' | '$' | '#' => return None,
+            // These have a special meaning in an expression or in a pattern.
+            '.' | '*' | '+' | '?' | '[' | ']' | '{' | '}' | '^' | '$' | '#' => return None,
             other => text.push(other),
         }
     }
@@ -97,7 +122,7 @@ mod tests {
         for (regex, same) in [
             (".*", &["#"][..]),
             ("", &[]),
-            ("^my.app.*", &["my.app*.#"]),
+            ("^.+$", &["#"]),
             ("^$", &[]),
             ("^orders$", &["orders"]),
             ("^orders", &["orders*.#"]),

@@ -1,21 +1,18 @@
 //! Converts a user's permissions in one virtual host to a role.
-//!
-//! Where name patterns cannot express a permission, the role lists the permitted queues and
-//! exchanges of the file by name. It then grants less for names that are declared later.
-
-use std::collections::BTreeSet;
 
 use courant::Pattern;
-use fancy_regex::Regex;
 
-use super::definitions::{BUILT_IN_EXCHANGES, Definitions, Permission, TopicPermission};
-use super::pattern::{has_wildcard_dot, is_literal, patterns};
+use super::definitions::{Definitions, Permission, TopicPermission};
+use super::pattern::{from_pcre, patterns};
 use crate::import::output::{list, literal};
 
 /// The name under which `RabbitMQ` checks permissions for the default exchange.
 const DEFAULT_EXCHANGE: &str = "amq.default";
 /// The exchange whose routing keys are Courant's topics.
 const ALL_TOPICS: &str = "amq.topic";
+
+/// The prefix of a pattern that is a regular expression.
+const REGEX: &str = "$regex:";
 
 /// Returns the name of the role for a permission. The `@` keeps it distinct from the built-in
 /// roles.
@@ -39,7 +36,7 @@ pub(super) fn role(
     let consume = role.convert("read", &permission.read, &unreadable);
     role.note_wider_access(&configure, &exchanges, &consume);
 
-    let has_queues = matches(compile(&permission.write).as_ref(), DEFAULT_EXCHANGE);
+    let has_queues = exchanges.iter().any(|pattern| covers(pattern, DEFAULT_EXCHANGE));
     let publish = if has_queues && is_everything(&exchanges) {
         vec!["#".to_owned()]
     } else {
@@ -77,43 +74,32 @@ impl<'a> Role<'a> {
 
     /// Returns the patterns for one regular expression, without the `restricted` exchanges.
     fn convert(&mut self, what: &str, regex: &str, restricted: &[&str]) -> Vec<String> {
-        let role = self.name;
-        let mut granted = patterns(regex).unwrap_or_default();
-        let is_inexact = patterns(regex).is_none() || has_wildcard_dot(regex);
-        if is_inexact {
+        if regex.is_empty() {
+            return Vec::new();
+        }
+        let (role, expression) = (self.name, from_pcre(regex));
+        let exact = format!("{REGEX}{expression}");
+        if let Some(error) = Pattern::regex_error(&exact) {
             self.notes.push(format!(
-                "role {role}: patterns cannot express the {what} permission '{regex}' exactly. \
-                 The role covers the matching names in this file, but may miss later ones"
+                "role {role}: the {what} permission '{regex}' grants nothing, because it is not a \
+                 supported regular expression ({error}). Add patterns to the role"
             ));
+            return Vec::new();
         }
-        let compiled = compile(regex);
-        let is_permitted = |name: &&str| matches(compiled.as_ref(), name);
-        let withheld: Vec<_> = restricted.iter().copied().filter(is_permitted).collect();
-        if !withheld.is_empty() {
-            granted.retain(|pattern| !withheld.iter().any(|name| covers(pattern, name)));
-            self.notes.push(format!(
-                "role {role}: topic permissions are not supported, so the {what} permission \
-                 omits exchange {} and lists the other names in this file instead",
-                withheld.join(", ")
-            ));
+        let withheld: Vec<_> = restricted.iter().copied().filter(|it| covers(&exact, it)).collect();
+        if withheld.is_empty() {
+            // A pattern with a leading wildcard does not grant `amq.topic`.
+            let differs = |it: &String| it.starts_with("#.") && covers(it, ALL_TOPICS);
+            let simple = patterns(regex).filter(|all| !all.iter().any(differs));
+            return simple.unwrap_or_else(|| vec![exact]);
         }
-        if is_inexact || !withheld.is_empty() {
-            let names = self.names(what != "write").into_iter().filter(is_permitted);
-            let names = names.filter(|name| is_literal(name) && !withheld.contains(name));
-            let missing = names.filter(|name| !granted.iter().any(|it| covers(it, name)));
-            let missing: Vec<_> = missing.map(str::to_owned).collect();
-            granted.extend(missing);
-        }
-        granted
-    }
-
-    /// Returns the names of the exchanges in the virtual host, and optionally of its queues.
-    fn names(&self, with_queues: bool) -> BTreeSet<&'a str> {
-        let Definitions { queues, exchanges, .. } = self.definitions;
-        let queues = queues.iter().filter(|_| with_queues).map(|it| (&it.vhost, &it.name));
-        let all = exchanges.iter().map(|it| (&it.vhost, &it.name)).chain(queues);
-        let own = all.filter(|(vhost, _)| **vhost == self.permission.vhost);
-        own.map(|(_, name)| name.as_str()).chain(BUILT_IN_EXCHANGES).collect()
+        self.notes.push(format!(
+            "role {role}: topic permissions are not supported, so the {what} permission omits \
+             exchange {}",
+            withheld.join(", ")
+        ));
+        let names: Vec<_> = withheld.into_iter().map(fancy_regex::escape).collect();
+        vec![format!("{REGEX}^(?!(?:{})$).*?(?:{expression})", names.join("|"))]
     }
 
     /// Reports where Courant derives more from the same patterns than `RabbitMQ` does.
@@ -129,7 +115,7 @@ impl<'a> Role<'a> {
             ));
         }
         let is_partial = |patterns: &[String]| {
-            patterns.iter().any(|pattern| pattern != DEFAULT_EXCHANGE)
+            patterns.iter().any(|it| it != DEFAULT_EXCHANGE && !it.starts_with(REGEX))
                 && !patterns.iter().any(|pattern| covers(pattern, ALL_TOPICS))
         };
         if is_partial(write) || is_partial(read) {
@@ -147,13 +133,4 @@ fn is_everything(patterns: &[String]) -> bool {
 
 fn covers(pattern: &str, name: &str) -> bool {
     Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(name))
-}
-
-/// Returns `None` for an invalid expression, and for the empty one, which permits nothing.
-fn compile(regex: &str) -> Option<Regex> {
-    Regex::new(regex).ok().filter(|_| !regex.is_empty())
-}
-
-fn matches(regex: Option<&Regex>, name: &str) -> bool {
-    regex.is_some_and(|regex| regex.is_match(name).unwrap_or(false))
 }

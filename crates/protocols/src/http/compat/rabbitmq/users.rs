@@ -77,14 +77,17 @@ fn regex(patterns: &[String]) -> String {
     if patterns.iter().any(|pattern| pattern == "#") {
         return ".*".to_owned();
     }
-    let alternatives =
-        patterns.iter().filter_map(|pattern| match pattern.strip_prefix("$queue:") {
+    let (mut expressions, mut names) = (Vec::new(), Vec::new());
+    for pattern in patterns.iter().map(|it| it.strip_prefix("$exchange:").unwrap_or(it)) {
+        match (pattern.strip_prefix("$regex:"), pattern.strip_prefix("$queue:")) {
+            (Some(expression), _) => expressions.push(expression.to_owned()),
             // `RabbitMQ` can permit publishing to all queues, but not to some of them.
-            Some(queues) => (queues == "#").then(|| r"amq\.default".to_owned()),
-            None => Some(alternative(pattern.strip_prefix("$exchange:").unwrap_or(pattern))),
-        });
-    let alternatives: Vec<_> = alternatives.collect();
-    if alternatives.is_empty() { String::new() } else { format!("^({})$", alternatives.join("|")) }
+            (_, Some(queues)) => names.extend((queues == "#").then(|| r"amq\.default".to_owned())),
+            _ => names.push(alternative(pattern)),
+        }
+    }
+    expressions.extend((!names.is_empty()).then(|| format!("^({})$", names.join("|"))));
+    expressions.join("|")
 }
 
 fn alternative(pattern: &str) -> String {
