@@ -79,6 +79,9 @@ fn change(shard: &Shard, session: SessionId, now: &Arc<Principal>) -> Option<Arc
         let state = &mut *guard;
         let outbox = state.outbox_of(session)?;
         more = state.engine.set_principal(session, Arc::clone(now), &mut state.effects);
+        if let Some(notify) = outbox.on_permissions.get() {
+            notify(Arc::clone(now));
+        }
         let may = |exchange, key: &[u8]| state.engine.may_consume_from(session, exchange, key);
         for target in shard.router.revoke(&outbox, may) {
             outbox.cancel(target.tag, Cause::NotAllowed);

@@ -13,6 +13,7 @@ mod deliveries;
 mod extension;
 mod groups;
 mod offline;
+mod permitted;
 mod receipts;
 mod records;
 mod retained;

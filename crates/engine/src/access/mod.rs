@@ -7,9 +7,10 @@
 mod expression;
 mod pattern;
 
-use crate::exchange::steps;
+use crate::exchange::{ALL_TOPICS, steps};
 use crate::name::Name;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub use pattern::Pattern;
@@ -142,11 +143,25 @@ impl Principal {
     /// Returns true if a single grant permits consuming from all topics that a binding key matches.
     pub fn may_hear(&self, namespace: &Name, key: &[u8]) -> bool {
         let key = steps(key);
-        self.grants.iter().any(|grant| {
-            grant.operations.has(Operation::Consume)
-                && grant.covers(namespace.as_str())
-                && grant.pattern.covers(&key)
-        })
+        self.topic_patterns(namespace.as_str()).any(|pattern| pattern.covers(&key))
+    }
+
+    /// Returns true if the user may consume the messages of one topic.
+    pub fn may_receive(&self, namespace: &Name, topic: &str) -> bool {
+        self.topic_patterns(namespace.as_str()).any(|pattern| pattern.matches(topic))
+            || self.may(Operation::Consume, namespace, ALL_TOPICS)
+    }
+
+    /// Returns binding keys for the topics of `key` that the user's patterns permit. They can match
+    /// further topics of `key`, which may have `#` only at its end.
+    pub fn narrow(&self, namespace: &str, key: &str) -> BTreeSet<String> {
+        self.topic_patterns(namespace).filter_map(|pattern| pattern.narrow(key)).collect()
+    }
+
+    fn topic_patterns(&self, namespace: &str) -> impl Iterator<Item = &Pattern> {
+        let grants = self.grants.iter().filter(move |grant| grant.covers(namespace));
+        let grants = grants.filter(|grant| grant.operations.has(Operation::Consume));
+        grants.map(|grant| &grant.pattern).filter(|pattern| pattern.has_topics())
     }
 
     /// Returns true if the operation is permitted on `name`.

@@ -221,6 +221,38 @@ impl Pattern {
         }
     }
 
+    /// Returns a binding key for the topics that match both the pattern and `key`, which may have
+    /// `#` only at its end. The result can match more of `key`, because a key cannot express `a*`.
+    pub(super) fn narrow(&self, key: &str) -> Option<String> {
+        fn widen(segment: &str) -> &str {
+            match segment {
+                SEGMENTS => "#",
+                _ if segment.contains(TEXT) || matches!(segment, "#" | ">") => "*",
+                _ => segment,
+            }
+        }
+        let (mut own, mut given) = (self.segments.iter().map(|it| &**it), key.split('.'));
+        let mut both = Vec::new();
+        loop {
+            match (own.next(), given.next()) {
+                (None, None | Some("#")) => break,
+                (Some(it), Some("#")) => both.extend([it].into_iter().chain(&mut own).map(widen)),
+                (Some(SEGMENTS), Some(level)) => {
+                    both.extend([level].into_iter().chain(given));
+                    break;
+                }
+                (Some(SEGMENTS), None) => {}
+                (Some(it), Some("*")) => both.push(widen(it)),
+                (Some(it), Some(level)) if segment_matches(it.as_bytes(), level.as_bytes()) => {
+                    both.push(level);
+                }
+                _ => return None,
+            }
+        }
+        let is_open = self.begins_with_wildcard() || !key.starts_with('$');
+        Some(both.join(".")).filter(|both| !(is_open && both.starts_with('$')))
+    }
+
     fn begins_with_wildcard(&self) -> bool {
         self.segments
             .first()
@@ -233,9 +265,6 @@ impl Pattern {
     /// For each suffix of the pattern, shortest first, `covered` records which suffixes of the key
     /// it covers.
     pub(super) fn covers(&self, key: &[Step<'_>]) -> bool {
-        if !self.has_topics() {
-            return false;
-        }
         if self.is_every() {
             return true;
         }
@@ -412,6 +441,28 @@ mod tests {
             }
         }
         assert!(covered > 1000, "{covered}");
+    }
+
+    #[test]
+    fn a_narrowed_key_has_every_permitted_topic_of_the_key_and_no_topic_outside_it() {
+        let names = all(&["a", "ab", "z"], 4);
+        let names: Vec<_> = names.iter().map(|name| name.join(".")).collect();
+        for pattern in all(&["a", "a*", "*", "#"], 3).iter().map(|it| it.join(".")) {
+            let compiled = Pattern::new(&pattern).expect("a pattern");
+            let is_exact = !pattern.contains("a*") && !pattern.contains("#.");
+            let keys = all(&["a", "z", "*", "#"], 3).into_iter().map(|it| it.join("."));
+            for key in keys.filter(|key| !key.contains("#.")) {
+                let wide = Pattern::new(&key).expect("a key");
+                let narrow = compiled.narrow(&key).map(|it| Pattern::new(&it).expect("a key"));
+                for name in &names {
+                    let is_bound = narrow.as_ref().is_some_and(|it| it.matches(name));
+                    if is_exact || compiled.matches(name) || !wide.matches(name) {
+                        let expected = compiled.matches(name) && wide.matches(name);
+                        assert_eq!(is_bound, expected, "{pattern} {key} {name}");
+                    }
+                }
+            }
+        }
     }
 
     /// The fast matcher agrees with the definition for all short patterns and names.

@@ -10,7 +10,7 @@ use crate::delivery::{Cause, Lease, Outcome, ReturnCause};
 use crate::effect::{Cancelled, Effects};
 use crate::engine::Engine;
 
-use crate::exchange::Target;
+use crate::exchange::{ALL_TOPICS, Target};
 use crate::id::{SessionId, SubscriptionId};
 use crate::limits::{STEP_MESSAGES_MAX, VISIBILITY_MS_MAX};
 use crate::name::Name;
@@ -29,6 +29,22 @@ impl Engine {
     pub fn is_consumer(&self, id: SessionId) -> bool {
         let who = self.volatile.sessions.get(id.0);
         who.is_some_and(|who| !who.subscriptions.is_empty() || !who.owned.is_empty())
+    }
+
+    /// Lets a session bind the queues that it was granted to any topics. Its adapter has to check
+    /// each delivery with [`Principal::may_receive`].
+    pub fn check_topics_on_delivery(&mut self, id: SessionId) {
+        if let Some(who) = self.volatile.sessions.get_mut(id.0) {
+            who.checks_topics = true;
+        }
+    }
+
+    /// Returns the keys with which a queue is bound to `amq.topic`.
+    pub fn topic_keys(&self, queue: QueueId) -> impl Iterator<Item = &[u8]> {
+        let both = [&self.durable.bindings, &self.volatile.bindings];
+        let all = both.into_iter().flat_map(move |all| all.leading_to(Target::Queue(queue)));
+        all.filter(|(id, _)| self.exchange_name(*id).map(Name::as_str) == Some(ALL_TOPICS))
+            .map(|(_, key)| &**key)
     }
 
     /// Puts another principal in a session's place and takes back what that one may not have, a
@@ -76,7 +92,7 @@ impl Engine {
             for (exchange, key) in self.volatile.bindings.leading_to(target) {
                 let Some(name) = self.exchange_name(exchange).map(Name::as_str) else { continue };
                 let is_configured = is_named && who.may(Operation::Configure, name);
-                if !who.may_hear(name, key) && !is_configured {
+                if !who.may_hear(name, key) && !is_configured && !who.filters(queue.name.as_str()) {
                     revoked.push((exchange, key.clone(), target));
                 }
             }
@@ -98,7 +114,8 @@ impl Engine {
         }
         let both = [&self.durable.bindings, &self.volatile.bindings];
         let mut all = both.into_iter().flat_map(|all| all.leading_to(Target::Queue(queue)));
-        all.all(|(exchange, key)| self.may_consume_from(id, exchange, key))
+        who.filters(there.name.as_str())
+            || all.all(|(exchange, key)| self.may_consume_from(id, exchange, key))
     }
 
     /// Returns true if a session may consume from an exchange that exists, with that binding key.

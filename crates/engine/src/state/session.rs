@@ -38,6 +38,7 @@ pub(crate) enum Isolation {
 }
 
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about a session")]
 pub(crate) struct Session {
     pub(crate) presence: Presence,
     pub(crate) last_denial: LastDenial,
@@ -65,6 +66,8 @@ pub(crate) struct Session {
     pub(crate) isolation: Option<Isolation>,
     /// See [`crate::Engine::count_every_return`].
     pub(crate) counts_returns: bool,
+    /// See [`crate::Engine::check_topics_on_delivery`].
+    pub(crate) checks_topics: bool,
     /// It may do anything with what has this name, or begins with it and `/`.
     pub(crate) own_name: Option<Box<str>>,
     /// The session may do anything with the queues that have exactly these names.
@@ -97,6 +100,7 @@ impl Session {
             is_stalled: false,
             isolation: None,
             counts_returns: false,
+            checks_topics: false,
             own_name: None,
             own_queues: Box::default(),
             groups: Vec::new(),
@@ -180,6 +184,11 @@ impl Session {
                 Name::check(name.as_bytes()).map_err(|_| Refusal::BadName).map(drop)
             }
             Topology::Unbind { to: BindTo::Queue(to), .. } if self.has_own(to) || is_own(to) => {
+                Ok(())
+            }
+            Topology::Bind { exchange: ALL_TOPICS, to: BindTo::Queue(to), .. }
+                if self.filters(to) =>
+            {
                 Ok(())
             }
             Topology::Bind { exchange, to, key } | Topology::Unbind { exchange, to, key } => {
@@ -309,6 +318,11 @@ impl Session {
         self.principal.may(operation, &self.namespace_name, name)
             || self.has_own(name)
             || operation != Operation::Publish && self.shares(name)
+    }
+
+    /// Returns true if the adapter checks the permission for each message from this queue.
+    pub(crate) fn filters(&self, queue: &str) -> bool {
+        self.checks_topics && self.was_granted(queue)
     }
 
     fn has_own(&self, name: &str) -> bool {

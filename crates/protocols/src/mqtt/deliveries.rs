@@ -8,11 +8,11 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use courant::persistent::{MessageCopy, Progress, SentDelivery, StoredDelivery};
-use courant::{Handle, Lease, MessageId, Reporter, Selector, Tag, Verdict};
+use courant::{Handle, Lease, MessageId, Name, Principal, Reporter, Selector, Tag, Verdict};
 use tokio::sync::Notify;
 
 use super::filters::{Filters, Options};
-use super::topic::Wanted;
+use super::topic::{Wanted, swap};
 
 /// The subscription to the client's own queue.
 pub(super) const OWN: Tag = 0;
@@ -94,6 +94,11 @@ pub(super) struct State {
     pub(super) is_persistent: bool,
     pub(super) has_suspended: bool,
     pub(super) is_retry_due: bool,
+    /// The user and the namespace, if each delivery has to be checked. See `bindings.rs`.
+    pub(super) permissions: Option<(Arc<Principal>, Name)>,
+    pub(super) needs_rebinding: bool,
+    /// A buffer for the name that is checked.
+    name: Vec<u8>,
     /// The connection has ended, so no delivery may start.
     pub(super) is_closed: bool,
 }
@@ -153,6 +158,17 @@ impl Open {
 }
 
 impl State {
+    /// Returns `None` if the client may receive a topic. Otherwise, it returns whether the topic
+    /// was permitted when it was queued, which is certain if no current binding can match it.
+    #[inline]
+    pub(super) fn denial(&mut self, topic: &str) -> Option<bool> {
+        let (user, namespace) = self.permissions.as_ref()?;
+        swap(topic.as_bytes(), &mut self.name);
+        let name = &String::from_utf8_lossy(&self.name);
+        let was_permitted = || user.narrow(namespace.as_str(), name).is_empty();
+        (!user.may_receive(namespace, name)).then(was_permitted)
+    }
+
     pub(super) fn get(&self, packet_id: u16) -> Option<&Open> {
         self.open.get(&packet_id)
     }

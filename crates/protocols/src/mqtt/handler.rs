@@ -117,6 +117,9 @@ impl Protocol for Handler {
 
     async fn run(&mut self, command: &[u8]) -> Next {
         if command.is_empty() {
+            if let Err(problem) = Box::pin(self.rebind()).await {
+                return Next::Close(self.tell(problem));
+            }
             Box::pin(self.retry_suspended()).await;
             return Next::Go;
         }

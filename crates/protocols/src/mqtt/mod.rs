@@ -8,6 +8,7 @@
 //! messages, wills and client IDs are stored by [`courant::persistent`].
 
 mod acks;
+mod bindings;
 mod close;
 mod deliveries;
 mod filters;

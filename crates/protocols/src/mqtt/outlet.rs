@@ -11,8 +11,8 @@ use crate::net::write_buffer::Sending;
 use crate::refusal::CLOSED_BY_ADMIN;
 use courant::persistent::{DeadlineClock, MessageCopy, MqttExtension};
 use courant::{
-    ALL_TOPICS, Alarm, Cause, Client, Flush, Handle, Message, Name, Operation, Outlet, Principal,
-    Properties, Refusal, Tag, Ticket, Verdict,
+    Alarm, Cause, Client, Flush, Handle, Message, Name, Outlet, Principal, Properties, Refusal,
+    Tag, Ticket, Verdict,
 };
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::reply::{self, Publication};
@@ -209,17 +209,18 @@ impl MqttOutlet {
             state.settle(Some(handle), GIVE_BACK);
             return None;
         }
-        if is_withheld && !is_wanted {
+        let sent = state.find(tag, handle.seq);
+        if let Some(was_permitted) = state.denial(topic).filter(|_| tag == OWN && is_wanted) {
+            is_withheld |= was_permitted || is_direct || sent.is_some();
+            (is_wanted, is_matched) = (false, false);
+        }
+        // No subscription vouches for such a message any more.
+        let is_orphan = sent.is_some() && !is_matched && !is_direct;
+        if is_withheld && !is_wanted || is_orphan && !self.may_receive(state, message.key) {
             state.withheld.insert(handle.seq, handle);
             return None;
         }
-        if let Some(packet_id) = state.find(tag, handle.seq) {
-            // No subscription vouches for it any more.
-            if !is_matched && !is_direct && !self.may_receive(message.key) {
-                state.withheld.insert(handle.seq, handle);
-                return None;
-            }
-
+        if let Some(packet_id) = sent {
             return resume(state, packet_id, handle);
         }
         if tag == OWN && is_direct && (!is_wanted || own.has(MqttExtension::FOR_SUBSCRIPTION)) {
@@ -239,11 +240,10 @@ impl MqttOutlet {
         Some(plan)
     }
 
-    fn may_receive(&self, key: &[u8]) -> bool {
-        Name::new(super::handshake::NAMESPACE.as_bytes()).is_ok_and(|namespace| {
-            self.principal.may(Operation::Consume, &namespace, ALL_TOPICS)
-                || self.principal.may_hear(&namespace, key)
-        })
+    fn may_receive(&self, state: &State, key: &[u8]) -> bool {
+        let user = state.permissions.as_ref().map_or(&self.principal, |(user, _)| user);
+        Name::new(super::handshake::NAMESPACE.as_bytes())
+            .is_ok_and(|it| user.may_receive(&it, &String::from_utf8_lossy(key)))
     }
 
     /// Drops a message that this client cannot receive.

@@ -35,6 +35,8 @@ impl Handler {
                 self.merge_overlapping(&filter).await;
             }
         }
+        // The permissions may have changed. A consumer has to get in even if the disk is full.
+        let _ = self.unbind(None).await;
         for stored in self.state.take_deliveries() {
             if matches!(stored.progress, Progress::Released) {
                 let what = (PacketKind::PubRel, stored.sent.packet_id);

@@ -7,7 +7,7 @@ use courant_wire::mqtt::request::SHARE;
 use super::MqttDoor;
 use super::handler::Handler;
 use super::subscribe::listening;
-use super::topic::{QUEUE, matches, pattern};
+use super::topic::{QUEUE, filter_of, key_of, matches, pattern};
 
 /// How often a client tries to join a group that is deleted at the same time.
 const JOIN_TRIES: u32 = 5;
@@ -68,11 +68,25 @@ impl Handler {
         Ok(tag)
     }
 
+    /// Returns the subscriptions that replace a `$share` filter that is only partly permitted. As a
+    /// member of the wider group, the client would take messages that it cannot receive.
+    pub(super) fn permitted_groups(&self, text: &str) -> Vec<String> {
+        let Some((group, filter)) = split(text) else { return Vec::new() };
+        let keys = self.permitted_parts(filter).unwrap_or_default();
+        let mut parts: Vec<_> = keys.iter().map(|key| filter_of(key)).collect();
+        parts.retain(|part| !part.contains("#/") && self.permitted_parts(part).is_none());
+        let is_within = |part: &str, other: &str| {
+            part != other && matches(other, part) && matches(other, part.trim_end_matches("/#"))
+        };
+        let widest = parts.iter().filter(|part| !parts.iter().any(|other| is_within(part, other)));
+        widest.map(|part| format!("{SHARE}{group}/{part}")).collect()
+    }
+
     /// Joins a group, which is the durable subscriber of that name on other protocols.
     pub(super) async fn join_group(&mut self, text: &str) -> Result<Tag, Refusal> {
         let queue_of = self.door.group_queues();
         let ((_, filter), queue) = split(text).zip(queue_of(text)).ok_or(Refusal::BadName)?;
-        let (key, tag) = (String::from_utf8(pattern(filter).0).unwrap_or_default(), self.new_tag());
+        let (key, tag) = (key_of(filter), self.new_tag());
         for left in (0..JOIN_TRIES).rev() {
             let mut joined = self
                 .session

@@ -11,8 +11,7 @@ use super::sys;
 use super::topic::{BRIDGE_STATE, QUEUE, Wanted, matches, overlap, pattern};
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
 use courant::{
-    ALL_TOPICS, BindTo, Properties, QueueOptions, QueuePolicies, Refusal, SubscribeOptions,
-    Subscribed, Tag, Topology,
+    ALL_TOPICS, Properties, QueueOptions, QueuePolicies, Refusal, SubscribeOptions, Subscribed, Tag,
 };
 use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::reply;
@@ -67,7 +66,7 @@ impl Handler {
             let (no_local, as_published) = (no_local || is_bridge, as_published || is_bridge);
             let wanted = Wanted { qos, no_local, as_published, id };
             let is_new = !self.subscriptions.contains_key(text);
-            reasons.push(match self.add_subscription(text, wanted).await {
+            reasons.push(match self.add_parts(text, wanted).await {
                 Ok(()) => {
                     if retain_handling == 0 || retain_handling == 1 && is_new {
                         early.push((text, wanted));
@@ -100,7 +99,7 @@ impl Handler {
                 self.send_sys(filter, wanted).await?;
             }
             let way = self.subscriptions.get(filter).map(|(way, _)| *way);
-            if !matches!(way, Some(Way::Shared(_) | Way::Sys(_, None))) {
+            if !matches!(way, None | Some(Way::Suspended | Way::Shared(_) | Way::Sys(_, None))) {
                 self.send_retained(filter, wanted, start).await?;
             }
         }
@@ -110,8 +109,11 @@ impl Handler {
     pub(super) async fn unsubscribe(&mut self, wanted: &Unsubscribe<'_>) -> Result<(), Problem> {
         let mut reasons = Vec::new();
         for filter in wanted.filters() {
-            let is_known = self.subscriptions.contains_key(filter);
-            if is_known {
+            let mut parts = self.permitted_groups(filter);
+            parts.push(filter.to_owned());
+            parts.retain(|part| self.subscriptions.contains_key(&**part));
+            let is_known = !parts.is_empty();
+            for filter in &parts {
                 self.remove_subscription(filter).await?;
                 self.save_unacked().await?;
                 self.state.unsubscribe(&mut self.session, filter).await?;
@@ -152,6 +154,16 @@ impl Handler {
         self.state.save_unacked(&mut self.session, unacked).await
     }
 
+    /// Subscribes to a filter, or to the groups that replace it.
+    async fn add_parts(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
+        let mut parts = self.permitted_groups(text);
+        parts.extend(parts.is_empty().then(|| text.to_owned()));
+        for part in parts {
+            self.add_subscription(&part, wanted).await?;
+        }
+        Ok(())
+    }
+
     /// Starts or changes a subscription and stores it. A new one that cannot be stored is undone.
     async fn add_subscription(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
         let before = self.subscriptions.get(text).map(|(_, wanted)| *wanted);
@@ -190,11 +202,12 @@ impl Handler {
             _ if text.starts_with(SHARE) => Way::Shared(self.join_group(text).await?),
             _ if text.starts_with(QUEUE) => Way::Shared(self.consume_queue(text).await?),
             _ if text.starts_with(sys::PREFIX) => self.listen_to_sys(text, wanted).await?,
-            _ if uses_queue(text, wanted) => {
+            _ if uses_queue(text, wanted)
+                || self.permitted_parts(text).is_some_and(|it| !it.is_empty()) =>
+            {
                 self.have_queue().await?;
                 if before != Some(Way::Queue) {
-                    let (to, key) = (BindTo::Queue(self.state.queue()), &pattern(text).0);
-                    self.session.change(Topology::Bind { exchange: ALL_TOPICS, to, key }).await?;
+                    self.bind(text).await?;
                 }
                 self.deliveries.lock().filters.insert(text, wanted, Path::Queue);
                 Way::Queue
@@ -273,29 +286,11 @@ impl Handler {
                 other.into_iter().chain([tag]).try_for_each(|tag| self.session.unsubscribe(tag))
             }
             Way::Shared(tag) => self.stop_sharing(text, tag).await,
-            Way::Queue => self.unbind(text).await,
+            Way::Queue => self.unbind(Some(text)).await,
             Way::Suspended => {
                 self.end_suspension(text);
-                self.unbind(text).await
+                self.unbind(None).await
             }
-        }
-    }
-
-    /// Removes a filter's binding, unless a subscription still needs it. `a/+` and `a/*` share one.
-    async fn unbind(&mut self, text: &str) -> Result<(), Refusal> {
-        let (key, _) = pattern(text);
-        let others = self.deliveries.lock().filters.overlapping(text);
-        let needs_it = |other: &str| {
-            self.subscriptions.get(other).is_some_and(|(_, wanted)| uses_queue(other, *wanted))
-                && pattern(other).0 == key
-        };
-        if needs_it(text) || others.iter().any(|other| needs_it(other)) {
-            return Ok(());
-        }
-        let (exchange, to) = (ALL_TOPICS, BindTo::Queue(self.state.queue()));
-        match self.session.change(Topology::Unbind { exchange, to, key: &key }).await {
-            Err(Refusal::NoSuchBinding | Refusal::NoSuchExchange | Refusal::BadBinding) => Ok(()),
-            done => done,
         }
     }
 

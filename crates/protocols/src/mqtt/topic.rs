@@ -59,6 +59,17 @@ pub(super) fn pattern(filter: &str) -> (Vec<u8>, bool) {
     (pattern, finds_more)
 }
 
+/// Returns the binding key of a filter.
+pub(super) fn key_of(filter: &str) -> String {
+    String::from_utf8(pattern(filter).0).unwrap_or_default()
+}
+
+/// Returns the filter for a binding key.
+pub(super) fn filter_of(key: &str) -> String {
+    let level = |it: &str| if it == "*" { "+".to_owned() } else { it.replace('/', ".") };
+    key.split('.').map(level).collect::<Vec<_>>().join("/")
+}
+
 /// Returns true if a topic is one that a filter wants.
 pub(super) fn matches(filter: &str, topic: &str) -> bool {
     if topic.starts_with('$') && filter.starts_with(['+', '#']) {

@@ -86,7 +86,7 @@ publish = [\"#\"]
 ";
 
 #[test]
-fn a_filter_needs_permission_for_all_that_it_finds() {
+fn a_filter_needs_permission_for_some_of_its_topics() {
     let ground = Ground::new(SENSORS);
     let (server, address) = ground.start();
     let mut reader = log_in(address, ("reader", "r"), 0).unwrap();
@@ -94,7 +94,7 @@ fn a_filter_needs_permission_for_all_that_it_finds() {
         for filter in ["sensors/+/temperature", "sensors/#", "sensors/7", "$share/g/sensors/+"] {
             assert_eq!(reader.subscribe(filter, qos).unwrap(), qos, "{filter}");
         }
-        for filter in ["#", "+/7", "sensors2", "+", "$share/g/#", "$share/sensors/x", "$SYS/#"] {
+        for filter in ["x/#", "x/+", "sensors2", "$share/g/x/#", "$share/sensors/x", "$SYS/#"] {
             let told = reader.subscribe(filter, qos).unwrap();
             assert_eq!(told, reason::NOT_AUTHORIZED, "{filter}");
         }
@@ -217,7 +217,7 @@ fn patterns_have_the_names_of_user_and_client() {
     for (name, filter, is_permitted) in [
         ("ann", "home/ann/#", true),
         ("ann", "home/j.doe/#", false),
-        ("ann", "home/+/phone", false),
+        ("ann", "home/+/phone", true),
         ("doe", "home/j.doe/+", true),
         ("doe", "home/j/doe/+", false),
         ("doe", "home/ann/#", false),

@@ -64,6 +64,9 @@ pub(crate) struct LiveWait<'a> {
     pub(crate) max_ms: &'a AtomicU64,
 }
 
+/// Receives the new permissions of a session, under the shard's lock.
+type OnPermissions = Box<dyn Fn(Arc<courant_engine::Principal>) + Send + Sync>;
+
 /// Buffers the replies and deliveries for one client.
 pub struct Outbox {
     shard_number: u16,
@@ -92,6 +95,7 @@ pub struct Outbox {
     /// Its client waits for a non-durable queue that has used up its share of memory.
     is_waiting_for_memory: AtomicBool,
     pub(crate) reporter: std::sync::OnceLock<Reporter>,
+    pub(crate) on_permissions: OnceLock<OnPermissions>,
     alarms: Arc<Alarms>,
     news: Notify,
     /// Notified when the client disconnects or is closed. Separate from `news`, which fires on
@@ -176,6 +180,7 @@ impl Outbox {
             is_blocked: AtomicBool::new(false),
             is_waiting_for_memory: AtomicBool::new(false),
             reporter: std::sync::OnceLock::new(),
+            on_permissions: OnceLock::new(),
             alarms,
             news: Notify::new(),
             ended: Notify::new(),

@@ -66,7 +66,7 @@ fn a_pattern_that_matches_amq_topic_by_chance_does_not_cover_all_topics() {
     );
     for (name, id) in [("pairs", "a"), ("device", "amq")] {
         let mut client = site.mqtt(name, id, 0);
-        assert_eq!(client.subscribe("#", 1).unwrap(), reason::NOT_AUTHORIZED, "{name}");
+        assert_eq!(client.subscribe("x/y/+", 1).unwrap(), reason::NOT_AUTHORIZED, "{name}");
         assert_eq!(
             client.publish_acked(("x/y/z", ""), false, &[]).unwrap(),
             reason::NOT_AUTHORIZED,

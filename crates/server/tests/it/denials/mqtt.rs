@@ -16,7 +16,7 @@ const ROWS: &[(Rule, (&str, &str, u8))] = &[
     (Needs("publish"), ("Connect", "$queue/secret", 0)),
     (Needs("consume"), ("Subscribe", "secret-t", 0)),
     (Needs("consume"), ("Subscribe", "secret-t", 1)),
-    (Needs("consume"), ("Subscribe", "#", 2)),
+    (Needs("consume"), ("Subscribe", "secret-t/#", 2)),
     (Needs("consume"), ("Subscribe", "$queue/secret", 1)),
     (Needs("consume"), ("Subscribe", "$SYS/#", 0)),
     (Needs("consume"), ("Subscribe", "$share/s/secret-t", 1)),
