@@ -35,6 +35,8 @@ pub(crate) struct Shared {
     /// The certificate as it is now, and whether TLS is required.
     tls: RwLock<(Option<Certificate>, bool)>,
     proxies: RwLock<TrustedProxies>,
+    /// The addresses that require TLS in any case.
+    tls_only: RwLock<Vec<SocketAddr>>,
     /// One permit a connection.
     pub(crate) permits: Arc<Semaphore>,
     connections_max: usize,
@@ -110,6 +112,7 @@ impl Port {
         let shared = Shared {
             tls: RwLock::new(tls),
             proxies: RwLock::default(),
+            tls_only: RwLock::default(),
             permits: Arc::new(Semaphore::new(options.connections_max)),
             connections_max: options.connections_max,
             sources: Arc::new(Sources::new(options.per_source)),
@@ -133,6 +136,14 @@ impl Port {
     /// The certificate as it is now, and whether TLS is required.
     pub(crate) fn tls(&self) -> (Option<Certificate>, bool) {
         self.tls.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Returns true if a connection has arrived at an address that accepts only TLS.
+    pub(crate) fn is_tls_only(&self, stream: &tokio::net::TcpStream) -> bool {
+        self.tls_only.read().unwrap_or_else(PoisonError::into_inner).iter().any(|it| {
+            let local = stream.local_addr().unwrap_or(*it);
+            local.port() == it.port() && (it.ip().is_unspecified() || local.ip() == it.ip())
+        })
     }
 
     /// Returns true if a peer may state the address of its client.
@@ -209,6 +220,19 @@ impl Listening {
     pub async fn listen_also(&self, address: SocketAddr) -> io::Result<()> {
         listener::start(listener::bind(address)?, Arc::clone(&self.door));
         Ok(())
+    }
+
+    /// Adds an address on which a native, AMQP or MQTT listener accepts only TLS, and returns it
+    /// with its port.
+    ///
+    /// # Errors
+    /// If the address is in use, or does not belong to this machine.
+    pub fn listen_for_tls(&self, address: SocketAddr) -> io::Result<SocketAddr> {
+        let listener = listener::bind(address)?;
+        let address = listener.local_addr()?;
+        self.door.port().tls_only.write().unwrap_or_else(PoisonError::into_inner).push(address);
+        listener::start(listener, Arc::clone(&self.door));
+        Ok(address)
     }
 
     /// Shows new connections another certificate, or none; those that are there go on with theirs.

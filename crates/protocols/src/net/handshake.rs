@@ -62,6 +62,7 @@ pub(crate) async fn secure(
         return Err(None);
     }
     let (certificate, is_required) = door.as_ref().tls();
+    let is_required = is_required || door.as_ref().is_tls_only(reader.as_ref());
     let byte = first.as_ref().ok().and_then(|first| *first.as_ref().ok()?);
     let refused = match (first, certificate) {
         (Ok(Err(_) | Ok(None)), _) => return Err(None),

@@ -154,6 +154,7 @@ pub(crate) struct Settings {
     /// Whether the AMQP handshake reports Courant instead of `RabbitMQ`.
     pub(crate) amqp_says_courant: bool,
     pub(crate) mqtt_address: Option<Address>,
+    pub(crate) mqtt_tls_address: Option<Address>,
     /// The limit on the session expiry, or zero for none.
     pub(crate) mqtt_session_expiry_max: Duration,
     pub(crate) mqtt_session_max_length: u64,
@@ -251,8 +252,7 @@ const DRAIN: Duration = Duration::from_secs(4);
 
 impl Default for Settings {
     fn default() -> Self {
-        let (broker, native) = (Options::default(), NativeOptions::default());
-        let limits = broker.limits;
+        let (broker @ Options { limits, .. }, native) = <(Options, NativeOptions)>::default();
         Self {
             data: PathBuf::from("./courant-data"),
             listen: native.address.ip().to_string(),
@@ -271,6 +271,7 @@ impl Default for Settings {
             amqp_address: Some(AmqpOptions::default().address.into()),
             amqp_says_courant: false,
             mqtt_address: Some(MqttOptions::default().address.into()),
+            mqtt_tls_address: None,
             mqtt_session_expiry_max: Duration::ZERO,
             mqtt_session_max_length: SessionLimits::default().max_length,
             http_address: Some(HttpOptions::default().address.into()),
@@ -442,7 +443,8 @@ impl Settings {
         let mqtt = self.mqtt_address.iter().map(|address| ("mqtt.address", address));
         let http = self.http_address.iter().map(|address| ("http.address", address));
         let native = std::iter::once(("native.address", &self.native_address));
-        native.chain(amqp).chain(mqtt).chain(http)
+        let tls = self.mqtt_tls_address.iter().map(|address| ("mqtt.tls_address", address));
+        native.chain(amqp).chain(mqtt).chain(tls).chain(http)
     }
 
     /// Returns the address of each enabled listener for modification, with its key.
@@ -495,6 +497,9 @@ impl Settings {
             (None, Some(_)) => Some(("tls.certificate", "must be set together with tls.key")),
             (None, None) if self.native_tls_required => {
                 Some(("native.tls_required", "requires tls.certificate and tls.key"))
+            }
+            (None, None) if self.mqtt_tls_address.is_some() => {
+                Some(("mqtt.tls_address", "requires tls.certificate and tls.key"))
             }
             (None, None) if self.tls_client_authorities.is_some() => {
                 Some(("tls.client_ca_file", "requires tls.certificate and tls.key"))

@@ -157,6 +157,14 @@ pub(crate) const OPTIONS: &[Row] = &[
                 is not set and the default port is in use, the broker starts without MQTT",
     },
     Row {
+        key: "mqtt.tls_address",
+        alias: None,
+        field: Field::MaybeAddress(|settings| &mut settings.mqtt_tls_address),
+        change: Change::Restart,
+        about: "A second MQTT address that accepts only TLS. It replaces the automatic port 8883, \
+                which has the same requirements as port 1883",
+    },
+    Row {
         key: "mqtt.session_expiry_max",
         alias: None,
         field: Field::Time(

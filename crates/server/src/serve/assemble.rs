@@ -166,6 +166,7 @@ struct Protocol {
 const NATIVE: Protocol = Protocol { name: "Native", flag: "--native", key: "native.address" };
 const AMQP: Protocol = Protocol { name: "AMQP", flag: "--amqp", key: "amqp.address" };
 const MQTT: Protocol = Protocol { name: "MQTT", flag: "--mqtt", key: "mqtt.address" };
+const MQTT_TLS: Protocol = Protocol { flag: "--mqtt-tls-address", key: "mqtt.tls_address", ..MQTT };
 const HTTP: Protocol = Protocol { name: "HTTP", flag: "--http", key: "http.address" };
 const UDP: Protocol = Protocol { name: "UDP", flag: "--udp-address", key: "udp.address" };
 
@@ -205,7 +206,15 @@ impl Binder<'_> {
         if let Some(address) = &settings.mqtt_address {
             let options = settings.mqtt(address.first, certificate.clone());
             let opened = backend.mqtt(options).await.inspect(trust);
-            if certificate.is_some()
+            if let (Some(tls), Ok(listener)) = (&settings.mqtt_tls_address, &opened) {
+                for address in [&tls.first].into_iter().chain(&tls.others) {
+                    match listener.listen_for_tls(*address) {
+                        Ok(address) => self.additional.push((MQTT.name, address)),
+                        Err(error) if *address != tls.first && is_missing(&error) => {}
+                        Err(error) => return Err(describe(error, *address, MQTT_TLS)),
+                    }
+                }
+            } else if certificate.is_some()
                 && let Ok(listener) = &opened
             {
                 self.listen_for_tls(listener, MQTT).await;

@@ -6,6 +6,8 @@ use courant_e2e::binary;
 use courant_e2e::broker::Broker;
 use courant_e2e::broker::site::{Site, all_on, user};
 use courant_e2e::cli::{self, Ended, Running};
+use courant_e2e::mqtt::{Hello, Mqtt};
+use courant_wire::mqtt::Version;
 use serde_json::{Value, json};
 
 /// The user `ann`, as `mosquitto_passwd` 2.0 writes it.
@@ -198,4 +200,52 @@ fn the_hints_name_the_session_queue_and_the_trusted_proxies() {
     let _session = site.mqtt("admin", "ID", 60);
     let login = "--user operator --password secret";
     site.shell(&format!("{} {login}", hint.replace("=N", "=7"))).success().unwrap();
+}
+
+#[test]
+fn a_tls_listener_beside_a_plaintext_one_keeps_both_addresses() {
+    for (plain, port) in [("0.0.0.0", 8883), ("127.0.0.1", 8883), ("10.0.0.1", 8884)] {
+        let conf = format!("password_file passwd\nlistener {port}\n{TLS}listener 1883 {plain}\n");
+        let imported = import(&conf, &[]);
+        assert_eq!(imported.value("mqtt.address"), format!("{plain}:1883"));
+        assert_eq!(imported.value("mqtt.tls_address"), format!("0.0.0.0:{port}"));
+        assert_eq!((imported.value("native.tls_required"), &*imported.warnings), ("false", ""));
+    }
+}
+
+#[test]
+fn the_tls_address_rejects_plaintext() {
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tls-version-1.pem");
+    // No other test uses this loopback address, so the port stays free.
+    let address = std::net::TcpListener::bind("127.88.83.1:0").unwrap().local_addr().unwrap();
+    let tls = format!("tls.certificate = '{file}'\ntls.key = '{file}'");
+    let site = Site::start(&format!("{tls}\nmqtt.tls_address = '{address}'"));
+    let _plaintext = site.mqtt("admin", "plain", 0);
+    let hello = Hello { id: "c", is_clean: true, will: None, expiry_s: 0 };
+    let login = Mqtt::raw(address, Version::V5).unwrap().log_in(&hello, "admin", "secret");
+    assert!(!matches!(login, Ok((0, _))), "{login:?}");
+    site.await_log(&["tls-required"]);
+    site.shell(&format!("openssl s_client -connect {address} </dev/null")).success().unwrap();
+}
+
+#[test]
+fn every_change_that_clients_notice_is_a_warning() {
+    let conf = "password_file passwd\nlistener 1883\nuse_username_as_clientid true\n\
+                persistence true\nqueue_qos0_messages true\nmessage_size_limit 100\nlog_type all\n\
+                connection cloud\naddress example.com\ntopic # out\nremote_password 53cret\n";
+    let imported = import(conf, &[]);
+    for part in ["over cloud stops", "clientid", "persistence", "qos0", "message_size_limit"] {
+        imported.assert_warns(part);
+    }
+    assert!(!imported.warnings.contains("53cret") && !imported.warnings.contains("log_type"));
+}
+
+#[test]
+fn session_limits_and_the_permission_for_statistics_are_imported() {
+    let conf = "password_file passwd\nacl_file acl\nmax_queued_messages 500000\n\
+                persistent_client_expiration 2h\n";
+    let imported = import(conf, &[("acl", "user ann\ntopic read $SYS/#\n")]);
+    assert_eq!(imported.value("mqtt.session_max_length"), "500000");
+    assert_eq!(imported.value("mqtt.session_expiry_max"), "2h");
+    assert_eq!(imported.granted("consume"), json!(["mqtt/sys", "$SYS.#"]));
 }

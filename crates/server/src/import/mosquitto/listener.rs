@@ -80,11 +80,17 @@ impl Listener {
     }
 }
 
+fn is_same(one: Option<&Listener>, other: &Listener) -> bool {
+    one.is_some_and(|one| std::ptr::eq(one, other))
+}
+
 /// The listeners that are imported.
 #[derive(Debug)]
 pub(super) struct Selection<'a> {
     all: &'a [Listener],
     mqtt: Option<&'a Listener>,
+    /// The TLS listener that accompanies a plaintext one.
+    pub(super) tls: Option<&'a Listener>,
     websocket: Option<&'a Listener>,
 }
 
@@ -94,37 +100,38 @@ impl<'a> Selection<'a> {
         let of = |protocol: &'static str| {
             all.iter().filter(move |it| it.protocol.as_deref().unwrap_or("mqtt") == protocol)
         };
-        let first = |name| of(name).find(|it| it.is_public()).or_else(|| of(name).next());
-        let mut mqtt = first("mqtt");
-        // With a certificate, port 1883 also opens port 8883, with the requirements of 1883.
-        let mut companion = of("mqtt").find(|it| it.port == Some(8883) && it.has_tls());
-        companion = companion.filter(|_| mqtt.is_some_and(|it| it.port == Some(1883)));
-        if let (Some(plain), Some(secure)) = (mqtt, companion) {
-            let is_weakened = secure.checks_more_than(plain) || !secure.restrictions.is_empty();
-            if is_weakened && secure.is_public() {
-                (mqtt, companion) = (Some(secure), None);
-            } else if plain.host != secure.host {
-                companion = None;
-            } else if !plain.has_tls() {
-                report.warn(&secure.name(), "like port 1883, it now also accepts plaintext");
+        let preferred = |it: &&Listener| !it.is_public();
+        let (mut mqtt, mut tls) = (of("mqtt").min_by_key(preferred), None);
+        let websocket = of("websockets").min_by_key(preferred);
+        // A public WebSocket listener with TLS is worth more than a local plaintext one.
+        let has_wss = websocket.is_some_and(|it| it.is_public() && it.has_tls());
+        let plain = of("mqtt").filter(|it| !it.has_tls()).min_by_key(preferred);
+        let main = plain.filter(|it| it.is_public() || !has_wss).or(mqtt);
+        let secure = of("mqtt").filter(|it| it.has_tls() && !is_same(main, it));
+        if let (Some(main), Some(secure)) = (main, secure.min_by_key(preferred)) {
+            if !secure.checks_more_than(main) && secure.restrictions.is_empty() {
+                (mqtt, tls) = (Some(main), Some(secure));
+            } else if secure.is_public() && (main.port, secure.port) == (Some(1883), Some(8883)) {
+                mqtt = Some(secure);
             }
         }
-        let websocket = first("websockets");
-        let selected = [mqtt, companion, websocket];
+        let selected = [mqtt, tls, websocket];
         for other in all {
-            if !selected.into_iter().flatten().any(|it| std::ptr::eq(it, other)) {
-                let consequence = "not imported, because Courant has one MQTT and one WebSocket \
-                                   address. Point its clients at those";
+            if !selected.into_iter().any(|it| is_same(it, other)) {
+                let consequence = "not imported, because Courant has one address each for MQTT, \
+                                   TLS and WebSocket, with the same access rules. \
+                                   Point its clients at those";
                 report.warn(&other.name(), consequence);
             }
         }
-        Self { all, mqtt, websocket }
+        Self { all, mqtt, tls, websocket }
     }
 
     /// Returns the listener whose users and TLS requirements are imported.
     pub(super) fn main(&self) -> Option<&'a Listener> {
         let selected = || self.mqtt.into_iter().chain(self.websocket);
-        selected().find(|it| it.is_public()).or_else(|| selected().next())
+        let has_public_tls = self.tls.is_some_and(Listener::is_public);
+        selected().find(|it| has_public_tls || it.is_public()).or_else(|| selected().next())
     }
 
     /// Returns the listener whose CA for client certificates is imported.
@@ -136,10 +143,11 @@ impl<'a> Selection<'a> {
         candidates.find(|it| it.needs_certificate && it.has_tls())
     }
 
-    /// Appends the `[mqtt]` and `[http]` sections.
+    /// Appends the addresses of the `[mqtt]` section, and the `[http]` section.
     pub(super) fn write(&self, has_users: bool, text: &mut String, report: &mut Report) {
         let Some(main) = self.main() else { return };
-        for (section, listener) in [("mqtt", self.mqtt), ("http", self.websocket)] {
+        let keys = ["address", "tls_address", "\n[http]\naddress"];
+        for (key, listener) in keys.into_iter().zip([self.mqtt, self.tls, self.websocket]) {
             let Some(listener) = listener else { continue };
             let name = listener.name();
             let obstacle = if !listener.restrictions.is_empty() {
@@ -148,7 +156,9 @@ impl<'a> Selection<'a> {
                 Some(format!("Courant cannot enforce {lines}{hint}"))
             } else if listener.needs_certificate && !listener.has_tls() {
                 Some("it requires client certificates, but has no certificate of its own".into())
-            } else if listener.is_stricter_than(main) {
+            } else if listener.checks_more_than(main)
+                || listener.is_stricter_than(main) && !is_same(self.tls, listener)
+            {
                 Some(format!("it would get the access rules of {}", main.address()))
             } else if !has_users && listener.is_public() {
                 Some("remote clients must log in, and there are no users".to_owned())
@@ -162,11 +172,11 @@ impl<'a> Selection<'a> {
                 }
                 report.warn(&name, &format!("listens only on {address}, because {obstacle}"));
             }
-            let _ = write!(text, "\n[{section}]\naddress = {}\n", literal(&address));
+            let _ = writeln!(text, "{key} = {}", literal(&address));
             if main.has_tls() && main.is_stricter_than(listener) {
                 report.warn(&name, &format!("now has the TLS requirements of {}", main.address()));
             }
-            if section == "http" {
+            if is_same(self.websocket, listener) {
                 let consequence = format!(
                     "{address} also serves the whole HTTP API and the dashboard. WebSocket \
                      clients connect to /mqtt"

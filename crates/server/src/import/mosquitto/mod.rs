@@ -26,7 +26,7 @@ use crate::visible::one_line;
 pub(crate) struct Imported {
     /// The configuration in TOML.
     pub(crate) text: String,
-    /// The differences that affect who can connect, or what clients may do.
+    /// The differences that affect who can connect, what clients may do, or what they receive.
     pub(crate) warnings: Vec<String>,
 }
 
@@ -67,6 +67,10 @@ pub(crate) fn import(path: &Path) -> Result<Imported, ImportError> {
         if main.has_tls() {
             text.push_str("tls_required = true\n");
         }
+    }
+    text.push_str("\n[mqtt]\n");
+    for (key, value) in &source.session_limits {
+        let _ = writeln!(text, "{key} = {value}");
     }
     selection.write(people.has_users(), &mut text, &mut report);
     write_tls(&source, main, &selection, &mut text, &mut report);
@@ -110,6 +114,12 @@ fn people(
     }
     if selection.verifier().is_some_and(|listener| listener.is_identity) {
         people.add_certificate_users();
+        let consequence = "only the listed users can log in. Add a user for each other certificate";
+        report.warn("use_identity_as_username", consequence);
+    }
+    if main.is_client_id_the_user {
+        let consequence = "clients keep their own IDs, so each needs one that is unique and stable";
+        report.warn("use_username_as_clientid", consequence);
     }
     if people.has_users() && main.allows_anonymous == Some(true) {
         report.warn("allow_anonymous true", "once users are defined, every client must log in");
@@ -130,7 +140,8 @@ fn write_tls(
     text: &mut String,
     report: &mut Report,
 ) {
-    let mut secure = std::iter::once(main).chain(&source.listeners).filter(|it| it.has_tls());
+    let listeners = std::iter::once(main).chain(selection.tls).chain(&source.listeners);
+    let mut secure = listeners.filter(|it| it.has_tls());
     let Some(first) = secure.next() else { return };
     let path = |named: &Option<String>| {
         let path = source.find(named.as_deref().unwrap_or_default());
@@ -155,7 +166,7 @@ fn write_tls(
         }
     }
     for other in secure.filter(|other| other.certificate != first.certificate) {
-        report.ignore(&other.name(), "its certificate is not used, because listeners share one");
+        report.warn(&other.name(), "its certificate is not used, because listeners share one");
     }
 }
 
@@ -220,15 +231,15 @@ remotepassword 53cret
         let (text, settings) = imported(&[("mosquitto.conf", conf), ("passwd", PASSWORDS)]);
         assert_eq!(settings.mqtt_address.unwrap().to_string(), "0.0.0.0:1884");
         assert_eq!(settings.http_address.unwrap().to_string(), "0.0.0.0:9001");
+        assert_eq!(settings.mqtt_tls_address.unwrap().to_string(), "0.0.0.0:8883");
         assert_eq!(settings.native_connections_max, 500);
         assert!(!settings.native_tls_required);
         assert_eq!(settings.tls_certificate, Some(PathBuf::from("/etc/cert.pem")));
         assert!(settings.tls_key.unwrap().is_absolute());
         for left in [
             "mosquitto.conf 2: listener localhost:1883",
-            "mosquitto.conf 5: listener 0.0.0.0:8883",
             "mosquitto.conf 10: listener 0 /run/mosquitto.sock",
-            "mosquitto.conf 14: max_queued_messages 7: each client has a queue",
+            "mosquitto.conf 14: max_queued_messages 7: a full session",
             "mosquitto.conf 15: connection: bridges",
             "mosquitto.conf 17: remotepassword: not a Mosquitto option",
         ] {

@@ -9,17 +9,20 @@ const LOG: &str = "the log goes to stderr; see [log]";
 pub(super) const PLUGIN: &str = "plugins are not supported";
 const PSK: &str = "pre-shared keys are not supported";
 const QOS: &str = "all QoS levels are always available";
-const QUEUES: &str =
+pub(super) const QUEUES: &str =
     "each client has a queue with limits: courant set 'queue:$mqtt/session/ID' max_length=N";
 const SERVICE: &str = "set this in the service manager";
 const SIZE: &str = "the limit is always 16 MiB";
 const STORAGE: &str = "sessions and retained messages are always stored in the data directory";
 const TLS: &str = "the broker always offers TLS 1.2 and 1.3 with current cipher suites";
 
+/// The reasons of the options that clients do not notice. All others cause a warning.
+pub(super) const HARMLESS: [&str; 4] = [FIXED, LOG, SERVICE, STORAGE];
+
 /// The options that are ignored, each with the reason.
 pub(super) const UNSUPPORTED: &[(&str, &str)] = &[
     ("accept_protocol_versions", "all MQTT versions are accepted"),
-    ("allow_duplicate_messages", FIXED),
+    ("allow_duplicate_messages", "a client receives one copy, however many of its filters match"),
     ("allow_zero_length_clientid", "an empty client ID is always accepted"),
     ("auth_plugin_deny_special_chars", PLUGIN),
     ("auto_id_prefix", CLIENT_IDS),
@@ -41,7 +44,7 @@ pub(super) const UNSUPPORTED: &[(&str, &str)] = &[
     ("log_timestamp_format", LOG),
     ("log_type", LOG),
     ("max_inflight_bytes", CLIENTS),
-    ("max_inflight_messages", CLIENTS),
+    ("max_inflight_messages", "MQTT 5 clients choose this value, and it is 20 for others"),
     ("max_keepalive", CLIENTS),
     ("max_packet_size", SIZE),
     ("max_qos", QOS),
@@ -56,7 +59,7 @@ pub(super) const UNSUPPORTED: &[(&str, &str)] = &[
     ("persistence", STORAGE),
     ("persistence_file", STORAGE),
     ("persistence_location", STORAGE),
-    ("persistent_client_expiration", "MQTT 5 clients set their own session expiry"),
+    ("persistent_client_expiration", "this is not a valid duration; set mqtt.session_expiry_max"),
     ("pid_file", SERVICE),
     ("psk_file", PSK),
     ("queue_qos0_messages", "QoS 0 messages are not queued for offline clients"),

@@ -18,6 +18,9 @@ const EVERYBODY: &str = "everybody";
 /// Like MQTT's `#`, and unlike a role's `#`, this does not match names that start with `$`.
 const ALL_TOPICS: &str = "*.#";
 
+/// The exchange that carries the `$SYS` topics.
+const STATISTICS: &str = "mqtt/sys";
+
 /// The clients that an ACL line applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Who {
@@ -190,22 +193,16 @@ impl People {
             let (name, names) = (literal(name), list(&names));
             let _ = writeln!(text, "\n[[users]]\nname = {name}\n{credential}roles = {names}");
         }
-        if !roles.is_empty() {
-            text.push_str(
-                "\n# A subscription must be covered by one `consume` pattern. Mosquitto accepts \
-                 wider\n# subscriptions, and delivers only the permitted topics.\n",
-            );
-            text.push_str(&roles);
-        }
+        text.push_str(&roles);
     }
 
     /// Reports the lines that apply to nobody who can log in.
     fn report_unused_lines(&self, report: &mut Report) {
         for Line { place, who, .. } in &self.lines {
             match who {
-                Who::Anonymous => report.ignore(place, "anonymous clients cannot log in"),
+                Who::Anonymous => report.warn(place, "anonymous clients cannot log in"),
                 Who::User(name) if !self.names.contains(name) => {
-                    report.ignore(place, &format!("the user {name} has no password"));
+                    report.warn(place, &format!("the user {name} has no password"));
                 }
                 _ => {}
             }
@@ -225,6 +222,15 @@ impl People {
                     continue;
                 }
             };
+            if read && ["$SYS/#", "$SYS/broker/#"].contains(&topic.as_str()) {
+                consume.push(STATISTICS.to_owned());
+            } else if read && topic.starts_with("$SYS/") {
+                let text =
+                    format!("$SYS can be granted only as a whole, by consuming {STATISTICS}");
+                report.warn(place, &text);
+            } else if read && Pattern::new(&pattern).is_ok_and(|it| it.matches(STATISTICS)) {
+                report.warn(place, &format!("{topic} also permits reading the $SYS topics"));
+            }
             for (list, is_permitted) in [(&mut publish, write), (&mut consume, read)] {
                 if is_permitted && !list.contains(&pattern) {
                     list.push(pattern.clone());

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::listener::Listener;
-use super::options::{BRIDGE, BRIDGES, IMPORTED, PLUGIN, RESTRICTIONS, UNSUPPORTED};
+use super::options::{
+    BRIDGE, BRIDGES, HARMLESS, IMPORTED, PLUGIN, QUEUES, RESTRICTIONS, UNSUPPORTED,
+};
 use super::{Report, lines};
 use crate::config::Fault;
 use crate::config::fault::nearest;
@@ -13,6 +15,9 @@ use crate::config::fault::nearest;
 const DEPTH_MAX: usize = 10;
 /// The highest connection limit that the configuration accepts.
 const CONNECTIONS_MAX: u64 = 1_000_000;
+/// The highest session limits that the configuration accepts.
+const LENGTH_MAX: u64 = 1_000_000_000;
+const EXPIRY_S_MAX: u64 = 87_600 * 3600;
 /// Mosquitto's own plugins that restrict nothing beyond the files in their options.
 const KNOWN_PLUGINS: [&str; 4] = [
     "mosquitto_acl_file",
@@ -50,6 +55,8 @@ pub(super) struct Source {
     pub(super) global: Listener,
     /// The limit for all listeners together.
     pub(super) connections_max: Option<u64>,
+    /// Keys of the `[mqtt]` section, with their values in TOML.
+    pub(super) session_limits: BTreeMap<&'static str, String>,
     directory: PathBuf,
     has_known_option: bool,
     is_per_listener: bool,
@@ -98,8 +105,9 @@ impl Source {
             let place = format!("{place}: {key}");
             if key != "include_dir" {
                 let option = Setting { key: &key, value, place: &place };
-                let is_imported =
-                    self.access_option(option) || self.listener_option(option, report);
+                let is_imported = self.access_option(option)
+                    || self.listener_option(option, report)
+                    || self.message_option(option, report).is_some();
                 self.has_known_option |= is_imported || report_unsupported(option, report);
             } else if depth == DEPTH_MAX {
                 report.warn(&place, "the includes are nested too deeply, so this one is ignored");
@@ -159,10 +167,44 @@ impl Source {
             "global_max_clients" | "global_max_connections" => {
                 self.connections_max = self.connections_max.into_iter().chain(option.limit()).min();
             }
-            "persistence" => return option.is_on(),
             _ => return false,
         }
         true
+    }
+
+    /// Applies an option about stored or forwarded messages. Returns `None` for any other option.
+    fn message_option(&mut self, option: Setting<'_>, report: &mut Report) -> Option<()> {
+        let (place, value) = (option.place, option.word(0));
+        match option.key {
+            "max_queued_messages" => {
+                let max = value.parse::<u64>().ok()?;
+                let max = if max == 0 { LENGTH_MAX } else { max.min(LENGTH_MAX) };
+                self.session_limits.insert("session_max_length", max.to_string());
+                let text =
+                    format!("a full session drops its oldest message, not the new one; {QUEUES}");
+                report.warn(&format!("{place} {value}"), &text);
+            }
+            "persistent_client_expiration" => {
+                let units = "shdwmy".chars().zip([1, 3600, 86_400, 604_800, 2_592_000, 31_536_000]);
+                let mut found =
+                    units.filter_map(|(unit, it)| value.strip_suffix(unit).zip(Some(it)));
+                let (count, unit_s) = found.next()?;
+                let seconds = count.parse::<u64>().ok()?.saturating_mul(unit_s).min(EXPIRY_S_MAX);
+                self.session_limits.insert("session_expiry_max", format!("\"{seconds}s\""));
+            }
+            "persistence" if option.is_on() => {
+                report.warn(place, "stored sessions and retained messages are not imported");
+            }
+            "connection" => {
+                let text = format!(
+                    "{BRIDGE}, so forwarding over {value} stops in both directions. Configure \
+                     the bridge on the other broker, which can connect to Courant"
+                );
+                report.warn(place, &text);
+            }
+            _ => return None,
+        }
+        Some(())
     }
 
     /// Applies an option of the current listener. Returns false for any other option.
@@ -245,7 +287,8 @@ fn report_unsupported(Setting { key, value, place }: Setting<'_>, report: &mut R
     // Only the values of known options are repeated, because the others may be secrets.
     if let Some((_, reason)) = UNSUPPORTED.iter().find(|(known, _)| *known == key) {
         let value = if key == "tls_engine_kpass_sha1" { "" } else { value };
-        report.ignore(format!("{place} {value}").trim_end(), reason);
+        let note = if HARMLESS.contains(reason) { Report::ignore } else { Report::warn };
+        note(report, format!("{place} {value}").trim_end(), reason);
     } else if BRIDGES.contains(&key)
         || has_prefix(&["bridge_", "local_", "remote_", "notification"])
     {
