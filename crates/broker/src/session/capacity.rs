@@ -4,6 +4,7 @@ use courant_engine::internal::SESSION;
 use courant_engine::{Engine, NoRoom, PartialRoute, Publish, QueueId, Refusal, Route};
 
 use crate::session::Session;
+use crate::session::publish::DestinationId;
 use crate::session::route_cache::CachedRoute;
 use crate::shard::state::State;
 
@@ -52,6 +53,31 @@ impl Session {
     /// Returns true if a message of the last batch was accepted, but rejected by some queue.
     pub fn is_partial(&self, index: usize) -> bool {
         self.buffers.partial.binary_search(&index).is_ok()
+    }
+
+    /// Splits a destination into the recipients on this shard that can take `bytes` at once, and
+    /// the queues that are full. Returns `None` unless there are both. Offline sessions get
+    /// only a durable message.
+    pub fn split_blocked(
+        &mut self,
+        to: DestinationId,
+        bytes: usize,
+        is_durable: bool,
+    ) -> Option<(DestinationId, DestinationId)> {
+        let (known, engine) = (self.known.get(to.0 as usize)?, &self.shard.lock().engine);
+        let route = known.resolve(engine, self.id, None).ok().filter(|it| !it.needs_headers)?;
+        let size = u32::try_from(bytes + known.text.envelope_bytes()).ok()?;
+        let full = engine.without_full(&route, (size, size)).full;
+        let queues = route.queues().filter(|id| is_durable || !is_offline(engine, *id));
+        let (blocked, free): (Vec<_>, Vec<_>) =
+            queues.partition(|id| full.contains(&(*id, Refusal::QueueFull)));
+        let live = self.shard.router.targets(&route, (known.text.exchange(), known.text.key()));
+        if blocked.is_empty() || free.is_empty() && live.is_empty() {
+            return None;
+        }
+        let later = self.known.pinned(to, blocked.into());
+        self.known.get_mut(later.0 as usize)?.skips_live = true;
+        Some((self.known.pinned(to, free.into()), later))
     }
 
     /// Checks the limits of a route. Returns the remaining route if the message skips some queues,

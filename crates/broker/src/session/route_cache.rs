@@ -32,6 +32,8 @@ pub(crate) struct CachedRoute {
     pub(super) also_queue: Option<Box<str>>,
     /// The queues that its messages enter, if they were chosen earlier.
     pub(super) pinned: Option<Arc<[QueueId]>>,
+    /// Whether a pinned destination leaves out the live subscribers.
+    pub(super) skips_live: bool,
     /// The version counters that the route depends on.
     pub(crate) slots: Slots,
     /// The combined value of those counters when the route was resolved.
@@ -108,6 +110,7 @@ impl CachedRoute {
             more_keys: Box::default(),
             also_queue: None,
             pinned: None,
+            skips_live: false,
             slots: Slots::default(),
             version: u64::MAX,
             route: Err(Refusal::NoSuchQueue),
@@ -181,7 +184,11 @@ impl CachedRoute {
         let by = RouteBy { more_keys: &more_keys, properties, is_forwarded: false };
         let route = engine.resolve_by(session, self.publish(), by);
         if let Some(queues) = &self.pinned {
-            return route.map(|route| engine.redirect(route, queues));
+            let mut route = engine.redirect(route?, queues);
+            if self.skips_live {
+                route.through = Vec::new().into();
+            }
+            return Ok(route);
         }
         let Some(queue) = &self.also_queue else { return route };
         match (route, engine.resolve(session, Publish::Queue(queue))) {

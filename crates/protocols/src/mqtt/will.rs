@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use courant::persistent::{ClientIdGuard, Reconnect, StoredWill, WillId};
 use courant::{
-    Client, ConfirmLevel, DestinationId, Outgoing, Principal, Published, Refusal, Retry, Session,
+    Client, ConfirmLevel, DestinationId, EmbeddedSession, Outgoing, Principal, Published, Refusal,
+    Retry, Session,
 };
 use courant_wire::mqtt::packet::{self, Read};
 use courant_wire::mqtt::property::{self, id};
@@ -79,6 +80,28 @@ impl Will {
         Ok(Self { id: door.state().wills().await?.add(&stored).await?, stored })
     }
 
+    /// Starts a session of the will's user. If that user is gone, this reports the drop instead.
+    fn session(
+        &self,
+        door: &MqttDoor,
+        principal: Option<&Arc<Principal>>,
+        topic: &str,
+    ) -> Result<Option<EmbeddedSession>, Refusal> {
+        let client =
+            Client { id: self.stored.client_id.as_str().into(), door: "mqtt", ..Client::default() };
+        let broker = &door.door.gate.broker;
+        let start =
+            |user: &Arc<Principal>| broker.internal_session(NAMESPACE, user, client.clone());
+        match principal.map(start) {
+            None | Some(Err(Refusal::AccessRevoked)) => {
+                let mut session = start(&Arc::new(Principal::unrestricted(&self.stored.user)))?;
+                session.session().reporter().dropped(Refusal::AccessRevoked.name(), topic, 1);
+                Ok(None)
+            }
+            Some(session) => session.map(Some),
+        }
+    }
+
     /// Tries once to publish the will, with the current permissions of its user.
     async fn publish(
         &self,
@@ -93,28 +116,10 @@ impl Will {
             id: 0,
             ..Publish::read(&packet, Version::V5).map_err(|_| Refusal::BadFrame)?
         };
-        let broker = &door.door.gate.broker;
-        let client =
-            Client { id: self.stored.client_id.as_str().into(), door: "mqtt", ..Client::default() };
-        let mut session =
-            match principal.map(|it| broker.internal_session(NAMESPACE, it, client.clone())) {
-                Some(Ok(session)) => session,
-                Some(Err(refusal)) if refusal != Refusal::AccessRevoked => return Err(refusal),
-                // The user is gone, so this session only reports the drop.
-                _ => {
-                    let mut session = broker.internal_session(
-                        NAMESPACE,
-                        &Arc::new(Principal::unrestricted(&self.stored.user)),
-                        client,
-                    )?;
-                    session.session().reporter().dropped(
-                        Refusal::AccessRevoked.name(),
-                        publish.topic,
-                        1,
-                    );
-                    return Ok(());
-                }
-            };
+        let turn = door.will_turns.acquire().await;
+        let Some(mut session) = self.session(door, principal, publish.topic)? else {
+            return Ok(());
+        };
         let session = session.session();
         session.accept_partial_delivery();
         let to = session.destination(topic::destination(publish.topic, &mut Vec::new()));
@@ -124,6 +129,9 @@ impl Will {
             elsewhere = Box::pin(shards::publish_elsewhere(session, (to, &publish), key)).await;
             session.publish_locally(true);
         }
+        // A full queue may be what blocked the client, and it must not delay the other subscribers.
+        let (free, blocked) = session.split_blocked(to, packet.size, publish.qos > 0).unzip();
+        let to = free.unwrap_or(to);
         let outcome = if let Err(refusal) = elsewhere {
             Err(refusal)
         } else if publish.is_retained && is_for_topic {
@@ -131,6 +139,12 @@ impl Will {
         } else {
             publish_plain(session, to, &publish).await
         };
+        drop(turn);
+        if let Some(to) = blocked.filter(|_| outcome.is_ok())
+            && let Err(refusal) = publish_plain(session, to, &publish).await
+        {
+            session.drop_rejected(to, refusal);
+        }
         if outcome.is_ok() && session.is_sharded() {
             // The removal of the stored will must not be committed before the message is.
             session.published().await?;
@@ -171,9 +185,8 @@ impl Will {
             // The shards that have accepted one attempt skip the later ones.
             let key = RandomState::new().hash_one(client_id).to_le_bytes();
             while tries > 0 {
-                let turn = door.will_turns.acquire().await;
                 let published = self.publish(&door, principal.as_ref(), &key).await;
-                drop((turn, id_guard.take()));
+                drop(id_guard.take());
                 tries -= 1;
                 match published {
                     Ok(()) => break,
