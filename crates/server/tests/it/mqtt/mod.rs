@@ -2,7 +2,10 @@
 //! door.
 
 mod backpressure;
+mod full_queues;
+mod lost_publishers;
 mod rules;
+mod wide_filters;
 
 use courant_e2e::broker::{Broker, until};
 use courant_e2e::mqtt::{Heard, Hello, Mqtt, packet, text};

@@ -147,7 +147,7 @@ fn no_packet_exceeds_the_maximum_packet_size() {
 }
 
 #[test]
-fn a_full_queue_does_not_keep_a_message_or_a_will_from_the_other_queues() {
+fn a_full_queue_does_not_keep_a_qos_0_message_or_a_will_from_the_other_queues() {
     let site = Site::start("");
     site.declare(
         "DECLARE queue:full max_length:1\nBIND exchange:amq.topic queue:full key:t
@@ -155,9 +155,9 @@ fn a_full_queue_does_not_keep_a_message_or_a_will_from_the_other_queues() {
     );
     let hello = Hello { id: "p", is_clean: true, will: Some(("t", "will")), expiry_s: 0 };
     let mut publisher = site.addresses().mqtt(ADMIN, Version::V5, &hello).unwrap();
-    for payload in ["first", "second"] {
-        assert_eq!(publisher.publish_acked(("t", payload), true, &[]).unwrap(), 0);
-    }
+    assert_eq!(publisher.publish_acked(("t", "first"), true, &[]).unwrap(), 0);
+    publisher.send(&packet(0x31, &[&text("t"), &[0], b"second"])).unwrap();
+    assert_eq!(publisher.publish_acked(("t", "third"), true, &[]).unwrap(), reason::QUOTA);
     let mut client = site.mqtt(ADMIN, "c", 0);
     client.subscribe("t", 1).unwrap();
     assert_eq!(client.message().unwrap().payload, "second");

@@ -1,0 +1,96 @@
+//! A filter that is wider than the permissions delivers exactly the permitted topics.
+
+use courant_e2e::broker::site::{ADMIN, Site, user};
+use courant_e2e::mqtt::Mqtt;
+use courant_wire::mqtt::{PacketKind, reason};
+
+fn reader(patterns: &str) -> String {
+    user("reader", &format!("consume = [{patterns}]"))
+}
+
+fn publish(site: &Site, topics: &str, is_retained: bool) {
+    let mut publisher = site.mqtt(ADMIN, "", 0);
+    for topic in topics.split(' ') {
+        publisher.publish_acked((topic, "x"), is_retained, &[]).unwrap();
+    }
+}
+
+#[track_caller]
+fn expect(client: &mut Mqtt, topics: &str) {
+    for topic in topics.split(' ') {
+        let message = client.message().unwrap();
+        assert_eq!(message.topic, topic);
+        if message.flags.0 == 1 {
+            client.answer(PacketKind::PubAck, message.id).unwrap();
+        }
+    }
+}
+
+#[test]
+fn new_and_retained_messages_are_filtered_at_every_qos() {
+    let site = Site::start(&reader("'home.#', '*.temp', 'own*.%u'"));
+    publish(&site, "a/secret home/old other/reader own1/reader", true);
+    for (qos, expiry_s) in (0..3).flat_map(|qos| [(qos, 0), (qos, 600)]) {
+        let mut client = site.mqtt("reader", &format!("r{qos}-{expiry_s}"), expiry_s);
+        assert_eq!(client.subscribe("home/temp", 0).unwrap(), 0);
+        assert_eq!(client.subscribe("#", qos).unwrap(), qos);
+        expect(&mut client, "home/old own1/reader");
+        assert_eq!(client.subscribe("a/secret", qos).unwrap(), reason::NOT_AUTHORIZED);
+        publish(&site, "secret home/temp x/reader own2/reader own2/x a/temp home", false);
+        expect(&mut client, "home/temp own2/reader a/temp home");
+        let mut publisher = site.mqtt(ADMIN, "", 0);
+        publisher.publish(("x/reader", "no"), 2, 1).unwrap();
+        publisher.publish(("home/2", "yes"), 2, 2).unwrap();
+        let message = client.message().unwrap();
+        assert_eq!((&*message.payload, message.flags.0), ("yes", qos));
+        client.unsubscribe("#").unwrap();
+        publish(&site, "home/a home/temp", false);
+        expect(&mut client, "home/temp");
+    }
+}
+
+#[test]
+fn other_topics_take_no_space_in_an_offline_session() {
+    let mut site = Site::start(&format!("mqtt.session_max_length = 2\n{}", reader("'home.#'")));
+    let mut client = site.mqtt("reader", "r", 600);
+    assert_eq!(client.subscribe("#", 1).unwrap(), 1);
+    site.kill();
+    publish(&site, "home/1 a b c home/2 d e", false);
+    expect(&mut site.mqtt("reader", "r", 600), "home/1 home/2");
+}
+
+#[test]
+fn a_subscription_follows_the_permissions() {
+    let site = Site::start(&reader("'a.#', 'b.#'"));
+    let mut client = site.mqtt("reader", "r", 600);
+    assert_eq!(client.subscribe("#", 1).unwrap(), 1);
+    client.disconnect().unwrap();
+    publish(&site, "a/queued b/queued c/never", false);
+    site.reload(&reader("'b.#'"));
+    let mut client = site.mqtt("reader", "r", 600);
+    expect(&mut client, "b/queued");
+    publish(&site, "a/never", false);
+    site.reload(&reader("'a.#', 'c.#'"));
+    expect(&mut client, "a/queued");
+    publish(&site, "b/never c/new a/new", false);
+    expect(&mut client, "c/new a/new");
+    site.reload(&user("reader", "publish = ['a']"));
+    assert_eq!(client.expect(PacketKind::Disconnect).unwrap().body[0], reason::NOT_AUTHORIZED);
+}
+
+#[test]
+fn a_restricted_member_takes_nothing_from_the_wider_group() {
+    let site = Site::start(&reader("'home.#', 'home.*', 'end'"));
+    let [mut all, mut one, mut other] = [ADMIN, "reader", "reader"].map(|user| {
+        let mut client = site.mqtt(user, "", 0);
+        assert_eq!(client.subscribe("$share/g/#", 1).unwrap(), 1);
+        client
+    });
+    publish(&site, "a b c home/1 home/1", false);
+    expect(&mut all, "a b c home/1 home/1");
+    expect(&mut one, "home/1");
+    expect(&mut other, "home/1");
+    other.unsubscribe("$share/g/#").unwrap();
+    publish(&site, "end end", false);
+    expect(&mut one, "end end");
+}
