@@ -143,25 +143,34 @@ impl Principal {
     /// Returns true if a single grant permits consuming from all topics that a binding key matches.
     pub fn may_hear(&self, namespace: &Name, key: &[u8]) -> bool {
         let key = steps(key);
-        self.topic_patterns(namespace.as_str()).any(|pattern| pattern.covers(&key))
+        self.plain(Operation::Consume, namespace.as_str()).any(|pattern| pattern.covers(&key))
     }
 
     /// Returns true if the user may consume the messages of one topic.
     pub fn may_receive(&self, namespace: &Name, topic: &str) -> bool {
-        self.topic_patterns(namespace.as_str()).any(|pattern| pattern.matches(topic))
+        self.plain(Operation::Consume, namespace.as_str()).any(|pattern| pattern.matches(topic))
             || self.may(Operation::Consume, namespace, ALL_TOPICS)
     }
 
     /// Returns binding keys for the topics of `key` that the user's patterns permit. They can match
     /// further topics of `key`, which may have `#` only at its end.
     pub fn narrow(&self, namespace: &str, key: &str) -> BTreeSet<String> {
-        self.topic_patterns(namespace).filter_map(|pattern| pattern.narrow(key)).collect()
+        self.plain(Operation::Consume, namespace)
+            .filter_map(|pattern| pattern.narrow(key))
+            .collect()
     }
 
-    fn topic_patterns(&self, namespace: &str) -> impl Iterator<Item = &Pattern> {
+    /// Returns true if a configure permission also permits routing from and to `name`. That of a
+    /// regular expression does not, as in `RabbitMQ`.
+    pub(crate) fn may_route(&self, namespace: &Name, name: &str) -> bool {
+        let mut patterns = self.plain(Operation::Configure, namespace.as_str());
+        patterns.any(|pattern| pattern.applies(Operation::Configure, name))
+    }
+
+    fn plain(&self, operation: Operation, namespace: &str) -> impl Iterator<Item = &Pattern> {
         let grants = self.grants.iter().filter(move |grant| grant.covers(namespace));
-        let grants = grants.filter(|grant| grant.operations.has(Operation::Consume));
-        grants.map(|grant| &grant.pattern).filter(|pattern| pattern.has_topics())
+        let grants = grants.filter(move |grant| grant.operations.has(operation));
+        grants.map(|grant| &grant.pattern).filter(|pattern| pattern.is_plain())
     }
 
     /// Returns true if the operation is permitted on `name`.

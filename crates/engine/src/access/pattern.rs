@@ -108,8 +108,8 @@ impl Pattern {
         }
     }
 
-    /// Returns true if the pattern can permit consuming topics through `amq.topic`.
-    pub(super) fn has_topics(&self) -> bool {
+    /// Returns true for a wildcard pattern without a prefix.
+    pub(super) fn is_plain(&self) -> bool {
         self.scope.is_none() && self.expression.is_none()
     }
 

@@ -91,7 +91,7 @@ impl Engine {
             let is_named = !queue.name.as_str().starts_with('$');
             for (exchange, key) in self.volatile.bindings.leading_to(target) {
                 let Some(name) = self.exchange_name(exchange).map(Name::as_str) else { continue };
-                let is_configured = is_named && who.may(Operation::Configure, name);
+                let is_configured = is_named && who.may_route(name);
                 if !who.may_hear(name, key) && !is_configured && !who.filters(queue.name.as_str()) {
                     revoked.push((exchange, key.clone(), target));
                 }

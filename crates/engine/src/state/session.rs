@@ -208,11 +208,7 @@ impl Session {
 
     /// Checks the permission to bind a queue or an exchange to `exchange`.
     pub(crate) fn allow_binding_from(&self, exchange: &str, key: &[u8]) -> Result<(), Refusal> {
-        if self.may(Operation::Configure, exchange) {
-            Ok(())
-        } else {
-            self.allow_hearing(exchange, key)
-        }
+        if self.may_route(exchange) { Ok(()) } else { self.allow_hearing(exchange, key) }
     }
 
     /// Checks the permission for the destination that dead letters finally reach.
@@ -235,11 +231,7 @@ impl Session {
 
     /// Checks the permission for a setting that makes the broker send messages to a destination.
     pub(crate) fn allow_forwarding(&self, scope: Scope, name: &str) -> Result<(), Refusal> {
-        if self.may(Operation::Configure, name) {
-            Ok(())
-        } else {
-            self.allow_publishing(scope, name)
-        }
+        if self.may_route(name) { Ok(()) } else { self.allow_publishing(scope, name) }
     }
 
     /// Checks the permission to publish to a destination.
@@ -323,6 +315,11 @@ impl Session {
     /// Returns true if the adapter checks the permission for each message from this queue.
     pub(crate) fn filters(&self, queue: &str) -> bool {
         self.checks_topics && self.was_granted(queue)
+    }
+
+    /// See [`Principal::may_route`].
+    pub(crate) fn may_route(&self, name: &str) -> bool {
+        self.principal.may_route(&self.namespace_name, name) || self.has_own(name)
     }
 
     fn has_own(&self, name: &str) -> bool {

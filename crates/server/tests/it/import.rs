@@ -135,6 +135,7 @@ fn a_permission_grants_exactly_the_names_that_its_expression_matches() {
         (r"^[\w-.]{2,4}$", "a-b a.b", "a abcde ωω"),
         (r"(?i)^\Qa+b\E\d$", "A+B1", "aab1"),
         ("^[^a&&b]x$", "cx", "ax bx"),
+        ("^[^--1]y$", "ay", "0y"),
         ("^my.app", "my-app my.app.a", "myapp"),
         ("^é+t$", "ét", "et"),
         (&long, "zz", "some"),
@@ -168,6 +169,14 @@ fn a_permission_grants_exactly_the_names_that_its_expression_matches() {
     assert_eq!(amqp.hear().unwrap().code(), 403);
     let shown = site.http(ADMIN).call("GET /api/permissions/%2F/u0", "").unwrap().json();
     assert_eq!([&shown["read"], &shown["write"]], [cases[0].0; 2]);
+
+    // Neither binding nor dead-lettering follows from the configure permission.
+    site.reload(&courant_e2e::broker::site::user("c", "configure = ['$regex:^own']"));
+    let mut client = site.text("c");
+    client.lines("DECLARE exchange:own\nDECLARE queue:own").unwrap();
+    for line in ["BIND exchange:own queue:own", "DECLARE queue:own2 dead_letter:exchange:own"] {
+        assert_eq!(client.refused(line).unwrap().number, 300, "{line}");
+    }
 
     let invalid = "[[roles]]\nname = 'r'\nconsume = ['$regex:(']";
     std::fs::write(broker.folder().join("bad.toml"), invalid).unwrap();

@@ -33,7 +33,9 @@ pub(super) fn from_pcre(mut rest: &str) -> String {
         };
         let token;
         (token, rest) = rest.split_at(length);
-        let follows_set = [r"\w", r"\d", r"\s", ":]", "-"].iter().any(|it| out.ends_with(it));
+        let starts_no_range = class == Some(out.len())
+            || [r"\w", r"\d", r"\s", ":]", "-"].iter().any(|it| out.ends_with(it))
+                && !out.ends_with(r"\-");
         match token {
             _ if token.starts_with(r"\Q") => {
                 out.push_str(&fancy_regex::escape(token[2..].trim_end_matches(r"\E")));
@@ -42,7 +44,7 @@ pub(super) fn from_pcre(mut rest: &str) -> String {
             r"\h" => out.push_str(r"[\t ]"),
             r"\H" => out.push_str(r"[^\t ]"),
             "[" | "&" | "~" if class.is_some() => out.extend(['\\', first]),
-            "-" if class.is_some() && follows_set => out.push_str(r"\-"),
+            "-" if class.is_some() && starts_no_range => out.push_str(r"\-"),
             _ => out.push_str(token),
         }
         class = match token {

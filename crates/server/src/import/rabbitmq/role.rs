@@ -106,7 +106,8 @@ impl<'a> Role<'a> {
     fn note_wider_access(&mut self, configure: &[String], write: &[String], read: &[String]) {
         let role = self.name;
         let is_within = |wider: &[String]| {
-            is_everything(wider) || configure.iter().all(|pattern| wider.contains(pattern))
+            is_everything(wider)
+                || configure.iter().all(|it| it.starts_with(REGEX) || wider.contains(it))
         };
         if !is_within(read) || !is_within(write) {
             self.notes.push(format!(
