@@ -12,7 +12,7 @@ use courant::{ALL_TOPICS, BindTo, Name, Refusal, Topology};
 use super::handler::Handler;
 use super::handshake::NAMESPACE;
 use super::problem::Problem;
-use super::subscribe::{Way, uses_queue};
+use super::subscribe::Way;
 use super::topic::{binds, filter_of, key_of};
 
 impl Handler {
@@ -67,7 +67,7 @@ impl Handler {
                         keys.remove(&key);
                     }
                 }
-                Some((Way::Suspended, wanted)) if uses_queue(&other, *wanted) => {
+                Some((Way::Suspended, _)) => {
                     keys.retain(|key| !binds(&other, &filter_of(key)));
                 }
                 _ => {}

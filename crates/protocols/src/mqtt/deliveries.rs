@@ -12,7 +12,7 @@ use courant::{Handle, Lease, MessageId, Name, Principal, Reporter, Selector, Tag
 use tokio::sync::Notify;
 
 use super::filters::{Filters, Options};
-use super::topic::{Wanted, swap};
+use super::topic::{Wanted, filter_of, matches, swap};
 
 /// The subscription to the client's own queue.
 pub(super) const OWN: Tag = 0;
@@ -158,15 +158,20 @@ impl Open {
 }
 
 impl State {
-    /// Returns `None` if the client may receive a topic. Otherwise, it returns whether the topic
-    /// was permitted when it was queued, which is certain if no current binding can match it.
+    /// Returns true if deliveries are checked, and the user may not consume this topic.
     #[inline]
-    pub(super) fn denial(&mut self, topic: &str) -> Option<bool> {
-        let (user, namespace) = self.permissions.as_ref()?;
+    pub(super) fn is_denied(&mut self, topic: &str) -> bool {
+        let Some((user, namespace)) = &self.permissions else { return false };
         swap(topic.as_bytes(), &mut self.name);
-        let name = &String::from_utf8_lossy(&self.name);
-        let was_permitted = || user.narrow(namespace.as_str(), name).is_empty();
-        (!user.may_receive(namespace, name)).then(was_permitted)
+        !user.may_receive(namespace, &String::from_utf8_lossy(&self.name))
+    }
+
+    /// Returns true if no current binding can match a queued topic, so it was permitted earlier.
+    pub(super) fn was_revoked(&self, topic: &str) -> bool {
+        let Some((user, namespace)) = &self.permissions else { return false };
+        let root = topic.split('/').next().filter(|it| it.starts_with('$'));
+        let widest = format!("{}.#", root.unwrap_or("*").replace('.', "/"));
+        !user.narrow(namespace.as_str(), &widest).iter().any(|key| matches(&filter_of(key), topic))
     }
 
     pub(super) fn get(&self, packet_id: u16) -> Option<&Open> {

@@ -279,6 +279,7 @@ async fn open(
         has_queue: false,
         is_lost: false,
         subscriptions: BTreeMap::new(),
+        group_parts: BTreeMap::new(),
         sys: None,
         unreleased: HashMap::new(),
         has_rejected: false,

@@ -210,8 +210,8 @@ impl MqttOutlet {
             return None;
         }
         let sent = state.find(tag, handle.seq);
-        if let Some(was_permitted) = state.denial(topic).filter(|_| tag == OWN && is_wanted) {
-            is_withheld |= was_permitted || is_direct || sent.is_some();
+        if tag == OWN && is_wanted && state.is_denied(topic) {
+            is_withheld |= state.was_revoked(topic) || is_direct || sent.is_some();
             (is_wanted, is_matched) = (false, false);
         }
         // No subscription vouches for such a message any more.

@@ -11,7 +11,7 @@ use super::filters::Path;
 use super::handler::Handler;
 use super::problem::Problem;
 use super::subscribe::{Way, uses_queue};
-use super::topic::{QUEUE, pattern};
+use super::topic::{QUEUE, Wanted, pattern};
 use super::{share, sys};
 
 impl Handler {
@@ -30,7 +30,9 @@ impl Handler {
             tracing::warn!(%client_id, filter, reason, "subscription suspended");
             self.subscriptions.insert(filter.as_str().into(), (Way::Suspended, wanted));
             self.deliveries.lock().has_suspended = true;
-            if uses_queue(&filter, wanted) {
+            // A filter that was partly permitted has used the queue even at `QoS` 0.
+            let qos = wanted.qos.max((refusal == Refusal::NotAllowed).into());
+            if uses_queue(&filter, Wanted { qos, ..wanted }) {
                 self.deliveries.lock().filters.insert(&filter, wanted, Path::Withheld);
                 self.merge_overlapping(&filter).await;
             }

@@ -105,7 +105,7 @@ impl Handler {
                 let frozen = retained.freeze().await;
                 let (now_ms, mut bytes, mut is_blocked) = (self.session.now_ms(), 0, false);
                 while let Some(topic) = left.peek().filter(|_| bytes < STEP_BYTES) {
-                    let is_permitted = self.deliveries.lock().denial(topic).is_none();
+                    let is_permitted = !self.deliveries.lock().is_denied(topic);
                     let message = retained.get(topic, now_ms).filter(|_| is_permitted);
                     if let Some(message) =
                         message.filter(|it| it.version() > newer_than && it.version() <= newest)

@@ -7,7 +7,7 @@ use courant_wire::mqtt::request::SHARE;
 use super::MqttDoor;
 use super::handler::Handler;
 use super::subscribe::listening;
-use super::topic::{QUEUE, filter_of, key_of, matches, pattern};
+use super::topic::{QUEUE, filter_of, key_of, matches, overlap, pattern};
 
 /// How often a client tries to join a group that is deleted at the same time.
 const JOIN_TRIES: u32 = 5;
@@ -79,6 +79,10 @@ impl Handler {
             part != other && matches(other, part) && matches(other, part.trim_end_matches("/#"))
         };
         let widest = parts.iter().filter(|part| !parts.iter().any(|other| is_within(part, other)));
+        // Overlapping groups would process some messages twice.
+        if widest.clone().any(|one| widest.clone().any(|it| it != one && overlap(one, it))) {
+            return Vec::new();
+        }
         widest.map(|part| format!("{SHARE}{group}/{part}")).collect()
     }
 

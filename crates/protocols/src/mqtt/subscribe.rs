@@ -109,8 +109,8 @@ impl Handler {
     pub(super) async fn unsubscribe(&mut self, wanted: &Unsubscribe<'_>) -> Result<(), Problem> {
         let mut reasons = Vec::new();
         for filter in wanted.filters() {
-            let mut parts = self.permitted_groups(filter);
-            parts.push(filter.to_owned());
+            let mut parts = self.group_parts.remove(filter).unwrap_or_default();
+            parts.extend(self.permitted_groups(filter).into_iter().chain([filter.to_owned()]));
             parts.retain(|part| self.subscriptions.contains_key(&**part));
             let is_known = !parts.is_empty();
             for filter in &parts {
@@ -160,6 +160,9 @@ impl Handler {
         parts.extend(parts.is_empty().then(|| text.to_owned()));
         for part in parts {
             self.add_subscription(&part, wanted).await?;
+            if part != text {
+                self.group_parts.entry(text.to_owned()).or_default().insert(part);
+            }
         }
         Ok(())
     }

@@ -1,6 +1,7 @@
 //! A filter that is wider than the permissions delivers exactly the permitted topics.
 
 use courant_e2e::broker::site::{ADMIN, Site, user};
+use courant_e2e::broker::until;
 use courant_e2e::mqtt::Mqtt;
 use courant_wire::mqtt::{PacketKind, reason};
 
@@ -79,6 +80,21 @@ fn a_subscription_follows_the_permissions() {
 }
 
 #[test]
+fn only_messages_that_were_permitted_are_withheld() {
+    let site = Site::start(&reader("'dev*.#'"));
+    let mut client = site.mqtt("reader", "r", 600);
+    assert_eq!(client.subscribe("#", 0).unwrap(), 0);
+    publish(&site, "other/x", false);
+    until("it is dropped", || site.count("courant_dropped_messages_total") == 1);
+    client.disconnect().unwrap();
+    publish(&site, "dev1/x", false);
+    site.reload(&user("reader", "publish = ['a']"));
+    let mut client = site.mqtt("reader", "r", 600);
+    site.reload(&reader("'#'"));
+    expect(&mut client, "dev1/x");
+}
+
+#[test]
 fn a_restricted_member_takes_nothing_from_the_wider_group() {
     let site = Site::start(&reader("'home.#', 'home.*', 'end'"));
     let [mut all, mut one, mut other] = [ADMIN, "reader", "reader"].map(|user| {
@@ -90,6 +106,8 @@ fn a_restricted_member_takes_nothing_from_the_wider_group() {
     expect(&mut all, "a b c home/1 home/1");
     expect(&mut one, "home/1");
     expect(&mut other, "home/1");
+    site.reload(&reader("'home.#', '*.temp', 'end'"));
+    assert_eq!(other.subscribe("$share/overlap/#", 1).unwrap(), reason::NOT_AUTHORIZED);
     other.unsubscribe("$share/g/#").unwrap();
     publish(&site, "end end", false);
     expect(&mut one, "end end");
