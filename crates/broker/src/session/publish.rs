@@ -113,6 +113,16 @@ pub(crate) struct PublishBuffers {
 }
 
 impl PublishBuffers {
+    /// Returns true if a rejected message will be offered again, with all that follow it. For a
+    /// full queue, that applies to an adapter that can neither skip it nor report an error.
+    pub(crate) fn is_repeated(&self, refusal: Refusal) -> bool {
+        use Refusal::{DiskFull, MemoryAlarm, MemoryFull, QueueFull};
+        let Skipping { is_allowed, fails_when_full } = self.skipping;
+        self.blocks_when_full
+            && (matches!(refusal, MemoryAlarm | MemoryFull | DiskFull)
+                || refusal == QueueFull && is_allowed && fails_when_full)
+    }
+
     /// Gives every message of the batch the same error, which ends the batch.
     #[expect(clippy::unnecessary_wraps, reason = "callers return this as the batch's result")]
     fn reject_all(&mut self, batch: &[Outgoing<'_>], refusal: Refusal) -> Result<(), Backpressure> {
@@ -460,22 +470,11 @@ impl Session {
                 }
             };
             buffers.outcomes.push(outcome);
-            if outcome.is_err_and(|refusal| self.ends_batch(refusal, buffers)) {
+            if outcome.is_err_and(|refusal| buffers.is_repeated(refusal)) {
                 break;
             }
         }
         buffers.routes = routes;
-    }
-
-    /// Returns true if a rejected message will be offered again, with all that follow it.
-    #[cold]
-    fn ends_batch(&self, refusal: Refusal, buffers: &PublishBuffers) -> bool {
-        let Skipping { is_allowed, fails_when_full } = buffers.skipping;
-        // An adapter that cannot report errors closes its connection instead.
-        let closes = is_allowed && fails_when_full && self.shard.partition.get().is_none();
-        buffers.blocks_when_full
-            && (matches!(refusal, Refusal::MemoryFull | Refusal::DiskFull)
-                || refusal == Refusal::QueueFull && closes)
     }
 
     fn admit_one(

@@ -176,7 +176,13 @@ impl Protocol for Handler {
         outbox.notice(&heartbeat);
     }
 
-    fn is_awaited(&mut self, _: &[u8]) -> bool {
+    fn is_awaited(&mut self, mut carry: &[u8]) -> bool {
+        while let Read::Frame(frame) = frame::read(carry, self.line.agreed.frame_max) {
+            if frame.kind == FrameKind::Method && Method::id(frame.payload) == id::CLOSE {
+                return false;
+            }
+            carry = &carry[frame.size()..];
+        }
         self.session.is_consumer() || self.open_channels().any(|it| it.session.is_consumer())
     }
 

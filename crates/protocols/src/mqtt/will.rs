@@ -143,6 +143,9 @@ impl Will {
         if let Some(to) = blocked.filter(|_| outcome.is_ok())
             && let Err(refusal) = publish_plain(session, to, &publish).await
         {
+            if refusal.is_shutdown() {
+                return Err(refusal);
+            }
             session.drop_rejected(to, refusal);
         }
         if outcome.is_ok() && session.is_sharded() {

@@ -86,7 +86,8 @@ pub(crate) async fn wait_for_room<P: Protocol>(
                 Ok(1..) => activity.has_read = true,
                 _ => activity.ended = Some((carry.len(), ahead(LOST_AFTER))),
             },
-            Some(()) = reach(lost_at) => return Err(End::Disconnected),
+            // Another shard may only be electing a leader, so the keepalive rule decides then.
+            Some(()) = expiry(lost_at), if !waits_for_shards => return Err(End::Disconnected),
             () = quiet.as_mut(), if !is_ended || lost_at.is_some() => {
                 if !may_read && !is_ended {
                     // Silence cannot be observed without reading.
@@ -102,7 +103,7 @@ pub(crate) async fn wait_for_room<P: Protocol>(
     }
 }
 
-async fn reach(time: Option<Instant>) -> Option<()> {
+async fn expiry(time: Option<Instant>) -> Option<()> {
     Box::pin(tokio::time::sleep_until(time?)).await;
     Some(())
 }

@@ -504,6 +504,9 @@ impl Settings {
             (None, None) if self.tls_client_authorities.is_some() => {
                 Some(("tls.client_ca_file", "requires tls.certificate and tls.key"))
             }
+            _ if self.mqtt_tls_address.is_some() && self.mqtt_address.is_none() => {
+                Some(("mqtt.tls_address", "requires mqtt.address, which can be on loopback"))
+            }
             _ if self.tls_client_certificate_required && self.tls_client_authorities.is_none() => {
                 Some(("tls.client_certificate_required", "requires tls.client_ca_file"))
             }

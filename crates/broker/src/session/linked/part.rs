@@ -83,9 +83,7 @@ impl Session {
         let _ = self.publish_here(batch, wants_ids);
         let found = &self.buffers.outcomes;
         let is_final = |outcome: &Result<Published, Refusal>| {
-            use Refusal::{DiskFull, MemoryAlarm, MemoryFull};
-            !self.buffers.blocks_when_full
-                || !matches!(outcome, Err(MemoryAlarm | MemoryFull | DiskFull))
+            !outcome.is_err_and(|refusal| self.buffers.is_repeated(refusal))
         };
         let count = found.iter().rposition(is_final).map_or(0, |last| last + 1);
         let outcome = |(index, result): (usize, &Result<Published, Refusal>)| Outcome {

@@ -145,13 +145,21 @@ fn a_full_queue_on_another_shard_fails_the_publish() {
         let mut client = connect(&shards, "persistent", false);
         client.send(&packet(first_byte, &[&text(&topic), &[0, 7, 0], b"rejected"])).unwrap();
         assert_eq!(client.hear().unwrap().body.get(2), Some(&0x97), "{first_byte:#x}");
+    }
+    let send_old = |first_byte, payload: &[u8]| {
         let hello = Hello { id: "old", is_clean: false, will: None, expiry_s: 0 };
         let mut client = Mqtt::open(shards.mqtt.local_addr(), Version::V311, &hello).unwrap().0;
-        client.send(&packet(first_byte, &[&text(&topic), &[0, 7], b"rejected"])).unwrap();
-        assert!(client.is_closed(), "{first_byte:#x}");
+        client.send(&packet(first_byte, &[&text(&topic), &[0, 7], payload])).unwrap();
+        client
+    };
+    for first_byte in [0x33, 0x34, 0x35] {
+        assert!(send_old(first_byte, b"rejected").is_closed(), "{first_byte:#x}");
     }
+    // This one waits, because each resend would repeat it on the shards that have capacity.
+    let mut client = send_old(0x32, b"last");
+    assert!(client.is_quiet().unwrap());
     shards.client().line(&format!("DELETE topic:{topic} name:full")).unwrap();
-    assert_eq!(client.publish_acked((&topic, "last"), false, &[]).unwrap(), 0);
+    client.expect(PacketKind::PubAck).unwrap();
     assert_eq!(reader.message().unwrap().payload, "last");
     assert_eq!(shards.drain(&format!("{topic}/copy")), ["last"]);
 }
