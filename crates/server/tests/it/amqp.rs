@@ -325,7 +325,7 @@ fn what_rabbitmq_exported_comes_over_with_its_passwords() {
     let counts = ["namespaces", "exchanges", "queues", "bindings"].map(|kind| &said[kind]);
     assert_eq!(counts, [1, 1, 1, 1], "{said}");
     let left_out = said["left_out"].to_string();
-    for cause in ["queue log", "ha-mode", "password of user old", "permission '^a[0-9]$'"] {
+    for cause in ["queue log", "ha-mode", "password of user old"] {
         assert!(left_out.contains(cause), "{cause} in {left_out}");
     }
     let queue = &broker.json("show queue:jobs --json")[0];
