@@ -29,6 +29,7 @@ pub use amqp::AmqpOptions;
 pub use http::HttpOptions;
 pub use mqtt::MqttOptions;
 pub use net::acceptor::Listening;
+pub use net::descriptors::set_socket_limit;
 pub use net::options::NativeOptions;
 pub use net::proxy::{InvalidProxy, TrustedProxies};
 pub use net::source::SourceCaps;

@@ -41,8 +41,8 @@ fn open(
         return Err(Problem::about(Refusal::TlsRequired, ""));
     }
     let source = connection.source;
-    let permit = Arc::clone(&door.port().permits).try_acquire_owned();
-    let permit = permit.map_err(|_| Problem::about(Refusal::TooManyConnections, ""))?;
+    let permit = door.port().admit_socket();
+    let permit = permit.ok_or_else(|| Problem::about(Refusal::TooManyConnections, ""))?;
     let counted = door.port().sources.admit(Source::from(source));
     let counted = counted.map_err(|refusal| Problem::about(refusal, ""))?;
     // MQTT 3.1 clients use this subprotocol name.

@@ -1,5 +1,6 @@
 //! The parts that all listeners share: the connection limit, the TLS certificate and shutdown.
 
+use crate::net::descriptors::{Descriptor, Holder};
 use crate::net::listener;
 use crate::net::log::ConnectionLog;
 use crate::net::proxy::TrustedProxies;
@@ -15,7 +16,7 @@ use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 const NO_CERTIFICATE: &str = "TLS is required, but no certificate is configured";
 
@@ -40,6 +41,7 @@ pub(crate) struct Shared {
     /// One permit a connection.
     pub(crate) permits: Arc<Semaphore>,
     connections_max: usize,
+    descriptors: Arc<Holder>,
     /// Where connections come from.
     pub(crate) sources: Arc<Sources>,
     pub(crate) log: ConnectionLog,
@@ -115,6 +117,7 @@ impl Port {
             tls_only: RwLock::default(),
             permits: Arc::new(Semaphore::new(options.connections_max)),
             connections_max: options.connections_max,
+            descriptors: Arc::default(),
             sources: Arc::new(Sources::new(options.per_source)),
             log: ConnectionLog::default(),
         };
@@ -130,7 +133,12 @@ impl Port {
     pub(crate) fn admit(&self, source: IpAddr) -> Result<CountedConnection, Refusal> {
         let permit = Arc::clone(&self.permits).try_acquire_owned();
         let permit = permit.map_err(|_| Refusal::TooManyConnections)?;
-        Ok(self.sources.admit(source.into())?.holding(permit))
+        Ok(self.sources.admit(source.into())?.holding(permit, None))
+    }
+
+    /// Counts a socket toward the limits of the listener and the process.
+    pub(crate) fn admit_socket(&self) -> Option<(OwnedSemaphorePermit, Descriptor)> {
+        Some((Arc::clone(&self.permits).try_acquire_owned().ok()?, self.descriptors.take()?))
     }
 
     /// The certificate as it is now, and whether TLS is required.

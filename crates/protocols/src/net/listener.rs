@@ -2,6 +2,7 @@
 
 use crate::net::acceptor::Serve;
 use crate::net::acceptor::Work;
+use crate::net::descriptors::Descriptor;
 use crate::net::log::{self, Stranger};
 use crate::net::proxy;
 use crate::net::socket::Stream;
@@ -64,7 +65,7 @@ pub(crate) fn start(listener: TcpListener, door: Arc<dyn Serve>) {
 }
 
 async fn admit(mut stream: TcpStream, peer: IpAddr, door: &Arc<dyn Serve>) {
-    let Ok(permit) = Arc::clone(&door.port().permits).try_acquire_owned() else {
+    let Some(permit) = door.port().admit_socket() else {
         return refuse(&stream, &**door, peer, &Refused::about(Refusal::TooManyConnections, ""))
             .await;
     };
@@ -107,13 +108,14 @@ async fn admit(mut stream: TcpStream, peer: IpAddr, door: &Arc<dyn Serve>) {
 async fn enter(
     stream: TcpStream,
     source: IpAddr,
-    permit: OwnedSemaphorePermit,
+    (permit, socket): (OwnedSemaphorePermit, Descriptor),
     door: &Arc<dyn Serve>,
 ) -> Option<Work> {
     let place = Source::from(source);
     match door.port().sources.admit(place) {
         Ok(counted) => {
-            Some(Arc::clone(door).serve(Stream::Tcp(stream), source, counted.holding(permit)))
+            let counted = counted.holding(permit, Some(socket));
+            Some(Arc::clone(door).serve(Stream::Tcp(stream), source, counted))
         }
         Err(refusal) => {
             refuse(&stream, &**door, source, &Refused::from_source(refusal, place)).await;

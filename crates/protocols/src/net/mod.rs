@@ -3,6 +3,7 @@
 pub(crate) mod acceptor;
 pub(crate) mod backpressure;
 pub(crate) mod connection;
+pub(crate) mod descriptors;
 pub(crate) mod door;
 pub(crate) mod handshake;
 pub(crate) mod keepalive;

@@ -4,10 +4,12 @@
 //! the connection ends. A source without connections is removed, so there are never more sources
 //! than connections.
 
+use crate::net::descriptors::Descriptor;
 use courant::Refusal;
 use courant::access::Source;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// How many connections one source may have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,8 +48,8 @@ pub(crate) struct CountedConnection {
     sources: Arc<Sources>,
     source: Source,
     is_unauthenticated: bool,
-    /// Its place among all connections of the listener.
-    permit: Option<tokio::sync::OwnedSemaphorePermit>,
+    /// Its place among all connections of the listener, and its socket if it has one.
+    permit: Option<(OwnedSemaphorePermit, Option<Descriptor>)>,
 }
 
 impl Sources {
@@ -95,8 +97,12 @@ impl Sources {
 
 impl CountedConnection {
     /// Keeps the listener's permit for as long as the connection is counted.
-    pub(crate) fn holding(mut self, permit: tokio::sync::OwnedSemaphorePermit) -> Self {
-        self.permit = Some(permit);
+    pub(crate) fn holding(
+        mut self,
+        permit: OwnedSemaphorePermit,
+        socket: Option<Descriptor>,
+    ) -> Self {
+        self.permit = Some((permit, socket));
         self
     }
 

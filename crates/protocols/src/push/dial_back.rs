@@ -4,13 +4,14 @@
 //! address. The consumer logs in with its own credentials.
 
 use super::allowlist::DialError;
-use super::dialer::{CONNECT_TIME_MAX, Dialer};
+use super::dialer::{CONNECT_TIME_MAX, Dialer, reserve};
 use super::outcome::{Outcome, Reply};
 use super::pace::probe_delay;
 use super::target::Target;
 use super::task::{Problem, Task};
 use crate::clock;
 use crate::net::acceptor::{Serve as _, Work};
+use crate::net::descriptors::Descriptor;
 use crate::net::door::Door;
 use crate::net::options::NativeOptions;
 use crate::net::socket::Stream;
@@ -34,13 +35,15 @@ impl Drop for Closer {
     }
 }
 
-/// Connects to the consumer once.
+/// Connects to the consumer once. The second descriptor is for the [`Closer`].
 pub(super) async fn dial(
     dialer: &Dialer,
     target: &Target,
     push: &PushDefinition,
-) -> Result<(TcpStream, SocketAddr), DialError> {
-    dialer.connect(target, clock::ahead(push.timeout.min(CONNECT_TIME_MAX))).await
+) -> Result<(TcpStream, SocketAddr, [Descriptor; 2]), DialError> {
+    let counted = [reserve(&push.namespace)?, reserve(&push.namespace)?];
+    let deadline = clock::ahead(push.timeout.min(CONNECT_TIME_MAX));
+    dialer.connect(target, deadline).await.map(|(stream, address)| (stream, address, counted))
 }
 
 /// Dials again and again, until the task is stopped.
@@ -59,7 +62,7 @@ pub(super) async fn run(mut task: Task) {
         let response = reply.into_response(task.broker.wall_clock_ms(), clock::since(start));
         task.reporter.status.record(response);
         match dialed {
-            Ok((stream, address)) => serve(&mut task, &target, stream, address).await,
+            Ok((stream, address, _counted)) => serve(&mut task, &target, stream, address).await,
             Err(error) => task.reporter.problem(error.into()),
         }
         if task.plan.is_like(&plan) {

@@ -3,6 +3,7 @@
 use super::allowlist::{Allowlist, DialError, Resolver};
 use super::target::{Denied, Target};
 use crate::clock;
+use crate::net::descriptors::{Descriptor, Holder};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{AlertDescription as Alert, CertificateError, ClientConfig, RootCertStore};
@@ -21,6 +22,14 @@ use tokio_rustls::client::TlsStream;
 pub(super) const CONNECT_TIME_MAX: Duration = Duration::from_secs(10);
 /// The longest time for resolving a name when a subscription is set.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(3);
+
+pub(super) const NO_SOCKET: &str = "the namespace has used up its share of the broker's sockets. \
+    Raise the broker's open file limit, or remove push subscriptions";
+
+/// Counts the single socket of a test or a dial-back.
+pub(super) fn reserve(namespace: &str) -> Result<Descriptor, DialError> {
+    Holder::outgoing(namespace).take().ok_or_else(|| DialError::Unreachable(NO_SOCKET.to_owned()))
+}
 
 /// The resolver and the network interfaces of the operating system.
 struct System;

@@ -6,7 +6,7 @@
 //! A webhook is an ordinary consumer (`webhook.rs`). `inbox.rs` receives its deliveries, which
 //! `request.rs` encodes, and `pace.rs` decides when they are sent. `endpoint.rs` signs and sends
 //! a request, `connection.rs` reads the response, and `outcome.rs` decides what it means.
-//! `dial_back.rs` passes its socket to the native adapter.
+//! `pool.rs` keeps the connections. `dial_back.rs` passes its socket to the native adapter.
 
 mod allowlist;
 mod connection;
@@ -16,6 +16,7 @@ mod endpoint;
 mod inbox;
 mod outcome;
 mod pace;
+mod pool;
 mod pusher;
 mod request;
 mod signature;

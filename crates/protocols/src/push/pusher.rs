@@ -1,7 +1,7 @@
 //! Keeps one task per push subscription, and serves the broker's requests to check and test one.
 
 use super::allowlist::{Allowlist, DialError};
-use super::dialer::{Dialer, Trust};
+use super::dialer::{Dialer, Trust, reserve};
 use super::endpoint::Endpoint;
 use super::outcome::{Outcome, Reply};
 use super::request::Content;
@@ -186,7 +186,10 @@ impl PushSender for Shared {
                 let endpoint = Endpoint::new(push, &target, &dialer).for_tests();
                 let now_ms = self.broker.wall_clock_ms();
                 let number = getrandom::u64().unwrap_or(now_ms);
-                endpoint.post(None, Content::test(), number, now_ms).await.0
+                match reserve(&push.namespace) {
+                    Ok(_counted) => endpoint.post(None, Content::test(), number, now_ms).await.0,
+                    Err(error) => error.into(),
+                }
             };
             match reply.outcome {
                 Outcome::NotConnected(DialError::Denied(denied)) => Err(denied.0),

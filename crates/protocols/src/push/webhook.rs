@@ -5,13 +5,16 @@
 //! run. A message that cannot be sent therefore stays in the queue, and not in this task.
 
 use super::connection::Connection;
+use super::dialer::NO_SOCKET;
 use super::endpoint::Endpoint;
 use super::inbox::{Attempt, Delivery, Inbox};
 use super::outcome::{Outcome, Reply};
 use super::pace::{Pace, retry_delay};
+use super::pool::Pool;
 use super::target::Target;
 use super::task::{Plan, Problem, RETRY_EVERY, Task};
 use crate::clock;
+use crate::net::descriptors::Descriptor;
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
 use courant::push::{PushState, TIMEOUT_MS_MAX};
 use courant::{Broker, Refusal, Selector, Session, SubscribeOptions, Subscribed, Tag, Verdict};
@@ -30,8 +33,6 @@ const LEASE_MS: u64 = VISIBILITY_MS_MAX;
 const _: () = assert!(LEASE_MS >= 10 * TIMEOUT_MS_MAX);
 /// How often a webhook with messages or connections checks them, if nothing else happens.
 const TICK: Duration = Duration::from_millis(100);
-/// The time after which an unused connection is closed.
-const IDLE_TIME_MAX: Duration = Duration::from_secs(30);
 /// The time that running requests get when their subscription restarts with another definition.
 const HANDOVER_TIME_MAX: Duration = Duration::from_secs(1);
 /// The wait after a 410 response if the subscription could not be paused.
@@ -82,7 +83,7 @@ struct Finished {
     /// The version of the definition under which it was sent.
     endpoint: Arc<Endpoint>,
     reply: Reply,
-    connection: Option<Connection>,
+    connection: Option<(Connection, Descriptor)>,
 }
 
 /// A subscription to the queue, with its requests.
@@ -96,8 +97,7 @@ struct Webhook {
     /// The prefetch limit that the session has.
     credit: u32,
     waiting: VecDeque<Delivery>,
-    /// Idle connections with the time of their last use. The most recent one is last.
-    pool: Vec<(Connection, Instant)>,
+    pool: Pool,
     acks: Vec<(Selector, Verdict)>,
     /// All other verdicts, with their reasons.
     returns: Vec<(Selector, Verdict, String)>,
@@ -128,7 +128,7 @@ impl Webhook {
             pace: Pace::new(push.concurrency, push.rate, clock::now()),
             credit: 0,
             waiting: VecDeque::new(),
-            pool: Vec::new(),
+            pool: Pool::new(&push.namespace),
             acks: Vec::new(),
             returns: Vec::new(),
             results: Vec::new(),
@@ -142,14 +142,22 @@ impl Webhook {
         let mut tick_at = clock::ahead(TICK);
         let mut timer = pin!(sleep_until(tick_at));
         while self.inbox.take(&mut self.waiting) && !self.is_gone {
-            let now = clock::now();
+            let (now, was_starved) = (clock::now(), self.pool.is_starved);
             if now >= tick_at {
                 tick_at = now + TICK;
-                self.pool.retain_mut(|(it, used)| now - *used < IDLE_TIME_MAX && it.is_idle());
+                self.pool.tick(now);
             }
             self.advance(task, now);
+            match (was_starved, self.pool.is_starved) {
+                (false, true) => {
+                    task.reporter.problem(Problem(PushState::Starting, NO_SOCKET.to_owned()))
+                }
+                (true, false) => task.reporter.active(),
+                _ => {}
+            }
             let is_busy = !self.running.is_empty()
-                || !self.pool.is_empty()
+                || !self.pool.idle.is_empty()
+                || self.pool.is_starved
                 || self.session.outbox().pressure() > 0;
             let wake_at =
                 is_busy.then_some(tick_at).into_iter().chain(self.pace.wake_at(now)).min();
@@ -178,7 +186,7 @@ impl Webhook {
             self.endpoint = Arc::new(Endpoint::new(push, target, &settings.dialer));
             self.pace = Pace::new(push.concurrency, push.rate, clock::now());
             // New connections are checked against the new allowlist.
-            self.pool.clear();
+            self.pool.idle.clear();
             task.reporter.active();
         }
         true
@@ -186,19 +194,20 @@ impl Webhook {
 
     /// Starts the permitted requests, and passes verdicts and the prefetch limit to the broker.
     fn advance(&mut self, task: &Task, now: Instant) {
-        let slots = self.pace.slots(self.running_count(), now) as usize;
+        let mut slots = self.pace.slots(self.running_count(), now).min(self.pool.capacity());
         if slots > 0 && !self.waiting.is_empty() {
             let now_ms = task.broker.wall_clock_ms();
-            for _ in 0..slots {
-                let Some(delivery) = self.waiting.pop_front() else { break };
-                self.start(delivery, now, now_ms);
+            while slots > 0
+                && let Some(delivery) = self.waiting.pop_front()
+            {
+                slots -= u32::from(self.start(delivery, now, now_ms));
             }
         }
         let (running, prefetch) = (self.running_count(), self.pace.prefetch(now));
         if prefetch == 0 {
             self.return_waiting();
         }
-        let credit = running + self.pace.slots(running, now) + prefetch;
+        let credit = running + slots + prefetch;
         // A lower limit must be in place before verdicts free their slots.
         if std::mem::replace(&mut self.credit, credit) != credit {
             self.session.set_credit(Some(credit), None);
@@ -219,19 +228,24 @@ impl Webhook {
         u32::try_from(self.running.len()).unwrap_or(u32::MAX)
     }
 
-    fn start(&mut self, delivery: Delivery, started: Instant, now_ms: u64) {
+    /// Starts a request, or else returns the message to the queue and returns false.
+    fn start(&mut self, delivery: Delivery, started: Instant, now_ms: u64) -> bool {
         let (attempt, endpoint) = (delivery.attempt, Arc::clone(&self.endpoint));
+        let Some((pooled, counted)) = self.pool.take() else {
+            self.snooze(attempt, Duration::ZERO);
+            return false;
+        };
         // On a new connection, a second loss cannot be blamed on an idle timeout.
         let needs_new = !self.stale.is_empty() && self.stale.remove(&attempt.handle.seq);
-        let pooled = std::iter::from_fn(|| self.pool.pop())
-            .find_map(|(mut connection, _)| connection.is_idle().then_some(connection))
-            .filter(|_| !needs_new);
+        let pooled = pooled.filter(|_| !needs_new);
         self.pace.started(started);
         self.running.push(Box::pin(async move {
             let posted = endpoint.post(pooled, delivery, attempt.handle.seq, now_ms);
             let (reply, connection) = posted.await;
+            let connection = connection.map(|it| (it, counted));
             Finished { attempt, started, endpoint, reply, connection }
         }));
+        true
     }
 
     /// Handles a request that has ended, and all others that have.
@@ -240,7 +254,7 @@ impl Webhook {
         let mut next = Some(first);
         while let Some(Finished { attempt, started, endpoint, reply, connection }) = next {
             if Arc::ptr_eq(&endpoint, &self.endpoint) {
-                self.pool.extend(connection.map(|connection| (connection, now)));
+                self.pool.idle.extend(connection.map(|(it, counted)| (it, counted, now)));
                 self.adapt(task, &reply, now);
             }
             self.decide(attempt, &reply);
@@ -299,8 +313,15 @@ impl Webhook {
 
     /// Returns the messages that have not been sent to the queue.
     fn return_waiting(&mut self) {
-        let handles = self.waiting.drain(..).map(|it| Selector::One(it.attempt.handle));
-        self.returns.extend(handles.map(|it| (it, Verdict::Snooze(0), String::new())));
+        while let Some(delivery) = self.waiting.pop_front() {
+            self.snooze(delivery.attempt, Duration::ZERO);
+        }
+    }
+
+    /// Returns a message to the queue without counting an attempt.
+    fn snooze(&mut self, attempt: Attempt, delay: Duration) {
+        let verdict = Verdict::Snooze(millis(delay));
+        self.returns.push((Selector::One(attempt.handle), verdict, String::new()));
     }
 
     /// Passes the verdicts to the broker. One fails only if its message is gone or requeued.

@@ -1,9 +1,11 @@
-//! The file descriptor budget: one per connection, with a reserve for the WAL and other needs.
+//! Divides the open file limit between sockets and the needs of storage.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The descriptors that are reserved for everything except connections.
 const OWN_MAX: u64 = 160;
+/// The descriptors that each further shard needs for its WAL and its Raft log.
+const PER_SHARD: u64 = 96;
 
 /// Raises the limit of this process as far as it may, and returns it.
 pub(crate) fn raise_limit() -> u64 {
@@ -13,10 +15,12 @@ pub(crate) fn raise_limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
 
-/// Raises the limit, and returns how many of the `wanted` connections fit in it.
-pub(crate) fn for_connections(wanted: u64) -> u64 {
+/// Raises the limit, sets the budget for sockets, and returns how many `wanted` connections fit.
+pub(crate) fn for_connections(wanted: u64, shards: u64) -> u64 {
     let limit = raise_limit();
-    let most = (limit - OWN_MAX.min(limit / 2)).max(1);
+    let own = OWN_MAX + PER_SHARD * shards.saturating_sub(1);
+    let most = (limit - own.min(limit / 2)).max(1);
+    courant_protocols::set_socket_limit(most);
     if most < wanted {
         tracing::warn!(
             connections_max = most,

@@ -71,7 +71,7 @@ impl Serve {
         let no_color = sources.environment.get("NO_COLOR").map(OsString::as_os_str);
         let log = Log::start(settings.log_level, settings.log_format, no_color)?;
         settings.native_connections_max =
-            descriptors::for_connections(settings.native_connections_max);
+            descriptors::for_connections(settings.native_connections_max, settings.cluster_shards);
         let (mut signals, mut hangups) = (Signals::listen()?, Hangups::listen()?);
         for (unknown, meant) in sources.environment.likely_typos() {
             tracing::warn!("ignored unknown variable {unknown}; did you mean {meant}?");

@@ -1,0 +1,150 @@
+//! The budget of file descriptors that all listeners and push subscriptions of a process share.
+//!
+//! Outgoing sockets get at most half of it. A subscription may open another one only while more
+//! are free than it and its namespace hold. Shares therefore shrink as others compete, and nobody
+//! can take what remains.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicIsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// The descriptors that busy listeners leave for outgoing sockets and for quiet listeners.
+const RESERVE_MAX: isize = 64;
+/// A listener with fewer connections may use the reserve, for example for a health check.
+const QUIET_CONNECTIONS: isize = 8;
+/// This is far above any limit of an operating system, and can be multiplied safely.
+const UNLIMITED: isize = isize::MAX / 4;
+
+/// The limit belongs to the process, which can have several brokers.
+static BUDGET: Mutex<Budget> =
+    Mutex::new(Budget { max: UNLIMITED, all: 0, outgoing: 0, namespaces: BTreeMap::new() });
+
+struct Budget {
+    max: isize,
+    all: isize,
+    outgoing: isize,
+    namespaces: BTreeMap<String, isize>,
+}
+
+fn budget() -> MutexGuard<'static, Budget> {
+    BUDGET.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Limits the sockets of all listeners and push subscriptions in this process, so that storage
+/// always has file descriptors. By default, there is no limit.
+pub fn set_socket_limit(count: u64) {
+    budget().max = isize::try_from(count).unwrap_or(UNLIMITED).min(UNLIMITED);
+}
+
+impl Budget {
+    fn headroom(&self, holder: &Holder) -> isize {
+        let (own, reserve) = (holder.held(), RESERVE_MAX.min(self.max / 4));
+        let free = self.max - self.all;
+        let Some(namespace) = &holder.namespace else {
+            return if own < QUIET_CONNECTIONS { free } else { free - reserve };
+        };
+        let of_namespace = self.namespaces.get(namespace).copied().unwrap_or(0);
+        let free = (free - reserve / 2).min(self.max / 2 - self.outgoing);
+        // A quarter of the outgoing sockets is kept for the first one of each subscription.
+        let kept = (free + self.outgoing) / 4;
+        // A new socket changes three terms of this difference.
+        let further = (free - kept - of_namespace - own) / 3;
+        // Near the limit, even a first socket is not kept, so that subscriptions take turns.
+        let has_first = free * if own == 0 { 3 } else { 2 } > of_namespace;
+        further.max(isize::from(has_first) - own)
+    }
+
+    fn count(&mut self, holder: &Holder, change: isize) {
+        holder.held.fetch_add(change, Ordering::Relaxed);
+        self.all += change;
+        if let Some(namespace) = &holder.namespace {
+            self.outgoing += change;
+            let held = self.namespaces.remove(namespace).unwrap_or(0) + change;
+            self.namespaces.extend((held > 0).then(|| (namespace.clone(), held)));
+        }
+    }
+}
+
+/// The account of a push subscription or, by default, of a listener.
+#[derive(Debug, Default)]
+pub(crate) struct Holder {
+    namespace: Option<String>,
+    /// This changes only under the budget's lock.
+    held: AtomicIsize,
+}
+
+impl Holder {
+    pub(crate) fn outgoing(namespace: &str) -> Arc<Self> {
+        Arc::new(Self { namespace: Some(namespace.to_owned()), ..Self::default() })
+    }
+
+    pub(crate) fn held(&self) -> isize {
+        self.held.load(Ordering::Relaxed)
+    }
+
+    /// Returns how many sockets it may open or, if the result is negative, should close.
+    pub(crate) fn headroom(&self) -> isize {
+        budget().headroom(self)
+    }
+
+    /// Counts one more socket, unless the holder has used up its share.
+    pub(crate) fn take(self: &Arc<Self>) -> Option<Descriptor> {
+        let mut budget = budget();
+        (budget.headroom(self) > 0).then(|| {
+            budget.count(self, 1);
+            Descriptor(Arc::clone(self))
+        })
+    }
+}
+
+/// Counts a socket until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Descriptor(Arc<Holder>);
+
+impl Drop for Descriptor {
+    fn drop(&mut self) {
+        budget().count(&self.0, -1);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn empty() -> Budget {
+        Budget { max: 864, all: 0, outgoing: 0, namespaces: BTreeMap::new() }
+    }
+
+    /// Opens or closes sockets until the holder has exactly its share.
+    fn fill(budget: &mut Budget, holder: &Holder) -> isize {
+        while budget.headroom(holder) < 0 {
+            budget.count(holder, -1);
+        }
+        while budget.headroom(holder) > 0 {
+            budget.count(holder, 1);
+        }
+        holder.held()
+    }
+
+    #[test]
+    fn no_namespace_and_no_listener_takes_everything() {
+        let mut budget = empty();
+        assert_eq!(fill(&mut budget, &Holder::outgoing("a")), 108);
+        for _ in 0..1000 {
+            fill(&mut budget, &Holder::outgoing("a"));
+        }
+        assert_eq!(budget.outgoing, 324);
+        assert_eq!(fill(&mut budget, &Holder::default()), 800 - 324);
+        assert_eq!(fill(&mut budget, &Holder::outgoing("b")), 1);
+        assert_eq!(fill(&mut budget, &Holder::default()), QUIET_CONNECTIONS);
+    }
+
+    #[test]
+    fn busy_subscriptions_end_up_with_similar_shares() {
+        let (mut budget, holders) = (empty(), [(); 4].map(|()| Holder::outgoing("a")));
+        for holder in holders.iter().cycle().take(100) {
+            fill(&mut budget, holder);
+        }
+        assert!(holders.iter().all(|it| (32..=40).contains(&it.held())), "{holders:?}");
+    }
+}
