@@ -20,7 +20,7 @@ pub enum PushState {
     Active,
     /// A user or a 410 response paused the subscription. The sender need not report this.
     Paused,
-    /// The endpoint asked the broker to wait, with `Retry-After`.
+    /// The endpoint asked the broker to wait, with 429 or `Retry-After`.
     Throttled,
     /// The broker cannot connect, and keeps trying.
     Unreachable,
@@ -74,7 +74,7 @@ pub enum PushOutcome {
     Failed,
     /// The response had a `Courant-Reject` header.
     Rejected,
-    /// The status was 429 or 503, with `Retry-After`.
+    /// The status was 429, or 503 with `Retry-After`.
     Throttled,
     /// The status was 410.
     Gone,

@@ -75,11 +75,13 @@ pub(super) struct Connection {
     received: Vec<u8>,
     /// The number of them that have been parsed.
     at: usize,
+    /// The TLS alert with which the endpoint has ended the connection.
+    pub(super) alert: Option<rustls::AlertDescription>,
 }
 
 impl Connection {
     pub(super) fn new(stream: Box<dyn Stream>) -> Self {
-        Self { stream, received: Vec::new(), at: 0 }
+        Self { stream, received: Vec::new(), at: 0, alert: None }
     }
 
     /// Returns true if the endpoint has neither closed the connection nor sent anything since its
@@ -224,7 +226,12 @@ impl Connection {
         if length == self.received.capacity() {
             self.received.reserve_exact(length.max(READ_BYTES));
         }
-        match ready!(pin!(self.stream.read_buf(&mut self.received)).poll(context))? {
+        let read = ready!(pin!(self.stream.read_buf(&mut self.received)).poll(context));
+        let cause = read.as_ref().err().and_then(|it| it.get_ref()?.downcast_ref());
+        if let Some(rustls::Error::AlertReceived(alert)) = cause {
+            self.alert = Some(*alert);
+        }
+        match read? {
             0 => Poll::Ready(Err(ErrorKind::UnexpectedEof.into())),
             _ => Poll::Ready(Ok(())),
         }

@@ -156,7 +156,7 @@ impl Dialer {
 }
 
 /// Explains why the TLS handshake with an endpoint failed, and how to fix it.
-fn handshake_failure(target: &Target, error: &io::Error) -> String {
+pub(super) fn handshake_failure(target: &Target, error: &io::Error) -> String {
     let cause = match error.get_ref().and_then(|it| it.downcast_ref::<rustls::Error>()) {
         Some(rustls::Error::InvalidCertificate(cause)) => {
             return format!("the certificate of {target} {}", invalid_certificate(cause));
@@ -166,7 +166,9 @@ fn handshake_failure(target: &Target, error: &io::Error) -> String {
         }
         Some(
             rustls::Error::PeerIncompatible(_)
-            | rustls::Error::AlertReceived(Alert::ProtocolVersion | Alert::HandshakeFailure),
+            | rustls::Error::AlertReceived(
+                Alert::ProtocolVersion | Alert::HandshakeFailure | Alert::CertificateRequired,
+            ),
         ) => "the endpoint must support TLS 1.2 or 1.3 without requiring a client certificate",
         Some(rustls::Error::AlertReceived(Alert::UnrecognisedName)) => {
             "the endpoint does not serve this host name. Check the URL"

@@ -2,7 +2,7 @@
 
 use super::allowlist::DialError;
 use super::connection::{Connection, Head, ResponseError};
-use super::dialer::{CONNECT_TIME_MAX, Dialer};
+use super::dialer::{CONNECT_TIME_MAX, Dialer, handshake_failure};
 use super::outcome::{Outcome, Reply};
 use super::request::Content;
 use super::signature::{self, Key, WebhookId};
@@ -10,7 +10,7 @@ use super::target::{Scheme, Target};
 use crate::clock;
 use courant::push::PushDefinition;
 use std::borrow::Borrow;
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{timeout, timeout_at};
@@ -85,7 +85,13 @@ impl Endpoint {
             drop((head, content));
             connection.head().await.map(|head| (head, is_sent))
         };
-        let failure = match timeout_at(deadline, exchange).await {
+        let response = timeout_at(deadline, exchange).await;
+        // In TLS 1.3, the endpoint rejects a handshake only after the client has completed it.
+        if let (Ok(Err(_)), Some(alert), false) = (&response, connection.alert, is_reused) {
+            let error = io::Error::other(rustls::Error::AlertReceived(alert));
+            return (DialError::Unreachable(handshake_failure(&self.target, &error)).into(), None);
+        }
+        let failure = match response {
             Ok(Ok((head, is_sent))) => {
                 let (reply, is_done) = self.read_reply(&mut connection, head).await;
                 return (reply, (is_sent && is_done).then_some(connection));

@@ -6,7 +6,8 @@
 //! A webhook is an ordinary consumer (`webhook.rs`). `inbox.rs` receives its deliveries, which
 //! `request.rs` encodes, and `pace.rs` decides when they are sent. `endpoint.rs` signs and sends
 //! a request, `connection.rs` reads the response, and `outcome.rs` decides what it means.
-//! `pool.rs` keeps the connections. `dial_back.rs` passes its socket to the native adapter.
+//! `pool.rs` keeps the connections, and `suspects.rs` keeps bad messages from stopping the others.
+//! `dial_back.rs` passes its socket to the native adapter.
 
 mod allowlist;
 mod connection;
@@ -20,6 +21,7 @@ mod pool;
 mod pusher;
 mod request;
 mod signature;
+mod suspects;
 mod target;
 mod task;
 mod webhook;

@@ -16,8 +16,8 @@ pub(super) enum Outcome {
     /// closed without a response.
     Failed,
     Rejected,
-    /// The whole subscription must wait for this long.
-    Throttled(Duration),
+    /// The whole subscription must wait, for this long if the endpoint has specified it.
+    Throttled(Option<Duration>),
     Gone,
     /// No request was sent.
     NotConnected(DialError),
@@ -30,7 +30,9 @@ impl Outcome {
         match (head.status, head.retry_after) {
             _ if head.reject.is_some() => Self::Rejected,
             (200..300, _) => Self::Delivered,
-            (429 | 503, Some(wait)) => Self::Throttled(wait.clamp(THROTTLE_MIN, THROTTLE_MAX)),
+            (429, wait) | (503, wait @ Some(_)) => {
+                Self::Throttled(wait.map(|it| it.clamp(THROTTLE_MIN, THROTTLE_MAX)))
+            }
             (410, _) => Self::Gone,
             _ => Self::Failed,
         }
@@ -96,7 +98,7 @@ mod tests {
 
     #[test]
     fn a_response_is_judged_by_its_status_and_two_headers() {
-        let throttled = |seconds| Outcome::Throttled(Duration::from_secs(seconds));
+        let throttled = |seconds| Outcome::Throttled(Some(Duration::from_secs(seconds)));
         for (status, retry_after_s, reject, expected) in [
             (200, None, false, Outcome::Delivered),
             (299, Some(5), false, Outcome::Delivered),
@@ -106,7 +108,8 @@ mod tests {
             (429, Some(5), false, throttled(5)),
             (503, Some(0), false, throttled(1)),
             (503, Some(u64::MAX), false, throttled(3600)),
-            (429, None, false, Outcome::Failed),
+            (429, None, false, Outcome::Throttled(None)),
+            (503, None, false, Outcome::Failed),
             (500, Some(5), false, Outcome::Failed),
             (307, None, false, Outcome::Failed),
         ] {

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 /// The delays of a failed message, for queues without retry settings.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(5));
-/// The delays between attempts to connect.
+/// The delays between attempts to connect, and after 429 responses without `Retry-After`.
 const PROBE_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
 /// The unused time that the rate limit carries over, because timers fire late.
 const RATE_SLACK: Duration = Duration::from_millis(10);
@@ -16,8 +16,8 @@ const PREFETCH_MAX: u32 = 512;
 const SAMPLE_TIME: Duration = Duration::from_millis(50);
 
 /// Returns the delay of a message after a failed attempt, as the workers of the SDKs compute it.
-pub(super) fn retry_delay(attempt: u16) -> Duration {
-    backoff(RETRY_DELAYS, attempt.into())
+pub(super) fn retry_delay(attempt: u32) -> Duration {
+    backoff(RETRY_DELAYS, attempt)
 }
 
 /// Returns the delay after a number of failed connections in a row.
@@ -25,9 +25,13 @@ pub(super) fn probe_delay(failures: u32) -> Duration {
     backoff(PROBE_DELAYS, failures)
 }
 
-/// Doubles a delay for each failure after the first, and picks a time in its second half.
+/// Doubles a delay for each failure after the first, with jitter.
 fn backoff((min, max): (Duration, Duration), failures: u32) -> Duration {
-    let full = min.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(max);
+    jitter(min.saturating_mul(2_u32.saturating_pow(failures.saturating_sub(1))).min(max))
+}
+
+/// Picks a time in the second half of a delay.
+pub(super) fn jitter(full: Duration) -> Duration {
     let random = f64::from(getrandom::u32().unwrap_or(u32::MAX)) / f64::from(u32::MAX);
     full.mul_f64(0.5 + random / 2.0)
 }
@@ -38,6 +42,8 @@ pub(super) struct Pace {
     /// The adaptive limit on concurrent requests, from 1 to `window_max`.
     window: u32,
     window_max: u32,
+    /// The time at which the window was last halved.
+    halved_at: Instant,
     /// The time between two requests, if there is a rate limit.
     interval: Option<Duration>,
     /// The time from which the rate limit permits the next request.
@@ -56,6 +62,7 @@ impl Pace {
         Self {
             window: concurrency,
             window_max: concurrency,
+            halved_at: now,
             interval: rate.map(|rate| Duration::from_secs(1) / rate.max(1)),
             next_at: now,
             blocked_until: now,
@@ -67,6 +74,15 @@ impl Pace {
 
     pub(super) fn window(&self) -> u32 {
         self.window
+    }
+
+    pub(super) fn is_serial(&self) -> bool {
+        self.window_max == 1
+    }
+
+    /// Returns the time between two requests, which is zero without a rate limit.
+    pub(super) fn interval(&self) -> Duration {
+        self.interval.unwrap_or_default()
     }
 
     pub(super) fn is_blocked(&self, now: Instant) -> bool {
@@ -112,22 +128,29 @@ impl Pace {
         self.sample.1 = self.sample.1.saturating_add(1);
     }
 
-    pub(super) fn failed(&mut self) {
-        (self.window, self.outages) = ((self.window / 2).max(1), 0);
+    /// Halves the window. Concurrent requests fail together, which counts once.
+    pub(super) fn failed(&mut self, started: Instant, now: Instant) {
+        if started >= self.halved_at {
+            (self.window, self.halved_at) = ((self.window / 2).max(1), now);
+        }
+        self.outages = 0;
     }
 
-    pub(super) fn throttled(&mut self, until: Instant) {
-        self.failed();
-        self.blocked_until = self.blocked_until.max(until);
+    /// Waits for the given time, or else with backoff. Returns the end of the wait.
+    pub(super) fn throttled(&mut self, wait: Option<Duration>, now: Instant) -> Instant {
+        if let Some(wait) = wait {
+            self.blocked_until = self.blocked_until.max(now + wait);
+        } else if !self.is_blocked(now) {
+            self.outages = self.outages.saturating_add(1);
+            self.blocked_until = now + probe_delay(self.outages);
+        }
+        self.window = (self.window / 2).max(1);
+        self.blocked_until
     }
 
     /// Allows one probe at a time from now on.
     pub(super) fn unreachable(&mut self, now: Instant) {
-        // Concurrent requests fail together, which counts once.
-        if !self.is_blocked(now) {
-            self.outages = self.outages.saturating_add(1);
-            self.blocked_until = now + probe_delay(self.outages);
-        }
+        self.throttled(None, now);
         self.window = 1;
     }
 }
@@ -146,7 +169,7 @@ mod tests {
             if event == 's' {
                 pace.succeeded();
             } else {
-                pace.failed();
+                pace.failed(clock::now(), clock::now());
             }
             pace.window()
         });
@@ -176,8 +199,8 @@ mod tests {
     fn a_success_does_not_shorten_a_wait_that_the_endpoint_requested() {
         let now = clock::now();
         let mut pace = Pace::new(8, None, now);
-        pace.throttled(now + MS * 5000);
-        pace.throttled(now + MS * 1000);
+        pace.throttled(Some(MS * 5000), now);
+        pace.throttled(Some(MS * 1000), now);
         pace.succeeded();
         assert_eq!([4999, 5000].map(|ms| pace.slots(0, now + MS * ms)), [0, 3]);
     }
@@ -210,7 +233,7 @@ mod tests {
 
     #[test]
     fn the_retry_delay_doubles_up_to_five_minutes() {
-        for (attempt, full_s) in [(1, 1), (2, 2), (9, 256), (10, 300), (u16::MAX, 300)] {
+        for (attempt, full_s) in [(1, 1), (2, 2), (9, 256), (10, 300), (u32::MAX, 300)] {
             let full = Duration::from_secs(full_s);
             assert!((full / 2..=full).contains(&retry_delay(attempt)));
         }

@@ -11,6 +11,7 @@ use super::inbox::{Attempt, Delivery, Inbox};
 use super::outcome::{Outcome, Reply};
 use super::pace::{Pace, retry_delay};
 use super::pool::Pool;
+use super::suspects::Suspects;
 use super::target::Target;
 use super::task::{Plan, Problem, RETRY_EVERY, Task};
 use crate::clock;
@@ -22,6 +23,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use std::collections::{HashSet, VecDeque};
+use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,6 +81,7 @@ pub(super) async fn run(mut task: Task) {
 /// A request that has ended.
 struct Finished {
     attempt: Attempt,
+    is_suspect: bool,
     started: Instant,
     /// The version of the definition under which it was sent.
     endpoint: Arc<Endpoint>,
@@ -94,6 +97,9 @@ struct Webhook {
     inbox: Inbox,
     endpoint: Arc<Endpoint>,
     pace: Pace,
+    suspects: Suspects,
+    /// The number of running requests whose messages are suspects.
+    retrying: u32,
     /// The prefetch limit that the session has.
     credit: u32,
     waiting: VecDeque<Delivery>,
@@ -126,6 +132,8 @@ impl Webhook {
             inbox,
             endpoint: Arc::new(Endpoint::new(push, target, &plan.settings.dialer)),
             pace: Pace::new(push.concurrency, push.rate, clock::now()),
+            suspects: Suspects::default(),
+            retrying: 0,
             credit: 0,
             waiting: VecDeque::new(),
             pool: Pool::new(&push.namespace),
@@ -185,6 +193,7 @@ impl Webhook {
         if old != push || !Arc::ptr_eq(&self.endpoint.dialer, &settings.dialer) {
             self.endpoint = Arc::new(Endpoint::new(push, target, &settings.dialer));
             self.pace = Pace::new(push.concurrency, push.rate, clock::now());
+            self.suspects = Suspects::default();
             // New connections are checked against the new allowlist.
             self.pool.idle.clear();
             task.reporter.active();
@@ -194,7 +203,11 @@ impl Webhook {
 
     /// Starts the permitted requests, and passes verdicts and the prefetch limit to the broker.
     fn advance(&mut self, task: &Task, now: Instant) {
-        let mut slots = self.pace.slots(self.running_count(), now).min(self.pool.capacity());
+        // Failing suspects count toward the concurrency limit, but not toward the window.
+        let exempt = if self.suspects.are_failing() { self.retrying } else { 0 };
+        let free = self.endpoint.push.concurrency.saturating_sub(self.running_count());
+        let paced = self.pace.slots(self.running_count() - exempt, now);
+        let mut slots = paced.min(free).min(self.pool.capacity());
         if slots > 0 && !self.waiting.is_empty() {
             let now_ms = task.broker.wall_clock_ms();
             while slots > 0
@@ -231,6 +244,11 @@ impl Webhook {
     /// Starts a request, or else returns the message to the queue and returns false.
     fn start(&mut self, delivery: Delivery, started: Instant, now_ms: u64) -> bool {
         let (attempt, endpoint) = (delivery.attempt, Arc::clone(&self.endpoint));
+        let is_suspect = self.suspects.contains(attempt);
+        if is_suspect && let Some(delay) = self.suspects.delay(self.retrying, &self.pace, started) {
+            self.snooze(attempt, delay);
+            return false;
+        }
         let Some((pooled, counted)) = self.pool.take() else {
             self.snooze(attempt, Duration::ZERO);
             return false;
@@ -239,11 +257,12 @@ impl Webhook {
         let needs_new = !self.stale.is_empty() && self.stale.remove(&attempt.handle.seq);
         let pooled = pooled.filter(|_| !needs_new);
         self.pace.started(started);
+        self.retrying += u32::from(is_suspect);
         self.running.push(Box::pin(async move {
             let posted = endpoint.post(pooled, delivery, attempt.handle.seq, now_ms);
             let (reply, connection) = posted.await;
             let connection = connection.map(|it| (it, counted));
-            Finished { attempt, started, endpoint, reply, connection }
+            Finished { attempt, is_suspect, started, endpoint, reply, connection }
         }));
         true
     }
@@ -252,12 +271,20 @@ impl Webhook {
     fn collect(&mut self, task: &mut Task, first: Finished) {
         let (now, now_ms) = (clock::now(), task.broker.wall_clock_ms());
         let mut next = Some(first);
-        while let Some(Finished { attempt, started, endpoint, reply, connection }) = next {
+        while let Some(finished) = next {
+            let Finished { attempt, is_suspect, started, endpoint, mut reply, connection } =
+                finished;
+            self.retrying -= u32::from(is_suspect);
+            let retry_after =
+                if let Outcome::Throttled(wait) = reply.outcome { wait } else { None };
             if Arc::ptr_eq(&endpoint, &self.endpoint) {
                 self.pool.idle.extend(connection.map(|(it, counted)| (it, counted, now)));
-                self.adapt(task, &reply, now);
+                if self.suspects.blames(attempt, &reply.outcome, now) {
+                    reply.outcome = Outcome::Failed;
+                }
+                self.adapt(task, attempt, &reply.outcome, started..now);
             }
-            self.decide(attempt, &reply);
+            self.decide(attempt, &reply, retry_after.map_or(0, millis));
             if reply.outcome != Outcome::Stale {
                 task.reporter.status.record(reply.into_response(now_ms, now - started));
             }
@@ -266,17 +293,27 @@ impl Webhook {
     }
 
     /// Adjusts the pace and the state to a reply.
-    fn adapt(&mut self, task: &mut Task, reply: &Reply, now: Instant) {
-        match &reply.outcome {
-            Outcome::Delivered | Outcome::Rejected => self.pace.succeeded(),
-            Outcome::Failed => self.pace.failed(),
+    fn adapt(&mut self, task: &mut Task, attempt: Attempt, outcome: &Outcome, ran: Range<Instant>) {
+        let Range { start, end: now } = ran;
+        match outcome {
+            Outcome::Delivered | Outcome::Rejected => {
+                self.suspects.succeeded(attempt, start);
+                self.pace.succeeded();
+            }
+            Outcome::Failed => {
+                if self.suspects.failed(attempt, now - start, &self.pace, now) {
+                    self.pace.failed(start, now);
+                }
+            }
             Outcome::Throttled(wait) => {
-                self.pace.throttled(now + *wait);
-                let text =
-                    format!("the endpoint asked the broker to wait for {} s", wait.as_secs());
+                self.suspects.throttled(attempt, self.pace.throttled(*wait, now));
+                let time = wait.map(|it| format!(" for {} s", it.as_secs())).unwrap_or_default();
+                let text = format!("the endpoint asked the broker to wait{time}");
                 task.reporter.problem(Problem(PushState::Throttled, text));
             }
-            Outcome::Gone => self.is_gone = true,
+            Outcome::Gone => {
+                self.is_gone |= self.suspects.is_gone(attempt, !self.running.is_empty())
+            }
             Outcome::NotConnected(error) => {
                 task.reporter.problem(error.clone().into());
                 return self.pace.unreachable(now);
@@ -288,27 +325,35 @@ impl Webhook {
         }
     }
 
-    /// Chooses the verdict for a message. A snooze returns it without counting an attempt.
-    fn decide(&mut self, attempt: Attempt, reply: &Reply) {
+    /// Chooses the verdict for a message. A failed one waits for at least `delay_ms_min`.
+    fn decide(&mut self, attempt: Attempt, reply: &Reply, delay_ms_min: u64) {
         let selector = Selector::One(attempt.handle);
-        let verdict = match reply.outcome {
-            Outcome::Delivered => return self.acks.push((selector, Verdict::Ack)),
-            Outcome::Rejected => Verdict::Reject,
-            Outcome::Failed => Verdict::NackFor(millis(retry_delay(attempt.number))),
-            Outcome::Throttled(_) | Outcome::Gone | Outcome::NotConnected(_) => Verdict::Snooze(0),
+        match reply.outcome {
+            Outcome::Delivered => self.acks.push((selector, Verdict::Ack)),
+            Outcome::Rejected => self.returns.push((selector, Verdict::Reject, reply.reason())),
+            Outcome::Failed => {
+                let delay_ms = millis(retry_delay(attempt.number.into())).max(delay_ms_min);
+                let mut nack = [(selector, Verdict::NackFor(delay_ms))];
+                self.session.prefer_retry_delay(&mut nack);
+                if let Verdict::NackFor(ms) = &mut nack[0].1 {
+                    *ms = delay_ms_min.max(*ms);
+                }
+                self.returns.push((selector, nack[0].1, reply.reason()));
+            }
+            Outcome::Gone if !self.is_gone => {
+                self.snooze(attempt, retry_delay(self.suspects.strikes(attempt)))
+            }
+            Outcome::Throttled(_) | Outcome::Gone | Outcome::NotConnected(_) => {
+                self.snooze(attempt, Duration::ZERO)
+            }
             Outcome::Stale => {
                 if self.stale.len() >= STALE_MAX {
                     self.stale.clear();
                 }
                 self.stale.insert(attempt.handle.seq);
-                Verdict::Snooze(0)
+                self.snooze(attempt, Duration::ZERO);
             }
-        };
-        let mut verdicts = [(selector, verdict)];
-        self.session.prefer_retry_delay(&mut verdicts);
-        let is_snooze = matches!(verdict, Verdict::Snooze(_));
-        let reason = if is_snooze { String::new() } else { reply.reason() };
-        self.returns.push((selector, verdicts[0].1, reason));
+        }
     }
 
     /// Returns the messages that have not been sent to the queue.

@@ -8,6 +8,7 @@ use courant_e2e::broker::site::{ADMIN, Site};
 use courant_e2e::broker::until;
 use courant_e2e::scenario::webhook::endpoint::{Endpoint, Response};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
@@ -68,7 +69,7 @@ fn failures_are_retried_and_then_dead_lettered_with_their_reasons() {
         }
         "endless-head" => Response::Endless("HTTP/1.1 200 OK\r\nX: ", "x"),
         "garbage" => Response::Raw("hello\r\n".to_owned()),
-        "limited" => Response::status(429),
+        "limited" => Response::status(503),
         "redirect" => Response::with(307, &location, ""),
         "reject" => Response::with(422, "Courant-Reject: no such order", ""),
         _ if request.header("courant-attempt") == "1" => Response::status(500),
@@ -86,7 +87,7 @@ fn failures_are_retried_and_then_dead_lettered_with_their_reasons() {
         ("endless-500", &long),
         ("endless-head", "the response ended within its headers, or they exceed 64 KiB"),
         ("garbage", "the response is not valid HTTP/1.1: invalid HTTP version"),
-        ("limited", "HTTP 429"),
+        ("limited", "HTTP 503"),
         ("redirect", &redirect),
         ("reject", "no such order"),
     ];
@@ -151,15 +152,17 @@ fn gone_pauses_the_subscription_across_a_crash() {
     });
     let mut site = Site::start(ALLOW);
     site.declare("DECLARE queue:q max_attempts:1 auto_delete:yes");
-    publish(&site, "q", 20);
+    publish(&site, "q", 50);
     create(&site, "q", &endpoint, json!({"concurrency": 1}));
     assert!(wait_state(&site, "q", "paused").contains("410"));
     site.kill();
     wait_state(&site, "q", "paused");
-    assert_eq!((stat(&mut site.text(ADMIN), "q", "ready"), endpoint.count()), (20, 1));
+    until("all messages are ready", || stat(&mut site.text(ADMIN), "q", "ready") == 50);
+    let tried: BTreeSet<_> = endpoint.requests().into_iter().map(|it| it.body).collect();
+    assert!(tried.len() <= 32, "{tried:?}");
     is_gone.store(false, Ordering::SeqCst);
     change(&site, "q", &json!({"paused": false}));
-    wait_count(&site, "q", "delivered", 20);
+    wait_count(&site, "q", "delivered", 50);
 }
 
 #[test]
