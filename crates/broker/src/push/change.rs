@@ -29,6 +29,10 @@ pub struct PushChange<'a> {
     /// with headers changes.
     #[serde(borrow)]
     pub headers: Option<Vec<(&'a str, &'a str)>>,
+    /// The content type of messages that have none. An empty value removes it.
+    pub content_type: Option<&'a str>,
+    /// How the headers of a message are sent: `separate`, `json` or `none`.
+    pub message_headers: Option<&'a str>,
     /// Whether the subscription is paused.
     pub paused: Option<bool>,
 }
@@ -58,6 +62,8 @@ impl PushChange<'_> {
             ("concurrency", self.concurrency.is_some()),
             ("rate", self.rate.is_some()),
             ("headers", self.headers.is_some()),
+            ("content_type", self.content_type.is_some()),
+            ("message_headers", self.message_headers.is_some()),
         ];
         given.into_iter().find_map(|(name, is_given)| is_given.then_some(name))
     }
@@ -87,6 +93,11 @@ impl PushChange<'_> {
         if let Some(headers) = &self.headers {
             new.headers = validate::headers(headers)?;
         }
+        if let Some(text) = self.content_type {
+            new.content_type = validate::content_type(text)?;
+        }
+        new.message_headers =
+            self.message_headers.map_or(Ok(new.message_headers), validate::message_headers)?;
         self.apply_numbers(&mut new)?;
         new.paused = self.paused.unwrap_or(new.paused);
         if !new.paused {

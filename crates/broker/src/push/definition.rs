@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::time::Duration;
 
@@ -47,6 +48,31 @@ impl fmt::Debug for Secret {
     }
 }
 
+/// How a webhook sends the headers of a message.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum MessageHeaders {
+    /// As one HTTP header each.
+    #[default]
+    Separate,
+    /// As a JSON object of limited size in one HTTP header.
+    Json,
+    /// Not at all.
+    None,
+}
+
+impl MessageHeaders {
+    /// Returns the keyword that the protocols use.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Separate => "separate",
+            Self::Json => "json",
+            Self::None => "none",
+        }
+    }
+}
+
 /// A stored push subscription. Two values are equal if nothing has changed between them. The
 /// `Debug` output contains no URL, header value or secret.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -77,6 +103,10 @@ pub struct PushDefinition {
     /// The custom headers, sorted by name. Names are unique lowercase tokens that the broker does
     /// not set itself. Values consist of visible ASCII characters, spaces and tabs.
     pub headers: Vec<(String, String)>,
+    /// The content type of messages that have none.
+    pub content_type: Option<String>,
+    /// How the headers of a message are sent.
+    pub message_headers: MessageHeaders,
     /// Whether the subscription is paused.
     pub paused: bool,
     /// The reason why the sender paused it, if it did.

@@ -23,7 +23,7 @@ pub(crate) mod stored;
 mod validate;
 
 pub use change::PushChange;
-pub use definition::{PushDefinition, Secret};
+pub use definition::{MessageHeaders, PushDefinition, Secret};
 pub use report::PushReport;
 pub use sender::{PushSender, SenderFuture};
 pub use status::{PushCounts, PushOutcome, PushResponse, PushState, PushStatus};

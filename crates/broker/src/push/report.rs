@@ -1,6 +1,6 @@
 //! The report and the metrics of a push subscription.
 
-use super::definition::{PushDefinition, Secret};
+use super::definition::{MessageHeaders, PushDefinition, Secret};
 use super::registry::Registry;
 use super::status::{PushCounts, PushOutcome, PushResponse, PushState};
 use crate::stats::components::Reading;
@@ -33,6 +33,11 @@ pub struct PushReport {
     pub rate: Option<u32>,
     /// The names of the custom headers.
     pub headers: Vec<String>,
+    /// The content type of messages that have none.
+    pub content_type: Option<String>,
+    /// How the headers of a message are sent.
+    #[serde(default)]
+    pub message_headers: MessageHeaders,
     /// Whether it is paused.
     pub paused: bool,
     /// The user whose permissions it runs with. Without an owner, it runs unrestricted.
@@ -83,6 +88,8 @@ impl Registry {
             timeout_ms: push.timeout_ms(),
             rate: push.rate,
             headers: push.headers.iter().map(|(name, _)| name.clone()).collect(),
+            content_type: push.content_type.clone(),
+            message_headers: push.message_headers,
             paused: push.paused,
             owner: push.owner.clone(),
             state,

@@ -1,6 +1,6 @@
 //! The stored form of a push subscription, which `docs/internals/storage-format.md` describes.
 
-use super::definition::{PushDefinition, Secret};
+use super::definition::{MessageHeaders, PushDefinition, Secret};
 use courant_engine::{Name, Push};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -14,6 +14,9 @@ struct Settings {
     timeout_ms: u64,
     rate: Option<u32>,
     headers: BTreeMap<String, String>,
+    content_type: Option<String>,
+    #[serde(default)]
+    message_headers: MessageHeaders,
     paused: bool,
     pause_reason: Option<String>,
     owner: Option<String>,
@@ -38,6 +41,8 @@ pub(crate) fn decode(namespace: &Name, name: &Name, push: &Push) -> Option<PushD
         timeout: Duration::from_millis(settings.timeout_ms),
         rate: settings.rate,
         headers: settings.headers.into_iter().collect(),
+        content_type: settings.content_type,
+        message_headers: settings.message_headers,
         paused: settings.paused,
         pause_reason: settings.pause_reason,
         secret: settings.secret.as_deref().and_then(Secret::parse),
@@ -55,6 +60,8 @@ pub(crate) fn encode(push: &PushDefinition) -> Option<Push> {
         timeout_ms: push.timeout_ms(),
         rate: push.rate,
         headers: push.headers.iter().cloned().collect(),
+        content_type: push.content_type.clone(),
+        message_headers: push.message_headers,
         paused: push.paused,
         pause_reason: push.pause_reason.clone(),
         owner: push.owner.clone(),

@@ -1,7 +1,7 @@
 //! Validates URLs and custom headers. Both can contain credentials, so no error quotes a URL or the
 //! value of a header.
 
-use super::{HEADERS_BYTES_MAX, HEADERS_MAX, URL_BYTES_MAX};
+use super::{HEADERS_BYTES_MAX, HEADERS_MAX, MessageHeaders, URL_BYTES_MAX};
 use std::net::Ipv6Addr;
 
 /// The headers that the broker sets, and those that affect the framing of a request.
@@ -70,6 +70,22 @@ fn host_and_port(authority: &str) -> Option<bool> {
     (port.parse::<u16>().ok()? > 0).then_some(true)
 }
 
+/// Validates a default content type. Returns `None` if it is empty.
+pub(super) fn content_type(text: &str) -> Result<Option<String>, String> {
+    let is_plain = text.len() <= 255 && text.bytes().all(|it| it.is_ascii_graphic() || it == b' ');
+    match text.trim() {
+        "" => Ok(None),
+        text if is_plain && text.contains('/') => Ok(Some(text.to_owned())),
+        _ => Err("content_type must be a media type such as application/json".to_owned()),
+    }
+}
+
+pub(super) fn message_headers(text: &str) -> Result<MessageHeaders, String> {
+    let all = [MessageHeaders::Separate, MessageHeaders::Json, MessageHeaders::None];
+    let found = all.into_iter().find(|it| it.as_str() == text);
+    found.ok_or_else(|| "message_headers must be separate, json or none".to_owned())
+}
+
 /// Validates custom headers. Returns them sorted, with lowercase names and trimmed values.
 pub(super) fn headers(given: &[(&str, &str)]) -> Result<Vec<(String, String)>, String> {
     let bytes: usize = given.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -99,7 +115,8 @@ fn header(name: &str, value: &str) -> Result<(String, String), String> {
     let name = name.to_ascii_lowercase();
     if RESERVED.contains(&name.as_str()) || RESERVED_PREFIXES.iter().any(|it| name.starts_with(it))
     {
-        return Err(format!("the header {name} is reserved for the broker. Use another name"));
+        let fix = if name == "content-type" { "the option content_type" } else { "another name" };
+        return Err(format!("the header {name} is reserved for the broker. Use {fix}"));
     }
     if !value.bytes().all(|byte| byte.is_ascii_graphic() || matches!(byte, b' ' | b'\t')) {
         return Err(format!(

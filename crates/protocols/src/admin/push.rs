@@ -3,7 +3,7 @@
 use super::input;
 use crate::refusal::Refused;
 use courant::AdminRequest;
-use courant::push::{PushChange, PushOutcome, PushReport, PushResponse, Secret};
+use courant::push::{MessageHeaders, PushChange, PushOutcome, PushReport, PushResponse, Secret};
 use courant_wire::admin::{self as model, NewPush};
 
 /// The default number of subscriptions on a page.
@@ -15,6 +15,8 @@ pub(crate) fn set(new: &NewPush) -> Result<AdminRequest<'_>, Refused> {
     (change.queue, change.url) = (input::original_queue(new.from.as_deref())?, new.url.as_deref());
     (change.concurrency, change.timeout_ms) = (new.concurrency, new.timeout_ms);
     (change.rate, change.paused) = (new.rate, new.paused);
+    change.content_type = new.content_type.as_deref();
+    change.message_headers = new.message_headers.as_deref();
     change.headers = new.headers.as_ref().map(|headers| {
         headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect()
     });
@@ -34,6 +36,9 @@ pub(crate) fn object(report: PushReport) -> model::Push {
     push.from = report.queue.map(|name| format!("queue:{name}"));
     (push.concurrency, push.timeout_ms) = (report.concurrency, report.timeout_ms);
     (push.rate, push.headers) = (report.rate, report.headers);
+    let form = Some(report.message_headers).filter(|it| *it != MessageHeaders::Separate);
+    push.message_headers = form.map(|it| it.as_str().to_owned());
+    push.content_type = report.content_type;
     (push.paused, push.owner) = (report.paused, report.owner);
     (push.state, push.problem) = (report.state.as_str().to_owned(), report.problem);
     (push.in_flight, push.current_concurrency) = (report.in_flight, report.current_concurrency);

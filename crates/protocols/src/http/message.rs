@@ -13,6 +13,7 @@ use courant::{
     Refusal, Value,
 };
 use courant_wire::Handle;
+use percent_encoding::percent_decode_str;
 use serde::ser::{SerializeMap, Serializer};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -23,6 +24,9 @@ use utoipa::ToSchema;
 const PREFIX: &str = "courant-";
 /// The prefix of the request headers that become message headers.
 const HEADER_PREFIX: &str = "courant-header-";
+/// The headers that describe the delivery of a webhook, without [`PREFIX`].
+const OF_DELIVERY: [&str; 7] =
+    ["message-id", "attempt", "redelivered", "exchange", "routing-key", "test", "headers-omitted"];
 /// The standard header that makes a request safe to retry.
 const IDEMPOTENCY_KEY: &str = "idempotency-key";
 /// The content type that `curl -d` sends with every body.
@@ -76,22 +80,36 @@ impl PublishProperties {
     /// Reads the properties in the headers of a request.
     pub(crate) fn read(head: &HeaderMap) -> Result<Self, Problem> {
         let mut said = Self::default();
+        // Another broker's webhook percent-encodes names and values.
+        let is_mark = |name: &str| matches!(name, "courant-message-id" | "courant-test");
+        let is_webhook =
+            head.keys().any(|name| is_mark(name.as_str())) && head.contains_key("webhook-id");
+        let decoded = |text: &str| {
+            let decoded = is_webhook.then(|| percent_decode_str(text).decode_utf8().ok()).flatten();
+            decoded.unwrap_or(text.into()).into_owned()
+        };
         let text = |name: &str, value: &axum::http::HeaderValue| {
-            let text = std::str::from_utf8(value.as_bytes()).map(str::to_owned);
+            let text = std::str::from_utf8(value.as_bytes()).map(decoded);
             text.map_err(|_| Problem::about(Refusal::NotUtf8, name))
         };
         for (name, value) in head {
             let name = name.as_str();
             if name == CONTENT_TYPE {
                 said.content_type = Some(text(name, value)?).filter(|kind| !kind.starts_with(FORM));
-            } else if name == CONTENT_ENCODING {
+            } else if name == CONTENT_ENCODING || name == "courant-content-encoding" {
                 said.content_encoding = Some(text(name, value)?);
             } else if name == IDEMPOTENCY_KEY {
                 said.dedup_key = Some(unquoted(text(name, value)?));
             } else if let Some(name) = name.strip_prefix(HEADER_PREFIX) {
                 let value = serde_json::Value::String(text(name, value)?);
-                said.headers.insert(name.to_owned(), value);
-            } else if let Some(name) = name.strip_prefix(PREFIX) {
+                said.headers.insert(decoded(name), value);
+            } else if name == "courant-headers" {
+                let invalid = |_| Problem::bad("the header Courant-Headers must be a JSON object");
+                said.headers
+                    .append(&mut serde_json::from_slice(value.as_bytes()).map_err(invalid)?);
+            } else if let Some(name) = name.strip_prefix(PREFIX)
+                && !(is_webhook && OF_DELIVERY.contains(&name))
+            {
                 let value = text(name, value)?;
                 said.set(name, value)?;
             }

@@ -4,13 +4,14 @@
 //! broker's limits on outboxes therefore also limit the memory of webhooks.
 
 use super::request::Content;
+use courant::push::PushDefinition;
 use courant::{Alarm, Cause, Client, Flush, Handle, Message, Outlet, Refusal, Tag};
 use std::borrow::Borrow;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 /// The size from which freeing a message wakes the task, so that deliveries resume at once.
 const LARGE_BYTES: usize = 16 << 10;
@@ -64,6 +65,8 @@ struct Arrived {
 /// The task's end of a session's deliveries.
 #[derive(Clone, Default)]
 pub(super) struct Inbox {
+    /// The definition under which messages are encoded.
+    pub(super) push: watch::Sender<Arc<PushDefinition>>,
     arrived: Arc<Mutex<Arrived>>,
     account: Arc<Account>,
 }
@@ -71,7 +74,8 @@ pub(super) struct Inbox {
 impl Inbox {
     /// Returns the outlet that fills this inbox.
     pub(super) fn outlet(&self, client: Client) -> Box<dyn Outlet> {
-        Box::new(Intake { inbox: self.clone(), client, arrived: Arrived::default() })
+        let (push, arrived) = Default::default();
+        Box::new(Intake { inbox: self.clone(), client, push, arrived })
     }
 
     /// Appends the new deliveries to `waiting`. Returns false if the subscription has ended.
@@ -95,6 +99,8 @@ impl Inbox {
 struct Intake {
     inbox: Inbox,
     client: Client,
+    /// The definition for the current batch.
+    push: Arc<PushDefinition>,
     arrived: Arrived,
 }
 
@@ -104,7 +110,11 @@ impl Outlet for Intake {
     }
 
     fn deliver(&mut self, _: Tag, message: &Message<'_>) {
-        let (content, account) = (Content::of(message), Arc::clone(&self.inbox.account));
+        if self.arrived.deliveries.is_empty() {
+            self.push = Arc::clone(&self.inbox.push.borrow());
+        }
+        let (content, account) =
+            (Content::of(message, &self.push), Arc::clone(&self.inbox.account));
         account.bytes.fetch_add(content.bytes.len(), Ordering::SeqCst);
         let handle = Handle { seq: message.id.seq, lease: message.lease };
         let attempt = Attempt { handle, number: message.attempt };

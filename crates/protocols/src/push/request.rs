@@ -1,19 +1,26 @@
 //! Encodes a message as the headers and the body of an HTTP request.
 //!
-//! Everything that a publisher controls is percent-encoded, and a message header only ever appears
-//! under `courant-header-` or as trace context. A message therefore cannot add a header or a
-//! request, or replace a header of the broker or the subscription.
+//! Everything that a publisher controls is escaped, and a message header only ever appears under a
+//! `courant-` name or as trace context. A message therefore cannot add a header or a request, or
+//! replace a header of the broker or the subscription.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use courant::push::{MessageHeaders, PushDefinition};
 use courant::span::{TRACEPARENT, TRACESTATE};
 use courant::{Header, Message, Properties, Value};
+use std::fmt::Write as _;
 use std::io::Write as _;
 
 /// The content type of a message that has none.
 const CONTENT_TYPE_DEFAULT: &str = "application/octet-stream";
 /// The capacity for the headers of a message without properties.
 const HEADERS_BYTES: usize = 256;
+/// The limit on `courant-headers`. Some servers accept only 8 KiB of headers in total.
+const BUNDLE_BYTES_MAX: usize = 4096;
+/// The content codings of HTTP. Servers reject anything else, such as the name of a character set.
+const CODINGS: &str =
+    "gzip br deflate zstd identity compress x-gzip x-compress aes128gcm dcb dcz exi pack200-gzip";
 
 /// The part of a request that depends only on the message: its headers, an empty line and its body.
 #[derive(Debug, Default)]
@@ -25,7 +32,7 @@ pub(super) struct Content {
 }
 
 impl Content {
-    pub(super) fn of(message: &Message<'_>) -> Self {
+    pub(super) fn of(message: &Message<'_>, push: &PushDefinition) -> Self {
         let mut out = Vec::with_capacity(HEADERS_BYTES + message.payload.len());
         let id = courant_wire::MessageId { shard: message.id.shard, seq: message.id.seq };
         let _ = write!(out, "courant-message-id: {id}\r\ncourant-attempt: {}\r\n", message.attempt);
@@ -41,7 +48,7 @@ impl Content {
             }
         }
         let (message, mut room) = (*message, Vec::new());
-        write_properties(&mut out, &message.properties(&mut room));
+        write_properties(&mut out, &message.properties(&mut room), push);
         Self { checksum: message.checksum(), ..Self::with_body(out, message.payload) }
     }
 
@@ -64,11 +71,16 @@ impl Content {
     }
 }
 
-fn write_properties(out: &mut Vec<u8>, properties: &Properties<'_>) {
-    let content_type = properties.content_type.filter(|it| !it.is_empty());
+fn write_properties(out: &mut Vec<u8>, properties: &Properties<'_>, push: &PushDefinition) {
+    // MQTT 5 and AMQP allow any text as the content type.
+    let own = properties.content_type.filter(|it| !it.is_empty());
+    let content_type = own.filter(|it| it.contains('/')).or(push.content_type.as_deref()).or(own);
+    let is_coding = |name: &str| CODINGS.split(' ').any(|it| it.eq_ignore_ascii_case(name.trim()));
+    let is_coded = properties.content_encoding.is_some_and(|it| it.split(',').all(is_coding));
+    let encoding = if is_coded { "content-encoding" } else { "courant-content-encoding" };
     let texts = [
         ("content-type", Some(content_type.unwrap_or(CONTENT_TYPE_DEFAULT).as_bytes())),
-        ("content-encoding", properties.content_encoding.map(str::as_bytes)),
+        (encoding, properties.content_encoding.map(str::as_bytes)),
         ("courant-correlation-id", properties.correlation_id),
         ("courant-reply-to", properties.reply_to.map(str::as_bytes)),
         ("courant-app-id", properties.app_id.map(str::as_bytes)),
@@ -87,10 +99,15 @@ fn write_properties(out: &mut Vec<u8>, properties: &Properties<'_>) {
     }
     let trace = crate::publish::trace_header(properties);
     let mut unsent = [Some(TRACEPARENT), Some(TRACESTATE)];
+    let mut bundled = Vec::new();
     for Header { name, value } in trace.iter().chain(properties.headers) {
         let is_it = |it: &mut &str| name.eq_ignore_ascii_case(it);
         if let Some(standard) = unsent.iter_mut().find_map(|it| it.take_if(is_it)) {
             out.extend_from_slice(standard.as_bytes());
+        } else if push.message_headers != MessageHeaders::Separate {
+            bundled
+                .extend((push.message_headers == MessageHeaders::Json).then_some((*name, *value)));
+            continue;
         } else {
             out.extend_from_slice(b"courant-header-");
             let is_token = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
@@ -100,6 +117,48 @@ fn write_properties(out: &mut Vec<u8>, properties: &Properties<'_>) {
         write_value(out, *value);
         out.extend_from_slice(b"\r\n");
     }
+    if !bundled.is_empty() {
+        write_bundle(out, &bundled);
+    }
+}
+
+/// Appends headers as a JSON object in ASCII. If not all of them fit, the longest are omitted.
+fn write_bundle(out: &mut Vec<u8>, headers: &[(&str, Value<'_>)]) {
+    let mut members: Vec<_> = headers.iter().map(|(name, value)| member(name, *value)).collect();
+    let mut by_length: Vec<_> = members.iter_mut().collect();
+    by_length.sort_by_key(|member| member.len());
+    let mut bytes = 1;
+    for member in by_length {
+        bytes += member.len() + 1;
+        if bytes > BUNDLE_BYTES_MAX {
+            member.clear();
+        }
+    }
+    members.retain(|member| !member.is_empty());
+    let _ = write!(out, "courant-headers: {{{}}}\r\n", members.join(","));
+    if members.len() < headers.len() {
+        let _ = write!(out, "courant-headers-omitted: {}\r\n", headers.len() - members.len());
+    }
+}
+
+fn member(name: &str, value: Value<'_>) -> String {
+    let value: serde_json::Value = match value {
+        Value::Null => ().into(),
+        Value::Bool(value) => value.into(),
+        Value::Int(value) => value.into(),
+        Value::Float(value) => value.into(),
+        Value::Time(ms) => ms.into(),
+        Value::Bytes(bytes) => STANDARD.encode(bytes).into(),
+        Value::Text(text) => text.into(),
+    };
+    let mut ascii = String::new();
+    for unit in format!("{}:{value}", serde_json::Value::from(name)).encode_utf16() {
+        let _ = match u8::try_from(unit) {
+            Ok(byte @ ..=b'~') => ascii.write_char(byte.into()),
+            _ => write!(ascii, "\\u{unit:04x}"),
+        };
+    }
+    ascii
 }
 
 fn write_value(out: &mut Vec<u8>, value: Value<'_>) {
@@ -145,7 +204,7 @@ mod tests {
 
     fn encoded(properties: &Properties<'_>) -> String {
         let mut out = Vec::new();
-        write_properties(&mut out, properties);
+        write_properties(&mut out, properties, &PushDefinition::default());
         String::from_utf8(out).unwrap()
     }
 

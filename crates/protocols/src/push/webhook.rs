@@ -116,6 +116,7 @@ struct Webhook {
 impl Webhook {
     async fn subscribe(broker: &Broker, plan: &Plan, target: &Target) -> Result<Self, Refusal> {
         let (push, inbox) = (&plan.push, Inbox::default());
+        inbox.push.send_replace(Arc::new(push.clone()));
         let mut session = broker.attach_push(push, inbox.outlet(Broker::push_client(push)))?;
         session.set_credit(Some(0), None);
         let options = SubscribeOptions {
@@ -194,6 +195,7 @@ impl Webhook {
             self.endpoint = Arc::new(Endpoint::new(push, target, &settings.dialer));
             self.pace = Pace::new(push.concurrency, push.rate, clock::now());
             self.suspects = Suspects::default();
+            self.inbox.push.send_replace(Arc::new(push.clone()));
             // New connections are checked against the new allowlist.
             self.pool.idle.clear();
             task.reporter.active();

@@ -33,6 +33,12 @@ pub struct NewPush {
     /// Replaces all custom headers.
     #[serde(default, skip_serializing_if = "is_default")]
     pub headers: Option<BTreeMap<String, String>>,
+    /// The content type of messages that have none. An empty value removes it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub content_type: Option<String>,
+    /// How the headers of a message are sent: `separate`, `json` or `none`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub message_headers: Option<String>,
     /// A paused subscription sends nothing.
     #[serde(default, skip_serializing_if = "is_default")]
     pub paused: Option<bool>,
@@ -75,6 +81,12 @@ pub struct Push {
     pub rate: Option<u32>,
     /// The names of the custom headers, in lowercase. Their values are never returned.
     pub headers: Vec<String>,
+    /// The content type of messages that have none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub content_type: Option<String>,
+    /// `json` or `none`. It is absent if the headers of a message are sent separately.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub message_headers: Option<String>,
     /// Whether the subscription is paused.
     pub paused: bool,
     /// The user whose permissions it runs with. It is absent if the subscription runs unrestricted.

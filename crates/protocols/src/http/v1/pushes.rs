@@ -41,6 +41,10 @@ pub(crate) struct NewPush {
     /// Replaces all custom headers. If a subscription has headers and its URL changes, they must be
     /// given again.
     headers: Option<BTreeMap<String, String>>,
+    /// The content type of messages that have none. An empty value removes it.
+    content_type: Option<String>,
+    /// How the headers of a message are sent: `separate`, `json` or `none`.
+    message_headers: Option<String>,
     /// A paused subscription sends nothing.
     paused: Option<bool>,
 }
@@ -63,6 +67,10 @@ pub(crate) struct Push {
     rate: Option<u32>,
     /// The names of the custom headers, in lowercase. Their values are never returned.
     headers: Vec<String>,
+    /// The content type of messages that have none.
+    content_type: Option<String>,
+    /// `json` or `none`. It is absent if the headers of a message are sent separately.
+    message_headers: Option<String>,
     /// Whether the subscription is paused.
     paused: bool,
     /// The user whose permissions it runs with. It is absent if the subscription runs unrestricted.
@@ -186,6 +194,7 @@ pub(crate) async fn set_push(
     let mut new = model::NewPush::new(name);
     (new.from, new.url, new.headers) = (body.from, body.url, body.headers);
     (new.concurrency, new.rate, new.paused) = (body.concurrency, body.rate, body.paused);
+    (new.content_type, new.message_headers) = (body.content_type, body.message_headers);
     new.timeout_ms = body.timeout.map(Time::ms).or(body.timeout_ms);
     one(&caller, push::set(&new)?).await
 }

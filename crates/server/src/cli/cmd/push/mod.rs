@@ -133,6 +133,14 @@ struct Set {
     #[arg(long, conflicts_with = "headers")]
     no_headers: bool,
 
+    /// Content type of messages that have none. An empty value removes it
+    #[arg(long, value_name = "TYPE")]
+    content_type: Option<String>,
+
+    /// How to send the headers of a message. A new subscription defaults to separate
+    #[arg(long, value_name = "FORM", value_parser = ["separate", "json", "none"])]
+    message_headers: Option<String>,
+
     /// Leave the subscription paused
     #[arg(long)]
     paused: bool,
@@ -199,6 +207,7 @@ impl Set {
         let mut new = NewPush::new(self.name);
         (new.from, new.url) = (self.from.as_ref().map(Destination::target), self.url);
         (new.concurrency, new.timeout_ms, new.rate) = (self.concurrency, self.timeout, self.rate);
+        (new.content_type, new.message_headers) = (self.content_type, self.message_headers);
         new.paused = self.paused.then_some(true);
         if self.no_headers || !self.headers.is_empty() {
             new.headers = Some(read_headers(&self.headers)?);

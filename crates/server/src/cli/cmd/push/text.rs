@@ -76,6 +76,8 @@ pub(super) fn details(push: &Push) -> String {
         ("Timeout", Some(time_text(Duration::from_millis(push.timeout_ms)))),
         ("Rate", push.rate.map(|rate| format!("{rate} per second"))),
         ("Headers", Some(push.headers.join(", "))),
+        ("Content type", push.content_type.clone()),
+        ("Message headers", push.message_headers.clone()),
         ("Secret rotated", push.rotated.map(moment_text)),
         (if is_dial_back { "Attempts" } else { "Requests" }, Some(counts.join(", "))),
         ("Last failure", push.last_failure.as_ref().map(failure)),

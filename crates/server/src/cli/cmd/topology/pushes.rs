@@ -20,6 +20,9 @@ use crate::cli::session::Session;
 use crate::config::{Environment, expanded};
 use crate::quantity::{parse_ms, time_text};
 
+/// The default of `message_headers`, which the broker does not report.
+const SEPARATE: &str = "separate";
+
 /// Push subscriptions by name.
 pub(super) type Pushes = BTreeMap<String, Push>;
 
@@ -33,6 +36,8 @@ pub(super) struct Push {
     timeout_ms: u64,
     /// 0 means no limit.
     rate: u32,
+    content_type: Option<String>,
+    message_headers: Option<String>,
     is_paused: bool,
     /// By lowercase name. The values are empty if they come from the broker, and not yet expanded
     /// if they come from a file. `None` leaves the headers alone.
@@ -48,6 +53,8 @@ pub(super) struct FiledPush {
     concurrency: Option<u32>,
     timeout: Option<String>,
     rate: Option<u32>,
+    content_type: Option<String>,
+    message_headers: Option<String>,
     paused: Option<bool>,
     headers: Option<BTreeMap<String, String>>,
 }
@@ -91,6 +98,8 @@ impl FiledPush {
             concurrency: self.concurrency.unwrap_or(CONCURRENCY_DEFAULT),
             timeout_ms: timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT),
             rate: self.rate.unwrap_or(0),
+            content_type: self.content_type.filter(|it| !it.is_empty()),
+            message_headers: self.message_headers.filter(|it| it != SEPARATE),
             is_paused: self.paused.unwrap_or(false),
             headers,
         })
@@ -106,6 +115,8 @@ impl Push {
             concurrency: push.concurrency,
             timeout_ms: push.timeout_ms,
             rate: push.rate.unwrap_or(0),
+            content_type: push.content_type,
+            message_headers: push.message_headers,
             is_paused: push.paused,
             headers: Some(headers.collect()),
         };
@@ -125,6 +136,8 @@ impl Push {
             concurrency: Some(self.concurrency).filter(|count| *count != CONCURRENCY_DEFAULT),
             timeout: (self.timeout_ms != TIMEOUT_MS_DEFAULT).then_some(timeout),
             rate: Some(self.rate).filter(|rate| *rate > 0),
+            content_type: self.content_type.clone(),
+            message_headers: self.message_headers.clone(),
             paused: self.is_paused.then_some(true),
             headers: None,
         }
@@ -151,6 +164,12 @@ impl Push {
         let timeout_ms = now.map_or(TIMEOUT_MS_DEFAULT, |it| it.timeout_ms);
         new.timeout_ms = differing(self.timeout_ms, &timeout_ms);
         new.rate = differing(self.rate, &now.map_or(0, |it| it.rate));
+        let old = now.and_then(|it| it.content_type.clone());
+        new.content_type =
+            differing(self.content_type.clone(), &old).map(Option::unwrap_or_default);
+        let old = now.and_then(|it| it.message_headers.as_deref());
+        let form = differing(self.message_headers.as_deref(), &old);
+        new.message_headers = form.map(|it| it.unwrap_or(SEPARATE).to_owned());
         new.paused = differing(self.is_paused, &now.is_some_and(|it| it.is_paused));
         let names = now.map(Self::header_names).unwrap_or_default();
         let is_moved = new.url.is_some() && !names.is_empty();
@@ -205,6 +224,8 @@ impl fmt::Display for Change {
                 "headers",
                 names.map(|it| if it.is_empty() { "none".to_owned() } else { it.join(",") }),
             ),
+            ("content_type", new.content_type.clone()),
+            ("message_headers", new.message_headers.clone()),
             ("paused", new.paused.map(|is_so| if is_so { "yes" } else { "no" }.to_owned())),
         ];
         write!(f, "{} {}", if self.is_new { '+' } else { '~' }, word(&new.name))?;
