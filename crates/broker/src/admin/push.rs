@@ -280,6 +280,9 @@ impl Session {
 
     pub(super) fn push_report(&self, listed: &ListedPush) -> Option<PushReport> {
         let mut report = self.shard.pushes.report(&decode(listed)?, listed.may_read_responses);
+        if !(listed.may_configure && listed.may_read_responses) {
+            report.hide_path();
+        }
         if listed.is_queue_missing && report.queue.as_ref().is_some_and(|it| self.is_own(it)) {
             note_missing_queue(&mut report);
         }

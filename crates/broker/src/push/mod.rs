@@ -40,6 +40,8 @@ pub const TIMEOUT_MS_MIN: u64 = 100;
 pub const TIMEOUT_MS_MAX: u64 = 30 * 60 * 1000;
 /// The maximum rate limit, in requests per second.
 pub const RATE_MAX: u32 = 1_000_000;
+/// Replaces the path and the query of a URL for users who cannot change it. No valid URL has it.
+pub const HIDDEN_PATH: &str = "/<hidden>";
 /// The maximum length of a URL.
 pub const URL_BYTES_MAX: usize = 2048;
 /// The maximum number of custom headers.

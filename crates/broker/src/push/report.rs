@@ -23,7 +23,7 @@ pub struct PushReport {
     pub name: String,
     /// The name of its queue, or `None` for dial-back.
     pub queue: Option<String>,
-    /// The URL of the endpoint.
+    /// The URL of the endpoint. Its path and query are hidden unless the user may change it.
     pub url: String,
     /// The maximum number of concurrent requests.
     pub concurrency: u32,
@@ -63,6 +63,17 @@ pub struct PushReport {
     /// never serialized.
     #[serde(skip)]
     pub secret: Option<Secret>,
+}
+
+impl PushReport {
+    /// Hides the path and the query of the URL, which can contain a secret.
+    pub(crate) fn hide_path(&mut self) {
+        // The first two slashes follow the scheme.
+        let start = self.url.match_indices(['/', '?']).nth(2).map(|(at, _)| at);
+        if let Some(at) = start.filter(|at| at + 1 < self.url.len()) {
+            self.url.replace_range(at.., super::HIDDEN_PATH);
+        }
+    }
 }
 
 impl Registry {

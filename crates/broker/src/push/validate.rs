@@ -1,7 +1,7 @@
 //! Validates URLs and custom headers. Both can contain credentials, so no error quotes a URL or the
 //! value of a header.
 
-use super::{HEADERS_BYTES_MAX, HEADERS_MAX, MessageHeaders, URL_BYTES_MAX};
+use super::{HEADERS_BYTES_MAX, HEADERS_MAX, HIDDEN_PATH, MessageHeaders, URL_BYTES_MAX};
 use std::net::Ipv6Addr;
 
 /// The headers that the broker sets, and those that affect the framing of a request.
@@ -32,6 +32,9 @@ pub(super) fn url(url: &str) -> Result<bool, String> {
     let Some((scheme @ ("http" | "https" | "tcp"), rest)) = url.split_once("://") else {
         return Err("the URL must start with https://, http:// or tcp://".to_owned());
     };
+    if url.ends_with(HIDDEN_PATH) {
+        return Err("the path of the URL is hidden. Specify the complete URL".to_owned());
+    }
     if !rest.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"#<>\\`".contains(&byte)) {
         return Err("the URL contains a space, a character outside ASCII, or one of \" # < > \\ \
                     and `. Percent-encode it"

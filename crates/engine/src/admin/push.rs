@@ -27,6 +27,9 @@ pub struct ListedPush {
     pub push: Push,
     /// Whether the session may see the endpoint's responses, which can quote messages.
     pub may_read_responses: bool,
+    /// Whether the session has the configure permission on it.
+    #[serde(default)]
+    pub may_configure: bool,
     /// Whether it refers to a queue that does not exist.
     pub is_queue_missing: bool,
 }
@@ -176,6 +179,7 @@ impl Engine {
             name: name.clone(),
             push: push.clone(),
             may_read_responses: push.queue.as_ref().is_none_or(|it| may(Operation::Consume, it)),
+            may_configure: may(Operation::Configure, name),
             is_queue_missing: push.queue.as_ref().is_some_and(is_missing),
         })
     }

@@ -19,7 +19,7 @@ use tokio::time::{timeout, timeout_at};
 const BODY_TIME_MAX: Duration = Duration::from_secs(1);
 /// The capacity for the three `webhook-` headers.
 const SIGNATURE_BYTES: usize = 256;
-/// Masking a shorter header value would garble the text of a response.
+/// Masking a shorter secret would garble the text of a response.
 const SECRET_BYTES_MIN: usize = 6;
 const REDIRECT: &str = "redirects are not followed, so use the final URL";
 
@@ -141,8 +141,10 @@ impl Endpoint {
         if !text.is_empty() {
             // Error pages may repeat the request. The last word of `Bearer TOKEN` is the secret.
             let secrets = self.push.headers.iter().filter_map(|it| it.1.split(' ').next_back());
+            let secrets = secrets.chain(self.target.secrets());
             for secret in secrets.filter(|secret| secret.len() >= SECRET_BYTES_MIN) {
-                text = text.replace(secret, "(hidden)");
+                let decoded = percent_encoding::percent_decode_str(secret).decode_utf8_lossy();
+                text = text.replace(secret, "(hidden)").replace(&*decoded, "(hidden)");
             }
         }
         (Reply { outcome, status: Some(head.status), text }, is_done && head.keeps_alive)

@@ -70,6 +70,15 @@ impl Target {
         }
     }
 
+    /// Returns the parts of the URL that may be secret. A short lowercase segment of the path is
+    /// an ordinary word.
+    pub(super) fn secrets(&self) -> impl Iterator<Item = &str> {
+        let (path, query) = self.path.split_once('?').unwrap_or((&self.path, ""));
+        let is_token = |it: &&str| it.len() >= 16 || !it.bytes().all(|it| it.is_ascii_lowercase());
+        let values = query.split('&').map(|pair| pair.split_once('=').map_or(pair, |it| it.1));
+        [&self.path[..], path].into_iter().chain(path.split('/').filter(is_token)).chain(values)
+    }
+
     /// Returns the host, if it is an address.
     pub(super) fn address(&self) -> Option<IpAddr> {
         match self.host {

@@ -70,7 +70,7 @@ pub struct Push {
     /// The queue that it consumes, as `queue:NAME`. It is absent for dial-back.
     #[serde(default, skip_serializing_if = "is_default")]
     pub from: Option<String>,
-    /// The URL of the endpoint.
+    /// The URL of the endpoint. Its path and query are hidden unless the user may change it.
     pub url: String,
     /// The maximum number of concurrent requests.
     pub concurrency: u32,

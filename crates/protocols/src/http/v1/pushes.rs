@@ -57,7 +57,7 @@ pub(crate) struct Push {
     name: String,
     /// The queue that it consumes, as `queue:NAME`. It is absent for dial-back.
     from: Option<String>,
-    /// The URL of the endpoint.
+    /// The URL of the endpoint. Its path and query are hidden unless the user may change it.
     url: String,
     /// The maximum number of concurrent requests.
     concurrency: u32,

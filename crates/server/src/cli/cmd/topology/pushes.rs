@@ -9,7 +9,7 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use courant::push::{CONCURRENCY_DEFAULT, TIMEOUT_MS_DEFAULT};
+use courant::push::{CONCURRENCY_DEFAULT, HIDDEN_PATH, TIMEOUT_MS_DEFAULT};
 use courant_wire::admin::{self as model, NewPush};
 use serde::{Deserialize, Serialize};
 
@@ -159,6 +159,16 @@ impl Push {
         let mut new = NewPush::new(name);
         new.from = differing(self.from.clone(), &now.and_then(|it| it.from.clone())).flatten();
         new.url = now.is_none_or(|it| it.url != self.url).then(|| self.url.clone());
+        let origin = now.and_then(|it| it.url.strip_suffix(HIDDEN_PATH));
+        if origin
+            .and_then(|it| self.url.strip_prefix(it))
+            .is_some_and(|it| it.starts_with(['/', '?']))
+        {
+            warn(&format!(
+                "the URL of push subscription \"{name}\" is hidden, and is not compared"
+            ));
+            new.url = None;
+        }
         let concurrency = now.map_or(CONCURRENCY_DEFAULT, |it| it.concurrency);
         new.concurrency = differing(self.concurrency, &concurrency);
         let timeout_ms = now.map_or(TIMEOUT_MS_DEFAULT, |it| it.timeout_ms);
