@@ -35,6 +35,8 @@ pub struct Launch {
     http: &'static str,
     amqp: &'static str,
     mqtt: &'static str,
+    /// The shell commands that limit the process.
+    ulimit: Option<String>,
 }
 
 impl Launch {
@@ -65,6 +67,7 @@ impl Launch {
             http: "off",
             amqp: "off",
             mqtt: "off",
+            ulimit: None,
         }
     }
 
@@ -116,10 +119,21 @@ impl Launch {
         self.with("COURANT_STORAGE_SEGMENT_BYTES", &bytes)
     }
 
+    /// Sets hard limits on the memory and the file descriptors of the process.
+    #[must_use]
+    pub fn capped(mut self, memory_bytes: u64, descriptors: u64) -> Self {
+        self.ulimit = Some(format!("ulimit -d {} && ulimit -n {descriptors}", memory_bytes >> 10));
+        self
+    }
+
     /// Starts it and does not wait.
     pub fn spawn(&self) -> Result<Server> {
         let path = &self.binary;
         let mut command = Command::new(path);
+        if let Some(ulimit) = &self.ulimit {
+            command = Command::new("sh");
+            command.args(["-c", &format!(r#"{ulimit} && exec "$0" "$@""#)]).arg(path);
+        }
         command.arg("serve").arg("--data").arg(&self.data).args(["--native", &self.native]);
         command.args(["--http", self.http, "--amqp", self.amqp, "--mqtt", self.mqtt]);
         command.args(&self.arguments);

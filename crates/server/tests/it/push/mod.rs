@@ -1,9 +1,12 @@
 //! The sending side of push subscriptions. Every target, allowed or not, is a loopback listener
 //! of the test itself.
 
+mod bad_messages;
+mod budgets;
 mod changes;
 mod dial_back;
 mod faults;
+mod requests;
 mod responses;
 
 use courant_e2e::broker::site::{ADMIN, Site};

@@ -1,0 +1,104 @@
+//! No load of push subscriptions exhausts the memory or the descriptors of a broker.
+
+use super::{ALLOW, accepting, create, definition, publish, wait_count};
+use courant_e2e::broker::site::{ADMIN, Site};
+use courant_e2e::broker::until;
+use courant_e2e::random::soak_seed;
+use courant_e2e::scenario::webhook::endpoint::{Endpoint, Response};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use serde_json::{Value, json};
+
+/// Returns the divisor of all sizes.
+fn scale() -> u64 {
+    if soak_seed().is_some() { 1 } else { 4 }
+}
+
+/// Starts a broker with 1 GiB and, at full size, 1,024 descriptors.
+fn start(settings: &str) -> Site {
+    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }).unwrap();
+    let site = Site::launched(&format!("{ALLOW}\n{settings}"), |launch| {
+        launch.segments(1 << 20).capped(1 << 30, 1024 / scale())
+    });
+    site.declare("DECLARE queue:good\nDECLARE queue:filler");
+    site
+}
+
+/// Sends requests in the namespace `tenant`.
+fn as_tenant(site: &Site, requests: impl IntoIterator<Item = (String, String)>) {
+    let mut http = site.http(ADMIN);
+    http.call("PUT /v1/namespaces/tenant", "{}").unwrap();
+    for (request, body) in requests {
+        let response = http.call(&format!("{request}?namespace=tenant"), body).unwrap();
+        assert!(response.status < 300, "{request}: {response:?}");
+    }
+}
+
+/// Gives the tenant webhooks that each have their own queue with some messages.
+fn load(site: &Site, url: &str, webhooks: u64, messages: usize) {
+    let requests = (0..webhooks).flat_map(|number| {
+        let name = format!("w{number}");
+        let batch: Value = vec![json!({"to": format!("queue:{name}")}); messages].into();
+        let fields = json!({"concurrency": messages, "timeout": "10m"});
+        [
+            (format!("PUT /v1/queues/{name}"), "{}".to_owned()),
+            ("POST /v1/publish".to_owned(), json!({"messages": batch}).to_string()),
+            (format!("PUT /v1/pushes/{name}"), definition(&name, url, fields)),
+        ]
+    });
+    as_tenant(site, requests);
+}
+
+/// Checks that new connections, new segments and another webhook work.
+fn assert_others_are_served(site: &Site) {
+    assert_eq!(site.http(ADMIN).call("GET /livez", "").unwrap().status, 200);
+    let (good, mut client) = (accepting(), site.text(ADMIN));
+    for _ in 0..4 {
+        client.publish("queue:filler", &vec![b'x'; 500_000]).unwrap();
+    }
+    create(site, "good", &good, json!({}));
+    publish(site, "good", 20);
+    wait_count(site, "good", "delivered", 20);
+    site.http(ADMIN).call("DELETE /v1/pushes/good", "").unwrap().is_empty(204);
+    assert!(!site.server().stderr().contains("Too many open files"));
+}
+
+#[test]
+fn a_slow_endpoint_leaves_descriptors_for_others() {
+    for (webhooks, concurrency) in [(4, 1000), (20, 64)] {
+        let (silent, site) = (Endpoint::start(|_| Response::Silence), start(""));
+        load(&site, &silent.url(), webhooks / scale(), concurrency);
+        silent.wait_for(16);
+        assert_others_are_served(&site);
+    }
+}
+
+#[test]
+fn dial_back_leaves_descriptors_for_others() {
+    let (silent, site) = (accepting(), start(""));
+    let push = json!({"url": format!("tcp://{}", silent.address())}).to_string();
+    as_tenant(&site, (0..600 / scale()).map(|it| (format!("PUT /v1/pushes/d{it}"), push.clone())));
+    until("the broker has dialed", || silent.connections() >= 16);
+    assert_others_are_served(&site);
+}
+
+#[test]
+fn more_webhooks_than_sockets_take_turns() {
+    let (endpoint, site) = (accepting(), start(""));
+    load(&site, &endpoint.url(), 400 / scale(), 4);
+    until("all messages arrive", || endpoint.count() as u64 == 1600 / scale());
+    assert_others_are_served(&site);
+}
+
+#[test]
+fn all_listeners_together_leave_descriptors_for_storage_and_health_checks() {
+    let site = start("");
+    let (addresses, mut client) = (site.addresses(), site.text(ADMIN));
+    let native: Vec<_> = (0..1024).map_while(|_| addresses.text(ADMIN).ok()).collect();
+    let amqp: Vec<_> = (0..1024).map_while(|_| addresses.amqp(ADMIN).ok()).collect();
+    assert!(native.len() > 80 && amqp.len() <= 8, "{} and {}", native.len(), amqp.len());
+    assert_eq!(site.http(ADMIN).call("GET /livez", "").unwrap().status, 200);
+    for _ in 0..8 {
+        client.publish("queue:filler", &vec![b'x'; 500_000]).unwrap();
+    }
+}
