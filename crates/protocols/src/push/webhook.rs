@@ -332,7 +332,9 @@ impl Webhook {
         let selector = Selector::One(attempt.handle);
         match reply.outcome {
             Outcome::Delivered => self.acks.push((selector, Verdict::Ack)),
-            Outcome::Rejected => self.returns.push((selector, Verdict::Reject, reply.reason())),
+            Outcome::Rejected => {
+                self.returns.push((selector, Verdict::DEAD_LETTER, reply.reason()))
+            }
             Outcome::Failed => {
                 let delay_ms = millis(retry_delay(attempt.number.into())).max(delay_ms_min);
                 let mut nack = [(selector, Verdict::NackFor(delay_ms))];
