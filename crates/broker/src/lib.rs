@@ -94,6 +94,7 @@ pub use message::amqp_extension::AmqpExtension;
 pub use message::confirm::{Confirm, ConfirmLevel};
 pub use message::dead_letter::DEAD_LETTER_HEADERS;
 pub use message::destination::Destination;
+pub use message::envelope::FirstId;
 pub use options::Options;
 pub use options::quota::Limits;
 pub use schedule::calendar::Calendar;

@@ -293,7 +293,8 @@ impl Shard {
         };
         let properties = Properties { headers, ..letter.properties };
         let Envelope { publisher, is_transient, payload, .. } = letter.envelope;
+        let first = Some(letter.envelope.first_id(self.number, leaving.seq));
         let properties = &properties;
-        send(&Moved { to, name, publisher, is_transient, properties, payload })
+        send(&Moved { to, name, publisher, first, is_transient, properties, payload })
     }
 }

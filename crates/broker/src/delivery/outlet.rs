@@ -2,10 +2,10 @@
 
 use crate::delivery::client_info::Client;
 use crate::error::Refused;
-use crate::message::envelope;
+use crate::message::envelope::{self, FirstId};
 use crate::stats::alarm::Alarm;
 use courant_engine::{Cause, Delivery, Header, Lease, MessageId, Properties, Refusal};
-use courant_storage::{Ticket, crc32c_seeded};
+use courant_storage::Ticket;
 use std::future::Future;
 use std::pin::Pin;
 
@@ -59,8 +59,12 @@ impl<'a> Message<'a> {
 
     /// Appends the stored form of the message.
     pub(crate) fn put_body(&self, out: &mut Vec<u8>) {
+        self.envelope().put(out);
+    }
+
+    fn envelope(&self) -> envelope::Envelope<'a> {
         let Self { exchange, key, publisher, properties, payload, is_transient, .. } = *self;
-        envelope::Envelope { exchange, key, publisher, properties, payload, is_transient }.put(out);
+        envelope::Envelope { exchange, key, publisher, properties, payload, is_transient }
     }
 
     /// Returns the publisher's user name and client ID. Either may be empty.
@@ -72,8 +76,13 @@ impl<'a> Message<'a> {
     /// same for every delivery, and tells apart messages that got the same ID before and after a
     /// disk snapshot was restored.
     pub fn checksum(&self) -> u32 {
-        let parts = [self.exchange, self.key, self.publisher, self.properties, self.payload];
-        parts.into_iter().filter(|part| !part.is_empty()).fold(0, crc32c_seeded)
+        self.envelope().checksum()
+    }
+
+    /// Returns the ID under which the message was published. It differs from [`Self::id`] after the
+    /// message has been dead-lettered, moved or redriven.
+    pub fn first_id(&self) -> FirstId {
+        self.envelope().first_id(self.id.shard, self.id.seq)
     }
 
     /// Returns true if the message has any properties.

@@ -2,7 +2,7 @@
 
 use crate::log::codec::Form;
 use crate::message::admission::{conditions_of, size_of_message};
-use crate::message::envelope;
+use crate::message::envelope::{self, FirstId};
 use crate::shard::Shard;
 use crate::shard::state::State;
 use courant_engine::{
@@ -18,6 +18,7 @@ pub(crate) struct Moved<'a> {
     pub(crate) name: (&'a [u8], &'a [u8]),
     /// The original publisher.
     pub(crate) publisher: &'a [u8],
+    pub(crate) first: Option<FirstId>,
     pub(crate) is_transient: bool,
     pub(crate) properties: &'a Properties<'a>,
     pub(crate) payload: &'a [u8],
@@ -52,7 +53,13 @@ impl Moved<'_> {
     /// Returns the envelope, the total size, and the size of the payload.
     fn encode(&self) -> Result<(Vec<u8>, (u32, u32)), Refusal> {
         let mut envelope = Vec::new();
-        envelope::encode(&mut envelope, self.name, self.publisher, self.properties);
+        envelope::encode_moved(
+            &mut envelope,
+            self.name,
+            self.publisher,
+            self.first,
+            self.properties,
+        );
         let size = size_of_message(envelope.len(), self.payload.len())?;
         Ok((envelope, (size, u32::try_from(self.payload.len()).unwrap_or(size))))
     }

@@ -183,10 +183,10 @@ impl Shard {
                 AmqpExtension::delay_ms(header.value).map_or(header.value, |ms| Value::Int(-ms));
         }
         let Envelope { exchange, key, publisher, is_transient, payload, .. } = envelope;
+        let (name, first) = ((exchange, key), Some(envelope.first_id(self.number, leaving.seq)));
         let to = Publish::Exchange(std::str::from_utf8(exchange).unwrap_or_default(), key);
         let properties = &Properties { headers: &headers, ..stored };
-        let moved =
-            Moved { to, name: (exchange, key), publisher, is_transient, properties, payload };
+        let moved = Moved { to, name, publisher, first, is_transient, properties, payload };
         check_order(&moved)?;
         let more_keys = &AmqpExtension::of(&stored).more_keys();
         self.forward(
@@ -258,8 +258,9 @@ impl Shard {
             is_routed: false,
         };
         let Envelope { publisher, is_transient, payload, .. } = letter.envelope;
+        let first = Some(letter.envelope.first_id(self.number, leaving.seq));
         let (name, properties) = (name_of(to), &properties);
-        Ok(send(&Moved { to, name, publisher, is_transient, properties, payload }, how))
+        Ok(send(&Moved { to, name, publisher, first, is_transient, properties, payload }, how))
     }
 
     fn move_dead_letter(

@@ -98,12 +98,21 @@ impl Parcel {
         key: &[u8],
     ) -> Self {
         let (name, publisher) = ((&b""[..], &b""[..]), &b""[..]);
-        Self::of(&Moved { to, name, publisher, is_transient, properties, payload }, key)
+        Self::of(
+            &Moved { to, name, publisher, first: None, is_transient, properties, payload },
+            key,
+        )
     }
 
     fn of(moved: &Moved<'_>, key: &[u8]) -> Self {
         let mut head = Vec::new();
-        envelope::encode(&mut head, moved.name, moved.publisher, moved.properties);
+        envelope::encode_moved(
+            &mut head,
+            moved.name,
+            moved.publisher,
+            moved.first,
+            moved.properties,
+        );
         let mut body = Vec::with_capacity(head.len() + moved.payload.len());
         envelope::put_envelope(&mut body, &head, moved.is_transient);
         body.extend_from_slice(moved.payload);
@@ -172,6 +181,7 @@ impl Forwarded {
     ) -> Result<T, Refusal> {
         let Envelope { exchange, key, publisher, properties, payload, is_transient } =
             envelope::decode(&self.parcel.body).ok_or(Refusal::BodyUnreadable)?;
+        let first = envelope::stored_first_id(properties);
         let (mut own, mut seen) = (Vec::new(), Vec::new());
         let properties = &envelope::decode_properties(properties, &mut own);
         let headers = self.headers.as_ref().and_then(|bytes| envelope::decode(bytes));
@@ -182,7 +192,7 @@ impl Forwarded {
         let more_keys = &self.more_keys();
         let how = Forwarding { barred: &barred, more_keys, headers, skips_full, is_routed };
         let (to, name) = (self.parcel.to.publish(), (exchange, key));
-        put(&Moved { to, name, publisher, is_transient, properties, payload }, how)
+        put(&Moved { to, name, publisher, first, is_transient, properties, payload }, how)
     }
 }
 

@@ -15,8 +15,12 @@
 //!
 //! A key of more than 255 bytes is truncated at a character boundary, and the next property holds
 //! the full key.
+//!
+//! A moved message has its [`FirstId`] next. [`Properties`] has no field for it, so a publisher
+//! cannot set it.
 
-use courant_engine::{Header, Properties, Value};
+use courant_engine::{Header, MessageId, Properties, Value};
+use courant_storage::crc32c_seeded;
 
 const HAS_PROPERTIES: u8 = 1;
 /// The publisher marked the message as not durable.
@@ -46,6 +50,17 @@ mod tag {
     pub(super) const EXTENSION: u8 = 15;
     pub(super) const PUBLISHER: u8 = 16;
     pub(super) const LONG_KEY: u8 = 17;
+    pub(super) const FIRST_ID: u8 = 18;
+}
+
+/// The identity of a message as it was published, which dead-lettering, moves and redrives keep.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct FirstId {
+    /// The ID that was confirmed to the publisher.
+    pub id: MessageId,
+    /// The [checksum](crate::Message::checksum) that the message had under that ID.
+    pub checksum: u32,
 }
 
 /// An envelope, borrowed from a body.
@@ -97,7 +112,48 @@ pub(crate) fn encode(
     encode_with(out, name, publisher, (properties.is_empty(), write));
 }
 
+/// Like [`encode`], for a message that the broker moves.
+pub(crate) fn encode_moved(
+    out: &mut Vec<u8>,
+    name: (&[u8], &[u8]),
+    publisher: &[u8],
+    first: Option<FirstId>,
+    properties: &Properties<'_>,
+) {
+    let write = |out: &mut Vec<u8>| {
+        if let Some(FirstId { id: MessageId { shard, seq }, checksum }) = first {
+            put(
+                out,
+                tag::FIRST_ID,
+                &[&shard.to_le_bytes(), &seq.to_le_bytes(), &checksum.to_le_bytes()],
+            );
+        }
+        encode_properties(out, properties);
+    };
+    encode_with(out, name, publisher, (first.is_none() && properties.is_empty(), write));
+}
+
+/// Returns the first ID among the encoded properties of a message that has been moved.
+pub(crate) fn stored_first_id(properties: &[u8]) -> Option<FirstId> {
+    let (tag::FIRST_ID, value, _) = property(properties)? else { return None };
+    let (shard, rest) = value.split_first_chunk()?;
+    let (seq, rest) = rest.split_first_chunk()?;
+    let id = MessageId { shard: u16::from_le_bytes(*shard), seq: u64::from_le_bytes(*seq) };
+    Some(FirstId { id, checksum: u32::from_le_bytes(*rest.first_chunk()?) })
+}
+
 impl Envelope<'_> {
+    pub(crate) fn checksum(&self) -> u32 {
+        let parts = [self.exchange, self.key, self.publisher, self.properties, self.payload];
+        parts.into_iter().filter(|part| !part.is_empty()).fold(0, crc32c_seeded)
+    }
+
+    /// Returns the first ID of the message that currently has this shard and number.
+    pub(crate) fn first_id(&self, shard: u16, seq: u64) -> FirstId {
+        let own = || FirstId { id: MessageId { shard, seq }, checksum: self.checksum() };
+        stored_first_id(self.properties).unwrap_or_else(own)
+    }
+
     /// Appends the body that this was decoded from.
     pub(crate) fn put(&self, out: &mut Vec<u8>) {
         let (start, name) = (out.len(), (self.exchange, self.key));

@@ -59,7 +59,7 @@ impl Endpoint {
         Self { id_prefix: format!("test_{}_", self.push.id), ..self }
     }
 
-    /// Sends a request over `pooled` or a new connection. `number` completes its ID.
+    /// Sends a request over `pooled` or a new connection.
     ///
     /// `content` is dropped as soon as it has been written, so that a slow endpoint holds no
     /// memory. The connection is returned if it can carry another request.
@@ -67,7 +67,6 @@ impl Endpoint {
         &self,
         pooled: Option<Connection>,
         content: impl Borrow<Content>,
-        number: u64,
         now_ms: u64,
     ) -> (Reply, Option<Connection>) {
         let is_reused = pooled.is_some();
@@ -78,7 +77,7 @@ impl Endpoint {
                 Err(error) => return (error.into(), None),
             },
         };
-        let head = self.signed_head(content.borrow(), number, now_ms).await;
+        let head = self.signed_head(content.borrow(), now_ms).await;
         let deadline = clock::ahead(self.push.timeout);
         let exchange = async {
             let is_sent = connection.send(&head, &content.borrow().bytes).await;
@@ -113,11 +112,12 @@ impl Endpoint {
         Ok(Connection::new(Box::new(stream)))
     }
 
-    async fn signed_head(&self, content: &Content, number: u64, now_ms: u64) -> Vec<u8> {
+    async fn signed_head(&self, content: &Content, now_ms: u64) -> Vec<u8> {
         let mut head = Vec::with_capacity(self.head.len() + SIGNATURE_BYTES);
         head.extend_from_slice(&self.head);
         let keys = &self.keys[..self.push.secrets(now_ms).count().min(self.keys.len())];
-        let id = WebhookId { prefix: &self.id_prefix, number, checksum: content.checksum };
+        let Content { number, checksum, .. } = *content;
+        let id = WebhookId { prefix: &self.id_prefix, number, checksum };
         signature::write_headers(&mut head, keys, id, now_ms / 1000, content.body()).await;
         head
     }

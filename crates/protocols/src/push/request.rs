@@ -27,7 +27,8 @@ const CODINGS: &str =
 pub(super) struct Content {
     pub(super) bytes: Vec<u8>,
     body_at: usize,
-    /// The checksum of the message, which is part of its `webhook-id`.
+    /// The number and the checksum that complete the `webhook-id`.
+    pub(super) number: u64,
     pub(super) checksum: u32,
 }
 
@@ -48,14 +49,24 @@ impl Content {
             }
         }
         let (message, mut room) = (*message, Vec::new());
-        write_properties(&mut out, &message.properties(&mut room), push);
-        Self { checksum: message.checksum(), ..Self::with_body(out, message.payload) }
+        let properties = message.properties(&mut room);
+        write_properties(&mut out, &properties, push);
+        // Several queues can dead-letter the same message, and those are different events.
+        let queue = Value::Text(push.queue.as_deref().unwrap_or_default());
+        let is_foreign = |it: &Header<'_>| it.name == "dead-letter-queue" && it.value != queue;
+        let (number, checksum) = if properties.headers.iter().any(is_foreign) {
+            (message.id.seq, message.checksum())
+        } else {
+            let first = message.first_id();
+            (first.id.seq, first.checksum)
+        };
+        Self { number, checksum, ..Self::with_body(out, message.payload) }
     }
 
     /// Returns the content of a test request.
-    pub(super) fn test() -> Self {
+    pub(super) fn test(number: u64) -> Self {
         let headers = b"courant-test: yes\r\ncontent-type: application/json\r\n";
-        Self::with_body(headers.to_vec(), br#"{"type":"courant.test"}"#)
+        Self { number, ..Self::with_body(headers.to_vec(), br#"{"type":"courant.test"}"#) }
     }
 
     fn with_body(mut bytes: Vec<u8>, body: &[u8]) -> Self {
@@ -63,7 +74,7 @@ impl Content {
         let body_at = bytes.len();
         bytes.reserve_exact(body.len());
         bytes.extend_from_slice(body);
-        Self { bytes, body_at, checksum: 0 }
+        Self { bytes, body_at, number: 0, checksum: 0 }
     }
 
     pub(super) fn body(&self) -> &[u8] {

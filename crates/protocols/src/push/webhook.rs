@@ -261,8 +261,7 @@ impl Webhook {
         self.pace.started(started);
         self.retrying += u32::from(is_suspect);
         self.running.push(Box::pin(async move {
-            let posted = endpoint.post(pooled, delivery, attempt.handle.seq, now_ms);
-            let (reply, connection) = posted.await;
+            let (reply, connection) = endpoint.post(pooled, delivery, now_ms).await;
             let connection = connection.map(|it| (it, counted));
             Finished { attempt, is_suspect, started, endpoint, reply, connection }
         }));
