@@ -258,7 +258,11 @@ impl Shard {
             is_routed: false,
         };
         let Envelope { publisher, is_transient, payload, .. } = letter.envelope;
-        let first = Some(letter.envelope.first_id(self.number, leaving.seq));
+        let mut first = letter.envelope.first_id(self.number, leaving.seq);
+        if letter.past().is_some_and(|(queue, ..)| queue != death.queue.as_str()) {
+            first.checksum = letter.envelope.checksum();
+        }
+        let first = Some(first);
         let (name, properties) = (name_of(to), &properties);
         Ok(send(&Moved { to, name, publisher, first, is_transient, properties, payload }, how))
     }

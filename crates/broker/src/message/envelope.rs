@@ -59,7 +59,8 @@ mod tag {
 pub struct FirstId {
     /// The ID that was confirmed to the publisher.
     pub id: MessageId,
-    /// The [checksum](crate::Message::checksum) that the message had under that ID.
+    /// The [checksum](crate::Message::checksum) that the message had under that ID. Copies of a
+    /// dead letter that are dead-lettered again keep their own checksums, so they stay distinct.
     pub checksum: u32,
 }
 

@@ -10,8 +10,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The descriptors that busy listeners leave for outgoing sockets and for quiet listeners.
 const RESERVE_MAX: isize = 64;
-/// A listener with fewer connections may use the reserve, for example for a health check.
-const QUIET_CONNECTIONS: isize = 8;
 /// This is far above any limit of an operating system, and can be multiplied safely.
 const UNLIMITED: isize = isize::MAX / 4;
 
@@ -41,10 +39,11 @@ impl Budget {
         let (own, reserve) = (holder.held(), RESERVE_MAX.min(self.max / 4));
         let free = self.max - self.all;
         let Some(namespace) = &holder.namespace else {
-            return if own < QUIET_CONNECTIONS { free } else { free - reserve };
+            // A quiet listener may use part of the reserve, for example for health checks.
+            return free - own.min(reserve);
         };
         let of_namespace = self.namespaces.get(namespace).copied().unwrap_or(0);
-        let free = (free - reserve / 2).min(self.max / 2 - self.outgoing);
+        let free = (free - reserve / 4).min(self.max / 2 - self.outgoing);
         // A quarter of the outgoing sockets is kept for the first one of each subscription.
         let kept = (free + self.outgoing) / 4;
         // A new socket changes three terms of this difference.
@@ -136,7 +135,7 @@ mod tests {
         assert_eq!(budget.outgoing, 324);
         assert_eq!(fill(&mut budget, &Holder::default()), 800 - 324);
         assert_eq!(fill(&mut budget, &Holder::outgoing("b")), 1);
-        assert_eq!(fill(&mut budget, &Holder::default()), QUIET_CONNECTIONS);
+        assert_eq!(fill(&mut budget, &Holder::default()), 32);
     }
 
     #[test]

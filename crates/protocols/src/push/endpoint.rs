@@ -9,6 +9,7 @@ use super::signature::{self, Key, WebhookId};
 use super::target::{Scheme, Target};
 use crate::clock;
 use courant::push::PushDefinition;
+use rustls::AlertDescription as Alert;
 use std::borrow::Borrow;
 use std::io::{self, Write as _};
 use std::sync::Arc;
@@ -21,6 +22,13 @@ const BODY_TIME_MAX: Duration = Duration::from_secs(1);
 const SIGNATURE_BYTES: usize = 256;
 /// Masking a shorter secret would garble the text of a response.
 const SECRET_BYTES_MIN: usize = 6;
+/// The alerts that cannot have been caused by a message.
+const HANDSHAKE_ALERTS: [Alert; 4] = [
+    Alert::CertificateRequired,
+    Alert::BadCertificate,
+    Alert::HandshakeFailure,
+    Alert::AccessDenied,
+];
 const REDIRECT: &str = "redirects are not followed, so use the final URL";
 
 pub(super) struct Endpoint {
@@ -86,7 +94,9 @@ impl Endpoint {
         };
         let response = timeout_at(deadline, exchange).await;
         // In TLS 1.3, the endpoint rejects a handshake only after the client has completed it.
-        if let (Ok(Err(_)), Some(alert), false) = (&response, connection.alert, is_reused) {
+        if let (Ok(Err(_)), Some(alert), false) = (&response, connection.alert, is_reused)
+            && HANDSHAKE_ALERTS.contains(&alert)
+        {
             let error = io::Error::other(rustls::Error::AlertReceived(alert));
             return (DialError::Unreachable(handshake_failure(&self.target, &error)).into(), None);
         }

@@ -54,13 +54,9 @@ impl Content {
         // Several queues can dead-letter the same message, and those are different events.
         let queue = Value::Text(push.queue.as_deref().unwrap_or_default());
         let is_foreign = |it: &Header<'_>| it.name == "dead-letter-queue" && it.value != queue;
-        let (number, checksum) = if properties.headers.iter().any(is_foreign) {
-            (message.id.seq, message.checksum())
-        } else {
-            let first = message.first_id();
-            (first.id.seq, first.checksum)
-        };
-        Self { number, checksum, ..Self::with_body(out, message.payload) }
+        let (first, is_event) = (message.first_id(), properties.headers.iter().any(is_foreign));
+        let checksum = if is_event { message.checksum() } else { first.checksum };
+        Self { number: first.id.seq, checksum, ..Self::with_body(out, message.payload) }
     }
 
     /// Returns the content of a test request.

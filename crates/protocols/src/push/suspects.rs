@@ -24,6 +24,8 @@ const HEAD_START: Duration = Duration::from_secs(1);
 const EVIDENCE: u32 = 3;
 /// The number of 410 responses in a row after which no further message is tried.
 const GONE_MAX: u32 = 32;
+/// The longest wait for evidence. None can come if the other messages have the same ordering key.
+const PATIENCE: Duration = Duration::from_mins(5);
 const STRUCK_MAX: usize = 4096;
 
 #[derive(Default)]
@@ -88,11 +90,17 @@ impl Suspects {
             self.gone += u32::from(*outcome == Outcome::Gone);
         }
         (*strikes).min(self.streak) >= EVIDENCE && self.success_at >= Some(*first_at)
+            || *outcome == Outcome::Throttled(None) && now - *first_at >= PATIENCE
     }
 
     /// Returns true if a 410 response applies to the endpoint, since no other message succeeds.
-    pub(super) fn is_gone(&self, attempt: Attempt, has_requests: bool) -> bool {
-        let works = || self.struck.values().any(|(_, at)| self.success_at >= Some(*at));
+    pub(super) fn is_gone(&self, attempt: Attempt, has_requests: bool, now: Instant) -> bool {
+        let counts = |seq: u64, at: Instant| seq == attempt.handle.seq || now - at < PATIENCE;
+        let works = || {
+            self.struck
+                .iter()
+                .any(|(seq, (_, at))| counts(*seq, *at) && self.success_at >= Some(*at))
+        };
         self.gone >= GONE_MAX || self.strikes(attempt) >= EVIDENCE && !has_requests && !works()
     }
 
@@ -137,5 +145,33 @@ impl Suspects {
             self.streak = 0;
         }
         self.streak == 0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use courant::{Handle, Lease};
+
+    fn message(seq: u64) -> Attempt {
+        Attempt { handle: Handle { seq, lease: Lease::NONE }, number: 1 }
+    }
+
+    #[test]
+    fn a_message_is_not_throttled_forever_without_retry_after() {
+        let (mut suspects, now) = (Suspects::default(), crate::clock::now());
+        let mut blames = |wait, at| suspects.blames(message(1), &Outcome::Throttled(wait), at);
+        assert!((0..9).all(|_| !blames(None, now)));
+        assert!(!blames(Some(HEAD_START), now + PATIENCE) && blames(None, now + PATIENCE));
+    }
+
+    #[test]
+    fn an_earlier_bad_message_does_not_keep_a_retired_endpoint_active() {
+        let (mut suspects, now) = (Suspects::default(), crate::clock::now());
+        suspects.blames(message(1), &Outcome::Gone, now);
+        suspects.succeeded(message(2), now);
+        assert!((0..3).all(|_| !suspects.blames(message(3), &Outcome::Gone, now + HEAD_START)));
+        let is_gone = |time| suspects.is_gone(message(3), false, now + time);
+        assert!(!is_gone(HEAD_START) && is_gone(PATIENCE));
     }
 }

@@ -159,9 +159,9 @@ impl Webhook {
             self.advance(task, now);
             match (was_starved, self.pool.is_starved) {
                 (false, true) => {
-                    task.reporter.problem(Problem(PushState::Starting, NO_SOCKET.to_owned()))
+                    task.reporter.problem(Problem(PushState::Starting, NO_SOCKET.to_owned()));
                 }
-                (true, false) => task.reporter.active(),
+                (true, false) if !self.pace.is_blocked(now) => task.reporter.active(),
                 _ => {}
             }
             let is_busy = !self.running.is_empty()
@@ -313,7 +313,7 @@ impl Webhook {
                 task.reporter.problem(Problem(PushState::Throttled, text));
             }
             Outcome::Gone => {
-                self.is_gone |= self.suspects.is_gone(attempt, !self.running.is_empty())
+                self.is_gone |= self.suspects.is_gone(attempt, !self.running.is_empty(), now);
             }
             Outcome::NotConnected(error) => {
                 task.reporter.problem(error.clone().into());
@@ -344,10 +344,10 @@ impl Webhook {
                 self.returns.push((selector, nack[0].1, reply.reason()));
             }
             Outcome::Gone if !self.is_gone => {
-                self.snooze(attempt, retry_delay(self.suspects.strikes(attempt)))
+                self.snooze(attempt, retry_delay(self.suspects.strikes(attempt)));
             }
             Outcome::Throttled(_) | Outcome::Gone | Outcome::NotConnected(_) => {
-                self.snooze(attempt, Duration::ZERO)
+                self.snooze(attempt, Duration::ZERO);
             }
             Outcome::Stale => {
                 if self.stale.len() >= STALE_MAX {

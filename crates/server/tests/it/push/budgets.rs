@@ -96,7 +96,7 @@ fn all_listeners_together_leave_descriptors_for_storage_and_health_checks() {
     let (addresses, mut client) = (site.addresses(), site.text(ADMIN));
     let native: Vec<_> = (0..1024).map_while(|_| addresses.text(ADMIN).ok()).collect();
     let amqp: Vec<_> = (0..1024).map_while(|_| addresses.amqp(ADMIN).ok()).collect();
-    assert!(native.len() > 80 && amqp.len() <= 8, "{} and {}", native.len(), amqp.len());
+    assert!(native.len() > 80 && amqp.len() <= 40, "{} and {}", native.len(), amqp.len());
     assert_eq!(site.http(ADMIN).call("GET /livez", "").unwrap().status, 200);
     for _ in 0..8 {
         client.publish("queue:filler", &vec![b'x'; 500_000]).unwrap();

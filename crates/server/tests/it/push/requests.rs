@@ -161,15 +161,20 @@ fn the_id_survives_a_dead_letter_queue_on_another_shard() {
 
 #[test]
 fn the_dead_letters_of_one_message_from_two_queues_have_different_ids() {
-    let (site, endpoint) = start(json!({}));
-    site.declare("DECLARE topic:t");
+    let (endpoint, site) = (Endpoint::start(|_| Response::status(500)), Site::start(ALLOW));
+    site.declare("DECLARE topic:t\nDECLARE queue:q max_attempts:1");
+    create(&site, "q", &endpoint, json!({}));
     for name in ["a", "b"] {
         site.declare(&format!("DECLARE queue:{name} message_ttl:1 dead_letter:queue:q"));
         site.declare(&format!("BIND topic:t queue:{name}"));
     }
     site.text(ADMIN).publish("topic:t", b"x").unwrap();
-    let requests = endpoint.wait_for(2);
-    assert_ne!(requests[0].header("webhook-id"), requests[1].header("webhook-id"));
+    until("both have failed", || stat(&mut site.text(ADMIN), "q/dead", "ready") == 2);
+    let redrive = json!({"queue": "q/dead"}).to_string();
+    site.http(ADMIN).call("POST /v1/dead-letters/redrive", redrive).unwrap();
+    let mut ids: Vec<_> = endpoint.wait_for(4).iter().map(|it| it.header("webhook-id")).collect();
+    ids.sort();
+    assert!(ids[0] == ids[1] && ids[1] != ids[2] && ids[2] == ids[3], "{ids:?}");
 }
 
 #[test]
