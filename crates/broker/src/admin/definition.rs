@@ -153,7 +153,9 @@ impl Session {
         extras: &ExchangeExtras,
     ) -> Result<bool, Refusal> {
         let (id, mut extras) = (self.id, extras.clone());
-        extras.arguments.take_if(|_| self.check_written_format(name).is_err());
+        if extras.arguments.is_some() && self.written_format_or_warn(name).is_err() {
+            extras.arguments = None;
+        }
         self.write_records(|engine, effects| {
             engine.admit_exchange(id, (name, options, &extras), effects)
         })
@@ -240,7 +242,7 @@ impl Session {
         mut change: (&[u8], bool),
     ) -> Result<(), Refusal> {
         if let (label, Some(_)) = split_label(change.0)
-            && self.check_written_format(binding.0).is_err()
+            && self.written_format_or_warn(binding.0).is_err()
         {
             change.0 = label;
         }

@@ -62,6 +62,13 @@ impl Session {
         if state == now { Ok(()) } else { self.set_namespace(name, state).await }
     }
 
+    /// Checks that the user may delete the session's namespace, including all policies.
+    pub fn permit_namespace_deletion(&self) -> Result<(), Refused> {
+        let name = self.namespace_name().map_err(|it| Refused::about(it, ""))?;
+        let permitted = self.shard.lock().engine.permit_namespace_deletion(self.id, name.as_str());
+        permitted.map_err(|it| self.explained(it, name.as_str()))
+    }
+
     /// Marks the session's namespace as deleted, so that clients can neither enter it nor declare
     /// anything in it. The caller deletes its contents. The namespace `/` only loses its metadata.
     /// This fails with [`Refusal::ClusterConflict`] if a node lacks storage format 11.
@@ -72,7 +79,7 @@ impl Session {
     }
 
     async fn set_namespace(&mut self, name: &str, state: NamespaceState) -> Result<(), Refused> {
-        self.check_written_format(name).map_err(|cause| Refused {
+        self.written_format_or_warn(name).map_err(|cause| Refused {
             refusal: Refusal::ClusterConflict,
             sentence: format!("cannot change namespace {name:?}: {cause}"),
         })?;

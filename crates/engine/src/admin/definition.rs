@@ -84,6 +84,12 @@ impl Engine {
         }))
     }
 
+    /// Checks that a session may delete its namespace `name`, including all policies.
+    pub fn permit_namespace_deletion(&self, id: SessionId, name: &str) -> Result<(), Refusal> {
+        self.permit_change(id, &Topology::DeclareNamespace(name))?;
+        allow_policies(self.session(id)?, self.list_policies(id)?.iter().any(|it| it.is_operator))
+    }
+
     /// Lists the policies of a session's namespace by name, and then the operator policies.
     pub fn list_policies(&self, session: SessionId) -> Result<Vec<Arc<PolicyRule>>, Refusal> {
         let who = self.session(session)?;

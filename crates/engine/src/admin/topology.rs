@@ -50,7 +50,12 @@ impl Engine {
                 self.declare_queue((session, namespace), name, &options.into())
             }
             Topology::DeclareQueueWith(name, policies) => {
-                self.declare_queue((session, namespace), name, policies)
+                let admission = self.declare_queue((session, namespace), name, policies)?;
+                let id = self.find_queue(namespace, name);
+                match id.and_then(|id| Some((id, self.own_settings(id)?.completed_by(policies)?))) {
+                    Some((id, completed)) => self.change_queue(id, &completed),
+                    None => Ok(admission),
+                }
             }
             Topology::ChangeQueue(name, policies) => {
                 let id = self.find_open_queue((session, namespace), name)?;

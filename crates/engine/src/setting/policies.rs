@@ -192,6 +192,13 @@ impl QueuePolicies {
             && self.arguments.as_ref().is_some_and(|it| !it.contains("\"x-delivery-limit\""))
     }
 
+    /// Adds the explicit defaults and the arguments of an equal declaration, if any are missing.
+    pub(crate) fn completed_by(&self, declared: &Self) -> Option<Self> {
+        let arguments = self.arguments.clone().or_else(|| declared.arguments.clone());
+        let all = Self { arguments, explicit: self.explicit | declared.explicit, ..self.clone() };
+        (all != *self).then_some(all)
+    }
+
     /// Returns the values alone, without the record of how they were declared.
     #[must_use]
     pub fn values_only(&self) -> Self {

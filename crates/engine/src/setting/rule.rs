@@ -18,6 +18,8 @@ const LIMITS: [&str; 6] =
     ["max_length", "max_bytes", "max_message_bytes", "message_ttl", "expires", "max_attempts"];
 /// The queue of a session depends on its other settings, so it takes only these.
 const SESSION_LIMITS: [&str; 4] = ["max_length", "max_bytes", "max_message_bytes", "message_ttl"];
+/// The only settings that a [protected](PolicyRules::is_protected) queue takes from an operator.
+const CAPACITY: [&str; 2] = ["max_length", "max_bytes"];
 /// The end of the name of a default dead-letter queue.
 pub(crate) const DEAD_SUFFIX: &str = "/dead";
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
@@ -176,15 +178,6 @@ fn compile(pattern: &str) -> Result<NamePattern, String> {
     NamePattern::new(pattern, POLICY_COMPILED_BYTES_MAX)
 }
 
-/// Returns true if an operator policy can give a setting to the queue with this name.
-fn reaches(setting: &Policy, name: &str, own: &QueuePolicies) -> bool {
-    if name.starts_with(internal::SESSION) || name.starts_with("$session.") {
-        return SESSION_LIMITS.contains(&setting.name);
-    }
-    // Each dead-letter queue would get one of its own, and expired messages would move forever.
-    setting.name != "max_attempts" || own.follows_rabbitmq() || !name.ends_with(DEAD_SUFFIX)
-}
-
 /// The settings of a queue after its policies have been applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -201,13 +194,13 @@ pub struct AppliedPolicies {
 }
 
 impl AppliedPolicies {
-    fn add(&mut self, name: &str, own: &QueuePolicies, rule: &Arc<PolicyRule>) {
+    fn add(&mut self, own: &QueuePolicies, rule: &Arc<PolicyRule>, only: Option<&[&str]>) {
         if !rule.is_operator && rule.has_delivery_limit() && own.has_default_delivery_limit() {
             self.settings.options.max_attempts = None;
         }
         let mut changes: Vec<_> =
             rule.settings.iter().filter(|it| self.takes(own, rule, it)).collect();
-        changes.retain(|(setting, _)| !rule.is_operator || reaches(setting, name, own));
+        changes.retain(|(setting, _)| only.is_none_or(|it| it.contains(&setting.name)));
         // A setting that depends on another one comes later in the table.
         let place = |setting| super::policy::POLICIES.iter().position(|it| it == setting);
         changes.sort_by_key(|(setting, _)| place(*setting));
@@ -325,6 +318,8 @@ impl PolicyRules {
             true if internal::holds_records(name) || name.starts_with(internal::DELAYED) => {
                 return None;
             }
+            // A lower limit would trim the backlog of an MQTT session. The configuration limits it.
+            true if name.starts_with(internal::SESSION) => return None,
             true => (operator, None),
             false if name.starts_with('$') => return None,
             // A policy for a queue must not expire or drop that queue's dead letters.
@@ -350,6 +345,20 @@ impl PolicyRules {
         })
     }
 
+    /// Returns true if an operator policy must not remove messages from a queue: the dead-letter
+    /// queue of a name that the policy matches too, or a durable server-named queue.
+    fn is_protected(
+        &self,
+        queue: (NamespaceId, &str),
+        own: &QueuePolicies,
+        by: &PolicyRule,
+    ) -> bool {
+        let source = queue.1.strip_suffix(DEAD_SUFFIX).filter(|_| !own.follows_rabbitmq());
+        let mut same = self.ranked(queue.0).iter().filter(|it| it.rule.key() == by.key());
+        source.is_some_and(|source| same.any(|it| it.pattern.matches(source)))
+            || own.durable && queue.1.starts_with('$')
+    }
+
     /// Applies the matching policies to a queue's own settings.
     pub(crate) fn apply(&self, queue: (NamespaceId, &str), own: &QueuePolicies) -> AppliedPolicies {
         let [policy, operator_policy] =
@@ -358,7 +367,18 @@ impl PolicyRules {
         let (settings, sources) = (own.clone(), BTreeMap::new());
         let mut applied = AppliedPolicies { settings, policy, operator_policy, sources };
         for rule in rules.iter().flatten() {
-            applied.add(queue.1, own, rule);
+            if rule.is_operator && self.is_protected(queue, own, rule) {
+                applied.add(own, rule, Some(&CAPACITY[..]));
+                let drops =
+                    applied.settings.overflow == Overflow::DropOldest || own.follows_rabbitmq();
+                if drops && applied.sources.values().any(|it| it.is_operator) {
+                    applied.settings.options.overflow = Overflow::Reject;
+                    applied.sources.insert("overflow", Arc::clone(rule));
+                }
+            } else {
+                let only = queue.1.starts_with("$session.").then_some(&SESSION_LIMITS[..]);
+                applied.add(own, rule, only);
+            }
         }
         let is_unset = !chose_overflow(own) && !applied.sources.contains_key("overflow");
         if own.follows_rabbitmq() && is_unset && has_capacity(&applied.settings) {

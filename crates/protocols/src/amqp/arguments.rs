@@ -85,8 +85,8 @@ impl QueueArguments {
         let derived = arguments_of(&policies);
         let mut names = written.keys().chain(derived.keys());
         if names.any(|name| name != "x-queue-type" && written.get(name) != derived.get(name)) {
-            let text =
-                stored(&written).map_err(|it| Problem::channel(code::PRECONDITION_FAILED, it));
+            let text = stored("arguments", &written)
+                .map_err(|it| Problem::channel(code::PRECONDITION_FAILED, it));
             policies.arguments = Some(text?.into());
         }
         let named = POLICIES.iter().map(|(argument, _)| *argument);
@@ -128,11 +128,9 @@ pub(super) fn object(table: Table<'_>) -> Object {
 }
 
 /// Returns the text in which the broker stores arguments or metadata.
-pub(crate) fn stored(object: &Object) -> Result<String, String> {
+pub(crate) fn stored(what: &str, object: &Object) -> Result<String, String> {
     let text = serde_json::to_string(object).ok().filter(|it| it.len() <= ARGUMENTS_BYTES_MAX);
-    text.ok_or_else(|| {
-        format!("the arguments can have at most {ARGUMENTS_BYTES_MAX} bytes as JSON")
-    })
+    text.ok_or_else(|| format!("the {what} can have at most {ARGUMENTS_BYTES_MAX} bytes as JSON"))
 }
 
 /// Reverses [`stored`].

@@ -169,7 +169,7 @@ fn exchange_arguments(
         "hash-header" | "hash-property" => kind != ExchangeKind::Hash,
         _ => true,
     });
-    let others = (!others.is_empty()).then(|| stored(&others)).transpose();
+    let others = (!others.is_empty()).then(|| stored("arguments", &others)).transpose();
     extras.arguments = others.map_err(|it| Problem::channel(code::PRECONDITION_FAILED, it))?;
     Ok((kind, extras))
 }
@@ -206,7 +206,7 @@ pub(crate) async fn binding(
     let (rule, label) = if kind == Some(ExchangeKind::Headers) {
         encoded.extend_from_slice(key);
         if (arguments.get("x-match").is_none() || !nested.is_empty())
-            && let Ok(note) = stored(&object(arguments))
+            && let Ok(note) = stored("arguments", &object(arguments))
         {
             encoded.extend([LABEL_NOTE, note.as_bytes()].concat());
         }

@@ -47,7 +47,7 @@ pub(crate) async fn declare(
         refusal: Refusal::BadOption,
         sentence: format!("cannot declare virtual host {name:?}: {cause}"),
     };
-    stored(&new).map_err(invalid)?;
+    stored("metadata", &new).map_err(invalid)?;
     let kind = new.get(DEFAULT_TYPE).map_or(Some("classic"), Value::as_str);
     let kind = kind.map(|it| it.trim_start_matches("rabbit_").trim_end_matches("_queue"));
     if !matches!(kind, Some("classic" | "quorum" | "stream")) {

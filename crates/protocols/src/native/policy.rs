@@ -43,7 +43,7 @@ pub(super) fn object(
 
 /// Returns the AMQP arguments of a DECLARE, in the form that the broker stores.
 pub(super) fn arguments(options: &Options<'_>) -> Result<Option<String>, Refused> {
-    object(options, ARGUMENTS)?.map(|it| stored(&it).map_err(invalid)).transpose()
+    object(options, ARGUMENTS)?.map(|it| stored("arguments", &it).map_err(invalid)).transpose()
 }
 
 /// Handles a BIND that has AMQP arguments.

@@ -35,7 +35,7 @@ impl Session {
 
     /// Checks that all members of a cluster can store the definition of `name` as it was written.
     /// If they cannot, this logs a warning, and the caller stores only what has always been stored.
-    pub(crate) fn check_written_format(&self, name: &str) -> Result<(), String> {
+    pub(crate) fn written_format_or_warn(&self, name: &str) -> Result<(), String> {
         let Some(check) = self.shard.pushes.format_check.get() else { return Ok(()) };
         if self.shard.lock().engine.has_written_format() {
             return Ok(());
@@ -66,7 +66,7 @@ impl Session {
         if let Topology::DeclareQueueWith(name, settings) | Topology::ChangeQueue(name, settings) =
             &mut request
             && settings.needs_written_format()
-            && self.check_written_format(name).is_err()
+            && self.written_format_or_warn(name).is_err()
         {
             values = settings.values_only();
             *settings = &values;

@@ -12,7 +12,7 @@ fn start() -> Broker {
     Broker::launched(|launch| launch.http().amqp())
 }
 
-fn api(broker: &Broker) -> Api {
+pub(super) fn api(broker: &Broker) -> Api {
     Api(Http::connect(broker.server().http_address().unwrap()).unwrap())
 }
 
@@ -207,6 +207,18 @@ fn an_explicit_default_wins_over_a_policy_on_every_interface() {
     assert_eq!(broker.done("export").matches("overflow = \"reject\"").count(), 5);
     broker.done("set queue:set overflow=default");
     assert!(it.send("set", "c"));
+}
+
+#[test]
+fn a_redeclaration_adds_an_explicit_default() {
+    let mut broker = start();
+    broker.done("policy set p .* max-length=1 overflow=drop-oldest");
+    for settings in ["", " overflow:reject", " fair_share:no", ""] {
+        broker.client().line(&format!("DECLARE queue:q{settings}")).unwrap();
+    }
+    broker.kill();
+    let mut it = Program::on(&broker);
+    assert_eq!([it.send("q", "a"), it.send("q", "b")], [true, false]);
 }
 
 #[test]

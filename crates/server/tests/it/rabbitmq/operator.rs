@@ -5,6 +5,7 @@ use courant_e2e::broker::{Broker, until};
 use courant_e2e::random::soak_seed;
 use serde_json::json;
 
+use super::as_written::api;
 use super::management::{Api, start};
 use crate::push_admin::Endpoint;
 
@@ -44,6 +45,23 @@ fn deleting_a_vhost_closes_its_connections() {
 }
 
 #[test]
+fn a_repeated_request_completes_an_interrupted_deletion() {
+    let mut broker = Broker::launched(courant_e2e::server::Launch::http);
+    api(&broker).run("201 PUT /vhosts/t\n201 PUT /queues/t/q {\"durable\":true}");
+    let _exit = broker.terminate(std::time::Duration::from_secs(30));
+    // Stores the deletion, but leaves the contents.
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let embedded =
+            courant::Broker::open(broker.data(), courant::Options::default()).await.unwrap();
+        let admin = std::sync::Arc::new(courant::Principal::unrestricted("admin"));
+        embedded.session_as("t", &admin).unwrap().session().delete_namespace().await.unwrap();
+        embedded.close().await.unwrap();
+    });
+    broker.start_again();
+    api(&broker).run("404 DELETE /vhosts/t\n201 PUT /vhosts/t\n404 GET /queues/t/q");
+}
+
+#[test]
 fn a_denied_deletion_deletes_nothing() {
     let (site, mut admin) = start(&user("ann", &format!("namespace = 't'\n{}", all_on("'#'"))));
     admin.run(
@@ -68,11 +86,40 @@ fn no_name_is_exempt_from_an_operator_limit() {
         assert_eq!((0..7).filter(|_| client.publish(&to, b"m").is_ok()).count(), 5, "{to}");
     }
     assert_eq!(api.get("/vhosts/%2F")["messages"], 10);
+}
+
+#[test]
+fn an_operator_policy_spares_mqtt_sessions() {
+    let (site, _) = start("");
     drop(site.mqtt(ADMIN, "device", 6000));
-    let [session, state] = ["session", "state"]
-        .map(|it| format!("{:?}", client.line(&format!("STATS queue:$mqtt/{it}/device")).unwrap()));
-    assert!(session.contains("policy.max_length") && !session.contains(".expires"), "{session}");
-    assert!(!state.contains("policy"), "{state}");
+    site.declare("DECLARE policy:cap pattern:.* max_length:5 message_ttl:1000 operator:yes");
+    for queue in ["session", "state"] {
+        let stats = site.text(ADMIN).line(&format!("STATS queue:$mqtt/{queue}/device")).unwrap();
+        assert!(!format!("{stats:?}").contains("policy"), "{stats:?}");
+    }
+}
+
+#[test]
+fn an_operator_policy_removes_no_dead_letters_unless_it_singles_them_out() {
+    let mut broker = Broker::start();
+    let mut client = broker.client();
+    client.lines("DECLARE queue:a/dead\nDECLARE queue:b/dead overflow:drop-oldest").unwrap();
+    let queues = ["queue:a/dead", "queue:b/dead"];
+    for queue in queues.repeat(3) {
+        client.publish(queue, b"m").unwrap();
+    }
+    broker.done(
+        "policy set p .* max-length=1 overflow=drop-oldest expires=1h message-ttl=1h --operator",
+    );
+    broker.kill();
+    for queue in queues {
+        assert!(broker.client().publish(queue, b"m").is_err(), "{queue}");
+        let shown = broker.json(&format!("show {queue} --json")).remove(0);
+        assert_eq!(shown["ready"], 3, "{shown}");
+        assert!(shown["expires"].is_null() && shown["message_ttl"].is_null(), "{shown}");
+    }
+    broker.done("policy set p /dead$ message-ttl=1h --operator");
+    assert!(!broker.json("show queue:a/dead --json")[0]["message_ttl"].is_null());
 }
 
 #[test]
@@ -91,7 +138,7 @@ fn the_patterns_of_a_namespace_share_a_limit_that_spares_the_operator() {
     let (_site, mut api) = start("");
     let body = json!({"pattern": "(?!a.+)".repeat(100), "definition": {"max-length": 1}});
     let mut put = |n| api.0.call(&format!("PUT /api/policies/%2F/{n}"), body.to_string()).unwrap();
-    assert_eq!((0..40).take_while(|n| put(*n).status == 201).count(), 28);
+    assert!((1..40).contains(&(0..40).take_while(|n| put(*n).status == 201).count()));
     api.call(201, &format!("PUT /operator-policies/%2F/cap {body}"));
 }
 

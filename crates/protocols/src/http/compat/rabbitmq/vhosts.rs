@@ -74,12 +74,22 @@ pub(super) async fn declare(caller: Caller, Path(name): Path<String>, fields: Fi
 
 /// Deletes a virtual host with its contents, and closes its connections. `/` is only emptied.
 pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Status {
-    let session = &mut caller.session_in(&name)?;
-    // These calls change nothing, but require every permission that the deletion does.
-    session.admin(AdminRequest::DeclareNamespace(&name)).await?;
+    let found = caller.session_in(&name);
+    if found.as_ref().is_err_and(|it| it.number == Refusal::NoSuchNamespace.number()) {
+        // An earlier request may have failed after it stored the deletion.
+        let deleted = caller.session_in_deleted(&name);
+        if let Ok(mut deleted) = deleted {
+            remove(deleted.session(), &name).await?;
+        }
+    }
+    let mut session = found?;
+    remove(&mut session, &name).await
+}
+
+async fn remove(session: &mut Session, name: &str) -> Status {
+    session.permit_namespace_deletion()?;
+    // Listing the connections requires the same permission as this request.
     session.admin(AdminRequest::Stats).await?;
-    let has_operator_policy = session.policies()?.iter().any(|rule| rule.is_operator);
-    session.delete_policy("", has_operator_policy).await?;
     // The contents go first, so that a request that fails halfway can be repeated.
     empty(session).await?;
     match session.delete_namespace().await {
