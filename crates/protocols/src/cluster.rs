@@ -27,7 +27,7 @@ use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
 use crate::udp::{self, UdpListener, UdpOptions};
 use crate::{amqp, mqtt, native};
-use courant::cluster::{Cluster, Logins, Origin, Route, Tunnel};
+use courant::cluster::{Carrier, Cluster, Logins, Origin, Route, Tunnel};
 use courant::{Broker, Refusal};
 use std::collections::BTreeMap;
 use std::io;
@@ -153,9 +153,10 @@ impl Listeners {
         let is_it = |(it, _): &&(Arc<StreamListener>, u16)| it.protocol.name() == origin.protocol;
         let adapter = lock(&self.streams).iter().find(is_it)?.0.current.get(shard)?;
         let (source, (pipe, tunnel)) = (origin.source, Pipe::forwarded(origin));
-        match adapter.port().admit(source) {
+        match adapter.port().sources.admit_forwarded(source.into()) {
             Ok(counted) => {
-                drop(tokio::spawn(adapter.serve(Stream::Pipe(Box::new(pipe)), source, counted)));
+                let work = adapter.serve(Stream::Pipe(Box::new(pipe)), source, counted);
+                tokio::spawn(Carrier::scope(Carrier::current(), work));
             }
             Err(refusal) => {
                 adapter

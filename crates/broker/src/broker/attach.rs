@@ -3,6 +3,7 @@
 use super::Broker;
 use crate::delivery::client_info::Client;
 use crate::delivery::outbox::Outbox;
+use crate::delivery::outbox::carrier::Carrier;
 use crate::delivery::outlet::Outlet;
 use crate::limits::SHARD;
 use crate::memory::budget::Share;
@@ -57,6 +58,11 @@ impl Broker {
         presence: Presence,
     ) -> Result<Session, Refusal> {
         let mut session = self.attach_here(namespace, principal, outlet, presence)?;
+        if matches!(presence, Presence::Connection)
+            && let Some(carrier) = Carrier::current()
+        {
+            carrier.add(session.outbox());
+        }
         session.enable_links(None);
         Ok(session)
     }
@@ -97,6 +103,9 @@ impl Broker {
         outlet: Box<dyn Outlet>,
     ) -> Result<Session, Refusal> {
         let mut session = self.let_in(outlet, |engine| engine.attach_beside(first.id))?;
+        if let Some(carrier) = Carrier::current() {
+            carrier.add(session.outbox());
+        }
         session.enable_links(Some(first));
         Ok(session)
     }

@@ -27,6 +27,19 @@ impl Broker {
         open()
     }
 
+    /// Pauses the consumers whose connections pass through a node, or all consumers. Without
+    /// `pauses_all`, those that hold no job resume. Returns the unacked jobs of the paused ones.
+    #[doc(hidden)]
+    pub fn drain_step(&self, node: Option<u64>, pauses_all: bool) -> u64 {
+        let stepped = self.inner.shard.update(|state| {
+            let mut outboxes = state.outboxes();
+            outboxes.retain(|it| node.is_none_or(|node| it.carriers().contains(&node)));
+            let sessions: Vec<_> = outboxes.iter().filter_map(|it| it.session()).collect();
+            state.engine.drain_step(&sessions, node.is_none(), pauses_all)
+        });
+        stepped.unwrap_or(0)
+    }
+
     /// Rejects new messages and waits up to `patience` until those in flight are confirmed.
     pub async fn drain(&self, patience: std::time::Duration) {
         let shard = &self.inner.shard;

@@ -51,6 +51,11 @@ pub trait Cluster: Send + Sync {
     /// Returns the reason why this node should not receive clients, if there is one.
     fn unready(&self) -> Option<String>;
 
+    /// Returns the reason why this node cannot do its own work, if there is one.
+    fn impairment(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the reason why this node has to be restarted, if there is one.
     fn failure(&self) -> Option<String>;
 

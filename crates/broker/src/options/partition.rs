@@ -26,6 +26,11 @@ pub trait Shards: Send + Sync {
     /// shard. Waits a few seconds if there is none. The tunnel closes when that leader's term ends
     /// or its node stops responding.
     fn connect(&self, shard: u16) -> Boxed<'_, Result<Tunnel, Refused>>;
+
+    /// Returns the ID of this node.
+    fn node(&self) -> u64 {
+        0
+    }
 }
 
 /// One shard of a cluster that has several.

@@ -468,12 +468,24 @@ impl Session {
     ///
     /// This counts as a crash of its consumers, unless the broker itself ended the session.
     pub fn close_lost(&mut self) {
-        if self.is_open && self.outbox.refusal().is_none() {
+        if self.is_open && self.outbox.refusal().is_none() && !self.outbox.is_cut_off() {
             let session = self.id;
             let _ = self.step(|engine, effects| engine.lose(session, effects));
             self.end_links(Ending::CloseLost);
         }
         self.close();
+    }
+
+    /// Closes the session after an outage, so that its deliveries lose no attempt.
+    #[doc(hidden)]
+    pub fn close_interrupted(&mut self) {
+        self.excuse();
+        self.close();
+    }
+
+    fn excuse(&mut self) {
+        self.shard.lock().engine.excuse(self.id);
+        self.end_links(Ending::Interrupted);
     }
 
     /// Closes the session without requeuing its deliveries. They stay unacked until any session
@@ -491,6 +503,9 @@ impl Session {
             return;
         }
         self.is_open = false;
+        if self.outbox.is_interrupted() {
+            self.excuse();
+        }
         self.end_links(Ending::Close);
         for (_, held) in self.held.drain() {
             match held {

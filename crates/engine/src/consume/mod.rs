@@ -2,6 +2,7 @@
 
 mod deprecated;
 pub(crate) mod dispatch;
+mod drain;
 mod isolation;
 pub(crate) mod moving;
 pub(crate) mod prefetch;

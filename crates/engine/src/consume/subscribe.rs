@@ -12,6 +12,7 @@ use crate::queue::leases::OpenList;
 use crate::queue::{Need, QueueType};
 use crate::refusal::Refusal;
 use crate::state::credit::Credit;
+use crate::state::session::Drain;
 use crate::state::subscription::{Settling, Share, SubscribeOptions, Subscription};
 use crate::state::volatile::VolatileState;
 
@@ -285,11 +286,14 @@ impl Engine {
         if held.credit.messages >= CREDIT_MAX {
             return Err(Refusal::TooManyDeliveries);
         }
+        let is_draining = volatile.is_draining
+            || volatile.claims_drain != Drain::Off
+            || volatile.sessions.get(session.0).is_some_and(|who| who.drain != Drain::Off);
         let leases = &mut volatile.leases;
         let claimed = self.queues.edit(queue, |there| {
             there.note_use(now_ms);
             there.polled_ms = now_ms;
-            if there.policies.paused || volatile.is_draining {
+            if there.policies.paused || is_draining {
                 return Err(Refusal::NothingWaiting);
             }
             let Some(taken) = there.next(now_ms, effects) else {

@@ -11,7 +11,7 @@
 //! one when one of its own deliveries ends. Meanwhile, other consumers may take the message.
 
 use crate::id::SubscriptionId;
-use crate::state::session::Session;
+use crate::state::session::{Drain, Session};
 use crate::state::subscription::{Share, Subscription};
 
 /// What is open, and what may be.
@@ -74,7 +74,8 @@ impl Session {
     /// Returns false while the deliveries to one of its subscriptions are paused.
     #[inline]
     pub(crate) fn accepts(&self, subscription: &Subscription) -> bool {
-        !self.is_stalled && (self.isolation.is_none() || !subscription.runs_jobs)
+        !self.is_stalled
+            && (self.isolation.is_none() && self.drain == Drain::Off || !subscription.runs_jobs)
     }
 
     /// A subscription lost its turn because there is no room here.

@@ -63,6 +63,7 @@ pub(crate) struct Session {
     pub(crate) owned: Vec<QueueId>,
     /// Its reader is too slow: nothing is handed over until it has caught up.
     pub(crate) is_stalled: bool,
+    pub(crate) drain: Drain,
     pub(crate) isolation: Option<Isolation>,
     /// See [`crate::Engine::count_every_return`].
     pub(crate) counts_returns: bool,
@@ -74,6 +75,16 @@ pub(crate) struct Session {
     pub(crate) own_queues: Box<[Box<str>]>,
     /// Queues that it shares with a group, each with the binding key of what the group hears.
     pub(crate) groups: Vec<(Box<str>, Box<str>)>,
+}
+
+/// Whether a consumer gets new jobs while a cluster node shuts down.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum Drain {
+    #[default]
+    Off,
+    Paused,
+    /// Paused until the shutdown, because its jobs take long.
+    Slow,
 }
 
 impl Session {
@@ -98,6 +109,7 @@ impl Session {
             claims: None,
             owned: Vec::new(),
             is_stalled: false,
+            drain: Drain::Off,
             isolation: None,
             counts_returns: false,
             checks_topics: false,

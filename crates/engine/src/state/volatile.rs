@@ -63,6 +63,7 @@ pub(crate) struct VolatileState {
     pub(crate) is_closing: bool,
     /// The broker is about to end: every queue acts as if it were paused.
     pub(crate) is_draining: bool,
+    pub(crate) claims_drain: crate::state::session::Drain,
     /// How many names for queues this opening has given.
     pub(crate) names_given: u64,
     /// Messages whose body is known to be damaged.

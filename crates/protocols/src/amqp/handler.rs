@@ -209,17 +209,20 @@ impl Protocol for Handler {
     }
 
     fn end(&mut self, is_lost: bool) {
-        for slot in std::mem::take(&mut self.channels) {
-            if let Some(Slot::Open(mut channel)) = slot
-                && is_lost
-            {
-                channel.session.close_lost();
+        let mut slots = std::mem::take(&mut self.channels);
+        let channels = slots.iter_mut().filter_map(|slot| match slot {
+            Some(Slot::Open(channel)) => Some(&mut channel.session),
+            _ => None,
+        });
+        let sessions: Vec<_> = channels.chain([&mut self.session]).collect();
+        // The broken link of one channel closes the whole connection.
+        let is_interrupted = sessions.iter().any(|session| session.outbox().is_interrupted());
+        for session in sessions {
+            match (is_interrupted, is_lost) {
+                (true, _) => session.close_interrupted(),
+                (false, true) => session.close_lost(),
+                (false, false) => session.close(),
             }
-        }
-        if is_lost {
-            self.session.close_lost();
-        } else {
-            self.session.close();
         }
     }
 }

@@ -12,9 +12,15 @@ use std::sync::Arc;
 /// The paths of the liveness check and the two readiness checks.
 pub(crate) const PATHS: [&str; 3] = ["/livez", "/readyz", "/readyz/cluster"];
 
+const STANDALONE: &str = "this broker is not a cluster node. Add its [cluster] settings, or check \
+                          a standalone broker with /readyz";
+
 pub(crate) fn routes() -> Router {
     let [livez, readyz, cluster] = PATHS;
-    Router::new().route(livez, get(live)).route(readyz, get(ready)).route(cluster, get(ready))
+    Router::new()
+        .route(livez, get(live))
+        .route(readyz, get(ready))
+        .route(cluster, get(async || answer([STANDALONE])))
 }
 
 /// The result of a health check.

@@ -117,7 +117,7 @@ impl NodeListener {
         let ((requests, incoming), (outgoing, responses)) = (mpsc::channel(1), mpsc::channel(2));
         let (mut stream, relay) = relay::stream(outgoing, incoming);
         tokio::spawn(relay);
-        match self.port.admit(origin.source) {
+        match self.port.sources.admit_forwarded(origin.source.into()) {
             Ok(counted) => door.serve_forwarded(stream, origin, Arc::new(Mutex::new(counted))),
             Err(refusal) => {
                 let response =

@@ -70,7 +70,8 @@ impl Context {
 
 /// Returns the reasons why a node is not ready, each once.
 pub(super) fn problems(cluster: &dyn Cluster, brokers: &[Broker]) -> Vec<String> {
-    let mut problems: Vec<String> = cluster.failure().into_iter().collect();
+    let mut problems: Vec<String> =
+        cluster.failure().into_iter().chain(cluster.impairment()).collect();
     for problem in brokers.iter().flat_map(Broker::problems) {
         if problems.iter().all(|it| it != problem) {
             problems.push(problem.to_owned());

@@ -24,7 +24,7 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use axum::http::{Request, Response};
 use axum::response::IntoResponse;
 use axum::response::Redirect;
-use courant::cluster::{Boxed, Origin};
+use courant::cluster::{Boxed, Carrier, Origin};
 use courant::{Broker, Refusal};
 use futures_util::FutureExt as _;
 use hyper::body::Incoming;
@@ -156,7 +156,10 @@ impl Door {
         origin: &Origin,
         counted: Counted,
     ) {
-        let responder = self.responder(origin.source, counted, origin.is_tls);
+        let (inner, carrier) =
+            (self.responder(origin.source, counted, origin.is_tls), Carrier::current());
+        let responder: Responder =
+            Box::new(move |request| Box::pin(Carrier::scope(carrier.clone(), inner(request))));
         tokio::spawn(async move {
             answer(stream, &self.gate, self.proxy.idle_timeout, responder).await;
         });

@@ -19,6 +19,7 @@ use axum::routing::get;
 use axum::{Extension, Router};
 use courant::Refusal;
 use courant::access::Source;
+use courant::cluster::Carrier;
 use futures_util::{SinkExt, StreamExt};
 use std::sync::Arc;
 
@@ -40,18 +41,22 @@ fn open(
     if connection.is_too_plain {
         return Err(Problem::about(Refusal::TlsRequired, ""));
     }
-    let source = connection.source;
-    let permit = door.port().admit_socket();
-    let permit = permit.ok_or_else(|| Problem::about(Refusal::TooManyConnections, ""))?;
-    let counted = door.port().sources.admit(Source::from(source));
+    let (source, carrier, port) = (connection.source, Carrier::current(), door.port());
+    // A forwarded connection counts toward the limits of the node that accepted it.
+    let permit = carrier.is_none().then(|| port.admit_socket().ok_or(Refusal::TooManyConnections));
+    let permit = permit.transpose().map_err(|refusal| Problem::about(refusal, ""))?;
+    let counted = match carrier {
+        Some(_) => port.sources.admit_forwarded(Source::from(source)),
+        None => port.sources.admit(Source::from(source)),
+    };
     let counted = counted.map_err(|refusal| Problem::about(refusal, ""))?;
     // MQTT 3.1 clients use this subprotocol name.
     let upgrade = bounded(upgrade).protocols([protocol, "mqttv3.1".to_owned()]);
     let (pipe, far_end) = Pipe::new(connection.is_tls);
     let gate = Arc::clone(&connection.gate);
     Ok(upgrade.on_upgrade(async move |socket| {
-        let served =
-            tokio::spawn(Arc::clone(&door).serve(Stream::Pipe(Box::new(pipe)), source, counted));
+        let work = Arc::clone(&door).serve(Stream::Pipe(Box::new(pipe)), source, counted);
+        let served = tokio::spawn(Carrier::scope(carrier, work));
         if let Some(mut socket) = pump(socket, far_end).await {
             let is_shutdown =
                 gate.is_stopped() || door.port().is_stopped() || gate.broker.is_closing();

@@ -9,8 +9,9 @@ impl Handler {
     /// Ends the connection. The client ID stays locked until the stored session is up to date.
     pub(super) async fn close(&mut self) {
         let outbox = self.session.outbox();
-        let is_shutdown =
-            outbox.refusal().is_some_and(Refusal::is_shutdown) && !outbox.is_closed_by_admin();
+        let is_shutdown = outbox.refusal().is_some_and(Refusal::is_shutdown)
+            && !outbox.is_closed_by_admin()
+            && !outbox.is_cut_off();
         let (done, unacked) = {
             let mut state = self.deliveries.lock();
             state.is_closed = true;

@@ -17,6 +17,8 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::mpsc::{Receiver, Sender};
 
+/// How long the leader may take to close a connection after the listener has stopped.
+const STOP_GRACE: Duration = Duration::from_secs(1);
 /// How long one direction may continue after the other one has ended.
 const HALF_CLOSED_MAX: Duration = Duration::from_secs(10);
 
@@ -87,10 +89,14 @@ pub(crate) async fn socket(mut reader: Reader, writer: Writer, tunnel: Tunnel, p
             writer.send(&bytes).await;
         }
     };
+    let stopped = async {
+        port.stopped().await;
+        tokio::time::sleep(STOP_GRACE).await;
+    };
     let reason = tokio::select! {
         () = inbound => Refusal::NoLeader,
         () = outbound => Refusal::NoLeader,
-        () = port.stopped() => Refusal::Closing,
+        () = stopped => Refusal::Closing,
     };
     drop(responses);
     linger::close(&mut reader, &writer, End::Refused(reason)).await;

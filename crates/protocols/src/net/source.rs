@@ -30,6 +30,8 @@ impl Default for SourceCaps {
 struct Counts {
     connections: usize,
     unauthenticated: usize,
+    /// The connections that count toward the limit of another node.
+    forwarded: usize,
 }
 
 #[derive(Debug, Default)]
@@ -48,6 +50,7 @@ pub(crate) struct CountedConnection {
     sources: Arc<Sources>,
     source: Source,
     is_unauthenticated: bool,
+    is_forwarded: bool,
     /// Its place among all connections of the listener, and its socket if it has one.
     permit: Option<(OwnedSemaphorePermit, Option<Descriptor>)>,
 }
@@ -68,16 +71,34 @@ impl Sources {
 
     /// Lets one connection more in that has not logged in, unless it is one too many.
     pub(crate) fn admit(self: &Arc<Self>, source: Source) -> Result<CountedConnection, Refusal> {
+        self.enter(source, false)
+    }
+
+    /// Admits a connection that another node has already counted. Only the limit on connections
+    /// without a login applies, because that node cannot see the login.
+    pub(crate) fn admit_forwarded(
+        self: &Arc<Self>,
+        source: Source,
+    ) -> Result<CountedConnection, Refusal> {
+        self.enter(source, true)
+    }
+
+    fn enter(
+        self: &Arc<Self>,
+        source: Source,
+        is_forwarded: bool,
+    ) -> Result<CountedConnection, Refusal> {
         let mut table = self.lock();
         let Table { caps, by_source } = &mut *table;
         let counts = by_source.entry(source).or_default();
-        let refusal = if counts.connections >= caps.connections_max {
-            Some(Refusal::TooManyConnections)
-        } else if counts.unauthenticated >= caps.unauthenticated_max {
-            Some(Refusal::TooManyUnauthenticated)
-        } else {
-            None
-        };
+        let refusal =
+            if !is_forwarded && counts.connections - counts.forwarded >= caps.connections_max {
+                Some(Refusal::TooManyConnections)
+            } else if counts.unauthenticated >= caps.unauthenticated_max {
+                Some(Refusal::TooManyUnauthenticated)
+            } else {
+                None
+            };
         if let Some(refusal) = refusal {
             if counts.connections == 0 {
                 by_source.remove(&source);
@@ -85,11 +106,13 @@ impl Sources {
             return Err(refusal);
         }
         counts.connections += 1;
+        counts.forwarded += usize::from(is_forwarded);
         counts.unauthenticated += 1;
         Ok(CountedConnection {
             sources: Arc::clone(self),
             source,
             is_unauthenticated: true,
+            is_forwarded,
             permit: None,
         })
     }
@@ -121,6 +144,7 @@ impl Drop for CountedConnection {
         let mut table = self.sources.lock();
         let Some(counts) = table.by_source.get_mut(&self.source) else { return };
         counts.connections -= 1;
+        counts.forwarded -= usize::from(self.is_forwarded);
         counts.unauthenticated -= usize::from(self.is_unauthenticated);
         if counts.connections == 0 {
             table.by_source.remove(&self.source);

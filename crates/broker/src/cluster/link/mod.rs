@@ -11,6 +11,7 @@ use crate::broker::Broker;
 use crate::delivery::client_info::{Client, LinkedNames};
 use crate::delivery::link::frame::{Fields, Reader, event, put, put_field, request};
 use crate::delivery::link::{Ending, Hello, decode, encode};
+use crate::delivery::outbox::carrier::Carrier;
 use crate::delivery::outbox::linked::Linked;
 use crate::message::confirm::ConfirmLevel;
 use crate::options::partition::Tunnel;
@@ -58,6 +59,7 @@ async fn serve(broker: Broker, mut requests: Requests, window: &Arc<Window>) -> 
     let (session, connection) = attached.inspect_err(report).ok()?;
     let outbox = Arc::clone(session.outbox());
     let _ = outbox.linked.set(Box::new(Linked { home: hello.home, names }));
+    Carrier::new(hello.carriers.clone()).add(&outbox);
     requests.outbox = Some(Arc::clone(&outbox));
     let mut server = Server { session, requests, blocked: None, out: Vec::new() };
     let ending = tokio::select! {
@@ -70,7 +72,9 @@ async fn serve(broker: Broker, mut requests: Requests, window: &Arc<Window>) -> 
     match ending {
         Some(Ending::CloseLost) => session.close_lost(),
         Some(Ending::Leave) => session.leave(),
-        Some(Ending::Close) | None => session.close(),
+        Some(Ending::Close) => session.close(),
+        None if outbox.refusal().is_some() => session.close(),
+        Some(Ending::Interrupted) | None => session.close_interrupted(),
     }
     outbox.release();
     drop(connection);

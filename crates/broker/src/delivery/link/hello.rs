@@ -21,6 +21,9 @@ pub(crate) struct Hello {
     pub(crate) home: Option<(u16, SessionId)>,
     /// The links with the same value share their exclusive queues.
     pub(crate) connection: Option<(u64, u64)>,
+    /// The IDs of the nodes that the client's connection passes through.
+    #[serde(default)]
+    pub(crate) carriers: Vec<u64>,
 }
 
 /// The source of a linked session's permissions.

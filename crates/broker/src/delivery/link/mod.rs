@@ -39,6 +39,8 @@ pub(crate) enum Ending {
     Close = 0,
     CloseLost = 1,
     Leave = 2,
+    /// The other end treats this like a broken link.
+    Interrupted = 3,
 }
 
 /// A session on another shard. Dropping the link closes it.

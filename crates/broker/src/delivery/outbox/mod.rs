@@ -21,6 +21,7 @@
 //!
 //! [`LIVE_WAIT_MS`]: crate::limits::LIVE_WAIT_MS
 
+pub(crate) mod carrier;
 mod flush;
 pub(crate) mod linked;
 
@@ -106,6 +107,7 @@ pub struct Outbox {
     runtime: tokio::runtime::Handle,
     owner: OnceLock<(Weak<dyn Owner>, SessionId)>,
     pub(crate) client: Client,
+    carrier: OnceLock<Arc<carrier::Carrier>>,
     /// Set if the session serves a link.
     pub(crate) linked: OnceLock<Box<linked::Linked>>,
     /// The channel number, or 0 if the session is not a channel.
@@ -188,6 +190,7 @@ impl Outbox {
             runtime: tokio::runtime::Handle::current(),
             owner: OnceLock::new(),
             client,
+            carrier: OnceLock::new(),
             linked: OnceLock::new(),
             channel,
             since_ms,

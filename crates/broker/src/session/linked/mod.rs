@@ -70,6 +70,7 @@ impl Session {
         let Some(partition) = self.shard.partition.get().cloned() else { return };
         let Some(mut hello) = self.hello() else { return };
         hello.channel = self.outbox.channel;
+        hello.carriers = [self.outbox.carriers(), &[partition.shards.node()]].concat();
         let shared = first.and_then(|first| {
             let start = || {
                 let random = RandomState::new();

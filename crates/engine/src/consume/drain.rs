@@ -1,0 +1,54 @@
+//! Lets consumers finish their jobs before a planned disconnect, without stopping the others.
+//!
+//! The caller alternates between two steps. It first pauses all sessions. If some do not finish
+//! soon, they stay paused, and the others resume until the slow ones are done.
+
+use crate::engine::Engine;
+use crate::id::SessionId;
+use crate::state::session::Drain;
+
+impl Drain {
+    /// Takes one step, and returns the number of deliveries to wait for.
+    fn step(&mut self, pauses_all: bool, held: u64) -> u64 {
+        *self = match *self {
+            Self::Off if pauses_all => Self::Paused,
+            Self::Paused if !pauses_all && held == 0 => Self::Off,
+            Self::Paused if !pauses_all => Self::Slow,
+            same => same,
+        };
+        if *self == Self::Off { 0 } else { held }
+    }
+}
+
+impl Engine {
+    /// Takes one step of a drain, and returns the unacked jobs of the paused sessions. If these are
+    /// all sessions, `is_all` also drains the claims, which outlive their sessions.
+    pub fn drain_step(&mut self, sessions: &[SessionId], is_all: bool, pauses_all: bool) -> u64 {
+        let (mut claimed, mut waiting) = (self.open_deliveries() as u64, 0);
+        for session in sessions {
+            let Some(who) = self.volatile.sessions.get_mut(session.0) else { continue };
+            let (before, mut jobs) = (who.drain, 0);
+            let own = who.subscriptions.iter().filter(|id| Some(**id) != who.claims);
+            for it in own.filter_map(|id| self.volatile.subscriptions.get(id.0)) {
+                claimed = claimed.saturating_sub(it.credit.messages.into());
+                jobs += if it.runs_jobs { u64::from(it.credit.messages) } else { 0 };
+            }
+            let claims = who.claims.and_then(|id| self.volatile.subscriptions.get(id.0));
+            jobs += claims.filter(|_| !is_all).map_or(0, |it| u64::from(it.credit.messages));
+            waiting += who.drain.step(pauses_all, jobs);
+            if (before, who.drain) == (Drain::Paused, Drain::Off) {
+                for id in who.subscriptions.clone() {
+                    self.offer_turn(id);
+                }
+            }
+        }
+        waiting + if is_all { self.volatile.claims_drain.step(pauses_all, claimed) } else { 0 }
+    }
+
+    /// Makes the end of a session cost its deliveries no attempt.
+    pub fn excuse(&mut self, session: SessionId) {
+        if let Some(who) = self.volatile.sessions.get_mut(session.0) {
+            who.counts_returns = false;
+        }
+    }
+}
