@@ -4,6 +4,7 @@ use crate::error::ConfigError;
 use crate::secret::Secret;
 use courant::cluster::SHARDS_MAX;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 
 const DEFAULT_PORT: u16 = 7533;
 const DEFAULT_REPLICAS: u16 = 3;
@@ -33,6 +34,8 @@ pub struct ClusterOptions {
     /// The number of replicas of each shard other than shard 0, which is on every node. It is fixed
     /// when the cluster forms, and has no effect with one shard.
     pub replicas: u16,
+    /// The average time that a round of an election gets. The other timers of Raft scale with it.
+    pub election_timeout: Duration,
 }
 
 impl ClusterOptions {
@@ -64,7 +67,15 @@ impl ClusterOptions {
             _ => Ipv4Addr::UNSPECIFIED.into(),
         };
         let listen = listen.unwrap_or(SocketAddr::new(interface, port));
-        Ok(Self { address, listen, peers, secret, shards: 1, replicas: DEFAULT_REPLICAS })
+        Ok(Self {
+            address,
+            listen,
+            peers,
+            secret,
+            shards: 1,
+            replicas: DEFAULT_REPLICAS,
+            election_timeout: Duration::from_secs(1),
+        })
     }
 
     /// Validates and sets the number of shards and of their replicas.

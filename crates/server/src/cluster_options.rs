@@ -3,9 +3,11 @@
 //! Loading a configuration does not check these settings, because commands such as `courant backup`
 //! read a node's file without the flags and variables that complete it.
 
+use std::collections::BTreeMap;
+
 use courant_cluster::{ClusterOptions, ConfigError, Secret};
 
-use crate::config::{Fault, Settings};
+use crate::config::{Fault, OPTIONS, Settings};
 
 impl Settings {
     /// Returns the options of a cluster node, or `None` for a standalone broker. It reads the
@@ -36,7 +38,30 @@ impl Settings {
         let options = ClusterOptions::new(address, self.cluster_listen, peers, secret);
         let [shards, replicas] = [self.cluster_shards, self.cluster_replicas]
             .map(|count| u16::try_from(count).unwrap_or(u16::MAX));
-        options.and_then(|it| it.with_shards(shards, replicas)).map(Some).map_err(fault)
+        let mut options = options.and_then(|it| it.with_shards(shards, replicas)).map_err(fault)?;
+        options.election_timeout = self.cluster_election_timeout;
+        Ok(Some(options))
+    }
+
+    /// Returns the settings with which the cluster's behavior would depend on who leads.
+    pub(crate) fn shared(&self) -> BTreeMap<String, String> {
+        const SHARED: [&str; 5] =
+            ["limits.", "mqtt.session_", "native.auto_declare", "push.allow", "cluster.election_"];
+        const OF_MACHINE: [&str; 2] = ["limits.memory_max_bytes", "limits.disk_free_min_bytes"];
+        let mut settings = self.clone();
+        let values =
+            OPTIONS.iter().filter(|row| !OF_MACHINE.contains(&row.key)).filter_map(|row| {
+                let text = row.field.text(&mut settings);
+                let state = if text.is_empty() || text == "off" { "off" } else { "on" };
+                match row.key.strip_suffix(".address") {
+                    Some(listener) => Some((listener.to_owned(), state.to_owned())),
+                    None => SHARED
+                        .iter()
+                        .any(|it| row.key.starts_with(it))
+                        .then(|| (row.key.to_owned(), text)),
+                }
+            });
+        values.collect()
     }
 }
 

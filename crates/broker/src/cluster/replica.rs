@@ -43,6 +43,9 @@ pub enum ApplyError {
     /// The replica is unusable, and needs a copy from another node.
     #[error("{0}")]
     Corrupt(String),
+    /// The replica has committed records that the leader lacks.
+    #[error("the write-ahead log has records that the leader lacks")]
+    Diverged,
     /// The node cannot continue.
     #[error("{0}")]
     Failed(String),
@@ -151,6 +154,9 @@ impl Replica {
         let last_seq = shared.local.last_seq();
         if entry.last_seq() <= last_seq {
             return Ok(());
+        }
+        if entry.previous < last_seq {
+            return Err(ApplyError::Diverged);
         }
         if entry.previous != last_seq || entry.records.seqs().0.0 <= last_seq {
             return Err(ApplyError::Corrupt(format!(

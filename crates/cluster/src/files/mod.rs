@@ -6,6 +6,7 @@
 //!  DATA/raft/log/            the Raft log
 //!  DATA/raft/incoming/       a copy from another node, while it arrives (`copy.rs`)
 //!  DATA/raft/sync-request    exists while a backup waits for the node to catch up
+//!  DATA/diverged/            replicas with committed records that the cluster has lost
 //!  DATA/shards/count         the number of shards, if there are several (`shards.rs`)
 //!  DATA/shards/N/            shard N, with the same layout; DATA itself is shard 0
 //! ```
@@ -43,6 +44,10 @@ impl Paths {
 
     pub(crate) fn log(&self) -> PathBuf {
         self.raft().join("log")
+    }
+
+    pub(crate) fn diverged(&self) -> PathBuf {
+        self.data.join("diverged")
     }
 
     pub(crate) fn sync_request(&self) -> PathBuf {

@@ -124,6 +124,11 @@ pub(crate) struct Client {
 }
 
 impl Client {
+    /// Makes the next call resolve the address again. Running calls keep their connection.
+    pub(crate) fn disconnect(&self, lane: Lane) {
+        lock(&self.channels.attempts).remove(&(self.address.clone(), lane));
+    }
+
     /// Starts a call, and returns once the other node has accepted it.
     pub(crate) fn stream<Q, R>(
         &self,
@@ -139,12 +144,20 @@ impl Client {
         if let Ok(target) = self.target.encode().parse() {
             request.metadata_mut().insert(wire::TARGET_HEADER, target);
         }
+        let this = self.clone();
         Box::pin(async move {
             let origin = Uri::from_static("https://courant");
             let mut grpc = tonic::client::Grpc::with_origin(Sender(connection.await?), origin)
                 .max_decoding_message_size(wire::MESSAGE_BYTES_MAX);
             let path = PathAndQuery::from_static(method.path());
-            Ok(grpc.streaming(request, path, ProstCodec::default()).await?.into_inner())
+            let response = grpc.streaming(request, path, ProstCodec::default()).await;
+            // `Hello` checks the control connection.
+            if method.lane() != Lane::Control
+                && response.as_ref().is_err_and(|it| it.message() == wire::WRONG_MEMBER)
+            {
+                this.disconnect(method.lane());
+            }
+            Ok(response?.into_inner())
         })
     }
 

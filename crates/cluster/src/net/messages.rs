@@ -61,6 +61,8 @@ methods! {
     Link on Clients;
     /// The [`Number`] of a shard that the node should get a replica of, to `()`.
     Host on Control;
+    /// [`Drain`] to the [`Number`] of unacked jobs.
+    Drain on Clients;
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -122,6 +124,33 @@ pub(crate) struct Hello {
     /// The number of replicas that the node has received since it started.
     #[prost(uint64, tag = "20")]
     pub(crate) replica_moves: u64,
+    /// Why the node cannot do its work.
+    #[prost(string, optional, tag = "21")]
+    pub(crate) impairment: Option<String>,
+    /// How long its syncs take.
+    #[prost(uint64, tag = "22")]
+    pub(crate) sync_ms: u64,
+    /// Whether it has no users.
+    #[prost(bool, tag = "23")]
+    pub(crate) is_open: bool,
+    /// The settings that should be equal on all nodes.
+    #[prost(btree_map = "string, string", tag = "24")]
+    pub(crate) settings: BTreeMap<String, String>,
+    /// Differs between the runs of a node.
+    #[prost(fixed64, tag = "25")]
+    pub(crate) run: u64,
+    /// The number of entries that each of its members had when it started.
+    #[prost(btree_map = "fixed64, uint64", tag = "26")]
+    pub(crate) started: BTreeMap<u64, u64>,
+    /// The number of entries that each of its members must have after any restart.
+    #[prost(btree_map = "fixed64, uint64", tag = "27")]
+    pub(crate) synced: BTreeMap<u64, u64>,
+    /// The members of other nodes that have restarted with fewer entries.
+    #[prost(fixed64, repeated, tag = "28")]
+    pub(crate) reverted: Vec<u64>,
+    /// Whether it keeps a replica with records that the cluster has lost.
+    #[prost(bool, tag = "29")]
+    pub(crate) has_diverged: bool,
 }
 
 impl Hello {
@@ -214,6 +243,18 @@ pub(crate) struct Append {
     pub(crate) entries: Vec<Entry>,
 }
 
+impl Append {
+    /// Returns the IDs that the request shows to be in the leader's log.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = crate::raft::types::LogId> {
+        self.entries
+            .iter()
+            .map(|it| it.id)
+            .chain(self.previous)
+            .chain(self.committed)
+            .map(Into::into)
+    }
+}
+
 /// The response to [`Append`]. It is a success unless it has a conflict or a higher vote.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct Appended {
@@ -259,6 +300,16 @@ pub(crate) struct Install {
     pub(crate) source: String,
 }
 
+/// One step in draining the clients of a node.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Drain {
+    /// The [`Hello::run`] of that node.
+    #[prost(fixed64, tag = "1")]
+    pub(crate) run: u64,
+    #[prost(bool, tag = "2")]
+    pub(crate) pauses_all: bool,
+}
+
 /// A piece of a file, or a body.
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct Piece {
@@ -282,4 +333,10 @@ pub(crate) struct Forwarded {
     pub(crate) is_tls: bool,
     #[prost(string, optional, tag = "5")]
     pub(crate) certified: Option<String>,
+    /// The [`Hello::run`] of the forwarding node.
+    #[prost(fixed64, tag = "6")]
+    pub(crate) run: u64,
+    /// Whether that node is shutting down, so that the leader should close the connection.
+    #[prost(bool, tag = "7")]
+    pub(crate) is_stopping: bool,
 }

@@ -5,7 +5,7 @@ use super::messages::{Append, Appended, Ballot, Install, Method, Transfer};
 use super::wire::Target;
 use crate::raft::machine::SnapshotFiles;
 use crate::raft::record::{self, Checkpoint};
-use crate::raft::types::{LEASE, Types, Vote};
+use crate::raft::types::{Types, Vote};
 use futures_util::future::{self, BoxFuture};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt as _};
@@ -19,6 +19,9 @@ use openraft::type_config::alias::SnapshotOf;
 use openraft::{BasicNode, RaftNetworkFactory, RaftNetworkV2};
 use prost::Message;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::time::timeout;
 use tonic::Status;
 
 type RpcResult<T> = Result<T, RPCError<Types>>;
@@ -69,12 +72,18 @@ fn unreachable(status: Status) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(&status))
 }
 
+fn timed_out<T>(_: T) -> RPCError<Types> {
+    unreachable(Status::deadline_exceeded("no response"))
+}
+
 /// Creates openraft's clients.
 pub(crate) struct Network {
     pub(crate) channels: Arc<Channels>,
     pub(crate) cluster: u64,
     /// This node's address.
     pub(crate) address: String,
+    /// How long a stream of entries may go without a response.
+    pub(crate) patience: Duration,
 }
 
 impl RaftNetworkFactory<Types> for Network {
@@ -82,7 +91,7 @@ impl RaftNetworkFactory<Types> for Network {
 
     async fn new_client(&mut self, node: u64, at: &BasicNode) -> Peer {
         let client = self.channels.to(&at.addr, Target { cluster: self.cluster, node });
-        Peer { client, source: self.address.clone(), is_heartbeat: false }
+        Peer { client, source: self.address.clone(), is_heartbeat: false, patience: self.patience }
     }
 
     async fn new_heartbeat_client(&mut self, node: u64, at: &BasicNode) -> Peer {
@@ -95,6 +104,7 @@ pub(crate) struct Peer {
     client: Client,
     source: String,
     is_heartbeat: bool,
+    patience: Duration,
 }
 
 impl Peer {
@@ -103,10 +113,7 @@ impl Peer {
         Q: Message + 'static,
         R: Message + Default + 'static,
     {
-        let response = tokio::time::timeout(LEASE, self.client.call(method, request)).await;
-        response
-            .unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))
-            .map_err(unreachable)
+        self.client.call(method, request).await.map_err(unreachable)
     }
 
     async fn append(
@@ -123,13 +130,26 @@ impl Peer {
                 && sender.send(request).await.is_ok()
             {}
         });
-        let requests = stream::poll_fn(move |context| receiver.poll_recv(context)).boxed();
-        let responses = self.client.stream::<Append, Appended>(Method::Append, requests);
-        let responses = responses.await.map_err(unreachable)?.map(move |response| {
-            let _guard = &guard;
-            response.map(Appended::result).map_err(unreachable)
-        });
-        Ok(responses.boxed())
+        let (sent, patience) = (Arc::<AtomicU64>::default(), self.patience);
+        let counter = Arc::clone(&sent);
+        let requests = stream::poll_fn(move |context| receiver.poll_recv(context));
+        let requests = requests.inspect(move |_| _ = counter.fetch_add(1, Ordering::Relaxed));
+        let responses = self.client.stream::<Append, Appended>(Method::Append, requests.boxed());
+        let responses = timeout(patience, responses).await.map_err(timed_out)?;
+        let state = (responses.map_err(unreachable)?, sent, 0_u64, guard);
+        let responses =
+            stream::unfold(state, move |(mut responses, sent, received, guard)| async move {
+                let response = loop {
+                    let is_due = sent.load(Ordering::Relaxed) > received;
+                    match timeout(patience, responses.next()).await {
+                        Ok(response) => break response?.map(Appended::result).map_err(unreachable),
+                        Err(elapsed) if is_due => break Err(timed_out(elapsed)),
+                        Err(_) => {}
+                    }
+                };
+                Some((response, (responses, sent, received + 1, guard)))
+            });
+        Ok(responses.fuse().boxed())
     }
 
     async fn ask(&self, method: Method, ask: VoteRequest<Types>) -> RpcResult<VoteResponse<Types>> {
@@ -151,9 +171,11 @@ impl RaftNetworkV2<Types> for Peer {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<Types>,
-        _: RPCOption,
+        option: RPCOption,
     ) -> RpcResult<AppendEntriesResponse<Types>> {
-        let response: Appended = self.call(Method::Heartbeat, Append::from(request)).await?;
+        let response = self.call(Method::Heartbeat, Append::from(request));
+        let response: Appended =
+            timeout(option.hard_ttl(), response).await.map_err(timed_out)??;
         Ok(response.result().into())
     }
 

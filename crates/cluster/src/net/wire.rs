@@ -25,6 +25,9 @@ pub(super) const MESSAGE_BYTES_MAX: usize = courant_storage::limits::BATCH_BYTES
 /// The header that names the cluster and the member that a request is meant for.
 pub(super) const TARGET_HEADER: &str = "courant-target";
 
+/// The error for a request that is meant for another member.
+pub(crate) const WRONG_MEMBER: &str = "another member now has this address";
+
 /// The purpose of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Lane {

@@ -4,7 +4,7 @@ use super::core::Core;
 use super::member::Member;
 use super::members::{self, CHANGE_TIMEOUT, ask_leader};
 use super::view::View;
-use super::{status, watch};
+use super::{fitness, status, watch};
 use crate::clock::{self, Instant};
 use crate::files::identity::show;
 use crate::net::messages::Method;
@@ -43,6 +43,9 @@ async fn repeat<F>(core: &Core, member: &Member, step: impl Fn() -> F) -> Result
 where
     F: Future<Output = Result<bool, Status>>,
 {
+    if fitness::lacks_users(core) {
+        return Err(conflict(&format!("this node {}", fitness::NO_USERS)));
+    }
     let start = clock::now();
     while start.elapsed() < REQUEST_TIMEOUT {
         let done = timeout(CHANGE_TIMEOUT, step()).await;

@@ -36,10 +36,9 @@ const BACKOFF: Duration = Duration::from_secs(30);
 
 /// Takes the planned steps while this node leads shard 0.
 pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
-    let first = core.joined().await;
-    let mut leading = first.role.leading.subscribe();
     loop {
-        drop(leading.wait_for(Option::is_some).await);
+        // A member that has lost entries is replaced while the node runs.
+        let first = core.joined().await;
         let (mut stable, mut calm_since) = (None, clock::now());
         while first.is_leading() && !core.is_stopping() {
             let layout = survey(&core, &View::of(&core));
@@ -134,7 +133,10 @@ fn survey(core: &Core, view: &View) -> Layout {
     let host = |address: &String| {
         let is_available = |it: &Hello| {
             let has_room = !it.is_disk_low || is_forming;
-            has_room && !it.is_stopping && seats.clone().any(|seat| seat.node == it.node)
+            has_room
+                && !it.is_stopping
+                && it.impairment.is_none()
+                && seats.clone().any(|seat| seat.node == it.node)
         };
         let hello = view.node(address);
         Host {

@@ -117,14 +117,17 @@ async fn resume_member(core: &Arc<Core>, identity: Identity) -> Result<(), Clust
     Ok(())
 }
 
-/// Runs until the node has a member of shard 0.
+/// Gives the node a member of shard 0 whenever it has none.
 pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
-    if core.member(0).is_some() {
-        return Ok(());
-    }
-    match Identity::read(&core.paths(0))? {
-        Some(old) => rejoin(&core, old.cluster).await,
-        None => discover(&core).await,
+    loop {
+        if core.member(0).is_none() {
+            let _directory = core.slot(0).directory.lock().await;
+            match Identity::read(&core.paths(0))? {
+                Some(old) => rejoin(&core, old.cluster).await?,
+                None => discover(&core).await?,
+            }
+        }
+        tokio::time::sleep(10 * POLL).await;
     }
 }
 
@@ -214,7 +217,8 @@ async fn rejoin(core: &Arc<Core>, cluster: u64) -> Result<(), ClusterError> {
     let is_leader = |hello: &Arc<Hello>| hello.cluster == cluster && hello.leading.is_some();
     while !core.peers.online().iter().any(is_leader) {
         core.wait_for(
-            "the Raft log is corrupt; waiting for the other nodes to elect a leader".into(),
+            "the Raft log is corrupt or outdated; waiting for the other nodes to elect a leader"
+                .into(),
         );
         tokio::time::sleep(POLL).await;
     }

@@ -2,6 +2,7 @@
 
 use super::member::Member;
 use super::peers::Peers;
+use crate::clock::Instant;
 use crate::error::ClusterError;
 use crate::files::{Paths, shards};
 use crate::net::channel::{Channels, Client, Runtimes};
@@ -10,6 +11,8 @@ use crate::options::ClusterOptions;
 use crate::sync::lock;
 use courant::cluster::{ClusterClock, Frontend};
 use futures_util::FutureExt as _;
+use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -31,6 +34,11 @@ pub(super) struct Core {
     /// Whether the directory had data when the node started.
     pub(super) has_data: bool,
     pub(super) users: Mutex<Vec<u8>>,
+    /// Identifies this run of the node.
+    pub(super) run: u64,
+    /// The settings that should be equal on all nodes.
+    pub(super) settings: Mutex<BTreeMap<String, String>>,
+    pub(super) condition: Condition,
     pub(super) frontend: OnceLock<Arc<dyn Frontend>>,
     /// The ID of the cluster, once this node has a member of it.
     pub(super) cluster: OnceLock<u64>,
@@ -54,6 +62,17 @@ pub(super) struct Slot {
     pub(super) leader: watch::Sender<Option<u64>>,
     /// Held while the shard's directory is created or deleted.
     pub(super) directory: tokio::sync::Mutex<()>,
+}
+
+/// The facts from which `fitness.rs` judges the node.
+#[derive(Default)]
+pub(super) struct Condition {
+    /// Whether the node has no users.
+    pub(super) is_open: AtomicBool,
+    pub(super) is_draining: AtomicBool,
+    pub(super) has_diverged: AtomicBool,
+    /// When a sync was last seen to be overdue.
+    pub(super) stalled: Mutex<Option<Instant>>,
 }
 
 /// The counters that the status reports.
@@ -83,6 +102,9 @@ impl Core {
             channels,
             peers: Peers::default(),
             users: Mutex::default(),
+            run: RandomState::new().hash_one(0),
+            settings: Mutex::default(),
+            condition: Condition::default(),
             frontend: OnceLock::new(),
             cluster: OnceLock::new(),
             is_placed: AtomicBool::default(),

@@ -6,7 +6,7 @@ use super::{members, status, watch as greetings};
 use crate::net::messages::{Forwarded, Method};
 use crate::net::server::Responses;
 use bytes::Bytes;
-use courant::cluster::{Boxed, Origin, Partition, Route, Shards, Tunnel};
+use courant::cluster::{Boxed, Carrier, Origin, Partition, Route, Shards, Tunnel};
 use courant::{Broker, Refusal, Refused};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
@@ -55,6 +55,10 @@ pub(super) fn partition(core: &Arc<Core>, shard: u16) -> Option<Partition> {
 struct Links(Weak<Core>);
 
 impl Shards for Links {
+    fn node(&self) -> u64 {
+        self.0.upgrade().map_or(0, |core| core.run)
+    }
+
     fn connect(&self, shard: u16) -> Boxed<'_, Result<Tunnel, Refused>> {
         Box::pin(async move {
             let core = self.0.upgrade().ok_or_else(|| Refused::about(Refusal::NoLeader, ""))?;
@@ -123,16 +127,26 @@ async fn open(core: &Core, shard: u16, leader: u64, origin: Option<&Origin>) -> 
         source: source.to_string(),
         is_tls,
         certified,
+        run: core.run,
+        is_stopping: false,
     });
     let method = if first.is_some() { Method::Forward } else { Method::Link };
     let ((requests, outgoing), (incoming, responses)) =
         (mpsc::channel(CHUNKS), mpsc::channel(CHUNKS));
-    let outgoing = stream::iter(first).chain(messages(outgoing)).boxed();
+    let mut stopping = core.stopping.subscribe();
+    let notice = stream::once(async move {
+        drop(stopping.wait_for(|it| *it).await);
+        Some(Forwarded { is_stopping: true, ..Forwarded::default() })
+    });
+    // The stream ends with the client's bytes, and does not wait for the notice.
+    let bytes = messages(outgoing).map(Some).chain(stream::iter([None]));
+    let rest = stream::select(bytes, notice).scan((), |(), next| std::future::ready(next));
+    let outgoing = stream::iter(first).chain(rest).boxed();
     let stream = core.client(leader)?.stream(method, outgoing).await.ok()?;
     let leaders = core.slot(shard).leader.subscribe();
     tokio::spawn(async move {
         tokio::select! {
-            () = pass_on(stream, incoming) => {}
+            () = pass_on(stream, incoming, Arc::default()) => {}
             () = replaced(leaders, leader) => {}
         }
     });
@@ -156,16 +170,21 @@ fn messages(mut chunks: Receiver<Bytes>) -> BoxStream<'static, Forwarded> {
 }
 
 /// Passes the bytes of a stream on until either side closes.
-async fn pass_on(mut stream: Streaming<Forwarded>, chunks: Sender<Bytes>) {
+async fn pass_on(mut stream: Streaming<Forwarded>, chunks: Sender<Bytes>, carrier: Arc<Carrier>) {
     let pass = async {
-        while let Ok(Some(message)) = stream.message().await
-            && chunks.send(message.data).await.is_ok()
-        {}
+        loop {
+            match stream.message().await {
+                Ok(Some(message)) if message.is_stopping => carrier.cut(),
+                Ok(Some(message)) => drop(chunks.send(message.data).await),
+                Ok(None) => return,
+                Err(_) => return carrier.cut(),
+            }
+        }
     };
     tokio::select! {
         biased;
-        () = pass => {}
         () = chunks.closed() => {}
+        () = pass => {}
     }
 }
 
@@ -176,13 +195,15 @@ pub(super) async fn accept(
     mut requests: Streaming<Forwarded>,
 ) -> Result<Responses<Forwarded>, Status> {
     let invalid = || Status::invalid_argument("the stream does not describe a client");
-    let Forwarded { protocol, source, is_tls, certified, .. } =
+    let Forwarded { protocol, source, is_tls, certified, run, .. } =
         requests.message().await?.ok_or_else(invalid)?;
     let origin =
         Origin { protocol, source: source.parse().map_err(|_| invalid())?, is_tls, certified };
     broker(member).await;
-    let tunnel = core.frontend.get().and_then(|frontend| frontend.accept(member.shard, origin));
-    serve(tunnel, requests)
+    let carrier = Carrier::new(vec![run]);
+    let accept = async { core.frontend.get()?.accept(member.shard, origin) };
+    let tunnel = Carrier::scope(Some(Arc::clone(&carrier)), accept).await;
+    serve(tunnel, requests, carrier)
 }
 
 /// Serves a link from a shard on another node.
@@ -190,7 +211,7 @@ pub(super) async fn accept_link(
     member: &Member,
     requests: Streaming<Forwarded>,
 ) -> Result<Responses<Forwarded>, Status> {
-    serve(broker(member).await.map(|broker| broker.accept_link()), requests)
+    serve(broker(member).await.map(|broker| broker.accept_link()), requests, Arc::default())
 }
 
 /// Returns the broker of a member that leads. A new leader needs a moment to start it.
@@ -204,11 +225,27 @@ async fn broker(member: &Member) -> Option<Broker> {
     }
 }
 
+/// The bytes for another node. If that node goes away, the sessions end before a write fails, which
+/// would look like a crash of the client.
+struct Outgoing(Receiver<Bytes>, Arc<Carrier>);
+
+impl Drop for Outgoing {
+    fn drop(&mut self) {
+        if !self.0.is_closed() {
+            self.1.cut();
+        }
+    }
+}
+
 fn serve(
     tunnel: Option<Tunnel>,
     requests: Streaming<Forwarded>,
+    carrier: Arc<Carrier>,
 ) -> Result<Responses<Forwarded>, Status> {
     let tunnel = tunnel.ok_or_else(members::not_leader)?;
-    tokio::spawn(pass_on(requests, tunnel.requests));
-    Ok(messages(tunnel.responses).map(Ok).boxed())
+    tokio::spawn(pass_on(requests, tunnel.requests, Arc::clone(&carrier)));
+    let responses = stream::unfold(Outgoing(tunnel.responses, carrier), |mut it| async move {
+        Some((Ok(Forwarded { data: it.0.recv().await?, ..Forwarded::default() }), it))
+    });
+    Ok(responses.fuse().boxed())
 }

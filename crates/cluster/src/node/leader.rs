@@ -7,10 +7,10 @@
 
 use super::core::Core;
 use super::member::Member;
-use super::{balance, members, watch};
+use super::{balance, fitness, members, watch};
 use crate::bugs::{Bug, Gap};
 use crate::error::ClusterError;
-use crate::raft::types::{LEASE, LeaderId, Payload};
+use crate::raft::types::{LeaderId, Payload, lease};
 use crate::sync::{blocking, lock};
 use bytes::Bytes;
 use courant::cluster::{Frontend, Proposer};
@@ -76,7 +76,7 @@ impl Term {
         let (core, member) = (&*self.core, &*self.member);
         let (requested, is_held) =
             (member.role.successor.send_replace(None), members::is_held(core));
-        let successor = if member.is_corrupt() || core.is_stopping() {
+        let successor = if self.is_unfit() || core.is_stopping() {
             self.best_successor().await
         } else {
             requested.filter(|_| is_held)
@@ -86,6 +86,7 @@ impl Term {
             return Ok(());
         }
         if is_held
+            || fitness::lacks_users(core)
             || members::is_forming(core, member)
             || member.machine.handle().is_none()
             || core.is_stopping()
@@ -116,6 +117,13 @@ impl Term {
         blocking(move || machine.reopen()).await
     }
 
+    /// Returns true if any healthy voter would be a better leader.
+    fn is_unfit(&self) -> bool {
+        self.member.is_corrupt()
+            || fitness::is_stalled(&self.core)
+            || fitness::lacks_users(&self.core)
+    }
+
     /// Returns `None` if the term ends before the broker has started.
     async fn start_broker(self: Arc<Self>) -> Result<Option<Broker>, ClusterError> {
         let (machine, clock) = (Arc::clone(&self.member.machine), Arc::clone(&self.core.clock));
@@ -140,10 +148,10 @@ impl Term {
                 sleep(CHECK).await;
                 let is_low =
                     member.is_disk_low() && !member.health.is_majority_low.load(Ordering::Relaxed);
-                let is_corrupt = member.is_corrupt();
-                if (is_low || is_corrupt)
+                let is_unfit = self.is_unfit();
+                if (is_low || is_unfit)
                     && let Some(successor) = self.best_successor().await
-                    && (is_corrupt
+                    && (is_unfit
                         || core.peers.member(successor).is_some_and(|it| !it.host.is_disk_low))
                 {
                     return successor;
@@ -177,6 +185,13 @@ impl Term {
             let cause = "the broker stopped after an internal error. See the log, and restart it";
             return if is_internal { Err(ClusterError::failed(cause)) } else { Ok(()) };
         }
+        if let Some(successor) = successor.filter(|_| fitness::is_stalled(&self.core)) {
+            // Closing the broker may wait for the disk.
+            broker.end_sessions();
+            self.transfer(successor).await;
+            let _ = broker.close().await;
+            return Ok(());
+        }
         if broker.hand_over().await {
             self.commit(Bytes::new()).await;
         }
@@ -201,7 +216,9 @@ impl Term {
         tracing::info!(shard = core.label(shard), to, "transferring the leadership");
         let (mut leader, own) = (core.slot(shard).leader.subscribe(), self.id.node_id);
         if self.member.raft.trigger().transfer_leader(successor).await.is_ok() {
-            let _ = timeout(LEASE, leader.wait_for(|it| it.is_some_and(|id| id != own))).await;
+            let within =
+                lease(core.options.election_timeout) + fitness::disk_delay(core, &self.member);
+            let _ = timeout(within, leader.wait_for(|it| it.is_some_and(|id| id != own))).await;
         }
     }
 

@@ -25,6 +25,8 @@ const DISK_MARGIN_MAX: u64 = 256 << 20;
 pub(super) struct Member {
     pub(super) shard: u16,
     pub(super) id: u64,
+    /// The number of entries that the member had when it started.
+    pub(super) started: u64,
     pub(super) paths: Paths,
     pub(super) identity: Mutex<Identity>,
     pub(super) raft: Raft,
@@ -60,6 +62,8 @@ pub(super) struct Health {
     corruption: Mutex<Option<u64>>,
     /// When the member last had all entries that the leader had reported.
     pub(super) caught_up: Mutex<Option<Instant>>,
+    /// When the last heartbeat arrived.
+    pub(super) contacted: Mutex<Option<Instant>>,
     pub(super) is_disk_low: AtomicBool,
     pub(super) is_majority_low: AtomicBool,
 }

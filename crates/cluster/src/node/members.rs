@@ -5,7 +5,7 @@
 
 use super::core::Core;
 use super::member::Member;
-use super::watch;
+use super::{fitness, watch};
 use crate::error::ClusterError;
 use crate::files::identity::show;
 use crate::net::messages::{Hello, Join, Method, Number};
@@ -47,6 +47,9 @@ pub(super) async fn join(core: &Core, member: &Member) -> Result<(), ClusterErro
 
 /// Asks the leader to add this member. Returns the index of the entry that did so.
 async fn ask_to_join(core: &Core, member: &Member) -> Result<u64, String> {
+    if fitness::lacks_users(core) {
+        return Err(format!("this node {}", fitness::NO_USERS));
+    }
     let (cluster, shard) = (core.cluster(), member.shard);
     let leader = core.peers.leader(shard).map(|it| it.host.address.clone()).or_else(|| {
         let online = core.peers.online();
@@ -227,6 +230,7 @@ pub(super) fn best_successor(core: &Core, member: &Member, leader: u64) -> Optio
     let others = member.voters().into_iter().filter(|id| *id != leader);
     let online = others.filter_map(|id| core.peers.member(id));
     let healthy = online.filter(|it| !it.is_repairing && !it.host.is_stopping);
+    let healthy = healthy.filter(|it| it.host.impairment.is_none());
     healthy.max_by_key(|it| (!it.host.is_disk_low, it.applied)).map(|it| it.node)
 }
 
@@ -239,10 +243,12 @@ pub(super) async fn lead(core: &Core, member: &Member, id: u64) -> Result<(), St
     if id == member.id {
         return Ok(());
     }
-    let problem = match core.peers.member(id) {
+    let report = core.peers.member(id);
+    let problem = match &report {
         None => "is offline",
         Some(it) if it.is_repairing => "is repairing its data",
         Some(it) if it.host.is_stopping => "is shutting down",
+        Some(it) if it.host.impairment.is_some() => it.host.impairment(),
         Some(_) if !member.voters().contains(&id) => "is still joining",
         Some(_) if member.lags().get(&id).is_none_or(|lag| *lag > LAG_MAX) => {
             "is still catching up"

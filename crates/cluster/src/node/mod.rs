@@ -27,6 +27,8 @@ mod admin;
 mod balance;
 mod bootstrap;
 mod core;
+mod drain;
+mod fitness;
 mod forward;
 mod leader;
 mod member;
@@ -37,6 +39,7 @@ mod repair;
 mod replicas;
 mod service;
 mod status;
+mod timers;
 mod upkeep;
 mod view;
 mod watch;
@@ -51,8 +54,10 @@ use crate::sync::lock;
 use courant::Refused;
 use courant::cluster::{Boxed, Cluster, ClusterStatus, Frontend, Origin, Route};
 use futures_util::future::join_all;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
@@ -125,9 +130,29 @@ impl Node {
     }
 
     /// Sets a description of the users and roles, whose digest the nodes compare.
-    pub fn set_users(&self, description: &str) {
+    pub fn set_users(&self, description: &str, is_empty: bool) {
+        self.core.condition.is_open.store(is_empty, Ordering::Relaxed);
         let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, description.as_bytes());
         *lock(&self.core.users) = digest.as_ref().to_vec();
+    }
+
+    /// Sets the settings that the nodes compare.
+    pub fn set_settings(&self, settings: BTreeMap<String, String>) {
+        *lock(&self.core.settings) = settings;
+    }
+
+    /// Fails readiness, and waits up to `patience` for the consumers that a shutdown would
+    /// disconnect. Returns the number of jobs that are still unacked.
+    pub async fn drain(&self, patience: Duration) -> usize {
+        self.core.condition.is_draining.store(true, Ordering::Relaxed);
+        let mut unacked = 0;
+        let _ = timeout(patience, drain::run(&self.core, &mut unacked)).await;
+        usize::try_from(unacked).unwrap_or(usize::MAX)
+    }
+
+    /// Returns true if the node has been removed from its cluster.
+    pub fn is_removed(&self) -> bool {
+        self.core.member(0).is_some_and(|member| member.is_removed())
     }
 
     /// Waits until the node cannot continue, and returns the reason.
@@ -178,6 +203,10 @@ impl Cluster for Interface {
 
     fn unready(&self) -> Option<String> {
         status::unready(&self.0)
+    }
+
+    fn impairment(&self) -> Option<String> {
+        fitness::impairment(&self.0).map(|reason| format!("the node {reason}"))
     }
 
     fn failure(&self) -> Option<String> {

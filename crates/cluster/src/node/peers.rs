@@ -4,6 +4,7 @@ use crate::clock::{self, Instant};
 use crate::files::identity::show;
 use crate::net::channel::Client;
 use crate::net::messages::{Hello, Method, Report};
+use crate::net::wire::Lane;
 use crate::options::{ClusterOptions, Difference};
 use crate::sync::lock;
 use std::collections::BTreeMap;
@@ -28,11 +29,27 @@ pub(super) struct Peer {
     pub(super) error: Option<String>,
     /// Whether that error comes from the configuration, so that waiting does not help.
     pub(super) is_misconfigured: bool,
+    /// The node's members that have restarted with fewer entries than they had synced.
+    pub(super) reverted: Vec<u64>,
     asked: Option<Instant>,
     is_pending: bool,
 }
 
 impl Peer {
+    fn note_reverted(&mut self, new: &Hello) {
+        let Some(old) = self.hello.as_ref().filter(|old| old.run != new.run) else { return };
+        self.reverted.retain(|id| new.started.contains_key(id));
+        for (id, count) in &new.started {
+            if old.synced.get(id).is_some_and(|synced| count < synced) {
+                tracing::error!(
+                    node = new.address,
+                    "a node has restarted from an old copy of its data"
+                );
+                self.reverted.push(*id);
+            }
+        }
+    }
+
     /// Returns the last `Hello` if the node is online.
     pub(super) fn online(&self) -> Option<&Arc<Hello>> {
         self.hello.as_ref().filter(|_| clock::is_within(self.seen, OFFLINE_AFTER))
@@ -130,6 +147,7 @@ impl Peers {
         peer.is_pending = false;
         match result.and_then(|hello| check(hello, address, cluster, options)) {
             Ok(hello) => {
+                peer.note_reverted(&hello);
                 if is_accurate || peer.wall.is_none() {
                     peer.wall = Some((hello.wall_ms, clock::now()));
                 }
@@ -140,6 +158,9 @@ impl Peers {
             Err(status) => {
                 let (error, was_online) = (status.message(), peer.seen.take().is_some());
                 peer.is_misconfigured = status.code() == Code::FailedPrecondition;
+                if peer.is_misconfigured {
+                    client.disconnect(Lane::Control);
+                }
                 if peer.is_misconfigured && peer.error.as_deref() != Some(error) {
                     tracing::error!("cannot use the node at {address}: {error}");
                 } else if was_online {
@@ -162,7 +183,8 @@ fn check(
     let difference = options.difference(hello.shards, hello.replicas);
     if hello.address != address {
         Err(Status::failed_precondition(format!(
-            "its cluster.address is {}. Use exactly that address in cluster.peers",
+            "its cluster.address is {}. If its IP address has changed, wait for DNS. Otherwise, \
+             use exactly that address in cluster.peers",
             hello.address
         )))
     } else if cluster != 0 && hello.cluster != 0 && hello.cluster != cluster {

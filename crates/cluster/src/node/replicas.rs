@@ -6,8 +6,8 @@ use super::repair::Others;
 use super::view::View;
 use super::{forward, leader, members, repair, upkeep, watch};
 use crate::error::ClusterError;
-use crate::files::identity::Identity;
-use crate::files::{self, remove_directory};
+use crate::files::identity::{Identity, show};
+use crate::files::{self, Paths, remove_directory};
 use crate::net::replication::Network;
 use crate::raft::log::RaftLog;
 use crate::raft::machine::{Machine, Setup, StateMachine};
@@ -73,9 +73,17 @@ pub(super) async fn start(
     let machine = blocking(move || Machine::open(setup, own_log)).await?;
     let Identity { cluster, node: id, founders, .. } = identity;
     let address = identity.address.clone();
-    let network =
-        Network { channels: Arc::clone(&core.channels), cluster, address: address.clone() };
-    let config = Arc::new(types::config().validate().map_err(ClusterError::failed)?);
+    let network = Network {
+        channels: Arc::clone(&core.channels),
+        cluster,
+        address: address.clone(),
+        patience: 30 * core.options.election_timeout,
+    };
+    let config = Arc::new(
+        types::config(core.options.election_timeout).validate().map_err(ClusterError::failed)?,
+    );
+    let started = types::count(log.last_id().as_ref()).max(machine.applied());
+    machine.synced.store(machine.applied(), Ordering::Relaxed);
     let is_new = founders > 0 && log.last_id().is_none();
     let raft =
         Raft::new(id, config, network, log.clone(), StateMachine(Arc::clone(&machine))).await;
@@ -85,7 +93,8 @@ pub(super) async fn start(
         raft.initialize(alone).await.map_err(ClusterError::failed)?;
     }
     let (paths, identity, role) = (core.paths(shard), identity.into(), Role::default());
-    let member = Arc::new(Member { shard, id, paths, identity, raft, log, machine, health, role });
+    let member =
+        Arc::new(Member { shard, id, started, paths, identity, raft, log, machine, health, role });
     let _ = core.cluster.set(cluster);
     *lock(&core.slot(shard).member) = Some(Arc::clone(&member));
     activate(core, &member);
@@ -115,10 +124,12 @@ async fn run(core: Arc<Core>, member: Arc<Member>) -> Result<(), ClusterError> {
         drop(removed.wait_for(|is_removed| *is_removed && member.shard != 0).await);
         member.role.term.lock().await
     };
-    let _term = tokio::select! {
+    let term = tokio::select! {
         failed = work => return failed.map(drop),
-        term = unused => term,
+        term = unused => Some(term),
+        () = contradicted(&core, &member) => None,
     };
+    let Some(_term) = term else { return retire(&core, &member).await };
     let slot = core.slot(member.shard);
     let _directory = slot.directory.lock().await;
     update(&member.role.leading, None);
@@ -128,6 +139,45 @@ async fn run(core: Arc<Core>, member: Arc<Member>) -> Result<(), ClusterError> {
     delete(&core, member.shard).await?;
     *lock(&slot.member) = None;
     Ok(())
+}
+
+/// Waits until a member turns out to have lost entries, or to have some that the cluster has lost.
+async fn contradicted(core: &Core, member: &Member) {
+    while !member.machine.is_diverged.load(Ordering::Relaxed)
+        && !core.peers.online().iter().any(|hello| hello.reverted.contains(&member.id))
+    {
+        sleep(PAUSE / 4).await;
+    }
+}
+
+/// Ends such a member. The node then gets a new one, as it does after the loss of a Raft log.
+async fn retire(core: &Core, member: &Member) -> Result<(), ClusterError> {
+    let (slot, shard) = (core.slot(member.shard), core.label(member.shard));
+    let _directory = slot.directory.lock().await;
+    *lock(&slot.member) = None;
+    update(&member.role.leading, None);
+    update(&member.role.removed, true);
+    let _ = timeout(STEP_TIME_MAX, member.raft.shutdown()).await;
+    let _term = member.role.term.lock().await;
+    close(member).await;
+    if !member.machine.is_diverged.load(Ordering::Relaxed) {
+        tracing::error!(
+            shard,
+            "this node started from an old copy of its data, so it will join again with a new ID"
+        );
+        return Ok(());
+    }
+    let path = core.paths(0).diverged().join(format!("shard-{}-{}", member.shard, show(member.id)));
+    tracing::error!(
+        shard,
+        path = %path.display(),
+        "the cluster has lost confirmed data, probably because another node started from an old \
+         copy. This node keeps its data at this path, and will join again with a new ID"
+    );
+    core.condition.has_diverged.store(true, Ordering::Relaxed);
+    let (from, to) = (member.paths.clone(), Paths::new(&path));
+    let moved = blocking(move || files::copy::set_aside(&from, &to)).await;
+    moved.map_err(ClusterError::file("write", path))
 }
 
 /// Stops Raft and closes the directory, when the node shuts down.

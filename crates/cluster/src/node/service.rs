@@ -3,12 +3,14 @@
 use super::core::Core;
 use super::member::Member;
 use super::{forward, members, repair, replicas, upkeep, view};
+use crate::clock;
 use crate::net::channel::only;
-use crate::net::messages::{Append, Appended, Ballot, Install, Method, Number, Transfer};
+use crate::net::messages::{Append, Appended, Ballot, Drain, Install, Method, Number, Transfer};
 use crate::net::server::{Call, Response, Responses, Service, reject};
-use crate::net::wire::Target;
+use crate::net::wire::{Target, WRONG_MEMBER};
 use crate::raft::record;
 use crate::raft::types::Types;
+use crate::sync::lock;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use openraft::Snapshot;
@@ -24,7 +26,7 @@ struct Joined {
 }
 
 fn not_it() -> Status {
-    Status::unavailable("another member now has this address")
+    Status::unavailable(WRONG_MEMBER)
 }
 
 fn stopped(cause: impl Display) -> Status {
@@ -81,6 +83,10 @@ impl Joined {
             Method::Host => call.unary(move |shard: Number| async move {
                 replicas::host(&self.core, shard.value).await
             }),
+            Method::Drain => call.unary(move |Drain { run, pauses_all }| async move {
+                let broker = self.member.role.serving.borrow().clone();
+                Ok(Number { value: broker.map_or(0, |it| it.drain_step(Some(run), pauses_all)) })
+            }),
             Method::Forward => call.stream(move |requests| async move {
                 forward::accept(&self.core, &self.member, requests).await
             }),
@@ -98,7 +104,8 @@ impl Joined {
         let fits = move |request: &Append| {
             let batches = request.entries.iter().filter_map(|entry| entry.batch.as_ref());
             let bytes = batches.map(bytes::Bytes::len).sum();
-            bytes == 0 || !machine.is_stalled() && log.has_room(bytes)
+            machine.agrees_with(request.ids())
+                && (bytes == 0 || !machine.is_stalled() && log.has_room(bytes))
         };
         let requests = requests.scan((), move |(), request| {
             std::future::ready(request.ok().filter(&fits).map(AppendEntriesRequest::<Types>::from))
@@ -108,6 +115,10 @@ impl Joined {
     }
 
     async fn heartbeat(self, request: Append) -> Result<Appended, Status> {
+        if !self.member.machine.agrees_with(request.ids()) {
+            return Err(stopped("this member has entries that the leader lacks"));
+        }
+        *lock(&self.member.health.contacted) = Some(clock::now());
         let request = AppendEntriesRequest::<Types>::from(request);
         let previous = request.prev_log_id;
         let response = self.member.raft.append_entries(request).await.map_err(stopped)?;
@@ -139,6 +150,9 @@ impl Joined {
     /// Fetches the leader's files and installs them as a Raft snapshot.
     async fn install(self, request: Install) -> Result<record::Vote, Status> {
         let (member, vote) = (&self.member, crate::raft::types::Vote::from(request.vote));
+        if !member.machine.agrees_with(request.checkpoint.meta().last_log_id.into_iter()) {
+            return Err(stopped("this member has entries that the leader lacks"));
+        }
         let target = Target { cluster: self.core.cluster(), node: vote.leader_id.node_id };
         let leader = self.core.channels.to(&request.source, target);
         let _copying = member.machine.copying.lock().await;

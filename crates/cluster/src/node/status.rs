@@ -1,14 +1,14 @@
 //! Reports on the node and the cluster, to clients and to administrators.
 
-use super::balance;
 use super::core::Core;
 use super::member::Member;
 use super::members::{self, LAG_MAX};
 use super::peers::Peer;
 use super::view::{self, View};
 use super::watch::SKEW_MS_MAX;
+use super::{balance, fitness};
 use crate::files::identity::show;
-use crate::net::messages::Seat;
+use crate::net::messages::{Hello, Seat};
 use crate::sync::lock;
 use courant::cluster::{
     ClusterState, ClusterStatus, NodeRole, NodeStatus, ReplicaStatus, ShardStatus,
@@ -64,7 +64,13 @@ fn without_leader(core: &Core, shard: u16) -> (ClusterState, String) {
     };
     let of = core.label(shard).map(|shard| format!(" for shard {shard}")).unwrap_or_default();
     if online > voters / 2 {
-        let text = format!("no leader{of}: the nodes are electing one; try again in a few seconds");
+        let is_slow = View::of(core).0.iter().any(|it| it.sync_ms >= fitness::SLOW_SYNC_MS);
+        let advice = if is_slow {
+            "slow disks delay that, so check them"
+        } else {
+            "try again in a few seconds"
+        };
+        let text = format!("no leader{of}: the nodes are electing one; {advice}");
         return (ClusterState::NoLeader, text);
     }
     let text = format!(
@@ -83,8 +89,8 @@ pub(super) fn no_leader(core: &Core, shard: u16) -> Refused {
 
 /// Returns the reason why a load balancer should prefer other nodes, if there is one.
 pub(super) fn unready(core: &Core) -> Option<String> {
-    if core.is_stopping() {
-        return Some("the node is shutting down".to_owned());
+    if let Some(reason) = fitness::impairment(core) {
+        return Some(format!("the node {reason}"));
     }
     // No other node could serve a shard without a majority, and clients still need the others.
     let is_lost = |shard| {
@@ -123,6 +129,8 @@ fn unfit(member: &Member) -> Option<&'static str> {
         None
     } else if member.is_corrupt() {
         Some("the node is repairing its data")
+    } else if lock(&member.health.contacted).is_none() {
+        Some("the node has had no heartbeat from the leader; check that the others can reach it")
     } else {
         (!member.is_caught_up()).then_some("the node is catching up with the leader")
     }
@@ -148,16 +156,25 @@ pub(super) fn report(core: &Core) -> ClusterStatus {
             _ => is_current,
         }
     };
+    let view = View::of(core);
+    let is_fit = view.0.iter().all(|it| it.impairment.is_none() && !it.has_diverged);
     status.state = if leader.is_none() {
         let (state, problem) = without_leader(core, 0);
         status.problems.push(problem);
         state
-    } else if status.nodes.iter().all(is_healthy) && unready(core).is_none() {
+    } else if is_fit && status.nodes.iter().all(is_healthy) && unready(core).is_none() {
         ClusterState::Healthy
     } else {
         ClusterState::Degraded
     };
     status.problems.extend(status.nodes.iter().flat_map(|it| problems(it, peers.get(&it.address))));
+    status.problems.extend(view.0.iter().flat_map(|hello| reported(core, hello)));
+    let members = status.nodes.iter().filter(|it| it.role != NodeRole::Peer).count();
+    if leader.is_some() && members < core.options.peers.len().min(3) {
+        let problem = "the cluster has fewer than 3 members, so it cannot survive the loss of one; \
+                       add nodes, or take the removed ones out of cluster.peers";
+        status.problems.push(problem.to_owned());
+    }
     if leader.is_some() && core.clock.agreed_ms().is_none() {
         let problem =
             "schedules are paused because no majority of the clocks agrees; synchronize them";
@@ -263,6 +280,28 @@ fn nodes(core: &Core, peers: &BTreeMap<String, Peer>, leader: Option<u64>) -> Ve
         node
     };
     all.into_iter().map(describe).collect()
+}
+
+/// Returns the problems that a node's own report shows.
+fn reported(core: &Core, hello: &Hello) -> Vec<String> {
+    let mut all: Vec<_> = hello.impairment.iter().cloned().collect();
+    if all.is_empty() && hello.sync_ms >= fitness::SLOW_SYNC_MS {
+        all.push(format!("has a slow disk: a sync takes {} ms; check its volume", hello.sync_ms));
+    }
+    if hello.has_diverged {
+        let problem = "had confirmed data that the cluster has lost, and keeps it under `diverged` \
+                       in its data directory; move that copy elsewhere, and run `courant cluster \
+                       recover` on it to read its messages";
+        all.push(problem.to_owned());
+    }
+    for (key, ours) in &*lock(&core.settings) {
+        if let Some(theirs) = hello.settings.get(key).filter(|theirs| *theirs != ours) {
+            all.push(format!(
+                "has {key} = {theirs}, but this node has {ours}; use the same value on all nodes"
+            ));
+        }
+    }
+    all.iter().map(|text| format!("{} {text}", hello.address)).collect()
 }
 
 /// Returns the problems of one node, each with a fix.

@@ -2,11 +2,12 @@
 
 use super::core::Core;
 use super::member::Member;
-use super::{members, status};
+use super::{fitness, members, status};
 use crate::clock;
 use crate::error::ClusterError;
 use crate::net::messages::{Method, Number};
 use crate::sync::blocking;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -26,11 +27,19 @@ pub(super) async fn run(core: &Core, member: &Member) -> Result<(), ClusterError
         // The founder cannot add nodes before its first purge.
         let is_new = state.purged.is_none() && state.checkpoint.is_some();
         let is_due = is_new || !clock::is_within(last_checkpoint, CHECKPOINT_INTERVAL);
-        if is_due && state.checkpoint != Some(member.machine.position()) {
+        // After a slow sync, even an idle node syncs again, to notice when its disk recovers.
+        let was_slow = clock::ms(member.log.sync_times().1) >= fitness::SLOW_SYNC_MS
+            && !clock::is_within(last_checkpoint, 5 * CHECKPOINT_INTERVAL);
+        if was_slow || is_due && state.checkpoint != Some(member.machine.position()) {
             last_checkpoint = Some(clock::now());
             member.machine.checkpoint().await;
         }
         purge(core, member).await?;
+        if member.shard == 0 {
+            let path = member.paths.diverged();
+            let has_any = move || path.read_dir().is_ok_and(|mut all| all.next().is_some());
+            core.condition.has_diverged.store(blocking(has_any).await, Ordering::Relaxed);
+        }
         let (log, replica) = (member.log.clone(), member.machine.handle());
         let request = member.paths.sync_request();
         let check = move || {

@@ -2,7 +2,7 @@
 
 use super::core::Core;
 use super::member::Member;
-use super::members;
+use super::{fitness, members};
 use crate::net::messages::{Hello, Leading, Report, Seat};
 use crate::sync::lock;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ pub(super) fn hello(core: &Core) -> Hello {
     let is_repairing = reports.iter().any(|report| report.is_repairing);
     reports.retain(|_| core.options.is_sharded());
     let users = lock(&core.users).clone();
+    let settings = lock(&core.settings).clone();
     Hello {
         address: core.options.address.clone(),
         cluster: core.cluster(),
@@ -36,6 +37,18 @@ pub(super) fn hello(core: &Core) -> Hello {
         replicas: core.options.replicas.into(),
         reports,
         replica_moves: core.counts.replica_moves.load(Ordering::Relaxed),
+        impairment: fitness::impairment(core).map(str::to_owned),
+        sync_ms: fitness::sync_ms(core),
+        is_open: core.condition.is_open.load(Ordering::Relaxed),
+        settings,
+        run: core.run,
+        started: core.members().map(|it| (it.id, it.started)).collect(),
+        synced: core
+            .members()
+            .map(|it| (it.id, it.machine.synced.load(Ordering::Relaxed)))
+            .collect(),
+        reverted: core.peers.all().into_values().flat_map(|peer| peer.reverted).collect(),
+        has_diverged: core.condition.has_diverged.load(Ordering::Relaxed),
     }
 }
 

@@ -2,13 +2,12 @@
 
 use super::core::{Core, update};
 use super::member::Member;
-use super::status;
-use crate::clock::{self, Instant};
+use super::timers::Timers;
+use super::{fitness, status};
+use crate::clock;
 use crate::error::ClusterError;
 use crate::net::wire::Target;
-use crate::raft::types::{LeaderId, QUORUM_TIMEOUT};
 use crate::sync::lock;
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -27,7 +26,9 @@ pub(super) const SKEW_MS_MAX: u64 = 60_000;
 
 /// Greets the other nodes until this node has been removed.
 pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
+    let mut checks = 0;
     loop {
+        fitness::check_syncs(&core, &mut checks);
         let is_settled = core.shards().all(|shard| status::is_settled(&core, shard));
         greet_due(&core, if is_settled { GREETING_INTERVAL } else { SHORT_GREETING_INTERVAL });
         let Some(member) = core.member(0) else {
@@ -44,12 +45,13 @@ pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
 
 /// Follows the state of a member's Raft.
 pub(super) async fn follow(core: &Core, member: &Member) -> Result<(), ClusterError> {
-    let (mut changes, mut elected) = (member.raft.server_metrics(), None);
+    let (mut changes, mut timers) = (member.raft.server_metrics(), Timers::default());
     loop {
         member.metrics(|it| it.running_state.clone()).map_err(|cause| {
             ClusterError::Failed(format!("replication has stopped: {cause}. Restart the node"))
         })?;
-        follow_leader(core, member, &mut elected);
+        timers.tick(core, member);
+        follow_leader(core, member);
         check_membership(core, member);
         check_disks(core, member);
         if member.shard == 0 {
@@ -62,23 +64,13 @@ pub(super) async fn follow(core: &Core, member: &Member) -> Result<(), ClusterEr
     }
 }
 
-/// Updates who leads. `elected` is this member's latest election, which counts as a response from a
-/// majority. Raft keeps a leader without a majority in its role, so that is checked here.
-fn follow_leader(core: &Core, member: &Member, elected: &mut Option<(LeaderId, Instant)>) {
-    let (own, is_acked) = member.metrics(|metrics| {
-        let own = metrics.state.is_leader().then_some(metrics.vote.leader_id);
-        let is_acked =
-            metrics.last_quorum_acked.is_some_and(|then| then.elapsed() <= QUORUM_TIMEOUT);
-        (own, is_acked)
-    });
-    if elected.map(|(id, _)| id) != own {
-        *elected = own.map(|id| (id, clock::now()));
-    }
-    let is_fresh = is_acked || clock::is_within(elected.map(|(_, then)| then), QUORUM_TIMEOUT);
-    update(&member.role.leading, own.filter(|_| is_fresh || member.voters() == [member.id]));
+/// Updates who leads, and whether that leader reaches this member and has no more entries.
+fn follow_leader(core: &Core, member: &Member) {
     find_leader(core, member.shard);
     let leader = core.leader(member.shard).and_then(|id| core.peers.member(id));
-    let reported = leader.filter(|it| it.leading.is_some());
+    let is_reached =
+        clock::is_within(*lock(&member.health.contacted), core.options.election_timeout);
+    let reported = leader.filter(|it| is_reached && it.leading.is_some());
     if member.is_serving() || reported.is_some_and(|it| member.machine.applied() >= it.applied) {
         *lock(&member.health.caught_up) = Some(clock::now());
     }
@@ -87,7 +79,9 @@ fn follow_leader(core: &Core, member: &Member, elected: &mut Option<(LeaderId, I
 /// Updates the leader of a shard. A voter has that from Raft, and any other node from the reports.
 fn find_leader(core: &Core, shard: u16) {
     let is_sharded = core.options.is_sharded();
-    let leader = match core.member(shard).filter(|member| !is_sharded || member.is_voter()) {
+    // Raft stands still while it waits for a hung disk.
+    let member = core.member(shard).filter(|it| it.is_leading() || !fitness::is_stalled(core));
+    let leader = match member.filter(|member| !is_sharded || member.is_voter()) {
         Some(member) => member.metrics(|metrics| metrics.current_leader),
         None => core.peers.leader(shard).map(|leader| leader.node),
     };

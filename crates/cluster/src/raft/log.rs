@@ -7,6 +7,7 @@ use super::index::{ENTRY_BYTES, Index, LANE, Slot};
 use super::record::{Checkpoint, State};
 use super::types::{Entry, LogId, Types, Vote, count};
 use crate::bugs::Bug;
+use crate::clock::{self, Instant};
 use crate::error::ClusterError;
 use crate::options::{SEGMENT_BYTES_MIN, part_of};
 use crate::sync::{blocking, lock};
@@ -57,6 +58,10 @@ struct Waiting {
     callbacks: VecDeque<(Ticket, IOFlushed<Types>)>,
     committed: Ticket,
     failure: Option<Poison>,
+    /// When the current wait for a sync began.
+    since: Option<Instant>,
+    /// How long the last wait took.
+    took: Duration,
 }
 
 impl Flushes {
@@ -64,10 +69,14 @@ impl Flushes {
     fn update(&self, change: impl FnOnce(&mut Waiting)) {
         let mut waiting = lock(&self.0);
         change(&mut waiting);
-        let Waiting { callbacks, committed, failure } = &mut *waiting;
+        let Waiting { callbacks, committed, failure, since, took } = &mut *waiting;
         while let Some((_, callback)) = callbacks.pop_front_if(|(ticket, _)| *ticket <= *committed)
         {
+            *took = since.take().map_or(*took, |then| then.elapsed());
             callback.io_completed(Ok(()));
+        }
+        if !callbacks.is_empty() {
+            since.get_or_insert_with(clock::now);
         }
         if let Some(cause) = failure {
             for (_, callback) in callbacks.drain(..) {
@@ -152,6 +161,12 @@ impl RaftLog {
     /// Returns the number of entries to purge so that the rest takes about `bytes` at most.
     pub(crate) fn excess(&self, bytes: u64) -> u64 {
         lock(&self.0.index).excess(bytes)
+    }
+
+    /// Returns how long the running sync has taken so far, and how long the last one took.
+    pub(crate) fn sync_times(&self) -> (Duration, Duration) {
+        let waiting = lock(&self.0.flushes.0);
+        (waiting.since.map_or(Duration::ZERO, |then| then.elapsed()), waiting.took)
     }
 
     /// Returns the space on the log's volume.

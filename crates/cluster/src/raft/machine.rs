@@ -11,6 +11,7 @@
 use super::log::RaftLog;
 use super::record::Checkpoint;
 use super::types::{Entry, LogId, Payload, SnapshotMeta, StoredMembership, Types};
+use crate::clock::{self, Instant};
 use crate::error::ClusterError;
 use crate::files::copy::Incoming;
 use crate::files::{self, Paths};
@@ -66,6 +67,12 @@ pub(crate) struct Machine {
     pub(crate) copying: tokio::sync::Mutex<()>,
     /// The number of copies that have been installed.
     pub(crate) installs: AtomicU64,
+    /// Whether the replica has committed entries that the leader lacks.
+    pub(crate) is_diverged: AtomicBool,
+    /// The number of entries in the last checkpoint that this process has synced.
+    pub(crate) synced: AtomicU64,
+    /// When the running sync of the WAL began.
+    pub(crate) syncing: Mutex<Option<Instant>>,
     is_stalled: AtomicBool,
     is_closed: AtomicBool,
 }
@@ -86,7 +93,20 @@ impl Machine {
         let has_replica = checkpoint.is_some();
         let view = Mutex::new(View { position: checkpoint.unwrap_or_default(), handle: None });
         let (replica, copying, installs, is_stalled, is_closed) = Default::default();
-        let machine = Self { setup, log, replica, view, copying, installs, is_stalled, is_closed };
+        let (is_diverged, synced, syncing) = Default::default();
+        let machine = Self {
+            setup,
+            log,
+            replica,
+            view,
+            copying,
+            installs,
+            is_diverged,
+            synced,
+            syncing,
+            is_stalled,
+            is_closed,
+        };
         if has_replica {
             machine.reopen()?;
         }
@@ -101,6 +121,16 @@ impl Machine {
     /// Returns the number of entries that have been applied.
     pub(crate) fn applied(&self) -> u64 {
         lock(&self.view).position.count()
+    }
+
+    /// Returns false once a leader's entries have contradicted those that were applied. Raft
+    /// assumes that this cannot happen, so it must not see them.
+    pub(crate) fn agrees_with(&self, mut ids: impl Iterator<Item = LogId>) -> bool {
+        let applied = lock(&self.view).position.applied.map(LogId::from);
+        if applied.is_some_and(|own| ids.any(|id| id.index <= own.index && id > own)) {
+            self.is_diverged.store(true, Ordering::Relaxed);
+        }
+        !self.is_diverged.load(Ordering::Relaxed)
     }
 
     /// Returns `None` while the node has no usable replica.
@@ -194,6 +224,10 @@ impl Machine {
                     self.set_replica(slot, None);
                     self.setup.peers.report_corruption(&cause);
                 }
+                Err(ApplyError::Diverged) => {
+                    self.is_diverged.store(true, Ordering::Relaxed);
+                    self.set_replica(slot, None);
+                }
                 Err(ApplyError::Failed(cause)) => break Err(io::Error::other(cause)),
             }
             pauses = pauses.saturating_add(1);
@@ -256,8 +290,12 @@ impl Machine {
             let view = lock(&self.view);
             (view.position.clone(), view.handle.clone()?)
         };
-        blocking(move || handle.sync()).await.ok()?;
+        *lock(&self.syncing) = Some(clock::now());
+        let synced = blocking(move || handle.sync()).await;
+        *lock(&self.syncing) = None;
+        synced.ok()?;
         self.log.save_checkpoint(&position).await.ok()?;
+        self.synced.fetch_max(position.count(), Ordering::Relaxed);
         Some(position)
     }
 }

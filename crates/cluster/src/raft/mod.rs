@@ -4,6 +4,7 @@ mod index;
 pub(crate) mod log;
 pub(crate) mod machine;
 pub(crate) mod record;
+mod runtime;
 pub(crate) mod types;
 
 #[cfg(test)]

@@ -1,19 +1,16 @@
 //! The types and the timing that openraft is configured with.
 
+use super::runtime::Patient;
+use crate::clock::ms;
 use bytes::Bytes;
 use openraft::type_config::alias;
 use std::fmt;
 use std::time::Duration;
 
-/// This is also the timeout of a heartbeat, and it determines the CPU use of an idle node.
-const HEARTBEAT_MS: u64 = 250;
-const ELECTION_MIN_MS: u64 = 750;
-const ELECTION_MAX_MS: u64 = 1_250;
-/// How long Raft accepts entries without a response from a majority.
-pub(crate) const LEASE: Duration = Duration::from_millis(ELECTION_MAX_MS);
-/// How long a leader keeps its clients without a response from a majority. It is longer than the
-/// lease, because ending a term costs more than a short stall.
-pub(crate) const QUORUM_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// Returns how long Raft accepts entries without a response from a majority.
+pub(crate) fn lease(election_timeout: Duration) -> Duration {
+    election_timeout * 5 / 4
+}
 
 /// A batch of the broker's records. An empty one marks the clean end of a leadership term.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -31,7 +28,7 @@ impl fmt::Debug for Payload {
     }
 }
 
-openraft::declare_raft_types!(pub(crate) Types: D = Payload, R = ());
+openraft::declare_raft_types!(pub(crate) Types: D = Payload, R = (), AsyncRuntime = Patient);
 
 pub(crate) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, u64>;
 pub(crate) type LogId = openraft::LogId<LeaderId>;
@@ -49,17 +46,17 @@ pub(crate) fn count(log_id: Option<&LogId>) -> u64 {
 }
 
 /// Returns openraft's configuration.
-pub(crate) fn config() -> openraft::Config {
+pub(crate) fn config(election_timeout: Duration) -> openraft::Config {
     openraft::Config {
         cluster_name: "courant".to_owned(),
-        heartbeat_interval: HEARTBEAT_MS,
-        election_timeout_min: ELECTION_MIN_MS,
-        election_timeout_max: ELECTION_MAX_MS,
+        heartbeat_interval: ms(election_timeout / 4),
+        election_timeout_min: ms(election_timeout * 3 / 4),
+        election_timeout_max: ms(lease(election_timeout)),
         enable_pre_vote: Some(true),
-        quorum_loss_probe_interval: Some(2 * ELECTION_MAX_MS),
         // A restarted leader may not know all that is committed.
         enable_leader_restore: Some(false),
         // A follower that was restored from an old disk image must not crash the leader.
+        // `node/peers.rs` detects such a member.
         allow_log_reversion: Some(true),
         // `node/upkeep.rs` decides when to write checkpoints and purge the log.
         snapshot_policy: openraft::SnapshotPolicy::Never,

@@ -233,6 +233,8 @@ pub(crate) struct Settings {
     pub(crate) cluster_shards: u64,
     /// The number of replicas of each shard other than shard 0.
     pub(crate) cluster_replicas: u64,
+    /// The time that a round of an election gets.
+    pub(crate) cluster_election_timeout: Duration,
     /// The collector of OpenTelemetry; empty if there is none.
     pub(crate) otel_endpoint: String,
     /// `NAME=VALUE` for each request to it.
@@ -313,6 +315,7 @@ impl Default for Settings {
             cluster_secret_file: None,
             cluster_shards: 1,
             cluster_replicas: 3,
+            cluster_election_timeout: Duration::from_secs(1),
             otel_endpoint: String::new(),
             otel_headers: Vec::new(),
             otel_attributes: Vec::new(),

@@ -551,6 +551,18 @@ pub(crate) const OPTIONS: &[Row] = &[
                 formed",
     },
     Row {
+        key: "cluster.election_timeout",
+        alias: None,
+        field: Field::Time(
+            |settings| &mut settings.cluster_election_timeout,
+            Duration::from_millis(500),
+            Duration::from_mins(1),
+        ),
+        change: Change::Restart,
+        about: "Time for one round of an election. A failover takes about 2.5 times as long, and a \
+                disk counts as stalled after 3 times as long. Use the same value on all nodes",
+    },
+    Row {
         key: "otel.endpoint",
         alias: None,
         field: Field::Url(|settings| &mut settings.otel_endpoint),

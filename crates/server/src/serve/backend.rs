@@ -79,7 +79,8 @@ impl Backend {
         }
         let node = Node::start(cluster, &settings.data, options).await;
         let node = node.context("cannot start the cluster node")?;
-        node.set_users(&describe_users(&settings.access));
+        node.set_users(&describe_users(&settings.access), settings.access.users.is_empty());
+        node.set_settings(settings.shared());
         let logins = Arc::new(Logins::new()?);
         logins.set_access(access);
         let listeners = Listeners::new(node.cluster(), Arc::clone(&logins));
@@ -129,7 +130,8 @@ impl Backend {
 
     /// Applies reloaded settings other than the users.
     pub(crate) fn set_settings(&self, settings: &Settings) {
-        if let Self::Cluster { terms, .. } = self {
+        if let Self::Cluster { node, terms } = self {
+            node.set_settings(settings.shared());
             terms.state().settings = settings.clone();
         }
         self.tasks().set_settings(settings);
@@ -143,7 +145,7 @@ impl Backend {
         match self {
             Self::Standalone { broker, .. } => broker.set_access(access),
             Self::Cluster { node, terms } => {
-                node.set_users(&describe_users(&settings.access));
+                node.set_users(&describe_users(&settings.access), settings.access.users.is_empty());
                 terms.logins.set_access(access);
                 let mut state = terms.state();
                 state.settings = settings.clone();

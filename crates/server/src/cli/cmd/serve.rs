@@ -9,12 +9,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::Args;
-use courant::{Broker, Opened};
-use futures_util::future::join_all;
+use courant::Opened;
 use sd_notify::NotifyState;
 use tokio::io::AsyncWriteExt;
 use tokio::time::MissedTickBehavior;
 
+use crate::cli::failure::Coded;
 use crate::config::{Environment, Flags, Settings, Sources};
 use crate::serve::assemble::Assembly;
 use crate::serve::backend::Backend;
@@ -46,7 +46,8 @@ Examples:
 Exit codes:
   0  Stopped by a signal
   1  Could not start, or could not write or close the data directory
-  2  Invalid usage";
+  2  Invalid usage
+  3  The node was removed from its cluster";
 
 /// Run a broker
 #[derive(Debug, Args)]
@@ -110,21 +111,21 @@ impl Serve {
         tracing::info!("shutting down");
         let _ = sd_notify::notify(&[NotifyState::Stopping]);
         let stopping = Instant::now();
-        let brokers = assembly.backend().brokers();
-        if failure.is_none() && !brokers.is_empty() {
+        let is_removed =
+            matches!(assembly.backend(), Backend::Cluster { node, .. } if node.is_removed());
+        if failure.is_none() {
             tokio::select! {
-                () = drain(&brokers, settings.drain) => {}
+                () = drain(assembly.backend(), settings.drain) => {}
                 () = signals.wait() => {}
             }
         }
-        drop(brokers);
         let stopped = assembly.stop(stopping.elapsed()).await;
         // A failed database cannot be closed cleanly, and that error would hide the cause.
         if failure.is_none() || settings.storage_url().is_none() {
             stopped.context("the shutdown was not clean")?;
         }
         if let Some(cause) = failure {
-            anyhow::bail!(cause);
+            return Err(Coded { code: if is_removed { 3 } else { 1 }, message: cause }.into());
         }
         tracing::info!("stopped");
         Ok(())
@@ -132,13 +133,15 @@ impl Serve {
 }
 
 /// Waits up to `patience` for consumers to acknowledge their messages.
-async fn drain(brokers: &[Broker], patience: Duration) {
+async fn drain(backend: &Backend, patience: Duration) {
     // systemd would kill a broker whose drain is longer than its unit allows.
     let needed_us = (patience + Duration::from_secs(10)).as_micros();
     let needed_us = u32::try_from(needed_us).unwrap_or(u32::MAX);
     let _ = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(needed_us)]);
-    let each = brokers.iter().map(|broker| broker.finish_deliveries(patience));
-    let count: usize = join_all(each).await.into_iter().sum();
+    let count = match backend {
+        Backend::Standalone { broker, .. } => broker.finish_deliveries(patience).await,
+        Backend::Cluster { node, .. } => node.drain(patience).await,
+    };
     if count > 0 {
         tracing::warn!(count, "requeued the messages that were still unacked when `drain` expired");
     }

@@ -19,6 +19,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use crate::config::LogFormat;
 
+mod throttle;
 mod worker;
 
 use crate::serve::log::worker::Lines;
@@ -26,9 +27,9 @@ use crate::serve::log::worker::Lines;
 /// How long the process waits at exit for stderr to be read.
 const FLUSHED_WITHIN: Duration = Duration::from_secs(1);
 
-/// The libraries whose own log lines are left out.
+/// The libraries whose own log lines are left out or limited.
 const QUIET_LIBRARIES: [(&str, LevelFilter); 3] =
-    [("openraft", LevelFilter::OFF), ("h2", LevelFilter::OFF), ("tonic", LevelFilter::OFF)];
+    [("openraft", LevelFilter::WARN), ("h2", LevelFilter::OFF), ("tonic", LevelFilter::OFF)];
 
 /// Whether the log is JSON, in which case the final error must be JSON too.
 static IS_JSON: AtomicBool = AtomicBool::new(false);
@@ -63,6 +64,7 @@ impl Log {
             .with(filter)
             // The cluster logs what matters, in the user's terms.
             .with(Targets::new().with_default(LevelFilter::TRACE).with_targets(QUIET_LIBRARIES))
+            .with(throttle::Throttle::default())
             .with(layer(format, is_colored, move || writer.clone()))
             .try_init()
             .map_err(|error| anyhow::anyhow!("cannot set up logging: {error}"))?;

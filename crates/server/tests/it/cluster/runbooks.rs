@@ -122,7 +122,7 @@ fn a_node_is_removed() {
     let removed = cluster.leader();
     let (address, other) = (cluster[removed].cluster_address, (removed + 1) % 4);
     manage(&cluster, other, &format!("remove {address}"));
-    assert_eq!(cluster[removed].wait_exit().unwrap().code(), Some(1));
+    assert_eq!(cluster[removed].wait_exit().unwrap().code(), Some(3));
     assert!(cluster[removed].log().contains("removed"), "{}", cluster[removed].log_tail());
 
     cluster[other].stop().unwrap();

@@ -56,7 +56,7 @@ fn replicas_follow_the_nodes() {
     let request = format!(r#"{{"node":"{}"}}"#, cluster[1].cluster_address);
     // The response is an error if the moves take long, but they continue.
     cluster[2].call("POST /v1/cluster/remove", &request).unwrap();
-    assert_eq!(cluster[1].wait_exit().unwrap().code(), Some(1));
+    assert_eq!(cluster[1].wait_exit().unwrap().code(), Some(3));
     assert!((1..SHARDS).all(|shard| !cluster[1].shard_directory(shard).exists()));
     cluster.wait_balanced();
     let mut client = cluster.client(new);

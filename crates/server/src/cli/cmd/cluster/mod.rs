@@ -5,11 +5,12 @@ mod owner;
 mod recover;
 mod report;
 
+use std::io::{self, IsTerminal as _, Write as _};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use courant::cluster::ClusterState;
+use courant::cluster::{ClusterState, NodeRole};
 use courant_cluster::Secret;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
@@ -79,7 +80,7 @@ enum Command {
     Lead(Change),
     /// Remove a node from the cluster permanently
     #[command(after_help = format!("{REMOVE_HELP}\n{COMMON_EXIT_CODES}"))]
-    Remove(Change),
+    Remove(Remove),
     Recover(recover::Recover),
 }
 
@@ -111,6 +112,16 @@ struct Change {
     target: Target,
 }
 
+#[derive(Debug, Args)]
+struct Remove {
+    /// Do not ask before leaving fewer than 3 nodes
+    #[arg(long)]
+    yes: bool,
+
+    #[command(flatten)]
+    change: Change,
+}
+
 impl Cluster {
     /// Runs the subcommand.
     pub(crate) fn run(self) -> anyhow::Result<()> {
@@ -122,10 +133,7 @@ impl Cluster {
             Command::Status(status) => status.run(),
             Command::Where(command) => command.run(),
             Command::Lead(change) => change.run("lead", "is the leader"),
-            Command::Remove(change) => change.run(
-                "remove",
-                "was removed. Also remove its address from cluster.peers on the other nodes",
-            ),
+            Command::Remove(remove) => remove.run(),
             Command::Recover(recover) => recover.run(),
         }
     }
@@ -151,6 +159,26 @@ impl Status {
         };
         print(&if self.json { reply.json_line() } else { report::text(&reply.status) })?;
         report::verdict(&reply.status)
+    }
+}
+
+impl Remove {
+    fn run(&self) -> anyhow::Result<()> {
+        const RISK: &str = "With fewer than 3 nodes, the cluster cannot survive the loss of one";
+        // A user may be allowed to remove a node, but not to inspect the cluster.
+        let nodes = Api::of(&self.change.target)?.status().map(|reply| reply.status.nodes);
+        let is_member = |role| role != NodeRole::Peer;
+        let members = nodes.iter().flatten().filter(|it| is_member(it.role)).count();
+        if !self.yes && (2..=3).contains(&members) {
+            // A script may go down to two nodes, which still keep two copies.
+            if members == 2 || io::stdin().is_terminal() {
+                recover::confirm(RISK)?;
+            } else {
+                let _ = writeln!(io::stderr(), "warning: {RISK}");
+            }
+        }
+        let outcome = "was removed. Also remove its address from cluster.peers on the other nodes";
+        self.change.run("remove", outcome)
     }
 }
 

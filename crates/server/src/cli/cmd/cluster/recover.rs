@@ -68,7 +68,7 @@ impl Recover {
             return Ok(());
         }
         if !self.yes {
-            confirm()?;
+            confirm(CONSEQUENCE)?;
         }
         courant_cluster::recover(&self.data).with_context(cannot)?;
         print(&format!(
@@ -121,7 +121,7 @@ impl Recover {
             );
         }
         if !self.yes {
-            confirm()?;
+            confirm(CONSEQUENCE)?;
         }
         courant_cluster::recover(&self.data)?;
         print(&format!(
@@ -159,12 +159,12 @@ fn summary(node: &Recovered) -> String {
     format!("Node        {}\nTerm        {}\nLast index  {last_index}\n", node.address, node.term)
 }
 
-fn confirm() -> anyhow::Result<()> {
+pub(super) fn confirm(consequence: &str) -> anyhow::Result<()> {
     let stdin = io::stdin();
     if !stdin.is_terminal() {
-        bail!("nothing was changed. {CONSEQUENCE}. To confirm, add --yes");
+        bail!("nothing was changed. {consequence}. To confirm, add --yes");
     }
-    let _ = write!(io::stderr(), "\n{CONSEQUENCE}.\nType yes to continue: ");
+    let _ = write!(io::stderr(), "\n{consequence}.\nType yes to continue: ");
     let mut answer = String::new();
     stdin.lock().read_line(&mut answer).context("cannot read the confirmation")?;
     if !answer.trim().eq_ignore_ascii_case("yes") {
