@@ -6,7 +6,7 @@ cd "$(dirname "$0")/../.."
 
 # render TEMPLATE VALUES: renders one template with these values, which are YAML.
 render() {
-    helm template packaging/helm/courant -s "templates/$1.yaml" -f - \
+    helm template packaging/helm/courant -s "templates/$1.yaml" -f - --kube-version 1.30.0 \
         --set image.repository=localhost/courant,auth.existingSecret=courant <<<"$2"
 }
 # The listeners are in alphabetical order: amqp, http, mqtt, native.
@@ -99,6 +99,7 @@ cluster_resources() {
     local suffix=release-name-courant-nodes.default.svc:7533
     prints "$(echo release-name-courant-{0,1,2}.$suffix)" peers "$values"
     for line in 'replicas: 3' 'podManagementPolicy: Parallel' 'podAntiAffinity:' \
+        'minReadySeconds: 10' 'preStop: {sleep: {seconds: 5}}' \
         'serviceName: release-name-courant-nodes' "value: \$(POD_NAME).$suffix" 'secretName: "nodes"'; do
         grep -qF "$line" <<<"$(render statefulset "$values")" || fail "the pod lacks $line"
     done

@@ -12,6 +12,10 @@ spec:
   # With the default policy, a pod that does not start is not replaced by a corrected one, and the
   # first pod of a cluster would wait forever for the others.
   podManagementPolicy: Parallel
+  {{- if $isCluster }}
+  # Lets clients reconnect and leaders move back before a rolling update stops the next pod.
+  minReadySeconds: 10
+  {{- end }}
   serviceName: {{ include (ternary "courant.name" "courant.nodesService" (empty $isCluster)) . }}
   selector:
     matchLabels: {{- include "courant.selector" . | nindent 6 }}
@@ -66,6 +70,11 @@ spec:
             - name: cluster
               containerPort: 7533
             {{- end }}
+          {{- if and $isCluster (semverCompare ">=1.30-0" .Capabilities.KubeVersion.Version) }}
+          # Lets the Service drop the pod first. The image has no sleep command for older versions.
+          lifecycle:
+            preStop: {sleep: {seconds: 5}}
+          {{- end }}
           # Allow ten minutes for the recovery of a large data directory.
           startupProbe:
             {{- include "courant.probe" . | nindent 12 }}
