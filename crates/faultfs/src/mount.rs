@@ -40,6 +40,8 @@ pub enum Syncs {
     Kept,
     /// Is answered only after [`Mount::release`].
     Held,
+    /// Like `Kept`, but is answered after a delay.
+    Slow(std::time::Duration),
     /// Lies: is answered, and nothing is certain.
     Ignored,
     /// Lies about names only.
@@ -210,13 +212,17 @@ impl Folder {
             Syncs::Held => shared.held.push(Held { file, mark, reply }),
             Syncs::Ignored => reply.ok(),
             Syncs::NamesIgnored if is_name => reply.ok(),
-            Syncs::Kept | Syncs::NamesIgnored => {
+            Syncs::Kept | Syncs::NamesIgnored | Syncs::Slow(_) => {
                 if is_name {
                     shared.volume.sync_names(file);
                 } else {
                     shared.volume.sync_to(file, mark);
                 }
-                reply.ok();
+                let Syncs::Slow(delay) = shared.syncs else { return reply.ok() };
+                std::thread::spawn(move || {
+                    std::thread::sleep(delay);
+                    reply.ok();
+                });
             }
         }
     }

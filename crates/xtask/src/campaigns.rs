@@ -45,7 +45,7 @@ pub(crate) fn check_cluster() -> Result<Outcome> {
         let arguments: Vec<_> = line.split(' ').map(str::to_owned).collect();
         run_against(&arguments, process::dev_binary)
     };
-    run("cluster --kills 6 --partitions 4 --others 8 --rolling 0 --any-time --seed 1")?;
+    run("cluster --kills 6 --partitions 4 --others 8 --stalls 1 --rolling 0 --any-time --seed 1")?;
     run("cluster-bugs --seed 1")
 }
 

@@ -4,6 +4,7 @@
 //! methods of a [`Node`] return errors instead.
 
 pub mod corrupt;
+pub mod forwarder;
 mod node;
 mod ports;
 pub mod shards;

@@ -100,6 +100,18 @@ impl Node {
         Ok(())
     }
 
+    /// Makes the next starts listen on an address other than the cluster address, and returns it.
+    pub fn listen_elsewhere(&mut self) -> SocketAddr {
+        let address = SocketAddr::new(self.cluster_address.ip(), self.cluster_address.port() + 2);
+        self.set("COURANT_CLUSTER_LISTEN", &address);
+        address
+    }
+
+    /// Returns true if the status lists a problem with this text.
+    pub fn reports(&self, text: &str) -> bool {
+        self.status().is_ok_and(|status| status["problems"].to_string().contains(text))
+    }
+
     /// Starts the process without waiting for it.
     pub fn spawn(&mut self) -> Result<()> {
         ensure!(!self.is_alive(), "node {} is already running", self.cluster_address);

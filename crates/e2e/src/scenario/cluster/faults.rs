@@ -14,6 +14,7 @@ use super::history::{MARKER, Outcome};
 use super::network::Cut;
 use super::publisher::Protocol;
 use super::session::with_session;
+use super::stalls;
 use super::testbed::Testbed;
 use crate::cluster::corrupt::{BATCH_MAGIC, RAFT_LOG, flip_after};
 
@@ -64,6 +65,9 @@ pub(super) enum Fault {
     Skew(i64),
     Wipe,
     RollingRestart,
+    HungDisk(Victims),
+    SlowDisks,
+    SwappedAddresses,
     /// The sequence that would expose a bug.
     Directed(Bug),
 }
@@ -117,6 +121,14 @@ pub(super) const OTHERS: &[Fault] = &[
     Fault::Directed(Bug::ReusedId),
 ];
 
+/// The campaign cycles through these.
+pub(super) const STALLS: &[Fault] = &[
+    Fault::HungDisk(Victims::Leader),
+    Fault::SlowDisks,
+    Fault::SwappedAddresses,
+    Fault::HungDisk(Victims::Follower),
+];
+
 impl Fault {
     /// Returns the name under which the report counts this fault.
     pub(super) fn group(self) -> &'static str {
@@ -133,6 +145,9 @@ impl Fault {
             Self::Skew(_) => "clock skews",
             Self::Wipe => "wiped nodes",
             Self::RollingRestart => "rolling restarts",
+            Self::HungDisk(_) => "hung disks",
+            Self::SlowDisks => "slow disks",
+            Self::SwappedAddresses => "swapped addresses",
             Self::Directed(_) => "directed sequences",
         }
     }
@@ -177,6 +192,12 @@ impl Fault {
             Self::Skew(offset_ms) => skew(bed, leader, offset_ms),
             Self::Wipe => wipe(bed),
             Self::RollingRestart => roll(bed),
+            Self::HungDisk(victims) => {
+                let (nodes, rest) = victims.split(bed, leader);
+                stalls::hang_disk(bed, nodes[0], &rest)
+            }
+            Self::SlowDisks => stalls::slow_disks(bed, leader),
+            Self::SwappedAddresses => stalls::swap_addresses(bed),
             Self::Directed(bug) => bugs::provoke(bug, bed, leader),
         }
     }

@@ -21,6 +21,7 @@ mod report;
 pub mod resize;
 pub mod sandbox;
 mod session;
+mod stalls;
 mod testbed;
 pub mod upgrade;
 mod verify;
@@ -34,7 +35,7 @@ use indicatif::ProgressBar;
 use crate::figures::Figures;
 use crate::random::Random;
 use bugs::Bug;
-use faults::{Fault, KILLS, OTHERS, PARTITIONS};
+use faults::{Fault, KILLS, OTHERS, PARTITIONS, STALLS};
 use report::Report;
 use testbed::{Setup, Testbed};
 
@@ -57,6 +58,9 @@ pub struct Plan {
     /// Pauses, power cuts, flipped bits, full disks, clock skews, wipes and directed sequences
     #[arg(long, default_value_t = 51)]
     pub others: usize,
+    /// Hung disks, slow disks and swapped addresses
+    #[arg(long, default_value_t = 16)]
+    pub stalls: usize,
     /// Rolling restarts of a whole cluster
     #[arg(long, default_value_t = 4)]
     pub rolling: usize,
@@ -127,6 +131,7 @@ fn deal(plan: &Plan) -> Vec<Vec<Fault>> {
         (PARTITIONS, plan.partitions),
         (OTHERS, plan.others),
         (&[Fault::RollingRestart][..], plan.rolling),
+        (STALLS, plan.stalls),
     ];
     for (deck, count) in decks {
         let first = random.index(hands.len());

@@ -6,6 +6,7 @@
 use std::fmt::Write as _;
 use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
+use std::os::fd::AsFd as _;
 use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
@@ -70,6 +71,20 @@ impl Network {
     /// Returns the command that runs a program in a node's namespace.
     pub(super) fn wrapper(&self, node: usize) -> Vec<String> {
         vec!["nsenter".to_owned(), self.namespace(node)]
+    }
+
+    /// Runs a function on a thread in a node's namespace.
+    pub(super) fn inside<T: Send>(
+        &self,
+        node: usize,
+        work: impl FnOnce() -> T + Send,
+    ) -> Result<T> {
+        let namespace = std::fs::File::open(format!("/proc/{}/ns/net", self.holders[node].id()))?;
+        let run =
+            || rustix::thread::move_into_link_name_space(namespace.as_fd(), None).map(|()| work());
+        Ok(std::thread::scope(|scope| scope.spawn(run).join())
+            .ok()
+            .context("a thread panicked")??)
     }
 
     /// Adds a partition between two groups.

@@ -5,5 +5,7 @@ mod commands;
 mod failover;
 mod forming;
 mod forwarding;
+mod mistakes;
 mod repair;
 mod runbooks;
+mod stopping;
