@@ -254,7 +254,13 @@ const DRAIN: Duration = Duration::from_secs(4);
 
 impl Default for Settings {
     fn default() -> Self {
-        let (broker @ Options { limits, .. }, native) = <(Options, NativeOptions)>::default();
+        Self::of(&Options::default(), &NativeOptions::default())
+    }
+}
+
+impl Settings {
+    /// Returns the defaults, given those of the libraries.
+    fn of(broker @ Options { limits, .. }: &Options, native: &NativeOptions) -> Self {
         Self {
             data: PathBuf::from("./courant-data"),
             listen: native.address.ip().to_string(),
@@ -324,9 +330,7 @@ impl Default for Settings {
             outboxes: Vec::new(),
         }
     }
-}
 
-impl Settings {
     /// Returns the options of the broker.
     pub(crate) fn broker(&self) -> Options {
         // A build with the feature `testing` has one field more.
