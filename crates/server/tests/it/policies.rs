@@ -153,7 +153,8 @@ fn a_policy_reaches_a_dead_letter_queue_only_if_it_does_not_match_the_source() {
     assert!(shown(&broker, "m/dead").get("policy").is_none());
     broker.done(&["policy", "set", "dead", "/dead$", "max-length=7"]);
     let queue = shown(&broker, "m/dead");
-    assert_eq!([&queue["max_length"], &queue["declared.max_length"]], [7, 100_000]);
+    assert_eq!(queue["max_length"], 7);
+    assert!(queue["declared.max_length"].is_null());
     assert_eq!(broker.json("ls queues --json")[1]["max_length"], 7);
 }
 
