@@ -16,7 +16,6 @@ use crate::mqtt::MqttOptions;
 use crate::net::acceptor::{Gate, Listening, Port, Serve, Work};
 use crate::net::door::Door;
 use crate::net::handshake::{Insecure, secure, within};
-use crate::net::large::LargeCommands;
 use crate::net::linger;
 use crate::net::log::{End, Stranger};
 use crate::net::options::NativeOptions;
@@ -98,9 +97,7 @@ impl Listeners {
         let port = Port::new(&(&options).into(), self.logins.has_credentials())?;
         let (address, cluster, current) =
             (options.address, Arc::clone(&self.cluster), Current::default());
-        let large = LargeCommands::default();
-        let listener =
-            Arc::new(StreamListener { protocol, port, options, cluster, large, current });
+        let listener = Arc::new(StreamListener { protocol, port, options, cluster, current });
         let listening = Listening::begin(Arc::clone(&listener) as Arc<dyn Serve>, address).await?;
         lock(&self.streams).push((listener, listening.local_addr().port()));
         Ok(listening)
@@ -116,8 +113,7 @@ impl Listeners {
                 continue;
             }
             let gate = Gate::on(listener.port.until(&ended), broker.clone());
-            let door =
-                Door { large: listener.large.clone(), ..Door::behind(gate, &listener.options) };
+            let door = Door::behind(gate, &listener.options);
             let adapter = match listener.protocol {
                 Protocol::Native => Arc::new(door),
                 Protocol::Amqp { says_courant } => amqp::adapter(door, says_courant),
@@ -204,8 +200,6 @@ struct StreamListener {
     port: Port,
     options: NativeOptions,
     cluster: Arc<dyn Cluster>,
-    /// The memory for large commands, which the adapters of all shards share.
-    large: LargeCommands,
     current: Current<dyn Serve>,
 }
 

@@ -129,6 +129,8 @@ impl Session {
     /// removed since. For other queues it is an estimate, which understates a message's age by at
     /// most a sixteenth.
     pub async fn arrival_times(&self, messages: &[BrowsedMessage]) -> Vec<Option<u64>> {
+        let mut memory = self.outbox.reservation();
+        memory.set(messages.iter().map(|message| message.body.len()).sum());
         let durable = messages.iter().filter(|message| message.arrival == Arrival::Logged);
         let seqs: Vec<_> = durable.map(|message| message.id.seq).collect();
         let shard = Arc::clone(&self.shard);
@@ -160,6 +162,8 @@ impl Session {
         };
         let some = seen.iter().take_while(fits).count().max(1).min(seen.len());
         let has_more = has_more || some < seen.len();
+        let bytes = seen[..some].iter().map(|seen| seen.size as usize).sum();
+        let _memory = self.outbox.reserve(bytes).await?;
         let shard = Arc::clone(&self.shard);
         let show = move || {
             // A message that was acknowledged in the meantime may be gone.

@@ -7,6 +7,7 @@ use crate::delivery::outbox::carrier::Carrier;
 use crate::delivery::outlet::Outlet;
 use crate::limits::SHARD;
 use crate::memory::budget::Share;
+use crate::memory::pool::UserMemory;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
 use crate::shard::Shard;
@@ -110,6 +111,12 @@ impl Broker {
         Ok(session)
     }
 
+    /// Returns the memory pools of a user, for a request that has no session yet.
+    #[doc(hidden)]
+    pub fn memory_of(&self, namespace: &str, user: &str) -> UserMemory {
+        self.inner.shard.pools.of(namespace, user)
+    }
+
     /// Starts a session. `attach` admits it while the shard's lock is held.
     pub(super) fn let_in(
         &self,
@@ -119,12 +126,16 @@ impl Broker {
         let _context = self.inner.runtime.enter();
         let shard = &self.inner.shard;
         let now_ms = shard.clock.now_ms();
+        // An application may read its own sessions in any order, so they never wait for each other.
+        let is_remote = outlet.client().door != "embedded";
         let (id, reporter, outbox, account) = {
             let mut state = shard.lock_intact()?;
             let id = attach(&mut state.engine)?;
             let (user, namespace) = state.engine.owner_of(id).ok_or(Refusal::Closing)?;
             let account = state.accounts.of(namespace.as_str());
-            let share = Share::new(&self.inner.budget, Arc::clone(&account));
+            let memory = is_remote.then(|| self.memory_of(namespace.as_str(), &user));
+            let share =
+                Share::new(&self.inner.budget, Arc::clone(&account), memory.unwrap_or_default());
             let outbox = Outbox::new(SHARD, outlet, Arc::clone(&shard.alarms), share, now_ms);
             outbox.belongs_to(Arc::downgrade(shard) as Weak<Shard>, id);
             state.join(id, Arc::clone(&outbox));

@@ -1,7 +1,10 @@
 //! The location of a delivery's body, in memory or on disk.
 
+use crate::delivery::outlet::{LiveFormat, LiveMessage};
 use crate::log::codec::Form;
-use courant_engine::Delivery;
+use crate::memory::pool::Reservation;
+use crate::message::envelope;
+use courant_engine::{Delivery, MessageId};
 use courant_storage::{Batch, FrameMeta, LaneId, Offset, OpenBatch, Seq};
 use std::sync::Arc;
 
@@ -62,4 +65,48 @@ impl Bodies {
     pub(crate) fn seal(self) -> Arc<Batch> {
         self.open.seal()
     }
+}
+
+/// Live messages in their stored form, shared by the subscribers that wait for memory.
+pub(crate) struct LiveRun {
+    messages: Vec<(Vec<u8>, Option<MessageId>)>,
+    _memory: Reservation,
+}
+
+impl LiveRun {
+    /// Copies the messages, or returns `None` if there is no memory for them.
+    pub(crate) fn new<'a>(
+        messages: impl Iterator<Item = (LiveMessage<'a>, Option<MessageId>)>,
+        mut memory: Reservation,
+    ) -> Option<Arc<Self>> {
+        let stored = messages.map(|(message, id)| {
+            let mut body = Vec::new();
+            envelope::encode(&mut body, (message.exchange, message.key), b"", message.properties);
+            body.extend_from_slice(message.payload);
+            (body, id)
+        });
+        let messages: Vec<_> = stored.collect();
+        let fits = memory.try_grow(messages.iter().map(|(body, _)| body.len()).sum());
+        fits.then(|| Arc::new(Self { messages, _memory: memory }))
+    }
+
+    pub(crate) fn encode(&self, format: &dyn LiveFormat, out: &mut Vec<u8>) {
+        for (body, id) in &self.messages {
+            encode_stored(format, out, body, *id);
+        }
+    }
+}
+
+/// Encodes a live message from its stored form. Returns `None` if that is invalid.
+pub(crate) fn encode_stored(
+    format: &dyn LiveFormat,
+    out: &mut Vec<u8>,
+    body: &[u8],
+    id: Option<MessageId>,
+) -> Option<()> {
+    let envelope::Envelope { exchange, key, properties, payload, .. } = envelope::decode(body)?;
+    let mut headers = Vec::new();
+    let properties = &envelope::decode_properties(properties, &mut headers);
+    format.encode_with_id(out, &LiveMessage { exchange, key, properties, payload }, id);
+    Some(())
 }

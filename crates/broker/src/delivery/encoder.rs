@@ -3,6 +3,7 @@
 use crate::delivery::body::{Placed, Source};
 use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
 use crate::delivery::pending::{Item, Queue};
+use crate::memory::pool::{Reservation, SMALL_BYTES_MAX};
 use crate::stats::alarm::Alarm;
 use courant_engine::{Cause, Delivery, Refusal};
 use courant_storage::Batch;
@@ -17,10 +18,20 @@ pub(crate) struct Pipe {
     pub(crate) outlet: Box<dyn Outlet>,
     /// Swapped with the inbox's; empty between flushes.
     pub(crate) queue: Queue,
-    /// Deliveries that wait for a body from disk, and what came after them.
+    /// Deliveries that wait for memory or for a body from disk, and what came after them.
     pub(crate) waiting: Queue,
     /// Bytes of the bodies in `waiting`.
     pub(crate) waiting_bytes: usize,
+    /// The bytes that the gates in `waiting` need.
+    pub(crate) gated_bytes: usize,
+    /// The live runs that have left `waiting` since the outbox last counted them.
+    pub(crate) sent_runs: usize,
+    /// Covers the bytes that the outlet holds, if they are many.
+    pub(crate) memory: Option<Reservation>,
+    /// Whether `memory` also covers a body that is still being read.
+    pub(crate) is_loading: bool,
+    /// A task waits for the memory of the first gate.
+    pub(crate) has_waiter: bool,
     /// A task waits for the socket to take more.
     pub(crate) has_writer: bool,
     /// The reader has this outbox on its list.
@@ -37,6 +48,11 @@ impl Pipe {
             queue: Queue::default(),
             waiting: Queue::default(),
             waiting_bytes: 0,
+            gated_bytes: 0,
+            sent_runs: 0,
+            memory: None,
+            is_loading: false,
+            has_waiter: false,
             has_writer: false,
             has_reader: false,
             is_gone: false,
@@ -84,6 +100,19 @@ impl Pipe {
                     self.outlet.cancelled(tag, cause);
                 }
                 Item::Run(tag, source, count) => self.put_off(tag, source, count),
+                Item::Reserved(reservation) => self.adopt(*reservation),
+                Item::Gate(_, Some(reservation)) if self.waiting.items.is_empty() => {
+                    self.is_loading = true;
+                    self.adopt(*reservation);
+                }
+                Item::Gate(bytes, _) => {
+                    self.gated_bytes += bytes;
+                    self.waiting.items.push_back(Item::Gate(bytes, None));
+                }
+                Item::Live(bytes, _) => {
+                    self.waiting_bytes += bytes;
+                    self.waiting.items.push_back(item);
+                }
                 Item::Blocked(alarm) => self.outlet.blocked(alarm),
                 Item::Unblocked => self.outlet.unblocked(),
                 Item::Refused(refusal) if self.waiting.items.is_empty() => {
@@ -106,10 +135,31 @@ impl Pipe {
         self.queue.bytes.clear();
     }
 
-    /// Returns true if no delivery has to wait for a disk read.
+    fn adopt(&mut self, mut reservation: Reservation) {
+        reservation.set(reservation.bytes() + self.memory.as_ref().map_or(0, Reservation::bytes));
+        self.memory = Some(reservation);
+    }
+
+    /// Removes the first gate, and sends the items after it.
+    pub(crate) fn open_gate(&mut self, shard: u16, reservation: Reservation) {
+        let Some(Item::Gate(bytes, _)) = self.waiting.items.front() else { return };
+        self.gated_bytes -= bytes;
+        self.waiting.items.pop_front();
+        self.is_loading = true;
+        self.adopt(reservation);
+        self.go_on(shard);
+    }
+
+    /// Returns true if the body of the next delivery is on disk.
+    pub(crate) fn needs_reader(&self) -> bool {
+        matches!(self.waiting.items.front(), Some(Item::Run(_, Source::Disk, _)))
+    }
+
+    /// Returns true if no delivery has to wait for memory or for a disk read.
     fn is_all_in_memory(&self) -> bool {
-        let is_on_disk = |item: &Item| matches!(item, Item::Run(_, Source::Disk, _));
-        self.waiting.items.is_empty() && !self.queue.items.iter().any(is_on_disk)
+        let waits =
+            |item: &Item| matches!(item, Item::Run(_, Source::Disk, _) | Item::Gate(_, None));
+        self.waiting.items.is_empty() && !self.queue.items.iter().any(waits)
     }
 
     /// Moves deliveries to `waiting`. Durable bodies are read again later, to avoid holding on to a
@@ -157,6 +207,7 @@ impl Pipe {
             count -= part;
             for placed in self.waiting.deliveries.drain(..part) {
                 self.waiting_bytes -= placed.bytes();
+                self.is_loading &= placed.bytes() <= SMALL_BYTES_MAX;
                 if let Some(at) = crate::delivery::body::find(bodies, shard, placed.delivery.seq) {
                     hand(&mut *self.outlet, shard, tag, &placed, bodies.body(at));
                 }
@@ -168,11 +219,19 @@ impl Pipe {
         self.go_on(shard);
     }
 
-    /// Sends the waiting items, up to the next one whose body is on disk.
+    /// Sends the waiting items, up to the next gate or body on disk.
     pub(crate) fn go_on(&mut self, shard: u16) {
         while let Some(item) = self.waiting.items.front() {
             match item {
-                Item::Run(_, Source::Disk, _) => return,
+                Item::Run(_, Source::Disk, _) | Item::Gate(SMALL_BYTES_MAX.., _) => return,
+                Item::Gate(bytes, _) => self.gated_bytes -= bytes,
+                Item::Live(bytes, live) => {
+                    let ((format, run), mut frames) = (&**live, Vec::with_capacity(*bytes));
+                    run.encode(&**format, &mut frames);
+                    self.outlet.bytes(&mut frames);
+                    self.waiting_bytes -= bytes;
+                    self.sent_runs += 1;
+                }
                 Item::Run(tag, Source::Memory(batch), count) => {
                     reserve(&mut *self.outlet, self.waiting.deliveries.range(..*count));
                     for placed in self.waiting.deliveries.drain(..*count) {
@@ -185,7 +244,7 @@ impl Pipe {
                 Item::Explained(refused) => self.outlet.refused_because(refused),
                 Item::ClosedByAdmin => self.outlet.closed_by_admin(),
                 // These never wait.
-                Item::Bytes(_) | Item::Blocked(_) | Item::Unblocked => {}
+                Item::Bytes(_) | Item::Reserved(_) | Item::Blocked(_) | Item::Unblocked => {}
             }
             self.waiting.items.pop_front();
         }
@@ -195,14 +254,14 @@ impl Pipe {
     /// Discards the waiting deliveries. They stay unacked and are requeued when the session ends.
     pub(crate) fn abandon(&mut self) {
         self.waiting.deliveries.clear();
-        self.waiting_bytes = 0;
+        (self.waiting_bytes, self.gated_bytes) = (0, 0);
         for item in self.waiting.items.drain(..) {
             match item {
                 Item::Cancelled(tag, cause) => self.outlet.cancelled(tag, cause),
                 Item::Refused(refusal) => self.outlet.refused(refusal),
                 Item::Explained(refused) => self.outlet.refused_because(&refused),
                 Item::ClosedByAdmin => self.outlet.closed_by_admin(),
-                Item::Run(..) | Item::Bytes(_) | Item::Blocked(_) | Item::Unblocked => {}
+                _ => {}
             }
         }
     }

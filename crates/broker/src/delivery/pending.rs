@@ -3,23 +3,30 @@
 //! Replies that wait for a commit are kept in spans, in request order. When the first span is
 //! released, it moves to the items together with all following spans that are ready too.
 
-use crate::delivery::body::{Placed, Source};
+use crate::delivery::body::{LiveRun, Placed, Source};
 use crate::delivery::joint::Joint;
-use crate::delivery::outlet::Tag;
+use crate::delivery::outlet::{LiveFormat, Tag};
 use crate::error::Refused;
+use crate::memory::pool::Reservation;
 use crate::message::confirm::ConfirmLevel;
 use crate::stats::alarm::{Alarm, AlarmSet};
 use courant_engine::{Cause, Refusal};
 use courant_storage::Ticket;
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// Something to send, in order.
-#[derive(Debug)]
 pub(crate) enum Item {
     /// That many bytes of [`Queue::bytes`].
     Bytes(usize),
     /// That many of [`Queue::deliveries`], with the location of their bodies.
     Run(Tag, Source, usize),
+    /// The next deliveries need that much memory, which may be reserved already.
+    Gate(usize, Option<Box<Reservation>>),
+    /// The memory for the preceding bytes.
+    Reserved(Box<Reservation>),
+    /// Live messages after a gate, and their encoded size.
+    Live(usize, Box<(Arc<dyn LiveFormat>, Arc<LiveRun>)>),
     /// A subscription ended.
     Cancelled(Tag, Cause),
     /// An alarm was raised.
@@ -35,7 +42,7 @@ pub(crate) enum Item {
 }
 
 /// The items, and the deliveries and bytes that they refer to.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Queue {
     pub(crate) items: VecDeque<Item>,
     pub(crate) deliveries: VecDeque<Placed>,
@@ -68,12 +75,14 @@ pub(crate) struct Span {
     pub(crate) bytes: usize,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct Inbox {
     pub(crate) queue: Queue,
     /// Replies that wait for a commit, or behind one that does.
     pub(crate) spans: VecDeque<Span>,
     pub(crate) span_bytes: VecDeque<u8>,
+    /// The replies and notices that have been encoded since the client last took everything.
+    pub(crate) unread_bytes: usize,
     pub(crate) committed: Ticket,
     pub(crate) written: Ticket,
     pub(crate) failed: Option<Refusal>,

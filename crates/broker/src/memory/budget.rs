@@ -8,6 +8,7 @@
 
 use crate::limits::{OUTBOX_BYTES_MAX, OUTBOX_BYTES_MIN};
 use crate::memory::account::Account;
+use crate::memory::pool::UserMemory;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -36,16 +37,17 @@ pub(crate) struct Share {
     /// The namespace's account.
     account: Arc<Account>,
     counted: AtomicUsize,
+    pub(crate) memory: UserMemory,
 }
 
 impl Share {
-    pub(crate) fn new(budget: &Arc<Budget>, account: Arc<Account>) -> Self {
-        Self { budget: Arc::clone(budget), account, counted: AtomicUsize::new(0) }
+    pub(crate) fn new(budget: &Arc<Budget>, account: Arc<Account>, memory: UserMemory) -> Self {
+        Self { budget: Arc::clone(budget), account, counted: AtomicUsize::new(0), memory }
     }
 
     /// Returns an empty share for another outbox of the same namespace.
     pub(crate) fn sibling(&self) -> Self {
-        Self::new(&self.budget, Arc::clone(&self.account))
+        Self::new(&self.budget, Arc::clone(&self.account), self.memory.clone())
     }
 
     /// Returns the bytes that all outboxes hold together.
@@ -109,7 +111,8 @@ mod tests {
     fn the_sum_follows_the_shares() {
         let budget = Budget::new(2 * OUTBOX_BYTES_MAX);
         let account = Arc::new(Account::default());
-        let shares = [(); 3].map(|()| Share::new(&budget, Arc::clone(&account)));
+        let shares =
+            [(); 3].map(|()| Share::new(&budget, Arc::clone(&account), UserMemory::default()));
         for share in &shares {
             share.count(|| OUTBOX_BYTES_MIN);
             assert_eq!((budget.held(), share.allowance()), (0, OUTBOX_BYTES_MAX));

@@ -2,6 +2,10 @@
 
 pub(crate) mod account;
 pub(crate) mod budget;
+pub(crate) mod pool;
+
+#[doc(hidden)]
+pub use pool::{Reservation, SMALL_BYTES_MAX, UserMemory};
 
 use std::path::Path;
 
@@ -14,11 +18,14 @@ const GROUPS: &str = "/sys/fs/cgroup";
 
 /// Returns the memory available to this process, in bytes.
 ///
-/// This is the machine's memory or the cgroup limit, whichever is lower. It is effectively
-/// unlimited if neither is known.
+/// This is the lowest of the machine's memory, the cgroup limit and the process's resource limits.
+/// It is effectively unlimited if none is known.
 pub fn available_bytes() -> u64 {
     let groups = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    machine_bytes().min(group_bytes(&groups, Path::new(GROUPS)))
+    let limits = std::fs::read_to_string("/proc/self/limits").unwrap_or_default();
+    let limits = ["Max data size", "Max address space"].map(|name| number(&limits, name));
+    let bytes = machine_bytes().min(group_bytes(&groups, Path::new(GROUPS)));
+    limits.into_iter().flatten().fold(bytes, u64::min)
 }
 
 /// Returns a percentage of [`available_bytes`].
@@ -47,8 +54,12 @@ fn machine_bytes() -> u64 {
 
 /// Parses the KiB value that follows `word` at the start of a line, and returns it in bytes.
 fn kib(text: &str, word: &str) -> Option<u64> {
+    number(text, word)?.checked_mul(1 << 10)
+}
+
+fn number(text: &str, word: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(word))?;
-    line.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1 << 10)
+    line.split_whitespace().next()?.parse().ok()
 }
 
 /// Returns the lowest memory limit of this process's cgroups and their ancestors. `groups` is the

@@ -2,6 +2,7 @@
 
 use crate::delivery::body::find;
 use crate::delivery::outlet::Message;
+use crate::memory::pool::SMALL_BYTES_MAX;
 use crate::session::Session;
 use crate::shard::receiver::Received;
 use crate::shard::{Shard, reader};
@@ -86,6 +87,9 @@ impl Session {
             Stats::add(&shard.stats.delivered, 1);
             let is_auto = settling == Settling::Auto;
             let claimed = if let Some((batch, at)) = found {
+                if delivery.size as usize > SMALL_BYTES_MAX {
+                    Box::pin(self.outbox.reserve(delivery.size as usize)).await?;
+                }
                 shard.trace_deliveries((&self.outbox.client, Some(from)), &batch, &[delivery]);
                 let id = MessageId { shard: shard.number, seq: delivery.seq };
                 Some(Claimed { id, delivery, batch, at })
@@ -112,13 +116,15 @@ impl Session {
         let on_disk = received.iter().filter(|(_, body)| body.is_none());
         let on_disk: Vec<_> = on_disk.map(|(delivery, _)| *delivery).collect();
         let (mut loaded, mut complete) = (None, received.len());
-        if !on_disk.is_empty() {
+        let bytes = received.iter().map(|(delivery, _)| delivery.size as usize).sum();
+        if !on_disk.is_empty() || !self.outbox.reservation().try_grow(bytes) {
             let mut reading = Reading { shard: &self.shard, received, complete: 0, verdict };
             self.shard.update(|state| {
                 for (delivery, _) in received {
                     state.engine.begin_read(handle(delivery));
                 }
             })?;
+            let _memory = self.outbox.reserve(bytes).await?;
             let (shard, session, wanted) = (Arc::clone(&self.shard), self.id, on_disk.clone());
             let read = move || reader::read(&shard, session, &wanted);
             let (batch, count) = crate::threads::blocking(read).await?;
@@ -162,7 +168,9 @@ impl Session {
             Ok(claimed.map(|mut delivery| {
                 state.time_in_queue.observe(state.timeline.age_ms(delivery.seq) * 1000, 1);
                 let found = if delivery.durable {
-                    shard.store.cached(shard.lane(), Seq(delivery.seq))
+                    // A large body is read once there is memory for it.
+                    let is_small = delivery.size as usize <= SMALL_BYTES_MAX;
+                    shard.store.cached(shard.lane(), Seq(delivery.seq)).filter(|_| is_small)
                 } else {
                     state.transient.find(delivery.seq).and_then(|batch| {
                         Some((Arc::clone(batch), find(batch, shard.number, delivery.seq)?))

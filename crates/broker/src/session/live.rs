@@ -4,8 +4,10 @@
 //! ID. Before a batch is admitted, its publisher waits for lagging subscribers
 //! (`delivery/outbox/`).
 
+use crate::delivery::body::LiveRun;
 use crate::delivery::live_router::LiveTargets;
 use crate::delivery::outlet::LiveMessage;
+use crate::memory::pool::{Purpose, SMALL_BYTES_MAX};
 use crate::session::Session;
 use crate::session::links::Share;
 use crate::session::publish::{Backpressure, Outgoing, PublishBuffers, Published};
@@ -22,6 +24,8 @@ use std::sync::Arc;
 const DIRECT_BYTES_MIN: usize = 16 << 10;
 /// A thread's frame buffer is freed if its capacity is larger.
 const KEEP_BYTES: usize = 1 << 20;
+/// A run of small messages needs a reservation if its frames exceed this length.
+const RUN_BYTES_MAX: usize = 4 * SMALL_BYTES_MAX;
 /// An estimate of what a protocol adds to a payload.
 const FRAMING_BYTES: usize = 1024;
 
@@ -150,6 +154,8 @@ fn fan_out<'a>(
     let mut format: Option<(u8, &[u8])> = None;
     // Drops are counted by cause.
     let (mut delivered, mut dropped) = (0, [0; 3]);
+    let (mut shared, small_bytes) =
+        (None, if count == 1 { SMALL_BYTES_MAX } else { RUN_BYTES_MAX });
     for target in targets.iter() {
         let wanted = (target.format.door(), target.format.prefix());
         if format != Some(wanted) {
@@ -160,7 +166,16 @@ fn fan_out<'a>(
             }
         }
         let is_urgent = is_last && frames.len() >= DIRECT_BYTES_MIN;
-        match target.outbox.live((frames, is_urgent), shard.live_wait()) {
+        let (outbox, wait) = (&target.outbox, shard.live_wait());
+        let added = if frames.len() > small_bytes || outbox.has_gated_live() {
+            let copy =
+                || LiveRun::new(messages.clone(), outbox.memory().reservation(Purpose::Live));
+            let share = || shared.get_or_insert_with(copy).clone();
+            outbox.gated_live((frames, is_urgent), wait, &target.format, share)
+        } else {
+            outbox.live((frames, is_urgent), wait)
+        };
+        match added {
             Ok(()) => {
                 delivered += count;
                 touch(touched, &target.outbox);

@@ -334,6 +334,7 @@ impl Session {
         }
         Stats::add(&shard.stats.settled, settled);
         self.outbox.note_done(0, settled);
+        self.outbox.note_progress();
         if rejected > 0 {
             Stats::add(&shard.stats.rejected, rejected);
         }

@@ -29,6 +29,7 @@ use crate::delivery::route_versions::Counters;
 use crate::limits::LIVE_WAIT_MS;
 use crate::log::codec::{self, Form};
 use crate::memory::account::MemoryBounds;
+use crate::memory::pool::Pools;
 use crate::message::confirm::ConfirmLevel;
 use crate::options::partition::Partition;
 use crate::options::quota::Limits;
@@ -72,6 +73,7 @@ pub(crate) struct Shard {
     pub(crate) components: Components,
     pub(crate) pushes: Registry,
     pub(crate) memory_bounds: MemoryBounds,
+    pub(crate) pools: Arc<Pools>,
     /// How long publishers wait for a live subscriber that lags.
     pub(crate) live_wait_ms: AtomicU64,
     /// Whether native connections create queues and topics on first use by default.
@@ -142,6 +144,7 @@ impl Shard {
             components: Components::default(),
             pushes: Registry::default(),
             memory_bounds: MemoryBounds::default(),
+            pools: Arc::default(),
             live_wait_ms: AtomicU64::new(LIVE_WAIT_MS),
             auto_declare: AtomicBool::new(false),
             routes,
@@ -352,6 +355,8 @@ impl Shard {
     pub(crate) fn set_limits(&self, limits: &Limits) {
         self.memory_bounds
             .set(limits.memory_per_connection_max_bytes, limits.memory_per_namespace_max_bytes);
+        let shards = self.partition.get().map_or(1, |it| it.count.max(1));
+        self.pools.set_limit(limits.memory_max_bytes / u64::from(shards));
         self.alarms.set_marks(limits.memory_max_bytes, limits.disk_free_min_bytes);
     }
 

@@ -6,6 +6,7 @@ use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Tag;
 use crate::log::codec::Scratch;
 use crate::memory::account::Accounts;
+use crate::memory::pool::SMALL_BYTES_MAX;
 use crate::message::confirm::ConfirmLevel;
 use crate::shard::ack_batch::{AckedBatch, Pace};
 use crate::shard::receiver::Receiver;
@@ -184,8 +185,13 @@ impl State {
                 self.time_in_queue
                     .observe(self.timeline.age_ms(middle.seq) * 1000, left.len() as u64);
             }
+            // A large message ends its run. A receiver reserves memory when it reads the body.
+            let bytes = left.last().map_or(0, |last| last.size as usize);
+            let waits = bytes > SMALL_BYTES_MAX
+                && (self.receivers.contains_key(&run.subscription) || !outbox.add_gate(bytes));
             while let Some(first) = left.first() {
-                let is_behind = first.durable && self.unread.contains_key(&SessionId(run.session));
+                let is_behind =
+                    first.durable && (waits || self.unread.contains_key(&SessionId(run.session)));
                 let batch = if is_behind {
                     None
                 } else if first.durable {

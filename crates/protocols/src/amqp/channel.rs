@@ -5,10 +5,11 @@ use super::problem::Problem;
 use super::transaction::Transaction;
 use super::unsettled::Unsettled;
 use crate::consumer::{Consumer, Verdicts};
+use crate::net::write_buffer;
 use crate::subscriptions::Subscriptions;
+use courant::memory::Reservation;
 use courant::{Broker, DestinationId, Selector, Session, Verdict};
 use std::sync::Arc;
-use tokio::sync::OwnedSemaphorePermit;
 
 /// One channel of a connection.
 pub(super) struct Channel {
@@ -46,7 +47,7 @@ pub(super) struct Arriving {
     pub(super) size: usize,
     pub(super) body: Vec<u8>,
     /// Its reservation in the memory for large messages, which all connections share.
-    pub(super) room: Option<OwnedSemaphorePermit>,
+    pub(super) room: Reservation,
 }
 
 impl Channel {
@@ -63,6 +64,7 @@ impl Channel {
         let outlet = ChannelOutlet::new(Arc::clone(line), number, lists, client);
         let session = broker.attach_beside(first, Box::new(outlet));
         let mut session = session.map_err(|refusal| Problem::about(refusal, ""))?;
+        session.outbox().set_connection(first.outbox());
         session.block_when_full();
         session.accept_partial_delivery();
         session.count_every_return();
@@ -88,7 +90,7 @@ impl Channel {
     /// Sends the buffered replies.
     pub(super) fn reply(&mut self) {
         self.session.outbox().reply(&self.replies, None);
-        self.replies.clear();
+        write_buffer::clear(&mut self.replies);
         self.session.outbox().flush();
     }
 

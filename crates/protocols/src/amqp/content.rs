@@ -4,9 +4,9 @@ use crate::amqp::channel::{Arriving, Channel};
 use crate::amqp::handler::{Batches, Handler, NoRoomAt, Step, unexpected};
 use crate::amqp::problem::{Problem, code};
 use crate::amqp::publish::{Incoming, PublishBatch};
+use courant::memory::Reservation;
 use courant_wire::amqp::method::id;
 use courant_wire::amqp::{ContentHeader, Frame, FrameKind, Method, Read, frame};
-use tokio::sync::OwnedSemaphorePermit;
 
 /// The largest body, which is also the default of `RabbitMQ`.
 const BODY_BYTES_MAX: u64 = 16 << 20;
@@ -101,7 +101,10 @@ impl Handler {
             Ok(size) => size,
             Err(problem) => return Ok(problem.into()),
         };
-        let Ok(room) = self.large.try_own_room_for(size) else { return Ok(Step::Wait(consumed)) };
+        let mut room = self.session.outbox().memory().input();
+        if !room.try_grow(size) {
+            return Ok(Step::Wait(consumed));
+        }
         self.begin_arriving(method);
         self.keep_header(header, size, room);
         Ok(Step::Done(consumed))
@@ -143,17 +146,18 @@ impl Handler {
         let size = check_size(content.body_size)?;
         // A connection that holds a reservation must not wait for another, because the frames that
         // would release the first one come later in the stream.
-        let has_room = |it: &Channel| it.arriving.as_ref().is_some_and(|it| it.room.is_some());
-        let room = if self.open_channels().any(has_room) {
-            None
+        let has_room = |it: &Channel| it.arriving.as_ref().is_some_and(|it| it.room.bytes() > 0);
+        let mut room = self.session.outbox().memory().input();
+        if self.open_channels().any(has_room) {
+            room.set(size);
         } else {
-            self.large.own_room_for(size).await
-        };
+            room = room.grown(size).await;
+        }
         self.keep_header(frame, size, room);
         Ok(())
     }
 
-    fn keep_header(&mut self, frame: Frame<'_>, size: usize, room: Option<OwnedSemaphorePermit>) {
+    fn keep_header(&mut self, frame: Frame<'_>, size: usize, room: Reservation) {
         if let Some(arriving) =
             self.channel(frame.channel).and_then(|channel| channel.arriving.as_mut())
         {
@@ -197,7 +201,7 @@ impl Handler {
                 if !arriving.header.is_empty() && before + frame.payload.len() <= arriving.size =>
             {
                 // The declared size is only trusted if that much memory is reserved for it.
-                if arriving.room.is_some() {
+                if arriving.room.bytes() > 0 {
                     arriving.body.reserve_exact(arriving.size - before);
                 }
                 arriving.body.extend_from_slice(frame.payload);

@@ -10,7 +10,6 @@ use crate::consumer::Verdicts;
 use crate::net::connection::{Next, Protocol, Stop};
 use crate::net::door::Door;
 use crate::net::keepalive::Ahead;
-use crate::net::large::LargeCommands;
 use crate::net::log::End;
 use courant::{Broker, Outbox, Refusal, Session, Verdict};
 use courant_wire::amqp::method::id;
@@ -42,8 +41,6 @@ pub(super) struct Handler {
     pub(super) waiting: Option<u16>,
     pub(super) deferred: Deferred,
     pub(super) user: String,
-    /// The memory for large messages, which all connections share.
-    pub(super) large: LargeCommands,
     /// The total size of the partly received messages, in bytes.
     pub(super) arriving_bytes: usize,
     /// Whether the client has closed the connection and the broker has confirmed it.
@@ -200,8 +197,8 @@ impl Protocol for Handler {
 
     fn congested(&mut self) -> Option<Arc<Outbox>> {
         let open = self.open_channels().map(|channel| channel.session.outbox());
-        let mut all = open.chain([self.session.outbox()]);
-        all.find(|outbox| outbox.is_congested()).map(Arc::clone)
+        let full = open.chain([self.session.outbox()]).filter(|outbox| outbox.waits_for_client());
+        full.min_by_key(|outbox| outbox.accepts_commands()).map(Arc::clone)
     }
 
     fn held_bytes(&self) -> usize {
@@ -229,7 +226,7 @@ impl Protocol for Handler {
 
 impl Handler {
     pub(super) fn new(door: &Door, session: Session, line: Arc<Line>, user: String) -> Self {
-        let (broker, large) = (door.gate.broker.clone(), door.large.clone());
+        let broker = door.gate.broker.clone();
         let (channels, waiting, arriving_bytes) = (Vec::new(), None, 0);
         let has_quit = false;
         Self {
@@ -241,7 +238,6 @@ impl Handler {
             waiting,
             deferred: Deferred::new(),
             user,
-            large,
             arriving_bytes,
             has_quit,
         }

@@ -3,9 +3,9 @@
 //! A connection caches the session that last published or acknowledged, so that the next request
 //! can reuse it.
 
-use super::denial;
 use super::input::invalid_query;
 use super::problem::Problem;
+use super::{denial, memory};
 use crate::net::acceptor::Gate;
 use crate::net::log::Stranger;
 use crate::net::source::CountedConnection;
@@ -153,7 +153,15 @@ impl Caller {
         let name = percent_encoding::percent_decode(name.unwrap_or(NAMESPACE_DEFAULT.as_bytes()));
         let name =
             name.decode_utf8().map_err(|_| Problem::about(Refusal::NotUtf8, NAMESPACE_KEY))?;
-        Ok(Self { connection, principal, namespace: name.into_owned(), protocol: "grpc" })
+        Ok(Self { connection, principal, namespace: name.into_owned(), protocol: "grpc" }.charged())
+    }
+
+    /// Charges the memory of the current request to this caller.
+    fn charged(self) -> Self {
+        let may_enter = self.principal.may_with_any(&self.namespace) != Operations::NONE;
+        let namespace = if may_enter { &self.namespace } else { NAMESPACE_DEFAULT };
+        memory::set_user(self.connection.gate.broker.memory_of(namespace, self.user()));
+        self
     }
 
     /// Starts the session of a WebSocket or an event stream, which is listed as a connection.
@@ -295,7 +303,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
         let credentials = if is_ignored { Credentials::None } else { credentials };
         let principal = connection.login(&credentials).await?;
         let namespace = common.namespace.unwrap_or_else(|| NAMESPACE_DEFAULT.to_owned());
-        Ok(Self { connection, principal, namespace, protocol: "http" })
+        Ok(Self { connection, principal, namespace, protocol: "http" }.charged())
     }
 }
 

@@ -1,7 +1,7 @@
 //! Parses the path, query and body of a request, in the forms that clients commonly send.
 
-use super::json;
 use super::problem::Problem;
+use super::{json, memory};
 use crate::admin::input::whole;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::{PathRejection, QueryRejection};
@@ -10,11 +10,11 @@ use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use courant::Refusal;
+use courant::memory::SMALL_BYTES_MAX;
 use http_body_util::BodyExt;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{DeserializeOwned, MapAccess};
 use serde::{Deserialize, Serialize};
-use std::io::Read;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -60,7 +60,9 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for GoJson<T> {
 pub(crate) async fn json_body(request: Request) -> Result<Bytes, Problem> {
     let (parts, body) = request.into_parts();
     let body = read(&parts.headers, body, JSON_BYTES_MAX).await?;
-    unpack(&parts.headers, body)
+    let body = unpack(&parts.headers, body).await?;
+    memory::reserve(json::parsed_bytes(&body)).await?;
+    Ok(body)
 }
 
 /// Parses JSON, ignoring a byte-order mark.
@@ -119,7 +121,8 @@ pub(crate) async fn read(headers: &HeaderMap, body: Body, max: usize) -> Result<
     let mut body = body;
     let mut first = Bytes::new();
     let mut all = Vec::new();
-    let begun = Instant::now();
+    memory::reserve(said.unwrap_or(0)).await?;
+    let mut begun = Instant::now();
     loop {
         let bonus = (first.len() + all.len()) / BODY_BYTES_A_MS;
         let deadline = begun + BODY_WITHIN + Duration::from_millis(bonus as u64);
@@ -133,8 +136,16 @@ pub(crate) async fn read(headers: &HeaderMap, body: Body, max: usize) -> Result<
                 .with(StatusCode::BAD_REQUEST)
         })?;
         let Ok(data) = frame.into_data() else { continue };
-        if first.len() + all.len() + data.len() > max {
+        let length = first.len() + all.len() + data.len();
+        if length > max {
             return Err(too_long());
+        }
+        if said.is_none() && length > all.capacity().max(SMALL_BYTES_MAX) {
+            let (capacity, start) = (length.next_power_of_two(), Instant::now());
+            memory::reserve(capacity).await?;
+            all.reserve_exact(capacity - all.len());
+            // The client is not to blame for the wait.
+            begun += start.elapsed();
         }
         // Most bodies come in one piece, which need not be copied.
         if first.is_empty() && all.is_empty() {
@@ -152,7 +163,7 @@ pub(crate) async fn read(headers: &HeaderMap, body: Body, max: usize) -> Result<
 }
 
 /// Decompresses a body according to its `Content-Encoding`.
-fn unpack(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Problem> {
+async fn unpack(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Problem> {
     let encoding = headers.get(CONTENT_ENCODING).map_or(&b""[..], |encoding| encoding.as_bytes());
     if encoding.is_empty() || encoding.eq_ignore_ascii_case(b"identity") {
         return Ok(body);
@@ -162,17 +173,10 @@ fn unpack(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Problem> {
         let problem = Problem::new(Refusal::NotSupported, detail);
         return Err(problem.with(StatusCode::UNSUPPORTED_MEDIA_TYPE));
     }
-    let mut unpacked = Vec::new();
-    let max = JSON_BYTES_MAX as u64 + 1;
-    let read = flate2::read::MultiGzDecoder::new(&body[..]).take(max).read_to_end(&mut unpacked);
-    if let Err(error) = read {
-        return Err(Problem::bad(format!("cannot decompress the gzip request body: {error}")));
-    }
-    if unpacked.len() > JSON_BYTES_MAX {
-        let detail = format!("the decompressed body exceeds the limit of {JSON_BYTES_MAX} bytes");
-        return Err(Problem::new(Refusal::MessageTooLarge, detail));
-    }
-    Ok(unpacked.into())
+    let mut reservation = memory::take();
+    let unpacked = Box::pin(memory::gunzip(&body, JSON_BYTES_MAX, &mut reservation)).await;
+    memory::keep(reservation);
+    unpacked
 }
 
 /// Reads a duration such as `5s`, `1m30s`, `1.5h` or `250ms`. A number alone means seconds.

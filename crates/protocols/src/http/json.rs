@@ -9,6 +9,10 @@ use super::problem::Problem;
 
 /// The most values in one body, not counting the contents of payloads.
 const VALUES_MAX: usize = 1_000_000;
+/// The estimated memory of a parsed value.
+const VALUE_BYTES: usize = 128;
+/// The values of a shorter text do not count toward its memory.
+const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
 
 /// Counts the values of a body, and calls `see_key` with the range of each object key outside of
 /// payloads. `payload_depth` is the nesting depth of the objects whose `payload` is not parsed, or
@@ -57,6 +61,19 @@ pub(crate) fn scan(
         }
     }
     Ok(())
+}
+
+/// Estimates the memory of a text and its parsed form, without the cost of a scan.
+pub(crate) fn parsed_bytes(text: &[u8]) -> usize {
+    if text.len() <= UNCOUNTED_BYTES_MAX {
+        return text.len();
+    }
+    // The compiler vectorizes sums of bytes. `[` and `{` differ only in the bit 0x20.
+    let count = |part: &[u8]| {
+        part.iter().map(|it| u8::from(*it == b',') + u8::from(*it | 0x20 == b'{')).sum::<u8>()
+    };
+    let values: usize = text.chunks(128).map(count).map(usize::from).sum();
+    text.len() + values.min(VALUES_MAX) * VALUE_BYTES
 }
 
 /// Checks the number of values. A body that is too short to exceed the limit is not scanned.

@@ -138,7 +138,7 @@ impl Mailbox {
 
 impl Drop for Mailbox {
     fn drop(&mut self) {
-        self.0.lock().is_abandoned = true;
+        *self.0.lock() = Held { is_abandoned: true, ..Held::default() };
         self.0.room.notify_one();
     }
 }

@@ -19,6 +19,7 @@ mod health;
 mod input;
 mod json;
 mod mailbox;
+mod memory;
 mod message;
 mod metrics;
 pub(crate) mod node;
@@ -94,11 +95,17 @@ pub struct ProxyOptions {
     pub base_path: String,
     /// How long a connection may be idle. Keep it above the idle timeout of the load balancer.
     pub idle_timeout: std::time::Duration,
+    /// The most concurrent requests on one HTTP/2 connection, from 1 to 8,000.
+    pub streams_max: u64,
 }
 
 impl Default for ProxyOptions {
     fn default() -> Self {
-        Self { base_path: String::new(), idle_timeout: std::time::Duration::from_secs(75) }
+        Self {
+            base_path: String::new(),
+            idle_timeout: std::time::Duration::from_secs(75),
+            streams_max: 1024,
+        }
     }
 }
 

@@ -14,7 +14,6 @@ use super::rate::Rate;
 use super::serve::{self, Counted, Door, Responder};
 use super::{HttpOptions, ProxyOptions, caller, forwarded, grpc, health, metrics, node_home};
 use crate::net::acceptor::{Gate, GateOptions, Port, Serve, Work};
-use crate::net::large::LargeCommands;
 use crate::net::pipe::FORWARDED_CHUNK_BYTES;
 use crate::net::relay::{self, Current};
 use crate::net::socket::Stream;
@@ -53,8 +52,8 @@ pub(crate) struct NodeListener {
     proxy: ProxyOptions,
     allowed: Allowed,
     rate: Rate,
-    /// The limits for the requests that reach a broker, which all shards share.
-    shared: (Rate, LargeCommands),
+    /// The limit for the requests that reach a broker, which all shards share.
+    shared: Rate,
     router: Router,
     current: Current<Door>,
 }
@@ -69,7 +68,7 @@ impl NodeListener {
         let port = Port::new(&GateOptions::from(&options), logins.has_credentials())?;
         proxy.base_path = proxy.prefix();
         let ((allowed, rate), router) = (options.guards(), node_routes::routes());
-        let shared = (Rate::new(options.requests_per_second), LargeCommands::default());
+        let shared = Rate::new(options.requests_per_second);
         Ok(Self {
             port,
             cluster,
@@ -92,9 +91,9 @@ impl NodeListener {
         ended: &watch::Sender<bool>,
         others: Vec<(Listener, Arc<dyn Serve>)>,
     ) {
-        let (gate, (rate, large)) = (Gate::on(self.port.until(ended), broker), self.shared.clone());
+        let (gate, rate) = (Gate::on(self.port.until(ended), broker), self.shared.clone());
         let door = super::new_adapter(gate, &self.options, self.proxy.clone(), others);
-        self.current.set(shard, Some(Arc::new(door.sharing(rate, large))));
+        self.current.set(shard, Some(Arc::new(door.sharing(rate))));
     }
 
     pub(crate) fn stop(&self, shard: u16) {
@@ -149,7 +148,7 @@ impl Serve for NodeListener {
                 let client = Arc::new(Client { node, origin, counted, links, grpc });
                 Box::new(move |request| Box::pin(Arc::clone(&client).respond(request)))
             };
-            serve::serve(stream, source, &self.port, self.proxy.idle_timeout, responder).await;
+            serve::serve(stream, source, &self.port, &self.proxy, responder).await;
         })
     }
 

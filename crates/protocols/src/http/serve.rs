@@ -2,6 +2,7 @@
 
 use super::caller::{Connection, is_management_api};
 use super::guard::{self, Allowed};
+use super::memory::{self, STREAM_WINDOW_BYTES};
 use super::problem::Problem;
 use super::rate::Rate;
 use super::{ProxyOptions, denial, forwarded, grpc};
@@ -9,7 +10,6 @@ use super::{dashboard, health, metrics, openapi, problem};
 use crate::http::compat::{blockqueue, pubsub, rabbitmq};
 use crate::net::acceptor::{Gate, Port, Serve, Work};
 use crate::net::handshake::TLS_FIRST_BYTE;
-use crate::net::large::LargeCommands;
 use crate::net::linger::Lingering;
 use crate::net::log::Stranger;
 use crate::net::proxy;
@@ -18,9 +18,7 @@ use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
 use axum::Router;
 use axum::body::Body;
-use axum::http::HeaderMap;
 use axum::http::header::WWW_AUTHENTICATE;
-use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use axum::http::{Request, Response};
 use axum::response::IntoResponse;
 use axum::response::Redirect;
@@ -45,13 +43,8 @@ use tower_service::Service;
 const HEAD_WITHIN: Duration = Duration::from_secs(30);
 /// The size limit of a request's headers.
 const HEAD_BYTES_MAX: usize = 64 << 10;
-/// The maximum number of concurrent requests on one HTTP/2 connection.
-const STREAMS_MAX: u32 = 128;
-/// The bytes that a client may send ahead on one HTTP/2 stream.
-const STREAM_WINDOW_BYTES: u32 = 1 << 20;
-/// The same for all streams of a connection. It is larger, so that a publisher under backpressure
-/// does not block the acks on another stream.
-const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
+/// The most streams whose windows fit into the largest window of an HTTP/2 connection.
+const STREAMS_MAX: u32 = 8_000;
 
 /// The state that all connections of the listener share.
 pub(crate) struct Door {
@@ -60,8 +53,6 @@ pub(crate) struct Door {
     rate: Rate,
     router: Router,
     proxy: ProxyOptions,
-    /// The memory for large request bodies.
-    large: LargeCommands,
 }
 
 impl Door {
@@ -81,12 +72,12 @@ impl Door {
             .merge(more)
             .fallback(problem::no_route)
             .method_not_allowed_fallback(problem::no_method);
-        Self { gate: Arc::new(gate), allowed, rate, router, proxy, large: LargeCommands::default() }
+        Self { gate: Arc::new(gate), allowed, rate, router, proxy }
     }
 
-    /// Replaces the limits with those that all shards of a cluster node share.
-    pub(super) fn sharing(self, rate: Rate, large: LargeCommands) -> Self {
-        Self { rate, large, ..self }
+    /// Replaces the rate limit with the one that all shards of a cluster node share.
+    pub(super) fn sharing(self, rate: Rate) -> Self {
+        Self { rate, ..self }
     }
 }
 
@@ -104,7 +95,7 @@ impl Serve for Door {
         let Stream::Tcp(stream) = stream else { return Box::pin(async {}) };
         Box::pin(async move {
             let responder = |is_tls| self.responder(source, Arc::new(Mutex::new(counted)), is_tls);
-            serve(stream, source, &self.gate, self.proxy.idle_timeout, responder).await;
+            serve(stream, source, &self.gate, &self.proxy, responder).await;
         })
     }
 
@@ -128,7 +119,8 @@ impl Door {
         Box::new(move |request| {
             let (door, connection) = (Arc::clone(&door), Arc::clone(&connection));
             Box::pin(async move {
-                denial::scope(respond(request.map(Body::new), &door, connection)).await
+                let response = pin!(respond(request.map(Body::new), &door, connection));
+                denial::scope(memory::scope(response)).await
             })
         })
     }
@@ -146,7 +138,7 @@ impl Door {
             }
         };
         let connection = Connection::new(Arc::clone(&self.gate), source, counted, false);
-        denial::scope(respond(request, self, Arc::new(connection))).await
+        denial::scope(memory::scope(respond(request, self, Arc::new(connection)))).await
     }
 
     /// Serves a connection that a node of the cluster has accepted and forwards.
@@ -161,7 +153,7 @@ impl Door {
         let responder: Responder =
             Box::new(move |request| Box::pin(Carrier::scope(carrier.clone(), inner(request))));
         tokio::spawn(async move {
-            answer(stream, &self.gate, self.proxy.idle_timeout, responder).await;
+            answer(stream, &self.gate, &self.proxy, responder).await;
         });
     }
 }
@@ -180,12 +172,12 @@ pub(super) async fn serve(
     stream: TcpStream,
     source: IpAddr,
     port: &Port,
-    idle_timeout: Duration,
+    options: &ProxyOptions,
     responder: impl FnOnce(bool) -> Responder,
 ) {
     let mut first = [0];
     let peeked = tokio::select! {
-        peeked = tokio::time::timeout(idle_timeout, stream.peek(&mut first)) => peeked,
+        peeked = tokio::time::timeout(options.idle_timeout, stream.peek(&mut first)) => peeked,
         () = port.stopped() => return,
     };
     if !matches!(peeked, Ok(Ok(1..))) {
@@ -198,7 +190,7 @@ pub(super) async fn serve(
     let is_tls = first[0] == TLS_FIRST_BYTE;
     let responder = responder(is_tls);
     if !is_tls {
-        return answer(stream, port, idle_timeout, responder).await;
+        return answer(stream, port, options, responder).await;
     }
     // Without a certificate, the broker cannot send anything that a TLS client understands.
     let Some(certificate) = port.tls().0 else { return };
@@ -206,7 +198,7 @@ pub(super) async fn serve(
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     let shaken = TlsAcceptor::from(Arc::new(config)).accept(stream);
     match tokio::time::timeout(HEAD_WITHIN, shaken).await {
-        Ok(Ok(stream)) => answer(stream, port, idle_timeout, responder).await,
+        Ok(Ok(stream)) => answer(stream, port, options, responder).await,
         Ok(Err(error)) => port.log.tls_failed(source, &error),
         Err(_) => {}
     }
@@ -216,23 +208,27 @@ pub(super) async fn serve(
 async fn answer(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     port: &Port,
-    idle_timeout: Duration,
+    options: &ProxyOptions,
     responder: Responder,
 ) {
     let service = service_fn(move |request| responder(request).map(Ok::<_, Infallible>));
+    let streams = u32::try_from(options.streams_max).unwrap_or(STREAMS_MAX).clamp(1, STREAMS_MAX);
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
         .http1()
         .timer(TokioTimer::new())
-        .header_read_timeout(idle_timeout)
+        .header_read_timeout(options.idle_timeout)
         .max_buf_size(HEAD_BYTES_MAX)
         .half_close(false);
     builder
         .http2()
         .timer(TokioTimer::new())
-        .max_concurrent_streams(STREAMS_MAX)
+        .max_concurrent_streams(streams)
+        // All calls may expire together, and so may those that replace them.
+        .max_pending_accept_reset_streams(2 * streams.max(128) as usize)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        // Requests that wait must not use up the window that the others need.
+        .initial_connection_window_size(streams * STREAM_WINDOW_BYTES)
         .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX))
         .keep_alive_interval(HEAD_WITHIN);
     let mut served =
@@ -286,10 +282,9 @@ async fn respond(
     } else if !is_health && !door.rate.allows(connection.source) {
         Problem::about(Refusal::TooManyRequests, "").into_response()
     } else {
-        let _room = door.large.room_for(body_bytes(request.headers())).await;
         request.extensions_mut().insert(connection);
         let answered = door.router.clone().call(request).await;
-        answered.unwrap_or_else(|never| match never {})
+        memory::charge_response(answered.unwrap_or_else(|never| match never {}))
     };
     if let Some(method) = management_method {
         response = rabbitmq::translate_error(&method, response);
@@ -315,17 +310,9 @@ async fn respond_to_grpc(
     }
     // The futures are boxed, so that they do not enlarge that of every other request.
     if grpc::needs_broker(&request) {
-        return Box::pin(grpc::respond(request, connection, &door.large)).await;
+        return Box::pin(grpc::respond(request, connection)).await;
     }
     let port = Port::clone(&door.gate);
     let is_ready = Box::new(move || connection.gate.broker.problems().is_empty());
     Box::pin(grpc::respond_without_broker(request, port, is_ready)).await
-}
-
-/// Returns the most memory that the body of a request can take, as far as its head tells.
-fn body_bytes(headers: &HeaderMap) -> usize {
-    let length = headers.get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
-    // Gzip compresses by a factor of about a thousand at most.
-    let factor = if headers.contains_key(CONTENT_ENCODING) { 1000 } else { 1 };
-    length.map_or(0, |bytes: usize| bytes.saturating_mul(factor).min(super::input::JSON_BYTES_MAX))
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use courant::memory::SMALL_BYTES_MAX;
 use courant::persistent::{MqttExtension, Retain, Retained, RetainedMessage};
 use courant::{
     Backpressure, ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Refusal, Session,
@@ -16,6 +17,7 @@ use super::filters::Options;
 use super::handler::Handler;
 use super::message::PublishProperties;
 use super::topic::{Wanted, matches};
+use crate::net::write_buffer;
 use crate::publish::properties_in;
 
 /// The bytes of retained messages that are written to the outbox at a time.
@@ -101,7 +103,10 @@ impl Handler {
             let last = topics.last().cloned();
             topics.retain(|topic| matches(filter, topic) && is_topic(topic));
             let mut left = topics.iter().peekable();
-            while left.peek().is_some() {
+            while let Some(first) = left.peek() {
+                let first = retained.get(first, self.session.now_ms());
+                let reserved = first.map_or(0, |it| it.payload().len()).max(SMALL_BYTES_MAX);
+                let memory = self.session.outbox().reserve(reserved).await?;
                 let frozen = retained.freeze().await;
                 let (now_ms, mut bytes, mut is_blocked) = (self.session.now_ms(), 0, false);
                 while let Some(topic) = left.peek().filter(|_| bytes < STEP_BYTES) {
@@ -110,6 +115,9 @@ impl Handler {
                     if let Some(message) =
                         message.filter(|it| it.version() > newer_than && it.version() <= newest)
                     {
+                        if message.payload().len() > reserved {
+                            break;
+                        }
                         is_blocked = self.send_one(&message, wanted)?.is_err();
                         bytes += message.payload().len() + topic.len() + PACKET_BYTES;
                     }
@@ -119,9 +127,10 @@ impl Handler {
                     left.next();
                 }
                 self.session.outbox().notice(&self.replies);
-                self.replies.clear();
+                write_buffer::clear(&mut self.replies);
                 drop(frozen);
                 self.session.outbox().flush();
+                drop(memory);
                 if is_blocked {
                     self.session.room().await;
                 }

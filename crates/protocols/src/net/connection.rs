@@ -2,7 +2,7 @@
 //!
 //! All commands of a read are decoded together, and nothing borrows from the buffer afterward. The
 //! remainder (a partial command, or commands after one that has to wait) is carried over
-//! (`read_buffer.rs`). A large command first reserves its memory (`large.rs`).
+//! (`read_buffer.rs`). A large command first reserves its memory.
 //!
 //! CONNECT must arrive within [`NativeOptions::handshake_within`], which is an absolute deadline.
 //! An idle connection receives a PING and is closed if it stays idle. To avoid reading the clock on
@@ -18,12 +18,13 @@ use crate::net::log::End;
 pub(crate) use crate::net::read_buffer::read_more;
 use crate::net::read_buffer::{READ_BYTES, consume, poll_take};
 use crate::net::socket::Reader;
+use courant::memory::Reservation;
 use courant::{Outbox, Refusal, Session};
 use smallvec::SmallVec;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{Notify, SemaphorePermit};
+use tokio::sync::Notify;
 
 /// How long the last replies may take to reach a client that is being closed.
 const LINGER: Duration = Duration::from_secs(2);
@@ -122,7 +123,7 @@ pub(crate) trait Protocol {
     /// What takes so much that nothing more should be read before it is gone.
     fn congested(&mut self) -> Option<Arc<Outbox>> {
         let outbox = self.session().outbox();
-        outbox.is_congested().then(|| Arc::clone(outbox))
+        outbox.waits_for_client().then(|| Arc::clone(outbox))
     }
 
     /// Ends its sessions; `is_lost` if the client crashed.
@@ -220,7 +221,7 @@ async fn do_all(
         };
         if room.is_none() && wanted > READ_BYTES {
             room = tokio::select! {
-                room = door.large.room_for(wanted) => room,
+                room = Box::pin(outbox.memory().input().grown(wanted)) => Some(room),
                 () = closed.as_mut() => return closed_by(&outbox),
             };
             carry.reserve_exact(wanted.saturating_sub(carry.len()));
@@ -280,15 +281,20 @@ async fn resume(
     }
 }
 
-/// Enforces the connection's memory limit. Returns an outbox that has to drain before the next
-/// command runs.
+/// Enforces the connection's memory limit. Returns a congested outbox to wait for.
 fn enforce_memory_limit(
     protocol: &mut impl Protocol,
     (stop, carried): (Stop, usize),
 ) -> Option<Arc<Outbox>> {
     let held = carried + protocol.held_bytes();
     protocol.session().enforce_memory_limit(held);
-    matches!(stop, Stop::Incomplete(_) | Stop::Command(_)).then(|| protocol.congested()).flatten()
+    match stop {
+        Stop::Incomplete(..=READ_BYTES) => protocol.congested(),
+        Stop::Incomplete(_) | Stop::Command(_) => {
+            protocol.congested().filter(|outbox| !outbox.accepts_commands())
+        }
+        Stop::Backpressure | Stop::Close(_) => None,
+    }
 }
 
 async fn ring(bell: Option<&Notify>) {
@@ -308,7 +314,7 @@ async fn read_and_take(
     protocol: &mut impl Protocol,
     reader: &mut Reader,
     carry: &mut Vec<u8>,
-    room: &mut Option<SemaphorePermit<'_>>,
+    room: &mut Option<Reservation>,
 ) -> Option<Stop> {
     let read = poll_fn(|context| poll_take(reader, context, carry, |input| protocol.take(input)));
     let (consumed, stop) = read.await?;
@@ -319,11 +325,7 @@ async fn read_and_take(
 }
 
 /// Runs the carried commands, and releases the reservation of a large one that is done.
-fn take(
-    protocol: &mut impl Protocol,
-    carry: &mut Vec<u8>,
-    room: &mut Option<SemaphorePermit<'_>>,
-) -> Stop {
+fn take(protocol: &mut impl Protocol, carry: &mut Vec<u8>, room: &mut Option<Reservation>) -> Stop {
     if carry.is_empty() && !protocol.has_deferred() {
         return Stop::Incomplete(0);
     }

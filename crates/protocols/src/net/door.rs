@@ -1,7 +1,6 @@
 //! The state that all connections of a native, AMQP or MQTT listener share.
 
 use crate::net::acceptor::{Gate, GateOptions, Port};
-use crate::net::large::LargeCommands;
 use crate::net::options::NativeOptions;
 use courant::Broker;
 use std::io;
@@ -15,8 +14,6 @@ pub(crate) struct Door {
     pub(crate) handshake_within: Duration,
     /// After so long without a word a client is sent a PING.
     pub(crate) ping_every: Duration,
-    /// Commands that are larger than one read.
-    pub(crate) large: LargeCommands,
 }
 
 impl AsRef<Port> for Door {
@@ -46,6 +43,6 @@ impl Door {
     /// Creates the state for a listener that exists already.
     pub(crate) fn behind(gate: Gate, options: &NativeOptions) -> Self {
         let NativeOptions { handshake_within, ping_every, .. } = *options;
-        Self { gate, handshake_within, ping_every, large: LargeCommands::default() }
+        Self { gate, handshake_within, ping_every }
     }
 }

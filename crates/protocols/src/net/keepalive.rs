@@ -71,8 +71,8 @@ pub(crate) fn ask<P: Protocol>(
 
 /// Waits until the client has caught up with a full outbox, and keeps checking that it is alive.
 ///
-/// No command runs meanwhile. The client is alive if it sends anything, which is appended to the
-/// carry, or if it receives anything. Returns the number of bytes that were appended.
+/// The client is alive if it receives anything, or if it sends anything, which is appended to the
+/// carry. That ends the wait if the outbox accepts commands. Returns the number of appended bytes.
 pub(crate) async fn wait_drained<P: Protocol>(
     protocol: &mut P,
     (reader, carry): (&mut Reader, &mut Vec<u8>),
@@ -88,6 +88,9 @@ pub(crate) async fn wait_drained<P: Protocol>(
                 let count = read.unwrap_or(0);
                 appended += count;
                 activity.has_read = true;
+                if count > 0 && outbox.accepts_commands() {
+                    return Ok(appended);
+                }
                 may_read = count > 0 && appended < AHEAD_BYTES_MAX;
             }
             // Without reading, silence cannot be observed, and only the write timeout applies.

@@ -7,7 +7,6 @@ pub(crate) mod descriptors;
 pub(crate) mod door;
 pub(crate) mod handshake;
 pub(crate) mod keepalive;
-pub(crate) mod large;
 pub(crate) mod linger;
 pub(crate) mod listener;
 pub(crate) mod log;

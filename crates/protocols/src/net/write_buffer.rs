@@ -97,15 +97,12 @@ impl Sending {
             Flush::Gone => return Flush::Gone,
         }
         self.taken = 0;
-        self.out.clear();
+        clear(&mut self.out);
         self.is_unsent = match self.socket.try_finish() {
             Ok(()) => false,
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => true,
             Err(_) => return Flush::Gone,
         };
-        if self.out.capacity() > KEEP_BYTES {
-            self.out = Vec::new();
-        }
         if self.is_unsent { Flush::Blocked } else { Flush::Done }
     }
 
@@ -114,6 +111,7 @@ impl Sending {
     fn drop_taken(&mut self) {
         if self.taken > self.out.len() / 2 {
             self.out.drain(..self.taken);
+            self.out.shrink_to(KEEP_BYTES.max(2 * self.out.len()));
             self.taken = 0;
         }
     }
@@ -124,6 +122,14 @@ impl Sending {
         Box::pin(async move {
             let _ = socket.writable().await;
         })
+    }
+}
+
+/// Empties a buffer, and frees it if it is large.
+pub(crate) fn clear(buffer: &mut Vec<u8>) {
+    buffer.clear();
+    if buffer.capacity() > KEEP_BYTES {
+        *buffer = Vec::new();
     }
 }
 

@@ -229,6 +229,13 @@ pub(crate) const OPTIONS: &[Row] = &[
                 of your load balancer",
     },
     Row {
+        key: "http.streams_max",
+        alias: None,
+        field: Field::Count(|settings| &mut settings.http_proxy.streams_max, 1, 8_000),
+        change: Change::Restart,
+        about: "Maximum concurrent requests or gRPC calls on one HTTP/2 connection",
+    },
+    Row {
         key: "http.requests_per_second",
         alias: None,
         field: Field::Count(|settings| &mut settings.http_requests_per_second, 0, 1_000_000),

@@ -6,12 +6,11 @@
 
 use super::frame::{Fields, Reader, WINDOW_STEP_BYTES, event, request};
 use super::{Shared, decode};
-use crate::delivery::body::{Bodies, Placed, Source};
+use crate::delivery::body::{Bodies, Placed, Source, encode_stored};
 use crate::delivery::joint::Part;
 use crate::delivery::outbox::Outbox;
-use crate::delivery::outlet::{LiveMessage, Tag};
+use crate::delivery::outlet::Tag;
 use crate::limits::SHARD;
-use crate::message::envelope;
 use crate::stats::alarm::Alarm;
 use bytes::Bytes;
 use courant_engine::{Delivery, Lease, MessageId, Refusal};
@@ -104,13 +103,10 @@ fn notify(outbox: &Outbox, shard: u16, kind: u8, mut fields: Fields<'_>) -> Opti
 
 fn encode_live(link: &Shared, mut fields: Fields<'_>, out: &mut Vec<u8>) -> Option<()> {
     let (tag, seq) = (fields.u32()?, fields.u64()?);
-    let envelope::Envelope { exchange, key, properties, payload, .. } = envelope::decode(fields.0)?;
     // The subscription may have ended while the message was on its way.
     if let Some(format) = link.lock().formats.get(&tag) {
-        let mut headers = Vec::new();
-        let properties = &envelope::decode_properties(properties, &mut headers);
         let id = (seq > 0).then_some(MessageId { shard: SHARD, seq });
-        format.encode_with_id(out, &LiveMessage { exchange, key, properties, payload }, id);
+        encode_stored(&**format, out, fields.0, id)?;
     }
     Some(())
 }

@@ -4,14 +4,15 @@ use crate::delivery::client_info::Client;
 use crate::delivery::encoder::Pipe;
 use crate::delivery::outbox::{Outbox, lock};
 use crate::delivery::outlet::Flush;
-use crate::delivery::pending::Queue;
+use crate::delivery::pending::{Item, Queue};
+use crate::memory::pool::SMALL_BYTES_MAX;
 use courant_engine::{Delivery, Refusal};
 use courant_storage::Batch;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// The time after which a client that accepts no data is disconnected.
+/// The time after which a client that neither reads nor acks is disconnected.
 const WRITE_PATIENCE: Duration = Duration::from_secs(30);
 
 impl Outbox {
@@ -49,7 +50,7 @@ impl Outbox {
         let is_idle = !pipe.has_writer && !pipe.is_gone && lock(&self.inbox).queue.items.is_empty();
         let is_sent = is_idle && pipe.outlet.send_borrowed(frames);
         if is_sent {
-            self.hold(&pipe);
+            self.hold(&mut pipe);
         }
         is_sent
     }
@@ -68,12 +69,14 @@ impl Outbox {
         }
     }
 
-    fn drain(self: &Arc<Self>, pipe: &mut Pipe) {
+    pub(super) fn drain(self: &Arc<Self>, pipe: &mut Pipe) {
         while self.is_dirty.swap(false, Ordering::SeqCst) {
             let committed = {
                 let mut inbox = lock(&self.inbox);
                 std::mem::swap(&mut inbox.queue, &mut pipe.queue);
                 self.queued.store(inbox.span_bytes.len(), Ordering::Relaxed);
+                let earlier = if pipe.has_writer { inbox.unread_bytes } else { 0 };
+                inbox.unread_bytes = earlier + pipe.queue.bytes.len();
                 inbox.committed
             };
             pipe.outlet.committed(committed);
@@ -81,10 +84,13 @@ impl Outbox {
             pipe.queue.shrink();
         }
         self.push_out(pipe);
-        let wants_reader = !pipe.waiting.items.is_empty() && !pipe.has_reader;
-        if wants_reader && pipe.outlet.held_bytes() <= self.share.allowance() && !pipe.is_gone {
-            pipe.has_reader = self.owner().is_some_and(|owner| owner.read_bodies(self));
-            if !pipe.has_reader {
+        let is_unattended = !pipe.waiting.items.is_empty() && !pipe.has_reader && !pipe.has_waiter;
+        if is_unattended && pipe.outlet.held_bytes() <= self.share.allowance() && !pipe.is_gone {
+            if let Some(&Item::Gate(bytes, _)) = pipe.waiting.items.front() {
+                self.await_gate(pipe, bytes);
+            } else if self.owner().is_some_and(|owner| owner.read_bodies(self)) {
+                pipe.has_reader = true;
+            } else {
                 pipe.abandon();
                 self.push_out(pipe);
             }
@@ -93,16 +99,21 @@ impl Outbox {
     }
 
     /// Updates the number of bytes that the pipe holds.
-    fn hold(&self, pipe: &Pipe) {
-        self.held.store(pipe.outlet.held_bytes() + pipe.waiting_bytes, Ordering::SeqCst);
-        self.share.count(|| self.pressure());
+    fn hold(&self, pipe: &mut Pipe) {
+        let held = pipe.outlet.held_bytes();
+        if held > SMALL_BYTES_MAX || pipe.memory.is_some() || pipe.sent_runs > 0 {
+            self.charge(pipe, held);
+        }
+        self.gated.store(pipe.gated_bytes, Ordering::Release);
+        self.held.store(held + pipe.waiting_bytes, Ordering::SeqCst);
+        self.share.count(|| self.buffered_bytes());
     }
 
     /// Marks the client as disconnected.
     fn lose(&self, pipe: &mut Pipe) {
         pipe.is_gone = true;
         pipe.waiting = Queue::default();
-        pipe.waiting_bytes = 0;
+        (pipe.waiting_bytes, pipe.gated_bytes, pipe.memory) = (0, 0, None);
         if pipe.is_ending {
             pipe.drop_outlet();
             self.hold(pipe);
@@ -135,7 +146,11 @@ impl Outbox {
         mut writable: std::pin::Pin<Box<dyn Future<Output = ()> + Send>>,
     ) {
         loop {
-            if tokio::time::timeout(WRITE_PATIENCE, writable).await.is_err() {
+            let progress = self.progress().load(Ordering::Relaxed);
+            if tokio::time::timeout(WRITE_PATIENCE, &mut writable).await.is_err() {
+                if self.progress().load(Ordering::Relaxed) != progress {
+                    continue;
+                }
                 if self.close(Refusal::SlowReader) {
                     self.tell_slow();
                 }
@@ -146,7 +161,7 @@ impl Outbox {
                 let mut pipe = lock(&self.pipe);
                 match pipe.outlet.flush() {
                     Flush::Blocked => {
-                        self.hold(&pipe);
+                        self.hold(&mut pipe);
                         if self.share.is_low(self.pressure()) {
                             self.tell_waiters();
                         }
@@ -217,11 +232,11 @@ impl Outbox {
     pub(crate) fn supply(self: &Arc<Self>, bodies: &Batch, count: usize) -> bool {
         let mut pipe = lock(&self.pipe);
         pipe.supply(self.shard_number, bodies, count);
-        let more = !pipe.waiting.items.is_empty();
+        let more = pipe.needs_reader();
         let again = more && pipe.outlet.held_bytes() <= self.share.allowance() && !pipe.is_gone;
         pipe.has_reader = again;
         self.push_out(&mut pipe);
-        self.hold(&pipe);
+        self.hold(&mut pipe);
         drop(pipe);
         self.flush();
         again
@@ -248,7 +263,7 @@ impl Outbox {
         pipe.has_reader = false;
         pipe.abandon();
         self.push_out(&mut pipe);
-        self.hold(&pipe);
+        self.hold(&mut pipe);
         drop(pipe);
         self.flush();
     }

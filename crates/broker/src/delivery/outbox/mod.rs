@@ -12,8 +12,8 @@
 //!
 //! Backpressure applies when the buffered bytes, including bodies still on disk, reach the outbox's
 //! share of the budget (`budget.rs`). The engine then marks the session as stalled and pauses its
-//! deliveries, and adapters stop reading commands. Publishers of live messages wait briefly, after
-//! which the messages are dropped and counted.
+//! deliveries. Adapters stop reading commands once replies pile up too. Publishers of live messages
+//! wait briefly, after which the messages are dropped and counted.
 //!
 //! A client *lags* from the moment when it exceeds its limit until its buffer has mostly drained.
 //! All publishers of live messages share one wait, during the first [`LIVE_WAIT_MS`] of that
@@ -23,6 +23,7 @@
 
 pub(crate) mod carrier;
 mod flush;
+mod gate;
 pub(crate) mod linked;
 
 use crate::clock::Clock;
@@ -32,7 +33,7 @@ use crate::delivery::encoder::Pipe;
 use crate::delivery::outlet::{Outlet, Tag};
 use crate::delivery::pending::{Inbox, Item, Span};
 use crate::error::Refused;
-use crate::limits::{LAGGING_BYTES_MAX, OUTBOX_BYTES_MAX};
+use crate::limits::{LAGGING_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_BYTES_MIN};
 use crate::memory::budget::Share;
 use crate::message::confirm::ConfirmLevel;
 use crate::stats::alarm::Alarm;
@@ -77,6 +78,14 @@ pub struct Outbox {
     queued: AtomicUsize,
     /// Bytes that the outlet holds.
     held: AtomicUsize,
+    /// The part of those bytes that waits for memory, and so takes none.
+    gated: AtomicUsize,
+    /// The number of live runs that wait for memory.
+    gated_runs: AtomicUsize,
+    /// Changes whenever the client acks, nacks, rejects or extends.
+    progress: AtomicU64,
+    /// The outbox that counts the progress of all channels of a connection.
+    connection: OnceLock<Arc<Outbox>>,
     share: Share,
     /// Whether anything has been pushed since the inbox was last drained.
     is_dirty: AtomicBool,
@@ -170,6 +179,10 @@ impl Outbox {
             pipe: Mutex::new(Pipe::new(outlet)),
             queued: AtomicUsize::new(0),
             held: AtomicUsize::new(0),
+            gated: AtomicUsize::new(0),
+            gated_runs: AtomicUsize::new(0),
+            progress: AtomicU64::new(0),
+            connection: OnceLock::new(),
             share,
             is_dirty: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
@@ -235,6 +248,21 @@ impl Outbox {
         self.settled.fetch_add(settled, Ordering::Relaxed);
     }
 
+    /// Makes this outbox a channel of a connection, so that an ack on any channel keeps all open.
+    #[doc(hidden)]
+    pub fn set_connection(&self, connection: &Arc<Self>) {
+        let _ = self.connection.set(Arc::clone(connection));
+    }
+
+    fn progress(&self) -> &AtomicU64 {
+        self.connection.get().map_or(&self.progress, |it| &it.progress)
+    }
+
+    /// Notes that the client is working on its deliveries, even if it is not reading.
+    pub(crate) fn note_progress(&self) {
+        self.progress().fetch_add(1, Ordering::Relaxed);
+    }
+
     /// Messages that its client published, and that it settled.
     pub(crate) fn done(&self) -> (u64, u64) {
         (self.published.load(Ordering::Relaxed), self.settled.load(Ordering::Relaxed))
@@ -275,17 +303,27 @@ impl Outbox {
         self.share.is_above(pressure)
     }
 
+    /// Returns false while the client has to read its replies before it sends more commands.
+    /// Deliveries alone never block commands, because those include the acks.
+    pub fn accepts_commands(&self) -> bool {
+        !self.waits_for_client() || {
+            let inbox = lock(&self.inbox);
+            inbox.unread_bytes + inbox.queue.bytes.len() + inbox.span_bytes.len()
+                <= OUTBOX_BYTES_MIN
+        }
+    }
+
     /// Returns true if the client has disconnected or the session has been closed.
     pub fn is_closed(&self) -> bool {
         self.is_closed.load(Ordering::Acquire)
     }
 
-    /// Waits until the outbox is no longer congested, or is closed.
+    /// Waits until the client has caught up with a congested outbox, or the outbox is closed.
     pub async fn drained(&self) {
         loop {
             let news = self.news.notified();
             self.has_waiters.store(true, Ordering::SeqCst);
-            if !self.is_congested() || self.is_closed() {
+            if !self.waits_for_client() || self.is_closed() {
                 return;
             }
             news.await;
@@ -349,15 +387,21 @@ impl Outbox {
         (frames, is_urgent): (&[u8], bool),
         wait: LiveWait<'_>,
     ) -> Result<(), Dropped> {
+        self.accepts_live(wait)?;
+        if !(is_urgent && self.send_borrowed(frames)) {
+            self.notice(frames);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    fn accepts_live(&self, wait: LiveWait<'_>) -> Result<(), Dropped> {
         if self.is_closed() {
             return Err(Dropped::Closed);
         }
         // Several publishers may have found free capacity at the same time, and did not wait.
         if self.is_lagging() && (!self.is_awaited(wait) || self.pressure() > LAGGING_BYTES_MAX) {
             return Err(self.why_dropped());
-        }
-        if !(is_urgent && self.send_borrowed(frames)) {
-            self.notice(frames);
         }
         Ok(())
     }
@@ -421,7 +465,7 @@ impl Outbox {
         inbox.queue.deliveries.extend(run);
         inbox.queue.items.push_back(Item::Run(tag, source, run.len()));
         drop(inbox);
-        self.share.count(|| self.pressure());
+        self.share.count(|| self.buffered_bytes());
         self.mark();
     }
 

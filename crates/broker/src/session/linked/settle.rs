@@ -121,6 +121,7 @@ impl Session {
                 None => own.push((*selector, (*verdict, courant_engine::excerpt(text)))),
             }
         }
+        self.outbox.note_progress();
         if !own.is_empty() {
             self.settle_each(own.into_iter(), &mut own_results);
         }

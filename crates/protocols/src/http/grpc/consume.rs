@@ -63,7 +63,9 @@ impl Handler for Consumer {
                 outbox.reply(&frame::encode(&response), None);
                 outbox.flush();
                 // Backpressure for a client that does not read its failures.
-                outbox.drained().await;
+                if !outbox.accepts_commands() {
+                    outbox.drained().await;
+                }
             }
         }
         // This fails only if the broker has just canceled the subscription.

@@ -2,18 +2,18 @@
 
 use super::status;
 use crate::clock;
+use crate::http::memory;
 use crate::http::problem::Problem;
-use crate::net::large::LargeCommands;
 use axum::body::{Body, Bytes};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, Response};
 use courant::Refusal;
+use courant::memory::{Reservation, UserMemory};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use prost::Message;
 use std::convert::Infallible;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 
 /// The size of the flag and the length.
 pub(super) const HEADER_BYTES: usize = 5;
@@ -24,19 +24,20 @@ pub(super) const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// The time limit for receiving a request that has begun. It grows with the bytes received.
 const REQUEST_WITHIN: Duration = Duration::from_secs(30);
 const REQUEST_BYTES_PER_MS: usize = 4;
+const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
 
 /// Splits the body of a call into its requests.
 pub(super) struct Reader {
     body: Body,
     /// The bytes that have been received but not yet returned.
     chunk: Bytes,
-    large: LargeCommands,
+    memory: UserMemory,
 }
 
 /// An encoded request. If it is large, its memory is reserved until this value is dropped.
 pub(super) struct Received {
     pub(super) bytes: Bytes,
-    _reservation: Option<OwnedSemaphorePermit>,
+    _reservation: Reservation,
 }
 
 impl Received {
@@ -46,8 +47,8 @@ impl Received {
 }
 
 impl Reader {
-    pub(super) fn new(body: Body, large: LargeCommands) -> Self {
-        Self { body, chunk: Bytes::new(), large }
+    pub(super) fn new(body: Body) -> Self {
+        Self { body, chunk: Bytes::new(), memory: memory::user() }
     }
 
     /// Waits for the next request of a stream. Returns `None` if the client has closed its side.
@@ -78,14 +79,9 @@ impl Reader {
 
     async fn request(&mut self, bytes_max: usize) -> Result<Received, Problem> {
         let header = self.read(HEADER_BYTES).await?;
-        match header[0] {
-            0 => {}
-            1 => {
-                let detail = "compressed requests are not supported. Turn off gRPC compression, \
-                              and compress the payload instead";
-                return Err(Problem::new(Refusal::NotSupported, detail.to_owned()));
-            }
-            flag => return Err(malformed(&format!("its compression flag is {flag}, not 0 or 1"))),
+        let flag = header[0];
+        if flag > 1 {
+            return Err(malformed(&format!("its compression flag is {flag}, not 0 or 1")));
         }
         let length = length(&header).unwrap_or_default();
         if length > bytes_max {
@@ -95,8 +91,17 @@ impl Reader {
             );
             return Err(Problem::new(Refusal::FrameTooLarge, detail));
         }
-        let reservation = self.large.own_room_for(length).await;
-        Ok(Received { bytes: self.read(length).await?, _reservation: reservation })
+        let mut reservation = self.memory.input();
+        memory::grow(&mut reservation, length).await?;
+        let mut bytes = self.read(length).await?;
+        if flag == 1 {
+            if !bytes.starts_with(GZIP_MAGIC) {
+                let detail = "the request's compression is not supported. Use gzip or none";
+                return Err(Problem::new(Refusal::NotSupported, detail.to_owned()));
+            }
+            bytes = Box::pin(memory::gunzip(&bytes, bytes_max, &mut reservation)).await?;
+        }
+        Ok(Received { bytes, _reservation: reservation })
     }
 
     /// Reads exactly `length` bytes. They are copied only if they span several chunks.
@@ -171,11 +176,11 @@ pub(super) fn encode(message: &impl Message) -> Vec<u8> {
 
 /// Returns a successful response with one message.
 pub(super) fn unary(message: &impl Message) -> Response<Body> {
-    let frames =
-        [Frame::data(Bytes::from(encode(message))), Frame::trailers(status::trailers(None))];
-    response(Body::new(StreamBody::new(futures_util::stream::iter(
-        frames.map(Ok::<_, Infallible>),
-    ))))
+    let data = Bytes::from(encode(message));
+    let bytes = data.len();
+    let frames = [Frame::data(data), Frame::trailers(status::trailers(None))];
+    let frames = futures_util::stream::iter(frames.map(Ok::<_, Infallible>));
+    response(memory::charge(Body::new(StreamBody::new(frames)), bytes))
 }
 
 /// Returns a response whose body has gRPC's messages and trailers.
@@ -183,7 +188,7 @@ pub(super) fn response(body: Body) -> Response<Body> {
     let mut response = Response::new(body);
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
-    headers.insert("grpc-accept-encoding", HeaderValue::from_static("identity"));
+    headers.insert("grpc-accept-encoding", HeaderValue::from_static("identity,gzip"));
     response
 }
 
@@ -193,7 +198,7 @@ mod tests {
 
     async fn read_all(chunks: Vec<Vec<u8>>) -> Result<Vec<Bytes>, &'static str> {
         let chunks = futures_util::stream::iter(chunks.into_iter().map(Ok::<_, Infallible>));
-        let mut reader = Reader::new(Body::from_stream(chunks), LargeCommands::default());
+        let mut reader = Reader::new(Body::from_stream(chunks));
         let mut all = Vec::new();
         while let Some(received) = reader.next(8).await.map_err(|problem| problem.name)? {
             all.push(received.bytes);

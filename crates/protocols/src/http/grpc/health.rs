@@ -4,14 +4,12 @@ use super::frame::{self, Reader};
 use super::status;
 use crate::http::problem::Problem;
 use crate::net::acceptor::Port;
-use crate::net::large::LargeCommands;
 use axum::body::{Body, Bytes};
 use axum::http::{Response, StatusCode};
 use courant::Refusal;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use std::convert::Infallible;
-use std::sync::LazyLock;
 use std::time::Duration;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
@@ -31,9 +29,7 @@ pub(crate) type Readiness = Box<dyn Fn() -> bool + Send + Sync>;
 
 /// Reads the request. Returns true if it names a known service.
 async fn is_known(body: Body) -> Result<bool, Problem> {
-    // These requests are too small to reserve any of it.
-    static MEMORY: LazyLock<LargeCommands> = LazyLock::new(LargeCommands::default);
-    let received = Reader::new(body, MEMORY.clone()).single(REQUEST_BYTES_MAX).await?;
+    let received = Reader::new(body).single(REQUEST_BYTES_MAX).await?;
     Ok(SERVICES.contains(&received.decode::<HealthCheckRequest>()?.service.as_str()))
 }
 

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 /// The bytes of one call's responses that this node buffers for a client that does not read them.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// Enough for all calls of a connection, so that a stalled one never delays the others.
-const CONNECTION_WINDOW_BYTES: u32 = 256 * STREAM_WINDOW_BYTES;
+const CONNECTION_WINDOW_BYTES: u32 = u32::MAX / 2;
 /// A response up to this size is passed on only when it is complete. If the leader fails in the
 /// middle of one, some clients report the truncated message instead of the status.
 const WHOLE_BYTES_MAX: usize = 1 << 20;

@@ -30,7 +30,6 @@ pub(super) use status::translate_error;
 use super::caller::{Caller, Connection};
 use super::problem::Problem;
 use crate::net::acceptor::Port;
-use crate::net::large::LargeCommands;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, Request, Response, Version};
@@ -62,15 +61,12 @@ pub(super) fn needs_broker<B>(request: &Request<B>) -> bool {
 }
 
 /// Serves a call of the broker's service.
-pub(super) async fn respond(
-    request: Request<Body>,
-    connection: Arc<Connection>,
-    large: &LargeCommands,
-) -> Response<Body> {
+pub(super) async fn respond(request: Request<Body>, connection: Arc<Connection>) -> Response<Body> {
     let (head, body) = request.into_parts();
-    let reader = Reader::new(body, large.clone());
     let called = match Caller::of_grpc(connection, &head.headers).await {
-        Ok(caller) => call(head.uri.path(), caller, reader, Trace::read(&head.headers)).await,
+        Ok(caller) => {
+            call(head.uri.path(), caller, Reader::new(body), Trace::read(&head.headers)).await
+        }
         Err(problem) => Err(problem),
     };
     called.unwrap_or_else(|problem| status::response(&problem))

@@ -9,9 +9,11 @@ use super::sent::{Sent, SentEvents};
 use crate::http::caller::{Caller, Connection};
 use crate::http::input::{Path, Query};
 use crate::http::mailbox::{Format, LiveFrames, Mailbox, frames};
+use crate::http::memory;
 use crate::http::message::{Id, received, received_live};
 use crate::http::problem::{Problem, Refusals};
 use crate::http::v1::claim::write;
+use crate::net::write_buffer;
 use axum::Extension;
 use axum::body::{Body, Bytes};
 use axum::http::header::{CACHE_CONTROL, CONTENT_TYPE};
@@ -82,7 +84,6 @@ impl Stream {
         if self.left == Some(0) {
             return None;
         }
-        self.taken.clear();
         let taken = tokio::select! {
             taken = self.mailbox.take(&mut self.taken) => taken,
             () = tokio::time::sleep(COMMENT_EVERY) => return Some(Bytes::from_static(b":\n\n")),
@@ -94,6 +95,7 @@ impl Stream {
             events.extend_from_slice(frame);
             self.left = self.left.map(|left| left.saturating_sub(1));
         }
+        write_buffer::clear(&mut self.taken);
         Some(events.into())
     }
 
@@ -107,7 +109,7 @@ impl Stream {
             // Some proxies buffer responses by default.
             (HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no")),
         ];
-        (headers, Body::from_stream(stream)).into_response()
+        (headers, memory::paced(Body::from_stream(stream), None)).into_response()
     }
 }
 

@@ -8,6 +8,7 @@ use crate::native::binary::outlet::RUN_BYTES_MAX;
 use crate::native::binary::refusal::write_refused;
 use crate::net::connection::Next;
 use crate::net::log::End;
+use crate::net::write_buffer;
 use crate::refusal::Refused;
 use crate::subscriptions::Subscription;
 use courant::{Operation, Refusal, Settling, SubscribeOptions, Subscribed};
@@ -33,7 +34,7 @@ impl Handler {
             }
         }
         self.session.outbox().reply(&self.replies, None);
-        self.replies.clear();
+        write_buffer::clear(&mut self.replies);
         if is_subscribe {
             self.session.begin_deliveries();
         }

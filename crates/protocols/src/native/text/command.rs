@@ -13,6 +13,7 @@ use crate::native::text::transaction::Transaction;
 use crate::native::text::{message, refusal};
 use crate::net::connection::Next;
 use crate::net::log::End;
+use crate::net::write_buffer;
 use crate::refusal::Refused;
 use crate::subscriptions::Subscription;
 use courant::{
@@ -147,7 +148,7 @@ impl Handler {
             }
         }
         self.session.outbox().reply(&self.replies, None);
-        self.replies.clear();
+        write_buffer::clear(&mut self.replies);
         if verb == Verb::Sub {
             self.session.begin_deliveries();
         }
