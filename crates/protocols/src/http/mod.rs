@@ -33,6 +33,7 @@ mod request_headers;
 mod router;
 mod schema;
 mod serve;
+mod socket;
 mod tunnel;
 pub(crate) mod v1;
 

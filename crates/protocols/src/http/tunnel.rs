@@ -6,37 +6,33 @@
 
 use super::caller::Connection;
 use super::problem::Problem;
-use crate::http::v1::websocket::bounded;
-use crate::http::v1::websocket::close;
+use super::socket::{Piece, Socket, Upgrade};
 use crate::net::acceptor::Serve;
 use crate::net::pipe::{FarEnd, Pipe};
 use crate::net::socket::Stream;
-use axum::extract::WebSocketUpgrade;
 use axum::extract::ws::close_code;
-use axum::extract::ws::{Message, WebSocket};
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Extension, Router};
 use courant::Refusal;
 use courant::access::Source;
 use courant::cluster::Carrier;
-use futures_util::{SinkExt, StreamExt};
 use std::sync::Arc;
 
 /// Routes `/PROTOCOL` to the listener of that protocol.
 pub(crate) fn route(protocol: &str, door: Arc<dyn Serve>) -> Router {
     let path = format!("/{protocol}");
     let protocol = protocol.to_owned();
-    let open =
-        async move |Extension(connection): Extension<Arc<Connection>>,
-                    upgrade: WebSocketUpgrade| open((door, protocol), &connection, upgrade);
+    let open = async move |Extension(connection): Extension<Arc<Connection>>, upgrade: Upgrade| {
+        open((door, protocol), &connection, upgrade)
+    };
     Router::new().route(&path, get(open))
 }
 
 fn open(
     (door, protocol): (Arc<dyn Serve>, String),
     connection: &Connection,
-    upgrade: WebSocketUpgrade,
+    upgrade: Upgrade,
 ) -> Result<Response, Problem> {
     if connection.is_too_plain {
         return Err(Problem::about(Refusal::TlsRequired, ""));
@@ -51,18 +47,16 @@ fn open(
     };
     let counted = counted.map_err(|refusal| Problem::about(refusal, ""))?;
     // MQTT 3.1 clients use this subprotocol name.
-    let upgrade = bounded(upgrade).protocols([protocol, "mqttv3.1".to_owned()]);
+    let protocols = [protocol, "mqttv3.1".to_owned()];
     let (pipe, far_end) = Pipe::new(connection.is_tls);
     let gate = Arc::clone(&connection.gate);
-    Ok(upgrade.on_upgrade(async move |socket| {
+    Ok(upgrade.accept(&protocols, async move |mut socket| {
         let work = Arc::clone(&door).serve(Stream::Pipe(Box::new(pipe)), source, counted);
         let served = tokio::spawn(Carrier::scope(carrier, work));
-        if let Some(mut socket) = pump(socket, far_end).await {
-            let is_shutdown =
-                gate.is_stopped() || door.port().is_stopped() || gate.broker.is_closing();
-            let code = if is_shutdown { close_code::AWAY } else { close_code::NORMAL };
-            close(&mut socket, code, "").await;
-        }
+        pump(&mut socket, far_end).await;
+        let is_shutdown = gate.is_stopped() || door.port().is_stopped() || gate.broker.is_closing();
+        let code = if is_shutdown { close_code::AWAY } else { close_code::NORMAL };
+        socket.close(code, "").await;
         let _ = served.await;
         drop(permit);
     }))
@@ -70,31 +64,25 @@ fn open(
 
 /// Carries bytes in both directions until one side closes. Neither direction waits for the other.
 async fn pump(
-    socket: WebSocket,
+    Socket { reader, writer }: &mut Socket,
     FarEnd { from_client, mut to_client }: FarEnd,
-) -> Option<WebSocket> {
-    let (mut sink, mut messages) = socket.split();
+) {
     let incoming = async {
-        while let Some(Ok(message)) = messages.next().await {
-            match message {
-                // A protocol that has stopped reading may still have something to send.
-                Message::Binary(bytes) => drop(from_client.send(bytes).await),
-                Message::Ping(_) | Message::Pong(_) => {}
-                Message::Text(_) | Message::Close(_) => return,
-            }
+        let mut bytes = Vec::new();
+        while let Some(Piece::Data { is_text: false, .. } | Piece::Control) =
+            reader.read(&mut bytes).await
+        {
+            // A protocol that has stopped reading may still have something to send.
+            let _ = from_client.send(std::mem::take(&mut bytes).into()).await;
         }
     };
     let outgoing = async {
-        while let Some(bytes) = to_client.recv().await {
-            if sink.send(Message::Binary(bytes)).await.is_err() {
-                return;
-            }
+        while let Some(Some(bytes)) = writer.flush_until(to_client.recv()).await {
+            writer.binary(&bytes);
         }
     };
     tokio::select! {
         () = incoming => {}
         () = outgoing => {}
     }
-    drop((to_client, from_client));
-    sink.reunite(messages).ok()
 }

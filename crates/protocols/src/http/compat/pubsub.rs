@@ -7,18 +7,18 @@ use crate::http::mailbox::{Format, LiveFrames, Mailbox};
 use crate::http::message::{PublishProperties, payload};
 use crate::http::problem::Problem;
 use crate::http::request_headers::RequestHeaders;
+use crate::http::socket::Upgrade;
 use crate::http::v1::claim::write;
 use crate::http::v1::publish::publish;
-use crate::http::v1::websocket::{Listener, bounded, run};
+use crate::http::v1::websocket::{Listener, run};
 use axum::Router;
-use axum::extract::WebSocketUpgrade;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
 use courant::{
     AdminRequest, BindingRule, ConfirmLevel, Destination, ExchangeKind, ExchangeOptions,
-    LiveMessage, Message, Outgoing, QueueOptions, Refusal, Resource, Session, SubscribeOptions,
-    Subscribed, Tag,
+    LiveMessage, Message, Outbox, Outgoing, QueueOptions, Refusal, Resource, Session,
+    SubscribeOptions, Subscribed, Tag,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -196,12 +196,12 @@ struct Client {
     next_tag: Tag,
 }
 
-async fn open(caller: Caller, upgrade: WebSocketUpgrade) -> Result<Response, Problem> {
+async fn open(caller: Caller, upgrade: Upgrade) -> Result<Response, Problem> {
     let updates = Arc::new(Updates);
     let (mailbox, outlet) = Mailbox::new(Arc::clone(&updates), caller.client());
     let session = caller.attach(outlet)?;
     let mut client = Client { caller, session, updates, next_tag: 0 };
-    Ok(bounded(upgrade).on_upgrade(|socket| async move {
+    Ok(upgrade.accept(&[], |socket| async move {
         run(socket, &mailbox, &mut client).await;
     }))
 }
@@ -214,6 +214,10 @@ impl Listener for Client {
             self.session.outbox().reply(&out, None);
             self.session.outbox().flush();
         }
+    }
+
+    fn outbox(&self) -> &Arc<Outbox> {
+        self.session.outbox()
     }
 
     async fn stopped(&self) {

@@ -8,40 +8,32 @@ use crate::http::input;
 use crate::http::mailbox::{Format, LiveFrames, Mailbox, frame, frames};
 use crate::http::message::{Id, Received, received, received_live};
 use crate::http::problem::Problem;
+use crate::http::socket::{Piece, Reader, Socket, Upgrade, Writer};
 use crate::http::v1::claim::write;
 use crate::http::v1::publish::{Confirm, NewMessage, Prepared, destination};
 use crate::http::{denial, json};
-use axum::extract::WebSocketUpgrade;
-use axum::extract::ws::{CloseFrame, close_code};
-use axum::extract::ws::{Message as Sent, WebSocket};
+use crate::net::write_buffer;
+use axum::extract::ws::close_code;
 use axum::response::Response;
 use courant::{
-    Alarm, Cause, ConfirmLevel, Destination, Lease, LiveMessage, Message, Published, Refusal,
-    Session, Settling, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
+    Alarm, Cause, ConfirmLevel, Destination, Lease, LiveMessage, Message, Outbox, Published,
+    Refusal, Session, Settling, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::HashMap;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 /// The size limit of a client's message.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
-/// The size of each socket's read buffer.
-const READ_BYTES: usize = 4 << 10;
-/// The most bytes that a socket buffers in addition to one message.
-const WRITE_BYTES: usize = 64 << 10;
 /// An idle client is pinged at this interval.
 const PING_EVERY: Duration = Duration::from_secs(15);
-/// A client is disconnected if one write to it takes this long.
-const PATIENCE: Duration = Duration::from_secs(30);
-
-/// How long a client may take to answer a Close frame.
-const CLOSE_WITHIN: Duration = Duration::from_secs(1);
-
-/// The longest reason that fits in a Close frame.
-const REASON_BYTES_MAX: usize = 123;
+/// How long the last messages of a closed session may take to reach the client.
+const LINGER: Duration = Duration::from_secs(5);
 
 /// The fields that every request has.
 #[derive(Debug, Default, Deserialize)]
@@ -192,23 +184,13 @@ impl Format for Names {
     }
 }
 
-/// Applies the limits that every WebSocket has.
-pub(crate) fn bounded(upgrade: WebSocketUpgrade) -> WebSocketUpgrade {
-    upgrade
-        .max_message_size(MESSAGE_BYTES_MAX)
-        .max_frame_size(MESSAGE_BYTES_MAX)
-        .read_buffer_size(READ_BYTES)
-        .write_buffer_size(READ_BYTES)
-        .max_write_buffer_size(WRITE_BYTES + MESSAGE_BYTES_MAX)
-}
-
 /// `GET /v1/ws`.
-pub(crate) async fn open(caller: Caller, upgrade: WebSocketUpgrade) -> Result<Response, Problem> {
+pub(crate) async fn open(caller: Caller, upgrade: Upgrade) -> Result<Response, Problem> {
     let names = Arc::new(Names::default());
     let (mailbox, outlet) = Mailbox::new(Arc::clone(&names), caller.client());
     let session = caller.attach(outlet)?;
     let client = Client { caller, names, session, next_tag: 0 };
-    Ok(bounded(upgrade).on_upgrade(|socket| async move {
+    Ok(upgrade.accept(&[], |socket| async move {
         let mut client = client;
         if run(socket, &mailbox, &mut client).await {
             client.session.close();
@@ -223,79 +205,102 @@ pub(crate) trait Listener: Send {
     /// Handles one message.
     fn hear(&mut self, text: &[u8]) -> impl Future<Output = ()> + Send;
 
+    /// Returns the outbox of the client's session.
+    fn outbox(&self) -> &Arc<Outbox>;
+
     /// Completes when the listener stops.
     fn stopped(&self) -> impl Future<Output = ()> + Send;
 }
 
 /// Serves a socket until it ends. Returns true if it was closed in an orderly way.
-pub(crate) async fn run(
-    mut socket: WebSocket,
-    mailbox: &Mailbox,
-    client: &mut impl Listener,
-) -> bool {
-    let Some((code, reason)) = denial::scope(exchange(&mut socket, mailbox, client)).await else {
-        return false;
+pub(crate) async fn run(mut socket: Socket, mailbox: &Mailbox, client: &mut impl Listener) -> bool {
+    let (outbox, has_sent) = (Arc::clone(client.outbox()), AtomicBool::new(false));
+    let abandoned = async {
+        outbox.closed().await;
+        tokio::time::sleep(LINGER).await;
     };
-    close(&mut socket, code, reason).await;
+    // Neither direction waits for the other, so a client that is not reading can still ack.
+    let end = tokio::select! {
+        end = send_all(&mut socket.writer, mailbox, &has_sent) => end,
+        end = denial::scope(receive_all(&mut socket.reader, client, &has_sent)) => end,
+        () = abandoned => None,
+    };
+    let Some((code, reason)) = end else { return false };
+    socket.close(code, reason).await;
     true
 }
 
-/// Ends a WebSocket with a Close frame, or with the reply to the client's.
-pub(crate) async fn close(socket: &mut WebSocket, code: u16, reason: &str) {
-    let reason = reason.get(..REASON_BYTES_MAX).unwrap_or(reason).into();
-    let closed = async {
-        let _ = socket.send(Sent::Close(Some(CloseFrame { code, reason }))).await;
-        // Reading sends a reply that is pending, and waits for the client's.
-        while let Some(Ok(_)) = socket.recv().await {}
-    };
-    let _ = tokio::time::timeout(CLOSE_WITHIN, closed).await;
+/// The close code and reason, or `None` if the client is lost.
+type End = Option<(u16, &'static str)>;
+
+async fn send_all(writer: &mut Writer, mailbox: &Mailbox, has_sent: &AtomicBool) -> End {
+    let mut taken = Vec::new();
+    loop {
+        if let Err(refusal) = writer.flush_until(mailbox.take(&mut taken)).await? {
+            let code = if refusal.is_shutdown() { close_code::AWAY } else { close_code::POLICY };
+            return Some((code, mailbox.reason(refusal)));
+        }
+        for frame in frames(&taken) {
+            writer.text(&String::from_utf8_lossy(frame));
+        }
+        write_buffer::clear(&mut taken);
+        has_sent.store(true, Ordering::Relaxed);
+    }
 }
 
-/// Exchanges messages until one side ends. Returns the close code and reason, or `None` if the
-/// client is lost.
-async fn exchange(
-    socket: &mut WebSocket,
-    mailbox: &Mailbox,
+async fn receive_all(
+    reader: &mut Reader,
     client: &mut impl Listener,
-) -> Option<(u16, &'static str)> {
-    let mut taken = Vec::new();
-    let mut is_asked = false;
+    has_sent: &AtomicBool,
+) -> End {
+    let outbox = Arc::clone(client.outbox());
     loop {
-        taken.clear();
-        tokio::select! {
-            said = socket.recv() => {
-                is_asked = false;
-                match said {
-                    Some(Ok(Sent::Text(text))) => client.hear(text.as_bytes()).await,
-                    Some(Ok(Sent::Binary(bytes))) => client.hear(&bytes).await,
-                    Some(Ok(Sent::Ping(_) | Sent::Pong(_))) => {}
-                    Some(Ok(Sent::Close(_))) => return Some((close_code::NORMAL, "")),
-                    Some(Err(_)) | None => return None,
+        let (mut text, mut memory) = (Vec::new(), outbox.memory().input());
+        let is_text = loop {
+            let piece = tokio::select! {
+                biased;
+                () = client.stopped() => {
+                    return Some((close_code::AWAY, Refusal::Closing.summary()));
                 }
+                piece = read_or_ping(reader, &mut text, has_sent) => piece?,
+            };
+            match piece {
+                _ if text.len() > MESSAGE_BYTES_MAX => return None,
+                Piece::Close => return Some((close_code::NORMAL, "")),
+                Piece::Data { is_text, is_last: true } => break is_text,
+                Piece::Data { .. } | Piece::Control => memory = memory.grown(text.capacity()).await,
             }
-            there = mailbox.take(&mut taken) => {
-                if let Err(refusal) = there {
-                    let is_shutdown = refusal.is_shutdown();
-                    let code = if is_shutdown { close_code::AWAY } else { close_code::POLICY };
-                    return Some((code, mailbox.reason(refusal)));
-                }
-                for frame in frames(&taken) {
-                    let text = String::from_utf8_lossy(frame).into_owned();
-                    let sent = tokio::time::timeout(PATIENCE, socket.send(Sent::Text(text.into())));
-                    if !matches!(sent.await, Ok(Ok(()))) {
-                        return None;
-                    }
-                }
-            }
-            () = tokio::time::sleep(PING_EVERY) => {
-                let ping = Sent::Ping(axum::body::Bytes::new());
-                let sent = tokio::time::timeout(PATIENCE, socket.send(ping)).await;
-                if std::mem::replace(&mut is_asked, true) || !matches!(sent, Ok(Ok(()))) {
-                    return None;
-                }
-            }
-            () = client.stopped() => return Some((close_code::AWAY, Refusal::Closing.summary())),
+        };
+        if is_text {
+            std::str::from_utf8(&text).ok()?;
         }
+        memory = memory.grown(json::parsed_bytes(&text)).await;
+        client.hear(&text).await;
+        drop((text, memory));
+        if !outbox.accepts_commands() {
+            outbox.drained().await;
+        }
+    }
+}
+
+/// Reads a piece. Pings a silent client, and gives up if it then neither sends nor receives.
+async fn read_or_ping(
+    reader: &mut Reader,
+    into: &mut Vec<u8>,
+    has_sent: &AtomicBool,
+) -> Option<Piece> {
+    let ping = reader.pinger();
+    let (mut read, mut is_pinged) = (pin!(reader.read(into)), false);
+    loop {
+        if let Ok(piece) = tokio::time::timeout(PING_EVERY, &mut read).await {
+            return piece;
+        }
+        let is_idle = !has_sent.swap(false, Ordering::Relaxed);
+        if is_idle && is_pinged {
+            return None;
+        }
+        ping();
+        is_pinged = true;
     }
 }
 
@@ -318,6 +323,10 @@ impl Listener for Client {
             self.tell(&Told::Error { req, problem }, None);
         }
         self.session.outbox().flush();
+    }
+
+    fn outbox(&self) -> &Arc<Outbox> {
+        self.session.outbox()
     }
 
     async fn stopped(&self) {
