@@ -15,6 +15,7 @@ mod attempts;
 mod backup;
 mod bad_inputs;
 mod bench;
+mod budget;
 mod caps;
 mod certificates;
 mod check;

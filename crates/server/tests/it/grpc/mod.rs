@@ -2,6 +2,7 @@
 
 mod access;
 mod cluster;
+mod concurrency;
 mod limits;
 mod messages;
 mod streams;
