@@ -323,9 +323,11 @@ impl Shard {
             tracer.follow(&mut state.engine, state.applied, &self.stats);
         }
         loop {
-            let State { engine, effects, unread, .. } = state;
-            let more = engine.dispatch_with(now_ms, effects, &mut |session, seq| {
+            let State { engine, effects, unread, outboxes, .. } = state;
+            let more = engine.dispatch_with(now_ms, effects, &mut |session, seq, size| {
+                let outbox = outboxes.get(session.0.index as usize).and_then(Option::as_ref);
                 if !unread.contains_key(&session)
+                    && !outbox.is_some_and(|it| it.would_wait(size as usize))
                     && self.store.cached(self.lane(), Seq(seq)).is_some()
                 {
                     return false;

@@ -49,7 +49,7 @@ pub(crate) struct State {
     /// The outboxes that wait for a commit, in ticket order.
     pub(crate) waiting: VecDeque<(Ticket, Arc<Outbox>)>,
     pub(crate) waiting_written: VecDeque<(Ticket, Arc<Outbox>)>,
-    outboxes: Vec<Option<Arc<Outbox>>>,
+    pub(super) outboxes: Vec<Option<Arc<Outbox>>>,
     tags: Vec<Tag>,
     /// The batch that the last body came from.
     pub(crate) recent: Option<Arc<Batch>>,
@@ -189,9 +189,9 @@ impl State {
             let bytes = left.last().map_or(0, |last| last.size as usize);
             let waits = bytes > SMALL_BYTES_MAX
                 && (self.receivers.contains_key(&run.subscription) || !outbox.add_gate(bytes));
+            let (waits, session) = (waits || outbox.would_wait(0), SessionId(run.session));
             while let Some(first) = left.first() {
-                let is_behind =
-                    first.durable && (waits || self.unread.contains_key(&SessionId(run.session)));
+                let is_behind = first.durable && (waits || self.unread.contains_key(&session));
                 let batch = if is_behind {
                     None
                 } else if first.durable {

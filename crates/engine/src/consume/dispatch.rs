@@ -24,17 +24,17 @@ impl Engine {
     /// Hands over what is ready, at most [`STEP_MESSAGES_MAX`] messages and no more once
     /// [`STEP_BYTES_MAX`] bytes are handed over. Returns true if there is more to do.
     pub fn dispatch(&mut self, now_ms: u64, effects: &mut Effects) -> bool {
-        self.dispatch_with(now_ms, effects, &mut |_, _| false)
+        self.dispatch_with(now_ms, effects, &mut |_, _, _| false)
     }
 
     /// Works like [`Self::dispatch`]. A durable auto-ack delivery gets a lease if `needs_read`
-    /// returns true for its session and its seq, and the caller must then call
-    /// [`Self::begin_read`]. If a message needs no read, newer ones are assumed to need none.
+    /// returns true for its session, seq and size, and the caller must then call
+    /// [`Self::begin_read`]. If a message needs no read, newer small ones need none either.
     pub fn dispatch_with(
         &mut self,
         now_ms: u64,
         effects: &mut Effects,
-        needs_read: &mut dyn FnMut(SessionId, u64) -> bool,
+        needs_read: &mut dyn FnMut(SessionId, u64, u32) -> bool,
     ) -> bool {
         self.volatile.now_ms = self.volatile.now_ms.max(now_ms);
         let mut left = Budget { messages: STEP_MESSAGES_MAX, bytes: STEP_BYTES_MAX };
@@ -74,7 +74,7 @@ impl Engine {
         id: QueueId,
         now_ms: u64,
         left: &mut Budget,
-        needs_read: &mut dyn FnMut(SessionId, u64) -> bool,
+        needs_read: &mut dyn FnMut(SessionId, u64, u32) -> bool,
         effects: &mut Effects,
     ) {
         let VolatileState {
@@ -148,19 +148,22 @@ struct Hands<'a> {
 
 /// Finds the auto-ack deliveries that have to wait for a read.
 struct Reads<'a> {
-    needs_read: &'a mut dyn FnMut(SessionId, u64) -> bool,
+    needs_read: &'a mut dyn FnMut(SessionId, u64, u32) -> bool,
     /// The last session and seq that needed none.
     in_memory: Option<(SessionId, u64)>,
 }
 
 impl Reads<'_> {
     #[inline]
-    fn is_needed(&mut self, queue: QueueId, subscription: &Subscription, seq: u64) -> bool {
-        let session = SessionId(subscription.session);
-        if !queue.is_durable() || self.in_memory.is_some_and(|it| it.0 == session && it.1 <= seq) {
+    fn is_needed(&mut self, queue: QueueId, subscription: &Subscription, taken: &Taken) -> bool {
+        let (session, seq) = (SessionId(subscription.session), taken.seq);
+        if !queue.is_durable()
+            || self.in_memory.is_some_and(|it| it.0 == session && it.1 <= seq)
+                && u64::from(taken.size) <= STEP_BYTES_MAX
+        {
             return false;
         }
-        self.in_memory = (!(self.needs_read)(session, seq)).then_some((session, seq));
+        self.in_memory = (!(self.needs_read)(session, seq, taken.size)).then_some((session, seq));
         self.in_memory.is_none()
     }
 }
@@ -251,7 +254,7 @@ impl Hands<'_> {
                 break end;
             }
             queue.take(&taken, self.now_ms, &mut effects.wanted);
-            let lease = if is_manual || self.reads.is_needed(queue_id, subscription, taken.seq) {
+            let lease = if is_manual || self.reads.is_needed(queue_id, subscription, &taken) {
                 if subscription.is_stream || !is_manual {
                     queue.free_key(&taken);
                 }

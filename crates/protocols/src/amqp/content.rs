@@ -149,7 +149,7 @@ impl Handler {
         let has_room = |it: &Channel| it.arriving.as_ref().is_some_and(|it| it.room.bytes() > 0);
         let mut room = self.session.outbox().memory().input();
         if self.open_channels().any(has_room) {
-            room.set(size);
+            room.try_grow(size);
         } else {
             room = room.grown(size).await;
         }

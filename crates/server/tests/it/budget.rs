@@ -357,3 +357,16 @@ fn parsed_json_waits_for_memory() {
     });
     assert_healthy(&broker);
 }
+
+#[test]
+fn an_auto_ack_message_stays_in_its_queue_while_it_waits_for_memory() {
+    let broker = with_queues();
+    publish(&broker);
+    let _stalled: Vec<_> = (1..30).map(|it| text(&broker, &format!("SUB queue:q{it}"))).collect();
+    drop(text(&broker, "SUB queue:q0 ack:auto"));
+    let mut admin = Http::connect(http(&broker)).unwrap();
+    until("the message is requeued", || {
+        let queue = admin.call("GET /v1/queues/q0", "").unwrap().json();
+        queue["subscriptions"] == 0 && queue["ready"] == 1
+    });
+}

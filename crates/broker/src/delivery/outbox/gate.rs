@@ -8,6 +8,7 @@ use crate::delivery::body::LiveRun;
 use crate::delivery::encoder::Pipe;
 use crate::delivery::outlet::LiveFormat;
 use crate::delivery::pending::Item;
+use crate::limits::LAGGING_BYTES_MAX;
 use crate::memory::pool::{Purpose, Reservation, SMALL_BYTES_MAX, UserMemory};
 use courant_engine::Refusal;
 use std::sync::Arc;
@@ -33,6 +34,12 @@ impl Outbox {
             reservation = self.reservation().grown(bytes) => Ok(reservation),
             () = self.closed() => Err(self.refusal().unwrap_or(Refusal::Closing)),
         }
+    }
+
+    /// Returns true if a delivery would have to wait for memory, or behind one that does.
+    pub(crate) fn would_wait(&self, bytes: usize) -> bool {
+        self.gated.load(Ordering::Relaxed) > 0
+            || bytes > SMALL_BYTES_MAX && !self.reservation().try_grow(bytes)
     }
 
     /// Adds the gate for a large delivery. Returns false if the delivery has to wait.
@@ -78,7 +85,10 @@ impl Outbox {
             self.live((frames, is_urgent), wait)?;
             lock(&self.inbox).queue.items.push_back(Item::Reserved(Box::new(reservation)));
         } else {
-            self.accepts_live(wait)?;
+            // A client that only waits for memory is not a slow subscriber.
+            if self.waits_for_client() || self.pressure() > LAGGING_BYTES_MAX || self.is_closed() {
+                self.accepts_live(wait)?;
+            }
             let run = Box::new((Arc::clone(format), share().ok_or(Dropped::Crowded)?));
             let mut inbox = lock(&self.inbox);
             self.gated_runs.fetch_add(1, Ordering::SeqCst);
