@@ -73,7 +73,9 @@ async fn pump(
             reader.read(&mut bytes).await
         {
             // A protocol that has stopped reading may still have something to send.
-            let _ = from_client.send(std::mem::take(&mut bytes).into()).await;
+            if !bytes.is_empty() {
+                let _ = from_client.send(std::mem::take(&mut bytes).into()).await;
+            }
         }
     };
     let outgoing = async {
