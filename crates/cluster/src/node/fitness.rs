@@ -12,6 +12,8 @@ use std::time::Duration;
 pub(super) const SLOW_SYNC_MS: u64 = 500;
 /// How long a disk still counts as stalled, so that a very slow one does not flap.
 const RECOVERY: Duration = Duration::from_secs(4);
+pub(super) const STALLED: &str =
+    "has a disk that takes seconds to sync or does not respond; check its volume";
 pub(super) const NO_USERS: &str = "has no users, but the other nodes do, so it cannot join or \
                                    lead; give it the same users and roles";
 
@@ -72,7 +74,7 @@ pub(super) fn impairment(core: &Core) -> Option<&'static str> {
     if core.is_stopping() || core.condition.is_draining.load(Ordering::Relaxed) {
         Some("is shutting down")
     } else if is_stalled(core) {
-        Some("has a disk that takes seconds to sync or does not respond; check its volume")
+        Some(STALLED)
     } else {
         lacks_users(core).then_some(NO_USERS)
     }

@@ -142,13 +142,16 @@ async fn open(core: &Core, shard: u16, leader: u64, origin: Option<&Origin>) -> 
     let bytes = messages(outgoing).map(Some).chain(stream::iter([None]));
     let rest = stream::select(bytes, notice).scan((), |(), next| std::future::ready(next));
     let outgoing = stream::iter(first).chain(rest).boxed();
-    let stream = core.client(leader)?.stream(method, outgoing).await.ok()?;
+    let mut stream = core.client(leader)?.stream(method, outgoing).await.ok()?;
     let leaders = core.slot(shard).leader.subscribe();
     tokio::spawn(async move {
         tokio::select! {
-            () = pass_on(stream, incoming, Arc::default()) => {}
-            () = replaced(leaders, leader) => {}
+                    () = pass_on(&mut stream, incoming, Arc::default()) => {}
+                    () = replaced(leaders, leader) => return,
         }
+        // A reset would make the crash of a client look like the loss of this node.
+        let _ =
+            timeout(4 * GRACE, async { while let Ok(Some(_)) = stream.message().await {} }).await;
     });
     Some(Tunnel { requests, responses })
 }
@@ -170,7 +173,7 @@ fn messages(mut chunks: Receiver<Bytes>) -> BoxStream<'static, Forwarded> {
 }
 
 /// Passes the bytes of a stream on until either side closes.
-async fn pass_on(mut stream: Streaming<Forwarded>, chunks: Sender<Bytes>, carrier: Arc<Carrier>) {
+async fn pass_on(stream: &mut Streaming<Forwarded>, chunks: Sender<Bytes>, carrier: Arc<Carrier>) {
     let pass = async {
         loop {
             match stream.message().await {
@@ -239,11 +242,12 @@ impl Drop for Outgoing {
 
 fn serve(
     tunnel: Option<Tunnel>,
-    requests: Streaming<Forwarded>,
+    mut requests: Streaming<Forwarded>,
     carrier: Arc<Carrier>,
 ) -> Result<Responses<Forwarded>, Status> {
     let tunnel = tunnel.ok_or_else(members::not_leader)?;
-    tokio::spawn(pass_on(requests, tunnel.requests, Arc::clone(&carrier)));
+    let (chunks, own) = (tunnel.requests, Arc::clone(&carrier));
+    tokio::spawn(async move { pass_on(&mut requests, chunks, own).await });
     let responses = stream::unfold(Outgoing(tunnel.responses, carrier), |mut it| async move {
         Some((Ok(Forwarded { data: it.0.recv().await?, ..Forwarded::default() }), it))
     });

@@ -89,7 +89,14 @@ pub(super) fn no_leader(core: &Core, shard: u16) -> Refused {
 
 /// Returns the reason why a load balancer should prefer other nodes, if there is one.
 pub(super) fn unready(core: &Core) -> Option<String> {
-    if let Some(reason) = fitness::impairment(core) {
+    // If all disks are that slow, a load balancer has no better node.
+    let others = core.peers.online();
+    let is_shared = |reason| {
+        reason == fitness::STALLED
+            && !others.is_empty()
+            && others.iter().all(|it| it.impairment.is_some())
+    };
+    if let Some(reason) = fitness::impairment(core).filter(|reason| !is_shared(*reason)) {
         return Some(format!("the node {reason}"));
     }
     // No other node could serve a shard without a majority, and clients still need the others.

@@ -217,6 +217,11 @@ impl Machine {
             if self.is_closed.load(Ordering::Relaxed) {
                 break Err(io::Error::other("the node is shutting down"));
             }
+            // The replica stays as it is, so that its records can be recovered.
+            if self.is_diverged.load(Ordering::Relaxed) {
+                lock(&self.view).handle = None;
+                break Ok(());
+            }
             match slot.as_mut().map_or(Ok(()), |replica| replica.apply(batch)) {
                 Ok(()) => break Ok(()),
                 Err(ApplyError::Busy) => std::thread::sleep(RETRY),
@@ -224,10 +229,7 @@ impl Machine {
                     self.set_replica(slot, None);
                     self.setup.peers.report_corruption(&cause);
                 }
-                Err(ApplyError::Diverged) => {
-                    self.is_diverged.store(true, Ordering::Relaxed);
-                    self.set_replica(slot, None);
-                }
+                Err(ApplyError::Diverged) => self.is_diverged.store(true, Ordering::Relaxed),
                 Err(ApplyError::Failed(cause)) => break Err(io::Error::other(cause)),
             }
             pauses = pauses.saturating_add(1);
@@ -275,6 +277,9 @@ impl Machine {
     fn install(&self, slot: &mut Option<Replica>, copy: Incoming) -> Result<(), ClusterError> {
         if self.is_closed.load(Ordering::Relaxed) {
             return Err(ClusterError::failed("the node is shutting down"));
+        }
+        if self.is_diverged.load(Ordering::Relaxed) {
+            return Err(ClusterError::failed("this node has records that the copy lacks"));
         }
         self.set_replica(slot, None);
         copy.install().map_err(ClusterError::file("update", &self.setup.paths.data))?;

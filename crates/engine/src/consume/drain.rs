@@ -7,13 +7,17 @@ use crate::engine::Engine;
 use crate::id::SessionId;
 use crate::state::session::Drain;
 
+/// The steps for which a slow session that has finished waits for the other slow ones.
+const IDLE_STEPS_MAX: u8 = 80;
+
 impl Drain {
     /// Takes one step, and returns the number of deliveries to wait for.
     fn step(&mut self, pauses_all: bool, held: u64) -> u64 {
         *self = match *self {
             Self::Off if pauses_all => Self::Paused,
-            Self::Paused if !pauses_all && held == 0 => Self::Off,
-            Self::Paused if !pauses_all => Self::Slow,
+            Self::Paused | Self::Slow(IDLE_STEPS_MAX) if !pauses_all && held == 0 => Self::Off,
+            Self::Paused if !pauses_all => Self::Slow(0),
+            Self::Slow(idle) if !pauses_all && held == 0 => Self::Slow(idle + 1),
             same => same,
         };
         if *self == Self::Off { 0 } else { held }
@@ -36,7 +40,7 @@ impl Engine {
             let claims = who.claims.and_then(|id| self.volatile.subscriptions.get(id.0));
             jobs += claims.filter(|_| !is_all).map_or(0, |it| u64::from(it.credit.messages));
             waiting += who.drain.step(pauses_all, jobs);
-            if (before, who.drain) == (Drain::Paused, Drain::Off) {
+            if before != Drain::Off && who.drain == Drain::Off {
                 for id in who.subscriptions.clone() {
                     self.offer_turn(id);
                 }

@@ -287,13 +287,14 @@ impl Engine {
             return Err(Refusal::TooManyDeliveries);
         }
         let is_draining = volatile.is_draining
-            || volatile.claims_drain != Drain::Off
+            || volatile.claims_drain == Drain::Paused
             || volatile.sessions.get(session.0).is_some_and(|who| who.drain != Drain::Off);
         let leases = &mut volatile.leases;
         let claimed = self.queues.edit(queue, |there| {
             there.note_use(now_ms);
             there.polled_ms = now_ms;
-            if there.policies.paused || is_draining {
+            let is_busy = volatile.claims_drain != Drain::Off && there.leased > 0;
+            if there.policies.paused || is_draining || is_busy {
                 return Err(Refusal::NothingWaiting);
             }
             let Some(taken) = there.next(now_ms, effects) else {

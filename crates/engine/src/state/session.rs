@@ -83,8 +83,8 @@ pub(crate) enum Drain {
     #[default]
     Off,
     Paused,
-    /// Paused until the shutdown, because its jobs take long.
-    Slow,
+    /// Paused because its jobs take long, with the number of steps since it finished them.
+    Slow(u8),
 }
 
 impl Session {

@@ -93,7 +93,14 @@ fn the_last_copy_of_lost_messages_is_kept_and_reported() {
     cluster.restart(reverted);
     cluster[lagging].kill();
     publish(&cluster, intact);
-    cluster[intact].stop().unwrap();
+    // The records are in the write-ahead log, but probably in no checkpoint yet.
+    until("the leader has written the messages", || {
+        let files = fs::read_dir(&cluster[intact].data).unwrap().flatten().map(|it| it.path());
+        let segments = files.filter(|it| it.extension().is_some_and(|it| it == "segment"));
+        let bytes = segments.flat_map(fs::read).collect::<Vec<_>>().concat();
+        bytes.windows(9).filter(|it| it == b"confirmed").count() >= 20
+    });
+    cluster[intact].kill();
     cluster[reverted].kill();
     revert();
     cluster[reverted].spawn().unwrap();

@@ -69,10 +69,15 @@ fn a_draining_leader_keeps_other_queues_flowing() {
     let mut cluster = Cluster::launched(3, |node| node.set("COURANT_DRAIN", "60s"));
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let (mut slow, last) = worker(&cluster, follower, "slow");
+    let (mut busy, first) = worker(&cluster, follower, "busy");
     begin_stop(&cluster, leader);
     cluster.wait_status(follower, "the shutdown", |status| status["state"] == "degraded");
     let (mut other, ack) = worker(&cluster, follower, "other");
     other.line(&ack).unwrap();
+    busy.line(&first).unwrap();
+    busy.publish("queue:busy", b"next").unwrap();
+    let next = busy.message().unwrap().handle.unwrap();
+    busy.line(&format!("ACK msg_id:{next}")).unwrap();
     slow.send(format!("{last}\n").as_bytes()).unwrap();
     assert!(cluster[leader].wait_exit().unwrap().success());
 }
