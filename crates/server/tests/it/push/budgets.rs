@@ -5,8 +5,10 @@ use courant_e2e::broker::site::{ADMIN, Site};
 use courant_e2e::broker::until;
 use courant_e2e::random::soak_seed;
 use courant_e2e::scenario::webhook::endpoint::{Endpoint, Response};
+use courant_e2e::watch::Watch;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde_json::{Value, json};
+use std::net::TcpListener;
 
 /// Returns the divisor of all sizes.
 fn scale() -> u64 {
@@ -101,4 +103,41 @@ fn all_listeners_together_leave_descriptors_for_storage_and_health_checks() {
     for _ in 0..8 {
         client.publish("queue:filler", &vec![b'x'; 500_000]).unwrap();
     }
+}
+
+#[test]
+fn a_large_message_for_many_stalled_webhooks_stays_within_the_memory_limit() {
+    let (webhooks, limit) = if scale() == 1 { (100, 600 << 20) } else { (25, 280 << 20) };
+    // The kernel completes connections to this listener, but nothing reads from them.
+    let deaf = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/", deaf.local_addr().unwrap());
+    let mut site = start("limits.memory_max_bytes = '600MiB'");
+    let set_all = |site: &Site, url: &str| {
+        for name in (0..webhooks).map(|number| format!("w{number}")) {
+            site.declare(&format!(
+                "DECLARE queue:{name} max_attempts:1\nBIND topic:large queue:{name}"
+            ));
+            let push = definition(&name, url, json!({"timeout": "10m"}));
+            let response = site.http(ADMIN).call(&format!("PUT /v1/pushes/{name}"), push).unwrap();
+            assert!(response.status < 300, "{response:?}");
+        }
+    };
+    let check = |site: &Site| {
+        let watch = Watch::start(site.server().pid());
+        until("requests have started", || site.count("courant_push_in_flight") > 0);
+        assert_others_are_served(site);
+        let now = courant_e2e::watch::memory(site.server().pid()).unwrap();
+        let peak = watch.take_peak().anonymous.max(now.anonymous);
+        println!("peak: {} MiB", peak >> 20);
+        assert!(peak < limit, "the broker used {} MiB", peak >> 20);
+    };
+    site.declare("DECLARE topic:large");
+    set_all(&site, &url);
+    site.text(ADMIN).publish("topic:large", &vec![b'x'; 12_000_000]).unwrap();
+    check(&site);
+    site.kill();
+    check(&site);
+    let endpoint = accepting();
+    set_all(&site, &endpoint.url());
+    until("every webhook has sent the message", || endpoint.count() as u64 >= webhooks);
 }
