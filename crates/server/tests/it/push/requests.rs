@@ -59,7 +59,8 @@ fn a_message_without_a_media_type_gets_that_of_the_subscription() {
         site.http(ADMIN).call("PUT /v1/pushes/q", invalid.to_string()).unwrap().is(400);
     }
     let line = "courant export > t.toml && \
-                courant push set q --content-type '' --message-headers none && courant apply t.toml";
+                courant push set q --content-type '' --message-headers none && \
+                courant apply t.toml";
     let applied = run_as(&site, ADMIN, line);
     assert!(
         applied.contains("content_type:application/json message_headers:separate"),
