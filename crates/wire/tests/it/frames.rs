@@ -114,7 +114,8 @@ fn flags_and_numbers_that_there_are_not() {
     }
 
     let command = CommandKind::Settle;
-    assert_eq!(wrong(command, &[&[1, 16], &[0; 8], HANDLE]), unknown(command, 16));
+    assert_eq!(wrong(command, &[&[1, 32], &[0; 8], HANDLE]), unknown(command, 32));
+    assert!(matches!(wrong(command, &[&[1, 16], &[0; 8], HANDLE]), WireError::Conflict { .. }));
     let empty = WireError::Empty { command, what: "reason" };
     assert_eq!(wrong(command, &[&[3, 4], &[0; 8], &[0; 2], HANDLE]), empty);
     for verdict in [0, 6] {

@@ -162,7 +162,10 @@ fn users() {
 
 #[test]
 fn webhooks() {
-    Page::read("docs/guides/webhooks.md").run();
+    // `push/requests.rs` tests this with a second broker.
+    let copy = "courant push set copy --from queue:invoices --header @headers.txt   \
+                --url https://other.example:7531/v1/queues/invoices/messages";
+    Page::read("docs/guides/webhooks.md").skip(copy).run();
 }
 
 #[test]
