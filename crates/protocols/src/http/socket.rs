@@ -141,7 +141,7 @@ impl Reader {
         self.left -= count;
         let (words, rest) = into[start..].as_chunks_mut::<4>();
         for word in words {
-            *word = (u32::from_ne_bytes(*word) ^ u32::from_ne_bytes(mask)).to_ne_bytes();
+            *word = (u32::from_le_bytes(*word) ^ u32::from_le_bytes(mask)).to_le_bytes();
         }
         rest.iter_mut().zip(mask).for_each(|(byte, mask)| *byte ^= mask);
         if let OpCode::Control(control) = self.frame.opcode {

@@ -332,7 +332,7 @@ impl Webhook {
         match reply.outcome {
             Outcome::Delivered => self.acks.push((selector, Verdict::Ack)),
             Outcome::Rejected => {
-                self.returns.push((selector, Verdict::DEAD_LETTER, reply.reason()))
+                self.returns.push((selector, Verdict::DEAD_LETTER, reply.reason()));
             }
             Outcome::Failed => {
                 let delay_ms = millis(retry_delay(attempt.number.into())).max(delay_ms_min);

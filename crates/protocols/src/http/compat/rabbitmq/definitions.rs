@@ -58,7 +58,7 @@ pub(super) async fn export(caller: Caller, scope: Scope) -> Answer {
     let mut listed = Vec::new();
     for vhost in &vhosts {
         let metadata = amqp::vhost::metadata(&caller.session_in(vhost)?);
-        let metadata = (!metadata.is_empty()).then(|| ("metadata", Value::Object(metadata)));
+        let metadata = (!metadata.is_empty()).then_some(("metadata", Value::Object(metadata)));
         listed.push(metadata.into_iter().chain([("name", json!(vhost))]).collect::<Value>());
         let found = sections(&caller, vhost).await?;
         entries.iter_mut().zip(found).for_each(|(all, more)| all.extend(more));
