@@ -75,6 +75,7 @@ pub(crate) struct LiveRun {
 
 impl LiveRun {
     /// Copies the messages, or returns `None` if there is no memory for them.
+    #[cold]
     pub(crate) fn new<'a>(
         messages: impl Iterator<Item = (LiveMessage<'a>, Option<MessageId>)>,
         mut memory: Reservation,

@@ -6,7 +6,7 @@
 
 use crate::delivery::body::LiveRun;
 use crate::delivery::live_router::LiveTargets;
-use crate::delivery::outlet::LiveMessage;
+use crate::delivery::outlet::{LiveFormat, LiveMessage};
 use crate::memory::pool::{Purpose, SMALL_BYTES_MAX};
 use crate::session::Session;
 use crate::session::links::Share;
@@ -95,7 +95,7 @@ impl Session {
                 }
                 continue;
             }
-            let key = text.key();
+            let (exchange, key) = (text.exchange(), text.key());
             let is_new = |outcome: &Result<Published, Refusal>| {
                 matches!(outcome, Ok(Published { is_duplicate: false, .. }))
             };
@@ -103,7 +103,7 @@ impl Session {
             let messages = batch[run].iter().zip(&*outcomes).filter(|(_, o)| is_new(o));
             let messages = messages.map(|(Outgoing { properties, payload, .. }, outcome)| {
                 (
-                    LiveMessage { exchange: text.exchange(), key, properties, payload },
+                    LiveMessage { exchange, key, properties, payload },
                     outcome.ok().and_then(|it| it.id),
                 )
             });
@@ -141,6 +141,18 @@ fn refuse_unheard(outcome: &mut Result<Published, Refusal>) {
     }
 }
 
+/// This loop is a function of its own, so that its variables stay in registers.
+#[inline(never)]
+fn encode_all<'a>(
+    format: &dyn LiveFormat,
+    messages: impl Iterator<Item = (LiveMessage<'a>, Option<MessageId>)>,
+    frames: &mut Vec<u8>,
+) {
+    for (message, id) in messages {
+        format.encode_with_id(frames, &message, id);
+    }
+}
+
 /// Encodes a run once per format and adds it to every target. Only the last run of a batch may be
 /// written at once, because one write for several runs costs less than the copies.
 fn fan_out<'a>(
@@ -161,9 +173,7 @@ fn fan_out<'a>(
         if format != Some(wanted) {
             format = Some(wanted);
             frames.clear();
-            for (message, id) in messages.clone() {
-                target.format.encode_with_id(frames, &message, id);
-            }
+            encode_all(&*target.format, messages.clone(), frames);
         }
         let is_urgent = is_last && frames.len() >= DIRECT_BYTES_MIN;
         let (outbox, wait) = (&target.outbox, shard.live_wait());

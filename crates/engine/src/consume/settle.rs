@@ -186,6 +186,9 @@ impl Engine {
         now_ms: u64,
         effects: &mut Effects,
     ) -> bool {
+        if verdict == Verdict::Ack {
+            return self.close((id, lease), &Closing::ACKED, effects);
+        }
         if verdict == Verdict::Nack && self.is_ended(id) {
             // So clients give back what was in their buffer when they unsubscribed.
             let outcome = Outcome::Ready(ReturnCause::Released);
@@ -215,9 +218,6 @@ impl Engine {
             volatile.leases.extend(lease, deadline_ms);
             subscription.set_alarm(id, deadline_ms, &mut volatile.alarms);
             return true;
-        }
-        if verdict == Verdict::Ack {
-            return self.close((id, lease), &Closing::ACKED, effects);
         }
         if verdict == Verdict::DEAD_LETTER
             && let Some(open) = self.volatile.leases.at(lease)
