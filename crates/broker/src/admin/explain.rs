@@ -7,7 +7,7 @@ use crate::session::Session;
 use courant_engine::Operation;
 use courant_engine::{
     BindTo, Cause, DeadLetters, ListedQueue, MessageId, MessageState, Overflow, QueueCounts,
-    Refusal, Seen,
+    Refusal, Seen, dead_letter_queue,
 };
 use serde::{Deserialize, Serialize};
 
@@ -201,7 +201,8 @@ impl Session {
         }
         if counts.ready == 0 {
             let listing = self.if_readable(name, format!("courant dlq ls {place}"));
-            return explain_dead(&place, queue, listing);
+            let kept = self.inspect(&dead_letter_queue(name)).map_or(0, |it| it.ready);
+            return explain_dead(&place, queue, kept, listing);
         }
         if counts.subscriptions == 0 && self.shard.lock().engine.is_polled(self.id, name) {
             return None;
@@ -381,8 +382,12 @@ fn published_by((user, client_id): (&str, &str)) -> Option<Finding> {
 }
 
 /// Returns a finding about the messages that an empty queue has dead-lettered or dropped.
-/// `listing` is the command that lists its dead letters.
-fn explain_dead(place: &str, queue: &ListedQueue, listing: String) -> Option<Finding> {
+/// `kept` is the length of `NAME/dead`, and `listing` is the command that lists its dead letters.
+fn explain_dead(place: &str, queue: &ListedQueue, kept: u64, listing: String) -> Option<Finding> {
+    if kept > 0 && queue.policies.dead_letters() == DeadLetters::None {
+        let kept = plural(kept, "failed message", "failed messages");
+        return Some(Finding::new(format!("Its dead-letter queue holds {kept}."), listing));
+    }
     let causes = [Cause::MaxAttempts, Cause::Rejected, Cause::Expired, Cause::Overflow];
     let dead: u64 = causes.into_iter().map(|cause| queue.counts.left.of(cause)).sum();
     if dead == 0 {

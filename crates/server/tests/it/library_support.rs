@@ -123,6 +123,9 @@ fn a_reject_with_keep_discards_a_message_only_if_the_queue_asks_for_that() {
     let dead = |queue| call(&site, &format!("GET /v1/queues/{queue}%2Fdead"), &Value::Null);
     until("both are kept", || dead("kept").1["ready"] == 1 && dead("transient").1["ready"] == 1);
     assert_eq!((dead("explicit").0, dead("none").0), (404, 404));
+    let explained =
+        call(&site, "POST /v1/admin", &json!({"op": "explain", "target": "queue:kept"}));
+    assert!(explained.1.to_string().contains("holds 1 failed message"), "{explained:?}");
 }
 
 #[test]
