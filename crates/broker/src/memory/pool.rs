@@ -19,6 +19,8 @@ pub const SMALL_BYTES_MAX: usize = 128 << 10;
 const MEDIUM_BYTES_MAX: usize = 1 << 20;
 /// The smallest pool, which holds two of the largest messages.
 const POOL_BYTES_MIN: usize = 32 << 20;
+/// The largest pool for requests, whose buffers are allocated for the size that a client announces.
+const INPUT_BYTES_MAX: u64 = 768 << 20;
 
 /// Each purpose has its own pool, because the memory of one is freed only through another.
 #[derive(Debug, Clone, Copy)]
@@ -40,9 +42,10 @@ pub(crate) struct Pools([Arc<Mutex<Pool>>; 4], RandomState);
 impl Pools {
     /// Divides the memory limit among the pools.
     pub(crate) fn set_limit(&self, bytes: u64) {
-        for (pool, part) in self.0.iter().zip([4, 4, 8, 8]) {
+        let sizes = [INPUT_BYTES_MAX.min(bytes / 4), bytes / 4, bytes / 8, bytes / 8];
+        for (pool, bytes) in self.0.iter().zip(sizes) {
             let mut pool = lock(pool);
-            let bytes = usize::try_from(bytes / part).unwrap_or(usize::MAX);
+            let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
             pool.bytes_max = bytes.max(POOL_BYTES_MIN);
             wake(pool);
         }
