@@ -9,15 +9,15 @@ use std::pin::pin;
 use std::sync::Arc;
 
 impl Broker {
-    /// Stops deliveries from queues and waits up to `patience` for consumers to ack, nack or reject
-    /// their messages.
+    /// Stops deliveries from all queues except exclusive ones, and waits up to `patience` for
+    /// consumers to ack, nack or reject their messages.
     ///
     /// Returns the number of messages that are still unacked. Deliveries do not resume, so close
     /// the broker afterward.
     pub async fn finish_deliveries(&self, patience: std::time::Duration) -> usize {
         let shard = &self.inner.shard;
         let open = || shard.lock().engine.open_deliveries();
-        shard.lock().engine.begin_drain();
+        self.drain_step(None, true);
         let settled = async {
             while open() > 0 {
                 tokio::time::sleep(std::time::Duration::from_millis(10)).await;

@@ -48,16 +48,6 @@ impl Engine {
         self.dirty() > 0
     }
 
-    /// Hands over nothing any more, for good. Publishing and settling go on.
-    pub fn begin_drain(&mut self) {
-        self.volatile.is_draining = true;
-    }
-
-    /// Returns true after [`Self::begin_drain`].
-    pub fn is_draining(&self) -> bool {
-        self.volatile.is_draining
-    }
-
     /// How many messages consumers hold.
     pub fn open_deliveries(&self) -> usize {
         self.volatile.leases.open_count()
@@ -77,16 +67,15 @@ impl Engine {
         needs_read: &mut dyn FnMut(SessionId, u64, u32) -> bool,
         effects: &mut Effects,
     ) {
-        let VolatileState {
-            sessions, subscriptions, leases, alarms, is_draining, isolating, ..
-        } = &mut self.volatile;
+        let VolatileState { sessions, subscriptions, leases, alarms, isolating, .. } =
+            &mut self.volatile;
         let suspect_below = self.durable.suspect_below;
         let reads = Reads { needs_read, in_memory: None };
         let mut hands =
             Hands { left, sessions, subscriptions, leases, alarms, now_ms, suspect_below, reads };
         let Some(queue) = self.queues.all.get_mut(&id) else { return };
         queue.filed &= !(Need::Turn as u8);
-        if queue.policies.paused || *is_draining {
+        if queue.policies.paused {
             return;
         }
         while !hands.left.is_spent() {

@@ -1,7 +1,8 @@
 //! Lets consumers finish their jobs before a planned disconnect, without stopping the others.
 //!
-//! The caller alternates between two steps. It first pauses all sessions. If some do not finish
-//! soon, they stay paused, and the others resume until the slow ones are done.
+//! The first step pauses all sessions, and a standalone broker takes no other. A cluster node
+//! alternates: sessions that do not finish soon stay paused, and the others resume until the slow
+//! ones are done. Exclusive queues keep delivering, because a job may be waiting for a reply.
 
 use crate::engine::Engine;
 use crate::id::SessionId;
@@ -40,13 +41,18 @@ impl Engine {
             let claims = who.claims.and_then(|id| self.volatile.subscriptions.get(id.0));
             jobs += claims.filter(|_| !is_all).map_or(0, |it| u64::from(it.credit.messages));
             waiting += who.drain.step(pauses_all, jobs);
-            if before != Drain::Off && who.drain == Drain::Off {
+            if before != who.drain && (before == Drain::Paused || who.drain == Drain::Off) {
                 for id in who.subscriptions.clone() {
                     self.offer_turn(id);
                 }
             }
         }
-        waiting + if is_all { self.volatile.claims_drain.step(pauses_all, claimed) } else { 0 }
+        waiting + if is_all { self.volatile.drain.step(pauses_all, claimed) } else { 0 }
+    }
+
+    /// Returns true while all sessions are paused.
+    pub fn is_draining(&self) -> bool {
+        self.volatile.drain == Drain::Paused
     }
 
     /// Makes the end of a session cost its deliveries no attempt.

@@ -52,6 +52,7 @@ impl Engine {
             is_ended: false,
             is_passing: false,
             runs_jobs: options.settling == Settling::Manual && there.owner.is_none(),
+            is_exclusive: there.owner.is_some(),
             has_waited: false,
             is_stream: false,
             priority: 0,
@@ -286,14 +287,13 @@ impl Engine {
         if held.credit.messages >= CREDIT_MAX {
             return Err(Refusal::TooManyDeliveries);
         }
-        let is_draining = volatile.is_draining
-            || volatile.claims_drain == Drain::Paused
+        let is_draining = volatile.drain == Drain::Paused
             || volatile.sessions.get(session.0).is_some_and(|who| who.drain != Drain::Off);
         let leases = &mut volatile.leases;
         let claimed = self.queues.edit(queue, |there| {
             there.note_use(now_ms);
             there.polled_ms = now_ms;
-            let is_busy = volatile.claims_drain != Drain::Off && there.leased > 0;
+            let is_busy = volatile.drain != Drain::Off && there.leased > 0;
             if there.policies.paused || is_draining || is_busy {
                 return Err(Refusal::NothingWaiting);
             }
@@ -350,6 +350,7 @@ impl Engine {
             is_ended: false,
             is_passing: false,
             runs_jobs: false,
+            is_exclusive: false,
             has_waited: false,
             is_stream: false,
             priority: 0,

@@ -75,7 +75,9 @@ impl Session {
     #[inline]
     pub(crate) fn accepts(&self, subscription: &Subscription) -> bool {
         !self.is_stalled
-            && (self.isolation.is_none() && self.drain == Drain::Off || !subscription.runs_jobs)
+            && (self.isolation.is_none() && self.drain == Drain::Off
+                || subscription.is_exclusive
+                || !subscription.runs_jobs && self.drain != Drain::Paused)
     }
 
     /// A subscription lost its turn because there is no room here.

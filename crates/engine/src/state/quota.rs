@@ -8,7 +8,7 @@ use crate::exchange::tally::Tally;
 use crate::id::SessionId;
 use crate::name::NamespaceId;
 use crate::refusal::Refusal;
-use crate::state::session::Session;
+use crate::state::session::{Drain, Session};
 use crate::state::volatile::VolatileState;
 use serde::{Deserialize, Serialize};
 
@@ -70,7 +70,7 @@ impl Usage {
 
 impl VolatileState {
     /// Lets a session in, if it is not one too many.
-    pub(crate) fn add_session(&mut self, session: Session) -> Result<SessionId, Refusal> {
+    pub(crate) fn add_session(&mut self, mut session: Session) -> Result<SessionId, Refusal> {
         let Usage { quotas, sessions, users, .. } = &mut self.usage;
         let (namespace, user) = (session.namespace, &session.principal.name);
         if session.is_limited() {
@@ -84,6 +84,9 @@ impl VolatileState {
         }
         if session.is_connection() {
             self.usage.connections.add(&namespace);
+        }
+        if self.drain == Drain::Paused {
+            session.drain = Drain::Paused;
         }
         let beside = session.beside;
         let key = self.sessions.insert(session);

@@ -77,7 +77,7 @@ pub(crate) struct Session {
     pub(crate) groups: Vec<(Box<str>, Box<str>)>,
 }
 
-/// Whether a consumer gets new jobs while a cluster node shuts down.
+/// Whether a consumer gets new jobs while the broker or a cluster node shuts down.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Drain {
     #[default]

@@ -61,9 +61,8 @@ pub(crate) struct VolatileState {
     pub(crate) ended: Vec<WorkerId>,
     /// The broker ends: durable queues that go with their last subscription stay.
     pub(crate) is_closing: bool,
-    /// The broker is about to end: every queue acts as if it were paused.
-    pub(crate) is_draining: bool,
-    pub(crate) claims_drain: crate::state::session::Drain,
+    /// The drain of the whole broker, which applies to claims and to new sessions.
+    pub(crate) drain: crate::state::session::Drain,
     /// How many names for queues this opening has given.
     pub(crate) names_given: u64,
     /// Messages whose body is known to be damaged.

@@ -56,6 +56,23 @@ fn a_stop_waits_for_what_consumers_hold_and_hands_out_nothing_new() {
 }
 
 #[test]
+fn a_job_still_gets_its_replies_during_a_stop_but_a_new_consumer_gets_nothing() {
+    let (mut broker, mut client, ack) = busy("1h");
+    client
+        .lines("DECLARE queue:replies exclusive:yes durable:no\nSUB queue:replies ack:auto")
+        .unwrap();
+    begin_stop(&broker);
+    let mut late = broker.client();
+    late.line("SUB queue:q ack:auto").unwrap();
+    late.publish("queue:replies", b"reply").unwrap();
+    assert_eq!(bodies(&[client.message().unwrap()]), ["reply"]);
+    client.send(ack.as_bytes()).unwrap();
+    broker.wait_end();
+    broker.start_again();
+    assert_eq!(bodies(&broker.client().drain("q").unwrap()), ["two"]);
+}
+
+#[test]
 fn the_wait_ends_with_its_time_or_a_second_signal() {
     for (drain, is_signalled_twice) in [("100ms", false), ("1h", true)] {
         let (mut broker, _client, _) = busy(drain);
