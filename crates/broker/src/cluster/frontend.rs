@@ -77,6 +77,9 @@ pub trait Frontend: Send + Sync {
 
     /// Serves a client of another node. Returns `None` if the shard's broker is not running.
     fn accept(&self, shard: u16, origin: Origin) -> Option<Tunnel>;
+
+    /// Succeeds if this node has outboxes, and can read all of their tables.
+    fn probe_outboxes(&self) -> Boxed<'_, Result<(), String>>;
 }
 
 /// Authenticates the requests that a node serves without a broker.

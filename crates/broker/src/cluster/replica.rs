@@ -139,6 +139,11 @@ impl Replica {
         &self.handle
     }
 
+    /// Returns the seq of an entry's last record, if it has any.
+    pub fn last_seq_of(entry: &[u8]) -> Option<u64> {
+        Entry::decode(entry).map(|entry| entry.last_seq())
+    }
+
     /// Stores a committed entry, unless the replica already has it. A follower also applies it,
     /// which may block on disk I/O. A leader's broker applies its own entries.
     pub fn apply(&mut self, entry: &[u8]) -> Result<(), ApplyError> {

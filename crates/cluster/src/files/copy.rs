@@ -7,7 +7,7 @@
 //! 3. `installing`: the old files are gone, and the new ones are being moved into place.
 
 use super::identity::Identity;
-use super::{Paths, remove_directory, sync_directory};
+use super::{Paths, remove_directory, sync_directory, write_atomically};
 use courant_storage::is_wal_file;
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -78,17 +78,18 @@ impl Drop for Incoming {
 }
 
 /// Moves a closed replica to another directory. Its identity also stays, so that the node rejoins.
+/// If that directory has the identity after a restart, another call completes the move.
 pub(crate) fn set_aside(from: &Paths, to: &Paths) -> io::Result<()> {
-    fs::create_dir_all(to.raft())?;
-    fs::write(Identity::path(to), fs::read(Identity::path(from))?)?;
-    File::open(Identity::path(to))?.sync_all()?;
-    to.raft().ancestors().take(4).try_for_each(sync_directory)?;
+    let identity = fs::read(Identity::path(from))?;
+    write_atomically(&Identity::path(to), &identity).map_err(io::Error::other)?;
     for entry in fs::read_dir(&from.data)?.collect::<io::Result<Vec<_>>>()? {
         if entry.file_name().to_str().is_some_and(is_wal_file) {
             fs::rename(entry.path(), to.data.join(entry.file_name()))?;
         }
     }
-    fs::rename(from.log(), to.log())?;
+    if !to.log().exists() {
+        fs::rename(from.log(), to.log())?;
+    }
     [&to.data, &to.raft(), &from.data, &from.raft()].iter().try_for_each(|it| sync_directory(it))
 }
 

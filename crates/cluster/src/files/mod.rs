@@ -15,6 +15,7 @@ pub(crate) mod copy;
 pub(crate) mod identity;
 pub(crate) mod shards;
 
+use self::identity::show;
 use crate::error::ClusterError;
 use courant_storage::{CLUSTER_DIRECTORY, Disk, RealDisk};
 use std::io::Write as _;
@@ -48,6 +49,11 @@ impl Paths {
 
     pub(crate) fn diverged(&self) -> PathBuf {
         self.data.join("diverged")
+    }
+
+    /// Returns the place for a member's diverged replica in a node's data directory.
+    pub(crate) fn aside(data: &Path, shard: u16, id: u64) -> Self {
+        Self { data: Self::new(data).diverged().join(format!("shard-{shard}-{}", show(id))) }
     }
 
     pub(crate) fn sync_request(&self) -> PathBuf {

@@ -2,6 +2,7 @@
 
 use super::wire::Lane;
 use crate::raft::record::{Checkpoint, Entry, LogId, Vote};
+use crate::raft::types;
 use bytes::Bytes;
 use prost::Message;
 use std::collections::BTreeMap;
@@ -63,6 +64,8 @@ methods! {
     Host on Control;
     /// [`Drain`] to the [`Number`] of unacked jobs.
     Drain on Clients;
+    /// `()` to `()` if the node can read the tables of its outboxes.
+    ProbeOutboxes on Clients;
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
@@ -244,14 +247,11 @@ pub(crate) struct Append {
 }
 
 impl Append {
-    /// Returns the IDs that the request shows to be in the leader's log.
-    pub(crate) fn ids(&self) -> impl Iterator<Item = crate::raft::types::LogId> {
-        self.entries
-            .iter()
-            .map(|it| it.id)
-            .chain(self.previous)
-            .chain(self.committed)
-            .map(Into::into)
+    /// Returns true if the request shows that the leader's log cannot contain this entry.
+    pub(crate) fn rules_out(&self, id: types::LogId) -> bool {
+        let ids = self.entries.iter().map(|it| it.id).chain(self.previous).chain(self.committed);
+        // Within one log, the IDs have the same order as their indexes.
+        ids.map(types::LogId::from).any(|it| it.cmp(&id) != it.index.cmp(&id.index))
     }
 }
 

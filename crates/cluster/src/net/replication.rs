@@ -224,7 +224,7 @@ impl RaftNetworkV2<Types> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
-        let checkpoint = Checkpoint::of(&snapshot.meta);
+        let checkpoint = Checkpoint::of(&snapshot.meta, snapshot.snapshot.term_ends);
         let request = Install { vote: vote.into(), checkpoint, source: self.source.clone() };
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),

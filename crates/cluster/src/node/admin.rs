@@ -90,7 +90,7 @@ pub(super) async fn remove(core: &Core, name: &str) -> Result<(), Refused> {
             return ask_leader(core, 0, Method::Remove, id).await.map(|()| true);
         }
         let own = Some(member.id).filter(|own| *own != id && member.voters().contains(own));
-        let successor = own.or_else(|| members::best_successor(core, member, id));
+        let successor = own.or_else(|| members::successors(core, member, id).first().copied());
         let successor =
             successor.ok_or_else(|| Status::aborted("no other member can take over"))?;
         ask_leader(core, 0, Method::Lead, successor).await.map(|()| false)

@@ -11,7 +11,7 @@ use super::replicas;
 use crate::bugs::Bug;
 use crate::error::ClusterError;
 use crate::files::identity::{Identity, Place, random_id, show};
-use crate::files::{remove_directory, shards};
+use crate::files::{Paths, remove_directory, shards};
 use crate::net::messages::Hello;
 use crate::options::{ClusterOptions, Difference};
 use crate::raft::log::RaftLog;
@@ -97,8 +97,11 @@ async fn forget_if_empty(core: &Core, identity: &Identity) -> Result<bool, Clust
 }
 
 async fn resume_member(core: &Arc<Core>, identity: Identity) -> Result<(), ClusterError> {
-    let shard = core.label(identity.place.shard);
-    let cause = match replicas::open_log(core, identity.place.shard).await {
+    let shard = identity.place.shard;
+    if Identity::path(&Paths::aside(&core.data, shard, identity.node)).exists() {
+        return replicas::set_aside(core, shard, identity.node).await;
+    }
+    let cause = match replicas::open_log(core, shard).await {
         Ok(log) if log.state().node == identity.node => {
             return replicas::start(core, identity, log).await;
         }
@@ -110,7 +113,7 @@ async fn resume_member(core: &Arc<Core>, identity: Identity) -> Result<(), Clust
         Err(error) => return Err(error),
     };
     tracing::error!(
-        shard,
+        shard = core.label(shard),
         cause,
         "the Raft log is corrupt, so this node will join again with a new ID"
     );

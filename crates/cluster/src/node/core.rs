@@ -202,6 +202,11 @@ impl Core {
         Some(self.channels.to(&self.address_of(node)?, target))
     }
 
+    /// Returns true if another node's member is online and not low on disk space.
+    pub(super) fn has_space(&self, id: u64) -> bool {
+        self.peers.member(id).is_some_and(|it| !it.host.is_disk_low)
+    }
+
     /// Returns the voters of a shard that are online, including this node.
     pub(super) fn online_voters(&self, member: &Member) -> Vec<u64> {
         let mut voters = member.voters();

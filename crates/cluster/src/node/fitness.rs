@@ -56,14 +56,17 @@ pub(super) fn disk_delay(core: &Core, member: &Member) -> Duration {
     5 * Duration::from_millis(ms).min(3 * core.options.election_timeout)
 }
 
-/// Returns true if this node has no users, but at least half of the nodes do. The first node that
+/// Returns true if this node has no users, but at least half of the voters do. The first node that
 /// gets users must not disable the others.
 pub(super) fn lacks_users(core: &Core) -> bool {
     if !core.condition.is_open.load(Ordering::Relaxed) {
         return false;
     }
     let (peers, own) = (core.peers.all(), lock(&core.users).clone());
-    let known = peers.values().filter_map(|peer| peer.hello.as_deref());
+    let voters = core.member(0).map(|it| it.voters()).unwrap_or_default();
+    // A new node does not know the voters yet, and counts the nodes that have the data.
+    let is_voter = |it: &&Hello| voters.contains(&it.node) || voters.is_empty() && it.applied > 0;
+    let known = peers.values().filter_map(|peer| peer.hello.as_deref()).filter(is_voter);
     // An earlier release reports only the digest.
     let has_users = |it: &&Hello| !it.is_open && !it.users.is_empty() && it.users != own;
     2 * known.clone().filter(has_users).count() > known.count()

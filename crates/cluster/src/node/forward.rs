@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::{self, Receiver, Sender};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use tonic::{Status, Streaming};
+use tonic::{Code, Status, Streaming};
 
 /// How long a new client waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -79,19 +79,27 @@ async fn find(
     if wanted.is_some_and(|shard| !core.shards().contains(&shard)) {
         return Err(Refused::about(Refusal::NoLeader, ""));
     }
+    let mut no_listener = None;
     let search = async {
         loop {
             let shard = wanted.unwrap_or_else(|| any_shard(core));
             let (mut leaders, member) = (core.slot(shard).leader.subscribe(), core.member(shard));
             if let Some(broker) = member.as_ref().and_then(|it| it.role.serving.borrow().clone()) {
-                return Found::Local(shard, broker);
+                return Some(Found::Local(shard, broker));
             }
             let leader = *leaders.borrow_and_update();
             let own = member.map(|member| member.id);
             if let Some(leader) = leader.filter(|id| Some(*id) != own) {
                 tokio::select! {
-                    opened = open(core, shard, leader, origin) => if let Some(tunnel) = opened {
-                        return Found::Remote(tunnel);
+                    opened = open(core, shard, leader, origin) => match opened {
+                        Ok(tunnel) => return Some(Found::Remote(tunnel)),
+                        Err(status) if status.code() == Code::NotFound => {
+                            no_listener = Some(status.message().to_owned());
+                            if wanted.is_some() || !core.options.is_sharded() {
+                                return None;
+                            }
+                        }
+                        Err(_) => {}
                     },
                     _ = leaders.changed() => continue,
                 }
@@ -103,7 +111,11 @@ async fn find(
             let _ = timeout(RETRY, leaders.changed()).await;
         }
     };
-    timeout(LEADER_TIMEOUT, search).await.map_err(|_| status::no_leader(core, wanted.unwrap_or(0)))
+    let found = timeout(LEADER_TIMEOUT, search).await.ok().flatten();
+    found.ok_or_else(|| match no_listener {
+        Some(sentence) => Refused { refusal: Refusal::NoLeader, sentence },
+        None => status::no_leader(core, wanted.unwrap_or(0)),
+    })
 }
 
 /// Takes the shards that this node leads in turn, or else those that have a leader.
@@ -120,7 +132,12 @@ fn any_shard(core: &Core) -> u16 {
     shards.get(turn % shards.len().max(1)).copied().unwrap_or(0)
 }
 
-async fn open(core: &Core, shard: u16, leader: u64, origin: Option<&Origin>) -> Option<Tunnel> {
+async fn open(
+    core: &Core,
+    shard: u16,
+    leader: u64,
+    origin: Option<&Origin>,
+) -> Result<Tunnel, Status> {
     let first = origin.cloned().map(|Origin { protocol, source, is_tls, certified }| Forwarded {
         data: Bytes::new(),
         protocol,
@@ -142,18 +159,19 @@ async fn open(core: &Core, shard: u16, leader: u64, origin: Option<&Origin>) -> 
     let bytes = messages(outgoing).map(Some).chain(stream::iter([None]));
     let rest = stream::select(bytes, notice).scan((), |(), next| std::future::ready(next));
     let outgoing = stream::iter(first).chain(rest).boxed();
-    let mut stream = core.client(leader)?.stream(method, outgoing).await.ok()?;
+    let client = core.client(leader).ok_or_else(members::not_leader)?;
+    let mut stream = client.stream(method, outgoing).await?;
     let leaders = core.slot(shard).leader.subscribe();
     tokio::spawn(async move {
         tokio::select! {
-                    () = pass_on(&mut stream, incoming, Arc::default()) => {}
-                    () = replaced(leaders, leader) => return,
+            () = pass_on(&mut stream, incoming, Arc::default()) => {}
+            () = replaced(leaders, leader) => return,
         }
         // A reset would make the crash of a client look like the loss of this node.
         let _ =
             timeout(4 * GRACE, async { while let Ok(Some(_)) = stream.message().await {} }).await;
     });
-    Some(Tunnel { requests, responses })
+    Ok(Tunnel { requests, responses })
 }
 
 /// Waits until a node has not been the leader for a while. It may be frozen, and close nothing.
@@ -202,10 +220,17 @@ pub(super) async fn accept(
         requests.message().await?.ok_or_else(invalid)?;
     let origin =
         Origin { protocol, source: source.parse().map_err(|_| invalid())?, is_tls, certified };
-    broker(member).await;
+    broker(member).await.ok_or_else(members::not_leader)?;
     let carrier = Carrier::new(vec![run]);
-    let accept = async { core.frontend.get()?.accept(member.shard, origin) };
+    let accept = async { core.frontend.get()?.accept(member.shard, origin.clone()) };
     let tunnel = Carrier::scope(Some(Arc::clone(&carrier)), accept).await;
+    if tunnel.is_none() && member.is_serving() {
+        let (leader, protocol) = (&core.options.address, origin.protocol);
+        return Err(Status::not_found(format!(
+            "cannot forward the connection: the leader, {leader}, has no {protocol} listener. \
+             Enable the same listeners on all nodes"
+        )));
+    }
     serve(tunnel, requests, carrier)
 }
 

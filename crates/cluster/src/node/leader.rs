@@ -10,6 +10,7 @@ use super::member::Member;
 use super::{balance, fitness, members, watch};
 use crate::bugs::{Bug, Gap};
 use crate::error::ClusterError;
+use crate::net::messages::Method;
 use crate::raft::types::{LeaderId, Payload, lease};
 use crate::sync::{blocking, lock};
 use bytes::Bytes;
@@ -105,7 +106,7 @@ impl Term {
             member.role.serving.send_replace(Some(broker.clone()));
             let (shard, term) = (core.label(member.shard), self.id.term);
             tracing::info!(shard, term, "this node is the leader and accepts clients");
-            let successor = self.serve(&broker).await;
+            let successor = self.serve(&broker, frontend).await;
             member.role.serving.send_replace(None);
             frontend.stop(member.shard);
             self.end(&broker, successor).await?;
@@ -139,7 +140,7 @@ impl Term {
     }
 
     /// Waits for the end of the term. Returns the node that should take over, if there is one.
-    async fn serve(&self, broker: &Broker) -> Option<u64> {
+    async fn serve(&self, broker: &Broker, frontend: &dyn Frontend) -> Option<u64> {
         let (core, member) = (&*self.core, &*self.member);
         let mut stopping = core.stopping.subscribe();
         let mut requested = member.role.successor.subscribe();
@@ -151,8 +152,7 @@ impl Term {
                 let is_unfit = self.is_unfit();
                 if (is_low || is_unfit)
                     && let Some(successor) = self.best_successor().await
-                    && (is_unfit
-                        || core.peers.member(successor).is_some_and(|it| !it.host.is_disk_low))
+                    && (is_unfit || core.has_space(successor))
                 {
                     return successor;
                 }
@@ -162,6 +162,7 @@ impl Term {
             tokio::select! {
                 () = broker.failed() => None,
                 successor = better => Some(successor),
+                successor = self.better_relay(broker, frontend) => Some(successor),
                 successor = async { *requested.wait_for(Option::is_some).await.ok()? } => successor,
                 () = async { drop(stopping.wait_for(|it| *it).await) } => {
                     self.best_successor().await
@@ -169,6 +170,28 @@ impl Term {
             }
         };
         self.while_leading(end).await.flatten()
+    }
+
+    /// Waits until an outbox relay is failing, and returns a voter that can read the outboxes while
+    /// this node cannot. An outage or an error that all nodes share therefore changes no leader.
+    async fn better_relay(&self, broker: &Broker, frontend: &dyn Frontend) -> u64 {
+        let (core, member) = (&*self.core, &*self.member);
+        loop {
+            sleep(2 * CHECK).await;
+            if broker.components().all().iter().all(|it| it.problem().is_none()) {
+                continue;
+            }
+            for id in members::successors(core, member, member.id) {
+                // This node probes last, in case the database has just returned for all.
+                if let Some(other) = core.client(id).filter(|_| core.has_space(id))
+                    && other.call::<(), ()>(Method::ProbeOutboxes, ()).await.is_ok()
+                    && let Err(error) = frontend.probe_outboxes().await
+                {
+                    tracing::warn!(error, "this node cannot read an outbox, but another one can");
+                    return id;
+                }
+            }
+        }
     }
 
     /// Closes the broker, cleanly if the node still leads, and transfers the leadership.
@@ -206,7 +229,7 @@ impl Term {
         let (core, member) = (&*self.core, &*self.member);
         watch::greet_members(core, member).await;
         balance::successor(core, member)
-            .or_else(|| members::best_successor(core, member, member.id))
+            .or_else(|| members::successors(core, member, member.id).first().copied())
     }
 
     /// Lets another voter take over, and waits until it has.

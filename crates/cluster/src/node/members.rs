@@ -13,6 +13,7 @@ use crate::net::wire::Target;
 use crate::options::NODES_MAX;
 use crate::sync::lock;
 use openraft::{BasicNode, ChangeMembers};
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -225,13 +226,13 @@ fn replicas_needed(core: &Core) -> usize {
     core.member(0).map_or(NODES_MAX, |it| it.voters().len()).min(core.options.replicas.into())
 }
 
-/// Returns the healthy voter other than `leader` that has applied the most entries.
-pub(super) fn best_successor(core: &Core, member: &Member, leader: u64) -> Option<u64> {
+/// Returns the healthy voters other than `leader`. Those that have applied the most are first.
+pub(super) fn successors(core: &Core, member: &Member, leader: u64) -> Vec<u64> {
     let others = member.voters().into_iter().filter(|id| *id != leader);
-    let online = others.filter_map(|id| core.peers.member(id));
-    let healthy = online.filter(|it| !it.is_repairing && !it.host.is_stopping);
-    let healthy = healthy.filter(|it| it.host.impairment.is_none());
-    healthy.max_by_key(|it| (!it.host.is_disk_low, it.applied)).map(|it| it.node)
+    let mut healthy: Vec<_> = others.filter_map(|id| core.peers.member(id)).collect();
+    healthy.retain(|it| !it.is_repairing && !it.host.is_stopping && it.host.impairment.is_none());
+    healthy.sort_by_key(|it| (it.host.is_disk_low, Reverse(it.applied)));
+    healthy.iter().map(|it| it.node).collect()
 }
 
 /// Starts the transfer of this node's leadership.

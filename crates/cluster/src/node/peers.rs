@@ -29,27 +29,11 @@ pub(super) struct Peer {
     pub(super) error: Option<String>,
     /// Whether that error comes from the configuration, so that waiting does not help.
     pub(super) is_misconfigured: bool,
-    /// The node's members that have restarted with fewer entries than they had synced.
-    pub(super) reverted: Vec<u64>,
     asked: Option<Instant>,
     is_pending: bool,
 }
 
 impl Peer {
-    fn note_reverted(&mut self, new: &Hello) {
-        let Some(old) = self.hello.as_ref().filter(|old| old.run != new.run) else { return };
-        self.reverted.retain(|id| new.started.contains_key(id));
-        for (id, count) in &new.started {
-            if old.synced.get(id).is_some_and(|synced| count < synced) {
-                tracing::error!(
-                    node = new.address,
-                    "a node has restarted from an old copy of its data"
-                );
-                self.reverted.push(*id);
-            }
-        }
-    }
-
     /// Returns the last `Hello` if the node is online.
     pub(super) fn online(&self) -> Option<&Arc<Hello>> {
         self.hello.as_ref().filter(|_| clock::is_within(self.seen, OFFLINE_AFTER))
@@ -147,7 +131,6 @@ impl Peers {
         peer.is_pending = false;
         match result.and_then(|hello| check(hello, address, cluster, options)) {
             Ok(hello) => {
-                peer.note_reverted(&hello);
                 if is_accurate || peer.wall.is_none() {
                     peer.wall = Some((hello.wall_ms, clock::now()));
                 }

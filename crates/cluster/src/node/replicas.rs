@@ -6,7 +6,7 @@ use super::repair::Others;
 use super::view::View;
 use super::{forward, leader, members, repair, upkeep, watch};
 use crate::error::ClusterError;
-use crate::files::identity::{Identity, show};
+use crate::files::identity::Identity;
 use crate::files::{self, Paths, remove_directory};
 use crate::net::replication::Network;
 use crate::raft::log::RaftLog;
@@ -167,15 +167,20 @@ async fn retire(core: &Core, member: &Member) -> Result<(), ClusterError> {
         );
         return Ok(());
     }
-    let path = core.paths(0).diverged().join(format!("shard-{}-{}", member.shard, show(member.id)));
+    set_aside(core, member.shard, member.id).await
+}
+
+/// Moves a closed replica that has committed entries which the cluster has lost.
+pub(super) async fn set_aside(core: &Core, shard: u16, id: u64) -> Result<(), ClusterError> {
+    let (from, to) = (core.paths(shard), Paths::aside(&core.data, shard, id));
+    let path = to.data.clone();
     tracing::error!(
-        shard,
+        shard = core.label(shard),
         path = %path.display(),
         "the cluster has lost confirmed data, probably because another node started from an old \
          copy. This node keeps its data at this path, and will join again with a new ID"
     );
     core.condition.has_diverged.store(true, Ordering::Relaxed);
-    let (from, to) = (member.paths.clone(), Paths::new(&path));
     let moved = blocking(move || files::copy::set_aside(&from, &to)).await;
     moved.map_err(ClusterError::file("write", path))
 }

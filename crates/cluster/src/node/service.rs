@@ -8,6 +8,7 @@ use crate::net::channel::only;
 use crate::net::messages::{Append, Appended, Ballot, Drain, Install, Method, Number, Transfer};
 use crate::net::server::{Call, Response, Responses, Service, reject};
 use crate::net::wire::{Target, WRONG_MEMBER};
+use crate::raft::machine::SnapshotFiles;
 use crate::raft::record;
 use crate::raft::types::Types;
 use crate::sync::lock;
@@ -87,6 +88,10 @@ impl Joined {
                 let broker = self.member.role.serving.borrow().clone();
                 Ok(Number { value: broker.map_or(0, |it| it.drain_step(Some(run), pauses_all)) })
             }),
+            Method::ProbeOutboxes => call.unary(move |(): ()| async move {
+                let frontend = self.core.frontend.get().ok_or_else(not_it)?;
+                frontend.probe_outboxes().await.map_err(stopped)
+            }),
             Method::Forward => call.stream(move |requests| async move {
                 forward::accept(&self.core, &self.member, requests).await
             }),
@@ -104,7 +109,7 @@ impl Joined {
         let fits = move |request: &Append| {
             let batches = request.entries.iter().filter_map(|entry| entry.batch.as_ref());
             let bytes = batches.map(bytes::Bytes::len).sum();
-            machine.agrees_with(request.ids())
+            machine.agrees_with(request.vote.into(), |id| request.rules_out(id))
                 && (bytes == 0 || !machine.is_stalled() && log.has_room(bytes))
         };
         let requests = requests.scan((), move |(), request| {
@@ -115,7 +120,7 @@ impl Joined {
     }
 
     async fn heartbeat(self, request: Append) -> Result<Appended, Status> {
-        if !self.member.machine.agrees_with(request.ids()) {
+        if !self.member.machine.agrees_with(request.vote.into(), |id| request.rules_out(id)) {
             return Err(stopped("this member has entries that the leader lacks"));
         }
         *lock(&self.member.health.contacted) = Some(clock::now());
@@ -150,15 +155,16 @@ impl Joined {
     /// Fetches the leader's files and installs them as a Raft snapshot.
     async fn install(self, request: Install) -> Result<record::Vote, Status> {
         let (member, vote) = (&self.member, crate::raft::types::Vote::from(request.vote));
-        if !member.machine.agrees_with(request.checkpoint.meta().last_log_id.into_iter()) {
+        if !member.machine.agrees_with(vote, |id| request.checkpoint.lacks(id)) {
             return Err(stopped("this member has entries that the leader lacks"));
         }
         let target = Target { cluster: self.core.cluster(), node: vote.leader_id.node_id };
         let leader = self.core.channels.to(&request.source, target);
         let _copying = member.machine.copying.lock().await;
         let copy = repair::download(&self.core, member, &leader, request.checkpoint.count()).await;
-        let snapshot =
-            Snapshot { meta: request.checkpoint.meta(), snapshot: Some(copy.map_err(stopped)?) };
+        let (meta, term_ends) = (request.checkpoint.meta(), request.checkpoint.term_ends);
+        let files = SnapshotFiles { copy: Some(copy.map_err(stopped)?), term_ends };
+        let snapshot = Snapshot { meta, snapshot: files };
         let response = member.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         Ok(response.vote.into())
     }

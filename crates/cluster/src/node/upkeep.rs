@@ -21,7 +21,7 @@ const KEEP_BYTES: u64 = 1 << 30;
 const KEEP_BYTES_MAX: u64 = 8 << 30;
 
 pub(super) async fn run(core: &Core, member: &Member) -> Result<(), ClusterError> {
-    let mut last_checkpoint = None;
+    let (mut last_checkpoint, mut others) = (None, member.log.state().others);
     loop {
         let state = member.log.state();
         // The founder cannot add nodes before its first purge.
@@ -30,8 +30,9 @@ pub(super) async fn run(core: &Core, member: &Member) -> Result<(), ClusterError
         // After a slow sync, even an idle node syncs again, to notice when its disk recovers.
         let was_slow = clock::ms(member.log.sync_times().1) >= fitness::SLOW_SYNC_MS
             && !clock::is_within(last_checkpoint, 5 * CHECKPOINT_INTERVAL);
-        if was_slow || is_due && state.checkpoint != Some(member.machine.position()) {
-            last_checkpoint = Some(clock::now());
+        let is_old = state.checkpoint != Some(member.machine.position()) || state.others != others;
+        if was_slow || is_due && is_old {
+            (last_checkpoint, others) = (Some(clock::now()), state.others);
             member.machine.checkpoint().await;
         }
         purge(core, member).await?;

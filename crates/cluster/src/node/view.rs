@@ -16,6 +16,7 @@ pub(super) fn hello(core: &Core) -> Hello {
     reports.retain(|_| core.options.is_sharded());
     let users = lock(&core.users).clone();
     let settings = lock(&core.settings).clone();
+    let others = core.members().flat_map(|it| it.log.with_others(|others| others.clone()));
     Hello {
         address: core.options.address.clone(),
         cluster: core.cluster(),
@@ -47,7 +48,7 @@ pub(super) fn hello(core: &Core) -> Hello {
             .members()
             .map(|it| (it.id, it.machine.synced.load(Ordering::Relaxed)))
             .collect(),
-        reverted: core.peers.all().into_values().flat_map(|peer| peer.reverted).collect(),
+        reverted: others.filter(|(_, it)| it.is_reverted).map(|(id, _)| id).collect(),
         has_diverged: core.condition.has_diverged.load(Ordering::Relaxed),
     }
 }

@@ -4,6 +4,7 @@ use super::core::{Core, update};
 use super::member::Member;
 use super::timers::Timers;
 use super::{fitness, status};
+use crate::bugs::Bug;
 use crate::clock;
 use crate::error::ClusterError;
 use crate::net::wire::Target;
@@ -122,6 +123,7 @@ async fn greet(core: &Core, address: &str) {
     if core.options.is_sharded() {
         core.shards().for_each(|shard| find_leader(core, shard));
     }
+    core.members().for_each(|member| witness(core, &member));
     let Some(hello) = hello else { return };
     for member in core.members().filter(|member| !member.is_leading()) {
         let report = hello.report(member.shard);
@@ -131,6 +133,27 @@ async fn greet(core: &Core, address: &str) {
             replica.adopt_time(leader.engine_ms);
         }
     }
+}
+
+/// Notes how many entries the other members have synced, and which have restarted with fewer.
+fn witness(core: &Core, member: &Member) {
+    let (membership, online) = (member.membership(), core.peers.online());
+    let is_member = |id: &u64| membership.membership().get_node(id).is_some();
+    member.log.with_others(|others| {
+        others.retain(|id, _| is_member(id));
+        for hello in online {
+            for (id, synced) in hello.synced.iter().filter(|(id, _)| is_member(id)) {
+                let old = others.entry(*id).or_default();
+                let has_fewer = hello.started.get(id).is_some_and(|count| *count < old.synced);
+                if old.run != hello.run && has_fewer && !old.is_reverted && !Bug::ReusedId.is_on() {
+                    let node = &hello.address;
+                    tracing::error!(node, "a node has restarted from an old copy of its data");
+                    old.is_reverted = true;
+                }
+                (old.run, old.synced) = (hello.run, *synced);
+            }
+        }
+    });
 }
 
 /// Greets the other members of a shard now, and waits briefly for their responses.

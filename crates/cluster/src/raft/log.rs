@@ -4,7 +4,7 @@
 //! A purge raises the WAL's origin, and [`RaftLog::reclaim`] then deletes the old segments.
 
 use super::index::{ENTRY_BYTES, Index, LANE, Slot};
-use super::record::{Checkpoint, State};
+use super::record::{Checkpoint, State, Witnessed};
 use super::types::{Entry, LogId, Types, Vote, count};
 use crate::bugs::Bug;
 use crate::clock::{self, Instant};
@@ -19,7 +19,7 @@ use courant_storage::{
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, RaftLogReader};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, ControlFlow, Range, RangeBounds};
@@ -152,6 +152,14 @@ impl RaftLog {
 
     pub(crate) fn state(&self) -> State {
         lock(&self.0.index).state.clone()
+    }
+
+    /// Reads or changes what is known about the other members. The next checkpoint stores it.
+    pub(crate) fn with_others<T>(
+        &self,
+        work: impl FnOnce(&mut BTreeMap<u64, Witnessed>) -> T,
+    ) -> T {
+        work(&mut lock(&self.0.index).state.others)
     }
 
     pub(crate) fn last_id(&self) -> Option<LogId> {

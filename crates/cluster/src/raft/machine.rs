@@ -9,8 +9,8 @@
 //! Raft log therefore keeps them until a copy from another node has been installed.
 
 use super::log::RaftLog;
-use super::record::Checkpoint;
-use super::types::{Entry, LogId, Payload, SnapshotMeta, StoredMembership, Types};
+use super::record::{self, Checkpoint};
+use super::types::{Entry, LogId, Payload, SnapshotMeta, StoredMembership, Types, Vote};
 use crate::clock::{self, Instant};
 use crate::error::ClusterError;
 use crate::files::copy::Incoming;
@@ -82,6 +82,8 @@ pub(crate) struct Machine {
 struct View {
     position: Checkpoint,
     handle: Option<ReplicaHandle>,
+    /// The entry with which the WAL ended at startup, if that is after the checkpoint.
+    stored: Option<LogId>,
 }
 
 impl Machine {
@@ -91,7 +93,7 @@ impl Machine {
         files::copy::resume(paths).map_err(ClusterError::file("update", &paths.data))?;
         let checkpoint = log.state().checkpoint;
         let has_replica = checkpoint.is_some();
-        let view = Mutex::new(View { position: checkpoint.unwrap_or_default(), handle: None });
+        let view = Mutex::new(View { position: checkpoint.unwrap_or_default(), ..View::default() });
         let (replica, copying, installs, is_stalled, is_closed) = Default::default();
         let (is_diverged, synced, syncing) = Default::default();
         let machine = Self {
@@ -110,7 +112,25 @@ impl Machine {
         if has_replica {
             machine.reopen()?;
         }
+        let stored = machine.find_stored();
+        lock(&machine.view).stored = stored;
         Ok(Arc::new(machine))
+    }
+
+    /// Searches the Raft log for the last entry in the WAL. Blocks on disk I/O.
+    fn find_stored(&self) -> Option<LogId> {
+        let (last_seq, mut next) = (self.handle()?.last_seq(), self.applied());
+        loop {
+            let entries = self.log.read_blocking(next..u64::MAX).ok()?;
+            next = entries.last()?.log_id.index + 1;
+            for entry in entries {
+                if let EntryPayload::Normal(Payload(batch)) = &entry.payload
+                    && let Some(seq) = Replica::last_seq_of(batch).filter(|it| *it >= last_seq)
+                {
+                    return (seq == last_seq).then_some(entry.log_id);
+                }
+            }
+        }
     }
 
     /// Returns the position up to which entries have been applied.
@@ -123,11 +143,15 @@ impl Machine {
         lock(&self.view).position.count()
     }
 
-    /// Returns false once a leader's entries have contradicted those that were applied. Raft
-    /// assumes that this cannot happen, so it must not see them.
-    pub(crate) fn agrees_with(&self, mut ids: impl Iterator<Item = LogId>) -> bool {
-        let applied = lock(&self.view).position.applied.map(LogId::from);
-        if applied.is_some_and(|own| ids.any(|id| id.index <= own.index && id > own)) {
+    /// Returns false once a leader has lacked the last entry that is known to be committed. Raft
+    /// assumes that this cannot happen, so it must not see that leader's entries.
+    pub(crate) fn agrees_with(&self, leader: Vote, lacks: impl FnOnce(LogId) -> bool) -> bool {
+        let view = lock(&self.view);
+        let committed = view.position.applied.map(LogId::from).max(view.stored);
+        drop(view);
+        // A deposed leader may lack it, and Raft rejects its requests.
+        let is_current = |own: record::Vote| Vote::from(own).leader_id <= leader.leader_id;
+        if committed.is_some_and(lacks) && self.log.state().vote.is_none_or(is_current) {
             self.is_diverged.store(true, Ordering::Relaxed);
         }
         !self.is_diverged.load(Ordering::Relaxed)
@@ -240,8 +264,8 @@ impl Machine {
     }
 
     fn advance(&self, entry: &Entry) {
-        let View { position, handle } = &mut *lock(&self.view);
-        position.applied = Some(entry.log_id.into());
+        let View { position, handle, .. } = &mut *lock(&self.view);
+        position.advance(entry.log_id.into());
         position.last_seq = handle.as_ref().map_or(position.last_seq, ReplicaHandle::last_seq);
         match &entry.payload {
             EntryPayload::Blank => {}
@@ -321,8 +345,14 @@ fn corruption(error: OpenError) -> Result<String, OpenError> {
     })
 }
 
-/// The files of a snapshot. `None` stands for this node's own WAL.
-pub(crate) type SnapshotFiles = Option<Incoming>;
+/// The parts of a snapshot that openraft does not know.
+#[derive(Debug, Default)]
+pub(crate) struct SnapshotFiles {
+    /// `None` stands for this node's own WAL.
+    pub(crate) copy: Option<Incoming>,
+    /// See [`Checkpoint::term_ends`].
+    pub(crate) term_ends: Vec<record::LogId>,
+}
 
 /// The machine, as openraft sees it.
 #[derive(Clone)]
@@ -334,7 +364,8 @@ impl RaftSnapshotBuilder<Types> for StateMachine {
     /// Reports the last checkpoint. `node/upkeep.rs` writes one before it requests a snapshot.
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, SnapshotFiles>> {
         let checkpoint = self.0.log.state().checkpoint.unwrap_or_default();
-        Ok(Snapshot { meta: checkpoint.meta(), snapshot: None })
+        let (meta, term_ends) = (checkpoint.meta(), checkpoint.term_ends);
+        Ok(Snapshot { meta, snapshot: SnapshotFiles { copy: None, term_ends } })
     }
 }
 
@@ -387,10 +418,10 @@ impl RaftStateMachine<Types> for StateMachine {
     async fn install_snapshot(
         &mut self,
         meta: &SnapshotMeta,
-        copy: SnapshotFiles,
+        SnapshotFiles { copy, term_ends }: SnapshotFiles,
     ) -> io::Result<()> {
         let copy = copy.ok_or_else(|| io::Error::other("the snapshot has no files"))?;
-        let (machine, position) = (Arc::clone(&self.0), Checkpoint::of(meta));
+        let (machine, position) = (Arc::clone(&self.0), Checkpoint::of(meta, term_ends));
         let install = move || {
             let mut slot = lock(&machine.replica);
             machine.install(&mut slot, copy)?;

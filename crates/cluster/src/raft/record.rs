@@ -9,6 +9,9 @@ use openraft::{BasicNode, EntryPayload};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The number of earlier terms that a checkpoint describes.
+const TERMS_MAX: usize = 150;
+
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct LogId {
     #[prost(uint64, tag = "1")]
@@ -136,6 +139,9 @@ pub(crate) struct Checkpoint {
     /// Whether the last batch up to here marked the clean end of a term.
     #[prost(bool, tag = "5")]
     pub(crate) is_clean: bool,
+    /// The last entry of each recent term before that of `applied`, oldest first.
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) term_ends: Vec<LogId>,
 }
 
 impl Checkpoint {
@@ -147,8 +153,9 @@ impl Checkpoint {
         }
     }
 
-    pub(crate) fn of(meta: &types::SnapshotMeta) -> Self {
+    pub(crate) fn of(meta: &types::SnapshotMeta, term_ends: Vec<LogId>) -> Self {
         Self {
+            term_ends,
             applied: meta.last_log_id.map(Into::into),
             membership_id: meta.last_membership.log_id().map(Into::into),
             membership: meta.last_membership.membership().into(),
@@ -160,6 +167,40 @@ impl Checkpoint {
     pub(crate) fn count(&self) -> u64 {
         self.applied.map_or(0, |id| id.index + 1)
     }
+
+    /// Moves to the next entry.
+    pub(crate) fn advance(&mut self, next: LogId) {
+        let last = self.applied.replace(next);
+        self.term_ends.extend(last.filter(|it| (it.term, it.leader) != (next.term, next.leader)));
+        if self.term_ends.len() > TERMS_MAX {
+            self.term_ends.remove(0);
+        }
+    }
+
+    /// Returns true if the entries up to here rule out this one, or if its term has been forgotten.
+    pub(crate) fn lacks(&self, id: types::LogId) -> bool {
+        let ends = self.term_ends.iter().chain(&self.applied).map(|it| types::LogId::from(*it));
+        match ends.enumerate().find(|(_, end)| end.index >= id.index) {
+            // An earlier release has recorded no terms.
+            Some((0, end)) if self.term_ends.len() < TERMS_MAX => end < id,
+            Some((_, end)) => end.leader_id != id.leader_id,
+            None => self.applied.is_some_and(|last| id < last.into()),
+        }
+    }
+}
+
+/// What a member remembers about another one.
+#[derive(Clone, Copy, PartialEq, Eq, Message)]
+pub(crate) struct Witnessed {
+    /// The run of the other member's node.
+    #[prost(fixed64, tag = "1")]
+    pub(crate) run: u64,
+    /// The number of entries that it must have in any later run.
+    #[prost(uint64, tag = "2")]
+    pub(crate) synced: u64,
+    /// Whether it has restarted with fewer.
+    #[prost(bool, tag = "3")]
+    pub(crate) is_reverted: bool,
 }
 
 /// Everything that the Raft log stores besides its entries.
@@ -175,4 +216,30 @@ pub(crate) struct State {
     /// `None` until the node has a copy of the data.
     #[prost(message, optional, tag = "4")]
     pub(crate) checkpoint: Option<Checkpoint>,
+    #[prost(btree_map = "fixed64, message", tag = "5")]
+    pub(crate) others: BTreeMap<u64, Witnessed>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_tells_which_entries_led_to_it() {
+        let id = |term, index| LogId { term, leader: 1, index };
+        let mut position = Checkpoint::default();
+        for (index, term) in (10..).zip([2, 2, 4, 4, 6, 6]) {
+            position.advance(id(term, index));
+        }
+        for (term, index) in [(1, 3), (2, 11), (4, 12), (4, 13), (6, 15), (6, 16), (7, 16)] {
+            assert!(!position.lacks(id(term, index).into()), "{term} {index}");
+        }
+        for (term, index) in [(3, 11), (2, 12), (5, 13), (4, 14), (7, 15), (4, 16)] {
+            assert!(position.lacks(id(term, index).into()), "{term} {index}");
+        }
+        for number in 16..16 + TERMS_MAX as u64 {
+            position.advance(id(number, number));
+        }
+        assert!(position.lacks(id(2, 11).into()));
+    }
 }

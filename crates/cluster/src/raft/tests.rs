@@ -33,7 +33,7 @@ impl RaftSnapshotBuilder<Types> for Position {
 
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<Types, SnapshotFiles>> {
         *self.snapshot.lock().unwrap() = Some(self.applied.clone());
-        Ok(Snapshot { meta: self.applied.clone(), snapshot: None })
+        Ok(Snapshot { meta: self.applied.clone(), snapshot: SnapshotFiles::default() })
     }
 }
 
@@ -74,7 +74,8 @@ impl RaftStateMachine<Types> for Position {
     async fn get_current_snapshot(
         &mut self,
     ) -> io::Result<Option<SnapshotOf<Types, SnapshotFiles>>> {
-        Ok(self.snapshot.lock().unwrap().clone().map(|meta| Snapshot { meta, snapshot: None }))
+        let snapshot = SnapshotFiles::default();
+        Ok(self.snapshot.lock().unwrap().clone().map(|meta| Snapshot { meta, snapshot }))
     }
 }
 

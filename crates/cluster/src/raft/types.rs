@@ -56,7 +56,7 @@ pub(crate) fn config(election_timeout: Duration) -> openraft::Config {
         // A restarted leader may not know all that is committed.
         enable_leader_restore: Some(false),
         // A follower that was restored from an old disk image must not crash the leader.
-        // `node/peers.rs` detects such a member.
+        // `node/watch.rs` detects such a member.
         allow_log_reversion: Some(true),
         // `node/upkeep.rs` decides when to write checkpoints and purge the log.
         snapshot_policy: openraft::SnapshotPolicy::Never,

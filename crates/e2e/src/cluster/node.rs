@@ -128,7 +128,9 @@ impl Node {
         let listeners =
             [("--native", native), ("--amqp", amqp), ("--mqtt", mqtt), ("--http", http)];
         for (flag, address) in listeners {
-            command.arg(flag).arg(address.to_string());
+            if !self.arguments.iter().any(|it| it == flag) {
+                command.arg(flag).arg(address.to_string());
+            }
         }
         if !self.configuration.is_empty() {
             command.arg("--config").arg(self.private_file("courant.toml", &self.configuration)?);

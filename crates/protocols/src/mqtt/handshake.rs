@@ -130,7 +130,11 @@ pub(crate) async fn reject(reader: &mut Reader, writer: &Writer, refused: &Refus
     let Read::Packet(packet) = read_first(&carry) else { return };
     let version = Version::of(packet.body).unwrap_or(Version::V311);
     let Some(code) = connect_code(version, Problem::from(refused.refusal).reason) else { return };
-    if let Some(out) = connack((version, usize::MAX), (false, code), [&[], &[]]) {
+    let (connect, mut text) = (Connect::read(packet.body).ok(), Vec::new());
+    let bytes_max = connect.and_then(|it| it.properties.number(id::PACKET_BYTES_MAX));
+    let bytes_max = bytes_max.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
+    property::put(&mut text, id::REASON, Value::Text(Problem::excerpt(&refused.sentence)));
+    if let Some(out) = connack((version, bytes_max), (false, code), [&text, &[]]) {
         writer.send(&out).await;
     }
 }

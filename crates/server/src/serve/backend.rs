@@ -300,4 +300,8 @@ impl Frontend for Terms {
     fn accept(&self, shard: u16, origin: Origin) -> Option<Tunnel> {
         self.listeners.accept(shard, origin)
     }
+
+    fn probe_outboxes(&self) -> Boxed<'_, Result<(), String>> {
+        Box::pin(async { self.tasks.probe_outboxes().await.map_err(|error| format!("{error:#}")) })
+    }
 }

@@ -12,6 +12,7 @@ use courant::push::PushSender;
 use courant_protocols::Certificate;
 use courant_protocols::otlp::{Collector, Exporter, OtlpOptions};
 use courant_protocols::push::{PushOptions, Pusher};
+use courant_sql::{ConnectOptions, Connection, Url};
 use futures_util::future::join_all;
 
 use crate::config::{Fault, Settings};
@@ -94,6 +95,22 @@ impl Tasks {
             sql: sql::Tasks::start(broker, outboxes, url, migrate),
         };
         state.running.insert(shard, running);
+    }
+
+    /// Succeeds if there are outboxes, and all of their tables can be read.
+    pub(crate) async fn probe_outboxes(&self) -> anyhow::Result<()> {
+        anyhow::ensure!(!self.settings.outboxes.is_empty(), "the node has no outboxes");
+        for outbox in &self.settings.outboxes {
+            let (url, mut options) = (Url::parse(&outbox.url)?, ConnectOptions::default());
+            options.create = false;
+            let query =
+                format!("SELECT id FROM {} WHERE 1 = 0", url.dialect().quote(&outbox.table)?);
+            let mut db = Connection::connect_with(&url, options).await?;
+            let read = db.script(&query).await;
+            db.close().await;
+            read?;
+        }
+        Ok(())
     }
 
     /// Applies reloaded settings, which have been validated.

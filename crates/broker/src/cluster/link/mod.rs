@@ -111,7 +111,8 @@ impl Server {
                 request::CALL => self.call(Fields(&frame)).await?,
                 request::BARRIER => self.barrier(Fields(&frame)).await?,
                 request::END => {
-                    let endings = [Ending::Close, Ending::CloseLost, Ending::Leave];
+                    let endings =
+                        [Ending::Close, Ending::CloseLost, Ending::Leave, Ending::Interrupted];
                     return endings.get(usize::from(Fields(&frame).u8()?)).copied();
                 }
                 // The call has already ended, or the type is from a later release.

@@ -70,7 +70,9 @@ impl Report {
             let log = node.log();
             // A node must not find corruption unless it has had some. Repairs would hide that bug.
             let mut intact = log.lines().take_while(|line| !line.contains(CORRUPTED));
-            let alarm = intact.find(|line| line.contains("ERROR") && line.contains("corrupt"));
+            // No fault reverts a disk, so a node that takes a new ID has misjudged its own.
+            let is_alarm = |line: &str| line.contains("corrupt") || line.contains("with a new ID");
+            let alarm = intact.find(|line| line.contains("ERROR") && is_alarm(line));
             let panic = log.lines().find(|line| line.contains("panicked at"));
             self.fail(panic.or(alarm).map(|line| anyhow!("{}: {line}", node.log_path().display())));
         }

@@ -4,9 +4,12 @@ use std::fs;
 use std::process::Command;
 
 use courant_e2e::broker::{bodies, until};
+use courant_e2e::campaign::outbox::App;
 use courant_e2e::client::Client;
 use courant_e2e::cluster::forwarder::Forwarder;
 use courant_e2e::cluster::{Cluster, Node};
+use courant_e2e::mqtt::{Hello, Mqtt};
+use courant_wire::mqtt::Version;
 use serde_json::Value;
 
 fn is_healthy(status: &Value) -> bool {
@@ -67,32 +70,48 @@ fn a_node_without_users_neither_leads_nor_joins() {
 }
 
 #[test]
-fn a_node_from_an_old_snapshot_rejoins_with_a_new_id() {
+fn new_nodes_without_users_do_not_outvote_the_members() {
+    let mut cluster = Cluster::with_users(1, "");
+    let new = [cluster.add(), cluster.add()];
+    for node in new {
+        (cluster[node].configuration, cluster[node].user) = (String::new(), None);
+        cluster[node].start().unwrap();
+    }
+    for node in new {
+        let is_online = |node: &Value| node["online"] == true;
+        cluster.wait_status(node, "all nodes", |it| (0..3).all(|at| is_online(&it["nodes"][at])));
+        assert!(cluster[node].call("GET /readyz", "").unwrap().body.contains("has no users"));
+    }
+}
+
+#[test]
+fn a_node_from_an_old_snapshot_rejoins_with_a_new_id_after_all_have_restarted() {
     let mut cluster = Cluster::start(3);
     let (leader, node) = (cluster.leader(), cluster.follower());
-    let id = cluster.status(leader)["nodes"][node]["id"].clone();
+    let (other, id) = (3 - leader - node, cluster.status(leader)["nodes"][node]["id"].clone());
     let revert = snapshot(&mut cluster[node]);
     cluster.restart(node);
     publish(&cluster, leader);
     // The others see the checkpoint of the shutdown when they transfer the leadership.
     cluster[node].stop().unwrap();
     cluster.restart(node);
-    cluster.lead(3 - leader - node);
+    cluster.lead(other);
     cluster[node].kill();
+    cluster[leader].stop().unwrap();
+    cluster[other].stop().unwrap();
     revert();
-    cluster[node].start().unwrap();
+    cluster.start_all();
     cluster.wait_status(node, "a new ID", |it| is_healthy(it) && it["nodes"][node]["id"] != id);
 }
 
-#[test]
-fn the_last_copy_of_lost_messages_is_kept_and_reported() {
-    let mut cluster = Cluster::start(3);
+/// Makes two of three nodes lose confirmed messages, and returns the third, which is down.
+fn lose_messages(cluster: &mut Cluster) -> usize {
     let (intact, reverted) = (cluster.leader(), cluster.follower());
     let lagging = 3 - intact - reverted;
     let revert = snapshot(&mut cluster[reverted]);
     cluster.restart(reverted);
     cluster[lagging].kill();
-    publish(&cluster, intact);
+    publish(cluster, intact);
     // The records are in the write-ahead log, but probably in no checkpoint yet.
     until("the leader has written the messages", || {
         let files = fs::read_dir(&cluster[intact].data).unwrap().flatten().map(|it| it.path());
@@ -105,19 +124,110 @@ fn the_last_copy_of_lost_messages_is_kept_and_reported() {
     revert();
     cluster[reverted].spawn().unwrap();
     cluster.restart(lagging);
-    cluster[intact].start().unwrap();
-    until("the loss is reported", || cluster[lagging].reports("the cluster has lost"));
-    cluster.wait_ready();
-    assert!(!is_healthy(&cluster.status(intact)));
+    intact
+}
 
-    cluster[intact].kill();
-    let kept = fs::read_dir(cluster[intact].data.join("diverged")).unwrap().next().unwrap();
+/// Starts a node, which must report lost messages, rejoin, and keep a copy that has them.
+fn check_kept(cluster: &mut Cluster, node: usize) {
+    cluster[node].start().unwrap();
+    until("the loss is reported", || cluster[(node + 1) % 3].reports("the cluster has lost"));
+    cluster.wait_ready();
+    assert!(!is_healthy(&cluster.status(node)));
+
+    cluster[node].kill();
+    let kept = fs::read_dir(cluster[node].data.join("diverged")).unwrap().next().unwrap();
     let copy = cluster.directory().join("copy");
     fs::rename(kept.unwrap().path(), &copy).unwrap();
-    cluster.done(intact, &format!("cluster recover --yes --data {}", copy.display()));
-    (cluster[intact].data, cluster[intact].peers) = (copy, Vec::new());
-    cluster[intact].start().unwrap();
-    assert_eq!(bodies(&cluster.client(intact).drain("q").unwrap()), ["confirmed"; 20]);
+    cluster.done(node, &format!("cluster recover --yes --data {}", copy.display()));
+    (cluster[node].data, cluster[node].peers) = (copy, Vec::new());
+    cluster[node].start().unwrap();
+    assert_eq!(bodies(&cluster.client(node).drain("q").unwrap()), ["confirmed"; 20]);
+}
+
+#[test]
+fn the_last_copy_of_lost_messages_is_kept_and_reported() {
+    let mut cluster = Cluster::start(3);
+    let intact = lose_messages(&mut cluster);
+    check_kept(&mut cluster, intact);
+}
+
+#[test]
+fn a_full_copy_does_not_overwrite_lost_messages() {
+    let mut cluster = Cluster::start(3);
+    let intact = lose_messages(&mut cluster);
+    let follower = cluster.follower();
+    publish(&cluster, follower);
+    publish(&cluster, follower);
+    // The log of a new node begins at its leader's checkpoint, which a shutdown writes.
+    cluster[follower].stop().unwrap();
+    cluster.restart(follower);
+    cluster.lead(follower);
+    let new = cluster.add();
+    cluster.restart(new);
+    cluster.lead(new);
+    check_kept(&mut cluster, intact);
+}
+
+#[test]
+fn a_restart_completes_the_move_of_lost_messages() {
+    let mut cluster = Cluster::start(3);
+    let node = cluster.leader();
+    let id = cluster.status(node)["nodes"][node]["id"].as_str().unwrap().to_owned();
+    publish(&cluster, node);
+    cluster[node].stop().unwrap();
+    let data = cluster[node].data.clone();
+    let aside = data.join(format!("diverged/shard-0-{id}"));
+    fs::create_dir_all(aside.join("raft")).unwrap();
+    fs::copy(data.join("raft/member.json"), aside.join("raft/member.json")).unwrap();
+    fs::rename(data.join("manifest"), aside.join("manifest")).unwrap();
+    check_kept(&mut cluster, node);
+}
+
+#[test]
+fn a_client_learns_that_the_leader_lacks_its_listener() {
+    let mut cluster = Cluster::new(2);
+    cluster[0].arguments = vec!["--mqtt".into(), "off".into()];
+    cluster.start_all();
+    cluster.lead(0);
+    let hello = Hello { id: "", is_clean: true, will: None, expiry_s: 0 };
+    let mut client = Mqtt::raw(cluster[1].addresses.mqtt, Version::V5).unwrap();
+    client.send(&hello.packet(Version::V5)).unwrap();
+    let reason = String::from_utf8_lossy(&client.hear().unwrap().body).into_owned();
+    assert!(reason.contains("has no mqtt listener"), "{reason:?}");
+}
+
+#[test]
+fn a_leader_that_cannot_read_the_outbox_yields_to_a_node_that_can() {
+    let mut cluster = Cluster::new(3);
+    let urls = [0, 1, 2].map(|it| format!("sqlite:{}/{it}.db", cluster.directory().display()));
+    for (node, url) in cluster.nodes.iter_mut().zip(&urls) {
+        node.configuration = format!("[[outboxes]]\nname = 'shop'\nurl = '{url}'\n");
+    }
+    cluster.start_all();
+    cluster.lead(0);
+    let term = cluster.status(0)["term"].as_u64().unwrap();
+    cluster.client(0).line("DECLARE queue:q").unwrap();
+    until("the relay fails", || cluster[0].call("GET /readyz", "").unwrap().status == 503);
+
+    let mut app = App::with_outbox(&urls[2]).unwrap();
+    app.insert("queue:q", &["order"]).unwrap();
+    until("the row is relayed", || app.pending() == Some(0));
+    assert_eq!((cluster.leader(), cluster.status(2)["term"].as_u64()), (2, Some(term + 1)));
+}
+
+#[test]
+fn a_normal_restart_logs_nothing_from_the_raft_library() {
+    let mut cluster = Cluster::start(3);
+    for node in &mut cluster.nodes {
+        node.stop().unwrap();
+    }
+    cluster[0].start().unwrap();
+    cluster[1].start().unwrap();
+    cluster.leader();
+    cluster.start_all();
+    for node in &cluster.nodes {
+        assert!(!node.log().contains("openraft"), "{}", node.log());
+    }
 }
 
 #[test]

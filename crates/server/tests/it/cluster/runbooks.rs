@@ -124,6 +124,8 @@ fn a_node_is_removed() {
     manage(&cluster, other, &format!("remove {address}"));
     assert_eq!(cluster[removed].wait_exit().unwrap().code(), Some(3));
     assert!(cluster[removed].log().contains("removed"), "{}", cluster[removed].log_tail());
+    cluster[removed].spawn().unwrap();
+    assert_eq!(cluster[removed].wait_exit().unwrap().code(), Some(3));
 
     cluster[other].stop().unwrap();
     cluster[other].peers.retain(|peer| *peer != address);
