@@ -3,6 +3,7 @@ import contextlib
 import os
 import sqlite3
 import subprocess
+import sys
 from collections.abc import Iterator
 from datetime import datetime, timedelta, timezone
 from pathlib import Path
@@ -108,3 +109,19 @@ def test_mistakes_insert_nothing(db: sqlite3.Connection) -> None:
     with pytest.raises(courant.ConfigError, match="durable subscriber"):
         courant.inbox(db, courant.Message("x"))
     assert not db.in_transaction
+
+
+@pytest.mark.parametrize("first", ["BEGIN IMMEDIATE", "SELECT 1"])
+def test_the_inbox_warns_without_a_transaction(
+    db: sqlite3.Connection, tmp_path: Path, first: str
+) -> None:
+    # The warning appears once per process.
+    source = (
+        "import courant, sqlite3, sys\n"
+        "db = sqlite3.connect(sys.argv[1], isolation_level=None)\n"
+        "courant.inbox(db.execute(sys.argv[2]), '1', queue='q')"
+    )
+    command = [sys.executable, "-c", source, str(tmp_path / "app.db"), first]
+    root = Path(courant.__file__).parents[1]
+    log = subprocess.check_output(command, cwd=root, stderr=subprocess.STDOUT, text=True)
+    assert ("outside a transaction" in log) == (first == "SELECT 1")

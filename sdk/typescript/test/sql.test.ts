@@ -93,3 +93,26 @@ test("each driver gets its own placeholders, and a pool is rejected", async () =
   await assert.rejects(inbox(pg, { id: "1", queue: undefined }), /durable subscriber/);
   assert.equal(calls.length, 2);
 });
+
+test("the inbox warns if a driver reveals that it has no transaction", async (t) => {
+  const { mock } = t.mock.method(console, "warn", () => {});
+  const mysql = (serverStatus: number) => ({
+    execute: async () => [{ affectedRows: 1, serverStatus }],
+    beginTransaction: async () => {},
+  });
+  const libsql = { execute: async () => ({ rows: [1] }) };
+  const sqlite = { prepare: () => ({ run: () => ({ changes: 1 }) }) };
+  const cases = [
+    [mysql(3), mysql(2)],
+    [libsql, { ...libsql, transaction: () => {} }],
+    [sqlite, { ...sqlite, isTransaction: false }],
+  ];
+  for (const [index, connections] of cases.entries()) {
+    // Each copy of the module warns once.
+    const copy = await import(`../src/sql/inbox.js?${index}`);
+    for (const [warnings, tx] of connections.entries()) {
+      await copy.inbox(tx, { queue: "q", id: "1" });
+      assert.equal(mock.callCount(), index + warnings);
+    }
+  }
+});

@@ -43,6 +43,8 @@ export class Table {
   readonly #driver: Driver;
   readonly #tx: Database | Executor;
   readonly #name: string;
+  /** The flags in MySQL's last response. The lowest one is set inside a transaction. */
+  #serverStatus = 1;
 
   constructor(tx: Database | Executor, name: string) {
     if (typeof name !== "string" || !TABLE.test(name)) {
@@ -68,6 +70,20 @@ export class Table {
     return finish(isInserted(statement.run(...values).changes));
   }
 
+  /** Returns true if the driver reveals that no transaction was open after the last insert. */
+  hasCommitted(): boolean {
+    const tx = this.#tx as {
+      transaction?: unknown;
+      inTransaction?: unknown;
+      isTransaction?: unknown;
+      getTransactionStatus?: () => unknown;
+    };
+    // In `@libsql/client`, only a client has this method, and its transactions are other objects.
+    if (this.#driver === "libsql") return typeof tx.transaction === "function";
+    if (this.#driver === "sqlite") return (tx.inTransaction ?? tx.isTransaction) === false;
+    return this.#serverStatus % 2 === 0 || tx.getTransactionStatus?.() === "I";
+  }
+
   async #insertAsync(build: () => Row, ifNew: boolean): Promise<boolean> {
     const statement = this.#statement(build(), ifNew);
     const { text: sql, values } = statement;
@@ -83,7 +99,9 @@ export class Table {
     }
     if (this.#driver === "mysql2") {
       const result = await (this.#tx as MysqlConnection).execute(sql, values);
-      return isInserted((result as [{ affectedRows?: number }])[0].affectedRows);
+      const header = (result as { affectedRows?: number; serverStatus?: number }[])[0];
+      this.#serverStatus = header?.serverStatus ?? 1;
+      return isInserted(header?.affectedRows);
     }
     const { rows } = await (this.#tx as LibsqlTransaction).execute({ sql, args: values });
     return isInserted(rows.length);

@@ -39,18 +39,14 @@ export function inbox<Tx extends Database | Executor>(
   };
   const table = new Table(tx, options.table ?? "courant_inbox");
   return table.insert(build, true, (isNew) => {
-    warnIfCommitted(tx);
+    if (isNew && !hasWarned && table.hasCommitted()) warn();
     return isNew;
   }) as Result<Tx, boolean>;
 }
 
 let hasWarned = false;
 
-/** Only `pg` and the SQLite drivers reveal whether a transaction is open. */
-function warnIfCommitted(tx: object): void {
-  const state: { inTransaction?: unknown; getTransactionStatus?: () => unknown } = tx;
-  if (hasWarned || (state.inTransaction !== false && state.getTransactionStatus?.() !== "I"))
-    return;
+function warn(): void {
   hasWarned = true;
   console.warn(
     "courant: inbox ran outside a transaction, so the retry of a failed job counts as a " +

@@ -65,16 +65,19 @@ def _orm_database(tx: Any, is_sqlalchemy: bool) -> str:
     return str((tx.get_bind() if hasattr(tx, "get_bind") else tx).dialect.name)
 
 
-def _autocommits(tx: Any) -> bool:
-    """Recognizes Django and psycopg 3 outside a transaction."""
+def _has_committed(tx: Any) -> bool:
+    """Returns True if the driver reveals that no transaction is open after a statement."""
     django = getattr(tx, "db", tx)
     if hasattr(django, "in_atomic_block"):
         return bool(django.get_autocommit())
     connection = getattr(tx, "connection", tx)
+    is_idle = getattr(getattr(connection, "info", None), "transaction_status", None) == 0
+    # The lowest bit of MySQL's status is set inside a transaction.
+    status = getattr(connection, "server_status", None)
     return (
-        hasattr(connection, "pgconn")
-        and connection.autocommit
-        and not connection.info.transaction_status
+        is_idle
+        or getattr(connection, "in_transaction", None) is False
+        or (isinstance(status, int) and not status & 1)
     )
 
 
@@ -186,7 +189,7 @@ def _text(key: bytes, name: str) -> str:
     return text
 
 
-def record(tx: object, table: Table, message: Message | str, queue: str | None) -> Statement:
+def record(table: Table, message: Message | str, queue: str | None) -> Statement:
     """Returns the statement that inserts one row into the inbox if the message is new."""
     id = message if isinstance(message, str) else message.id
     queue = queue or (None if isinstance(message, str) else message.queue)
@@ -196,18 +199,19 @@ def record(tx: object, table: Table, message: Message | str, queue: str | None) 
             "the inbox needs a message from a queue or a durable subscriber, or else an ID and "
             "the argument queue, of 1 to 255 bytes each"
         )
-    if not table.is_sqlalchemy and _autocommits(tx):
-        _warn_of_autocommit()
     row = {"queue": queue, "message_id": id}
     if table.dialect == "mysql":
         return table.insert("INSERT IGNORE", row)
     return table.insert("INSERT", row, " ON CONFLICT DO NOTHING")
 
 
-def is_inserted(rowcount: int) -> bool:
+def is_new(tx: object, table: Table, rowcount: int) -> bool:
+    """Interprets the result of the statement that `record` returned."""
     if rowcount not in (0, 1):
         raise ConfigError(
             "the driver does not report whether the inbox row was inserted, as in pipeline mode. "
             "Roll back, and use an ordinary connection"
         )
+    if rowcount and not table.is_sqlalchemy and _has_committed(tx):
+        _warn_of_autocommit()
     return rowcount == 1

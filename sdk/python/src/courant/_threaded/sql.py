@@ -74,7 +74,7 @@ def inbox(
     a webhook, together with `queue`.
     """
     into = Table(tx, table, dialect)
-    return sql.is_inserted(_execute(tx, into, sql.record(tx, into, message, queue)))
+    return sql.is_new(tx, into, _execute(tx, into, sql.record(into, message, queue)))
 
 
 def _execute(tx: Any, table: Table, statement: Statement) -> int:

@@ -52,7 +52,7 @@ async def inbox(
 ) -> bool:
     """Works as `courant.inbox`, and returns True if the message is new."""
     into = Table(tx, table, dialect)
-    return sql.is_inserted(await _execute(tx, into, sql.record(tx, into, message, queue)))
+    return sql.is_new(tx, into, await _execute(tx, into, sql.record(into, message, queue)))
 
 
 async def _execute(tx: Any, table: Table, statement: Statement) -> int:
