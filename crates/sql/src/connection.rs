@@ -21,7 +21,8 @@ const POOLER_PROBES: usize = 8;
 /// and after a future of it was dropped before completion. Every later call then fails with
 /// [`ErrorKind::Connection`]. Dropping a connection rolls back its open transaction.
 ///
-/// On SQLite and MySQL, statements are prepared once and cached by their text.
+/// Statements are prepared once and cached by their text, except on Turso and behind a PostgreSQL
+/// pooler.
 pub struct Connection {
     url: Url,
     timeout: Duration,
@@ -52,7 +53,13 @@ impl Connection {
             with_advice(url.dialect(), error).context(format!("cannot connect to {url}"))
         })?;
         let (url, timeout) = (url.clone(), options.timeout);
-        Ok(Self { url, timeout, driver: Some(driver), transaction: Transaction::None })
+        let mut this = Self { url, timeout, driver: Some(driver), transaction: Transaction::None };
+        // A load balancer or a stale DNS record can lead to a replica, which can lag. The
+        // PostgreSQL driver skips such hosts itself.
+        if this.dialect() == Dialect::MySql {
+            this.check_writable().await?;
+        }
+        Ok(this)
     }
 
     /// Returns the URL of the database.

@@ -1,10 +1,32 @@
-//! Verifies that a database syncs a commit to disk before it reports success.
+//! Verifies that a database syncs a commit to disk before it reports success, and that it
+//! is still the primary.
 
+use crate::advice::with_advice;
 use crate::connection::Connection;
 use crate::dialect::Dialect;
 use crate::error::{Error, ErrorKind};
 
+/// The expression for a value of PostgreSQL's `synchronous_commit` that syncs the commit.
+pub const SYNCHRONOUS_COMMIT: &str =
+    "COALESCE(NULLIF(current_setting('synchronous_commit'), 'off'), 'on')";
+
 impl Connection {
+    /// Fails with [`ErrorKind::ReadOnly`] if a PostgreSQL or MySQL server is read-only. A primary
+    /// can become a replica without closing its connections.
+    pub async fn check_writable(&mut self) -> Result<(), Error> {
+        let sql = match self.dialect() {
+            Dialect::Postgres => "SELECT 1 WHERE current_setting('transaction_read_only') = 'on'",
+            Dialect::MySql => {
+                "SELECT 1 FROM DUAL WHERE CONCAT(@@read_only) NOT IN ('0', 'OFF') \
+                 OR @@innodb_read_only"
+            }
+            Dialect::Sqlite | Dialect::Turso => return Ok(()),
+        };
+        let Some(_) = self.query_opt(sql, &[]).await? else { return Ok(()) };
+        let error = Error::new(ErrorKind::ReadOnly, format!("{} is read-only", self.url()));
+        Err(with_advice(self.dialect(), error))
+    }
+
     /// Fails with [`ErrorKind::UnsafeSetting`] unless the database syncs the commits of this
     /// connection to disk. A Turso server fails only if it reports `synchronous = OFF`, because a
     /// hosted service has its own means of durability, which a client cannot see.

@@ -33,6 +33,7 @@ mod value;
 
 pub use crate::connection::Connection;
 pub use crate::dialect::Dialect;
+pub use crate::durability::SYNCHRONOUS_COMMIT;
 pub use crate::error::{Error, ErrorKind};
 pub use crate::options::ConnectOptions;
 pub use crate::statement::{Outcome, Statement};

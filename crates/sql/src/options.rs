@@ -17,8 +17,9 @@ pub struct ConnectOptions {
     pub lock_timeout: Duration,
     /// Whether to create a missing SQLite file. The default is `true`.
     pub create: bool,
-    /// Statements such as `SET LOCAL`, which PostgreSQL runs at the start of each transaction.
-    pub local_settings: &'static str,
+    /// PostgreSQL settings, each with an SQL expression for its value. They never reach the other
+    /// clients of a pooler.
+    pub settings: &'static [(&'static str, &'static str)],
 }
 
 impl Default for ConnectOptions {
@@ -28,7 +29,7 @@ impl Default for ConnectOptions {
             timeout: Duration::from_secs(30),
             lock_timeout: Duration::from_secs(20),
             create: true,
-            local_settings: "",
+            settings: &[],
         }
     }
 }

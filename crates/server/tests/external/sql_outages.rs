@@ -38,7 +38,8 @@ struct Site {
 impl Site {
     fn start(url: &str, has_outbox: bool) -> Self {
         let file = NamedTempFile::with_suffix(".toml").unwrap();
-        let outbox = format!("[[outboxes]]\nname = 'shop'\nurl = '{url}'\nlisten = true\n");
+        let listen = url.starts_with("postgres");
+        let outbox = format!("[[outboxes]]\nname = 'shop'\nurl = '{url}'\nlisten = {listen}\n");
         let outbox = if has_outbox { outbox.as_str() } else { "" };
         let storage = format!("[storage]\nurl = '{url}'\n[memory]\ncache_bytes = 1\n");
         std::fs::write(&file, storage + outbox).unwrap();
@@ -81,6 +82,11 @@ impl Site {
     fn await_readiness(&self, part: &str) {
         let mut http = Http::connect(self.broker.server().http_address().unwrap()).unwrap();
         until(part, || http.call("GET /readyz", "").unwrap().body.contains(part));
+    }
+
+    fn await_relay(&self, state: &str) {
+        let start = format!("Outbox shop {state}");
+        until(&start, || self.broker.done("explain outbox/shop").contains(&start));
     }
 
     fn await_log(&self, part: &str) {
@@ -172,8 +178,7 @@ fn check_changed_password(server: &DbServer, mode: Option<&str>) {
     let pooler = mode.map(|mode| Pooler::start(&database, mode).unwrap());
     let url = database.url_via(pooler.as_ref().map_or(database.address, Pooler::address));
     std::fs::write(&file, &database.password).unwrap();
-    let has_outbox = server.kind() == Kind::Postgres;
-    let site = Site::start(&format!("{url}?password_file={}", file.path().display()), has_outbox);
+    let site = Site::start(&format!("{url}?password_file={}", file.path().display()), true);
     site.fill();
     change_password(server, &mut database);
     pooler.iter().for_each(|pooler| pooler.reload(&database).unwrap());
@@ -186,9 +191,7 @@ fn check_changed_password(server: &DbServer, mode: Option<&str>) {
     std::fs::write(&file, format!("{}\n", database.password)).unwrap();
     site.assert_receives_all(consumer);
     site.fill();
-    if has_outbox {
-        site.assert_relays(&database.url());
-    }
+    site.assert_relays(&database.url());
     site.await_readiness("\"ok\"");
 }
 
@@ -204,15 +207,32 @@ fn passwords_privileges_and_policies_can_change() {
         scope.spawn(|| a_read_error_costs_no_attempt_and_no_position(server));
         scope.spawn(|| a_publication_of_all_tables_causes_a_warning(server));
         scope.spawn(|| row_security_that_hides_rows_fails_readiness(server));
+        scope.spawn(|| a_policy_exempts_the_relay_only_if_it_holds_for_its_user(server));
+        scope.spawn(|| a_policy_that_denies_marking_a_row_does_not_stop_the_relay(server));
+        scope.spawn(|| invalid_text_does_not_stop_the_other_rows(server));
     });
 }
 
 #[test]
-fn mariadb_can_change_its_password_and_is_not_read_as_a_replica() {
+fn mariadb_can_change_its_password_its_role_and_its_settings() {
     let (server, database) = start(Kind::Mariadb);
     check_changed_password(&server, None);
-    server.admin("mysql", "SET GLOBAL read_only = 1").unwrap();
-    assert!(database.query("SELECT 1").unwrap_err().to_string().contains("read_only"));
+    let set = |setting: &str| server.admin("mysql", &format!("SET GLOBAL {setting}")).unwrap();
+    App::with_outbox(&database.url()).unwrap();
+    set("sql_select_limit = 2");
+    let site = Site::start(&database.url(), true);
+    site.fill();
+    site.assert_receives_all(site.subscribe());
+    site.await_relay("is relaying");
+
+    set("read_only = 1");
+    site.await_relay("is not relaying");
+    assert!(database.query("SELECT 1").unwrap_err().to_string().contains("is read-only"));
+    set("read_only = 0, GLOBAL innodb_flush_log_at_trx_commit = 2");
+    site.await_log("innodb_flush_log_at_trx_commit = 2");
+    site.await_readiness("the database is unavailable");
+    set("innodb_flush_log_at_trx_commit = 1");
+    site.assert_relays(&database.url());
 }
 
 fn an_auto_ack_consumer_loses_nothing_while_logins_fail(server: &DbServer) {
@@ -220,11 +240,6 @@ fn an_auto_ack_consumer_loses_nothing_while_logins_fail(server: &DbServer) {
     let site = Site::start(&database.url(), false);
     site.fill();
     change_password(server, &mut database.clone());
-    if soak_seed().is_some() {
-        // A connection that has been idle for two minutes stays in use.
-        std::thread::sleep(Duration::from_secs(135));
-        site.broker.client().publish("queue:relayed", b"late").unwrap();
-    }
     let impatient = site.subscribe();
     site.await_log("password authentication failed");
     site.await_readiness("the database is unavailable");
@@ -331,4 +346,54 @@ fn row_security_that_hides_rows_fails_readiness(server: &DbServer) {
     app.run(log.split("and run: ").nth(1).unwrap().lines().next().unwrap()).unwrap();
     site.await_readiness("\"ok\"");
     site.assert_relays(&database.url());
+}
+
+fn a_policy_exempts_the_relay_only_if_it_holds_for_its_user(server: &DbServer) {
+    let database = server.database().unwrap();
+    let mut app = App::with_outbox(&database.url()).unwrap();
+    app.run(
+        "ALTER TABLE courant_outbox ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; \
+         CREATE POLICY allow ON courant_outbox USING (true); \
+         CREATE POLICY limits ON courant_outbox AS RESTRICTIVE USING (true)",
+    )
+    .unwrap();
+    let site = Site::start(&database.url(), true);
+    site.await_relay("is relaying");
+    let user = &database.user;
+    for (policy, exemption, state) in [
+        ("allow", "pg_has_role('postgres', 'MEMBER')".to_owned(), "is not relaying"),
+        ("allow", format!("current_user = '{user}'"), "is relaying"),
+        ("limits", "routing_key IS NULL".to_owned(), "is not relaying"),
+        ("limits", format!("pg_has_role('{user}', 'MEMBER')"), "is relaying"),
+    ] {
+        let condition = format!("routing_key = 'tenant' OR {exemption}");
+        app.run(&format!("ALTER POLICY {policy} ON courant_outbox USING ({condition})")).unwrap();
+        site.await_relay(state);
+    }
+    site.assert_relays(&database.url());
+}
+
+fn a_policy_that_denies_marking_a_row_does_not_stop_the_relay(server: &DbServer) {
+    let database = server.database().unwrap();
+    let mut app = App::with_outbox(&database.url()).unwrap();
+    app.run(
+        "ALTER TABLE courant_outbox ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; \
+         CREATE POLICY fresh ON courant_outbox USING (true) WITH CHECK (error IS NULL)",
+    )
+    .unwrap();
+    app.insert("queue:missing", &["rejected"]).unwrap();
+    let site = Site::start(&database.url(), true);
+    site.await_log("continues with other rows");
+    site.await_relay("is relaying");
+}
+
+fn invalid_text_does_not_stop_the_other_rows(server: &DbServer) {
+    let database = Database { name: "ascii".to_owned(), ..server.database().unwrap() };
+    let options = format!("OWNER {} ENCODING SQL_ASCII TEMPLATE template0", database.user);
+    server.admin("postgres", &format!("CREATE DATABASE ascii {options}")).unwrap();
+    let mut app = App::with_outbox(&database.url()).unwrap();
+    app.run("INSERT INTO courant_outbox (destination) VALUES (E'queue:caf\\351')").unwrap();
+    Site::start(&database.url(), true).assert_relays(&database.url());
+    let errors = app.rows("SELECT error FROM courant_outbox").unwrap();
+    assert_eq!(errors, ["destination is not valid UTF-8"]);
 }

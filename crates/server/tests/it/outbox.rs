@@ -291,6 +291,37 @@ fn rows_that_a_trigger_protects_do_not_stop_the_others() {
 }
 
 #[test]
+fn only_protected_rows_remain_and_each_is_retried() {
+    let mut shop = Shop::new();
+    let site = shop.site();
+    shop.run(&FORBID_DELETES.replace("BEGIN", "WHEN OLD.payload = 'kept' BEGIN"));
+    shop.order(&["kept", "free"].repeat(100));
+    await_explanation(&site, "outbox/shop", "not now");
+    assert_eq!(shop.app.pending(), Some(100));
+    shop.run("UPDATE courant_outbox SET payload = 'released' WHERE id = 1");
+    shop.await_pending(99);
+    assert_eq!(drain(&site, "orders"), ["kept", "free"].repeat(100));
+}
+
+#[test]
+fn rejected_rows_that_cannot_be_marked_do_not_stop_the_others() {
+    let mut shop = Shop::new();
+    let site = shop.site();
+    shop.run(
+        "CREATE TRIGGER frozen BEFORE UPDATE ON courant_outbox BEGIN SELECT CASE OLD.payload \
+         WHEN 'fails' THEN RAISE(ABORT, 'not now') WHEN 'skipped' THEN RAISE(IGNORE) END; END",
+    );
+    shop.app.insert("queue:missing", &["fails", "marked"]).unwrap();
+    shop.await_pending(1);
+    // These fill a page.
+    shop.app.insert("queue:missing", &["skipped"; 1000]).unwrap();
+    shop.order(&["later"]);
+    shop.await_pending(1001);
+    assert_eq!(drain(&site, "orders"), ["later"]);
+    await_explanation(&site, "outbox/shop", "was rejected, but UPDATE did not set its error");
+}
+
+#[test]
 fn a_transaction_that_begins_as_the_guide_says_never_finds_the_database_locked() {
     let guide = std::fs::read_to_string(binary::workspace().join("docs/guides/outbox.md")).unwrap();
     let begin = guide.split('`').find(|it| it.starts_with("BEGIN ")).unwrap_or("BEGIN");

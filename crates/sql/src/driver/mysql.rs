@@ -47,16 +47,13 @@ impl MySql {
         };
         let mut this = Self { conn };
         let seconds = options.lock_timeout.as_millis().div_ceil(1000).clamp(1, 1 << 20);
+        // A server-wide `sql_select_limit` would make rows look lost.
         let session = format!(
-            "SET NAMES utf8mb4, autocommit = 1, time_zone = '+00:00', \
+            "SET NAMES utf8mb4, autocommit = 1, time_zone = '+00:00', completion_type = 0, \
+             sql_select_limit = 18446744073709551615, sql_safe_updates = 0, \
              innodb_lock_wait_timeout = {seconds}, lock_wait_timeout = {seconds}"
         );
         this.script(&session).await?;
-        // A load balancer or a stale DNS record can lead to a replica, which can lag.
-        let sql = "SELECT 1 FROM DUAL WHERE CONCAT(@@read_only) NOT IN ('0', 'OFF')";
-        if !this.one(sql, &[]).await?.rows.is_empty() {
-            return Err(Error::new(ErrorKind::ReadOnly, "the server has read_only turned on"));
-        }
         Ok(this)
     }
 
@@ -297,7 +294,7 @@ fn kind_of(code: u16) -> ErrorKind {
         // A changed row or table, a lock timeout, a deadlock, or an interrupted query.
         1020 | 1205 | 1213 | 1317 | 1412 | 1615 | 1969 | 3024 => ErrorKind::Busy,
         1021 | 1037 | 1038 | 1041 | 1114 => ErrorKind::Full,
-        1290 | 1792 | 1836 => ErrorKind::ReadOnly,
+        1036 | 1290 | 1792 | 1836 | 1874 => ErrorKind::ReadOnly,
         // The server requires TLS.
         3159 => ErrorKind::Tls,
         1153 | 1301 | 1406 => ErrorKind::TooLarge,
@@ -318,6 +315,8 @@ fn kind_of(code: u16) -> ErrorKind {
         | 1927
         | 3169
         | 4031 => ErrorKind::Connection,
+        // A proxy has lost its server, or the server has left its replication group.
+        2002..=2013 | 3100 | 3101 | 9001..=9006 => ErrorKind::Connection,
         _ => ErrorKind::Other,
     }
 }

@@ -55,6 +55,11 @@ impl SqlTables {
         })
     }
 
+    /// Changes how long a connection can be idle before it is tested. The default is 2 minutes.
+    pub fn set_idle_max(&mut self, idle_max: Duration) {
+        self.pool.idle_max = idle_max;
+    }
+
     fn block<T: Send>(
         &self,
         future: impl Future<Output = Result<T, Error>> + Send,
@@ -71,16 +76,17 @@ impl SqlTables {
         })
     }
 
-    /// Runs an operation on tables that `prepare` has seen. The credentials and the privileges have
-    /// worked before, so losing them is an outage, which an administrator can end.
+    /// Runs an operation on tables that `prepare` has seen. The credentials, privileges and
+    /// settings have worked before, so a change is an outage, which an administrator can end.
     fn run<T: Send>(
         &self,
         future: impl Future<Output = Result<T, Error>> + Send,
     ) -> Result<T, TablesError> {
         self.block(self.pool.supervise(Box::pin(future))).map_err(|error| match error.kind() {
-            ErrorKind::Authentication | ErrorKind::Permission | ErrorKind::Tls => {
-                TablesError::Unavailable(error.to_string())
-            }
+            ErrorKind::Authentication
+            | ErrorKind::Permission
+            | ErrorKind::Tls
+            | ErrorKind::UnsafeSetting => TablesError::Unavailable(error.to_string()),
             ErrorKind::MissingTable => translate(&error.with_fix(
                 "The table or its database was dropped while in use. Restore it from a backup",
             )),

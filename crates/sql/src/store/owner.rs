@@ -6,6 +6,7 @@ use courant_storage::tables::Owner;
 
 use super::pool::{Group, Pool, TIMEOUT, timeout_for};
 use super::schema::unusable;
+use crate::dialect::Dialect;
 use crate::error::{Error, ErrorKind};
 use crate::value::Value;
 
@@ -70,6 +71,12 @@ pub(super) async fn take(
 }
 
 pub(super) async fn renew(pool: &Pool, owner: u64) -> Result<(), Error> {
+    // `SET GLOBAL` affects open connections, and `read_only` does not stop an administrator.
+    if pool.dialect() == Dialect::MySql {
+        let mut connection = pool.get(Group::Lease, RENEW_TIMEOUT).await?;
+        connection.check_writable().await?;
+        connection.check_sync().await?;
+    }
     let clauses = "counter = counter + 1 WHERE owner = ?";
     if update(pool, Group::Lease, RENEW_TIMEOUT, clauses, &[int(owner)]).await? {
         return Ok(());

@@ -58,7 +58,8 @@ pub(super) struct Pool {
     write: Slot,
     reads: [Slot; 2],
     cleanup: Slot,
-    /// The number of calls that found the server silent or read-only.
+    pub(super) idle_max: Duration,
+    /// The number of calls that found the server silent, read-only or unsafe.
     faults: AtomicU64,
     /// The index of the URL's host that is the primary.
     primary: watch::Sender<usize>,
@@ -74,6 +75,7 @@ impl Pool {
         };
         Self {
             url,
+            idle_max: IDLE_MAX,
             faults: AtomicU64::new(0),
             primary,
             lease: Slot::default(),
@@ -92,8 +94,8 @@ impl Pool {
         self.url.dialect()
     }
 
-    /// Runs a call. If it finds the server silent or read-only, all connections are replaced. Once
-    /// another host is the primary, it stops waiting for the old one.
+    /// Runs a call. If it finds the server silent, read-only or unsafe, all connections are
+    /// replaced. Once another host is the primary, it stops waiting for the old one.
     pub(super) async fn supervise<T>(
         &self,
         call: impl Future<Output = Result<T, Error>>,
@@ -105,7 +107,8 @@ impl Pool {
             result = call => result,
         };
         let kind = result.as_ref().err().map(Error::kind);
-        if matches!(kind, Some(ErrorKind::Timeout | ErrorKind::ReadOnly)) {
+        if matches!(kind, Some(ErrorKind::Timeout | ErrorKind::ReadOnly | ErrorKind::UnsafeSetting))
+        {
             self.faults.fetch_add(1, Ordering::Relaxed);
         }
         result
@@ -146,7 +149,7 @@ impl Pool {
             if generation != self.generation() {
                 return None;
             }
-            if used.elapsed() > IDLE_MAX {
+            if used.elapsed() > self.idle_max {
                 connection.set_timeout(IDLE_TEST_TIMEOUT);
                 connection.query("SELECT 1", &[]).await.ok()?;
             }
@@ -182,7 +185,8 @@ impl Pool {
             timeout: TIMEOUT,
             lock_timeout,
             create,
-            ..ConnectOptions::default()
+            // The client limits each call by its size.
+            settings: &[("statement_timeout", "'0'")],
         };
         let mut connection = Connection::connect_with(&self.url, options).await?;
         if group != Group::Read {

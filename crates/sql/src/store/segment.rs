@@ -11,6 +11,7 @@ use courant_storage::tables::{BLOB_BYTES_MAX, NUMBER_MAX, Row};
 use super::owner::fenced;
 use super::pool::{Group, PACKET_BYTES_MIN, Pool, TIMEOUT, timeout_for};
 use crate::dialect::Dialect;
+use crate::durability::SYNCHRONOUS_COMMIT;
 use crate::error::{Error, ErrorKind};
 use crate::statement::Statement;
 use crate::value::Value;
@@ -84,9 +85,11 @@ pub(super) async fn commit(
         let statements = inserts(pool.dialect(), epoch, segment, rows);
         return pool.get(Group::Write, timeout).await?.batch(&statements).await.map(drop);
     }
-    // The driver sends `COMMIT` with a single statement, so the lock never waits for this client.
+    // A single statement commits by itself, so the lock never waits for this client. A reload or
+    // another client of a pooler may have turned off `synchronous_commit` since it was checked.
     let sql = format!(
-        "WITH mine AS (SELECT FROM courant_owner WHERE id = 1 AND epoch = $1 FOR SHARE) \
+        "WITH mine AS (SELECT set_config('synchronous_commit', {SYNCHRONOUS_COMMIT}, true) \
+         FROM courant_owner WHERE id = 1 AND epoch = $1 FOR SHARE) \
          INSERT INTO {} (number, heads, bodies) \
          SELECT r.* FROM mine, unnest($2::int4[], $3::bytea[], $4::bytea[]) AS r",
         table(pool, segment)

@@ -140,7 +140,7 @@ impl Relay {
             published.extend(keys);
         }
         let published: Vec<_> = published.into_iter().collect();
-        if published.is_empty() || table.delete(&published).await? {
+        if published.is_empty() || table.delete(&published, true).await? {
             receipts.clear().await?;
         }
         Ok((table, AnyReceipts::Local(Box::new(receipts))))
@@ -149,6 +149,7 @@ impl Relay {
     /// Retries the rows that are set aside, and refreshes what is known about the table.
     async fn inspect(&mut self, table: &mut Table, receipts: &mut AnyReceipts) -> Result<()> {
         let started = Instant::now();
+        table.db.check_writable().await?;
         self.fence.verify(&mut table.db).await?;
         if table.retry().await?
             && let AnyReceipts::Local(receipts) = receipts
@@ -167,6 +168,9 @@ impl Relay {
             Ok(session) => session,
             Err(problem) => return Ok(self.stall(problem)),
         };
+        if !table.has_capacity() {
+            return Ok(self.stall(table.set_aside().unwrap_or_default()));
+        }
         self.blocked.retry_if_due();
         let started = Instant::now();
         let skipped = self.blocked.destinations();
@@ -191,7 +195,7 @@ impl Relay {
         if !outcome.published.is_empty() {
             session.session().published().await.context("cannot commit the messages")?;
             self.status.add_published(outcome.published.len());
-            if !table.delete(&outcome.published).await? {
+            if !table.delete(&outcome.published, false).await? {
                 let mut keys = outcome.published.iter();
                 outcome
                     .published_at

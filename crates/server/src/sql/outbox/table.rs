@@ -3,8 +3,10 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use courant_sql::{ConnectOptions, Connection, Dialect, ErrorKind, Statement, Value};
+use anyhow::{Context, Result};
+use courant_sql::{
+    ConnectOptions, Connection, Dialect, ErrorKind, SYNCHRONOUS_COMMIT, Statement, Value,
+};
 use serde::{Deserialize, Serialize};
 
 use super::settings::Settings;
@@ -25,15 +27,23 @@ const SET_ASIDE_MAX: usize = 10_000;
 /// The longest pause between polls if notifications were requested but cannot work.
 const UNNOTIFIED_PAUSE: Duration = Duration::from_millis(50);
 
-/// The table's statistics are usually those of an empty table, even during a backlog. PostgreSQL
-/// would then scan and sort the whole backlog for each page.
-const LOCAL_SETTINGS: &str = "SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; \
-    SET LOCAL enable_sort = off; SET LOCAL jit = off; \
-    SELECT set_config('synchronous_commit', 'on', true) \
-    WHERE current_setting('synchronous_commit') = 'off'";
+const POSTGRES_SETTINGS: &[(&str, &str)] = &[
+    // The table's statistics are usually those of an empty table, even during a backlog. PostgreSQL
+    // would then scan and sort the whole backlog for each page.
+    ("enable_seqscan", "'off'"),
+    ("enable_bitmapscan", "'off'"),
+    ("enable_sort", "'off'"),
+    ("jit", "'off'"),
+    ("synchronous_commit", SYNCHRONOUS_COMMIT),
+    ("client_encoding", CLIENT_ENCODING),
+];
 
-/// The most statements with which one deletion looks for the rows that make it fail.
-const DELETES_MAX: usize = 128;
+/// A `SQL_ASCII` database can contain text that is not UTF-8, whose conversion would fail the page.
+const CLIENT_ENCODING: &str =
+    "CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END";
+
+/// The most rows that one retry tries individually.
+const RETRIES_MAX: usize = 32;
 
 /// Only MySQL executes the comment. It requires `OF` with `JSON_TABLE`, and the others do not.
 const SKIP_LOCKED: &str = "FOR UPDATE /*!80001 OF o */ SKIP LOCKED";
@@ -102,7 +112,7 @@ pub(super) struct Table {
     pause_max: Duration,
     /// The published rows that could not be deleted. Pages leave them out, and their receipt stays.
     pub(super) undeleted: Vec<Key>,
-    /// The rejected rows that could not be marked. Pages leave them out until the next retry.
+    /// The rejected rows that could not be marked. Pages leave them out until they are retried.
     unmarked: Vec<Key>,
     /// The last error that concerned only some rows.
     row_error: Option<courant_sql::Error>,
@@ -115,7 +125,7 @@ impl Table {
     /// Connects, and verifies that the table has the expected columns.
     pub(super) async fn open(settings: &Settings) -> Result<Self> {
         let mut options = ConnectOptions::default();
-        (options.create, options.local_settings) = (false, LOCAL_SETTINGS);
+        (options.create, options.settings) = (false, POSTGRES_SETTINGS);
         let mut db = Connection::connect_with(&settings.url, options).await?;
         let dialect = db.dialect();
         let row_bytes_max = configure(&mut db).await?;
@@ -154,20 +164,29 @@ impl Table {
         }
     }
 
-    /// Describes the problem if row security applies, and its policies can hide a row. A policy
-    /// that names the user or tests a role is assumed to exempt the relay.
+    /// Describes the problem if row security applies, and its policies can hide a row. They show
+    /// every row if they accept one whose columns are all `NULL`, unless they test for that value.
     pub(super) async fn visibility_problem(&mut self) -> Result<Option<String>> {
         if self.db.dialect() != Dialect::Postgres {
             return Ok(None);
         }
-        let sql = "SELECT quote_ident(current_user) WHERE row_security_active($1::text) AND (\
-            SELECT bool_or(polpermissive AND is_all) AND bool_and(polpermissive OR is_all) \
-            FROM pg_policy, pg_get_expr(polqual, polrelid) e, LATERAL (SELECT e = 'true' OR \
-            strpos(e, quote_literal(current_user)) + strpos(e, 'pg_has_role') > 0 AS is_all) q \
-            WHERE polrelid = $1::text::regclass AND polcmd IN ('r', '*') AND EXISTS \
-            (SELECT FROM unnest(polroles) r WHERE r = 0 OR pg_has_role(r, 'USAGE'))) IS NOT TRUE";
+        let sql = "SELECT quote_ident(current_user), (SELECT format('SELECT 1 FROM \
+            (SELECT (NULL::%s).*) %I WHERE (%s) AND %s', $1::text, relname, \
+            COALESCE(string_agg(test, ' OR ') FILTER (WHERE polpermissive), 'false'), \
+            COALESCE(string_agg(test, ' AND ') FILTER (WHERE NOT polpermissive), 'true')) \
+            FROM pg_policy, pg_get_expr(polqual, polrelid) e, LATERAL (SELECT CASE WHEN \
+            e ~ ' NULL[)]|DISTINCT FROM|COALESCE|CASE|NOT [(]EXISTS' \
+            THEN 'false' ELSE e END AS test) q \
+            WHERE polrelid = c.oid AND polcmd IN ('r', '*') AND EXISTS \
+            (SELECT FROM unnest(polroles) r WHERE r = 0 OR pg_has_role(r, 'USAGE'))) \
+            FROM pg_class c WHERE oid = $1::text::regclass AND row_security_active(oid)";
         let name = &self.name;
         let Some(row) = self.db.query_opt(sql, &[name.into()]).await? else { return Ok(None) };
+        match self.db.query_opt(row.text(1)?, &[]).await {
+            Ok(Some(_)) => return Ok(None),
+            Err(error) if error.is_temporary() => return Err(error.into()),
+            _ => {}
+        }
         let user = row.text(0)?;
         Ok(Some(format!(
             "row security can hide rows from user {user}. Exempt the user from restrictive \
@@ -188,14 +207,22 @@ impl Table {
         ))
     }
 
-    /// Retries the rows that are set aside. Returns true if it deleted the last published one.
+    /// Returns whether the relay can set further rows aside.
+    pub(super) fn has_capacity(&self) -> bool {
+        self.undeleted.len() + self.unmarked.len() < SET_ASIDE_MAX
+    }
+
+    /// Retries the rows that are set aside. They take turns, so that they cannot use up the time
+    /// for the others. Returns true if it deleted the last published one.
     pub(super) async fn retry(&mut self) -> Result<bool> {
-        (self.unmarked, self.row_error) = (Vec::new(), None);
+        self.unmarked.drain(..self.unmarked.len().min(RETRIES_MAX));
+        if self.unmarked.is_empty() {
+            self.row_error = None;
+        }
         let mut keys = std::mem::take(&mut self.undeleted);
-        // One retry may reach only the last rows, so they take turns.
-        let turn = keys.len().min(DELETES_MAX / 4);
+        let turn = keys.len().min(RETRIES_MAX);
         keys.rotate_right(turn);
-        Ok(!keys.is_empty() && self.delete(&keys).await?)
+        Ok(!keys.is_empty() && self.delete(&keys, true).await?)
     }
 
     /// Waits until `pause` has passed or a notification arrives.
@@ -254,7 +281,6 @@ impl Table {
         }
         let aside: Vec<_> =
             self.undeleted.iter().chain(&self.unmarked).map(|key| key.0.to_string()).collect();
-        ensure!(aside.len() < SET_ASIDE_MAX, self.set_aside().unwrap_or_default());
         if !aside.is_empty() {
             others = format!("{others} AND o.id NOT IN ({})", aside.join(", "));
         }
@@ -278,10 +304,11 @@ impl Table {
         rows.into_iter().map(convert).collect()
     }
 
-    /// Deletes exactly these rows, and returns true if none remains. It sets the others aside.
-    pub(super) async fn delete(&mut self, keys: &[Key]) -> Result<bool> {
+    /// Deletes exactly these rows, and returns true if none remains. It sets the others aside. It
+    /// halves each part that fails, but in a retry only until it has tried the last rows.
+    pub(super) async fn delete(&mut self, keys: &[Key], is_retry: bool) -> Result<bool> {
         let (mut parts, mut deleted) = (vec![keys], 0);
-        for _ in 0..DELETES_MAX {
+        for _ in 0..4 * if is_retry { RETRIES_MAX } else { keys.len() } {
             let Some(part) = parts.pop() else { break };
             match self.delete_unlocked(part).await.context("cannot delete published rows")? {
                 Some(count) => deleted += count,
@@ -361,15 +388,27 @@ impl Table {
         let update = |(key, error): &(Key, String)| {
             Statement::new(sql.as_str(), vec![error.into(), Value::Int(key.0)])
         };
-        let statements: Vec<_> = rejected.iter().map(update).collect();
-        let marked = self.db.batch(&statements).await;
-        if self.unless_row_error(marked).context("cannot set the error of rejected rows")?.is_none()
-        {
-            for (row, statement) in std::mem::take(rejected).into_iter().zip(statements) {
-                let marked = self.db.batch(&[statement]).await;
-                match self.unless_row_error(marked)? {
-                    Some(_) => rejected.push(row),
-                    None => self.unmarked.push(row.0),
+        let mut parts = vec![std::mem::take(rejected)];
+        while let Some(part) = parts.pop() {
+            let statements: Vec<_> = part.iter().map(update).collect();
+            // A row security policy can deny the update of a single row.
+            let outcomes = match self.db.batch(&statements).await {
+                Err(error) if error.kind() == ErrorKind::Permission => {
+                    self.row_error = Some(error);
+                    None
+                }
+                result => self.unless_row_error(result).context("cannot mark rejected rows")?,
+            };
+            if outcomes.is_none() && part.len() > 1 {
+                parts.extend(part.into_iter().rev().map(|row| vec![row]));
+                continue;
+            }
+            // A trigger can also skip a row without an error.
+            let mut outcomes = outcomes.into_iter().flatten();
+            for row in part {
+                match outcomes.next() {
+                    Some(outcome) if outcome.affected > 0 => rejected.push(row),
+                    _ => self.unmarked.push(row.0),
                 }
             }
         }

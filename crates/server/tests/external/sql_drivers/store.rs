@@ -1,6 +1,7 @@
 //! `SqlTables` on a server: the storage suite, fencing under a race, privileges and outages.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use courant_e2e::broker::until;
 use courant_e2e::client::Client;
@@ -23,6 +24,7 @@ pub(super) fn check(server: &DbServer) {
     if server.kind().has_users() {
         takeover_during_a_commit(&database);
         least_privileges(server);
+        changed_password_while_idle(server);
     }
     match server.kind() {
         Kind::Postgres => {
@@ -30,8 +32,13 @@ pub(super) fn check(server: &DbServer) {
             separate_schemas(&database);
             mistaken_parameters(&database);
             locked_owner_row(&database);
+            cost_of_a_direct_commit(server);
+            changed_postgres_settings(server);
         }
-        Kind::Mariadb | Kind::Mysql => unsafe_mysql_settings(server, &database),
+        Kind::Mariadb | Kind::Mysql => {
+            unsafe_mysql_settings(server, &database);
+            errors_of_a_proxy(&database);
+        }
         Kind::Sqlite | Kind::Turso => {}
     }
     disappearance(server, &database);
@@ -57,11 +64,18 @@ fn empty(database: &Database) {
 /// Returns the owner of an empty store at epoch 1, with segment 1.
 fn owned(database: &Database) -> SqlTables {
     empty(database);
-    let tables = open(database);
+    own(open(database))
+}
+
+fn own(tables: SqlTables) -> SqlTables {
     tables.prepare(true).unwrap();
     tables.take(1, Some((0, 0))).unwrap();
     tables.create(1).unwrap();
     tables
+}
+
+fn commit(tables: &SqlTables, number: u32) -> Result<(), TablesError> {
+    tables.commit(1, 1, &row().map(|row| Row { number, ..row }))
 }
 
 fn row() -> [Row; 1] {
@@ -220,6 +234,61 @@ fn locked_owner_row(database: &Database) {
         let error = tables.renew(1).unwrap_err().to_string();
         assert!(error.contains("cannot lock table courant_owner"), "{error}");
     });
+}
+
+fn changed_password_while_idle(server: &DbServer) {
+    let database = server.database().unwrap();
+    let mut tables = own(open(&database));
+    commit(&tables, 0).unwrap();
+    let word = if server.kind() == Kind::Postgres { "PASSWORD" } else { "IDENTIFIED BY" };
+    server.admin(&database.name, &format!("ALTER USER {} {word} 'new'", database.user)).unwrap();
+    tables.set_idle_max(Duration::ZERO);
+    commit(&tables, 1).unwrap();
+    // This call needs a new connection.
+    assert!(matches!(tables.heads(1, 0..=1), Err(TablesError::Unavailable(_))));
+}
+
+/// The server logs the duration of each step of each statement.
+fn cost_of_a_direct_commit(server: &DbServer) {
+    for mode in ["disable", "require"] {
+        let database = server.database().unwrap();
+        let logs = format!("ALTER ROLE {} SET log_min_duration_statement = 0", database.user);
+        server.admin("postgres", &logs).unwrap();
+        let url = Url::parse(&format!("{}?sslmode={mode}", database.url())).unwrap();
+        let tables = own(SqlTables::open(&url, true).unwrap());
+        commit(&tables, 0).unwrap();
+        let start = server.log().len();
+        commit(&tables, 1).unwrap();
+        let log = server.log().split_off(start);
+        let steps = log.split(" ms  ").skip(1).filter_map(|rest| rest.split(' ').next());
+        assert_eq!(steps.collect::<Vec<_>>(), ["bind", "execute"], "{log}");
+    }
+}
+
+fn changed_postgres_settings(server: &DbServer) {
+    let database = server.database().unwrap();
+    let admin = |sql: &str| server.admin(&database.name, sql).unwrap();
+    admin(&format!("ALTER ROLE {} SET statement_timeout = '1min'", database.user));
+    let tables = own(open(&database));
+    admin(
+        "ALTER TABLE courant_wal_1 ADD settings text DEFAULT \
+         current_setting('synchronous_commit') || ' ' || current_setting('statement_timeout')",
+    );
+    for (number, value) in (0..).zip(["off", "on"]) {
+        admin(&format!("ALTER SYSTEM SET synchronous_commit = {value}"));
+        admin("SELECT pg_reload_conf()");
+        until("the server has reloaded", || admin("SHOW synchronous_commit") == value);
+        commit(&tables, number).unwrap();
+    }
+    assert_eq!(admin("SELECT DISTINCT settings FROM courant_wal_1"), "on 0");
+}
+
+fn errors_of_a_proxy(database: &Database) {
+    for code in [2013, 9001] {
+        let sql = format!("SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = {code}");
+        let result = block_on(async { connect(&database.url()).await.unwrap().script(&sql).await });
+        assert!(result.unwrap_err().is_temporary());
+    }
 }
 
 fn unsafe_mysql_settings(server: &DbServer, database: &Database) {

@@ -1,11 +1,14 @@
 //! The PostgreSQL driver.
 //!
-//! A pooler can give each transaction another server connection, which it shares with other
-//! programs. The driver therefore leaves nothing in the session: its settings are local to each
-//! transaction, and its statements are unnamed.
+//! A direct connection sets its settings once and prepares each statement once. A pooler can give
+//! each transaction another server connection, which it shares with other programs. Behind one, the
+//! driver leaves nothing in the session: its settings are local to each transaction, and its
+//! statements are unnamed.
 
 mod codec;
+mod pooler;
 
+use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,11 +19,14 @@ use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio_postgres::config::{ChannelBinding, SslMode, TargetSessionAttrs};
 use tokio_postgres::error::{DbError, Severity};
-use tokio_postgres::{AsyncMessage, Client, Config};
+use tokio_postgres::types::Type;
+use tokio_postgres::{AsyncMessage, Client, Config, RowStream};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use self::codec::{Column, Param};
-use super::{BATCH_IDLE_SECONDS, Driver, KEEPALIVE, Request, checked, tls, with_causes};
+use super::{
+    BATCH_IDLE_SECONDS, Driver, KEEPALIVE, Request, STATEMENTS_MAX, checked, tls, with_causes,
+};
 use crate::advice::with_statement;
 use crate::error::{Error, ErrorKind};
 use crate::options::ConnectOptions;
@@ -28,10 +34,14 @@ use crate::statement::{Outcome, Statement};
 use crate::url::{Host, Server, TlsMode};
 use crate::value::{Row, Value};
 
+type Params<'a> = Vec<(Param<'a>, Type)>;
+type Executed = Result<Outcome, tokio_postgres::Error>;
+
 pub(super) struct Postgres {
     client: Client,
-    /// The statements that configure a transaction.
-    settings: String,
+    /// The statements that configure each transaction. It is empty on a direct connection.
+    local_settings: String,
+    prepared: HashMap<String, tokio_postgres::Statement>,
     is_in_transaction: bool,
     notifications: Arc<Notify>,
     socket: SocketTask,
@@ -66,17 +76,11 @@ impl Postgres {
             }
         }
         let mut this = result?;
-        let milliseconds = options.lock_timeout.as_millis().clamp(1, 1 << 30);
-        let path = server.search_path.as_ref().map_or_else(String::new, |path| {
-            let path = path.replace('\\', "\\\\").replace('\'', "''");
-            format!("SELECT set_config('search_path', E'{path}', true)")
-        });
-        // At a stricter level, every renewal of the lease could abort a commit.
-        this.settings = format!(
-            "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; \
-             SET LOCAL lock_timeout = {milliseconds}; {path}; {}",
-            options.local_settings
-        );
+        if pooler::is_absent(&this.client).await.map_err(|error| translate(&error))? {
+            this.script(&settings(server, options, false)).await?;
+        } else {
+            this.local_settings = settings(server, options, true);
+        }
         let sets_path = |options: &String| options.contains("search_path");
         if server.search_path.is_some() || server.options.as_ref().is_some_and(sets_path) {
             this.check_search_path().await?;
@@ -85,9 +89,9 @@ impl Postgres {
     }
 
     /// The server silently skips the schemas of `search_path` that it cannot use.
-    async fn check_search_path(&self) -> Result<(), Error> {
+    async fn check_search_path(&mut self) -> Result<(), Error> {
         let sql = "SELECT current_setting('search_path') WHERE current_schema() IS NULL";
-        let Some(row) = self.autocommit(sql, &[]).await?.rows.pop() else { return Ok(()) };
+        let Some(row) = self.one(sql, &[]).await?.rows.pop() else { return Ok(()) };
         // After a mistyped separator, the value contains the next parameter and maybe a password.
         let path = row.text(0)?.split('=').next().unwrap_or_default();
         let message = format!("schema {path} in search_path does not exist or is not accessible");
@@ -130,7 +134,8 @@ impl Postgres {
         }));
         Ok(Self {
             client,
-            settings: String::new(),
+            local_settings: String::new(),
+            prepared: HashMap::new(),
             is_in_transaction: false,
             notifications,
             socket,
@@ -151,51 +156,69 @@ impl Postgres {
     /// Starts a transaction that the server ends if this process freezes.
     async fn begin_short(&self) -> Result<Vec<Outcome>, Error> {
         let limit = format!("idle_in_transaction_session_timeout = '{BATCH_IDLE_SECONDS}s'");
-        self.script(&format!("BEGIN; SET LOCAL {limit}; {}", self.settings)).await
+        self.script(&format!("BEGIN; SET LOCAL {limit}; {}", self.local_settings)).await
     }
 
-    /// Runs a statement in its own transaction, in one round trip. Each future sends its request
-    /// when it is first polled. After an error, `COMMIT` rolls back.
-    async fn autocommit(&self, sql: &str, params: &[Value]) -> Result<Outcome, Error> {
-        let (begun, outcome, committed) =
-            join3(self.begin_short(), self.one(sql, params), self.script("COMMIT")).await;
-        let outcome = begun.and(outcome)?;
-        committed.map(|_| outcome)
+    async fn end(&mut self, sql: &str) -> Result<Vec<Outcome>, Error> {
+        self.is_in_transaction = false;
+        self.script(sql).await
     }
 
-    async fn one(&self, sql: &str, params: &[Value]) -> Result<Outcome, Error> {
-        self.try_one(sql, params).await.map_err(|error| with_statement(sql, translate(&error)))
-    }
-
-    async fn try_one(&self, sql: &str, params: &[Value]) -> Result<Outcome, tokio_postgres::Error> {
-        let params: Vec<_> =
-            params.iter().map(|it| (Param(it), Param(it).declared_type())).collect();
-        let mut stream = pin!(self.client.query_typed_raw(sql, params).await?);
-        let mut rows = Vec::new();
-        while let Some(row) = stream.try_next().await? {
-            let mut values = Vec::with_capacity(row.len());
-            for index in 0..row.len() {
-                values.push(row.try_get::<_, Column>(index)?.0);
+    async fn one(&mut self, sql: &str, params: &[Value]) -> Result<Outcome, Error> {
+        let params = params.iter().map(|it| (Param(it), Param(it).declared_type())).collect();
+        let result = if self.local_settings.is_empty() {
+            self.run_prepared(sql, params).await
+        } else if self.is_in_transaction {
+            self.run_unnamed(sql, params).await
+        } else {
+            // This takes one round trip, because each future sends its request when it is first
+            // polled. After an error, `COMMIT` rolls back.
+            let statement = self.run_unnamed(sql, params);
+            let (begun, result, committed) =
+                join3(self.begin_short(), statement, self.script("COMMIT")).await;
+            begun?;
+            if result.is_ok() {
+                committed?;
             }
-            rows.push(Row(values));
-        }
-        Ok(Outcome { rows, affected: stream.rows_affected().unwrap_or(0) })
+            result
+        };
+        result.map_err(|error| {
+            // A prepared statement keeps failing after the type of one of its columns has changed.
+            self.prepared.remove(sql);
+            with_statement(sql, translate(&error))
+        })
     }
 
-    async fn batch(&self, statements: &[Statement]) -> Result<Vec<Outcome>, Error> {
-        if let Err(error) = self.begin_short().await {
-            return self.script("ROLLBACK").await.and(Err(error));
+    async fn run_prepared(&mut self, sql: &str, params: Params<'_>) -> Executed {
+        let (params, types): (Vec<_>, Vec<_>) = params.into_iter().unzip();
+        if !self.prepared.contains_key(sql) {
+            if self.prepared.len() >= STATEMENTS_MAX {
+                self.prepared.clear();
+            }
+            self.prepared.insert(sql.to_owned(), self.client.prepare_typed(sql, &types).await?);
         }
+        outcome(self.client.query_raw(&self.prepared[sql], params).await?).await
+    }
+
+    async fn run_unnamed(&self, sql: &str, params: Params<'_>) -> Executed {
+        outcome(self.client.query_typed_raw(sql, params).await?).await
+    }
+
+    async fn batch(&mut self, statements: &[Statement]) -> Result<Vec<Outcome>, Error> {
+        if let Err(error) = self.begin_short().await {
+            return self.end("ROLLBACK").await.and(Err(error));
+        }
+        self.is_in_transaction = true;
         let mut outcomes = Vec::with_capacity(statements.len());
         for statement in statements {
             let result = self.one(&statement.sql, &statement.params).await;
             match result.and_then(|outcome| checked(statement, outcome)) {
                 Ok(outcome) => outcomes.push(outcome),
                 Err(error) if error.is_connection_lost() => return Err(error),
-                Err(error) => return self.script("ROLLBACK").await.and(Err(error)),
+                Err(error) => return self.end("ROLLBACK").await.and(Err(error)),
             }
         }
-        self.script("COMMIT").await?;
+        self.end("COMMIT").await?;
         Ok(outcomes)
     }
 }
@@ -204,26 +227,17 @@ impl Driver for Postgres {
     fn call<'a>(&'a mut self, request: Request<'a>) -> BoxFuture<'a, Result<Vec<Outcome>, Error>> {
         Box::pin(async move {
             match request {
-                Request::One(sql, params) if self.is_in_transaction => {
-                    Ok(vec![self.one(sql, params).await?])
-                }
-                Request::One(sql, params) => Ok(vec![self.autocommit(sql, params).await?]),
+                Request::One(sql, params) => Ok(vec![self.one(sql, params).await?]),
                 // The settings would fail in an aborted transaction, which must still end.
-                Request::Script("COMMIT") => {
-                    self.is_in_transaction = false;
-                    self.script("COMMIT").await
-                }
-                Request::Script(sql) => self.script_with(&self.settings, sql).await,
+                Request::Script("COMMIT") => self.end("COMMIT").await,
+                Request::Script(sql) => self.script_with(&self.local_settings, sql).await,
                 Request::Batch(statements) => self.batch(statements).await,
                 Request::Begin => {
-                    let begun = self.script_with(&self.settings, "BEGIN").await;
+                    let begun = self.script_with(&self.local_settings, "BEGIN").await;
                     self.is_in_transaction = begun.is_ok();
                     begun
                 }
-                Request::Rollback => {
-                    self.is_in_transaction = false;
-                    self.script("ROLLBACK").await
-                }
+                Request::Rollback => self.end("ROLLBACK").await,
             }
         })
     }
@@ -244,6 +258,30 @@ impl Driver for Postgres {
     fn notifications(&self) -> Option<&Notify> {
         Some(&self.notifications)
     }
+}
+
+async fn outcome(stream: RowStream) -> Executed {
+    let (mut stream, mut rows) = (pin!(stream), Vec::new());
+    while let Some(row) = stream.try_next().await? {
+        let values = (0..row.len()).map(|index| row.try_get(index).map(|Column(value)| value));
+        rows.push(Row(values.collect::<Result<_, _>>()?));
+    }
+    Ok(Outcome { rows, affected: stream.rows_affected().unwrap_or(0) })
+}
+
+/// Returns the statements that configure the session, or with `is_local` only its transaction.
+fn settings(server: &Server, options: ConnectOptions, is_local: bool) -> String {
+    let set = |name: &str, value: &str| format!("set_config('{name}', {value}, {is_local})");
+    let mut calls: Vec<_> = options.settings.iter().map(|(name, value)| set(name, value)).collect();
+    let milliseconds = options.lock_timeout.as_millis().clamp(1, 1 << 30);
+    calls.push(set("lock_timeout", &format!("'{milliseconds}'")));
+    if let Some(path) = &server.search_path {
+        let path = path.replace('\\', "\\\\").replace('\'', "''");
+        calls.push(set("search_path", &format!("E'{path}'")));
+    }
+    // At a stricter level, every renewal of the lease could abort a commit.
+    let scope = if is_local { "" } else { "SESSION CHARACTERISTICS AS" };
+    format!("SET {scope} TRANSACTION ISOLATION LEVEL READ COMMITTED; SELECT {}", calls.join(", "))
 }
 
 fn config(server: &Server, host: &Host, mode: SslMode) -> Config {
