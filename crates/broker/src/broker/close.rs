@@ -9,18 +9,22 @@ use std::pin::pin;
 use std::sync::Arc;
 
 impl Broker {
-    /// Stops deliveries from all queues except exclusive ones, and waits up to `patience` for
-    /// consumers to ack, nack or reject their messages.
+    /// Stops deliveries from queues and waits up to `patience` for consumers to ack, nack or reject
+    /// their messages. Exclusive queues stop last, because a job may be waiting for a reply.
     ///
     /// Returns the number of messages that are still unacked. Deliveries do not resume, so close
     /// the broker afterward.
     pub async fn finish_deliveries(&self, patience: std::time::Duration) -> usize {
         let shard = &self.inner.shard;
         let open = || shard.lock().engine.open_deliveries();
-        self.drain_step(None, true);
+        let pause = || tokio::time::sleep(std::time::Duration::from_millis(10));
         let settled = async {
+            while self.drain_step(None, true) > 0 {
+                pause().await;
+            }
+            shard.lock().engine.drain_exclusive();
             while open() > 0 {
-                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+                pause().await;
             }
         };
         let _ = tokio::time::timeout(patience, settled).await;

@@ -1,6 +1,6 @@
 //! Lets consumers finish their jobs before a planned disconnect, without stopping the others.
 //!
-//! The first step pauses all sessions, and a standalone broker takes no other. A cluster node
+//! The first step pauses all sessions, and a standalone broker only repeats it. A cluster node
 //! alternates: sessions that do not finish soon stay paused, and the others resume until the slow
 //! ones are done. Exclusive queues keep delivering, because a job may be waiting for a reply.
 
@@ -48,6 +48,14 @@ impl Engine {
             }
         }
         waiting + if is_all { self.volatile.drain.step(pauses_all, claimed) } else { 0 }
+    }
+
+    /// Extends the pause to exclusive queues, once no job needs them.
+    pub fn drain_exclusive(&mut self) {
+        let all = &mut self.volatile.subscriptions;
+        for key in all.iter().map(|(key, _)| key).collect::<Vec<_>>() {
+            all.get_mut(key).into_iter().for_each(|it| it.ignores_drain = false);
+        }
     }
 
     /// Returns true while all sessions are paused.

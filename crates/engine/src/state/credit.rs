@@ -76,7 +76,7 @@ impl Session {
     pub(crate) fn accepts(&self, subscription: &Subscription) -> bool {
         !self.is_stalled
             && (self.isolation.is_none() && self.drain == Drain::Off
-                || subscription.is_exclusive
+                || subscription.ignores_drain
                 || !subscription.runs_jobs && self.drain != Drain::Paused)
     }
 

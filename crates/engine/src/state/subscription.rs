@@ -88,8 +88,8 @@ pub(crate) struct Subscription {
     pub(crate) is_passing: bool,
     /// Whether it takes part in the isolation of suspects. See `consume/isolation.rs`.
     pub(crate) runs_jobs: bool,
-    /// Whether its queue ends with its connection. A drain does not pause such a queue.
-    pub(crate) is_exclusive: bool,
+    /// Whether it keeps receiving during a drain, because its queue is exclusive.
+    pub(crate) ignores_drain: bool,
     /// Whether it has waited long enough for its session's other jobs to get its next suspect.
     pub(crate) has_waited: bool,
     /// See [`crate::Engine::deliver_as_stream`].

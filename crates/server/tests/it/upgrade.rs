@@ -58,15 +58,22 @@ fn a_stop_waits_for_what_consumers_hold_and_hands_out_nothing_new() {
 #[test]
 fn a_job_still_gets_its_replies_during_a_stop_but_a_new_consumer_gets_nothing() {
     let (mut broker, mut client, ack) = busy("1h");
-    client
-        .lines("DECLARE queue:replies exclusive:yes durable:no\nSUB queue:replies ack:auto")
-        .unwrap();
+    client.line("DECLARE queue:replies exclusive:yes durable:no").unwrap();
+    client.line("SUB queue:replies credit:1").unwrap();
     begin_stop(&broker);
     let mut late = broker.client();
     late.line("SUB queue:q ack:auto").unwrap();
     late.publish("queue:replies", b"reply").unwrap();
-    assert_eq!(bodies(&[client.message().unwrap()]), ["reply"]);
-    client.send(ack.as_bytes()).unwrap();
+    let mut reply = client.message();
+    assert!(reply.is_ok());
+    client.line(ack.trim_end()).unwrap();
+    // A consumer that always has another reply must not delay the stop.
+    until("the replies end", || {
+        let Ok(Some(handle)) = reply.as_ref().map(|it| &it.handle) else { return true };
+        late.publish("queue:replies", b"reply").unwrap();
+        reply = client.line(&format!("ACK msg_id:{handle}")).and_then(|_| client.message());
+        false
+    });
     broker.wait_end();
     broker.start_again();
     assert_eq!(bodies(&broker.client().drain("q").unwrap()), ["two"]);
