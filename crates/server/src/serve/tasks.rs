@@ -97,7 +97,7 @@ impl Tasks {
         state.running.insert(shard, running);
     }
 
-    /// Succeeds if there are outboxes, and all of their tables can be read.
+    /// Succeeds if there are outboxes, and all of their tables can be read on a writable server.
     pub(crate) async fn probe_outboxes(&self) -> anyhow::Result<()> {
         anyhow::ensure!(!self.settings.outboxes.is_empty(), "the node has no outboxes");
         for outbox in &self.settings.outboxes {
@@ -106,7 +106,7 @@ impl Tasks {
             let query =
                 format!("SELECT id FROM {} WHERE 1 = 0", url.dialect().quote(&outbox.table)?);
             let mut db = Connection::connect_with(&url, options).await?;
-            let read = db.script(&query).await;
+            let read = db.script(&query).await.and(db.check_writable().await);
             db.close().await;
             read?;
         }
