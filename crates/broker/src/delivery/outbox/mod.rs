@@ -13,37 +13,31 @@
 //! Backpressure applies when the buffered bytes, including bodies still on disk, reach the outbox's
 //! share of the budget (`budget.rs`). The engine then marks the session as stalled and pauses its
 //! deliveries. Adapters stop reading commands once replies pile up too. Publishers of live messages
-//! wait briefly, after which the messages are dropped and counted.
-//!
-//! A client *lags* from the moment when it exceeds its limit until its buffer has mostly drained.
-//! All publishers of live messages share one wait, during the first [`LIVE_WAIT_MS`] of that
-//! period. They do not wait for the client again until it has caught up.
-//!
-//! [`LIVE_WAIT_MS`]: crate::limits::LIVE_WAIT_MS
+//! wait briefly, after which the messages are dropped and counted (`live.rs`).
 
+mod alarms;
 pub(crate) mod carrier;
 mod flush;
 mod gate;
 pub(crate) mod linked;
+mod live;
+mod replies;
 
-use crate::clock::Clock;
+pub(crate) use live::{Dropped, LiveWait};
+
 use crate::delivery::body::{Placed, Source};
 use crate::delivery::client_info::Client;
 use crate::delivery::encoder::Pipe;
 use crate::delivery::outlet::{Outlet, Tag};
-use crate::delivery::pending::{Inbox, Item, Span};
+use crate::delivery::pending::{Inbox, Item};
 use crate::error::Refused;
-use crate::limits::{LAGGING_BYTES_MAX, OUTBOX_BYTES_MAX, OUTBOX_BYTES_MIN};
+use crate::limits::OUTBOX_BYTES_MIN;
 use crate::memory::budget::Share;
-use crate::message::confirm::ConfirmLevel;
-use crate::stats::alarm::Alarm;
 use crate::stats::alarm::Alarms;
 use crate::stats::losses::Reporter;
 use courant_engine::{Cause, Refusal, SessionId};
-use courant_storage::Ticket;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
-use std::time::Duration;
 use tokio::sync::Notify;
 
 /// The callbacks of an outbox. The shard implements them.
@@ -56,14 +50,6 @@ pub(crate) trait Owner: Send + Sync {
 
     /// Counts a client that was disconnected because it stopped reading.
     fn count_slow_client(&self);
-}
-
-/// The longest time that publishers wait for a lagging live subscriber, and the clock to measure
-/// it.
-#[derive(Clone, Copy)]
-pub(crate) struct LiveWait<'a> {
-    pub(crate) clock: &'a Clock,
-    pub(crate) max_ms: &'a AtomicU64,
 }
 
 /// Receives the new permissions of a session, under the shard's lock.
@@ -130,27 +116,6 @@ pub struct Outbox {
     /// Messages that its client published, and that it settled.
     published: AtomicU64,
     settled: AtomicU64,
-}
-
-/// The reason why a live message was dropped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Dropped {
-    /// It reads too slowly.
-    Slow,
-    /// The shared budget is exhausted, and this outbox exceeds its reduced limit.
-    Crowded,
-    /// Its connection is closing.
-    Closed,
-}
-
-impl Dropped {
-    /// Returns the reason for the log and the metrics.
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Slow | Self::Crowded => "slow-subscriber",
-            Self::Closed => "subscriber-closed",
-        }
-    }
 }
 
 impl std::fmt::Debug for Outbox {
@@ -228,20 +193,6 @@ impl Outbox {
         self.owner.get().map(|(_, session)| *session)
     }
 
-    /// Counts a live subscription that was added or removed.
-    pub(crate) fn count_live(&self, comes: bool) {
-        if comes {
-            self.lives.fetch_add(1, Ordering::Relaxed);
-        } else {
-            self.lives.fetch_sub(1, Ordering::Relaxed);
-        }
-    }
-
-    /// Returns the number of live subscriptions.
-    pub(crate) fn lives(&self) -> u32 {
-        self.lives.load(Ordering::Relaxed)
-    }
-
     /// Counts the messages that the client has published and settled.
     pub(crate) fn note_done(&self, published: u64, settled: u64) {
         self.published.fetch_add(published, Ordering::Relaxed);
@@ -266,16 +217,6 @@ impl Outbox {
     /// Messages that its client published, and that it settled.
     pub(crate) fn done(&self) -> (u64, u64) {
         (self.published.load(Ordering::Relaxed), self.settled.load(Ordering::Relaxed))
-    }
-
-    /// Counts live messages that were not added.
-    pub(crate) fn note_dropped(&self, count: u64) {
-        self.dropped.fetch_add(count, Ordering::Relaxed);
-    }
-
-    /// Live messages that were not added.
-    pub(crate) fn dropped(&self) -> u64 {
-        self.dropped.load(Ordering::Relaxed)
     }
 
     fn mark(&self) {
@@ -350,27 +291,6 @@ impl Outbox {
         }
     }
 
-    /// Adds replies that the adapter has already encoded. They are sent after all earlier replies,
-    /// and only once the ticket in `after` has reached its level.
-    pub fn reply(&self, bytes: &[u8], after: Option<(Ticket, ConfirmLevel)>) {
-        if bytes.is_empty() {
-            return;
-        }
-        let mut inbox = lock(&self.inbox);
-        self.queued.fetch_add(bytes.len(), Ordering::Relaxed);
-        let (after, level) = after.unwrap_or((Ticket(0), ConfirmLevel::Memory));
-        if inbox.spans.is_empty() && inbox.reached(after, level) {
-            inbox.push_bytes(bytes);
-            self.mark();
-            return;
-        }
-        inbox.span_bytes.extend(bytes);
-        match inbox.spans.back_mut() {
-            Some(last) if last.after == after && last.level == level => last.bytes += bytes.len(),
-            _ => inbox.spans.push_back(Span { after, level, bytes: bytes.len() }),
-        }
-    }
-
     /// Adds bytes that are not a reply to a request, such as pings.
     pub fn notice(&self, bytes: &[u8]) {
         let mut inbox = lock(&self.inbox);
@@ -378,79 +298,6 @@ impl Outbox {
         inbox.push_bytes(bytes);
         drop(inbox);
         self.mark();
-    }
-
-    /// Adds live frames, unless the client is gone, or lags and publishers no longer wait for it.
-    /// With `is_urgent` they may be written at once. The caller must flush afterward.
-    pub(crate) fn live(
-        &self,
-        (frames, is_urgent): (&[u8], bool),
-        wait: LiveWait<'_>,
-    ) -> Result<(), Dropped> {
-        self.accepts_live(wait)?;
-        if !(is_urgent && self.send_borrowed(frames)) {
-            self.notice(frames);
-        }
-        Ok(())
-    }
-
-    #[inline]
-    fn accepts_live(&self, wait: LiveWait<'_>) -> Result<(), Dropped> {
-        if self.is_closed() {
-            return Err(Dropped::Closed);
-        }
-        // Several publishers may have found free capacity at the same time, and did not wait.
-        if self.is_lagging() && (!self.is_awaited(wait) || self.pressure() > LAGGING_BYTES_MAX) {
-            return Err(self.why_dropped());
-        }
-        Ok(())
-    }
-
-    #[cold]
-    fn why_dropped(&self) -> Dropped {
-        let is_crowded = self.pressure() <= OUTBOX_BYTES_MAX && self.share.is_crowded();
-        if is_crowded { Dropped::Crowded } else { Dropped::Slow }
-    }
-
-    /// Returns true if the client has exceeded its limit and has not caught up since.
-    fn is_lagging(&self) -> bool {
-        if self.lags_since_ms.load(Ordering::Relaxed) == 0 {
-            return self.is_congested();
-        }
-        let has_caught_up = self.share.is_low(self.pressure());
-        if has_caught_up {
-            self.lags_since_ms.store(0, Ordering::Relaxed);
-        }
-        !has_caught_up
-    }
-
-    /// Returns true if a publisher of live messages has to wait for the client.
-    pub(crate) fn is_awaited(&self, wait: LiveWait<'_>) -> bool {
-        self.is_lagging() && self.wait_left_ms(wait) > 0
-    }
-
-    /// Returns how much longer publishers wait for a lagging client.
-    #[cold]
-    fn wait_left_ms(&self, wait: LiveWait<'_>) -> u64 {
-        let now_ms = wait.clock.now_ms();
-        let relaxed = Ordering::Relaxed;
-        let began = self.lags_since_ms.compare_exchange(0, now_ms, relaxed, relaxed);
-        let since_ms = began.map_or_else(|since_ms| since_ms, |_| now_ms);
-        let until_ms = since_ms.saturating_add(wait.max_ms.load(relaxed));
-        if self.is_closed() { 0 } else { until_ms.saturating_sub(now_ms) }
-    }
-
-    /// Waits until publishers of live messages no longer have to wait for the client.
-    pub(crate) async fn caught_up(&self, wait: LiveWait<'_>) {
-        loop {
-            let news = self.news.notified();
-            self.has_waiters.store(true, Ordering::SeqCst);
-            if !self.is_awaited(wait) {
-                return;
-            }
-            let left = Duration::from_millis(self.wait_left_ms(wait));
-            let _ = tokio::time::timeout(left, news).await;
-        }
     }
 
     /// Adds deliveries. If the session is ending, they stay unacked and are requeued with its
@@ -472,52 +319,6 @@ impl Outbox {
     pub(crate) fn cancel(&self, tag: Tag, cause: Cause) {
         lock(&self.inbox).queue.items.push_back(Item::Cancelled(tag, cause));
         self.mark();
-    }
-
-    /// Raises or clears the memory alarm for this client alone.
-    pub(crate) fn set_waiting_for_memory(&self, is_waiting: bool) {
-        self.is_waiting_for_memory.store(is_waiting, Ordering::SeqCst);
-    }
-
-    /// Enables alarm notifications for the client.
-    pub(crate) fn begin_publishing(&self) {
-        self.is_publisher.store(true, Ordering::SeqCst);
-    }
-
-    /// Returns true if the client was told of an alarm, and not yet of its end.
-    pub(crate) fn is_blocked(&self) -> bool {
-        self.is_blocked.load(Ordering::SeqCst)
-    }
-
-    /// Notifies a publishing client of new alarms, or that all have cleared. Returns true if it
-    /// added a notification.
-    pub(crate) fn tell_alarms(&self) -> bool {
-        if !self.is_publisher.load(Ordering::SeqCst) {
-            return false;
-        }
-        let mut guard = lock(&self.inbox);
-        let inbox = &mut *guard;
-        let mut on = self.alarms.on();
-        if self.is_waiting_for_memory.load(Ordering::SeqCst) {
-            on.set(Alarm::Memory, true);
-        }
-        let before = inbox.queue.items.len();
-        if on.is_empty() {
-            if !inbox.told.is_empty() {
-                inbox.queue.items.push_back(Item::Unblocked);
-            }
-            inbox.told = on;
-        } else {
-            inbox.queue.items.extend(on.without(inbox.told).map(Item::Blocked));
-            inbox.told = inbox.told.and(on);
-        }
-        self.is_blocked.store(!on.is_empty(), Ordering::SeqCst);
-        let has_news = inbox.queue.items.len() > before;
-        drop(guard);
-        if has_news {
-            self.mark();
-        }
-        has_news
     }
 
     /// Returns the error that ended the session, if any.
@@ -566,39 +367,5 @@ impl Outbox {
         self.news.notify_waiters();
         self.ended.notify_waiters();
         is_first
-    }
-
-    pub(crate) fn note(&self, ticket: Ticket, level: ConfirmLevel) {
-        let mut inbox = lock(&self.inbox);
-        match level {
-            ConfirmLevel::Committed => inbox.committed = inbox.committed.max(ticket),
-            _ => inbox.written = inbox.written.max(ticket),
-        }
-        inbox.release_replies();
-        drop(inbox);
-        self.mark();
-        self.news.notify_waiters();
-    }
-
-    /// Waits until a ticket of this session is committed.
-    pub async fn committed(&self, ticket: Ticket) -> Result<(), Refusal> {
-        self.reached(ticket, ConfirmLevel::Committed).await
-    }
-
-    /// Waits until a ticket of this session has reached a level.
-    pub(crate) async fn reached(&self, ticket: Ticket, level: ConfirmLevel) -> Result<(), Refusal> {
-        loop {
-            let news = self.news.notified();
-            {
-                let inbox = lock(&self.inbox);
-                if inbox.reached(ticket, level) {
-                    return Ok(());
-                }
-                if let Some(refusal) = inbox.failed {
-                    return Err(refusal);
-                }
-            }
-            news.await;
-        }
     }
 }

@@ -1,0 +1,141 @@
+//! Adds live messages to an outbox, and decides whether publishers wait for its client.
+//!
+//! A client *lags* from the moment when it exceeds its limit until its buffer has mostly drained.
+//! All publishers of live messages share one wait, during the first [`LIVE_WAIT_MS`] of that
+//! period. They do not wait for the client again until it has caught up.
+//!
+//! [`LIVE_WAIT_MS`]: crate::limits::LIVE_WAIT_MS
+
+use super::Outbox;
+use crate::clock::Clock;
+use crate::limits::{LAGGING_BYTES_MAX, OUTBOX_BYTES_MAX};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// The longest time that publishers wait for a lagging live subscriber, and the clock to measure
+/// it.
+#[derive(Clone, Copy)]
+pub(crate) struct LiveWait<'a> {
+    pub(crate) clock: &'a Clock,
+    pub(crate) max_ms: &'a AtomicU64,
+}
+
+/// The reason why a live message was dropped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Dropped {
+    /// It reads too slowly.
+    Slow,
+    /// The shared budget is exhausted, and this outbox exceeds its reduced limit.
+    Crowded,
+    /// Its connection is closing.
+    Closed,
+}
+
+impl Dropped {
+    /// Returns the reason for the log and the metrics.
+    pub(crate) fn as_str(self) -> &'static str {
+        match self {
+            Self::Slow | Self::Crowded => "slow-subscriber",
+            Self::Closed => "subscriber-closed",
+        }
+    }
+}
+
+impl Outbox {
+    /// Counts a live subscription that was added or removed.
+    pub(crate) fn count_live(&self, comes: bool) {
+        if comes {
+            self.lives.fetch_add(1, Ordering::Relaxed);
+        } else {
+            self.lives.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the number of live subscriptions.
+    pub(crate) fn lives(&self) -> u32 {
+        self.lives.load(Ordering::Relaxed)
+    }
+
+    /// Counts live messages that were not added.
+    pub(crate) fn note_dropped(&self, count: u64) {
+        self.dropped.fetch_add(count, Ordering::Relaxed);
+    }
+
+    /// Live messages that were not added.
+    pub(crate) fn dropped(&self) -> u64 {
+        self.dropped.load(Ordering::Relaxed)
+    }
+
+    /// Adds live frames, unless the client is gone, or lags and publishers no longer wait for it.
+    /// With `is_urgent` they may be written at once. The caller must flush afterward.
+    pub(crate) fn live(
+        &self,
+        (frames, is_urgent): (&[u8], bool),
+        wait: LiveWait<'_>,
+    ) -> Result<(), Dropped> {
+        self.accepts_live(wait)?;
+        if !(is_urgent && self.send_borrowed(frames)) {
+            self.notice(frames);
+        }
+        Ok(())
+    }
+
+    #[inline]
+    pub(super) fn accepts_live(&self, wait: LiveWait<'_>) -> Result<(), Dropped> {
+        if self.is_closed() {
+            return Err(Dropped::Closed);
+        }
+        // Several publishers may have found free capacity at the same time, and did not wait.
+        if self.is_lagging() && (!self.is_awaited(wait) || self.pressure() > LAGGING_BYTES_MAX) {
+            return Err(self.why_dropped());
+        }
+        Ok(())
+    }
+
+    #[cold]
+    fn why_dropped(&self) -> Dropped {
+        let is_crowded = self.pressure() <= OUTBOX_BYTES_MAX && self.share.is_crowded();
+        if is_crowded { Dropped::Crowded } else { Dropped::Slow }
+    }
+
+    /// Returns true if the client has exceeded its limit and has not caught up since.
+    fn is_lagging(&self) -> bool {
+        if self.lags_since_ms.load(Ordering::Relaxed) == 0 {
+            return self.is_congested();
+        }
+        let has_caught_up = self.share.is_low(self.pressure());
+        if has_caught_up {
+            self.lags_since_ms.store(0, Ordering::Relaxed);
+        }
+        !has_caught_up
+    }
+
+    /// Returns true if a publisher of live messages has to wait for the client.
+    pub(crate) fn is_awaited(&self, wait: LiveWait<'_>) -> bool {
+        self.is_lagging() && self.wait_left_ms(wait) > 0
+    }
+
+    /// Returns how much longer publishers wait for a lagging client.
+    #[cold]
+    fn wait_left_ms(&self, wait: LiveWait<'_>) -> u64 {
+        let now_ms = wait.clock.now_ms();
+        let relaxed = Ordering::Relaxed;
+        let began = self.lags_since_ms.compare_exchange(0, now_ms, relaxed, relaxed);
+        let since_ms = began.map_or_else(|since_ms| since_ms, |_| now_ms);
+        let until_ms = since_ms.saturating_add(wait.max_ms.load(relaxed));
+        if self.is_closed() { 0 } else { until_ms.saturating_sub(now_ms) }
+    }
+
+    /// Waits until publishers of live messages no longer have to wait for the client.
+    pub(crate) async fn caught_up(&self, wait: LiveWait<'_>) {
+        loop {
+            let news = self.news.notified();
+            self.has_waiters.store(true, Ordering::SeqCst);
+            if !self.is_awaited(wait) {
+                return;
+            }
+            let left = Duration::from_millis(self.wait_left_ms(wait));
+            let _ = tokio::time::timeout(left, news).await;
+        }
+    }
+}

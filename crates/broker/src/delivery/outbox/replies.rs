@@ -1,0 +1,65 @@
+//! Keeps replies in request order, and releases each when its ticket has reached its confirm level.
+
+use super::{Outbox, lock};
+use crate::delivery::pending::Span;
+use crate::message::confirm::ConfirmLevel;
+use courant_engine::Refusal;
+use courant_storage::Ticket;
+use std::sync::atomic::Ordering;
+
+impl Outbox {
+    /// Adds replies that the adapter has already encoded. They are sent after all earlier replies,
+    /// and only once the ticket in `after` has reached its level.
+    pub fn reply(&self, bytes: &[u8], after: Option<(Ticket, ConfirmLevel)>) {
+        if bytes.is_empty() {
+            return;
+        }
+        let mut inbox = lock(&self.inbox);
+        self.queued.fetch_add(bytes.len(), Ordering::Relaxed);
+        let (after, level) = after.unwrap_or((Ticket(0), ConfirmLevel::Memory));
+        if inbox.spans.is_empty() && inbox.reached(after, level) {
+            inbox.push_bytes(bytes);
+            self.mark();
+            return;
+        }
+        inbox.span_bytes.extend(bytes);
+        match inbox.spans.back_mut() {
+            Some(last) if last.after == after && last.level == level => last.bytes += bytes.len(),
+            _ => inbox.spans.push_back(Span { after, level, bytes: bytes.len() }),
+        }
+    }
+
+    pub(crate) fn note(&self, ticket: Ticket, level: ConfirmLevel) {
+        let mut inbox = lock(&self.inbox);
+        match level {
+            ConfirmLevel::Committed => inbox.committed = inbox.committed.max(ticket),
+            _ => inbox.written = inbox.written.max(ticket),
+        }
+        inbox.release_replies();
+        drop(inbox);
+        self.mark();
+        self.news.notify_waiters();
+    }
+
+    /// Waits until a ticket of this session is committed.
+    pub async fn committed(&self, ticket: Ticket) -> Result<(), Refusal> {
+        self.reached(ticket, ConfirmLevel::Committed).await
+    }
+
+    /// Waits until a ticket of this session has reached a level.
+    pub(crate) async fn reached(&self, ticket: Ticket, level: ConfirmLevel) -> Result<(), Refusal> {
+        loop {
+            let news = self.news.notified();
+            {
+                let inbox = lock(&self.inbox);
+                if inbox.reached(ticket, level) {
+                    return Ok(());
+                }
+                if let Some(refusal) = inbox.failed {
+                    return Err(refusal);
+                }
+            }
+            news.await;
+        }
+    }
+}
