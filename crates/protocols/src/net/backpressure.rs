@@ -8,7 +8,7 @@
 //! A batch for other shards waits here too, for one round trip.
 //!
 //! The keepalive check continues meanwhile. After the end of the stream, the remaining commands
-//! still run, unless they stay blocked while other clients wait for this one's deliveries or will.
+//! still run, unless they stay blocked and [`Protocol::is_awaited`] is true.
 
 use crate::clock::ahead;
 use crate::net::connection::{Protocol, read_more};

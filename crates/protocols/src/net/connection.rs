@@ -89,9 +89,10 @@ pub(crate) trait Protocol {
         self.ping(outbox);
     }
 
-    /// Returns true if other clients would wait for the end of this connection if it were lost.
+    /// Returns true if the end of the stream would mean that the client is lost, and other clients
+    /// would wait for that. A native client may close its side and still wait for its confirms.
     fn is_awaited(&mut self, _carry: &[u8]) -> bool {
-        self.session().is_consumer()
+        false
     }
 
     /// Sends the reason why the connection closes.

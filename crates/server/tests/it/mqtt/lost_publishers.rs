@@ -88,24 +88,34 @@ fn the_publishes_before_a_disconnect_are_finished() {
 #[test]
 fn other_protocols_return_its_deliveries() {
     let site = start("native.ping_interval = '2s'");
-    let clients = ["closed", "silent"].map(|job| {
-        let mut client = site.text(ADMIN);
-        client.put("queue:jobs", job.as_bytes()).unwrap();
-        client.line("SUB queue:jobs credit:1").unwrap();
-        client.message().unwrap();
-        client
-    });
+    let mut silent = site.text(ADMIN);
+    silent.put("queue:jobs", b"silent").unwrap();
+    silent.line("SUB queue:jobs credit:1").unwrap();
+    silent.message().unwrap();
     site.text(ADMIN).put("queue:jobs", b"amqp").unwrap();
     let mut amqp = site.amqp(ADMIN);
     amqp.get("jobs").unwrap().unwrap();
     amqp.publish(("", "q"), Basic::default(), b"x").unwrap();
-    let [closed, _silent] = clients.map(|mut client| {
-        client.send(b"PUB queue:q 1\nx\n").unwrap();
-        client
-    });
-    drop((amqp, closed));
+    silent.send(b"PUB queue:q 1\nx\n").unwrap();
+    drop(amqp);
     let mut consumer = watch(&site, "$queue/jobs");
-    let mut jobs = [(); 3].map(|()| consumer.message().unwrap().payload);
+    let mut jobs = [(); 2].map(|()| consumer.message().unwrap().payload);
     jobs.sort();
-    assert_eq!(jobs, ["amqp", "closed", "silent"]);
+    assert_eq!(jobs, ["amqp", "silent"]);
+}
+
+#[test]
+fn a_native_subscriber_that_closes_its_side_is_not_lost() {
+    let site = start("");
+    let (mut watcher, mut client) = (watch(&site, "will"), site.text(ADMIN));
+    client.line("SUB queue:jobs").unwrap();
+    client.send(b"PUB queue:q 6\nsecond\n").unwrap();
+    client.end_output().unwrap();
+    // Each will takes as long as a lost client may stay blocked.
+    for id in ["one", "two"] {
+        drop(connect(&site, &blocked(id, 0)));
+        assert_eq!(watcher.message().unwrap().payload, id);
+    }
+    let mut consumer = watch(&site, "$queue/q");
+    assert_eq!([(); 2].map(|()| consumer.message().unwrap().payload), ["first", "second"]);
 }
