@@ -64,6 +64,10 @@ fn handle(delivery: &Delivery) -> Handle {
     Handle { seq: delivery.seq, lease: delivery.lease }
 }
 
+fn is_small(delivery: &Delivery) -> bool {
+    delivery.size as usize <= SMALL_BYTES_MAX
+}
+
 impl Session {
     /// Claims one message from a queue without a subscription. Corrupt messages are skipped.
     pub async fn claim(
@@ -86,16 +90,17 @@ impl Session {
             };
             Stats::add(&shard.stats.delivered, 1);
             let is_auto = settling == Settling::Auto;
-            let claimed = if let Some((batch, at)) = found {
-                if delivery.size as usize > SMALL_BYTES_MAX {
-                    Box::pin(self.outbox.reserve(delivery.size as usize)).await?;
-                }
-                shard.trace_deliveries((&self.outbox.client, Some(from)), &batch, &[delivery]);
+            if let Some((batch, _)) = &found {
+                shard.trace_deliveries((&self.outbox.client, Some(from)), batch, &[delivery]);
+            }
+            let claimed = if is_small(&delivery)
+                && let Some((batch, at)) = found
+            {
                 let id = MessageId { shard: shard.number, seq: delivery.seq };
                 Some(Claimed { id, delivery, batch, at })
             } else {
                 let verdict = if is_auto { Verdict::Ack } else { Verdict::Extend(visibility_ms) };
-                self.with_bodies(from, &[(delivery, None)], Some(verdict)).await?.pop()
+                self.with_bodies(from, &[(delivery, found)], Some(verdict)).await?.pop()
             };
             if let Some(claimed) = claimed {
                 let lease = if is_auto { Lease::NONE } else { delivery.lease };
@@ -117,7 +122,7 @@ impl Session {
         let on_disk: Vec<_> = on_disk.map(|(delivery, _)| *delivery).collect();
         let (mut loaded, mut complete) = (None, received.len());
         let bytes = received.iter().map(|(delivery, _)| delivery.size as usize).sum();
-        if !on_disk.is_empty() || !self.outbox.reservation().try_grow(bytes) {
+        if verdict.is_some() || !on_disk.is_empty() || !self.outbox.reservation().try_grow(bytes) {
             let mut reading = Reading { shard: &self.shard, received, complete: 0, verdict };
             self.shard.update(|state| {
                 for (delivery, _) in received {
@@ -160,26 +165,26 @@ impl Session {
         shard.update_with(&mut self.touched, |state| {
             let now_ms = shard.clock.now_ms();
             let id = state.engine.queue_of(self.id, Operation::Consume, queue)?;
-            // A durable message is acked only once its body is in memory.
-            let options =
-                (if id.is_durable() { Settling::Manual } else { settling }, visibility_ms);
+            // A message is acked only once its body is loaded and there is memory to send it.
+            let options = (Settling::Manual, visibility_ms);
             let effects = &mut state.effects;
             let claimed = state.engine.claim(self.id, id, options, now_ms, effects)?;
-            Ok(claimed.map(|mut delivery| {
+            Ok(claimed.map(|delivery| {
                 state.time_in_queue.observe(state.timeline.age_ms(delivery.seq) * 1000, 1);
                 let found = if delivery.durable {
                     // A large body is read once there is memory for it.
-                    let is_small = delivery.size as usize <= SMALL_BYTES_MAX;
-                    shard.store.cached(shard.lane(), Seq(delivery.seq)).filter(|_| is_small)
+                    shard
+                        .store
+                        .cached(shard.lane(), Seq(delivery.seq))
+                        .filter(|_| is_small(&delivery))
                 } else {
                     state.transient.find(delivery.seq).and_then(|batch| {
                         Some((Arc::clone(batch), find(batch, shard.number, delivery.seq)?))
                     })
                 };
-                if found.is_some() && settling != options.0 {
+                if found.is_some() && is_small(&delivery) && settling == Settling::Auto {
                     let ack = Some(Verdict::Ack);
                     state.engine.end_read(handle(&delivery), ack, now_ms, &mut state.effects);
-                    delivery.lease = Lease::NONE;
                 }
                 (delivery, id, found)
             }))
