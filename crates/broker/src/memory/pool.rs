@@ -33,16 +33,18 @@ pub(crate) enum Purpose {
     Link,
     /// Live messages that waiting subscribers share.
     Live,
+    /// The windows and small requests of HTTP clients that wait.
+    Backlog,
 }
 
 /// The pools of a broker, by [`Purpose`].
 #[derive(Debug, Default)]
-pub(crate) struct Pools([Arc<Mutex<Pool>>; 4], RandomState);
+pub(crate) struct Pools([Arc<Mutex<Pool>>; 5], RandomState);
 
 impl Pools {
     /// Divides the memory limit among the pools.
     pub(crate) fn set_limit(&self, bytes: u64) {
-        let sizes = [INPUT_BYTES_MAX.min(bytes / 4), bytes / 4, bytes / 8, bytes / 8];
+        let sizes = [INPUT_BYTES_MAX.min(bytes / 4), bytes / 4, bytes / 8, bytes / 8, bytes / 8];
         for (pool, bytes) in self.0.iter().zip(sizes) {
             let mut pool = lock(pool);
             let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
@@ -69,6 +71,27 @@ impl UserMemory {
     /// Returns an empty reservation for a response.
     pub fn output(&self) -> Reservation {
         self.reservation(Purpose::Output)
+    }
+
+    /// Reserves memory that a client can fill without being read, so waiting for it cannot help.
+    /// One user gets up to four fifths of the pool, and smaller reservations get a little more.
+    pub fn backlog(&self, bytes: usize) -> Option<Reservation> {
+        let mut reservation = self.reservation(Purpose::Backlog);
+        if let Some(mut pool) = reservation.pool.as_deref().map(lock) {
+            let own = pool.held_by.get(&Group::User(reservation.entry.user)).unwrap_or(&0);
+            if pool.held + own / 4 + 4 * bytes > pool.bytes_max {
+                return None;
+            }
+            pool.resize(&mut reservation.entry, bytes);
+        }
+        Some(reservation)
+    }
+
+    /// Returns true if requests wait for memory while this user has more than its share.
+    pub(crate) fn delays_requests(&self) -> bool {
+        let Some((pools, user)) = &self.0 else { return false };
+        let pool = lock(&pools.0[Purpose::Input as usize]);
+        pool.overdrawn.contains(user) && pool.waiters.iter().any(|it| !it.granted.is_closed())
     }
 
     pub(crate) fn reservation(&self, purpose: Purpose) -> Reservation {
@@ -211,13 +234,6 @@ impl Reservation {
             wake(pool);
         }
     }
-
-    /// Returns true if the user's waiting requests would fill the pool with `bytes_each`.
-    pub fn has_too_many_waiters(&self, bytes_each: usize) -> bool {
-        let Some(pool) = self.pool.as_deref().map(lock) else { return false };
-        let own = pool.waiters.iter().filter(|it| it.reservation.entry.user == self.entry.user);
-        own.filter(|it| !it.granted.is_closed()).count() > pool.bytes_max / bytes_each
-    }
 }
 
 impl Drop for Reservation {
@@ -263,7 +279,7 @@ mod tests {
         let held = fill(&user, 8 * MIB);
         let mut canceled = Box::pin(user.input().grown(8 * MIB));
         assert!(canceled.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-        assert!(user.input().has_too_many_waiters(200 * MIB));
+        assert!(user.delays_requests() && !pools.of("/", "1").delays_requests());
         drop((canceled, held));
         for number in 0..80 {
             let mut reservation = pools.of("/", &(number % 7).to_string()).input();

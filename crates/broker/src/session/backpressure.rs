@@ -4,15 +4,23 @@
 //! is then rejected, as are those after it in the same batch. The shard increments a counter
 //! whenever a queue with blocked publishers gains capacity, and a publisher retries when it sees
 //! that the counter has changed.
+//!
+//! A large request keeps its memory while it is blocked. If other requests wait for that memory and
+//! no queue has gained capacity for [`STUCK_MS`], it is rejected early.
 
+use crate::memory::pool::SMALL_BYTES_MAX;
 use crate::session::Session;
-use crate::session::publish::PublishBuffers;
+use crate::session::publish::{Outgoing, PublishBuffers};
 use crate::shard::Shard;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The longest time that a message waits for capacity in a queue.
 const HOLD_MS: u64 = 30_000;
+/// The time without new capacity after which the queues of a shard count as stuck.
+const STUCK_MS: u64 = 5_000;
+/// How often a large request checks whether it has to give up its memory.
+const CHECK_MS: u64 = 1_000;
 
 /// The state of a publisher that waits for capacity.
 #[derive(Debug)]
@@ -20,6 +28,9 @@ pub(crate) struct Hold {
     until_ms: u64,
     /// The value of the shard's capacity counter at the last attempt.
     seen: u64,
+    /// The first attempt that saw this value.
+    seen_ms: u64,
+    is_large: bool,
 }
 
 impl Hold {
@@ -27,16 +38,27 @@ impl Hold {
     /// original deadline. Called with the shard's lock held.
     pub(crate) fn after(
         before: Option<Self>,
-        (shard, now_ms): (&Shard, u64),
+        (session, now_ms): (&Session, u64),
+        batch: &[Outgoing<'_>],
         buffers: &PublishBuffers,
     ) -> Option<Self> {
         if !buffers.is_held {
             return None;
         }
-        let is_same = buffers.outcomes.is_empty();
-        let until_ms = before.filter(|_| is_same).map(|hold| hold.until_ms);
-        let until_ms = until_ms.unwrap_or(now_ms.saturating_add(HOLD_MS));
-        Some(Self { until_ms, seen: Self::count(shard) })
+        let (shard, before) = (&*session.shard, before.filter(|_| buffers.outcomes.is_empty()));
+        let mut until_ms = before.as_ref().map_or(now_ms.saturating_add(HOLD_MS), |it| it.until_ms);
+        let seen = Self::count(shard);
+        let seen_ms = before.filter(|it| it.seen == seen).map_or(now_ms, |it| it.seen_ms);
+        if now_ms.saturating_sub(seen_ms) >= STUCK_MS {
+            shard.is_stuck.store(true, Ordering::Relaxed);
+        }
+        let bytes: usize = batch.iter().map(|message| message.payload.len()).sum();
+        let is_large = bytes.max(buffers.request_bytes) > SMALL_BYTES_MAX;
+        let is_stuck = shard.is_stuck.load(Ordering::Relaxed);
+        if is_large && is_stuck && session.outbox.memory().delays_requests() {
+            until_ms = now_ms;
+        }
+        Some(Self { until_ms, seen, seen_ms, is_large })
     }
 
     /// Returns true if the message has waited long enough.
@@ -51,6 +73,7 @@ impl Hold {
             return;
         }
         let left = self.until_ms.saturating_sub(shard.clock.now_ms());
+        let left = if self.is_large { left.min(CHECK_MS) } else { left };
         let _ = tokio::time::timeout(Duration::from_millis(left), room).await;
     }
 
@@ -65,11 +88,18 @@ impl Session {
     pub fn reject_when_queue_is_full(&mut self) {
         self.buffers.never_holds = true;
     }
+
+    /// States the size of a request that the following batches are parts of.
+    #[doc(hidden)]
+    pub fn set_request_bytes(&mut self, bytes: usize) {
+        self.buffers.request_bytes = bytes;
+    }
 }
 
 impl Shard {
     /// Wakes all publishers that wait for capacity in a queue.
     pub(crate) fn tell_room(&self) {
+        self.is_stuck.store(false, Ordering::Relaxed);
         self.rooms.fetch_add(1, Ordering::AcqRel);
         self.queue_room.notify_waiters();
     }

@@ -102,6 +102,8 @@ pub(crate) struct PublishBuffers {
     pub(crate) undone: Option<TransactionError>,
     /// Whether a batch ends at the first message that lacks memory or disk space.
     pub(crate) blocks_when_full: bool,
+    /// The size of the request that the batch is a part of, or 0.
+    pub(crate) request_bytes: usize,
     /// Whether a message that some of its queues reject still goes to the others.
     pub(crate) skipping: Skipping,
     /// The indexes of the messages of the batch for which that happened, in ascending order.
@@ -349,7 +351,7 @@ impl Session {
             admit(None);
             None
         };
-        self.hold = Hold::after(self.hold.take(), (&shard, stamp), buffers);
+        self.hold = Hold::after(self.hold.take(), (self, stamp), batch, buffers);
         if let Some(ticket) = ticket {
             self.flight.push(ticket, bytes.unwrap_or(0));
             self.note_logged(state, ticket, batch, buffers);

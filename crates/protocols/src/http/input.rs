@@ -173,8 +173,8 @@ async fn unpack(headers: &HeaderMap, body: Bytes) -> Result<Bytes, Problem> {
         let problem = Problem::new(Refusal::NotSupported, detail);
         return Err(problem.with(StatusCode::UNSUPPORTED_MEDIA_TYPE));
     }
-    let mut reservation = memory::take();
-    let unpacked = Box::pin(memory::gunzip(&body, JSON_BYTES_MAX, &mut reservation)).await;
+    let (user, mut reservation) = (memory::user(), memory::take());
+    let unpacked = Box::pin(memory::gunzip(&body, JSON_BYTES_MAX, &user, &mut reservation)).await;
     memory::keep(reservation);
     unpacked
 }

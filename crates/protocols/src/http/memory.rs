@@ -51,22 +51,33 @@ pub(super) fn keep(reservation: Reservation) {
 pub(super) async fn reserve(bytes: usize) -> Result<(), Problem> {
     if bytes > SMALL_BYTES_MAX {
         let mut reservation = take();
-        grow(&mut reservation, bytes).await?;
+        grow(&user(), &mut reservation, bytes).await?;
         keep(reservation);
     }
     Ok(())
 }
 
-/// Grows a reservation. Waiting requests hold some memory too, so their number is limited.
-pub(super) async fn grow(reservation: &mut Reservation, bytes: usize) -> Result<(), Problem> {
+/// Counts the bytes that a waiting request holds, or that its client may send meanwhile.
+pub(super) fn backlog(user: &UserMemory, bytes: usize) -> Result<Reservation, Problem> {
+    user.backlog(bytes).ok_or_else(|| {
+        let detail = "too many requests of this user are waiting for memory or for a full queue. \
+                      Retry with fewer concurrent requests, or raise limits.memory_max_bytes";
+        Problem::new(Refusal::TooManyRequests, detail.to_owned())
+    })
+}
+
+/// Grows a reservation. The request's window counts while it waits.
+pub(super) async fn grow(
+    user: &UserMemory,
+    reservation: &mut Reservation,
+    bytes: usize,
+) -> Result<(), Problem> {
     if reservation.try_grow(bytes) {
         return Ok(());
     }
-    if reservation.bytes() == 0 && reservation.has_too_many_waiters(STREAM_WINDOW_BYTES as usize) {
-        let detail = "too many large requests of this user are waiting for memory. Retry with \
-                      fewer concurrent requests, or raise limits.memory_max_bytes";
-        return Err(Problem::new(Refusal::TooManyRequests, detail.to_owned()));
-    }
+    // A request that has been granted memory always finishes.
+    let is_new = reservation.bytes() == 0;
+    let _window = is_new.then(|| backlog(user, STREAM_WINDOW_BYTES as usize)).transpose()?;
     *reservation = Box::pin(std::mem::take(reservation).grown(bytes)).await;
     Ok(())
 }
@@ -75,13 +86,14 @@ pub(super) async fn grow(reservation: &mut Reservation, bytes: usize) -> Result<
 pub(super) async fn gunzip(
     packed: &[u8],
     bytes_max: usize,
+    user: &UserMemory,
     reservation: &mut Reservation,
 ) -> Result<Bytes, Problem> {
     let mut decoder = flate2::bufread::MultiGzDecoder::new(packed);
     let (mut bytes, mut limit) = (Vec::new(), SMALL_BYTES_MAX / 2);
     while bytes.len() <= bytes_max {
         limit = limit.min(bytes_max + 1);
-        grow(reservation, packed.len() + limit).await?;
+        grow(user, reservation, packed.len() + limit).await?;
         let more = limit - bytes.len();
         bytes.reserve_exact(more);
         match (&mut decoder).take(more as u64).read_to_end(&mut bytes) {

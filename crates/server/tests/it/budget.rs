@@ -9,6 +9,8 @@ use std::time::Duration;
 use courant_e2e::amqp::Amqp;
 use courant_e2e::broker::grpc::{Grpc, pb};
 use courant_e2e::broker::{Broker, until};
+use courant_e2e::client::Client;
+use courant_e2e::cluster::Cluster;
 use courant_e2e::http::Http;
 use courant_e2e::mqtt::{self, Hello, Mqtt};
 use courant_e2e::random::soak_seed;
@@ -369,4 +371,85 @@ fn an_auto_ack_message_stays_in_its_queue_while_it_waits_for_memory() {
         let queue = admin.call("GET /v1/queues/q0", "").unwrap().json();
         queue["subscriptions"] == 0 && queue["ready"] == 1
     });
+}
+
+#[test]
+fn a_transient_message_survives_an_auto_ack_claim_that_is_closed_while_it_waits() {
+    let broker = with_queues();
+    let (mut claimer, mut admin) =
+        (Client::raw(broker.address()).unwrap(), Http::connect(http(&broker)).unwrap());
+    claimer.line(r#"CONNECT {"client_id":"get"}"#).unwrap();
+    claimer.line("DECLARE queue:brief durable:no").unwrap();
+    claimer.line("BIND exchange:amq.topic queue:brief key:t").unwrap();
+    publish(&broker);
+    let stalled: Vec<_> = (1..30).map(|it| text(&broker, &format!("SUB queue:q{it}"))).collect();
+    claimer.send(b"GET queue:brief ack:auto\r\n").unwrap();
+    let mut count = |name| admin.call("GET /v1/queues/brief", "").unwrap().json()[name].clone();
+    until("the message is claimed", || count("ready") == 0);
+    assert_eq!(count("open"), 1);
+    let mut closer = Http::connect(http(&broker)).unwrap();
+    let listed = closer.call("GET /v1/sessions", "").unwrap().json();
+    let claiming = listed["items"].as_array().unwrap().iter().find(|it| it["client_id"] == "get");
+    let session = claiming.unwrap()["session"].as_str().unwrap();
+    closer.call(&format!("DELETE /v1/sessions/{session}"), "").unwrap().is(204);
+    until("the message is requeued", || count("ready") == 1);
+    drop(stalled);
+    text(&broker, "GET queue:brief ack:auto")();
+    assert_eq!([count("ready"), count("open")], [0, 0]);
+}
+
+#[test]
+fn publishes_to_a_stuck_queue_give_their_memory_to_other_requests() {
+    let broker = start();
+    let mut client = broker.client();
+    client.line("DECLARE queue:full max_length:1 overflow:block").unwrap();
+    client.put("queue:full", b"first").unwrap();
+    let (request, (rejected, errors)) = (vec![b'~'; 15 * MIB], std::sync::mpsc::channel());
+    let request = std::sync::Arc::new(request);
+    for _ in 0..12 {
+        let (mut publisher, request, rejected) =
+            (broker.client(), std::sync::Arc::clone(&request), rejected.clone());
+        thread::spawn(move || drop(rejected.send(publisher.put("queue:full", &request))));
+    }
+    // A publish that delays no other request waits for 30 seconds.
+    let error = errors.recv_timeout(Duration::from_secs(25)).unwrap().unwrap_err();
+    assert!(error.to_string().contains("queue-full"), "{error}");
+    client.put("queue:other", &request).unwrap();
+}
+
+/// Half of the queues are on another shard than the session that reads them.
+#[test]
+fn stalled_consumers_wait_across_shards_and_nodes() {
+    let nodes = if soak_seed().is_some() { 3 } else { 1 };
+    let cluster = Cluster::sharded_with(nodes, 2, |node| {
+        node.set("COURANT_LIMITS_MEMORY_MAX_BYTES", &(600 * MIB));
+    });
+    let mut admin = cluster.client(0);
+    for number in 0..CONSUMERS {
+        let bind = format!("BIND exchange:amq.topic queue:q{number} key:t");
+        admin.lines(&format!("DECLARE queue:q{number}\n{bind}")).unwrap();
+    }
+    admin.put("exchange:amq.topic key:t", &vec![b'~'; BODY_BYTES]).unwrap();
+    let grpc = Grpc::connect(cluster[0].addresses.http);
+    let consumer = |number| -> Stalled {
+        if number % 5 == 0 {
+            let mut client = cluster.client(number % nodes);
+            client.line(&format!("SUB queue:q{number}")).unwrap();
+            return Box::new(move || assert_eq!(client.message().unwrap().body.len(), BODY_BYTES));
+        }
+        let claim = pb::ClaimRequest { queue: format!("q{number}"), ..Default::default() };
+        let mut call = grpc.request("Claim", &claim);
+        Box::new(move || assert!(call.receive_bytes().unwrap().len() > BODY_BYTES))
+    };
+    let mut all: Vec<_> = (0..CONSUMERS).map(consumer).collect();
+    let mut peaks = Vec::new();
+    until("the memory is steady", || {
+        thread::sleep(Duration::from_millis(500));
+        let now = (0..nodes).map(|node| cluster[node].peak_resident_bytes().unwrap() >> 20);
+        std::mem::replace(&mut peaks, now.collect()) == peaks
+    });
+    eprintln!("peaks: {peaks:?} MiB");
+    assert!(peaks.iter().all(|mib| *mib < 450));
+    all.drain(..CONSUMERS - 6).rev().for_each(drop);
+    thread::scope(|scope| all.into_iter().for_each(|read| drop(scope.spawn(read))));
 }

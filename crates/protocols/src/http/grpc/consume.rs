@@ -64,7 +64,7 @@ impl Handler for Consumer {
                 outbox.flush();
                 // Backpressure for a client that does not read its failures.
                 if !outbox.accepts_commands() {
-                    outbox.drained().await;
+                    self.reader.pause(outbox.drained()).await;
                 }
             }
         }

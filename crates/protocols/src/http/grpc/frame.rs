@@ -2,7 +2,7 @@
 
 use super::status;
 use crate::clock;
-use crate::http::memory;
+use crate::http::memory::{self, STREAM_WINDOW_BYTES};
 use crate::http::problem::Problem;
 use axum::body::{Body, Bytes};
 use axum::http::header::CONTENT_TYPE;
@@ -32,6 +32,8 @@ pub(super) struct Reader {
     /// The bytes that have been received but not yet returned.
     chunk: Bytes,
     memory: UserMemory,
+    /// The error that [`Self::pause`] has found.
+    error: Option<Problem>,
 }
 
 /// An encoded request. If it is large, its memory is reserved until this value is dropped.
@@ -48,7 +50,7 @@ impl Received {
 
 impl Reader {
     pub(super) fn new(body: Body) -> Self {
-        Self { body, chunk: Bytes::new(), memory: memory::user() }
+        Self { body, chunk: Bytes::new(), memory: memory::user(), error: None }
     }
 
     /// Waits for the next request of a stream. Returns `None` if the client has closed its side.
@@ -57,9 +59,31 @@ impl Reader {
         // A client that never pauses must not keep other tasks from running.
         tokio::task::coop::consume_budget().await;
         if !self.fill().await? {
-            return Ok(None);
+            return self.error.take().map_or(Ok(None), Err);
         }
         self.request(bytes_max).await.map(Some)
+    }
+
+    /// Runs `work` between two requests of a stream. If the client sends more while it waits, the
+    /// stream's window counts. Without memory for that, the next request is an error.
+    pub(super) async fn pause<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let count_window = async {
+            let window = self.fill().await.and_then(|has_more| {
+                let window = || memory::backlog(&self.memory, STREAM_WINDOW_BYTES as usize);
+                has_more.then(window).transpose()
+            });
+            if let Err(problem) = &window {
+                // Dropping the body frees what the client has sent, and discards the rest.
+                (self.body, self.chunk) = Default::default();
+                self.error = Some(problem.clone());
+            }
+            std::future::pending::<Infallible>().await
+        };
+        tokio::select! {
+            biased;
+            result = work => result,
+            never = count_window => match never {},
+        }
     }
 
     /// Returns the request of a method that takes exactly one.
@@ -92,14 +116,15 @@ impl Reader {
             return Err(Problem::new(Refusal::FrameTooLarge, detail));
         }
         let mut reservation = self.memory.input();
-        memory::grow(&mut reservation, length).await?;
+        memory::grow(&self.memory, &mut reservation, length).await?;
         let mut bytes = self.read(length).await?;
         if flag == 1 {
             if !bytes.starts_with(GZIP_MAGIC) {
                 let detail = "the request's compression is not supported. Use gzip or none";
                 return Err(Problem::new(Refusal::NotSupported, detail.to_owned()));
             }
-            bytes = Box::pin(memory::gunzip(&bytes, bytes_max, &mut reservation)).await?;
+            bytes =
+                Box::pin(memory::gunzip(&bytes, bytes_max, &self.memory, &mut reservation)).await?;
         }
         Ok(Received { bytes, _reservation: reservation })
     }

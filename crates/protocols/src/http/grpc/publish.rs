@@ -54,11 +54,11 @@ impl Handler for Publisher {
             if outbox.is_closed() || session.enforce_memory_limit(received.bytes.len()) {
                 return Err(Refusal::Closing.into());
             }
-            accept(session, &batch::decode(&received)?, &self.trace).await?;
+            self.reader.pause(accept(session, &batch::decode(&received)?, &self.trace)).await?;
             drop(received);
             outbox.flush();
             // Backpressure for a client that does not read its responses.
-            outbox.drained().await;
+            self.reader.pause(outbox.drained()).await;
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use axum::Json as Answer;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::StatusCode;
+use courant::memory::SMALL_BYTES_MAX;
 use courant::{
     ConfirmLevel, Destination, DestinationId, Lease, Outgoing, Properties, Published, Refusal,
     Session, Ticket,
@@ -177,6 +178,8 @@ pub(crate) enum Outcome {
 /// The most bytes that are published at once. Live subscribers receive them together, and the
 /// publisher waits for slow subscribers only between pieces.
 const PIECE_BYTES: usize = 64 << 10;
+/// Smaller requests are limited only by the number of streams and connections.
+const COUNTED_BYTES_MIN: usize = 16 << 10;
 
 /// Returns the number of messages in the next piece.
 fn piece(batch: &[Outgoing<'_>]) -> usize {
@@ -193,6 +196,14 @@ pub(crate) async fn admit(
     session: &mut Session,
     batch: &[Outgoing<'_>],
 ) -> Vec<Result<Published, Refusal>> {
+    let bytes = batch.iter().map(|message| message.payload.len()).sum();
+    // A larger request has reserved its memory before it was read.
+    let is_counted = (COUNTED_BYTES_MIN..=SMALL_BYTES_MAX).contains(&bytes);
+    let backlog = is_counted.then(|| session.outbox().memory().backlog(bytes));
+    if matches!(backlog, Some(None)) {
+        return vec![Err(Refusal::TooManyRequests); batch.len()];
+    }
+    session.set_request_bytes(bytes);
     let mut outcomes = Vec::with_capacity(batch.len());
     while outcomes.len() < batch.len() {
         let rest = &batch[outcomes.len()..];

@@ -105,3 +105,50 @@ fn a_consumer_that_acks_from_its_buffer_keeps_its_stream() {
     }
     until("all acks are applied", || counts(&site, "q").iter().sum::<u64>() == 292);
 }
+
+#[test]
+fn blocked_streams_are_limited_and_their_accepted_batches_finish() {
+    // The smallest pool holds the windows of about 100 streams.
+    let site = Site::start("[limits]\nmemory_max_bytes = '256 MiB'");
+    site.declare("DECLARE queue:q max_length:1 overflow:block\nDECLARE queue:other");
+    let client = connect(&site, ADMIN);
+    publish(&client, "queue:q", &["full"]);
+    let open = |_| {
+        let mut call = client.open("PublishStream");
+        call.send(&batch("queue:q", &["blocked"]));
+        call.send(&batch("queue:other", &["ahead"]));
+        call.close();
+        call
+    };
+    let calls: Vec<_> = (0..200).map(open).collect();
+    // A few requests of this size fit beside the windows.
+    let (payload, mut blocked) = ("x".repeat(120 << 10), Vec::new());
+    until("the pool is used up", || {
+        blocked.push(client.request("Publish", &batch("queue:q", &[&payload])));
+        let outcomes = try_publish(&client, &batch("queue:none", &[&payload])).unwrap();
+        errors(&outcomes) == ["too-many-requests"]
+    });
+    publish(&client, "queue:other", &["small"]);
+    site.http(ADMIN).call("PATCH /v1/queues/q", r#"{"max_length":1000}"#).unwrap().is(204);
+    let mut finished = 0;
+    for mut call in calls {
+        assert_eq!(errors(&call.receive::<pb::PublishResponse>().unwrap().outcomes), [""]);
+        match call.end() {
+            status if status.code == OK => finished += 1,
+            status => status.is(RESOURCE_EXHAUSTED, "TOO_MANY_REQUESTS"),
+        }
+    }
+    assert!((80..200).contains(&finished), "{finished} streams finished");
+    assert_eq!(counts(&site, "other"), [finished + 1, 0, 0]);
+}
+
+#[test]
+fn open_reflection_streams_are_limited() {
+    let (_site, client) = start();
+    let method = "grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
+    let open: Vec<_> = (0..200).map(|_| client.open(method)).collect();
+    let code = || client.request(method, &()).end().code;
+    until("the streams are used up", || code() == RESOURCE_EXHAUSTED);
+    drop(open);
+    until("a stream is free", || code() != RESOURCE_EXHAUSTED);
+}
