@@ -46,8 +46,10 @@ pub(crate) const REASON_BYTES_MAX: usize = 512;
 
 /// The shortest read timeout.
 pub(crate) const READ_WITHIN_MIN: Duration = Duration::from_millis(30);
-/// The number of ticks without input after which the connection is closed. A PING is sent before.
-pub(crate) const SILENT_TICKS_MAX: u32 = 3;
+/// The number of ticks without input after which the connection is closed. A PING is sent halfway.
+pub(crate) const SILENT_TICKS_MAX: u32 = 15;
+/// The shortest read timeout with which a client looks for a frozen node, in a third of that time.
+pub(crate) const WATCHED_READ_MIN: Duration = Duration::from_secs(30);
 /// The delay before messages rejected by a resource alarm are resent, unless the broker has sent
 /// BLOCKED and will announce the end of the alarm itself.
 pub(crate) const AGAIN_AFTER: Duration = Duration::from_secs(1);

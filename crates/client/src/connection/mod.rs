@@ -3,6 +3,7 @@
 //! Callers encode their messages and acks into the `outbox`, in `batch`es. The `task` sends them
 //! over a `link`, keeps its state in `flight`, `subscriptions` and `requests`, and handles incoming
 //! frames in `replies`. `dial` chooses the address, and `accept` waits for the broker instead.
+//! The `watchdog` detects a frozen node.
 
 pub(crate) mod accept;
 pub(crate) mod batch;
@@ -17,3 +18,4 @@ pub(crate) mod task;
 pub(crate) mod ticket;
 pub(crate) mod transport;
 pub(crate) mod trust;
+pub(crate) mod watchdog;

@@ -26,12 +26,13 @@ use crate::connection::flight::Flight;
 use crate::connection::link::Link;
 use crate::connection::requests::{Pending, Requests};
 use crate::connection::subscriptions::Subscriptions;
+use crate::connection::watchdog::Watchdog;
 use crate::destination::Destination;
 use crate::error::{ConnectError, LEADER_CHANGED, Lost, NO_LEADER, Refusal, RequestError};
 use crate::event::Event;
 use crate::limits::{
     AGAIN_AFTER, CLUSTER_PAUSE_MAX, COMMAND_BATCH_MAX, COMMANDS_MAX, PAUSE_MAX, PAUSE_MIN,
-    SILENT_TICKS_MAX,
+    SILENT_TICKS_MAX, WATCHED_READ_MIN,
 };
 use crate::message::Delivered;
 use crate::subscription::{Inbox, Subscribe};
@@ -230,6 +231,7 @@ impl Task {
         // Time during which this process was blocked is not silence on the broker's part.
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         tick.reset();
+        let mut watchdog = Watchdog::default();
         let (mut again, mut tries_again) = (tokio::time::interval(AGAIN_AFTER), false);
         let mut batch = Vec::with_capacity(COMMAND_BATCH_MAX);
         let shared = Arc::clone(&self.shared);
@@ -265,7 +267,7 @@ impl Task {
                 }
                 () = shared.outbox.news(), if has_room => {}
                 _ = again.tick(), if tries_again => self.may_resume = true,
-                _ = tick.tick() => self.look(link)?,
+                _ = tick.tick() => self.look(link, &mut watchdog)?,
             }
         }
     }
@@ -309,12 +311,16 @@ impl Task {
 
     /// Pings a silent broker, disconnects from one that does not respond, and ends subscriptions
     /// that have no reader.
-    fn look(&mut self, link: &mut Link) -> Result<(), Lost> {
+    fn look(&mut self, link: &mut Link, watchdog: &mut Watchdog) -> Result<(), Lost> {
         self.silent_ticks += 1;
-        if self.silent_ticks >= SILENT_TICKS_MAX {
+        let options = &self.shared.options;
+        let is_frozen = options.addresses().len() > 1
+            && options.timeouts.read >= WATCHED_READ_MIN
+            && watchdog.tick(self.silent_ticks == 1, options, link, self.requests.number());
+        if is_frozen || self.silent_ticks >= SILENT_TICKS_MAX {
             return Err(Lost::Silent);
         }
-        if self.silent_ticks > 1 {
+        if self.silent_ticks == SILENT_TICKS_MAX / 2 {
             request::ping(&mut link.out, self.requests.number());
         }
         for sub in self.subscriptions.left() {

@@ -12,6 +12,8 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
+use courant_wire::binary::Retry;
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 pub use self::handler::{Data, FromJob, Handler, Job, JobError, Json, MsgPack, Reject, Snooze};
@@ -23,8 +25,13 @@ use crate::limits::{LEASE_MAX, LEASE_MIN, PREFETCH_MAX, SHUTDOWN_STEP_WITHIN, mi
 use crate::message::Message;
 use crate::subscription::{Mode, Subscribe, Subscription};
 
-/// The pause after a subscription has lost its permission.
+/// The pause before each attempt to restore a subscription.
 const RESUBSCRIBE_AFTER: Duration = Duration::from_secs(1);
+/// How often the broker may reject such an attempt before the worker stops.
+const REJECTIONS_MAX: u32 = 15;
+
+/// A subscription, with the request that restores it.
+type Source = (Subscribe, Subscription);
 
 /// The reason that a [`Worker`] stopped before it was told to.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -165,7 +172,8 @@ impl Worker {
         self
     }
 
-    /// Runs the worker until it has shut down. It keeps running while the client reconnects.
+    /// Runs the worker until it has shut down. It keeps running while the client reconnects, and
+    /// waits 15 seconds for a permission that it has lost or a queue that is missing afterward.
     ///
     /// If you drop this future, the handlers are canceled, and their messages are redelivered when
     /// their leases expire or the client closes.
@@ -176,51 +184,60 @@ impl Worker {
             () = &mut stop => return Ok(()),
         };
         let mut pool = Pool::new(client.clone(), settings);
-        // A removed user's subscriptions are canceled, and then its connection is closed. The user
-        // may be back soon, whereas a revoked permission fails the new subscription.
-        let resubscribe = |end| {
-            let (client, sources, mode) = (&client, &sources, &mode);
-            async move {
-                sleep(RESUBSCRIBE_AFTER).await;
-                let _ = client.status().wait_for(|it| it.is_connected || it.is_closed).await;
-                subscribe(client, sources, mode, settings)
-                    .await
-                    .map_err(|_| WorkerError::Ended(end))
-            }
-        };
-        let mut resubscribing = None;
+        let mut restoring = JoinSet::new();
         let result = loop {
             pool.start_waiting(&handler);
             tokio::select! {
                 biased;
                 () = &mut stop => break Ok(()),
                 event = pool.next_event() => pool.apply(event).await,
-                message = next_message(&mut subscriptions) => match message {
+                (index, message) = next_message(&mut subscriptions) => match message {
                     Ok(message) => pool.add(message).await,
-                    Err(end) if end == EndOfSubscription::Cancelled("not_allowed".into()) => {
-                        subscriptions.clear();
-                        resubscribing = Some(Box::pin(resubscribe(end)));
+                    Err(end) if may_pass(&end) => {
+                        let (request, _) = subscriptions.swap_remove(index);
+                        pool.await_redeliveries(request.queue().as_deref());
+                        restoring.spawn(restore(client.clone(), request, end));
                     }
                     Err(end) => break Err(WorkerError::Ended(end)),
                 },
-                subscribed = when_set(resubscribing.as_mut()) => match subscribed {
-                    Ok(subscribed) => (subscriptions, resubscribing) = (subscribed, None),
-                    Err(error) => break Err(error),
+                Some(Ok(restored)) = restoring.join_next() => match restored {
+                    Ok(source) => subscriptions.push(source),
+                    Err(end) => break Err(WorkerError::Ended(end)),
                 },
             }
         };
-        drop(resubscribing);
+        drop(restoring);
         shut_down(&client, subscriptions, pool, settings.grace).await;
         result
     }
 }
 
-/// Waits for a future, or forever if there is none.
-async fn when_set<F: Future>(future: Option<F>) -> F::Output {
-    match future {
-        Some(future) => future.await,
-        None => pending().await,
+/// Returns true if a reload or a deploy may soon bring back the user, permission or queue.
+fn may_pass(end: &EndOfSubscription) -> bool {
+    match end {
+        EndOfSubscription::Cancelled(reason) => reason == "not_allowed",
+        EndOfSubscription::Refused(_) => true,
+        EndOfSubscription::Closed => false,
     }
+}
+
+/// Subscribes again. If the broker keeps rejecting that, this returns the original cause.
+async fn restore(
+    client: Client,
+    request: Subscribe,
+    end: EndOfSubscription,
+) -> Result<Source, EndOfSubscription> {
+    let mut rejections = 0;
+    while rejections < REJECTIONS_MAX {
+        sleep(RESUBSCRIBE_AFTER).await;
+        let _ = client.status().wait_for(|it| it.is_connected || it.is_closed).await;
+        match client.subscribe(request.clone()).await {
+            Ok(subscription) => return Ok((request, subscription)),
+            Err(RequestError::Refused(it)) => rejections += u32::from(it.retry != Retry::Later),
+            Err(_) => break,
+        }
+    }
+    Err(end)
 }
 
 async fn subscribe(
@@ -228,7 +245,7 @@ async fn subscribe(
     sources: &[Destination],
     mode: &Mode,
     settings: Settings,
-) -> Result<Vec<Subscription>, WorkerError> {
+) -> Result<Vec<Source>, WorkerError> {
     if sources.is_empty() {
         return Err(WorkerError::NoSource);
     }
@@ -240,15 +257,17 @@ async fn subscribe(
             .mode(mode)
             .credit(prefetch.unwrap_or(PREFETCH_MAX).min(PREFETCH_MAX))
             .visibility_ms(milliseconds(settings.lease));
-        subscriptions.push(client.subscribe(subscribe).await.map_err(WorkerError::Subscribe)?);
+        let subscribed = client.subscribe(subscribe.clone()).await;
+        subscriptions.push((subscribe, subscribed.map_err(WorkerError::Subscribe)?));
     }
     Ok(subscriptions)
 }
 
 /// Waits for a message from any subscription. Their prefetch limits keep one from starving another.
-async fn next_message(subscriptions: &mut [Subscription]) -> Result<Message, EndOfSubscription> {
+async fn next_message(sources: &mut [Source]) -> (usize, Result<Message, EndOfSubscription>) {
     poll_fn(|context| {
-        let mut polls = subscriptions.iter_mut().map(|it| it.poll_message(context));
+        let polls = sources.iter_mut().map(|(_, it)| it.poll_message(context)).enumerate();
+        let mut polls = polls.map(|(index, poll)| poll.map(|message| (index, message)));
         polls.find(Poll::is_ready).unwrap_or(Poll::Pending)
     })
     .await
@@ -256,7 +275,7 @@ async fn next_message(subscriptions: &mut [Subscription]) -> Result<Message, End
 
 async fn shut_down(
     client: &Client,
-    mut subscriptions: Vec<Subscription>,
+    mut subscriptions: Vec<Source>,
     mut pool: Pool,
     grace: Duration,
 ) {
@@ -264,7 +283,7 @@ async fn shut_down(
     // A subscription also ends with its connection, so an error or a timeout changes nothing.
     if client.current_status().is_connected {
         let unsubscribe = async {
-            for subscription in &mut subscriptions {
+            for (_, subscription) in &mut subscriptions {
                 let _ = subscription.end().await;
             }
         };

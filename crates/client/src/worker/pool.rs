@@ -190,6 +190,10 @@ impl Pool {
             }
             Event::LeasesLost(lost) => {
                 let is_lost = |job: &Job| job.handle().is_some_and(|it| lost.contains(&it));
+                // A lease that the broker still has would cost an attempt when it expires.
+                for job in self.waiting.iter().filter(|job| is_lost(job)) {
+                    let _ = job.snooze(0).await;
+                }
                 self.waiting.retain(|job| !is_lost(job));
                 let running = self.running.values_mut();
                 running.filter(|it| it.held().is_some_and(is_lost)).for_each(Running::cancel);
@@ -206,10 +210,19 @@ impl Pool {
         if std::mem::replace(&mut self.epoch, epoch) == epoch {
             return;
         }
-        self.waiting.clear();
+        self.detach(|_| true);
+    }
+
+    /// Gives up the deliveries of a queue whose messages the broker has requeued.
+    pub(super) fn await_redeliveries(&mut self, queue: Option<&str>) {
+        self.detach(|job| queue.is_some() && job.queue() == queue);
+    }
+
+    fn detach(&mut self, is_requeued: impl Fn(&Job) -> bool) {
+        self.waiting.retain(|job| !is_requeued(job));
         self.renewals.abort_all();
         self.outcomes.note_disconnect();
-        for running in self.running.values_mut().filter(|it| it.held().is_some()) {
+        for running in self.running.values_mut().filter(|it| it.held().is_some_and(&is_requeued)) {
             running.delivery = Delivery::Awaited(Instant::now());
         }
     }

@@ -43,6 +43,21 @@ fn a_node_that_hangs_does_not_use_up_the_login_timeout() {
     });
 }
 
+/// This outlasts two checks for a frozen node, so it is a soak test.
+#[test]
+fn the_client_leaves_a_silent_node_only_if_it_ignores_a_new_connection() {
+    if std::env::var_os("SOAK_SEED").is_none() {
+        return;
+    }
+    run(async {
+        let (first, second, options) = two_nodes().await;
+        let (_client, _silent) = connect(options, &first).await;
+        let _answered = first.admit().await;
+        let _ignored = first.accept().await;
+        second.admit().await;
+    });
+}
+
 #[test]
 fn the_client_keeps_trying_until_there_is_a_leader() {
     run(async {

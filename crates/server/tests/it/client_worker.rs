@@ -7,10 +7,13 @@ use std::time::Duration;
 use courant_client::admin::{Answer, Backoff, Collection, ExchangeKind, List, Overflow, Request};
 use courant_client::testing::TestBroker;
 use courant_client::{
-    BufferOptions, Bytes, Client, Data, Destination, Job, Json, NewMessage, QueueSettings,
-    WorkerError,
+    BufferOptions, Bytes, Client, Data, Destination, Job, Json, Login, NewMessage, Options,
+    QueueSettings, WorkerError,
 };
+use courant_e2e::random::soak_seed;
+use courant_e2e::server::Launch;
 use courant_e2e::{binary, cli};
+use rustix::process::Signal;
 use tokio::sync::mpsc;
 
 fn start() -> TestBroker {
@@ -107,6 +110,80 @@ fn a_handler_that_blocks_past_its_timeout_keeps_no_job_from_other_workers() {
         while idle.next().await.unwrap().payload() != "next" {}
     };
     runtime.block_on(async { tokio::time::timeout(Duration::from_secs(30), test).await.unwrap() });
+}
+
+/// Runs a job while `disturb` runs, and checks that its handler starts once and its ack counts.
+async fn assert_runs_once(client: Client, duration: Duration, disturb: impl AsyncFnOnce()) {
+    let jobs = Destination::queue("jobs").unwrap();
+    client.publish(&jobs, NewMessage::text("job").ordering_key(b"key")).await.unwrap();
+    client.publish(&jobs, NewMessage::text("next").ordering_key(b"key")).await.unwrap();
+    let (started, mut has_started) = mpsc::channel(8);
+    let worker = client.worker(&jobs).concurrency(4).run(async move |text: String| {
+        started.send(text).await?;
+        tokio::time::sleep(duration).await;
+        Ok(())
+    });
+    let test = async {
+        assert_eq!(has_started.recv().await.unwrap(), "job");
+        disturb().await;
+        assert_eq!(has_started.recv().await.unwrap(), "next");
+    };
+    tokio::select! {
+        stopped = worker => panic!("the worker stopped: {stopped:?}"),
+        ended = tokio::time::timeout(duration + Duration::from_secs(30), test) => ended.unwrap(),
+    }
+}
+
+#[test]
+fn a_long_job_runs_once_through_a_restart() {
+    let data = tempfile::tempdir().unwrap();
+    let server = Launch::new(data.path()).unwrap().start().unwrap();
+    let address = server.address().unwrap().to_string();
+    let duration = Duration::from_secs(if soak_seed().is_some() { 30 } else { 1 });
+    let mut restarted = None;
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(Options::new(&address).declare_on_first_use()).await.unwrap();
+        assert_runs_once(client, duration, async || {
+            server.kill().unwrap();
+            restarted = Some(Launch::new(data.path()).unwrap().native(&address).start().unwrap());
+        })
+        .await;
+    });
+}
+
+#[test]
+fn a_worker_outlasts_a_typo_in_its_role() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("courant.toml");
+    let mut command = Command::new(binary::path().unwrap());
+    command.args(["user", "token"]);
+    let made = cli::start_command(command).unwrap().end().unwrap().success().unwrap();
+    let [token, hash] = ["token:", "hash:"].map(|field| {
+        made.lines().find_map(|line| line.strip_prefix(field)).unwrap().trim().to_owned()
+    });
+    let configure = |queue: &str| {
+        let user = format!("name = 'app'\nroles = ['jobs']\ntoken_hashes = ['{hash}']");
+        let role = format!("name = 'jobs'\nnamespace = '/'\nconsume = ['{queue}']");
+        let others = "publish = ['#']\nconfigure = ['#']";
+        std::fs::write(&file, format!("[[users]]\n{user}\n[[roles]]\n{role}\n{others}")).unwrap();
+    };
+    configure("jobs");
+    let launch = Launch::new(&directory.path().join("data")).unwrap();
+    let server = launch.arguments(&["--config", file.to_str().unwrap()]).start().unwrap();
+    let options = Options::new(server.address().unwrap().to_string());
+    let options = options.login(Login::Token(token)).declare_on_first_use();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(options).await.unwrap();
+        assert_runs_once(client, Duration::from_secs(1), async || {
+            for queue in ["typo", "jobs"] {
+                configure(queue);
+                server.signal(Signal::HUP).unwrap();
+                // The typo lasts longer than the worker's first pause.
+                tokio::time::sleep(Duration::from_millis(1500)).await;
+            }
+        })
+        .await;
+    });
 }
 
 #[test]
