@@ -100,3 +100,14 @@ func (c codecs) decode(payload []byte, contentType string, target any) error {
 	}
 	return nil
 }
+
+// unmarshalJSON is [json.Unmarshal], except that a string receives the text of any payload but a
+// JSON string or null.
+func unmarshalJSON(payload []byte, target any) error {
+	if text, ok := target.(*string); ok && utf8.Valid(payload) && string(payload) != "null" {
+		*text = string(payload)
+		_ = json.Unmarshal(payload, text) // Only a JSON string replaces the text.
+		return nil
+	}
+	return json.Unmarshal(payload, target)
+}

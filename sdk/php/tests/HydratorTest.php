@@ -57,12 +57,15 @@ final class HydratorTest extends TestCase
         $codecs->instantiate($target::class, $value);
     }
 
-    public function testLargeIntegersKeepTheirDigits(): void
+    public function testAnIntegerBeyondIntIsAFloatOrOnRequestItsDigits(): void
     {
         $max = '18446744073709551615';
         $json = "[1234567890123456789,$max]";
-        self::assertSame([1234567890123456789, $max], (new Json())->decode($json));
-        self::assertSame($max, (new MessagePack())->decode("\xcf" . str_repeat("\xff", 8)));
+        $packed = "\xcf" . str_repeat("\xff", 8);
+        self::assertSame([1234567890123456789, 2 ** 64], (new Json())->decode($json));
+        self::assertSame(2 ** 64, (new MessagePack())->decode($packed));
+        self::assertSame($max, (new Json())->withBigIntAsString()->decode($json)[1]);
+        self::assertSame($max, (new MessagePack())->withBigIntAsString()->decode($packed));
     }
 
     public function testANestedObjectIsNotPublishedAsAnEmptyMap(): void
@@ -111,14 +114,10 @@ final class HydratorTest extends TestCase
             {
             }
         };
+        $codecs = new Codecs([Json::CONTENT_TYPE => (new Json())->withBigIntAsString()]);
         foreach ([1e19, 1e20] as $size) {
             $json = sprintf('{"size":%.0f}', $size);
-            self::assertSame($size, (new Codecs([]))->instantiate($target::class, $json)->size);
+            self::assertSame($size, $codecs->instantiate($target::class, $json)->size);
         }
-        $digits = '100000000000000000000';
-        self::assertSame(
-            [[1e20, -1e20], $digits, "{$digits}1"],
-            (new Json())->decode("[[$digits,-$digits],\"$digits\",{$digits}1]"),
-        );
     }
 }

@@ -72,7 +72,7 @@ final class Hydrator
         $type = ltrim((string) $target->getType(), '?');
         $type = $type === 'self' ? $target->getDeclaringClass()->name : $type;
         return match (true) {
-            // The codecs return an integer that is too large for `int` as a string.
+            // After `withBigIntAsString`, a codec also returns a large float as its digits.
             is_string($value) && preg_match('/^-?\d{19,}$/D', $value) === 1
                 && array_intersect(['float', 'string'], explode('|', $type)) === ['float']
                 => (float) $value,

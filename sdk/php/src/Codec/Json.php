@@ -14,6 +14,16 @@ final class Json implements Codec
     private const FLAGS = JSON_THROW_ON_ERROR | JSON_UNESCAPED_SLASHES | JSON_UNESCAPED_UNICODE
         | JSON_UNESCAPED_LINE_TERMINATORS | JSON_PRESERVE_ZERO_FRACTION;
 
+    private bool $bigIntAsString = false;
+
+    /** Returns a codec that decodes an integer beyond `int` as its digits instead of a float. */
+    public function withBigIntAsString(): self
+    {
+        $codec = clone $this;
+        $codec->bigIntAsString = true;
+        return $codec;
+    }
+
     public function encode(mixed $value): string
     {
         try {
@@ -29,25 +39,8 @@ final class Json implements Codec
 
     public function decode(string $payload): mixed
     {
-        $value = json_decode($payload, true, flags: JSON_THROW_ON_ERROR);
-        return preg_match('/(?<![\d."])(?:9|\d\d)\d{18}/', $payload) === 1
-            ? self::keepDigits($value, json_decode($payload, true, flags: JSON_BIGINT_AS_STRING))
-            : $value;
-    }
-
-    /**
-     * Replaces rounded integers with their digits. JavaScript and Go also write floats up to 1e21
-     * as digits, so a number remains a float if it looks like one and cannot be a 64-bit ID.
-     */
-    private static function keepDigits(mixed $value, mixed $exact): mixed
-    {
-        if (is_array($value)) {
-            $items = array_map(self::keepDigits(...), $value, $exact);
-            return array_combine(array_keys($value), $items);
-        }
-        $isFloat = is_float($value) && is_string($exact)
-            && ($value < 0 || $value > 2 ** 64) && strlen(trim($exact, '-0')) <= 17;
-        return $isFloat ? $value : $exact;
+        $flags = JSON_THROW_ON_ERROR | ($this->bigIntAsString ? JSON_BIGINT_AS_STRING : 0);
+        return json_decode($payload, true, flags: $flags);
     }
 
     private static function formatDates(mixed $value): mixed

@@ -16,8 +16,11 @@ use Courant\Internal\Reader;
  */
 final class Unpacker
 {
-    public function __construct(private readonly Reader $input, private readonly bool $markBytes)
-    {
+    public function __construct(
+        private readonly Reader $input,
+        private readonly bool $markBytes,
+        private readonly bool $bigIntAsString,
+    ) {
     }
 
     public function value(int $depth): mixed
@@ -62,10 +65,13 @@ final class Unpacker
         return $this->markBytes ? new Bytes($bytes) : $bytes;
     }
 
-    private function unsigned(int $width): int|string
+    private function unsigned(int $width): int|float|string
     {
         $number = $this->input->number($width);
-        return $number >= 0 ? $number : sprintf('%u', $number);
+        if ($number >= 0) {
+            return $number;
+        }
+        return $this->bigIntAsString ? sprintf('%u', $number) : $number + 2 ** 64;
     }
 
     private function signed(int $width): int
