@@ -56,10 +56,10 @@ func newClient(s *settings) *Client {
 func (c *Client) connect(ctx context.Context) error {
 	ctx, cancel := c.limit(ctx)
 	defer cancel()
-	first, err := c.link.dialer.dial(ctx)
+	first, err := c.link.dialer.dial(ctx, nil)
 	for attempt := 1; errors.Is(err, ErrNoLeader) && sleep(ctx, reconnectDelay(attempt)); attempt++ {
 		var latest error
-		if first, latest = c.link.dialer.dial(ctx); latest == nil || ctx.Err() == nil {
+		if first, latest = c.link.dialer.dial(ctx, nil); latest == nil || ctx.Err() == nil {
 			err = latest
 		}
 	}

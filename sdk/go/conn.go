@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/courant/internal/wire"
@@ -47,6 +48,8 @@ type conn struct {
 	wake     chan struct{}
 	// done is closed after all waiters have been told that the connection ended.
 	done chan struct{}
+	// silentTicks counts the ticks of watch since the node was last heard from.
+	silentTicks atomic.Int32
 
 	mu      sync.Mutex
 	out     []byte
@@ -211,6 +214,7 @@ func (c *conn) Read(p []byte) (int, error) {
 		n, err := c.socket.Read(p)
 		switch {
 		case n > 0:
+			c.silentTicks.Store(0)
 			return n, nil
 		case errors.Is(err, io.EOF):
 			return 0, errors.New("the other end closed it")

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"time"
 
 	"example.com/courant/internal/wire"
@@ -78,14 +79,24 @@ func (d dialer) logIn(ctx context.Context, socket net.Conn, address string) (*co
 	return nil, c.err
 }
 
-// dial tries each address once, in order.
-func (d dialer) dial(ctx context.Context) (*conn, error) {
+// dial tries each address once, starting with the one that last worked. If the connection lost has
+// just ended, its address comes last, because that node is the most likely to be down.
+func (d dialer) dial(ctx context.Context, lost *conn) (*conn, error) {
 	if d.via != nil {
 		return d.via(ctx, d)
 	}
+	first := int(d.preferred.Load())
+	if lost != nil {
+		first = slices.Index(d.addresses, lost.address) + 1
+	}
 	var failures []error
-	for _, address := range d.addresses {
-		c, err := d.dialOne(ctx, address)
+	for offset := range d.addresses {
+		index := (first + offset) % len(d.addresses)
+		c, err := d.dialOne(ctx, d.addresses[index])
+		if err == nil && len(d.addresses) > 1 {
+			d.preferred.Store(int64(index))
+			go d.watch(c)
+		}
 		if err == nil || isPermanent(err) {
 			return c, err
 		}
@@ -94,18 +105,18 @@ func (d dialer) dial(ctx context.Context) (*conn, error) {
 	return nil, errors.Join(failures...)
 }
 
-// loginPatience is how long a login that has worked is retried, since a user can be missing during
-// a reload.
+// loginPatience is how long a login or a subscription that has worked is retried, since a user, a
+// permission or a queue can be missing during a reload or a deploy.
 func (d dialer) loginPatience() time.Duration { return min(10*time.Second, d.timeout/2) }
 
 // redial dials until it succeeds, ctx ends, or the broker has rejected the login for as long as
 // patience. It passes each earlier failure to report.
 func (d dialer) redial(
-	ctx context.Context, patience time.Duration, report func(error),
+	ctx context.Context, lost *conn, patience time.Duration, report func(error),
 ) (*conn, error) {
 	var rejectedAt time.Time
 	for attempt := 1; ; attempt++ {
-		c, err := d.dial(ctx)
+		c, err := d.dial(ctx, lost)
 		if isPermanent(err) && rejectedAt.IsZero() {
 			rejectedAt = time.Now()
 		}

@@ -91,11 +91,13 @@ func invalid(format string, args ...any) error {
 	return fmt.Errorf("%w %w", ErrInvalid, fmt.Errorf(format, args...))
 }
 
+var errQueueDeleted = fmt.Errorf("%w: queue_deleted (the queue was deleted)", ErrCanceled)
+
 // canceled explains the reason in a CANCEL frame.
 func canceled(reason string) error {
 	switch reason {
 	case "queue_deleted":
-		reason += " (the queue was deleted)"
+		return errQueueDeleted
 	case "not_allowed":
 		reason += " (access was revoked; ask an administrator for permission or new credentials)"
 	}

@@ -61,9 +61,10 @@ func (l *link) start(ctx context.Context, c *conn) {
 }
 
 func (l *link) run(ctx context.Context, c *conn) (err error) {
-	for brief := 0; ; c = nil {
+	var lost *conn
+	for brief := 0; ; lost, c = c, nil {
 		if c == nil {
-			if c, err = l.redial(ctx); err != nil {
+			if c, err = l.redial(ctx, lost); err != nil {
 				return err
 			}
 		}
@@ -87,9 +88,10 @@ func (l *link) run(ctx context.Context, c *conn) (err error) {
 }
 
 // redial returns an error only if ctx ends.
-func (l *link) redial(ctx context.Context) (*conn, error) {
+func (l *link) redial(ctx context.Context, lost *conn) (*conn, error) {
 	for patience := l.dialer.loginPatience(); ; patience = 0 {
-		c, err := l.dialer.redial(ctx, patience, func(problem error) { l.set(nil, problem, nil) })
+		report := func(problem error) { l.set(nil, problem, nil) }
+		c, err := l.dialer.redial(ctx, lost, patience, report)
 		if !isPermanent(err) {
 			return c, err
 		}

@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"sync/atomic"
 	"time"
 )
 
@@ -26,6 +27,8 @@ type settings struct {
 	log                       *slog.Logger
 	advertised                string
 	networks                  []netip.Prefix
+	// preferred is the index of the address that last accepted a connection.
+	preferred atomic.Int64
 }
 
 // Token logs in with a token.

@@ -90,16 +90,22 @@ func (w *worker) consume(ctx context.Context) (*conn, error) {
 	if l := w.client.listener; l != nil {
 		defer l.reserve(&d)()
 	}
+	var c *conn
+	var err error
+	// A worker that has just started, or whose queue was deleted, fails at the first rejection.
+	var retryFor time.Duration
 	for brief := 0; ; {
-		c, err := d.redial(ctx, d.loginPatience(), func(error) {})
+		c, err = d.redial(ctx, c, d.loginPatience(), func(error) {})
 		opened := time.Now()
 		if err == nil {
-			err = w.subscribe(ctx, c)
+			err = w.subscribeWithin(ctx, c, retryFor)
 		}
 		if err == nil {
 			select {
 			case <-c.done:
-				err = c.err
+				if err, retryFor = c.err, d.loginPatience(); errors.Is(err, errQueueDeleted) {
+					retryFor = 0
+				}
 			case <-ctx.Done():
 			}
 		}
@@ -121,6 +127,20 @@ func (w *worker) consume(ctx context.Context) (*conn, error) {
 			brief = 0
 		}
 		sleep(ctx, reconnectDelay(brief))
+	}
+}
+
+// subscribeWithin repeats a rejected subscription once per second, for as long as limit.
+func (w *worker) subscribeWithin(ctx context.Context, c *conn, limit time.Duration) error {
+	for start := time.Now(); ; {
+		err := w.subscribe(ctx, c)
+		if !isPermanent(err) || time.Since(start) >= limit {
+			return err
+		}
+		w.log.Warn("courant: the worker cannot subscribe yet", "error", err)
+		if !sleep(ctx, time.Second) {
+			return ctx.Err()
+		}
 	}
 }
 
@@ -174,7 +194,7 @@ func (w *worker) receive(c *conn, frame byte, body []byte) error {
 	if frame == wire.FrameCancel {
 		// The attempt to subscribe again then returns the precise error.
 		_, reason, _ := wire.ParseCancel(body)
-		// A revoked user may be missing only briefly.
+		// A user or a permission may be missing only briefly.
 		if reason != "not_allowed" {
 			w.releaseAll(ErrLeaseLost)
 		}

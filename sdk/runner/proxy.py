@@ -15,6 +15,7 @@ class Proxy:
     | `cut`   | Resets the open connections, and forwards new ones. |
     | `down`  | Resets the open connections, and stops listening. |
     | `stall` | Keeps connections open but forwards nothing, not even a close. |
+    | `clog`  | Stalls the open connections, and forwards new ones. |
     | `mute`  | Forwards requests and holds back the responses. |
     """
 
@@ -28,11 +29,13 @@ class Proxy:
         self.connections = 0
         self._target = target
         self._requests, self._responses = asyncio.Event(), asyncio.Event()
+        #: The gates of the connections that `clog` has stalled.
+        self._clogged: list[asyncio.Event] = []
         self._tasks: set[asyncio.Task[None]] = set()
         self._server: asyncio.Server | None = None
 
     async def set_mode(self, mode: str) -> None:
-        if mode not in ("up", "cut", "down", "stall", "mute"):
+        if mode not in ("up", "cut", "down", "stall", "clog", "mute"):
             raise ValueError(f"unknown proxy mode {mode!r}")
         if mode == "down" and self._server:
             self._server.close()
@@ -41,6 +44,11 @@ class Proxy:
             for task in self._tasks:
                 task.cancel()
             await asyncio.gather(*self._tasks, return_exceptions=True)
+        if mode == "clog":
+            self._clogged += [self._requests, self._responses]
+            self._requests, self._responses = asyncio.Event(), asyncio.Event()
+        for gate in self._clogged:
+            (gate.clear if mode == "clog" else gate.set)()
         (self._requests.clear if mode == "stall" else self._requests.set)()
         (self._responses.clear if mode in ("stall", "mute") else self._responses.set)()
         if mode != "down" and not self._server:

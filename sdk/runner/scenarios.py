@@ -125,6 +125,7 @@ class Stage:
             "scheme": spec.schemes[0],
             "tls_scheme": spec.schemes[1],
             "address": address,
+            "direct": f"127.0.0.1:{nodes[0].ports[spec.listener]}",
             "port": proxies[0].port,
             "port_text": str(proxies[0].port),
             "url": f"{spec.schemes[0]}://{address}",

@@ -1,6 +1,7 @@
 """The I/O-free core with a fake clock, for faults that a real broker cannot produce on demand."""
 
 import struct
+import threading
 import tracemalloc
 
 import pytest
@@ -32,8 +33,14 @@ def first_req(output: bytearray) -> int:
 
 class Fake(Session):
     def __init__(self, sender: Sender | None = None) -> None:
-        self.now = 0.0
+        self.now, self.is_frozen = 0.0, False
         super().__init__(SETTINGS, sender or DirectSender(), clock=lambda: self.now)
+
+    def _probe(self) -> threading.Event:
+        has_responded = threading.Event()
+        if not self.is_frozen:
+            has_responded.set()
+        return has_responded
 
     def log_in(self) -> None:
         self.on_open()
@@ -83,6 +90,16 @@ def test_a_silent_broker_is_dropped_but_a_stalled_client_is_not() -> None:
     session.wait(15)
     assert "silent" in session.hint()
     assert session.address.host == "b"
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+def test_a_silent_node_is_left_early_only_if_it_is_frozen(is_frozen: bool) -> None:
+    session = Fake()
+    session.is_frozen = is_frozen
+    session.log_in()
+    for _ in range(5):
+        session.wait(2)
+    assert session.address.host == ("b" if is_frozen else "a")
 
 
 def test_rejected_and_unconfirmed_messages_are_resent_in_order() -> None:
@@ -157,14 +174,21 @@ def test_a_buffered_message_does_not_start_after_its_lease() -> None:
     assert message
     assert message._handle.startswith(b"new")
     assert consumer.take() is None
+    assert wire.settle(wire.Verdict.SNOOZE, [b"old".ljust(18, b"\0")]) in session.take_output()
 
 
 def test_a_revoked_subscription_names_the_cause_and_the_fix() -> None:
     session = Fake()
     consumer = Consumer(session, WorkerSpec("queue:q", lambda _: None, {}))
     session.log_in()
+    session.on_data(frame(0x80, struct.pack(">II", session._req, 0)))
     session.on_data(frame(wire.Reply.CANCEL, b"\0\0\0\1not_allowed"))
-    session.wait(1)
+    session.log_in()
+    for _ in range(16):
+        assert not consumer.is_stopping
+        [req] = session._requests
+        session.on_data(frame(0x8F, struct.pack(">IIIHBB", req, 0, 0, 300, 0, 0) + b"\1x"))
+        session.wait(1)
     assert "access was revoked" in str(consumer.error)
     assert "Ask an administrator" in str(consumer.error)
 

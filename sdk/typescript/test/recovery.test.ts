@@ -86,6 +86,20 @@ describe("recovery", { concurrency: true, timeout: 30_000 }, () => {
   });
 });
 
+test("a job that blocks past its lease runs once", { timeout: 30_000 }, async (t) => {
+  const { app } = await start(t);
+  let started = 0;
+  const handler = () => {
+    if (started++ === 0) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 1500);
+  };
+  await app.startWorker("queue:q", handler, { lease: 1000 });
+  for (let left = 1; left > 0; await sleep(10)) {
+    const { ready, delayed, unacked } = await app.stats("queue:q");
+    left = ready + delayed + unacked;
+  }
+  assert.equal(started, 1);
+});
+
 test("an exit with unconfirmed messages is logged", async (t) => {
   const { broker } = await start(t);
   const program = `

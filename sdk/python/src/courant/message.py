@@ -110,7 +110,7 @@ class Message:
     _decode_error: DecodeError | None = None
     _consumer: object = None
     _id = b""
-    _expires = 0.0
+    _expires = _started = 0.0
     #: The handler may have stopped early, so its outcome must not be applied to a redelivery.
     _is_void = False
     _cancellation: str | None = None

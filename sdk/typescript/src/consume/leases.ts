@@ -42,7 +42,6 @@ export class Lease {
   isCommitting = false;
   // A controller costs more than handling a small message, so it is created on demand.
   #controller: AbortController | undefined;
-  #key: string | undefined;
 
   constructor(
     delivery: Delivery,
@@ -59,8 +58,7 @@ export class Lease {
   }
 
   get key(): string {
-    this.#key ??= keyOf(this.sub, this.delivery.source, this.delivery.handle);
-    return this.#key;
+    return keyOf(this.sub, this.delivery.source, this.delivery.handle);
   }
 
   get handle(): Uint8Array {

@@ -20,10 +20,10 @@ export const ACK: Settlement = { verdict: Verdict.ack };
 const OUTCOMES_MAX = 65_536;
 const SYNC_PAUSE_MS = 20;
 
-/** The acks of one frame, with the subscription of each. */
+/** The acks of one frame, which belong to one subscription. */
 interface Batch {
   handles: Uint8Array;
-  subs: number[];
+  sub: number;
 }
 
 export class Outcomes {
@@ -31,9 +31,10 @@ export class Outcomes {
   readonly #lease: number;
   readonly #remembered = new Map<string, { how: Settlement; at: number }>();
   readonly #handles = new Writer(16 * 1024);
-  #subs: number[] = [];
+  /** The first lease of the acks in `#handles`. */
+  #first: Lease | undefined;
   #unsynced: Batch[] = [];
-  #unsyncedCount = 0;
+  #unsyncedBytes = 0;
   #connection: Connection | undefined;
   #connectedAt = 0;
   #pause: Timer | undefined;
@@ -51,13 +52,19 @@ export class Outcomes {
     if (lease.detached) {
       this.#remember(lease.key, how);
     } else if (how === ACK) {
-      if (this.#subs.length === BATCH_MAX) this.flush();
-      if (this.#subs.push(lease.sub) === 1) this.#defer(() => this.flush());
+      const isFull = this.#handles.length === BATCH_MAX * HANDLE_BYTES;
+      if (isFull || this.#first?.sub !== lease.sub) this.#beginBatch(lease);
       this.#handles.copy(lease.delivery.source, lease.delivery.handle, HANDLE_BYTES);
     } else {
       lease.settle(how);
     }
     lease.isOver = true;
+  }
+
+  #beginBatch(first: Lease): void {
+    this.flush();
+    this.#first = first;
+    this.#defer(() => this.flush());
   }
 
   /** Applies a remembered outcome to a redelivery. Returns false if there is none. */
@@ -71,13 +78,15 @@ export class Outcomes {
   }
 
   flush(): void {
-    if (!this.#connection || this.#subs.length === 0) return;
-    const batch = { handles: this.#handles.take(), subs: this.#subs };
-    this.#subs = [];
+    if (!this.#connection || !this.#first) return;
+    const batch = { handles: this.#handles.take(), sub: this.#first.sub };
+    // After a handler has blocked the event loop for a whole lease, the acks come too late.
+    if (performance.now() - this.#first.renewedAt >= this.#lease) this.#rememberAcks(batch);
+    this.#first = undefined;
     settle(this.#connection.out, 0, ACK, batch.handles);
-    if (this.#unsyncedCount < OUTCOMES_MAX) {
+    if (this.#unsyncedBytes < OUTCOMES_MAX * HANDLE_BYTES) {
       this.#unsynced.push(batch);
-      this.#unsyncedCount += batch.subs.length;
+      this.#unsyncedBytes += batch.handles.length;
     }
     this.#sync();
     this.#connection.flush();
@@ -93,12 +102,21 @@ export class Outcomes {
     for (const [key, { at }] of this.#remembered) {
       if (this.#hasExpired(at)) this.#remembered.delete(key);
     }
-    for (const { handles, subs } of this.#unsynced.splice(0)) {
-      for (const [i, sub] of subs.entries()) {
-        this.#remember(keyOf(sub, handles, i * HANDLE_BYTES), ACK);
-      }
+    this.rememberUnsynced();
+    this.#unsynced = [];
+    this.#unsyncedBytes = 0;
+  }
+
+  /** Expects a redelivery for each ack that the broker has not confirmed. */
+  rememberUnsynced(): void {
+    this.flush();
+    for (const batch of this.#unsynced) this.#rememberAcks(batch);
+  }
+
+  #rememberAcks({ handles, sub }: Batch): void {
+    for (let offset = 0; offset < handles.length; offset += HANDLE_BYTES) {
+      this.#remember(keyOf(sub, handles, offset), ACK);
     }
-    this.#unsyncedCount = 0;
   }
 
   close(): void {
@@ -126,7 +144,7 @@ export class Outcomes {
     const handle = (this.#unsynced[0] as Batch).handles.subarray(0, HANDLE_BYTES);
     const synced = () => {
       if (connection !== this.#connection) return;
-      for (const { subs } of this.#unsynced.splice(0, count)) this.#unsyncedCount -= subs.length;
+      for (const it of this.#unsynced.splice(0, count)) this.#unsyncedBytes -= it.handles.length;
       this.isSyncing = false;
       this.#pause = after(SYNC_PAUSE_MS, () => {
         this.#pause = undefined;

@@ -93,6 +93,14 @@ export class Runner<T> {
     for (const lease of this.#running.keys()) lease.detach(now);
   }
 
+  /** Treats the messages of a subscription that the broker has ended as after a lost connection. */
+  revoke(sub: number): void {
+    const now = performance.now();
+    this.#waiting.replace(this.#waiting.toArray().filter((lease) => lease.sub !== sub));
+    this.#outcomes.rememberUnsynced();
+    for (const lease of this.#running.keys()) if (lease.sub === sub) lease.detach(now);
+  }
+
   /** Starts handlers while there are free slots. */
   pump(): void {
     if (this.#isPumping || this.#isDraining) return;
@@ -101,7 +109,8 @@ export class Runner<T> {
       const now = performance.now();
       if (this.#isSliceOver(now)) break;
       const lease = this.#waiting.shift() as Lease;
-      if (this.#isHeld(lease, now) && !this.resume(lease)) this.#start(lease, now);
+      if (!this.#isHeld(lease, now)) lease.settle(GIVE_BACK);
+      else if (!this.resume(lease)) this.#start(lease, now);
     }
     this.#isPumping = false;
   }
@@ -137,7 +146,10 @@ export class Runner<T> {
     clearTimeout(this.#timeoutTimer);
   }
 
-  /** If the event loop was blocked for a whole lease, the broker has requeued the message. */
+  /**
+   * If the event loop was blocked for a whole lease, the message may have been requeued. If not, it
+   * must be returned, or it would lose an attempt when its lease expires.
+   */
   #isHeld(lease: Lease, now: number): boolean {
     return !lease.isOver && now - lease.renewedAt < this.#options.lease;
   }
@@ -290,7 +302,10 @@ export class Runner<T> {
     for (const lease of running) {
       if (lease.detached && !this.#isHeld(lease, now)) this.#lose(lease, "its connection ended");
     }
-    const waiting = this.#waiting.toArray().filter((lease) => this.#isHeld(lease, now));
+    for (const lease of this.#waiting.toArray()) {
+      if (!this.#isHeld(lease, now)) lease.settle(GIVE_BACK);
+    }
+    const waiting = this.#waiting.toArray().filter((lease) => !lease.isOver);
     const leases = running.filter((lease) => !lease.isOver && !lease.detached).concat(waiting);
     this.#waiting.replace(waiting);
     this.#leaseTimer = undefined;
@@ -315,8 +330,9 @@ export class Runner<T> {
     const error = new LeaseLostError(
       `lost the lease because ${why}, so the message is redelivered`,
     );
-    lease.cancel(error);
     const job = this.#running.get(lease);
+    if (!job) lease.settle(GIVE_BACK);
+    lease.cancel(error);
     if (job) this.#report(error, job);
   }
 }

@@ -1,19 +1,11 @@
 import { generatorError, isGenerator, optionCheck } from "../checks.js";
-import { asError, BrokerError, CancelledError, ClosedError, ConfigError } from "../errors.js";
+import { asError, CancelledError, ClosedError, ConfigError, messageOf } from "../errors.js";
 import type { Connection } from "../net/connection.js";
-import { Link } from "../net/link.js";
+import { isRejection, Link } from "../net/link.js";
 import type { Context } from "../net/options.js";
 import type { Codec } from "../payload/codecs.js";
 import type { Schema } from "../payload/schema.js";
-import {
-  after,
-  Deferred,
-  type Duration,
-  settlesWithin,
-  toCount,
-  toMs,
-  toTimeout,
-} from "../time.js";
+import { Deferred, type Duration, settlesWithin, toCount, toMs, toTimeout } from "../time.js";
 import { toUtf8 } from "../wire/bytes.js";
 import { type Destination, toTarget } from "../wire/destination.js";
 import type { Reply } from "../wire/replies.js";
@@ -56,7 +48,7 @@ export type Sources = Destination | readonly Destination[];
 
 const PREFETCH_MAX = 65535;
 const LEASE_MAX = 12 * 3600 * 1000;
-const REVOKED_WAIT_MS = 1000;
+const RESUBSCRIBE_MS = 1000;
 const IDLE_MIN = 1000;
 
 const checkOptions = optionCheck<WorkerOptions>("worker", {
@@ -94,6 +86,7 @@ export class Worker implements AsyncDisposable {
   readonly #started = new Deferred();
   readonly #done = new Deferred();
   #isStopping = false;
+  #hasSubscribed = false;
   #revoked: Error | undefined;
 
   /** @internal */
@@ -162,20 +155,37 @@ export class Worker implements AsyncDisposable {
     const { prefetch } = this.#request;
     // The session's limit makes several subscriptions share one prefetch.
     if (this.#origins.length > 1) frames.credit(connection.out, 0, 0, prefetch);
-    const replies = this.#origins.map(({ target }, index) => {
-      const request = { ...this.#request, sub: index + 1, target };
-      return connection.call((out, req) => frames.subscribe(out, req, request));
-    });
+    const replies = this.#origins.map((_, index) => this.#subscribeTo(connection, index + 1));
     Promise.all(replies).then(
       () => {
-        this.#revoked = undefined;
+        this.#hasSubscribed = true;
         this.#started.resolve();
       },
-      (error) => {
-        if (error instanceof BrokerError && error.retry !== "later") void this.#shutDown(error);
-        else connection.destroy(asError(error));
-      },
+      (error) => this.#onRejected(connection, error),
     );
+  }
+
+  /** Once the worker has run, it repeats a rejected subscription for a while. */
+  async #subscribeTo(connection: Connection, sub: number): Promise<void> {
+    const request = { ...this.#request, sub, target: (this.#origins[sub - 1] as Origin).target };
+    const deadline = performance.now() + (this.#hasSubscribed ? this.#link.patience : 0);
+    while (!this.#isStopping) {
+      try {
+        await connection.call((out, req) => frames.subscribe(out, req, request));
+        this.#revoked = undefined;
+        return;
+      } catch (error) {
+        if (!isRejection(error) || performance.now() >= deadline) throw error;
+        const what = `cannot subscribe to ${request.target.destination} yet`;
+        this.#link.context.logger.warn(`${what}: ${messageOf(error)}`);
+        await settlesWithin(this.done, RESUBSCRIBE_MS);
+      }
+    }
+  }
+
+  #onRejected(connection: Connection, error: unknown): void {
+    if (isRejection(error)) void this.#shutDown(asError(error));
+    else connection.destroy(asError(error));
   }
 
   #receive(reply: Reply): void {
@@ -186,7 +196,7 @@ export class Worker implements AsyncDisposable {
     if (reply.type === "cancel") {
       const error = new CancelledError(origin.target.destination, reply.reason);
       if (reply.reason !== "not_allowed") void this.#shutDown(error);
-      else this.#checkRevoked(connection, error);
+      else this.#onRevoked(connection, reply.sub, error);
       return;
     }
     const now = performance.now();
@@ -199,15 +209,11 @@ export class Worker implements AsyncDisposable {
     this.#runner.pump();
   }
 
-  /**
-   * If the user was removed, the broker also closes the connection, and the link retries the login.
-   * If the connection stays open, the user has lost a permission.
-   */
-  #checkRevoked(connection: Connection, error: Error): void {
+  /** The broker has requeued the messages, but the user or its permission may be back soon. */
+  #onRevoked(connection: Connection, sub: number, error: Error): void {
     this.#revoked = error;
-    after(REVOKED_WAIT_MS, () => {
-      if (connection.isOpen) void this.#shutDown(error);
-    });
+    this.#runner.revoke(sub);
+    this.#subscribeTo(connection, sub).catch((cause) => this.#onRejected(connection, cause));
   }
 
   /** Unsubscribing would delete such a subscription's queue, including the jobs in progress. */

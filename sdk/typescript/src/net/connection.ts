@@ -19,8 +19,14 @@ interface Call {
 
 /** A cluster node waits 5 s for a leader before it answers CONNECT. */
 const LEADER_WAIT = 6000;
+/** The default silence that the broker must tolerate. */
+export const IDLE_MS = 60_000;
 const QUIT_WAIT = 2000;
 const LEADER_CHANGED = 705;
+/** The shortest interval at which a client with several addresses checks for a frozen node. */
+const WATCH_TICK_MS = 2000;
+/** The silent ticks after which it pings the node, probes it, and leaves it. */
+const [PING_TICKS, PROBE_TICKS, FROZEN_TICKS] = [2, 3, 5];
 
 /** One socket: the handshake, batched writes, replies to requests, and heartbeats. */
 export class Connection {
@@ -48,6 +54,9 @@ export class Connection {
   #hadBacklog = false;
   #silentFor = 0;
   #stalledFor = 0;
+  #silentTicks = 0;
+  #nodeTimer: Timer | undefined;
+  #probe: Connection | undefined;
 
   constructor(context: Context, endpoint: Endpoint, idleMs: number) {
     this.#context = context;
@@ -108,6 +117,8 @@ export class Connection {
     if (this.#cause) return;
     this.#cause = cause;
     clearTimeout(this.#timer);
+    clearTimeout(this.#nodeTimer);
+    this.#probe?.destroy(cause);
     this.#transport.close();
     this.#handshake.reject(cause);
     for (const call of this.#calls.values()) {
@@ -144,12 +155,13 @@ export class Connection {
 
   #receive(chunk: Uint8Array): void {
     if (!this.isOpen || chunk.length === 0) return;
-    this.#silentFor = 0;
-    if (!this.#hasReceived && (chunk[0] as number) < 0x80) {
+    this.#silentFor = this.#silentTicks = 0;
+    const isFirst = !this.#hasReceived;
+    this.#hasReceived = true;
+    if (isFirst && (chunk[0] as number) < 0x80) {
       this.destroy(foreignReply(chunk));
       return;
     }
-    this.#hasReceived = true;
     try {
       this.#parser.push(chunk);
     } catch (error) {
@@ -205,6 +217,33 @@ export class Connection {
         this.#watch();
       }
     });
+  }
+
+  /**
+   * Ends the connection if its node ignores both a ping and a new connection. The ping alone is not
+   * proof, because it can wait behind messages that the broker has no capacity for.
+   */
+  watchNode(): void {
+    this.#nodeTimer = after(Math.max(WATCH_TICK_MS, this.#context.readTimeout / 15), () => {
+      const ticks = ++this.#silentTicks;
+      this.watchNode();
+      if (ticks === PING_TICKS) this.ping().catch(() => {});
+      if (ticks === PROBE_TICKS) this.#probeNode();
+      if (ticks === FROZEN_TICKS) {
+        this.destroy(new Error("the node responds neither to a ping nor to a new connection"));
+      }
+    });
+  }
+
+  #probeNode(): void {
+    this.#probe?.destroy(new ClosedError("the probe was replaced"));
+    const probe = new Connection(this.#context, this.endpoint, IDLE_MS);
+    const end = () => {
+      if (probe.#hasReceived) this.#silentTicks = 0;
+      return probe.quit();
+    };
+    this.#probe = probe;
+    void probe.ready.then(end, end);
   }
 
   ping(): Promise<unknown> {

@@ -8,7 +8,7 @@ import {
 } from "../errors.js";
 import { after, backoff, Deferred, type Timer } from "../time.js";
 import type { Reply } from "../wire/replies.js";
-import { Connection, type Encode } from "./connection.js";
+import { Connection, type Encode, IDLE_MS } from "./connection.js";
 import type { Context } from "./options.js";
 
 export interface LinkListener {
@@ -23,8 +23,7 @@ const NO_LEADER = 704;
 const LEADER_CHANGED = 705;
 /** A connection that lasted this long resets the reconnect delay. */
 const STABLE_MS = 5000;
-/** How long a login that has worked is retried, since a user can be missing during a reload. */
-const LOGIN_PATIENCE_MS = 10_000;
+const PATIENCE_MS = 10_000;
 
 /** A connection that is replaced whenever it is lost. */
 export class Link {
@@ -44,9 +43,17 @@ export class Link {
   /** The broker rejected the login, so the link connects only on `demand`. */
   #isDormant = false;
 
-  constructor(context: Context, idleMs = 60_000) {
+  constructor(context: Context, idleMs = IDLE_MS) {
     this.context = context;
     this.#idleMs = idleMs;
+  }
+
+  /**
+   * How long a login or a subscription that has worked is retried, since a user, a permission or a
+   * queue can be missing during a reload or a deploy.
+   */
+  get patience(): number {
+    return Math.min(PATIENCE_MS, this.context.timeout / 2);
   }
 
   listen(listener: LinkListener): void {
@@ -71,10 +78,7 @@ export class Link {
   }
 
   /** Connects in the background, until the link ends or has been rejected for `patience` ms. */
-  start(
-    first = this.context.preferred,
-    patience = Math.min(LOGIN_PATIENCE_MS, this.context.timeout / 2),
-  ): void {
+  start(first = this.context.preferred, patience = this.patience): void {
     const run = async () => {
       let rejectedAt: number | undefined;
       while (!this.ended && !this.connection) {
@@ -173,6 +177,7 @@ export class Link {
     this.context.preferred = index;
     this.connection = connection;
     this.problem = undefined;
+    if (endpoints.length > 1) connection.watchNode();
     connection.onReply = (reply) => {
       for (const listener of this.#listeners) listener.reply(reply);
     };
@@ -224,6 +229,7 @@ export class Link {
   }
 }
 
-function isRejection(error: Error): boolean {
+/** Whether the broker will keep rejecting a request until something changes. */
+export function isRejection(error: unknown): boolean {
   return error instanceof BrokerError && error.retry !== "later";
 }

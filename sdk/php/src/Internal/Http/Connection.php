@@ -24,6 +24,7 @@ final class Connection
     public ?Response $response = null;
 
     private ?Socket $socket = null;
+    private ?Watchdog $watchdog = null;
     /** The index of the current address, or of the one to try first. */
     private int $index = 0;
     /** @var list<string> The IP addresses of the current host that are left to try. */
@@ -48,7 +49,11 @@ final class Connection
      */
     public function isReady(): bool
     {
-        if ($this->socket?->isInherited() || $this->reused && $this->isStale()) {
+        if (($this->endpoint->frozenAt[$this->index] ?? 0) > $this->active) {
+            // Another connection has found the node frozen since this one last heard from it.
+            $this->moveOn();
+            $this->active = Clock::now();
+        } elseif ($this->socket?->isInherited() || $this->reused && $this->isStale()) {
             $this->close();
         }
         if ($this->socket === null) {
@@ -77,6 +82,7 @@ final class Connection
         $this->output = $request->head($this->endpoint, $this->address()) . $request->body;
         [$this->written, $this->wait, $this->active] = [0, $request->wait, Clock::now()];
         [$this->response, $this->reused] = [new Response(), false];
+        $this->watchdog?->reset();
     }
 
     /** @throws ConnectionException */
@@ -116,7 +122,10 @@ final class Connection
         if (!$this->reused) {
             $this->socket?->watch($poll, $this->output !== '');
         }
-        $poll->until($this->response === null ? INF : $this->deadline());
+        if ($this->response !== null) {
+            $poll->until($this->deadline());
+            $this->watchdog?->watch($poll);
+        }
     }
 
     public function await(float $deadline): void
@@ -134,6 +143,7 @@ final class Connection
     public function close(): void
     {
         [$this->socket, $this->response, $this->output, $this->reused] = [null, null, '', false];
+        $this->watchdog = null;
     }
 
     /** Closes the connection, so that the next one starts with the next address. */
@@ -156,7 +166,9 @@ final class Connection
             $this->candidates = ($host[0] === '[' ? false : gethostbynamel($host)) ?: [$host];
             $this->untried--;
         }
-        return new Socket($this->endpoint, $host, array_shift($this->candidates) . ":$port");
+        $target = array_shift($this->candidates) . ":$port";
+        $this->watchdog = new Watchdog($this->endpoint, $host, $target);
+        return new Socket($this->endpoint, $host, $target);
     }
 
     private function isStale(): bool
@@ -173,6 +185,7 @@ final class Connection
         while (!$response->complete && ($bytes = $this->socket->read()) !== '') {
             $response->feed($bytes);
             $this->active = Clock::now();
+            $this->watchdog?->reset();
             // The reader of an endless stream takes each event before more is read.
             if ($this->wait > 0 && str_contains($bytes, "\n\n")) {
                 return;
@@ -196,6 +209,10 @@ final class Connection
         if (Clock::now() >= $this->deadline()) {
             $kind = $this->output === '' ? 'read' : 'write';
             throw new \UnexpectedValueException("it stalled for longer than the $kind timeout");
+        }
+        if ($this->watchdog?->isFrozen()) {
+            $this->endpoint->frozenAt[$this->index] = Clock::now();
+            throw new \UnexpectedValueException('the node does not respond to a new connection');
         }
     }
 

@@ -21,6 +21,8 @@ final class Endpoint
     public readonly array $addresses;
     public readonly bool $secure;
     public readonly string $namespace;
+    /** @var array<int, float> When a connection found each address frozen, by index. */
+    public array $frozenAt = [];
     private readonly ?\SensitiveParameterValue $authorization;
 
     public function __construct(

@@ -20,9 +20,10 @@ use Courant\Internal\Session;
  */
 final class Channel
 {
-    /** The seconds for which a login that used to work is retried, in case the user returns. */
-    private const LOGIN_PATIENCE = 15;
-    private const LOGIN_ERRORS = [BrokerException::BAD_CREDENTIALS, 304];
+    /** The seconds for which a user, a permission or a queue that used to exist can be missing. */
+    private const PATIENCE = 15;
+    private const LOGIN_ERRORS = [BrokerException::BAD_CREDENTIALS, 303, 304];
+    private const ACCESS_ERRORS = [BrokerException::NOT_ALLOWED, 204];
 
     public readonly Connection $connection;
     private int $failures = 0;
@@ -30,7 +31,8 @@ final class Channel
     private bool $connecting = false;
     private ?float $rejectedAt = null;
 
-    public function __construct(private readonly Session $session)
+    /** @param bool $hasWorked Whether the worker is known to have had access to its queue. */
+    public function __construct(private readonly Session $session, private bool $hasWorked)
     {
         $this->connection = new Connection($session->endpoint);
     }
@@ -43,6 +45,12 @@ final class Channel
     public function isFailing(): bool
     {
         return $this->failures > 0;
+    }
+
+    /** Whether the latest request has succeeded. */
+    public function isWorking(): bool
+    {
+        return $this->hasWorked && $this->failures === 0;
     }
 
     /** Whether `send` can be called. This connects if necessary. */
@@ -77,12 +85,12 @@ final class Channel
         try {
             $json = $this->isBusy() ? $this->connection->receive()?->json() : null;
             if ($json !== null) {
-                [$this->failures, $this->rejectedAt] = [0, null];
+                [$this->failures, $this->rejectedAt, $this->hasWorked] = [0, null, true];
                 $this->session->hasLoggedIn = true;
             }
             return $json;
         } catch (ConnectionException | BrokerException $error) {
-            if ($this->waitsForLogin($error)) {
+            if ($error instanceof BrokerException && $this->waitsAfter($error)) {
                 return null;
             }
             if ($error instanceof BrokerException && $error->retry !== Retry::Later) {
@@ -104,19 +112,30 @@ final class Channel
         }
     }
 
-    private function waitsForLogin(\Throwable $error): bool
+    /** Schedules a retry and returns true if a reload or a deploy may soon remove the cause. */
+    public function waitsAfter(BrokerException $error): bool
     {
-        if (!in_array($error->getCode(), self::LOGIN_ERRORS, true)) {
+        if (!$this->mayPass($error)) {
             return false;
         }
         $this->rejectedAt ??= Clock::now();
-        $waited = Clock::now() - $this->rejectedAt;
-        if (!$this->session->hasLoggedIn || $waited >= self::LOGIN_PATIENCE) {
+        if (Clock::now() - $this->rejectedAt >= self::PATIENCE) {
             return false;
         }
         $this->backOff($error);
         $this->retryAt = Clock::now() + 1;
         return true;
+    }
+
+    private function mayPass(BrokerException $error): bool
+    {
+        if ($error->number === BrokerException::NO_SUCH_QUEUE) {
+            // A queue that disappears while the worker is connected was deleted on purpose.
+            return $this->hasWorked && $this->isFailing() && !$this->session->canDeclare($error);
+        }
+        return in_array($error->number, self::LOGIN_ERRORS, true)
+            ? $this->session->hasLoggedIn
+            : $this->hasWorked && in_array($error->number, self::ACCESS_ERRORS, true);
     }
 
     private function backOff(\Throwable $error): void

@@ -35,7 +35,7 @@ final class Leases
         private readonly float $lease,
         private readonly Claims $claims,
     ) {
-        $this->channel = new Channel($session);
+        $this->channel = new Channel($session, hasWorked: true);
     }
 
     public function advance(): void

@@ -6,7 +6,10 @@ namespace Courant\Internal\Worker;
 
 use Courant\Exception\BrokerException;
 use Courant\Exception\ConfigException;
+use Courant\Exception\ConnectionException;
 use Courant\Exception\CourantException;
+use Courant\Exception\Retry;
+use Courant\Exception\TimeoutException;
 use Courant\Internal\Clock;
 use Courant\Internal\Destination;
 use Courant\Internal\Http\Request;
@@ -134,16 +137,27 @@ final class Supervisor
             $worker->advance();
         } catch (BrokerException $error) {
             $source = new Destination($from);
-            try {
-                // The queue of a deleted subscriber must not come back as an ordinary queue.
-                if ($source->type !== 'queue' || !$this->session->canDeclare($error)) {
-                    throw $error;
-                }
-                $this->session->declare($source);
-            } catch (CourantException $failure) {
+            // The queue of a deleted subscriber must not come back as an ordinary queue.
+            $canDeclare = $source->type === 'queue' && $this->session->canDeclare($error);
+            if ($failure = $canDeclare ? $this->redeclare($worker, $source) : $error) {
                 [$this->failure, $this->stopping] = [$this->failure ?? $failure, true];
             }
         }
+    }
+
+    /** Returns the error if the worker has to stop. Otherwise, its next claim leads here again. */
+    private function redeclare(Worker $worker, Destination $source): ?CourantException
+    {
+        try {
+            $this->session->declare($source);
+        } catch (BrokerException | ConnectionException | TimeoutException $error) {
+            $isRejected = $error instanceof BrokerException && $error->retry !== Retry::Later;
+            if ($isRejected && !$worker->waitsAfter($error)) {
+                return $error;
+            }
+            $this->session->warn("cannot declare $source->text yet: {$error->getMessage()}");
+        }
+        return null;
     }
 
     private function each(\Closure $action): void

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Courant\Internal\Worker;
 
 use Courant\CancelReason;
+use Courant\Exception\BrokerException;
 use Courant\Exception\ConnectionException;
 use Courant\Internal\Clock;
 use Courant\Internal\Http\Request;
@@ -40,7 +41,7 @@ final class Worker
         private readonly Settings $settings,
         private readonly string $queue,
     ) {
-        $this->channel = new Channel($session);
+        $this->channel = new Channel($session, hasWorked: false);
         $this->claims = new Claims($settings->lease);
         $this->leases = new Leases($session, $queue, $settings->lease, $this->claims);
     }
@@ -62,11 +63,13 @@ final class Worker
         $this->dispatch();
         if ($this->capacity() > 0 && $this->channel->isReady()) {
             $this->unansweredAt = Clock::now();
+            // A short claim shows at once that the worker has access, also if the queue is empty.
+            $wait = $this->channel->isWorking() ? self::WAIT : 0.1;
             $this->channel->send(new Request('POST', Request::queuePath($this->queue, 'claim'), [
                 'max' => min($this->capacity(), self::CLAIM_MAX),
                 'lease' => Clock::duration($this->settings->lease),
-                'timeout' => Clock::duration(self::WAIT),
-            ], wait: self::WAIT));
+                'timeout' => Clock::duration($wait),
+            ], wait: $wait));
         }
     }
 
@@ -81,6 +84,12 @@ final class Worker
                 $poll->until(0);
             }
         }
+    }
+
+    /** Returns whether the worker retries after the broker has rejected a request for it. */
+    public function waitsAfter(BrokerException $error): bool
+    {
+        return $this->channel->waitsAfter($error);
     }
 
     /** Stops claiming, and returns the messages that have not been started. */

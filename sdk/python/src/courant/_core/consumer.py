@@ -29,8 +29,8 @@ from ..options import WorkerOptions, check_names, integer, positive
 from . import handlers, outcomes, wire
 from .calls import Call, Condition, Flow
 from .outcomes import ACK, Outcome, Outcomes
-from .session import Session, State
-from .wire import Command, Reply, Verdict
+from .session import LOGIN_INTERVAL, LOGIN_PATIENCE, Session, State
+from .wire import DELIVER_SUSPECT, ID_SIZE, Command, Reply, Verdict
 
 logger = logging.getLogger("courant")
 
@@ -103,19 +103,19 @@ class Consumer:
         #: Called when there are messages to take, and when the worker starts to stop.
         self.on_change: Callable[[], object] = lambda: None
         self.waiting: deque[Message] = deque()
-        #: The running handlers and their start times, oldest first.
-        self.running: dict[Message, float] = {}
+        #: The messages of the running handlers by ID, oldest first.
+        self.running: dict[bytes, Message] = {}
         self.is_stopping = False
         self.error: CourantError | None = None
         #: The deliveries that this connection can still acknowledge, by message ID.
         self._held: dict[bytes, Message] = {}
-        #: The messages of the running handlers, by ID.
-        self._jobs: dict[bytes, Message] = {}
         #: The handlers that have lost their connection, and until when they can continue.
         self._detached: dict[Message, float] = {}
         #: The handlers that have timed out, and when their messages last failed for that.
         self._overdue: dict[Message, float] = {}
         self._revoked: CourantError | None = None
+        #: Since when the broker has rejected a subscription that used to work.
+        self._rejected_at: float | None = None
         self._stuck: set[Message] = set()
         #: The prefetch limit of the connection, or 0 for none.
         self._prefetch = 0
@@ -139,8 +139,9 @@ class Consumer:
 
     def grace_period(self) -> Flow[None]:
         """Waits for the running handlers, and cancels them if the wait times out."""
+        running = self.running.values()
         with contextlib.suppress(TimedOutError):
-            yield from self._changed.until(lambda: all(each._cancellation for each in self.running))
+            yield from self._changed.until(lambda: all(each._cancellation for each in running))
         self.cancel_running()
 
     def cleanup_period(self) -> Flow[None]:
@@ -153,23 +154,25 @@ class Consumer:
         while self.waiting:
             message, now = self.waiting.popleft(), self.session.clock()
             if now <= message._expires:
-                self.running[message] = now
-                self._jobs[message._id] = message
+                self.running[message._id], message._started = message, now
                 return message
             # After a pause of the process, a handler can get here before the lease timer runs.
-            del self._held[message._id]
+            self._give_back([message])
             logger.warning("skipped message %s of %s: %s", message.id, self.spec.source, LEASE_LOST)
         return None
 
+    def _is_running(self, message: Message) -> bool:
+        return self.running.get(message._id) is message
+
     def commit(self, session: Session, message: Message, frames: bytes) -> Flow[None]:
         """Commits a transaction that acks a handler's message, after a reconnect if necessary."""
-        if session is not self.session and message in self.running and not message._cancellation:
+        if session is not self.session and self._is_running(message) and not message._cancellation:
             raise ConfigError("cannot ack a message that another client has received")
         # If the commit fails, a plain ack of the redelivery would lose the transaction's messages.
         message._is_void = True
         yield from self._attached.until(lambda: message not in self._detached)
         delivery = self._held.get(message._id)
-        if not delivery or message not in self.running or message._cancellation == LEASE_LOST:
+        if not delivery or not self._is_running(message) or message._cancellation == LEASE_LOST:
             raise HandlerCancelledError(LEASE_LOST)
         ack = wire.frame(Command.SETTLE, 0, wire.settle(Verdict.ACK, [delivery._handle]))
         # The message is released first, or a concurrent extension would report a lost lease.
@@ -183,13 +186,15 @@ class Consumer:
 
     def finish(self, message: Message, error: BaseException | None) -> None:
         """Acknowledges a message according to how its handler ended."""
-        del self.running[message], self._jobs[message._id]
-        outcome = ACK if error is None else self._failure(message, error)
+        del self.running[message._id]
         delivery = self._held.pop(message._id, None)
-        if delivery is message:
-            self._outcomes.send(message, outcome)
-        else:
+        if delivery is not message:
+            outcome = ACK if error is None else self._failure(message, error)
             self._finish_late(message, outcome, delivery)
+        elif error is None:
+            self._outcomes.acked.append(message)
+        else:
+            self._outcomes.send(message, self._failure(message, error))
         if not self.waiting:
             self.session.wake()
         elif not self.session.is_lingering:
@@ -248,13 +253,17 @@ class Consumer:
 
     def _return_waiting(self, keep: int = 0) -> None:
         excess = [self.waiting.pop() for _ in range(len(self.waiting) - keep)]
-        handles = [self._held.pop(message._id)._handle for message in reversed(excess)]
+        self._give_back(excess[::-1])
+
+    def _give_back(self, messages: list[Message]) -> None:
+        # If the broker still has a lease and lets it expire, the message loses an attempt.
+        handles = [self._held.pop(message._id)._handle for message in messages]
         for start in range(0, len(handles), wire.BATCH_MAX):
             batch = handles[start : start + wire.BATCH_MAX]
             self.session.send(Command.SETTLE, wire.settle(Verdict.SNOOZE, batch))
 
     def cancel_running(self) -> None:
-        for message in list(self.running):
+        for message in list(self.running.values()):
             message._cancel(SHUT_DOWN)
         self._changed.notify()
 
@@ -263,10 +272,10 @@ class Consumer:
     def _extend(self) -> None:
         now = self.session.clock()
         expired = [message for message in self._held.values() if message._expires < now]
-        if self._outcomes.unconfirmed:
+        if self._outcomes.is_waiting():
             # The replies may be waiting for the broker's disk, so handlers get one more lease.
             limit = now - self.spec.lease
-            expired = [m for m in expired if m._id not in self._jobs or m._expires < limit]
+            expired = [m for m in expired if m._id not in self.running or m._expires < limit]
         self._lose(expired)
         for message in [each for each, until in self._detached.items() if until <= now]:
             self._cancel(message, LEASE_LOST)
@@ -298,9 +307,10 @@ class Consumer:
 
     def _lose(self, deliveries: list[Message]) -> None:
         lost = list(filter(self._holds, deliveries))
+        self._give_back([delivery for delivery in lost if delivery._id not in self.running])
         for delivery in lost:
-            del self._held[delivery._id]
-            if message := self._jobs.get(delivery._id):
+            if message := self.running.get(delivery._id):
+                del self._held[delivery._id]
                 self._cancel(message, LEASE_LOST)
         if lost:
             self.waiting = deque(filter(self._holds, self.waiting))
@@ -316,8 +326,8 @@ class Consumer:
 
     def _cancel_overdue(self) -> None:
         now, delay = self.session.clock(), self.spec.timeout
-        for message, started in list(self.running.items()):
-            if (remaining := started + self.spec.timeout - now) > 0:
+        for message in list(self.running.values()):
+            if (remaining := message._started + self.spec.timeout - now) > 0:
                 delay = remaining
                 break
             if message not in self._overdue and message._cancellation != SHUT_DOWN:
@@ -333,7 +343,7 @@ class Consumer:
 
     def _check_stuck(self, message: Message) -> None:
         # No other worker can take the messages of a subscription that has a queue of its own.
-        if message in self.running and self.queue:
+        if self._is_running(message) and self.queue:
             self._stuck.add(message)
             logger.warning(
                 "the cancelled handler of message %s of %s is still running, which lowers the "
@@ -374,7 +384,7 @@ class Consumer:
     # The session's side
 
     def on_ready(self) -> None:
-        self._revoked, self._prefetch = None, 0
+        self._prefetch = 0
         self._outcomes.renew()
         if self._stuck:
             self._limit_prefetch()
@@ -392,30 +402,41 @@ class Consumer:
 
     def _on_subscribed(self, call: Call, is_paused: bool) -> None:
         if call.error is None:
-            self._is_subscribed = True
+            self._is_subscribed, self._revoked, self._rejected_at = True, None, None
             self._changed.notify()
         elif self.session.state is State.READY and isinstance(call.error, CourantError):
-            if call.error.retry == "later":
+            if call.error.retry == "later" or self._is_patient():
                 logger.warning("cannot subscribe to %s yet: %s", self.spec.source, call.error)
-                self.session.while_connected(1, lambda: self._subscribe(is_paused))
+                self.session.while_connected(LOGIN_INTERVAL, lambda: self._subscribe(is_paused))
             else:
-                self.stop(call.error)
+                self.stop(self._revoked or call.error)
+
+    def _is_patient(self) -> bool:
+        """A permission or a queue can be missing during a reload or a deploy."""
+        if self._rejected_at is None:
+            self._rejected_at = self.session.clock()
+        return self._is_subscribed and self.session.clock() - self._rejected_at < LOGIN_PATIENCE
 
     def on_frame(self, number: int, body: bytes) -> None:
         if number == Reply.CANCEL:
             error = self._revoked = wire.cancellation(self.spec.source, body)
-            self.session.on_cancel(body, lambda: self.stop(error))
+            if body[4:] == wire.REVOKED:
+                # The broker has requeued the messages, just as after a lost connection.
+                self.session.on_lost(error)
+            else:
+                self.stop(error)
             return
         codecs, expires = self.session.settings.codecs, self.session.clock() + self.spec.lease
-        held, jobs = self._held, self._jobs
-        unconfirmed, remembered = self._outcomes.unconfirmed, self._outcomes.remembered
+        held, jobs, remembered = self._held, self.running, self._outcomes.remembered
         for delivery in wire.deliveries(body):
             message = received(delivery, codecs)
             message._consumer, message._expires = self, expires
-            message._id = id = message._handle[: wire.ID_SIZE]
-            if id in held or id in jobs or id in unconfirmed or id in remembered:
+            message._id = id = message._handle[:ID_SIZE]
+            if message.attempt > 1 or message._flags & DELIVER_SUSPECT or id in held or id in jobs:
                 self._on_redelivery(message)
             else:
+                if remembered:
+                    remembered.pop(id, None)
                 held[id] = message
                 self.waiting.append(message)
         self._dispatch()
@@ -424,7 +445,7 @@ class Consumer:
         id = delivery._id
         if (earlier := self._held.pop(id, None)) and earlier in self.waiting:
             self.waiting.remove(earlier)
-        message = self._jobs.get(id)
+        message = self.running.get(id)
         is_hung = message in self._overdue
         outcome = (
             self._defer(delivery, message)
@@ -436,7 +457,8 @@ class Consumer:
             return
         self._held[id] = delivery
         if message is None:
-            (self._undecided if id in self._outcomes.unconfirmed else self.waiting).append(delivery)
+            is_undecided = self._outcomes.is_unconfirmed(id)
+            (self._undecided if is_undecided else self.waiting).append(delivery)
         elif outcomes.is_repeat(delivery, hash(message.payload)):
             self._detached.pop(message, None)
             self._attached.notify()
@@ -462,7 +484,7 @@ class Consumer:
 
     def on_disconnect(self) -> None:
         until = self.session.clock() + self.spec.lease
-        for message in self.running:
+        for message in self.running.values():
             if message._id in self._held and not message._cancellation:
                 self._detached[message] = until
         self._held.clear()

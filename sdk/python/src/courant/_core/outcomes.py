@@ -22,6 +22,8 @@ Outcome = bytes
 
 ACK: Outcome = wire.settle(Verdict.ACK, (), flags=wire.SETTLE_SYNCED)
 REMEMBERED_MAX = 1 << 16
+#: Payloads up to this average size are kept until their acks are confirmed, instead of hashed.
+KEPT_BYTES_MAX = 1024
 #: The seconds between two requests for a sync, so that short jobs do not cause one each.
 SYNC_PAUSE = 0.02
 
@@ -49,70 +51,110 @@ def is_repeat(delivery: Message, payload_hash: int | None) -> bool:
     return delivery.redelivered and hash(delivery.payload) == payload_hash
 
 
+class _Batch:
+    """Outcomes that the broker confirms together. Only a redelivery needs them indexed."""
+
+    def __init__(self) -> None:
+        self.handles: list[bytes] = []
+        #: Each payload or its hash, or None if the outcome must not be applied to a redelivery.
+        self._payloads: list[bytes | int | None] = []
+        self._hashes: dict[bytes, int | None] = {}
+        self._indexed = 0
+
+    def add(self, deliveries: list[Message]) -> list[bytes]:
+        """Returns the handles of the deliveries."""
+        handles = [each._handle for each in deliveries]
+        payloads = [None if each._is_void else each.payload for each in deliveries]
+        self.handles += handles
+        if sum(map(len, filter(None, payloads))) <= KEPT_BYTES_MAX * len(payloads):
+            self._payloads += payloads
+        else:
+            self._payloads += [None if each is None else hash(each) for each in payloads]
+        return handles
+
+    def hashes(self) -> dict[bytes, int | None]:
+        """Returns the payload hashes by message ID."""
+        for at in range(self._indexed, len(self.handles)):
+            id, payload = self.handles[at][: wire.ID_SIZE], self._payloads[at]
+            self._hashes[id] = hash(payload) if isinstance(payload, bytes) else payload
+        self._indexed = len(self.handles)
+        return self._hashes
+
+
 class Outcomes:
     """The outcomes of one worker, by message ID."""
 
     def __init__(self, session: Session, lease: float, on_reply: Callable[[], object]) -> None:
         self._session, self._lease, self._on_reply = session, lease, on_reply
-        #: The payload hashes of the acks and rejects that the broker has not responded to.
-        self.unconfirmed: dict[bytes, int | None] = {}
         #: The outcome, payload hash and expiry of each message whose redelivery is expected.
         self.remembered: OrderedDict[bytes, tuple[Outcome, int | None, float]] = OrderedDict()
-        self._acks: list[bytes] = []
+        #: The deliveries whose acks wait for the session's next write.
+        self.acked: list[Message] = []
         #: During a sync and the pause after it, the acks that were sent without the sync flag.
-        self._unsynced: list[bytes] | None = None
+        self._unsynced: _Batch | None = None
+        #: The acks and rejects that the broker has not responded to.
+        self._requested: set[_Batch] = set()
         session.before_write = self._send_acks
+
+    def _unconfirmed(self) -> list[_Batch]:
+        self._send_acks()
+        return [*self._requested, self._unsynced] if self._unsynced else [*self._requested]
+
+    def is_waiting(self) -> bool:
+        return any(batch.handles for batch in self._unconfirmed())
+
+    def is_unconfirmed(self, id: bytes) -> bool:
+        return any(id in batch.hashes() for batch in self._unconfirmed())
 
     def send(self, delivery: Message, outcome: Outcome) -> None:
         """Applies an outcome to a delivery. An ack waits for the session's next write."""
-        if not outcome[1] & wire.SETTLE_SYNCED:
-            self._session.send(Command.SETTLE, outcome + delivery._handle)
-            return
-        self.unconfirmed[delivery._id] = None if delivery._is_void else hash(delivery.payload)
         if outcome is ACK:
-            self._acks.append(delivery._handle)
+            self.acked.append(delivery)
+        elif outcome[1] & wire.SETTLE_SYNCED:
+            batch = _Batch()
+            batch.add([delivery])
+            self._request(outcome, batch, delivery.attempt)
         else:
-            self._request(outcome, [delivery._handle], delivery.attempt)
+            self._session.send(Command.SETTLE, outcome + delivery._handle)
 
     def _send_acks(self) -> None:
-        if self._acks:
-            handles, self._acks = self._acks, []
-            for start in range(0, len(handles), wire.BATCH_MAX):
-                self._send_batch(handles[start : start + wire.BATCH_MAX])
+        if self.acked:
+            acked, self.acked = self.acked, []
+            for start in range(0, len(acked), wire.BATCH_MAX):
+                self._send_batch(acked[start : start + wire.BATCH_MAX])
 
-    def _send_batch(self, handles: list[bytes]) -> None:
+    def _send_batch(self, deliveries: list[Message]) -> None:
         if self._unsynced is None:
-            self._unsynced = []
-            self._request(ACK, handles)
-            return
-        self._session.send(Command.SETTLE, wire.settle(Verdict.ACK, handles))
-        if len(self._unsynced) < REMEMBERED_MAX:
-            self._unsynced += handles
+            batch, self._unsynced = _Batch(), _Batch()
+            batch.add(deliveries)
+            self._request(ACK, batch)
         else:
-            for handle in handles:
-                self.unconfirmed.pop(handle[: wire.ID_SIZE], None)
+            batch = self._unsynced if len(self._unsynced.handles) < REMEMBERED_MAX else _Batch()
+            self._session.send(Command.SETTLE, wire.settle(Verdict.ACK, batch.add(deliveries)))
 
     def _sync(self) -> None:
         """Repeats one ack with the sync flag. That has no effect, but its reply covers them all."""
-        handles, self._unsynced = self._unsynced, [] if self._unsynced else None
-        if handles:
-            self._request(ACK, handles, were_sent=True)
+        batch, self._unsynced = self._unsynced, None
+        if batch and batch.handles:
+            self._unsynced = _Batch()
+            self._request(ACK, batch, were_sent=True)
 
     def _request(
-        self, outcome: Outcome, handles: list[bytes], attempt: int = 1, *, were_sent: bool = False
+        self, outcome: Outcome, batch: _Batch, attempt: int = 1, *, were_sent: bool = False
     ) -> None:
+        handles = batch.handles
         stale: set[int] = set()
 
         def on_reply() -> None:
-            ids = [handle[: wire.ID_SIZE] for handle in handles]
-            hashes = [self.unconfirmed.pop(id, None) for id in ids]
+            self._requested.remove(batch)
             if isinstance(call.error, BrokerError) and outcome[1] & wire.SETTLE_KEEP:
                 # An older broker lacks the flag, and a plain reject could discard the message.
                 retry = nack(attempt, wire.settle_reason(outcome))
                 self._session.send(Command.SETTLE, retry + handles[0])
             elif call.error or not were_sent:
-                for index in range(len(ids)) if call.error else stale:
-                    self.remember(ids[index], outcome, hashes[index])
+                for at in range(len(handles)) if call.error else stale:
+                    id = handles[at][: wire.ID_SIZE]
+                    self.remember(id, outcome, batch.hashes()[id])
             if self._session.state is State.READY:
                 if outcome is ACK:
                     self._session.while_connected(SYNC_PAUSE, self._sync)
@@ -121,6 +163,7 @@ class Outcomes:
         body = outcome + b"".join(handles[:1] if were_sent else handles)
         call = self._session.request(Command.SETTLE, body, on_stale=stale.add)
         call.notify = on_reply
+        self._requested.add(batch)
 
     def remember(self, id: bytes, outcome: Outcome, payload_hash: int | None) -> None:
         self.remembered[id] = outcome, payload_hash, self._session.clock() + self._lease
@@ -144,7 +187,8 @@ class Outcomes:
             self.remember(id, outcome, payload_hash)
 
     def on_disconnect(self) -> None:
-        for handle in self._acks + (self._unsynced or []):
-            id = handle[: wire.ID_SIZE]
-            self.remember(id, ACK, self.unconfirmed.pop(id, None))
-        self._acks, self._unsynced = [], None
+        batch = self._unsynced or _Batch()
+        batch.add(self.acked)
+        for id, payload_hash in batch.hashes().items():
+            self.remember(id, ACK, payload_hash)
+        self.acked, self._unsynced = [], None

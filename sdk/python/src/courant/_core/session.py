@@ -12,6 +12,7 @@ import logging
 import math
 import random
 import struct
+import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -20,7 +21,7 @@ from typing import Protocol
 
 from ..errors import BrokerError, ClosedError, ConnectionFailedError, CourantError
 from ..options import Address, Settings
-from . import wire
+from . import probe, wire
 from .calls import Call, Condition, Flow, Timers
 from .outbox import Outbox, Sender, copy_error
 from .wire import Command, Reply
@@ -32,10 +33,14 @@ NO_LEADER = 704
 ELECTION_WAIT = 6.0
 #: The longest that acks and queued messages wait for others to share a write.
 LINGER = 0.002
-#: How long subscriptions and buffered messages wait for a login that used to work.
+#: How long subscriptions and buffered messages wait for a login or permission that used to work.
 LOGIN_PATIENCE = 15.0
 #: The time between rejected logins, each of which makes the broker hash a password.
 LOGIN_INTERVAL = 1.0
+#: The shortest interval at which a client with several addresses checks for a frozen node.
+WATCH_TICK = 2.0
+#: The silent ticks after which it pings the node, probes it, and leaves it.
+PING_TICKS, PROBE_TICKS, FROZEN_TICKS = 2, 3, 5
 
 
 class State(Enum):
@@ -101,6 +106,7 @@ class Session:
         self._failures: list[tuple[Address, CourantError]] = []
         self._has_logged_in = self._fails_fast = self._is_quitting = False
         self._has_heard = self._has_pinged = False
+        self._silent_ticks = 0
         self._is_buffered = sender.is_buffered
         #: A rejected login among the failures of this round of addresses.
         self._rejection: BrokerError | None = None
@@ -242,7 +248,7 @@ class Session:
 
     def on_cancel(self, body: bytes, end: Callable[[], object]) -> None:
         """Ends a cancelled subscription, unless the loss of its user also ends the connection."""
-        if body[4:] == b"not_allowed":
+        if body[4:] == wire.REVOKED:
             self.while_connected(LOGIN_INTERVAL, end)
         else:
             end()
@@ -261,6 +267,29 @@ class Session:
             self._write(wire.frame(Command.PING, self.next_req()))
         self.while_connected(self.settings.read_timeout / 2, self._heartbeat)
 
+    def _watch(self, has_responded: threading.Event | None = None) -> None:
+        """Leaves a node that ignores both a ping and a new connection.
+
+        The ping alone is not proof, because it can wait behind messages that the broker has no
+        capacity for. Ticks are counted, in case this process was stalled.
+        """
+        if has_responded and has_responded.is_set():
+            self._silent_ticks, has_responded = 0, None
+        self._silent_ticks += 1
+        if self._silent_ticks == PING_TICKS:
+            self._write(wire.frame(Command.PING, self.next_req()))
+        elif self._silent_ticks == PROBE_TICKS:
+            has_responded = self._probe()
+        elif self._silent_ticks == FROZEN_TICKS:
+            self.on_lost("the node responds neither to a ping nor to a new connection")
+            return
+        tick = max(WATCH_TICK, self.settings.read_timeout / 15)
+        self.while_connected(tick, lambda: self._watch(has_responded))
+
+    def _probe(self) -> threading.Event:
+        login = wire.frame(Command.CONNECT, 1, self._connect_body())
+        return probe.start(self.settings, self.address, login + wire.frame(Command.QUIT, 2))
+
     def take_output(self) -> bytearray:
         if self.state is State.READY:
             self.before_write()
@@ -269,7 +298,7 @@ class Session:
         return out
 
     def on_data(self, data: bytes) -> None:
-        self._has_heard = True
+        self._has_heard, self._silent_ticks = True, 0
         try:
             for number, body in self._reader.feed(data):
                 if self.state is State.READY:
@@ -297,6 +326,8 @@ class Session:
             for request in unsent:
                 self._transmit(request)
             self._heartbeat()
+            if len(self.settings.addresses) > 1:
+                self._watch()
             self._changed.notify()
 
     def _on_rejected_login(self, error: BrokerError) -> None:

@@ -18,6 +18,8 @@ BATCH_MAX = 8192
 HEADERS_MAX = 256
 #: A handle starts with the message ID.
 ID_SIZE = 10
+#: The reason in the CANCEL of a subscription that has lost its user or its permission.
+REVOKED = b"not_allowed"
 
 PUBLISH_TRANSIENT, PUBLISH_PROPERTIES = 0x01, 0x10
 PUBLISH_LEVELS = {"committed": 0, "written": 0x04, "memory": 0x08}

@@ -91,7 +91,7 @@ class Worker:
             error: BaseException | None = None
             try:
                 message._on_cancel = on_cancel
-                if consumer.running[message] > pause_at:
+                if message._started > pause_at:
                     # Handlers that never suspend would keep the loop from sending acks.
                     await asyncio.sleep(0)
                     pause_at = time.monotonic() + LINGER
