@@ -1,8 +1,9 @@
 //! The budget of file descriptors that all listeners and push subscriptions of a process share.
 //!
-//! Outgoing sockets get at most half of it. A subscription may open another one only while more
-//! are free than it and its namespace hold. Shares therefore shrink as others compete, and nobody
-//! can take what remains.
+//! Webhooks get at most half of what dial-backs leave, and the other way around. The two are apart
+//! because a dial-back never gives up its socket. A subscription may open another one only while
+//! more are free than it and its namespace hold. Shares therefore shrink as others compete, and
+//! nobody can take what remains.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicIsize, Ordering};
@@ -15,13 +16,21 @@ const UNLIMITED: isize = isize::MAX / 4;
 
 /// The limit belongs to the process, which can have several brokers.
 static BUDGET: Mutex<Budget> =
-    Mutex::new(Budget { max: UNLIMITED, all: 0, outgoing: 0, namespaces: BTreeMap::new() });
+    Mutex::new(Budget { max: UNLIMITED, all: 0, outgoing: [0; 2], namespaces: BTreeMap::new() });
+
+/// The use of an outgoing socket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Purpose {
+    Webhook,
+    DialBack,
+}
 
 struct Budget {
     max: isize,
     all: isize,
-    outgoing: isize,
-    namespaces: BTreeMap<String, isize>,
+    /// The outgoing sockets by their purpose.
+    outgoing: [isize; 2],
+    namespaces: BTreeMap<(Purpose, String), isize>,
 }
 
 fn budget() -> MutexGuard<'static, Budget> {
@@ -43,9 +52,10 @@ impl Budget {
             return free - own.min(reserve);
         };
         let of_namespace = self.namespaces.get(namespace).copied().unwrap_or(0);
-        let free = (free - reserve / 4).min(self.max / 2 - self.outgoing);
+        let [outgoing, other] = [0, 1].map(|flip| self.outgoing[namespace.0 as usize ^ flip]);
+        let free = (free - reserve / 4).min((self.max - other) / 2 - outgoing);
         // A quarter of the outgoing sockets is kept for the first one of each subscription.
-        let kept = (free + self.outgoing) / 4;
+        let kept = (free + outgoing) / 4;
         // A new socket changes three terms of this difference.
         let further = (free - kept - of_namespace - own) / 3;
         // Near the limit, even a first socket is not kept, so that subscriptions take turns.
@@ -57,7 +67,7 @@ impl Budget {
         holder.held.fetch_add(change, Ordering::Relaxed);
         self.all += change;
         if let Some(namespace) = &holder.namespace {
-            self.outgoing += change;
+            self.outgoing[namespace.0 as usize] += change;
             let held = self.namespaces.remove(namespace).unwrap_or(0) + change;
             self.namespaces.extend((held > 0).then(|| (namespace.clone(), held)));
         }
@@ -67,14 +77,14 @@ impl Budget {
 /// The account of a push subscription or, by default, of a listener.
 #[derive(Debug, Default)]
 pub(crate) struct Holder {
-    namespace: Option<String>,
+    namespace: Option<(Purpose, String)>,
     /// This changes only under the budget's lock.
     held: AtomicIsize,
 }
 
 impl Holder {
-    pub(crate) fn outgoing(namespace: &str) -> Arc<Self> {
-        Arc::new(Self { namespace: Some(namespace.to_owned()), ..Self::default() })
+    pub(crate) fn outgoing(purpose: Purpose, namespace: &str) -> Arc<Self> {
+        Arc::new(Self { namespace: Some((purpose, namespace.to_owned())), ..Self::default() })
     }
 
     pub(crate) fn held(&self) -> isize {
@@ -111,7 +121,7 @@ mod tests {
     use super::*;
 
     fn empty() -> Budget {
-        Budget { max: 864, all: 0, outgoing: 0, namespaces: BTreeMap::new() }
+        Budget { max: 864, all: 0, outgoing: [0; 2], namespaces: BTreeMap::new() }
     }
 
     /// Opens or closes sockets until the holder has exactly its share.
@@ -128,19 +138,31 @@ mod tests {
     #[test]
     fn no_namespace_and_no_listener_takes_everything() {
         let mut budget = empty();
-        assert_eq!(fill(&mut budget, &Holder::outgoing("a")), 108);
+        assert_eq!(fill(&mut budget, &Holder::outgoing(Purpose::Webhook, "a")), 108);
         for _ in 0..1000 {
-            fill(&mut budget, &Holder::outgoing("a"));
+            fill(&mut budget, &Holder::outgoing(Purpose::Webhook, "a"));
         }
-        assert_eq!(budget.outgoing, 324);
+        assert_eq!(budget.outgoing, [324, 0]);
         assert_eq!(fill(&mut budget, &Holder::default()), 800 - 324);
-        assert_eq!(fill(&mut budget, &Holder::outgoing("b")), 1);
+        assert_eq!(fill(&mut budget, &Holder::outgoing(Purpose::Webhook, "b")), 1);
         assert_eq!(fill(&mut budget, &Holder::default()), 32);
     }
 
     #[test]
+    fn dial_backs_leave_sockets_for_the_webhooks_of_their_namespace() {
+        let mut budget = empty();
+        for _ in 0..1000 {
+            let holder = Holder::outgoing(Purpose::DialBack, "a");
+            budget.count(&holder, budget.headroom(&holder).clamp(0, 1));
+        }
+        assert_eq!(budget.outgoing, [0, 324]);
+        assert!(fill(&mut budget, &Holder::outgoing(Purpose::Webhook, "a")) >= 64);
+    }
+
+    #[test]
     fn busy_subscriptions_end_up_with_similar_shares() {
-        let (mut budget, holders) = (empty(), [(); 4].map(|()| Holder::outgoing("a")));
+        let (mut budget, holders) =
+            (empty(), [(); 4].map(|()| Holder::outgoing(Purpose::Webhook, "a")));
         for holder in holders.iter().cycle().take(100) {
             fill(&mut budget, holder);
         }

@@ -11,7 +11,7 @@ use super::target::Target;
 use super::task::{Problem, Task};
 use crate::clock;
 use crate::net::acceptor::{Serve as _, Work};
-use crate::net::descriptors::Descriptor;
+use crate::net::descriptors::{Descriptor, Purpose};
 use crate::net::door::Door;
 use crate::net::options::NativeOptions;
 use crate::net::socket::Stream;
@@ -41,7 +41,8 @@ pub(super) async fn dial(
     target: &Target,
     push: &PushDefinition,
 ) -> Result<(TcpStream, SocketAddr, [Descriptor; 2]), DialError> {
-    let counted = [reserve(&push.namespace)?, reserve(&push.namespace)?];
+    let count = || reserve(Purpose::DialBack, &push.namespace);
+    let counted = [count()?, count()?];
     let deadline = clock::ahead(push.timeout.min(CONNECT_TIME_MAX));
     dialer.connect(target, deadline).await.map(|(stream, address)| (stream, address, counted))
 }

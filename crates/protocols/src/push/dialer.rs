@@ -3,7 +3,7 @@
 use super::allowlist::{Allowlist, DialError, Resolver};
 use super::target::{Denied, Target};
 use crate::clock;
-use crate::net::descriptors::{Descriptor, Holder};
+use crate::net::descriptors::{Descriptor, Holder, Purpose};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{AlertDescription as Alert, CertificateError, ClientConfig, RootCertStore};
@@ -27,8 +27,9 @@ pub(super) const NO_SOCKET: &str = "the namespace has used up its share of the b
     Raise the broker's open file limit, or remove push subscriptions";
 
 /// Counts the single socket of a test or a dial-back.
-pub(super) fn reserve(namespace: &str) -> Result<Descriptor, DialError> {
-    Holder::outgoing(namespace).take().ok_or_else(|| DialError::Unreachable(NO_SOCKET.to_owned()))
+pub(super) fn reserve(purpose: Purpose, namespace: &str) -> Result<Descriptor, DialError> {
+    let counted = Holder::outgoing(purpose, namespace).take();
+    counted.ok_or_else(|| DialError::Unreachable(NO_SOCKET.to_owned()))
 }
 
 /// The resolver and the network interfaces of the operating system.

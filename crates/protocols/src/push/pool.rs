@@ -1,7 +1,7 @@
 //! Keeps the idle connections of a webhook, within its share of the broker's sockets.
 
 use super::connection::Connection;
-use crate::net::descriptors::{Descriptor, Holder};
+use crate::net::descriptors::{Descriptor, Holder, Purpose};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -20,7 +20,11 @@ pub(super) struct Pool {
 
 impl Pool {
     pub(super) fn new(namespace: &str) -> Self {
-        Self { holder: Holder::outgoing(namespace), idle: Vec::new(), is_starved: false }
+        Self {
+            holder: Holder::outgoing(Purpose::Webhook, namespace),
+            idle: Vec::new(),
+            is_starved: false,
+        }
     }
 
     pub(super) fn tick(&mut self, now: Instant) {

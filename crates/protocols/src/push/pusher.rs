@@ -9,6 +9,7 @@ use super::target::Target;
 use super::task::{Plan, Settings, Task};
 use super::{dial_back, webhook};
 use crate::clock;
+use crate::net::descriptors::Purpose;
 use crate::net::options::NativeOptions;
 use crate::net::tls::Certificate;
 use courant::Broker;
@@ -186,7 +187,7 @@ impl PushSender for Shared {
                 let endpoint = Endpoint::new(push, &target, &dialer).for_tests();
                 let now_ms = self.broker.wall_clock_ms();
                 let number = getrandom::u64().unwrap_or(now_ms);
-                match reserve(&push.namespace) {
+                match reserve(Purpose::Webhook, &push.namespace) {
                     Ok(_counted) => endpoint.post(None, Content::test(number), now_ms).await.0,
                     Err(error) => error.into(),
                 }

@@ -80,8 +80,15 @@ fn dial_back_leaves_descriptors_for_others() {
     let (silent, site) = (accepting(), start(""));
     let push = json!({"url": format!("tcp://{}", silent.address())}).to_string();
     as_tenant(&site, (0..600 / scale()).map(|it| (format!("PUT /v1/pushes/d{it}"), push.clone())));
-    until("the broker has dialed", || silent.connections() >= 16);
+    let is_full = || {
+        let pushes = site.http(ADMIN).call("GET /v1/pushes?namespace=tenant", "").unwrap().is(200);
+        pushes.to_string().contains("used up its share")
+    };
+    until("the dial-backs have used up their sockets", is_full);
     assert_others_are_served(&site);
+    let own = Endpoint::start(|_| Response::Silence);
+    load(&site, &own.url(), 1, 4);
+    own.wait_for(4);
 }
 
 #[test]
