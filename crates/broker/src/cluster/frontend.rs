@@ -79,7 +79,9 @@ pub trait Frontend: Send + Sync {
     fn accept(&self, shard: u16, origin: Origin) -> Option<Tunnel>;
 
     /// Succeeds if this node has outboxes, and can read all of their tables.
-    fn probe_outboxes(&self) -> Boxed<'_, Result<(), String>>;
+    fn probe_outboxes(&self) -> Boxed<'_, Result<(), String>> {
+        Box::pin(async { Err("this node has no outbox".to_owned()) })
+    }
 }
 
 /// Authenticates the requests that a node serves without a broker.

@@ -54,10 +54,6 @@ async fn assert_whole(broker: &Broker, queue: &str) {
 struct Terms(u16, mpsc::Sender<Broker>);
 
 impl Frontend for Terms {
-    fn probe_outboxes(&self) -> Boxed<'_, Result<(), String>> {
-        Box::pin(async { Ok(()) })
-    }
-
     fn start(&self, shard: u16, broker: Broker) -> Boxed<'_, ()> {
         if shard == self.0 {
             drop(self.1.try_send(broker));
