@@ -137,11 +137,12 @@ async fn greet(core: &Core, address: &str) {
 
 /// Notes how many entries the other members have synced, and which have restarted with fewer.
 fn witness(core: &Core, member: &Member) {
-    let (membership, online) = (member.membership(), core.peers.online());
+    let membership = member.membership();
     let is_member = |id: &u64| membership.membership().get_node(id).is_some();
     member.log.with_others(|others| {
         others.retain(|id, _| is_member(id));
-        for hello in online {
+        // The reports are read under the lock, so that an old one never follows a newer one.
+        for hello in core.peers.online() {
             for (id, synced) in hello.synced.iter().filter(|(id, _)| is_member(id)) {
                 let old = others.entry(*id).or_default();
                 let has_fewer = hello.started.get(id).is_some_and(|count| *count < old.synced);

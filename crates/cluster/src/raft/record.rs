@@ -182,7 +182,7 @@ impl Checkpoint {
         let ends = self.term_ends.iter().chain(&self.applied).map(|it| types::LogId::from(*it));
         match ends.enumerate().find(|(_, end)| end.index >= id.index) {
             // An earlier release has recorded no terms.
-            Some((0, end)) if self.term_ends.len() < TERMS_MAX => end < id,
+            Some((0, end)) if self.term_ends.len() < TERMS_MAX && end.index > id.index => end < id,
             Some((_, end)) => end.leader_id != id.leader_id,
             None => self.applied.is_some_and(|last| id < last.into()),
         }
@@ -234,7 +234,7 @@ mod tests {
         for (term, index) in [(1, 3), (2, 11), (4, 12), (4, 13), (6, 15), (6, 16), (7, 16)] {
             assert!(!position.lacks(id(term, index).into()), "{term} {index}");
         }
-        for (term, index) in [(3, 11), (2, 12), (5, 13), (4, 14), (7, 15), (4, 16)] {
+        for (term, index) in [(1, 11), (3, 11), (2, 12), (5, 13), (4, 14), (7, 15), (4, 16)] {
             assert!(position.lacks(id(term, index).into()), "{term} {index}");
         }
         for number in 16..16 + TERMS_MAX as u64 {
