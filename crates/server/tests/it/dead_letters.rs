@@ -97,7 +97,16 @@ fn a_failed_message_is_kept_if_its_destination_does_not_exist() {
     until("both are kept", || ready(&broker, "q/dead") == 2);
     assert!(broker.json("show queue:q/dead --json")[0]["max_length"].is_null());
     until("it is logged", || broker.server().stderr().contains("did not accept a message"));
-    assert_eq!(broker.done("dlq redrive queue:q/dead"), "redriven 2\n");
+
+    // The commands cover both places, also after the destination has been created.
+    assert_eq!(broker.json("dlq ls q --json").len(), 2);
+    client.line("DECLARE queue:deleted").unwrap();
+    client.put("queue:q", b"third").unwrap();
+    settle(&mut client, "q", "REJECT");
+    until("it has been moved", || ready(&broker, "deleted") == 1);
+    let preview = "3 dead letters in queue:deleted and queue:q/dead would be redriven\n";
+    assert_eq!(broker.done("dlq redrive q --dry-run"), preview);
+    assert_eq!(broker.done("dlq redrive q"), "redriven 3\n");
 }
 
 #[test]

@@ -172,52 +172,53 @@ fn header<'a>(item: &'a Item, name: &str) -> Option<&'a str> {
     })
 }
 
-/// Returns the dead-letter queue of a queue. A dead-letter queue is its own.
-async fn holder(session: &Session, queue: &Destination) -> anyhow::Result<Destination> {
-    if queue.name.ends_with(DEAD) {
-        return Ok(queue.clone());
-    }
-    let item = session.show(queue.kind, &queue.name).await?;
-    match item.get("dead_letter") {
-        None => Ok(Destination { name: courant::dead_letter_queue(&queue.name), ..queue.clone() }),
-        Some("none") => bail!("{queue} has no dead letters, because dead_letter is set to none"),
-        Some(place) => match place.split_once(':') {
-            Some(("queue", name)) => {
-                Ok(Destination { kind: DestinationKind::Queue, name: name.to_owned() })
-            }
-            _ => bail!(
-                "dead letters of {queue} go to {place}. Use \"courant peek\" on a bound queue"
-            ),
-        },
-    }
-}
-
-/// Returns the next page of the dead letters of `origin`. A dead-letter queue that does not exist
-/// yet is empty, unless the user has named it.
-async fn next_page(
+/// Returns the existing queues that hold the dead letters of a queue, and the name to report if
+/// they are empty. A dead-letter queue is its own.
+async fn holders(
     session: &Session,
-    pages: &mut Pages<'_>,
-    origin: &Destination,
-) -> anyhow::Result<Option<Vec<Item>>> {
-    let is_unused = |error: &anyhow::Error| {
-        let missing = error.downcast_ref().and_then(Refused::missing);
-        missing.is_some_and(|missing| missing != *origin)
-    };
-    match pages.next(session).await {
-        Err(error) if is_unused(&error) => Ok(None),
-        page => page,
+    queue: &Destination,
+) -> anyhow::Result<(Vec<Destination>, Destination)> {
+    if queue.name.ends_with(DEAD) {
+        return Ok((vec![queue.clone()], queue.clone()));
+    }
+    let named = |name: String| Destination { kind: DestinationKind::Queue, name };
+    let own = named(courant::dead_letter_queue(&queue.name));
+    let item = session.show(queue.kind, &queue.name).await?;
+    let place = item.get("dead_letter");
+    let chosen = place.and_then(|it| it.strip_prefix("queue:")).map(|it| named(it.to_owned()));
+    let mut found = Vec::new();
+    // `NAME/dead` also takes the messages that the chosen destination does not accept.
+    for holder in chosen.iter().filter(|it| **it != own).chain([&own]) {
+        let Err(error) = Pages::of(Collection::Messages, Some(holder)).next(session).await else {
+            found.push(holder.clone());
+            continue;
+        };
+        let is_optional = *holder == own && place.is_some();
+        match error.downcast_ref::<Refused>() {
+            Some(refused) if is_optional || refused.missing().is_some() => {}
+            _ => return Err(error),
+        }
+    }
+    match place {
+        Some("none") if found.is_empty() => {
+            bail!("{queue} has no dead letters, because dead_letter is set to none")
+        }
+        Some(place) if found.is_empty() && chosen.is_none() => {
+            bail!("dead letters of {queue} go to {place}. Use \"courant peek\" on a bound queue")
+        }
+        _ => Ok((found, chosen.unwrap_or(own))),
     }
 }
 
 /// Visits the dead letters that match a filter, one page at a time.
 async fn each(
     session: &Session,
-    (origin, queue): (&Destination, &Destination),
+    queue: &Destination,
     filter: &Filter,
     mut see: impl FnMut(Vec<Item>) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut pages = Pages::of(Collection::Messages, Some(queue));
-    while let Some(mut items) = next_page(session, &mut pages, origin).await? {
+    while let Some(mut items) = pages.next(session).await? {
         items.retain(|item| filter.takes(item));
         see(items)?;
     }
@@ -279,14 +280,14 @@ async fn list(
     filter: &Filter,
     json: bool,
 ) -> anyhow::Result<()> {
-    let queue = holder(session, origin).await?;
+    let (holders, usual) = holders(session, origin).await?;
     let titles = ["ID", "Cause", "Failures", "Time", "Error", "Body"];
     let width = terminal_width();
     let is_narrow = width.is_some_and(|width| width < WIDE);
     let order = if is_narrow { [0, 1, 5, 4, 2, 3] } else { [0, 1, 2, 3, 4, 5] };
     let mut table = Table::new(order.map(|column| (titles[column], Align::Left))).fitted(width);
     let mut is_empty = true;
-    each(session, (origin, &queue), filter, |items| {
+    let mut write = |items: Vec<Item>| {
         is_empty &= items.is_empty();
         let mut text = String::new();
         if json {
@@ -296,10 +297,12 @@ async fn list(
             table.write(&mut text, &rows.collect::<Vec<_>>());
         }
         print(&text)
-    })
-    .await?;
+    };
+    for queue in &holders {
+        each(session, queue, filter, &mut write).await?;
+    }
     if is_empty && !json {
-        print(&format!("no dead letters in {queue}\n"))
+        print(&format!("no dead letters in {usual}\n"))
     } else {
         print(&table.footer())
     }
@@ -317,20 +320,22 @@ fn row(item: &Item) -> [String; 6] {
 impl Show {
     async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant dlq").await?;
-        let queue = holder(&session, &self.queue).await?;
-        let mut pages = Pages::of(Collection::Messages, Some(&queue));
-        while let Some(items) = next_page(&session, &mut pages, &self.queue).await? {
-            let is_it = |item: &&Item| item.get("msg_id") == Some(self.message.as_str());
-            let Some(item) = items.iter().find(is_it) else { continue };
-            if self.json {
-                return print(&format!("{}\n", item.json()));
+        let (holders, usual) = holders(&session, &self.queue).await?;
+        for queue in &holders {
+            let mut pages = Pages::of(Collection::Messages, Some(queue));
+            while let Some(items) = pages.next(&session).await? {
+                let is_it = |item: &&Item| item.get("msg_id") == Some(self.message.as_str());
+                let Some(item) = items.iter().find(is_it) else { continue };
+                if self.json {
+                    return print(&format!("{}\n", item.json()));
+                }
+                let mut text = String::new();
+                let rows = item.iter().map(|(key, value)| field_row(key, value));
+                Table::plain(&[Align::Left; 2]).write(&mut text, &rows.collect::<Vec<_>>());
+                return print(&text);
             }
-            let mut text = String::new();
-            let rows = item.iter().map(|(key, value)| field_row(key, value));
-            Table::plain(&[Align::Left; 2]).write(&mut text, &rows.collect::<Vec<_>>());
-            return print(&text);
         }
-        bail!("message {} is not in {queue}", self.message)
+        bail!("message {} is not in {usual}", self.message)
     }
 }
 
@@ -339,32 +344,40 @@ impl Chosen {
     async fn run(self, redrive: Option<admin::Redrive>) -> anyhow::Result<()> {
         let word = if redrive.is_some() { "redriven" } else { "purged" };
         let session = Session::open(&self.endpoint, "courant dlq").await?;
-        let queue = holder(&session, &self.queue).await?;
-        let mut ids = Vec::new();
-        each(&session, (&self.queue, &queue), &self.filter, |items| {
-            let found = items.iter().filter_map(|item| item.get("msg_id"));
-            ids.extend(found.map(str::to_owned));
-            Ok(())
-        })
-        .await?;
-        if self.dry_run && !self.json {
-            let found = plural(ids.len() as u64, "dead letter", "dead letters");
-            return print(&format!("{found} in {queue} would be {word}\n"));
+        let (holders, usual) = holders(&session, &self.queue).await?;
+        let mut found = Vec::new();
+        for queue in holders {
+            let mut ids = Vec::new();
+            each(&session, &queue, &self.filter, |items| {
+                ids.extend(items.iter().filter_map(|item| item.get("msg_id")).map(str::to_owned));
+                Ok(())
+            })
+            .await?;
+            found.extend((!ids.is_empty()).then_some((queue, ids)));
+        }
+        let count: usize = found.iter().map(|(_, ids)| ids.len()).sum();
+        if self.dry_run && self.json {
+            return crate::cli::cmd::print_done(self.json, &[("found", &count.to_string())]);
         }
         if self.dry_run {
-            let count = ids.len().to_string();
-            return crate::cli::cmd::print_done(self.json, &[("found", &count)]);
+            let queues: Vec<_> = found.iter().map(|(queue, _)| queue.to_string()).collect();
+            let queues = if queues.is_empty() { usual.to_string() } else { queues.join(" and ") };
+            let count = plural(count as u64, "dead letter", "dead letters");
+            return print(&format!("{count} in {queues} would be {word}\n"));
         }
-        let Some(redrive) = redrive else {
-            return Done::remove(&session, &queue, &ids).await?.print(self.json, word);
-        };
-        // A request takes about a second at most, so interrupting the command stops the redrive.
-        let together = redrive.rate.unwrap_or(1000).min(BATCH_MAX);
         let mut done = Done::default();
-        for ids in ids.chunks(usize::try_from(together).unwrap_or(usize::MAX)) {
-            let (queue, ids) = (queue.name.clone(), Some(ids.to_vec()));
-            let batch = admin::Redrive { queue, ids, wait: true, ..redrive.clone() };
-            done.add(&session, Request::Redrive(batch)).await?;
+        for (queue, ids) in &found {
+            let Some(redrive) = &redrive else {
+                done.remove(&session, queue, ids).await?;
+                continue;
+            };
+            // A request takes about a second at most, so an interrupt stops the redrive.
+            let together = redrive.rate.unwrap_or(1000).min(BATCH_MAX);
+            for ids in ids.chunks(usize::try_from(together).unwrap_or(usize::MAX)) {
+                let (queue, ids) = (queue.name.clone(), Some(ids.to_vec()));
+                let batch = admin::Redrive { queue, ids, wait: true, ..redrive.clone() };
+                done.add(&session, Request::Redrive(batch)).await?;
+            }
         }
         done.print(self.json, word)
     }

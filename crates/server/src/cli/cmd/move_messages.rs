@@ -85,18 +85,18 @@ impl Done {
         Ok(())
     }
 
-    /// Deletes messages of a queue.
+    /// Deletes messages of a queue, and adds the result.
     pub(crate) async fn remove(
+        &mut self,
         session: &Session,
         queue: &Destination,
         ids: &[String],
-    ) -> anyhow::Result<Self> {
-        let mut done = Self::default();
+    ) -> anyhow::Result<()> {
         for ids in ids.chunks(TOGETHER_MAX) {
             let request = Request::Remove { queue: queue.name.clone(), ids: ids.to_vec() };
-            done.add(session, request).await?;
+            self.add(session, request).await?;
         }
-        Ok(done)
+        Ok(())
     }
 
     /// Prints the result, and fails if the operation failed for any message.

@@ -44,7 +44,8 @@ impl Purge {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant purge").await?;
         if !self.messages.is_empty() {
-            let done = Done::remove(&session, &self.queue, &self.messages).await?;
+            let mut done = Done::default();
+            done.remove(&session, &self.queue, &self.messages).await?;
             return done.print(self.json, "purged");
         }
         let count = session.count(Request::Purge { queue: self.queue.name.clone() }).await?;
