@@ -314,9 +314,12 @@ fn kind_of(code: u16) -> ErrorKind {
         | 1226
         | 1927
         | 3169
-        | 4031 => ErrorKind::Connection,
+        | 4031
         // A proxy has lost its server, or the server has left its replication group.
-        2002..=2013 | 3100 | 3101 | 9001..=9006 => ErrorKind::Connection,
+        | 2002..=2013
+        | 3100
+        | 3101
+        | 9001..=9006 => ErrorKind::Connection,
         _ => ErrorKind::Other,
     }
 }

@@ -181,11 +181,9 @@ impl Relay {
         if page.rows.is_empty() && receipts.has_rows() {
             self.fence.verify(&mut table.db).await?;
         }
-        let namespace = &self.settings.namespace;
-        let published =
-            batch::publish(session.session(), namespace, receipts, &page.rows, &table.undeleted)
-                .await;
-        let mut outcome = match published {
+        let (namespace, undeleted) = (&self.settings.namespace, &table.undeleted);
+        let publish = batch::publish(session.session(), namespace, receipts, &page.rows, undeleted);
+        let mut outcome = match publish.await {
             Ok(outcome) => outcome,
             Err(refusal) if matches!(receipts, AnyReceipts::Sharded(_)) => {
                 return Err(refusal).context("cannot publish to all shards");
