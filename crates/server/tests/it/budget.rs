@@ -404,7 +404,8 @@ fn publishes_to_a_stuck_queue_give_their_memory_to_other_requests() {
     let mut client = broker.client();
     client.line("DECLARE queue:full max_length:1 overflow:block").unwrap();
     client.put("queue:full", b"first").unwrap();
-    let (request, (rejected, errors)) = (vec![b'~'; 15 * MIB], std::sync::mpsc::channel());
+    let request = vec![b'~'; 15 * MIB];
+    let (rejected, errors) = std::sync::mpsc::sync_channel(1024);
     let request = std::sync::Arc::new(request);
     for _ in 0..12 {
         let (mut publisher, request, rejected) =
