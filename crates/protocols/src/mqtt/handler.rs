@@ -22,7 +22,7 @@ use courant_wire::mqtt::{
     Answer, Disconnect, PacketKind, Publish, Subscribe, Unsubscribe, WireError, reason, reply,
 };
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,9 +54,6 @@ pub(super) struct Handler {
     /// Whether the connection has ended without a DISCONNECT or an error.
     pub(super) is_lost: bool,
     pub(super) subscriptions: BTreeMap<Box<str>, (Way, Wanted)>,
-    /// The groups that have replaced each partly permitted `$share` filter of this connection.
-    pub(super) group_parts: BTreeMap<String, BTreeSet<String>>,
-
     /// Held by who listens to `$SYS`.
     pub(super) sys: Option<Arc<sys::Listener>>,
     /// The `QoS` 2 messages that the client has sent and not released, with their records.

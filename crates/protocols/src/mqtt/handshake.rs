@@ -283,7 +283,6 @@ async fn open(
         has_queue: false,
         is_lost: false,
         subscriptions: BTreeMap::new(),
-        group_parts: BTreeMap::new(),
         sys: None,
         unreleased: HashMap::new(),
         has_rejected: false,

@@ -7,7 +7,7 @@ use courant_wire::mqtt::request::SHARE;
 use super::MqttDoor;
 use super::handler::Handler;
 use super::subscribe::listening;
-use super::topic::{QUEUE, filter_of, key_of, matches, overlap, pattern};
+use super::topic::{QUEUE, key_of, matches, pattern};
 
 /// How often a client tries to join a group that is deleted at the same time.
 const JOIN_TRIES: u32 = 5;
@@ -66,24 +66,6 @@ impl Handler {
         }
         self.session.prepare_subscription(Subscribed::Queue(queue), tag, listening()).await?;
         Ok(tag)
-    }
-
-    /// Returns the subscriptions that replace a `$share` filter that is only partly permitted. As a
-    /// member of the wider group, the client would take messages that it cannot receive.
-    pub(super) fn permitted_groups(&self, text: &str) -> Vec<String> {
-        let Some((group, filter)) = split(text) else { return Vec::new() };
-        let keys = self.permitted_parts(filter).unwrap_or_default();
-        let mut parts: Vec<_> = keys.iter().map(|key| filter_of(key)).collect();
-        parts.retain(|part| !part.contains("#/") && self.permitted_parts(part).is_none());
-        let is_within = |part: &str, other: &str| {
-            part != other && matches(other, part) && matches(other, part.trim_end_matches("/#"))
-        };
-        let widest = parts.iter().filter(|part| !parts.iter().any(|other| is_within(part, other)));
-        // Overlapping groups would process some messages twice.
-        if widest.clone().any(|one| widest.clone().any(|it| it != one && overlap(one, it))) {
-            return Vec::new();
-        }
-        widest.map(|part| format!("{SHARE}{group}/{part}")).collect()
     }
 
     /// Joins a group, which is the durable subscriber of that name on other protocols.

@@ -66,7 +66,7 @@ impl Handler {
             let (no_local, as_published) = (no_local || is_bridge, as_published || is_bridge);
             let wanted = Wanted { qos, no_local, as_published, id };
             let is_new = !self.subscriptions.contains_key(text);
-            reasons.push(match self.add_parts(text, wanted).await {
+            reasons.push(match self.add_subscription(text, wanted).await {
                 Ok(()) => {
                     if retain_handling == 0 || retain_handling == 1 && is_new {
                         early.push((text, wanted));
@@ -99,7 +99,7 @@ impl Handler {
                 self.send_sys(filter, wanted).await?;
             }
             let way = self.subscriptions.get(filter).map(|(way, _)| *way);
-            if !matches!(way, None | Some(Way::Suspended | Way::Shared(_) | Way::Sys(_, None))) {
+            if !matches!(way, Some(Way::Suspended | Way::Shared(_) | Way::Sys(_, None))) {
                 self.send_retained(filter, wanted, start).await?;
             }
         }
@@ -109,11 +109,8 @@ impl Handler {
     pub(super) async fn unsubscribe(&mut self, wanted: &Unsubscribe<'_>) -> Result<(), Problem> {
         let mut reasons = Vec::new();
         for filter in wanted.filters() {
-            let mut parts = self.group_parts.remove(filter).unwrap_or_default();
-            parts.extend(self.permitted_groups(filter).into_iter().chain([filter.to_owned()]));
-            parts.retain(|part| self.subscriptions.contains_key(&**part));
-            let is_known = !parts.is_empty();
-            for filter in &parts {
+            let is_known = self.subscriptions.contains_key(filter);
+            if is_known {
                 self.remove_subscription(filter).await?;
                 self.save_unacked().await?;
                 self.state.unsubscribe(&mut self.session, filter).await?;
@@ -152,19 +149,6 @@ impl Handler {
         }
         let unacked = self.deliveries.lock().unacked();
         self.state.save_unacked(&mut self.session, unacked).await
-    }
-
-    /// Subscribes to a filter, or to the groups that replace it.
-    async fn add_parts(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
-        let mut parts = self.permitted_groups(text);
-        parts.extend(parts.is_empty().then(|| text.to_owned()));
-        for part in parts {
-            self.add_subscription(&part, wanted).await?;
-            if part != text {
-                self.group_parts.entry(text.to_owned()).or_default().insert(part);
-            }
-        }
-        Ok(())
     }
 
     /// Starts or changes a subscription and stores it. A new one that cannot be stored is undone.

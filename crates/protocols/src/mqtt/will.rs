@@ -13,6 +13,7 @@ use courant_wire::mqtt::packet::{self, Read};
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::reply::Publication;
 use courant_wire::mqtt::{self, Publish, Version};
+use tokio::sync::SemaphorePermit;
 
 use super::handler::{Handler, PACKET_BYTES_MAX};
 use super::handshake::NAMESPACE;
@@ -116,7 +117,7 @@ impl Will {
             id: 0,
             ..Publish::read(&packet, Version::V5).map_err(|_| Refusal::BadFrame)?
         };
-        let turn = door.will_turns.acquire().await;
+        let mut turn = door.will_turns.acquire().await.ok();
         let Some(mut session) = self.session(door, principal, publish.topic)? else {
             return Ok(());
         };
@@ -137,11 +138,11 @@ impl Will {
         } else if publish.is_retained && is_for_topic {
             publish_retained(door, session, to, &publish).await
         } else {
-            publish_plain(session, to, &publish).await
+            publish_plain(session, to, &publish, &mut turn).await
         };
         drop(turn);
         if let Some(to) = blocked.filter(|_| outcome.is_ok())
-            && let Err(refusal) = publish_plain(session, to, &publish).await
+            && let Err(refusal) = publish_plain(session, to, &publish, &mut None).await
         {
             if refusal.is_shutdown() {
                 return Err(refusal);
@@ -221,11 +222,12 @@ impl Will {
     }
 }
 
-/// Publishes a will that is not retained.
+/// Publishes a will that is not retained. If it has to wait, it releases its turn for other wills.
 async fn publish_plain(
     session: &mut Session,
     to: DestinationId,
     publish: &Publish<'_>,
+    turn: &mut Option<SemaphorePermit<'_>>,
 ) -> Result<Published, Refusal> {
     let (described, mut headers) =
         (PublishProperties::read(publish, (0, ""), session.now_ms()), Vec::new());
@@ -233,6 +235,7 @@ async fn publish_plain(
     let (payload, is_durable) = (publish.payload, publish.qos > 0);
     let message = Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable };
     while session.publish_mqtt(message).is_err() {
+        drop(turn.take());
         session.room().await;
     }
     session.outcomes().first().copied().unwrap_or(Err(Refusal::Closing))

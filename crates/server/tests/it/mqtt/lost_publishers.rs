@@ -1,11 +1,12 @@
 //! A client that is lost while its publish is blocked.
 
+use std::collections::HashSet;
 use std::io::Write as _;
 use std::net::TcpStream;
 use std::time::Duration;
 
 use courant_e2e::broker::site::{ADMIN, PASSWORD, Site};
-use courant_e2e::mqtt::{Mqtt, packet, text};
+use courant_e2e::mqtt::{Hello, Mqtt, packet, text};
 use courant_wire::amqp::Basic;
 use courant_wire::mqtt::{PacketKind, Version};
 
@@ -72,6 +73,21 @@ fn a_full_queue_on_the_topic_of_the_will_delays_only_its_own_copy() {
         watcher.publish(("will", "next"), 0, 0).unwrap();
         assert_eq!(watcher.message().unwrap().payload, "next");
     }
+}
+
+#[test]
+fn wills_that_wait_for_a_full_queue_do_not_delay_other_wills() {
+    let site = start("");
+    let mut watcher = watch(&site, "will");
+    for (number, topic) in ["$queue/q"; 40].into_iter().chain(["will"]).enumerate() {
+        let id = &number.to_string();
+        let hello = Hello { id, is_clean: true, will: Some((topic, id)), expiry_s: 0 };
+        drop(site.addresses().mqtt(ADMIN, Version::V5, &hello).unwrap());
+    }
+    assert_eq!(watcher.message().unwrap().payload, "40");
+    let mut consumer = watch(&site, "$queue/q");
+    let payloads: HashSet<_> = (0..41).map(|_| consumer.message().unwrap().payload).collect();
+    assert_eq!(payloads.len(), 41);
 }
 
 #[test]

@@ -95,20 +95,13 @@ fn only_messages_that_were_permitted_are_withheld() {
 }
 
 #[test]
-fn a_restricted_member_takes_nothing_from_the_wider_group() {
-    let site = Site::start(&reader("'home.#', 'home.*', 'end'"));
-    let [mut all, mut one, mut other] = [ADMIN, "reader", "reader"].map(|user| {
-        let mut client = site.mqtt(user, "", 0);
-        assert_eq!(client.subscribe("$share/g/#", 1).unwrap(), 1);
-        client
-    });
-    publish(&site, "a b c home/1 home/1", false);
-    expect(&mut all, "a b c home/1 home/1");
-    expect(&mut one, "home/1");
-    expect(&mut other, "home/1");
-    site.reload(&reader("'home.#', '*.temp', 'end'"));
-    assert_eq!(other.subscribe("$share/overlap/#", 1).unwrap(), reason::NOT_AUTHORIZED);
-    other.unsubscribe("$share/g/#").unwrap();
-    publish(&site, "end end", false);
-    expect(&mut one, "end end");
+fn a_shared_filter_must_be_permitted_completely() {
+    let site = Site::start(&reader("'home.#'"));
+    let (mut all, mut client) = (site.mqtt(ADMIN, "", 0), site.mqtt("reader", "r", 600));
+    assert_eq!(all.subscribe("$share/g/#", 1).unwrap(), 1);
+    assert_eq!(client.subscribe("$share/g/#", 1).unwrap(), reason::NOT_AUTHORIZED);
+    assert_eq!(client.subscribe("$share/g/home/end", 1).unwrap(), 1);
+    publish(&site, "a home/1 home/end", false);
+    expect(&mut all, "a home/1 home/end");
+    expect(&mut client, "home/end");
 }
