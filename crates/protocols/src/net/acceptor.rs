@@ -235,7 +235,7 @@ impl Listening {
     ///
     /// # Errors
     /// If the address is in use, or does not belong to this machine.
-    pub fn listen_for_tls(&self, address: SocketAddr) -> io::Result<SocketAddr> {
+    pub fn listen_tls_only(&self, address: SocketAddr) -> io::Result<SocketAddr> {
         let listener = listener::bind(address)?;
         let address = listener.local_addr()?;
         self.door.port().tls_only.write().unwrap_or_else(PoisonError::into_inner).push(address);

@@ -208,7 +208,7 @@ impl Binder<'_> {
             let opened = backend.mqtt(options).await.inspect(trust);
             if let (Some(tls), Ok(listener)) = (&settings.mqtt_tls_address, &opened) {
                 for address in [&tls.first].into_iter().chain(&tls.others) {
-                    match listener.listen_for_tls(*address) {
+                    match listener.listen_tls_only(*address) {
                         Ok(address) => self.additional.push((MQTT.name, address)),
                         Err(error) if *address != tls.first && is_missing(&error) => {}
                         Err(error) => return Err(describe(error, *address, MQTT_TLS)),

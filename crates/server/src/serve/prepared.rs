@@ -61,7 +61,9 @@ impl Config {
         match (access, certificate, export, cluster) {
             (Ok(access), Ok(certificate), Ok(export), Ok(cluster)) if faults.is_empty() => {
                 let keys = ["amqp.address", "mqtt.address", "http.address"].into_iter();
-                let needed = keys.filter(|key| self.is_set(key)).collect();
+                let mut needed: Vec<_> = keys.filter(|key| self.is_set(key)).collect();
+                // The TLS address is a part of the MQTT listener.
+                needed.extend(settings.mqtt_tls_address.is_some().then_some("mqtt.address"));
                 Ok(Prepared { access, certificate, needed, export, cluster })
             }
             _ => Err(Faults(faults)),

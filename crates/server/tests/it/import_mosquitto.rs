@@ -229,6 +229,21 @@ fn the_tls_address_rejects_plaintext() {
 }
 
 #[test]
+fn the_tls_address_is_not_skipped_if_the_default_port_is_in_use() {
+    let directory = tempfile::tempdir().unwrap();
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tls-version-1.pem");
+    std::fs::copy(fixture, directory.path().join("tls.pem")).unwrap();
+    // No other test uses this loopback address.
+    let _taken = std::net::TcpListener::bind("127.88.83.2:1883").unwrap();
+    let configuration = "listen = '127.88.83.2'\nmqtt.tls_address = '127.88.83.2:0'\n\
+                         tls.certificate = 'tls.pem'\ntls.key = 'tls.pem'\n";
+    std::fs::write(directory.path().join("courant.toml"), configuration).unwrap();
+    let ended = run(&directory, "serve --config courant.toml --data data --amqp off --http off");
+    let error = format!("{:#}", ended.success().unwrap_err());
+    assert!(error.contains("cannot listen on 127.88.83.2:1883: address in use"), "{error}");
+}
+
+#[test]
 fn every_change_that_clients_notice_is_a_warning() {
     let conf = "password_file passwd\nlistener 1883\nuse_username_as_clientid true\n\
                 persistence true\nqueue_qos0_messages true\nmessage_size_limit 100\nlog_type all\n\
