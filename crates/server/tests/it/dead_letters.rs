@@ -1,5 +1,6 @@
 //! Dead letters through the real binary: none is lost, whatever is killed in between.
 
+use courant_e2e::broker::site::{PASSWORD, Site, all_on, user};
 use courant_e2e::broker::{Broker, bodies, until};
 use courant_e2e::client::Client;
 
@@ -158,4 +159,13 @@ fn expired_messages_do_not_push_failed_ones_out_of_the_default_queue() {
     settle(&mut client, "q", "NACK");
     until("only the failed one is added", || ready(&broker, "q/dead") == 100_001);
     assert_eq!(broker.done("get queue:q/dead"), "first\n");
+}
+
+#[test]
+fn a_missing_permission_is_reported_if_the_setting_names_the_default_queue() {
+    let site = Site::start(&user("app", &all_on("'q'")));
+    site.declare("DECLARE queue:q/dead\nDECLARE queue:q dead_letter:queue:q/dead");
+    let listed = site.run(&format!("dlq ls q --user app --password {PASSWORD}")).success();
+    let error = format!("{:#}", listed.unwrap_err());
+    assert!(error.contains("q/dead") && error.contains("permission"), "{error}");
 }

@@ -193,7 +193,7 @@ async fn holders(
             found.push(holder.clone());
             continue;
         };
-        let is_optional = *holder == own && place.is_some();
+        let is_optional = *holder == own && place.is_some() && chosen.as_ref() != Some(&own);
         match error.downcast_ref::<Refused>() {
             Some(refused) if is_optional || refused.missing().is_some() => {}
             _ => return Err(error),
