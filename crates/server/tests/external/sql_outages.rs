@@ -2,7 +2,7 @@
 //! passwords, poolers, and the application's own use of it.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use courant_e2e::broker::{Broker, bodies, until};
 use courant_e2e::campaign::outbox::App;
@@ -306,6 +306,76 @@ fn a_pooler_works_through_a_restart_and_passes_no_setting_to_the_application() {
         site.assert_relays(direct);
         assert_eq!(session_state(pooled), "serializable\n");
     }
+}
+
+#[test]
+fn a_slow_poll_lengthens_the_pause_behind_a_pooler() {
+    let (_server, database) = start(Kind::Postgres);
+    let mut app = App::with_outbox(&database.url()).unwrap();
+    let pooler = Pooler::start(&database, "transaction").unwrap();
+    let site = Site::start(&database.url_via(pooler.address()), true);
+    site.await_log("is relaying");
+    // Each poll reads this table, and so does a check that runs at most once per poll.
+    app.run(
+        "CREATE SEQUENCE reads; CREATE FUNCTION slow() RETURNS bool LANGUAGE sql AS \
+         'SELECT pg_sleep(0.1); SELECT nextval(''reads'') > 0'; \
+         ALTER TABLE courant_relays ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; \
+         CREATE POLICY slow ON courant_relays USING (slow())",
+    )
+    .unwrap();
+    let started = Instant::now();
+    until("the relay has polled", || {
+        app.rows("SELECT count(*) FROM reads WHERE last_value >= 8").unwrap() == ["1"]
+    });
+    assert!(started.elapsed() > Duration::from_secs(3), "{:?}", started.elapsed());
+}
+
+#[test]
+fn a_policy_can_exempt_sessions_that_lack_a_setting() {
+    let (_server, database) = start(Kind::Postgres);
+    let mut app = App::with_outbox(&database.url()).unwrap();
+    app.run(
+        "ALTER TABLE courant_outbox ENABLE ROW LEVEL SECURITY, FORCE ROW LEVEL SECURITY; \
+         CREATE POLICY tenant ON courant_outbox USING (current_setting('app.tenant', true) IS NULL \
+         OR routing_key = current_setting('app.tenant', true))",
+    )
+    .unwrap();
+    let site = Site::start(&database.url(), true);
+    site.await_relay("is relaying");
+    site.assert_relays(&database.url());
+    let hiding = "current_setting('app.tenant', true) IS NULL AND routing_key IS NULL";
+    app.run(&format!("ALTER POLICY tenant ON courant_outbox USING ({hiding})")).unwrap();
+    site.await_readiness("an outbox is not relaying");
+}
+
+#[test]
+fn a_locked_child_row_does_not_stop_the_relay() {
+    let kinds = Kind::under_test().into_iter();
+    kinds.filter(|kind| kind.has_users()).for_each(|kind| {
+        let (_server, database) = start(kind);
+        let url = database.url();
+        let (mut app, mut slow) = (App::with_outbox(&url).unwrap(), App::new(&url).unwrap());
+        let mut site = Site::start(&url, true);
+        site.broker.terminate(WITHIN);
+        app.insert("queue:orders", &["parent"]).unwrap();
+        app.run(
+            "CREATE TABLE child (id BIGINT PRIMARY KEY, note INT, \
+             FOREIGN KEY (id) REFERENCES courant_outbox (id) ON DELETE CASCADE); \
+             INSERT INTO child SELECT id, 0 FROM courant_outbox",
+        )
+        .unwrap();
+        slow.with(async |db| db.begin().await).unwrap();
+        slow.run("UPDATE child SET note = 1").unwrap();
+        let started = Instant::now();
+        site.broker.start_again();
+        site.await_log("did not remove it");
+        assert!(started.elapsed() < Duration::from_secs(20), "{kind:?}");
+        app.insert("queue:orders", &["later"]).unwrap();
+        until("the later row is relayed", || app.pending() == Some(1));
+        slow.with(async |db| db.commit().await).unwrap();
+        until("the parent is deleted", || app.pending() == Some(0));
+        assert_eq!(bodies(&site.broker.client().drain("orders").unwrap()), ["parent", "later"]);
+    });
 }
 
 #[test]

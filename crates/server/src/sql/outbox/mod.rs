@@ -105,11 +105,11 @@ impl Relay {
                 self.inspect(&mut table, &mut receipts).await?;
             }
             let mut pause = self.round(&mut table, &mut receipts).await?;
-            let set_aside = table.set_aside();
-            if set_aside.is_some() {
+            let row_problem = table.row_problem();
+            if row_problem.is_some() {
                 pause = pause.min(COUNT_INTERVAL);
             }
-            self.status.set_row_problem(set_aside);
+            self.status.set_row_problem(row_problem);
             self.backoff = BACKOFF_MIN;
             if stop.unless_requested(table.wait(pause)).await.is_none() {
                 // If every published row has been deleted, any broker can continue.
@@ -169,13 +169,13 @@ impl Relay {
             Err(problem) => return Ok(self.stall(problem)),
         };
         if !table.has_capacity() {
-            return Ok(self.stall(table.set_aside().unwrap_or_default()));
+            return Ok(self.stall(table.row_problem().unwrap_or_default()));
         }
         self.blocked.retry_if_due();
         let started = Instant::now();
         let skipped = self.blocked.destinations();
         let page = table.read(&skipped).await?;
-        let has_all_rows = skipped.is_empty() && !page.is_full && table.set_aside().is_none();
+        let has_all_rows = skipped.is_empty() && !page.is_full && table.row_problem().is_none();
         let slow_poll_pause = SLOW_POLL_PAUSE_MAX.min(started.elapsed() * PAUSE_FACTOR);
         // The page is also empty if another relay has the table. Its receipts must then stay.
         if page.rows.is_empty() && receipts.has_rows() {
@@ -223,7 +223,7 @@ impl Relay {
             Some(problem) => self.status.fail(problem.clone()),
             None => self.status.succeed((!has_blocked).then(|| self.blocked.reasons())),
         }
-        let poll = self.settings.poll;
+        let poll = self.settings.poll.min(table.poll_max);
         Ok(if has_blocked || has_worked && page.is_full {
             Duration::ZERO
         } else if has_worked {

@@ -24,8 +24,8 @@ const PACKET_OVERHEAD_BYTES: usize = 1024;
 
 /// The most rows that the relay sets aside because it cannot delete or mark them.
 const SET_ASIDE_MAX: usize = 10_000;
-/// The longest pause between polls if notifications were requested but cannot work.
-const UNNOTIFIED_PAUSE: Duration = Duration::from_millis(50);
+/// The longest poll interval if notifications were requested but cannot work.
+const UNNOTIFIED_POLL: Duration = Duration::from_millis(50);
 
 const POSTGRES_SETTINGS: &[(&str, &str)] = &[
     // The table's statistics are usually those of an empty table, even during a backlog. PostgreSQL
@@ -109,7 +109,8 @@ pub(super) struct Table {
     row_bytes_max: usize,
     /// The number of rows to request. It shrinks while rows are large.
     page_rows: usize,
-    pause_max: Duration,
+    /// The limit of the `poll` setting.
+    pub(super) poll_max: Duration,
     /// The published rows that could not be deleted. Pages leave them out, and their receipt stays.
     pub(super) undeleted: Vec<Key>,
     /// The rejected rows that could not be marked. Pages leave them out until they are retried.
@@ -129,12 +130,12 @@ impl Table {
         let mut db = Connection::connect_with(&settings.url, options).await?;
         let dialect = db.dialect();
         let row_bytes_max = configure(&mut db).await?;
-        let mut pause_max = Duration::MAX;
+        let mut poll_max = Duration::MAX;
         if settings.listen
             && let Err(error) = db.listen(settings.bare_table()).await
         {
             tracing::warn!("outbox {:?} polls instead of listening: {error}", settings.name);
-            pause_max = UNNOTIFIED_PAUSE;
+            poll_max = UNNOTIFIED_POLL;
         }
         let name = dialect.quote(&settings.table)?;
         let select = select_sql(dialect, &name);
@@ -146,7 +147,7 @@ impl Table {
             fence,
             row_bytes_max,
             page_rows: PAGE_ROWS_MAX,
-            pause_max,
+            poll_max,
             undeleted: Vec::new(),
             unmarked: Vec::new(),
             row_error: None,
@@ -175,7 +176,8 @@ impl Table {
             COALESCE(string_agg(test, ' OR ') FILTER (WHERE polpermissive), 'false'), \
             COALESCE(string_agg(test, ' AND ') FILTER (WHERE NOT polpermissive), 'true')) \
             FROM pg_policy, pg_get_expr(polqual, polrelid) e, LATERAL (SELECT CASE WHEN \
-            e ~ ' NULL[)]|DISTINCT FROM|COALESCE|CASE|NOT [(]EXISTS' \
+            regexp_replace(e, 'current_setting[(]''[^'']*''::text, true[)] IS NULL', '', 'g') \
+            ~ ' NULL[)]|DISTINCT FROM|COALESCE|CASE|NOT [(]EXISTS' \
             THEN 'false' ELSE e END AS test) q \
             WHERE polrelid = c.oid AND polcmd IN ('r', '*') AND EXISTS \
             (SELECT FROM unnest(polroles) r WHERE r = 0 OR pg_has_role(r, 'USAGE'))) \
@@ -195,7 +197,7 @@ impl Table {
     }
 
     /// Describes the first row that is set aside, if there is one.
-    pub(super) fn set_aside(&self) -> Option<String> {
+    pub(super) fn row_problem(&self) -> Option<String> {
         let (id, problem) = match self.undeleted.first() {
             Some(key) => (key.0, "was published, but DELETE did not remove it"),
             None => (self.unmarked.first()?.0, "was rejected, but UPDATE did not set its error"),
@@ -230,7 +232,7 @@ impl Table {
         if pause.is_zero() {
             tokio::task::yield_now().await;
         } else {
-            self.db.notified(pause.min(self.pause_max)).await;
+            self.db.notified(pause).await;
         }
     }
 
@@ -335,9 +337,10 @@ impl Table {
         let name = &self.name;
         let (join, created) = (join_sql(dialect, name, lock), created_sql(dialect));
         let sql = match dialect {
+            // A cascade or a trigger can still wait for the locks of other rows.
             Dialect::Postgres => format!(
-                "DELETE FROM {name} WHERE id = \
-                 ANY(ARRAY(SELECT o.id FROM {join} WHERE {created} = k ->> 1))"
+                "DELETE FROM {name} WHERE (SELECT set_config('lock_timeout', '1s', true)) <> '' \
+                 AND id = ANY(ARRAY(SELECT o.id FROM {join} WHERE {created} = k ->> 1))"
             ),
             Dialect::MySql => format!(
                 "DELETE o FROM {join} WHERE CAST({created} AS BINARY) = CAST(k.created AS BINARY)"
@@ -347,8 +350,15 @@ impl Table {
                  (SELECT o.id FROM {join} WHERE {created} = json_extract(k.value, '$[1]'))"
             ),
         };
-        let deleted = self.db.execute(&sql, &[keys.into()]).await;
-        self.unless_row_error(deleted)
+        let has_row_locks = matches!(dialect, Dialect::Postgres | Dialect::MySql);
+        match self.db.execute(&sql, &[keys.into()]).await {
+            // Halving the rows would repeat the wait for each half.
+            Err(error) if has_row_locks && error.kind() == ErrorKind::Busy => {
+                self.row_error = Some(error);
+                Ok(Some(0))
+            }
+            deleted => self.unless_row_error(deleted),
+        }
     }
 
     /// Returns those of the rows that exist. With [`SKIP_LOCKED`], it omits locked ones.
@@ -449,6 +459,7 @@ async fn configure(db: &mut Connection) -> Result<usize> {
     }
     // This level neither sees uncommitted rows nor locks the gaps in which rows are inserted.
     db.script("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
+    db.script("SET SESSION innodb_lock_wait_timeout = 1").await?;
     let packet = db.query_one("SELECT @@max_allowed_packet", &[]).await?.int(0)?;
     let packet = usize::try_from(packet).unwrap_or(usize::MAX);
     Ok(ROW_BYTES_MAX.min(packet.saturating_sub(PACKET_OVERHEAD_BYTES)))
