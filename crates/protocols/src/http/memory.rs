@@ -2,8 +2,8 @@
 
 use super::problem::Problem;
 use axum::body::{Body, Bytes, HttpBody as _};
-use axum::http::Response;
 use axum::http::header::CONTENT_LENGTH;
+use axum::http::{Response, Version};
 use courant::Refusal;
 use courant::memory::{Reservation, SMALL_BYTES_MAX, UserMemory};
 use http_body_util::{BodyExt as _, StreamBody};
@@ -22,12 +22,12 @@ const PIECE_BYTES: usize = 32 << 10;
 const WRITE_PATIENCE: Duration = Duration::from_secs(35);
 
 tokio::task_local! {
-    static REQUEST: RefCell<(UserMemory, Option<Reservation>)>;
+    static REQUEST: RefCell<(UserMemory, Option<Reservation>, Version)>;
 }
 
 /// Runs a request, and releases the memory of its body afterward.
-pub(super) fn scope<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    REQUEST.scope(RefCell::default(), work)
+pub(super) fn scope<F: Future>(version: Version, work: F) -> impl Future<Output = F::Output> {
+    REQUEST.scope(RefCell::new((UserMemory::default(), None, version)), work)
 }
 
 pub(super) fn set_user(user: UserMemory) {
@@ -66,7 +66,7 @@ pub(super) fn backlog(user: &UserMemory, bytes: usize) -> Result<Reservation, Pr
     })
 }
 
-/// Grows a reservation. The request's window counts while it waits.
+/// Grows a reservation. The window of an HTTP/2 request counts while it waits.
 pub(super) async fn grow(
     user: &UserMemory,
     reservation: &mut Reservation,
@@ -75,9 +75,11 @@ pub(super) async fn grow(
     if reservation.try_grow(bytes) {
         return Ok(());
     }
+    // Only gRPC streams run outside a scope.
+    let has_window = REQUEST.try_with(|it| it.borrow().2 >= Version::HTTP_2).unwrap_or(true);
     // A request that has been granted memory always finishes.
-    let is_new = reservation.bytes() == 0;
-    let _window = is_new.then(|| backlog(user, STREAM_WINDOW_BYTES as usize)).transpose()?;
+    let counts = has_window && reservation.bytes() == 0;
+    let _window = counts.then(|| backlog(user, STREAM_WINDOW_BYTES as usize)).transpose()?;
     *reservation = Box::pin(std::mem::take(reservation).grown(bytes)).await;
     Ok(())
 }

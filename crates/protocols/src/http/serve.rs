@@ -119,8 +119,9 @@ impl Door {
         Box::new(move |request| {
             let (door, connection) = (Arc::clone(&door), Arc::clone(&connection));
             Box::pin(async move {
+                let version = request.version();
                 let response = pin!(respond(request.map(Body::new), &door, connection));
-                denial::scope(memory::scope(response)).await
+                denial::scope(memory::scope(version, response)).await
             })
         })
     }
@@ -138,7 +139,8 @@ impl Door {
             }
         };
         let connection = Connection::new(Arc::clone(&self.gate), source, counted, false);
-        denial::scope(memory::scope(respond(request, self, Arc::new(connection)))).await
+        let version = request.version();
+        denial::scope(memory::scope(version, respond(request, self, Arc::new(connection)))).await
     }
 
     /// Serves a connection that a node of the cluster has accepted and forwards.

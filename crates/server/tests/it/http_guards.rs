@@ -126,3 +126,29 @@ fn too_much_is_refused_before_it_is_read() {
     broker.curl(&gzip).is(413);
     assert_eq!(ready(&broker), 0);
 }
+
+#[test]
+fn http_1_uploads_wait_for_memory_without_a_limit_on_their_number() {
+    let broker = courant_e2e::broker::Broker::launched(|launch| {
+        launch.http().with("COURANT_LIMITS_MEMORY_MAX_BYTES", &(256 << 20))
+    });
+    let address = broker.server().http_address().unwrap();
+    let mut uploads: Vec<_> = (0..200).map(|_| TcpStream::connect(address).unwrap()).collect();
+    // The broker asks for a body once it has the memory for it.
+    let head = "POST /v1/publish HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\n\
+                Content-Type: application/json\r\nContent-Length: 2000000\r\n\r\n";
+    for upload in &mut uploads {
+        upload.write_all(head.as_bytes()).unwrap();
+        upload.set_read_timeout(Some(PATIENCE)).unwrap();
+    }
+    courant_e2e::http::Http::connect(address).unwrap().call("GET /v1/queues", "").unwrap().is(200);
+    std::thread::scope(|scope| {
+        for mut upload in uploads {
+            scope.spawn(move || {
+                let mut status = [0; 12];
+                upload.read_exact(&mut status).unwrap();
+                assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 100");
+            });
+        }
+    });
+}
