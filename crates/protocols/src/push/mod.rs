@@ -7,6 +7,7 @@
 //! `request.rs` encodes, and `pace.rs` decides when they are sent. `endpoint.rs` signs and sends
 //! a request, `connection.rs` reads the response, and `outcome.rs` decides what it means.
 //! `pool.rs` keeps the connections, and `suspects.rs` keeps bad messages from stopping the others.
+//! `flow.rs` applies each outcome to the pace and the suspects.
 //! `dial_back.rs` passes its socket to the native adapter.
 
 mod allowlist;
@@ -14,6 +15,7 @@ mod connection;
 mod dial_back;
 mod dialer;
 mod endpoint;
+mod flow;
 mod inbox;
 mod outcome;
 mod pace;
@@ -21,6 +23,8 @@ mod pool;
 mod pusher;
 mod request;
 mod signature;
+#[cfg(test)]
+mod simulation;
 mod suspects;
 mod target;
 mod task;

@@ -1,12 +1,23 @@
 //! Decides how many requests a webhook may start, and how long retries wait.
 
+#[cfg(test)]
+use super::simulation::random;
 use std::time::Duration;
 use tokio::time::Instant;
 
 /// The delays of a failed message, for queues without retry settings.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(5));
-/// The delays between attempts to connect, and after 429 responses without `Retry-After`.
+/// The delays between attempts to connect, and the range of waits without `Retry-After`.
 const PROBE_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
+/// What each 429 response in a row adds to the wait. It does not double, because each wait may be
+/// caused by just one bad message.
+const THROTTLE_STEP: Duration = Duration::from_millis(10);
+/// The requests that follow a repeated `Retry-After`, to find a message that the endpoint accepts.
+const ROUND: u32 = 8;
+/// What each failure of an outage adds to the time between two requests, and the longest time.
+const OUTAGE_GAPS: (Duration, Duration) = (Duration::from_micros(10), Duration::from_secs(1));
+/// The time after which the window grows without a success.
+const GROW_EVERY: Duration = Duration::from_millis(500);
 /// The unused time that the rate limit carries over, because timers fire late.
 const RATE_SLACK: Duration = Duration::from_millis(10);
 /// A fast webhook prefetches the messages that it sends in this time.
@@ -32,8 +43,16 @@ fn backoff((min, max): (Duration, Duration), failures: u32) -> Duration {
 
 /// Picks a time in the second half of a delay.
 pub(super) fn jitter(full: Duration) -> Duration {
-    let random = f64::from(getrandom::u32().unwrap_or(u32::MAX)) / f64::from(u32::MAX);
-    full.mul_f64(0.5 + random / 2.0)
+    full.mul_f64(0.5 + f64::from(random()) / f64::from(u32::MAX) / 2.0)
+}
+
+pub(super) fn one_in(count: u32) -> bool {
+    random() <= u32::MAX / count
+}
+
+#[cfg(not(test))]
+fn random() -> u32 {
+    getrandom::u32().unwrap_or(u32::MAX)
 }
 
 /// The limits of one webhook.
@@ -44,9 +63,13 @@ pub(super) struct Pace {
     window_max: u32,
     /// The time at which the window was last halved.
     halved_at: Instant,
+    /// The time from which the window may grow without a success.
+    grows_at: Instant,
+    /// The time after a failure in which no request starts, which is zero except in an outage.
+    gap: Duration,
     /// The time between two requests, if there is a rate limit.
     interval: Option<Duration>,
-    /// The time from which the rate limit permits the next request.
+    /// The time from which the rate limit and the gap permit the next request.
     next_at: Instant,
     /// No request starts before this time.
     blocked_until: Instant,
@@ -63,6 +86,8 @@ impl Pace {
             window: concurrency,
             window_max: concurrency,
             halved_at: now,
+            grows_at: now,
+            gap: Duration::ZERO,
             interval: rate.map(|rate| Duration::from_secs(1) / rate.max(1)),
             next_at: now,
             blocked_until: now,
@@ -80,9 +105,9 @@ impl Pace {
         self.window_max == 1
     }
 
-    /// Returns the time between two requests, which is zero without a rate limit.
+    /// Returns the time between two requests, which is zero without a rate limit or an outage.
     pub(super) fn interval(&self) -> Duration {
-        self.interval.unwrap_or_default()
+        self.interval.unwrap_or_default().max(self.gap)
     }
 
     pub(super) fn is_blocked(&self, now: Instant) -> bool {
@@ -123,7 +148,26 @@ impl Pace {
         }
     }
 
+    /// Grows the window over time, so that slow messages cannot hold a small one after an outage.
+    pub(super) fn grow(&mut self, now: Instant) {
+        if now >= self.grows_at.max(self.blocked_until + GROW_EVERY) {
+            (self.window, self.grows_at) = (self.window_max.min(self.window + 1), now + GROW_EVERY);
+        }
+    }
+
+    /// Postpones that growth after a request, because a slow one may indicate too much load.
+    pub(super) fn hold(&mut self, took: Duration, now: Instant) {
+        self.grows_at = self.grows_at.max(now + GROW_EVERY.max(took * 2));
+    }
+
+    /// Leaves a growing gap after a failure during an outage.
+    pub(super) fn slow_down(&mut self, now: Instant) {
+        self.gap = (self.gap + OUTAGE_GAPS.0).min(OUTAGE_GAPS.1);
+        self.next_at = self.next_at.max(now + self.gap);
+    }
+
     pub(super) fn succeeded(&mut self) {
+        self.gap = Duration::ZERO;
         (self.window, self.outages) = (self.window_max.min(self.window + 1), 0);
         self.sample.1 = self.sample.1.saturating_add(1);
     }
@@ -134,24 +178,27 @@ impl Pace {
             (self.window, self.halved_at) = ((self.window / 2).max(1), now);
         }
         self.outages = 0;
+        // The hold must last until the next timeout, which is the only sign of too much load.
+        self.hold((now - started) * 5, now);
     }
 
     /// Waits for the given time, or else with backoff. Returns the end of the wait.
     pub(super) fn throttled(&mut self, wait: Option<Duration>, now: Instant) -> Instant {
-        if let Some(wait) = wait {
-            self.blocked_until = self.blocked_until.max(now + wait);
-        } else if !self.is_blocked(now) {
-            self.outages = self.outages.saturating_add(1);
-            self.blocked_until = now + probe_delay(self.outages);
-        }
-        self.window = (self.window / 2).max(1);
+        self.outages = self.outages.saturating_add(u32::from(!self.is_blocked(now)));
+        let backoff = jitter((THROTTLE_STEP * self.outages).clamp(PROBE_DELAYS.0, PROBE_DELAYS.1));
+        self.blocked_until = self.blocked_until.max(now + wait.unwrap_or(backoff));
+        let floor = if wait.is_some() && self.outages > 1 { ROUND } else { 1 };
+        self.window = (self.window / 2).max(floor).min(self.window_max);
         self.blocked_until
     }
 
-    /// Allows one probe at a time from now on.
+    /// Waits with backoff, and then starts with a single probe.
     pub(super) fn unreachable(&mut self, now: Instant) {
-        self.throttled(None, now);
-        self.window = 1;
+        if !self.is_blocked(now) {
+            self.outages = self.outages.saturating_add(1);
+            self.blocked_until = now + probe_delay(self.outages);
+        }
+        (self.window, self.grows_at) = (1, now);
     }
 }
 

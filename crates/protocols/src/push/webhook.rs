@@ -7,11 +7,11 @@
 use super::connection::Connection;
 use super::dialer::NO_SOCKET;
 use super::endpoint::Endpoint;
+use super::flow::Flow;
 use super::inbox::{Attempt, Delivery, Inbox};
 use super::outcome::{Outcome, Reply};
-use super::pace::{Pace, retry_delay};
+use super::pace::retry_delay;
 use super::pool::Pool;
-use super::suspects::Suspects;
 use super::target::Target;
 use super::task::{Plan, Problem, RETRY_EVERY, Task};
 use crate::clock;
@@ -23,7 +23,6 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use std::collections::{HashSet, VecDeque};
-use std::ops::Range;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +44,7 @@ const STALE_MAX: usize = 4096;
 
 /// Delivers the messages of a webhook until the task is stopped.
 pub(super) async fn run(mut task: Task) {
+    let mut was_paused = task.plan.push.paused;
     while let Some(target) = task.ready().await {
         let mut webhook = match Webhook::subscribe(&task.broker, &task.plan, &target).await {
             Ok(webhook) => webhook,
@@ -54,11 +54,15 @@ pub(super) async fn run(mut task: Task) {
                 continue;
             }
         };
+        if was_paused {
+            webhook.flow.suspects.resumed();
+        }
         task.reporter.active();
         webhook.deliver(&mut task, &target).await;
         webhook.unsubscribe();
         let mut wait = TICK;
-        if webhook.is_gone {
+        was_paused = webhook.flow.is_gone || task.plan.push.paused;
+        if webhook.flow.is_gone {
             // The pause arrives as a new plan, which ends the wait.
             wait = RETRY_EVERY;
             if let Err(refusal) = task.broker.pause_push(&webhook.endpoint.push, GONE).await {
@@ -96,8 +100,7 @@ struct Webhook {
     session: Session,
     inbox: Inbox,
     endpoint: Arc<Endpoint>,
-    pace: Pace,
-    suspects: Suspects,
+    flow: Flow,
     /// The number of running requests whose messages are suspects.
     retrying: u32,
     /// The prefetch limit that the session has.
@@ -110,7 +113,6 @@ struct Webhook {
     results: Vec<Result<u32, Refusal>>,
     /// The sequence numbers of the messages whose reused connection closed without a response.
     stale: HashSet<u64>,
-    is_gone: bool,
 }
 
 impl Webhook {
@@ -132,8 +134,7 @@ impl Webhook {
             session,
             inbox,
             endpoint: Arc::new(Endpoint::new(push, target, &plan.settings.dialer)),
-            pace: Pace::new(push.concurrency, push.rate, clock::now()),
-            suspects: Suspects::default(),
+            flow: Flow::new(push.concurrency, push.rate, clock::now()),
             retrying: 0,
             credit: 0,
             waiting: VecDeque::new(),
@@ -142,7 +143,6 @@ impl Webhook {
             returns: Vec::new(),
             results: Vec::new(),
             stale: HashSet::new(),
-            is_gone: false,
         })
     }
 
@@ -150,7 +150,7 @@ impl Webhook {
     async fn deliver(&mut self, task: &mut Task, target: &Target) {
         let mut tick_at = clock::ahead(TICK);
         let mut timer = pin!(sleep_until(tick_at));
-        while self.inbox.take(&mut self.waiting) && !self.is_gone {
+        while self.inbox.take(&mut self.waiting) && !self.flow.is_gone {
             let (now, was_starved) = (clock::now(), self.pool.is_starved);
             if now >= tick_at {
                 tick_at = now + TICK;
@@ -161,7 +161,7 @@ impl Webhook {
                 (false, true) => {
                     task.reporter.problem(Problem(PushState::Starting, NO_SOCKET.to_owned()));
                 }
-                (true, false) if !self.pace.is_blocked(now) => task.reporter.active(),
+                (true, false) if !self.flow.pace.is_blocked(now) => task.reporter.active(),
                 _ => {}
             }
             let is_busy = !self.running.is_empty()
@@ -169,7 +169,7 @@ impl Webhook {
                 || self.pool.is_starved
                 || self.session.outbox().pressure() > 0;
             let wake_at =
-                is_busy.then_some(tick_at).into_iter().chain(self.pace.wake_at(now)).min();
+                is_busy.then_some(tick_at).into_iter().chain(self.flow.pace.wake_at(now)).min();
             if let Some(wake_at) = wake_at.filter(|at| *at != timer.deadline()) {
                 timer.as_mut().reset(wake_at);
             }
@@ -193,8 +193,7 @@ impl Webhook {
         }
         if old != push || !Arc::ptr_eq(&self.endpoint.dialer, &settings.dialer) {
             self.endpoint = Arc::new(Endpoint::new(push, target, &settings.dialer));
-            self.pace = Pace::new(push.concurrency, push.rate, clock::now());
-            self.suspects = Suspects::default();
+            self.flow = Flow::new(push.concurrency, push.rate, clock::now());
             self.inbox.push.send_replace(Arc::new(push.clone()));
             // New connections are checked against the new allowlist.
             self.pool.idle.clear();
@@ -205,11 +204,8 @@ impl Webhook {
 
     /// Starts the permitted requests, and passes verdicts and the prefetch limit to the broker.
     fn advance(&mut self, task: &Task, now: Instant) {
-        // Failing suspects count toward the concurrency limit, but not toward the window.
-        let exempt = if self.suspects.are_failing() { self.retrying } else { 0 };
-        let free = self.endpoint.push.concurrency.saturating_sub(self.running_count());
-        let paced = self.pace.slots(self.running_count() - exempt, now);
-        let mut slots = paced.min(free).min(self.pool.capacity());
+        let paced = self.flow.slots(self.running_count(), self.retrying, now);
+        let mut slots = paced.min(self.pool.capacity());
         if slots > 0 && !self.waiting.is_empty() {
             let now_ms = task.broker.wall_clock_ms();
             while slots > 0
@@ -218,7 +214,7 @@ impl Webhook {
                 slots -= u32::from(self.start(delivery, now, now_ms));
             }
         }
-        let (running, prefetch) = (self.running_count(), self.pace.prefetch(now));
+        let (running, prefetch) = (self.running_count(), self.flow.pace.prefetch(now));
         if prefetch == 0 {
             self.return_waiting();
         }
@@ -236,7 +232,7 @@ impl Webhook {
             // This updates the outbox's count of buffered bytes, which may resume deliveries.
             outbox.flush();
         }
-        task.reporter.status.set_load(running, self.pace.window());
+        task.reporter.status.set_load(running, self.flow.pace.window());
     }
 
     fn running_count(&self) -> u32 {
@@ -246,8 +242,9 @@ impl Webhook {
     /// Starts a request, or else returns the message to the queue and returns false.
     fn start(&mut self, delivery: Delivery, started: Instant, now_ms: u64) -> bool {
         let (attempt, endpoint) = (delivery.attempt, Arc::clone(&self.endpoint));
-        let is_suspect = self.suspects.contains(attempt);
-        if is_suspect && let Some(delay) = self.suspects.delay(self.retrying, &self.pace, started) {
+        let Flow { pace, suspects, .. } = &mut self.flow;
+        let is_suspect = suspects.contains(attempt);
+        if is_suspect && let Some(delay) = suspects.delay(self.retrying, pace, started) {
             self.snooze(attempt, delay);
             return false;
         }
@@ -258,7 +255,7 @@ impl Webhook {
         // On a new connection, a second loss cannot be blamed on an idle timeout.
         let needs_new = !self.stale.is_empty() && self.stale.remove(&attempt.handle.seq);
         let pooled = pooled.filter(|_| !needs_new);
-        self.pace.started(started);
+        self.flow.pace.started(started);
         self.retrying += u32::from(is_suspect);
         self.running.push(Box::pin(async move {
             let (reply, connection) = endpoint.post(pooled, delivery, now_ms).await;
@@ -278,14 +275,14 @@ impl Webhook {
             self.retrying -= u32::from(is_suspect);
             let retry_after =
                 if let Outcome::Throttled(wait) = reply.outcome { wait } else { None };
+            let mut excused = None;
             if Arc::ptr_eq(&endpoint, &self.endpoint) {
                 self.pool.idle.extend(connection.map(|(it, counted)| (it, counted, now)));
-                if self.suspects.blames(attempt, &reply.outcome, now) {
-                    reply.outcome = Outcome::Failed;
-                }
-                self.adapt(task, attempt, &reply.outcome, started..now);
+                let has_others = !self.running.is_empty();
+                excused = self.flow.finished(attempt, &mut reply.outcome, started..now, has_others);
+                self.report(task, &reply.outcome, now);
             }
-            self.decide(attempt, &reply, retry_after.map_or(0, millis));
+            self.decide(attempt, &reply, excused, retry_after.map_or(0, millis));
             if reply.outcome != Outcome::Stale {
                 task.reporter.status.record(reply.into_response(now_ms, now - started));
             }
@@ -293,48 +290,37 @@ impl Webhook {
         }
     }
 
-    /// Adjusts the pace and the state to a reply.
-    fn adapt(&mut self, task: &mut Task, attempt: Attempt, outcome: &Outcome, ran: Range<Instant>) {
-        let Range { start, end: now } = ran;
+    /// Updates the state of the subscription after a reply.
+    fn report(&self, task: &mut Task, outcome: &Outcome, now: Instant) {
         match outcome {
-            Outcome::Delivered | Outcome::Rejected => {
-                self.suspects.succeeded(attempt, start);
-                self.pace.succeeded();
-            }
-            Outcome::Failed => {
-                if self.suspects.failed(attempt, now - start, &self.pace, now) {
-                    self.pace.failed(start, now);
-                }
-            }
+            Outcome::NotConnected(error) => task.reporter.problem(error.clone().into()),
+            Outcome::Stale => {}
+            _ if !self.flow.pace.is_blocked(now) => task.reporter.active(),
             Outcome::Throttled(wait) => {
-                self.suspects.throttled(attempt, self.pace.throttled(*wait, now));
                 let time = wait.map(|it| format!(" for {} s", it.as_secs())).unwrap_or_default();
                 let text = format!("the endpoint asked the broker to wait{time}");
                 task.reporter.problem(Problem(PushState::Throttled, text));
             }
-            Outcome::Gone => {
-                self.is_gone |= self.suspects.is_gone(attempt, !self.running.is_empty(), now);
-            }
-            Outcome::NotConnected(error) => {
-                task.reporter.problem(error.clone().into());
-                return self.pace.unreachable(now);
-            }
-            Outcome::Stale => return,
-        }
-        if !self.pace.is_blocked(now) {
-            task.reporter.active();
+            _ => {}
         }
     }
 
-    /// Chooses the verdict for a message. A failed one waits for at least `delay_ms_min`.
-    fn decide(&mut self, attempt: Attempt, reply: &Reply, delay_ms_min: u64) {
+    /// Chooses the verdict for a message. An `excused` one waits that long and uses no attempt.
+    /// Any other failed one waits for at least `delay_ms_min`.
+    fn decide(
+        &mut self,
+        attempt: Attempt,
+        reply: &Reply,
+        excused: Option<Duration>,
+        delay_ms_min: u64,
+    ) {
         let selector = Selector::One(attempt.handle);
         match reply.outcome {
             Outcome::Delivered => self.acks.push((selector, Verdict::Ack)),
             Outcome::Rejected => {
                 self.returns.push((selector, Verdict::DEAD_LETTER, reply.reason()));
             }
-            Outcome::Failed => {
+            Outcome::Failed if excused.is_none() => {
                 let delay_ms = millis(retry_delay(attempt.number.into())).max(delay_ms_min);
                 let mut nack = [(selector, Verdict::NackFor(delay_ms))];
                 self.session.prefer_retry_delay(&mut nack);
@@ -343,11 +329,8 @@ impl Webhook {
                 }
                 self.returns.push((selector, nack[0].1, reply.reason()));
             }
-            Outcome::Gone if !self.is_gone => {
-                self.snooze(attempt, retry_delay(self.suspects.strikes(attempt)));
-            }
-            Outcome::Throttled(_) | Outcome::Gone | Outcome::NotConnected(_) => {
-                self.snooze(attempt, Duration::ZERO);
+            Outcome::Failed | Outcome::Throttled(_) | Outcome::Gone | Outcome::NotConnected(_) => {
+                self.snooze(attempt, excused.unwrap_or_default());
             }
             Outcome::Stale => {
                 if self.stale.len() >= STALE_MAX {

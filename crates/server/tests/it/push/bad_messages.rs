@@ -39,6 +39,54 @@ fn retries_that_time_out_leave_slots_for_new_messages() {
 }
 
 #[test]
+fn slow_messages_do_not_block_a_webhook_after_an_outage() {
+    let fields = json!({"timeout": "10m", "paused": true});
+    let (site, mut endpoint) = start("", fields, 3, Response::Silence);
+    endpoint.disappear();
+    publish(&site, "q", 20);
+    change(&site, "q", &json!({"paused": false}));
+    wait_state(&site, "q", "unreachable");
+    endpoint.come_back();
+    wait_count(&site, "q", "delivered", 20);
+}
+
+#[test]
+fn many_messages_that_are_always_throttled_do_not_stop_the_others() {
+    let responses = [Response::status(429), Response::with(429, "Retry-After: 1", "")];
+    let webhooks = responses.map(|response| start("", json!({}), 30, response));
+    for (site, _) in &webhooks {
+        publish(site, "q", 100);
+    }
+    for (site, _) in &webhooks {
+        wait_count(site, "q", "delivered", 100);
+    }
+}
+
+#[test]
+fn an_outage_with_error_responses_creates_no_dead_letters() {
+    let count = AtomicUsize::new(0);
+    let endpoint = Endpoint::start(move |_| match count.fetch_add(1, Ordering::SeqCst) {
+        0..50 => Response::status(502),
+        50..100 => Response::Close,
+        _ => Response::status(204),
+    });
+    let site = Site::start(ALLOW);
+    site.declare("DECLARE queue:q max_attempts:3 retry_delay:200");
+    publish(&site, "q", 30);
+    create(&site, "q", &endpoint, json!({}));
+    wait_count(&site, "q", "delivered", 30);
+}
+
+#[test]
+fn a_resume_gets_past_many_messages_that_are_gone() {
+    let (site, _endpoint) = start("", json!({}), 100, Response::status(410));
+    wait_state(&site, "q", "paused");
+    publish(&site, "q", 20);
+    change(&site, "q", &json!({"paused": false}));
+    wait_count(&site, "q", "delivered", 20);
+}
+
+#[test]
 fn retries_leave_part_of_the_rate_for_new_messages() {
     let (site, _endpoint) = start("retry_delay:1", json!({"rate": 20}), 3, Response::status(500));
     publish(&site, "q", 10);
@@ -80,7 +128,7 @@ fn too_many_requests_without_retry_after_backs_off_and_uses_no_attempt() {
     publish(&site, "q", 50);
     create(&site, "q", &endpoint, json!({"concurrency": 1}));
     let requests = endpoint.wait_for(10);
-    assert!(requests[9].at - requests[8].at >= Duration::from_millis(400));
+    assert!(requests[9].at - requests[5].at >= Duration::from_millis(200));
     wait_count(&site, "q", "delivered", 50);
 }
 

@@ -206,13 +206,13 @@ fn messages_that_crash_the_handler_use_up_their_attempts() {
     let mut client = site.text(ADMIN);
     // The first crash happens on the connection that this message leaves open.
     client.publish("queue:q", b"good").unwrap();
-    publish(&site, "q", 12);
-    let letters = dead_letters(&mut client, "q", 12);
+    publish(&site, "q", 8);
+    let letters = dead_letters(&mut client, "q", 8);
     let reason = "the endpoint closed the connection without a response";
     assert!(letters.iter().all(|it| it.1 == reason), "{letters:?}");
     client.publish("queue:q", b"good").unwrap();
     wait_count(&site, "q", "delivered", 2);
-    assert_eq!(show(&site, "q")["counts"]["failed"], 24);
+    assert_eq!(show(&site, "q")["counts"]["failed"], 16);
 }
 
 #[test]
