@@ -143,6 +143,8 @@ test("the calendar has each day of a schedule, and counts many runs", async () =
   await day.getByText(/^0[78]:15 nightly$/).waitFor();
   await reader.click(reader.button("Week"));
   await day.waitFor({ state: "detached" });
+  // The week of the 1st can include today, so only the one after it has seven whole days.
+  await reader.click(reader.button("Next"));
   await page.getByText("1,440 × minutely").nth(6).waitFor();
   await page.locator(".calendar .paused").nth(6).waitFor();
   await reader.isUsable();
