@@ -32,8 +32,10 @@ pub(super) async fn run(core: &Core, member: &Member) -> Result<(), ClusterError
             && !clock::is_within(last_checkpoint, 5 * CHECKPOINT_INTERVAL);
         let is_old = state.checkpoint != Some(member.machine.position()) || state.others != others;
         if was_slow || is_due && is_old {
-            (last_checkpoint, others) = (Some(clock::now()), state.others);
-            member.machine.checkpoint().await;
+            last_checkpoint = Some(clock::now());
+            if member.machine.checkpoint().await.is_some() {
+                others = state.others;
+            }
         }
         purge(core, member).await?;
         if member.shard == 0 {

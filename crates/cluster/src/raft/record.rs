@@ -189,7 +189,7 @@ impl Checkpoint {
     }
 }
 
-/// What a member remembers about another one.
+/// The last known state of another member.
 #[derive(Clone, Copy, PartialEq, Eq, Message)]
 pub(crate) struct Witnessed {
     /// The run of the other member's node.
