@@ -11,6 +11,11 @@ use crate::{campaigns, clients, counts, dashboard, openapi, packages, sdk, sql, 
 
 pub(crate) const STEPS: &[Step] = &[
     Step {
+        name: "packages",
+        about: "the system packages, which two steps cannot install at the same time",
+        run: |root| packages::install().and_then(|()| sql::install(root)).map(process::passed),
+    },
+    Step {
         name: "tests",
         about: "the tests in tests/external",
         run: |root| tests(root, &mut process::cargo(root)),
