@@ -306,7 +306,7 @@ impl Client {
         let origin = Arc::new(origin);
         let (queue, count) = (queue.clone(), count.clamp(1, CLAIM_MAX));
         let taken = self.request_of_task(|answer| Command::Claim { queue, count, answer }).await?;
-        let message = |delivered| Message { delivered, origin: Arc::clone(&origin) };
+        let message = |delivered| Message::new(delivered, Arc::clone(&origin));
         Ok(taken.into_iter().map(message).collect())
     }
 

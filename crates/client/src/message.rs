@@ -1,6 +1,6 @@
 //! Received messages and their acknowledgment.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -25,6 +25,8 @@ use crate::requester;
 #[derive(Debug)]
 pub struct Message {
     pub(crate) delivered: Delivered,
+    /// The handle of a redelivery that a worker has attached to the handler of this message.
+    successor: Mutex<Option<Handle>>,
     pub(crate) origin: Arc<Origin>,
 }
 
@@ -97,6 +99,20 @@ impl Delivered {
 }
 
 impl Message {
+    pub(crate) fn new(delivered: Delivered, origin: Arc<Origin>) -> Self {
+        Self { delivered, successor: Mutex::default(), origin }
+    }
+
+    /// Makes later transactions acknowledge a redelivery in place of this message.
+    pub(crate) fn continue_with(&self, redelivery: &Self) {
+        *self.successor.lock().unwrap_or_else(PoisonError::into_inner) = redelivery.handle();
+    }
+
+    /// Returns the handle with which a transaction acknowledges this message.
+    pub(crate) fn current_handle(&self) -> Option<Handle> {
+        self.successor.lock().unwrap_or_else(PoisonError::into_inner).or(self.delivered.open())
+    }
+
     /// Returns the payload.
     ///
     /// The payload shares a buffer with the other messages that arrived with it. Copy it if you

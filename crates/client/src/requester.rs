@@ -120,7 +120,7 @@ impl Requester {
             }
         };
         let delivered = delivered.map_err(|_| PublishError::Closed)?;
-        Ok(Message { delivered, origin: Arc::new(Origin { client: client.clone(), queue: None }) })
+        Ok(Message::new(delivered, Arc::new(Origin { client: client.clone(), queue: None })))
     }
 
     /// Returns the reply-to address. Creates the subscription and the exchange if necessary,

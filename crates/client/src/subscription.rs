@@ -38,6 +38,7 @@ pub struct Subscribe {
     credit_bytes: u64,
     visibility_ms: Option<u64>,
     is_auto: bool,
+    is_worker: bool,
     priority: i32,
 }
 
@@ -59,8 +60,8 @@ impl Subscribe {
     /// 32 MiB.
     pub fn new(to: Destination) -> Self {
         let (mode, credit_bytes) = (Mode::Session, CREDIT_BYTES);
-        let (visibility_ms, is_auto, priority) = (None, false, 0);
-        Self { to, mode, credit: 256, credit_bytes, visibility_ms, is_auto, priority }
+        let (visibility_ms, is_auto, is_worker, priority) = (None, false, false, 0);
+        Self { to, mode, credit: 256, credit_bytes, visibility_ms, is_auto, is_worker, priority }
     }
 
     /// Sets the subscription mode.
@@ -112,6 +113,12 @@ impl Subscribe {
         self
     }
 
+    /// Tells the broker that the messages are independent jobs.
+    pub(crate) fn for_worker(mut self) -> Self {
+        self.is_worker = true;
+        self
+    }
+
     pub(crate) fn is_live(&self) -> bool {
         self.mode == Mode::Live
     }
@@ -141,6 +148,7 @@ impl Subscribe {
             sub,
             is_auto: false,
             is_live: self.is_live(),
+            is_worker: self.is_worker && !self.is_live(),
             destination: self.to.wire(),
             subscriber,
             credit: (!self.is_live()).then_some(self.credit),
@@ -256,7 +264,7 @@ impl Subscription {
             let handles = std::iter::once(handle);
             let _ = self.origin.client.outbox().try_settle(ack, delivered.epoch, handles);
         }
-        Message { delivered, origin: Arc::clone(&self.origin) }
+        Message::new(delivered, Arc::clone(&self.origin))
     }
 
     pub(crate) fn poll_message(

@@ -69,7 +69,7 @@ impl Transaction {
 
     /// Adds an acknowledgment. It has no effect on a live message.
     pub fn ack(&mut self, message: &Message) {
-        if let Some(handle) = message.delivered.open() {
+        if let Some(handle) = message.current_handle() {
             self.settle(Verdict::Ack, handle);
         }
     }

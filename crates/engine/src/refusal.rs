@@ -160,7 +160,7 @@ catalog! {
     614 TooManyRequests "too-many-requests" Nothing Later "too many requests per second" "wait a second, or send more messages per request";
     700 LogPoisoned "log-poisoned" Nothing Later "the write-ahead log has failed, so nothing can be confirmed" "check the server log, fix the storage problem, and restart the broker";
     701 Closing "closing" Connection Later "the broker is shutting down" "reconnect later";
-    702 BodyUnreadable "body-unreadable" Nothing Never "cannot read {} from the write-ahead log" "check that the disk or database responds, and if a data directory is damaged, stop the broker and run courant check" | "cannot read the message from the write-ahead log";
+    702 BodyUnreadable "body-unreadable" Nothing Later "cannot read {} from the write-ahead log" "check that the disk or database responds, and if a data directory is damaged, stop the broker and run courant check" | "cannot read the message from the write-ahead log";
     703 DiskFull "disk-full" Nothing Later "the message was rejected because the disk is full" "consume messages or free disk space, then publish again";
     704 NoLeader "no-leader" Connection Later "the cluster has no leader" "connect to another node or try again, and check courant cluster status";
     705 LeaderChanged "leader-changed" Connection Later "the cluster's leader changed, so unconfirmed requests may or may not have succeeded" "reconnect, and repeat them with a deduplication key if they must not happen twice";

@@ -105,6 +105,13 @@ impl Consumer {
         subscribed
     }
 
+    /// Applies [`Session::mark_worker`] to a new subscription.
+    pub(crate) fn mark_worker(&self, session: &mut Session, sub_id: &[u8]) {
+        if let Some(tag) = self.subscriptions.tag(sub_id) {
+            session.mark_worker(tag);
+        }
+    }
+
     pub(crate) fn unsubscribe(&self, session: &mut Session, sub_id: &[u8]) -> Result<(), Refused> {
         let tag = self.with_tag(sub_id, |tag| session.unsubscribe(tag))?;
         self.subscriptions.leave(tag);

@@ -206,7 +206,7 @@ impl Shard {
             let (to, is_own) = match policies.dead_letters() {
                 DeadLetters::None if !must_keep => (None, false),
                 DeadLetters::Own
-                    if !must_keep && state.engine.has_enough_dead_letters(leaving.queue) =>
+                    if !must_keep && state.engine.has_enough_dead_letters(leaving) =>
                 {
                     (None, false)
                 }

@@ -6,18 +6,19 @@
 //! that the counter has changed.
 //!
 //! A large request keeps its memory while it is blocked. If other requests wait for that memory and
-//! no queue has gained capacity for [`STUCK_MS`], it is rejected early.
+//! its queue has gained no capacity for [`STUCK_MS`], it is rejected early.
 
 use crate::memory::pool::SMALL_BYTES_MAX;
 use crate::session::Session;
 use crate::session::publish::{Outgoing, PublishBuffers};
 use crate::shard::Shard;
+use courant_engine::Engine;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The longest time that a message waits for capacity in a queue.
 const HOLD_MS: u64 = 30_000;
-/// The time without new capacity after which the queues of a shard count as stuck.
+/// The time without new capacity after which a queue counts as stuck.
 const STUCK_MS: u64 = 5_000;
 /// How often a large request checks whether it has to give up its memory.
 const CHECK_MS: u64 = 1_000;
@@ -28,8 +29,6 @@ pub(crate) struct Hold {
     until_ms: u64,
     /// The value of the shard's capacity counter at the last attempt.
     seen: u64,
-    /// The first attempt that saw this value.
-    seen_ms: u64,
     is_large: bool,
 }
 
@@ -38,7 +37,7 @@ impl Hold {
     /// original deadline. Called with the shard's lock held.
     pub(crate) fn after(
         before: Option<Self>,
-        (session, now_ms): (&Session, u64),
+        (session, engine, now_ms): (&Session, &mut Engine, u64),
         batch: &[Outgoing<'_>],
         buffers: &PublishBuffers,
     ) -> Option<Self> {
@@ -47,18 +46,13 @@ impl Hold {
         }
         let (shard, before) = (&*session.shard, before.filter(|_| buffers.outcomes.is_empty()));
         let mut until_ms = before.as_ref().map_or(now_ms.saturating_add(HOLD_MS), |it| it.until_ms);
-        let seen = Self::count(shard);
-        let seen_ms = before.filter(|it| it.seen == seen).map_or(now_ms, |it| it.seen_ms);
-        if now_ms.saturating_sub(seen_ms) >= STUCK_MS {
-            shard.is_stuck.store(true, Ordering::Relaxed);
-        }
         let bytes: usize = batch.iter().map(|message| message.payload.len()).sum();
         let is_large = bytes.max(buffers.request_bytes) > SMALL_BYTES_MAX;
-        let is_stuck = shard.is_stuck.load(Ordering::Relaxed);
+        let is_stuck = engine.blocked_for_ms(now_ms) >= STUCK_MS;
         if is_large && is_stuck && session.outbox.memory().delays_requests() {
             until_ms = now_ms;
         }
-        Some(Self { until_ms, seen, seen_ms, is_large })
+        Some(Self { until_ms, seen: Self::count(shard), is_large })
     }
 
     /// Returns true if the message has waited long enough.
@@ -99,7 +93,6 @@ impl Session {
 impl Shard {
     /// Wakes all publishers that wait for capacity in a queue.
     pub(crate) fn tell_room(&self) {
-        self.is_stuck.store(false, Ordering::Relaxed);
         self.rooms.fetch_add(1, Ordering::AcqRel);
         self.queue_room.notify_waiters();
     }

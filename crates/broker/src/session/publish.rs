@@ -351,7 +351,7 @@ impl Session {
             admit(None);
             None
         };
-        self.hold = Hold::after(self.hold.take(), (self, stamp), batch, buffers);
+        self.hold = Hold::after(self.hold.take(), (self, &mut state.engine, stamp), batch, buffers);
         if let Some(ticket) = ticket {
             self.flight.push(ticket, bytes.unwrap_or(0));
             self.note_logged(state, ticket, batch, buffers);

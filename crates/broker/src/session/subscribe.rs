@@ -255,6 +255,16 @@ impl Session {
         }
     }
 
+    /// Declares that a prepared subscription runs its messages as independent jobs, and extends
+    /// their leases while they run. A job that keeps crashing or blocking it is then delayed.
+    pub fn mark_worker(&mut self, tag: Tag) {
+        match self.held.get(&tag) {
+            Some(Held::Queue(id, _)) => self.shard.lock().engine.mark_worker(*id),
+            Some(&Held::Linked { shard, .. }) => self.mark_linked_worker(shard, tag),
+            _ => {}
+        }
+    }
+
     /// Makes a subscription the exclusive consumer of its queue until it ends. Fails if the queue
     /// has other consumers. See also [`Self::become_exclusive`].
     pub fn consume_alone(&mut self, tag: Tag) -> Result<(), Refusal> {

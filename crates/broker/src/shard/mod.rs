@@ -102,8 +102,6 @@ pub(crate) struct Shard {
     /// Held while the listeners of an exchange change.
     pub(crate) listening: tokio::sync::Mutex<()>,
     pub(crate) rooms: AtomicU64,
-    /// Whether publishers have waited long for `rooms` to change.
-    pub(crate) is_stuck: AtomicBool,
     /// Wakes the job that checks deadlines and purges queues.
     pub(crate) ticks: Wakeup,
     /// Wakes the job that moves dead letters.
@@ -162,7 +160,6 @@ impl Shard {
             copying_policies: tokio::sync::Mutex::new(()),
             listening: tokio::sync::Mutex::new(()),
             rooms: AtomicU64::new(0),
-            is_stuck: AtomicBool::new(false),
             ticks: Wakeup::default(),
             mover: Wakeup::default(),
             scheduler: Wakeup::default(),

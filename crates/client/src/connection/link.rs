@@ -39,6 +39,8 @@ pub(crate) struct Link {
     pub(crate) has_fallback_delay: bool,
     /// The broker supports a reject that keeps the message.
     pub(crate) can_keep: bool,
+    /// The broker supports the worker flag of SUBSCRIBE.
+    pub(crate) knows_workers: bool,
 }
 
 impl Link {
@@ -90,6 +92,7 @@ impl Link {
             address: 0,
             has_fallback_delay: false,
             can_keep: false,
+            knows_workers: false,
         };
         request::connect(&mut link.out, CONNECT_REQ, &options.json(is_legacy));
         loop {
@@ -114,6 +117,7 @@ impl Link {
                 } => {
                     link.has_fallback_delay = has_feature(fields.raw(), "fallback_delay");
                     link.can_keep = has_feature(fields.raw(), "keep");
+                    link.knows_workers = has_feature(fields.raw(), "worker");
                     consumed
                 }
                 DecodedReply::Reply { reply: Reply::Refused(refused), .. } => {

@@ -8,6 +8,7 @@ use courant_wire::binary::request;
 use crate::connection::task::Responder;
 use crate::error::{EndOfSubscription, Refusal, RequestError};
 use crate::message::Delivered;
+use crate::connection::link::Link;
 use crate::subscription::{Inbox, Subscribe};
 
 /// All subscriptions of a client. Dropping this value notifies their readers.
@@ -46,10 +47,12 @@ impl Subscriptions {
     }
 
     /// Appends the SUBSCRIBE frame for a subscription.
-    pub(crate) fn write(&self, sub: u32, req: u32, out: &mut Vec<u8>) {
+    pub(crate) fn write(&self, sub: u32, req: u32, link: &mut Link) {
         if let Some(entry) = self.all.get(&sub) {
+            let mut frame = entry.subscribe.wire(sub);
+            frame.is_worker &= link.knows_workers;
             // invariant: the names were validated when the subscription was requested.
-            let _ = request::subscribe(out, req, &entry.subscribe.wire(sub));
+            let _ = request::subscribe(&mut link.out, req, &frame);
         }
     }
 

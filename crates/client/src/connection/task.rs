@@ -221,7 +221,7 @@ impl Task {
     fn subscribe_again(&mut self, link: &mut Link) {
         for sub in self.subscriptions.numbers() {
             let req = self.requests.add(Pending::Subscribe(sub));
-            self.subscriptions.write(sub, req, &mut link.out);
+            self.subscriptions.write(sub, req, link);
         }
     }
 
@@ -347,7 +347,7 @@ impl Task {
             Command::Subscribe { sub, subscribe, inbox, answer } => {
                 self.subscriptions.add(sub, subscribe, inbox, answer);
                 let req = self.requests.add(Pending::Subscribe(sub));
-                self.subscriptions.write(sub, req, &mut link.out);
+                self.subscriptions.write(sub, req, link);
             }
             Command::Unsubscribe { sub, answer } => self.unsubscribe(sub, answer, link),
             Command::Claim { queue, count, answer } => {

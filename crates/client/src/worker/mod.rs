@@ -255,6 +255,7 @@ async fn subscribe(
         let mode = if source.is_queue() { Mode::Session } else { mode.clone() };
         let subscribe = Subscribe::new(source.clone())
             .mode(mode)
+            .for_worker()
             .credit(prefetch.unwrap_or(PREFETCH_MAX).min(PREFETCH_MAX))
             .visibility_ms(milliseconds(settings.lease));
         let subscribed = client.subscribe(subscribe.clone()).await;

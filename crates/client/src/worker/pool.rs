@@ -130,12 +130,16 @@ impl Pool {
             if let Some(running) =
                 self.running.values_mut().filter(awaits).find(|it| it.handles(&job))
             {
+                running.job.continue_with(&job);
                 running.delivery = Delivery::Held(job);
                 return;
             }
-            if let Some(outcome) = self.outcomes.take(Identity::of(&job)) {
-                return self.report(&job, outcome).await;
-            }
+        }
+        // A first delivery with a known ID comes from a broker with new data.
+        if let Some(outcome) = self.outcomes.take(Identity::of(&job))
+            && job.may_be_repeated()
+        {
+            return self.report(&job, outcome).await;
         }
         self.waiting.push_back(job);
     }
@@ -319,11 +323,14 @@ impl Pool {
         let jobs = self.running.values().filter_map(Running::held).chain(&self.waiting);
         let handles: Vec<_> = jobs.filter_map(|job| job.handle()).collect();
         if !handles.is_empty() {
-            let client = self.client.clone();
+            let (client, is_syncing) = (self.client.clone(), !self.sync.is_empty());
             self.renewals.spawn(async move {
-                // Without a response for a whole lease, the leases cannot be relied on.
-                let lost = timeout(lease, extend(&client, &handles, lease)).await;
-                lost.unwrap_or(handles)
+                // Without a response for a whole lease, the leases cannot be relied on. The
+                // response can wait for the broker's disk, but a pong overtakes it.
+                let extended = timeout(lease, extend(&client, &handles, lease));
+                let pong = async { is_syncing && timeout(lease, client.ping()).await.is_ok() };
+                let (lost, is_alive) = tokio::join!(extended, pong);
+                lost.unwrap_or(if is_alive { Vec::new() } else { handles })
             });
         }
     }

@@ -40,9 +40,8 @@ pub struct Pattern {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     Queue,
-    /// An exchange or a topic.
     Exchange,
-    /// A topic that is named by a routing key on `amq.topic`.
+    /// A topic, which is a routing key on `amq.topic`.
     Key,
 }
 

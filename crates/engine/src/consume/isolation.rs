@@ -1,9 +1,11 @@
-//! Finds the message that crashes a consumer, so that `max_attempts` dead-letters no other.
+//! Finds the message that crashes a consumer, so that no other message is dead-lettered or delayed.
 //!
 //! A consumer can work on all of its unacked messages at once, so a crash proves nothing about any
 //! one of them. They become *suspects* instead of failing an attempt. After a second crash, a
 //! session first finishes its other jobs, then gets one suspect, and gets nothing else
 //! meanwhile. A crash then counts as a failed attempt.
+//!
+//! This applies to queues with `max_attempts`, and to the subscriptions of workers.
 //!
 //! Auto-ack subscriptions and exclusive queues are exempt, because they carry the replies that a
 //! job may be waiting for.
@@ -11,7 +13,7 @@
 use crate::delivery::{Outcome, ReturnCause};
 use crate::effect::Effects;
 use crate::engine::Engine;
-use crate::id::SessionId;
+use crate::id::{SessionId, SubscriptionId};
 use crate::internal::is_internal;
 use crate::queue::Queue;
 use crate::queue::leases::Open;
@@ -35,12 +37,42 @@ fn is_next_isolated(queue: &mut Queue, now_ms: u64, effects: &mut Effects) -> bo
 }
 
 impl Engine {
+    /// Declares that a subscription runs its messages as independent jobs, and extends their
+    /// leases while it is able to. A job that keeps crashing or blocking it is then delayed, so
+    /// that the others can pass.
+    pub fn mark_worker(&mut self, id: SubscriptionId) {
+        if let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) {
+            subscription.is_worker = subscription.runs_jobs;
+        }
+    }
+
+    /// Notes that a session has responded. If it was blocked, it sees its unacked messages only
+    /// now, so their leases start again.
+    #[cold]
+    pub(super) fn note_response(&mut self, session: SessionId) {
+        let volatile = &mut self.volatile;
+        let was_blocked = volatile.unresponsive.remove(&session.0);
+        let Some(who) = volatile.sessions.get(session.0).filter(|_| was_blocked) else { return };
+        let own = who.subscriptions.iter().filter_map(|id| volatile.subscriptions.get(id.0));
+        for worker in own.filter(|it| it.is_worker) {
+            let deadline_ms = volatile.now_ms.saturating_add(worker.visibility_ms);
+            let open = volatile.leases.iter(worker.open).filter(|it| it.deadline_ms < deadline_ms);
+            for lease in open.map(|it| it.lease).collect::<Vec<_>>() {
+                volatile.leases.extend(lease, deadline_ms);
+            }
+        }
+    }
+
     /// Handles a connection that was lost without a clean close. Call it before [`Self::detach`].
     ///
     /// A subscription whose messages do not become suspects fails its oldest one.
     pub fn lose(&mut self, session: SessionId, effects: &mut Effects) {
         let Some(who) = self.volatile.sessions.get_mut(session.0) else { return };
         who.is_stalled = true;
+        if self.volatile.unresponsive.contains(&session.0) {
+            // The timeout has already cost an attempt.
+            return;
+        }
         let holds_several = unacked(who, &self.volatile.subscriptions) > 1;
         let suspect = match who.isolation {
             Some(Isolation::Running(lease)) => self.volatile.leases.at(lease),
@@ -94,8 +126,8 @@ impl Engine {
         true
     }
 
-    /// MQTT and AMQP define their own redeliveries, and without `max_attempts` a failure costs no
-    /// message.
+    /// MQTT and AMQP define their own redeliveries. Without `max_attempts`, a failure has no
+    /// consequence unless the consumer is a worker.
     fn can_become_suspect(&self, open: &Open) -> bool {
         let holder = self.volatile.subscriptions.get(open.subscription.0);
         let Some((holder, queue)) = holder.zip(self.queues.get(open.queue)) else { return false };
@@ -103,7 +135,7 @@ impl Engine {
         let counts_every_return =
             queue.policies.follows_rabbitmq() && session.is_some_and(|it| it.counts_returns);
         holder.runs_jobs
-            && queue.policies.max_attempts.is_some()
+            && (holder.is_worker || queue.policies.max_attempts.is_some())
             && !counts_every_return
             && !is_internal(queue.name.as_str())
             && !queue.is_isolated(open.taken.seq)

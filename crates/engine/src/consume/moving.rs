@@ -18,13 +18,15 @@ use crate::setting::rule::DEAD_SUFFIX;
 use crate::name::{Name, NamespaceId, QueueId};
 use crate::queue::chunks::{Entry, Next};
 use crate::queue::ready::Rank;
-use crate::queue::{Leaving, Need, Queue, QueuePolicies};
+use crate::queue::{DeadLetters, Leaving, Need, Overflow, Queue, QueuePolicies};
 use crate::refusal::Refusal;
 use crate::state::route::{Publish, Route, RouteBy};
 use crate::state::topology::Admission;
 
 /// The length at which a `NAME/dead` without limits takes no expired or overflowing messages.
 pub const DEAD_LETTERS_MAX: u64 = 100_000;
+/// An allowance for the headers that a message gains when it is dead-lettered.
+const DEATH_HEADER_BYTES: u32 = 4096;
 
 /// Returns the name of a queue's default dead-letter queue.
 pub fn dead_letter_queue(name: &str) -> String {
@@ -101,14 +103,15 @@ impl Engine {
             && self.queues.get(leaving.queue).is_some_and(Queue::keeps_failures)
     }
 
-    /// Returns true if `NAME/dead` has reached [`DEAD_LETTERS_MAX`]. If it took every message that
-    /// a TTL or `drop-oldest` removes, those limits would free no space.
-    pub fn has_enough_dead_letters(&self, queue: QueueId) -> bool {
+    /// Returns true if `NAME/dead` has reached its limit, which is [`DEAD_LETTERS_MAX`] by default.
+    /// If every message that a TTL or `drop-oldest` removes were kept, they would free no space.
+    pub fn has_enough_dead_letters(&self, leaving: &Leaving) -> bool {
         let find = |it: &Queue| self.find_queue(it.namespace, &dead_letter_queue(it.name.as_str()));
-        let dead = self.queues.get(queue).and_then(find).and_then(|id| self.queues.get(id));
-        dead.is_some_and(|it| {
-            it.policies.max_length.or(it.policies.max_bytes).is_none()
-                && it.present() + it.in_flight() >= DEAD_LETTERS_MAX
+        let dead = self.queues.get(leaving.queue).and_then(find).and_then(|id| self.queues.get(id));
+        dead.is_some_and(|it| match it.policies.max_length.or(it.policies.max_bytes) {
+            None => it.present() + it.in_flight() >= DEAD_LETTERS_MAX,
+            Some(_) if it.policies.overflow == Overflow::DropOldest => false,
+            Some(_) => it.is_full(leaving.size.saturating_add(DEATH_HEADER_BYTES)),
         })
     }
 
@@ -213,6 +216,9 @@ impl Engine {
         let name = Name::new(name.as_bytes()).map_err(|_| Refusal::BadName)?;
         if self.find_queue(namespace, name.as_str()).is_some() {
             return Ok(Admission::Done);
+        }
+        if there.policies.dead_letters() != DeadLetters::Own {
+            self.room_for_queue(namespace)?;
         }
         self.declare_durable(namespace, name, &QueuePolicies::default())
     }

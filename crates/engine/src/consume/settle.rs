@@ -76,6 +76,9 @@ impl Engine {
     ) -> Result<u32, Refusal> {
         check_verdict(verdict.0)?;
         self.volatile.now_ms = self.volatile.now_ms.max(now_ms);
+        if !self.volatile.unresponsive.is_empty() {
+            self.note_response(session);
+        }
         match selector {
             Selector::One(handle) => {
                 let id = self.holder(session, handle)?;
@@ -295,8 +298,8 @@ impl Engine {
     ) -> bool {
         let VolatileState { now_ms, is_closing, ref subscriptions, ref sessions, .. } =
             self.volatile;
-        let session =
-            subscriptions.get(open.subscription.0).and_then(|it| sessions.get(it.session));
+        let holder = subscriptions.get(open.subscription.0);
+        let session = holder.and_then(|it| sessions.get(it.session));
         let counts_returns = !is_closing && session.is_some_and(|it| it.counts_returns);
         let done = self.queues.edit(open.queue, |queue| {
             queue.leased = queue.leased.saturating_sub(1);
@@ -313,6 +316,12 @@ impl Engine {
                     } else if why == ReturnCause::Released && counts_returns && has_limit {
                         why = ReturnCause::ConsumerLost;
                     }
+                    let is_fatal = matches!(why, ReturnCause::ConsumerLost | ReturnCause::TimedOut);
+                    let delay_ms = if is_fatal && holder.is_some_and(|it| it.is_worker) {
+                        queue.crash_delay_ms(open.taken.seq)
+                    } else {
+                        delay_ms
+                    };
                     queue.come_back(open.taken, (why, delay_ms, text), now_ms, effects);
                 }
                 Outcome::Leased => {}
@@ -325,6 +334,7 @@ impl Engine {
     pub fn detach(&mut self, session: SessionId, effects: &mut Effects) -> bool {
         let Some(who) = self.volatile.sessions.get_mut(session.0) else { return false };
         who.is_stalled = true;
+        self.volatile.unresponsive.remove(&session.0);
         let subscriptions = who.subscriptions.clone();
         let mut left = STEP_MESSAGES_MAX;
         for id in subscriptions {
@@ -422,11 +432,13 @@ impl Engine {
         self.expire_messages(now_ms, &mut left, effects)
     }
 
-    /// Takes a delivery back that was not settled in time. Of all that a consumer holds then, it
-    /// was working on the oldest: the others go back as they are if their time passes, too.
+    /// Requeues an overdue delivery. The consumer was working on its oldest one, so the others that
+    /// it holds fail no attempt. A worker fails none until it has responded again.
     fn time_out(&mut self, id: SubscriptionId, lease: Lease, effects: &mut Effects) {
         let Some(open) = self.volatile.leases.at(lease).copied() else { return };
-        if open.is_buffered {
+        let worker = self.volatile.subscriptions.get(id.0).filter(|it| it.is_worker);
+        let is_known = worker.is_some_and(|it| !self.volatile.unresponsive.insert(it.session));
+        if open.is_buffered || is_known {
             self.close((id, lease), &Outcome::Ready(ReturnCause::Released).into(), effects);
             return;
         }

@@ -86,7 +86,8 @@ impl Engine {
                 if verdict.is_ok() {
                     verdict = Err(NoRoom::Held);
                 }
-                volatile.held.push((id, if queue.policies.counts_bodies() { body } else { size }));
+                let size = if queue.policies.counts_bodies() { body } else { size };
+                volatile.held.push((id, size, u64::MAX));
             } else {
                 verdict = Err(NoRoom::Refused(Refusal::QueueFull));
             }
@@ -121,6 +122,16 @@ impl Engine {
         }
     }
 
+    /// Returns how long a queue has been blocking its publishers without a break. Call it right
+    /// after that queue has caused [`NoRoom::Held`].
+    pub fn blocked_for_ms(&mut self, now_ms: u64) -> u64 {
+        let Some((queue, _, since_ms)) = self.volatile.held.last_mut() else { return 0 };
+        *since_ms = now_ms.min(*since_ms);
+        let queue = *queue;
+        let all = self.volatile.held.iter().filter(|(id, ..)| *id == queue);
+        all.map(|(.., since_ms)| now_ms.saturating_sub(*since_ms)).max().unwrap_or(0)
+    }
+
     /// Returns true if a queue for which a publisher was held has room again, or is gone. It is
     /// forgotten then: who still has no room is held again.
     pub fn has_new_room(&mut self) -> bool {
@@ -129,9 +140,9 @@ impl Engine {
             return false;
         }
         volatile.held.sort_unstable();
-        volatile.held.dedup();
+        volatile.held.dedup_by_key(|(id, size, _)| (*id, *size));
         let all = volatile.held.len();
-        volatile.held.retain(|(id, size)| {
+        volatile.held.retain(|(id, size, _)| {
             queues
                 .get(*id)
                 .is_some_and(|queue| queue.is_full(*size) && queue.makes_publisher_wait())

@@ -511,19 +511,17 @@ fn text(key: &[u8]) -> &str {
 
 /// Checks the permission to publish to a destination.
 fn allow(who: &Session, to: Publish<'_>) -> Result<(), Refusal> {
-    let (scope, topic) = match to {
+    let topic = match to {
         Publish::Queue(name) => return who.allow_publishing(Scope::Queue, name),
         Publish::Exchange(ALL_TOPICS, _) if who.may_publish(Scope::Exchange, ALL_TOPICS) => {
             return Ok(());
         }
         // The routing key names a topic, and the permission for that topic is enough.
-        Publish::Exchange(ALL_TOPICS, key) => {
-            (Scope::Key, std::str::from_utf8(key).unwrap_or(ALL_TOPICS))
-        }
-        Publish::Topic(name) => (Scope::Exchange, name),
+        Publish::Exchange(ALL_TOPICS, key) => std::str::from_utf8(key).unwrap_or(ALL_TOPICS),
+        Publish::Topic(name) => name,
         Publish::Exchange(name, _) => return who.allow_publishing(Scope::Exchange, name),
     };
-    if who.may_publish(scope, topic) {
+    if who.may_publish(Scope::Key, topic) {
         Ok(())
     } else {
         Err(who.deny(Operation::Publish, "topic", Some(topic)))

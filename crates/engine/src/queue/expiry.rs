@@ -10,7 +10,8 @@
 //! A step takes the first due chunk of the first due queue and scans it. Expired messages that are
 //! not held are removed in place with [`Cause::Expired`], and the chunk is rescheduled for its next
 //! deadline. Chunks that are not in memory are requested a few at a time, and become due again once
-//! they are loaded ([`Loads`]).
+//! they are loaded ([`Loads`]). A queue with dead letters scans no other chunk meanwhile, so that
+//! they stay in order.
 //!
 //! An unacked message does not expire. If it is requeued after its deadline, its chunk is due
 //! immediately. Dispatch also checks deadlines, so an expired message is not delivered even if the
@@ -39,6 +40,8 @@ const LOOKS: usize = 64;
 /// How long an expired message may stay behind live ones in a queue that
 /// [expires messages at its head](Queue::expires_at_head).
 const BEHIND_HEAD_MS: u64 = 60_000;
+/// How often a queue checks whether the chunk that it waits for still exists.
+const AWAIT_MS: u64 = 1_000;
 
 /// Chunks that are due and not in memory, by queue and first message.
 #[derive(Debug, Default)]
@@ -62,6 +65,8 @@ impl Loads {
 pub(crate) struct Dues {
     chunks: BTreeSet<(u64, u64)>,
     is_used: bool,
+    /// The chunk that has to be loaded before any other is scanned, and the time of the next check.
+    awaited: Option<(u64, u64)>,
 }
 
 impl Dues {
@@ -73,7 +78,8 @@ impl Dues {
 
     /// When the first chunk has to be looked at.
     pub(crate) fn first(&self) -> u64 {
-        self.chunks.first().map_or(NEVER, |(at_ms, _)| *at_ms)
+        let first_ms = self.chunks.first().map_or(NEVER, |(at_ms, _)| *at_ms);
+        self.awaited.map_or(first_ms, |(_, check_ms)| first_ms.max(check_ms))
     }
 
     /// Sees to it that a chunk is looked at no later than that. Returns true if that is news.
@@ -135,6 +141,7 @@ impl Queue {
     /// Notes what a chunk has of deadlines, delays and priorities that came into memory.
     pub(crate) fn note_chunk(&mut self, base: u64) {
         let Some(place) = self.stored.chunks.find(base) else { return };
+        self.dues.awaited.take_if(|(number, _)| *number == place.number);
         let outline = place.chunk.outline;
         if outline.mask & !Rare::TIMES == 0 {
             return;
@@ -206,6 +213,11 @@ impl Queue {
         if self.dues.first() > now_ms || *left == 0 {
             return;
         }
+        let is_cold = |number| self.stored.chunks.place(number).is_some_and(|it| it.chunk.is_cold());
+        if let Some((number, _)) = self.dues.awaited.take().filter(|it| is_cold(it.0)) {
+            self.dues.awaited = Some((number, now_ms.saturating_add(AWAIT_MS)));
+            return;
+        }
         let has_live_head = self.expires_at_head() && self.next(now_ms, effects).is_some();
         let grace_ms = if has_live_head { BEHIND_HEAD_MS } else { 0 };
         let Some((due_ms, number)) = self.dues.chunks.pop_first() else { return };
@@ -213,6 +225,8 @@ impl Queue {
         place.chunk.due = NEVER;
         if place.chunk.is_cold() {
             loads.waiting.push_back((self.id, place.base));
+            let keeps_order = self.policies.dead_letters() != DeadLetters::None;
+            self.dues.awaited = keeps_order.then_some((number, now_ms.saturating_add(AWAIT_MS)));
             return;
         }
         let mut free = Vec::new();

@@ -47,6 +47,8 @@ pub(crate) struct Fair {
     open_max: u32,
     /// Microseconds between two messages of a key; 0 without a rate.
     pause_us: u64,
+    /// The unacked messages whose turns have already ended.
+    ended_early: BTreeSet<Position>,
 }
 
 impl Fair {
@@ -265,12 +267,20 @@ impl Queue {
 
     /// A message that was handed over is not open any more.
     pub(super) fn end_turn(&mut self, taken: &Taken) {
-        if self.fair.is_none() {
+        if self.fair.as_mut().is_none_or(|fair| fair.ended_early.remove(&taken.position)) {
             return;
         }
         let key = self.conditions_of(taken.position).key;
         if self.fair.as_mut().is_some_and(|fair| fair.close(key)) {
             self.needs(Need::Turn);
+        }
+    }
+
+    /// Ends the turn of a message that is still unacked.
+    pub(super) fn end_turn_early(&mut self, taken: &Taken) {
+        self.end_turn(taken);
+        if let Some(fair) = &mut self.fair {
+            fair.ended_early.insert(taken.position);
         }
     }
 

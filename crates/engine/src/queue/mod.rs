@@ -271,9 +271,13 @@ impl Queue {
         }
         self.is_limited = policies.has_limits();
         self.is_retaining = policies.retains();
+        let turns = |it: &QueuePolicies| {
+            it.fair_share.then(|| (it.key_concurrency, it.key_rate, it.key_weights.clone()))
+        };
+        let has_new_turns = turns(&policies) != turns(&self.policies);
         self.policies = policies;
         self.retention.at_ms = 0;
-        if self.fair.is_some() || self.policies.fair_share {
+        if has_new_turns {
             self.fair = Fair::new(&self.policies);
             self.ready.go_back(Position::default());
         }
@@ -468,7 +472,7 @@ impl Queue {
     /// Lets the next message of an ordering key follow one that is still unacked.
     #[cold]
     pub(crate) fn free_key(&mut self, taken: &Taken) {
-        self.end_turn(taken);
+        self.end_turn_early(taken);
         let key = self.conditions_of(taken.position).key;
         self.ready.release_key(key, taken.position, &self.stored.chunks);
     }

@@ -30,11 +30,7 @@ impl Queue {
         if let Some(suspects) = &mut self.suspects {
             match why {
                 ReturnCause::ConsumerLost => suspects.note_charged(seq),
-                // Its consumer may be waiting for a whole batch.
-                ReturnCause::TimedOut => {
-                    suspects.note_charged(seq);
-                    suspects.clear(seq, seq);
-                }
+                ReturnCause::TimedOut => suspects.note_timeout(seq),
                 // Its consumer has survived it.
                 ReturnCause::Nacked | ReturnCause::Snoozed => suspects.clear(seq, seq),
                 ReturnCause::Released => {}

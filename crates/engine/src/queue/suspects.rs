@@ -2,7 +2,12 @@
 //!
 //! This state is volatile. After a restart, the next crashes identify the suspects again.
 
-use std::collections::BTreeSet;
+use super::Queue;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The first delay of a job that keeps crashing its workers. It doubles with each further crash.
+const DELAY_MS: u64 = 30_000;
+const DELAY_MS_MAX: u64 = 3_600_000;
 
 /// Sequence numbers of messages. Each is in at most one of the sets.
 #[derive(Debug, Default)]
@@ -11,6 +16,25 @@ pub(crate) struct CrashSuspects {
     crashed_once: BTreeSet<u64>,
     /// These are delivered alone.
     isolated: BTreeSet<u64>,
+    /// How often each message has crashed or blocked a worker.
+    charges: BTreeMap<u64, u8>,
+}
+
+impl Queue {
+    /// Counts a crash that a message has caused, and returns its delay. Returns `None` if the
+    /// queue's settings decide what happens to it.
+    #[cold]
+    pub(crate) fn crash_delay_ms(&mut self, seq: u64) -> Option<u64> {
+        if self.policies.max_attempts.is_some() || self.policies.retry_delay_ms.is_some() {
+            return None;
+        }
+        let suspects = self.suspects.get_or_insert_default();
+        let shared = u8::from(suspects.is_isolated(seq));
+        let count = suspects.charges.entry(seq).or_insert(shared);
+        *count = count.saturating_add(1);
+        // Most first crashes are not caused by a message.
+        count.checked_sub(2).map(|more| (DELAY_MS << more.min(16)).min(DELAY_MS_MAX))
+    }
 }
 
 impl CrashSuspects {
@@ -44,8 +68,17 @@ impl CrashSuspects {
         }
     }
 
+    /// Notes a timeout. The message is delivered normally again, because its consumer may be
+    /// waiting for a whole batch.
+    pub(crate) fn note_timeout(&mut self, seq: u64) {
+        self.note_charged(seq);
+        self.crashed_once.remove(&seq);
+        self.isolated.remove(&seq);
+    }
+
     /// Forgets the messages in a range.
     pub(crate) fn clear(&mut self, first: u64, last: u64) {
+        self.charges.extract_if(first..=last, |_, _| true).for_each(drop);
         for set in [&mut self.crashed_once, &mut self.isolated] {
             set.extract_if(first..=last, |_| true).for_each(drop);
         }

@@ -213,7 +213,16 @@ impl Session {
                 } else {
                     self.allow_binding_from(exchange, key)?;
                 }
-                if is_own(to) { Ok(()) } else { self.allow(Operation::Configure, to) }
+                if is_own(to) {
+                    return Ok(());
+                }
+                self.allow(Operation::Configure, to)?;
+                let is_unbind = matches!(request, Topology::Unbind { .. });
+                if is_unbind || self.shares(to) || self.may_publish(Scope::Queue, to) {
+                    return Ok(());
+                }
+                // An imported write permission has the scope of exchanges, also for a bound queue.
+                self.allow_forwarding(Scope::Exchange, to)
             }
         }
     }
@@ -237,6 +246,7 @@ impl Session {
                     || self.allow_all(Operation::Configure).is_ok();
                 if may { Ok(()) } else { Err(self.deny(Operation::Publish, "queue", None)) }
             }
+            (("topic", name), _) => self.allow_forwarding(Scope::Key, name),
             ((_, name), _) => self.allow_forwarding(Scope::Exchange, name),
         }
     }

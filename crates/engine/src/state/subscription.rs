@@ -88,6 +88,8 @@ pub(crate) struct Subscription {
     pub(crate) is_passing: bool,
     /// Whether it takes part in the isolation of suspects. See `consume/isolation.rs`.
     pub(crate) runs_jobs: bool,
+    /// See [`crate::Engine::mark_worker`].
+    pub(crate) is_worker: bool,
     /// Whether it keeps receiving during a drain, because its queue is exclusive.
     pub(crate) ignores_drain: bool,
     /// Whether it has waited long enough for its session's other jobs to get its next suspect.

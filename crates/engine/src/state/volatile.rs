@@ -39,14 +39,16 @@ pub(crate) struct VolatileState {
     pub(crate) leases: Leases,
     /// The sessions that wait for a suspect or hold one.
     pub(crate) isolating: Vec<crate::slab::Key>,
+    /// The sessions of workers that have not responded since a lease timed out.
+    pub(crate) unresponsive: BTreeSet<crate::slab::Key>,
     /// Watched deliveries that ended, until somebody takes them.
     pub(crate) closed: Vec<Closed>,
     /// At most one entry per subscription: when its oldest delivery may be due.
     pub(crate) alarms: BTreeSet<(u64, SubscriptionId)>,
     /// The time that the last step was told.
     pub(crate) now_ms: u64,
-    /// Full queues for which a publisher was held, and the size of its message.
-    pub(crate) held: Vec<(QueueId, u32)>,
+    /// Full queues that block a publisher, with the size of its message and the start of its wait.
+    pub(crate) held: Vec<(QueueId, u32, u64)>,
     /// Dead letters of before the opening that are still in their queues; the oldest last.
     pub(crate) unmoved: Vec<(QueueId, u64)>,
     /// Queues that go because nobody uses them any more, and why: their subscribers are told.

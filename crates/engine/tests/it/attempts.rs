@@ -18,13 +18,17 @@ struct Bench {
 
 impl Bench {
     fn new(messages: u64) -> Self {
+        Self::with_limit(messages, Some(3))
+    }
+
+    fn with_limit(messages: u64, max_attempts: Option<u16>) -> Self {
         let (mut engine, mut effects) = (Engine::default(), Effects::default());
         engine.apply(&engine.opening(), &mut effects);
         let me = engine.attach("/", Arc::new(Principal::unrestricted("me"))).unwrap();
         let options = QueueOptions {
             durable: false,
             visibility_ms: 1_000,
-            max_attempts: Some(3),
+            max_attempts,
             ..QueueOptions::default()
         };
         engine.admit_topology(me, Topology::DeclareQueue("q", options), &mut effects).unwrap();
@@ -43,6 +47,12 @@ impl Bench {
     fn subscribe(&mut self) -> SubscriptionId {
         let options = SubscribeOptions { credit: 100, ..SubscribeOptions::default() };
         self.engine.subscribe(self.me, self.queue, options).unwrap()
+    }
+
+    fn start_worker(&mut self, credit: u32) {
+        let options = SubscribeOptions { credit, ..SubscribeOptions::default() };
+        let id = self.engine.subscribe(self.me, self.queue, options).unwrap();
+        self.engine.mark_worker(id);
     }
 
     fn dispatch(&mut self) -> Vec<Delivery> {
@@ -111,6 +121,86 @@ fn only_the_message_that_crashes_its_consumer_runs_out_of_attempts() {
     }
     assert_eq!(batches, [100, 100, 1, 1, 1, 1, 1, 1, 96]);
     assert_eq!(bench.counts(), (0, 1));
+}
+
+#[test]
+fn a_job_that_crashes_its_worker_lets_the_others_pass_without_max_attempts() {
+    for (prefetch, expected) in [(1, 2), (8, 3)] {
+        let mut bench = Bench::with_limit(100, None);
+        bench.start_worker(prefetch);
+        let mut got = bench.dispatch();
+        let (poison, mut crashes) = (got[got.len() / 2].seq, 0);
+        while !got.is_empty() && crashes < 10 {
+            if got.iter().any(|it| it.seq == poison) {
+                crashes += 1;
+                bench.come_again(true);
+                bench.start_worker(prefetch);
+            } else {
+                for delivery in &got {
+                    bench.settle(delivery, Verdict::Ack);
+                }
+            }
+            got = bench.dispatch();
+        }
+        let counts = bench.engine.counts(bench.queue).unwrap();
+        assert_eq!((crashes, counts.ready, counts.delayed), (expected, 0, 1));
+        for seconds in [30, 60, 120, 240, 480, 960, 1920, 3600, 3600] {
+            bench.wait(seconds * 1_000 - 1);
+            assert_eq!(bench.dispatch().len(), 0);
+            bench.wait(1);
+            assert_eq!(bench.dispatch()[0].seq, poison);
+            bench.come_again(true);
+            bench.start_worker(prefetch);
+        }
+    }
+}
+
+#[test]
+fn other_consumers_keep_their_order_through_crashes() {
+    let mut bench = Bench::with_limit(3, None);
+    for _ in 0..10 {
+        bench.subscribe();
+        let got = bench.dispatch();
+        assert!(got.len() == 3 && got.is_sorted_by_key(|it| it.seq));
+        bench.come_again(true);
+    }
+}
+
+#[test]
+fn a_paused_worker_fails_one_attempt_of_one_message() {
+    let mut bench = Bench::with_limit(5, Some(1));
+    bench.start_worker(1);
+    let first = bench.dispatch()[0];
+    for _ in 0..10 {
+        bench.wait(1_000);
+        assert_eq!(bench.dispatch().len(), 1);
+    }
+    assert_eq!(bench.counts(), (4, 1));
+    // Its late ack fails, and gives the message that it has not seen yet a whole lease.
+    bench.wait(900);
+    let late = Selector::One(Handle { seq: first.seq, lease: first.lease });
+    let Bench { engine, effects, me, now_ms, .. } = &mut bench;
+    engine.settle(*me, late, Verdict::Ack, *now_ms, effects).unwrap_err();
+    bench.wait(999);
+    assert_eq!(bench.counts(), (4, 1));
+    bench.wait(1);
+    assert_eq!(bench.counts(), (3, 2));
+    assert_eq!(bench.dispatch().len(), 1);
+    bench.come_again(true);
+    assert_eq!(bench.counts(), (3, 2), "closing a blocked connection costs no second attempt");
+}
+
+#[test]
+fn a_job_that_blocks_every_worker_is_delayed() {
+    let mut bench = Bench::with_limit(2, None);
+    let mut firsts = Vec::new();
+    for _ in 0..3 {
+        bench.start_worker(1);
+        firsts.push(bench.dispatch()[0].seq);
+        bench.wait(1_000);
+        bench.come_again(true);
+    }
+    assert_eq!(firsts, [firsts[0], firsts[0], firsts[0] + 1]);
 }
 
 /// Returns a queue of four messages that have shared two crashes.

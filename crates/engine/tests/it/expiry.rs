@@ -228,6 +228,26 @@ fn what_is_not_in_memory_is_loaded_when_it_is_due() {
 }
 
 #[test]
+fn dead_letters_stay_in_order_while_their_chunks_are_loaded() {
+    let mut bench = Bench::new(QueueOptions { max_attempts: Some(1), ..QueueOptions::default() });
+    let mut sent: Vec<_> = (0..3 * 4096).map(|_| bench.publish(NOW + 10)).collect();
+    let root = bench.snapshot();
+    bench.engine = Engine::restore(&root).expect("its own root");
+    bench.session = attach(&mut bench.engine);
+    sent.push(bench.publish(NOW + 10));
+    let mut dead = Vec::new();
+    for _ in 0..100 {
+        bench.expire(NOW + 10);
+        for page in std::mem::take(&mut bench.effects.wanted).into_iter().rev() {
+            let bytes = &bench.pages[&page];
+            bench.engine.install_page(page, bytes, &mut bench.effects).expect("the right page");
+        }
+        dead.extend(bench.engine.take_dead().iter().map(|it| it.seq));
+    }
+    assert!(dead == sent, "{} dead letters, the first is {:?}", dead.len(), dead.first());
+}
+
+#[test]
 fn a_queue_that_nobody_uses_goes() {
     let options = QueueOptions { expires_ms: Some(60_000), ..QueueOptions::default() };
     let mut bench = Bench::new(options);

@@ -3,7 +3,7 @@
 use courant_engine::{
     Admission, Attempts, Back, BindTo, Cause, Conditions, Effects, Engine, ExchangeKind,
     ExchangeOptions, Handle, Lease, NEVER, NoRoom, Overflow, Principal, Publish, QueueId,
-    QueueOptions, Record, Refusal, ReturnCause, Selector, SessionId, Settling, SubscribeOptions,
+    QueueOptions, QueuePolicies, Record, Refusal, ReturnCause, Selector, SessionId, Settling, SubscribeOptions,
     SubscriptionId, Topology, Verdict,
 };
 use std::sync::Arc;
@@ -221,6 +221,90 @@ fn a_full_queue_that_blocks_holds_until_there_is_room() {
     let delete = Topology::DeleteQueue { name: "q", if_empty: false, if_unused: false };
     bench.change(delete).unwrap();
     assert!(bench.engine.has_new_room(), "nobody waits for a queue that is gone");
+}
+
+#[test]
+fn each_queue_has_its_own_time_of_blocking() {
+    let mut bench = Bench::new();
+    let overflow = Overflow::Block;
+    let options = QueueOptions { max_length: Some(1), overflow, ..QueueOptions::default() };
+    let [_, healthy] = ["stuck", "healthy"].map(|name| bench.declare(name, options));
+    let blocked_for = |bench: &mut Bench, name, now_ms| {
+        while bench.send(name, 1).is_ok() {}
+        assert!(!bench.engine.has_new_room() && bench.send(name, 1) == Err(NoRoom::Held));
+        bench.engine.blocked_for_ms(now_ms)
+    };
+    assert_eq!(blocked_for(&mut bench, "stuck", 1_000), 0);
+    assert_eq!(blocked_for(&mut bench, "healthy", 7_000), 0);
+    bench.subscribe(healthy, 1);
+    while bench.engine.dispatch(0, &mut bench.effects) {}
+    let got = bench.effects.deliveries[0];
+    bench.settle((got.seq, got.lease), Verdict::Ack);
+    assert!(bench.engine.has_new_room());
+    assert_eq!(blocked_for(&mut bench, "healthy", 9_000), 0);
+    assert_eq!(blocked_for(&mut bench, "stuck", 9_000), 8_000);
+}
+
+#[test]
+fn a_full_dead_letter_queue_takes_no_overflowing_messages() {
+    let mut bench = Bench::new();
+    let limited = QueueOptions { max_length: Some(1), ..QueueOptions::default() };
+    let (overflow, max_attempts) = (Overflow::DropOldest, Some(1));
+    bench.declare("q", QueueOptions { overflow, max_attempts, ..limited });
+    bench.declare("q/dead", limited);
+    for _ in 0..2 {
+        bench.send("q", 1).unwrap();
+    }
+    while bench.engine.drop_overflow(0, &mut bench.effects) {}
+    let dead = bench.engine.take_dead();
+    assert!(!bench.engine.has_enough_dead_letters(&dead[0]));
+    bench.send("q/dead", 1).unwrap();
+    assert!(bench.engine.has_enough_dead_letters(&dead[0]));
+}
+
+/// Returns a queue that runs one message of a key at a time, with three of one key.
+fn fair_queue(bench: &mut Bench) -> (QueueId, QueuePolicies) {
+    let mut settings = QueuePolicies::default();
+    (settings.fair_share, settings.key_concurrency) = (true, Some(1));
+    bench.change(Topology::DeclareQueueWith("q", &settings)).unwrap();
+    for _ in 0..3 {
+        let (seq, targets) = bench.admit("q", 1).unwrap();
+        let targets = courant_engine::record::Targets::new(&targets).unwrap();
+        let conditions = Conditions { key: 7, ..Conditions::default() };
+        let exchange = courant_engine::ExchangeId::DEFAULT;
+        let record =
+            Record::Published { seq, size: 1, conditions, exchange, targets, origin: None };
+        bench.engine.apply(&record, &mut bench.effects);
+    }
+    (bench.engine.queues()[0].1, settings)
+}
+
+#[test]
+fn a_key_keeps_its_limit_when_another_setting_changes() {
+    let mut bench = Bench::new();
+    let (queue, mut settings) = fair_queue(&mut bench);
+    bench.subscribe(queue, 10);
+    while bench.engine.dispatch(0, &mut bench.effects) {}
+    settings.retry_delay_ms = Some(1_000);
+    bench.change(Topology::ChangeQueue("q", &settings)).unwrap();
+    while bench.engine.dispatch(0, &mut bench.effects) {}
+    assert_eq!(bench.effects.deliveries.len(), 1);
+}
+
+#[test]
+fn the_ack_of_a_stream_does_not_free_the_key_of_a_worker() {
+    let mut bench = Bench::new();
+    let (queue, _) = fair_queue(&mut bench);
+    let stream = bench.subscribe(queue, 1);
+    bench.engine.deliver_as_stream(bench.me);
+    while bench.engine.dispatch(0, &mut bench.effects) {}
+    bench.engine.unsubscribe(bench.me, stream).unwrap();
+    bench.subscribe(queue, 10);
+    while bench.engine.dispatch(0, &mut bench.effects) {}
+    let first = bench.effects.deliveries[0];
+    bench.settle((first.seq, first.lease), Verdict::Ack);
+    while bench.engine.dispatch(0, &mut bench.effects) {}
+    assert_eq!(bench.effects.deliveries.len(), 2);
 }
 
 #[test]

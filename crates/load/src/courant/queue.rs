@@ -77,6 +77,7 @@ impl AnsweredPath for Queue<'_> {
                     sub: 1,
                     is_auto: !acks,
                     is_live: false,
+                    is_worker: false,
                     destination: self.destination(),
                     subscriber: b"",
                     credit: Some(credit),

@@ -52,6 +52,7 @@ pub(super) fn subscribe(place: &Place<'_>, name: &str) -> Result<Box<dyn Socket>
                 sub: 1,
                 is_auto: false,
                 is_live: true,
+                is_worker: false,
                 destination: head(name, false).destination,
                 subscriber: b"",
                 credit: None,

@@ -36,7 +36,7 @@ const BINARY_CONNECT_BYTES_MAX: usize = 4096;
 const FEATURES: &str = concat!(
     "version:",
     env!("CARGO_PKG_VERSION"),
-    " features:idle_ms,fallback_delay,duplicates,declare,admin,keep"
+    " features:idle_ms,fallback_delay,duplicates,declare,admin,keep,worker"
 );
 
 /// A connection that was let in, by its protocol.

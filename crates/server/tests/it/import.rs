@@ -178,6 +178,15 @@ fn a_permission_grants_exactly_the_names_that_its_expression_matches() {
         assert_eq!(client.refused(line).unwrap().number, 300, "{line}");
     }
 
+    let role = "configure = ['$regex:^own']\nconsume = ['own']\npublish = ['$regex:^home']";
+    site.reload(&courant_e2e::broker::site::user("d", role));
+    let mut client = site.text("d");
+    for line in ["BIND exchange:own queue:own", "DECLARE queue:own3 dead_letter:topic:home"] {
+        assert_eq!(client.refused(line).unwrap().number, 300, "{line}");
+    }
+    let error = client.put("topic:home.lock", b"open").unwrap_err();
+    assert!(error.to_string().contains("not-allowed"), "{error}");
+
     let invalid = "[[roles]]\nname = 'r'\nconsume = ['$regex:(']";
     std::fs::write(broker.folder().join("bad.toml"), invalid).unwrap();
     let ended = broker.shell("courant config check bad.toml");

@@ -192,6 +192,8 @@ pub struct Subscribe<'a> {
     pub is_auto: bool,
     /// Straight to the connection, at most once.
     pub is_live: bool,
+    /// The messages are independent jobs, whose leases the client extends while they run.
+    pub is_worker: bool,
     /// What to subscribe to; its key is that of the binding.
     pub destination: Destination<'a>,
     /// The durable subscriber, its name not yet looked at; empty for a queue of the session's own.

@@ -34,7 +34,8 @@ pub(super) mod flag {
     pub(in crate::binary) const LIVE: u8 = 0x02;
     pub(in crate::binary) const CREDIT: u8 = 0x04;
     pub(in crate::binary) const PRIORITY: u8 = 0x08;
-    pub(in crate::binary) const SUBSCRIBE: u8 = 0x0f;
+    pub(in crate::binary) const WORKER: u8 = 0x10;
+    pub(in crate::binary) const SUBSCRIBE: u8 = 0x1f;
     pub(in crate::binary) const GET: u8 = AUTO;
 
     pub(in crate::binary) const SYNCED: u8 = 0x01;
@@ -214,6 +215,7 @@ impl<'a> Fields<'a> {
             return self.bad_number("priority", 0);
         }
         let (is_auto, is_live) = (flags & flag::AUTO != 0, flags & flag::LIVE != 0);
+        let is_worker = flags & flag::WORKER != 0;
         let credit = (flags & flag::CREDIT != 0).then_some(messages);
         let credit_bytes = (bytes != 0).then_some(bytes);
         if credit.is_none() && messages != 0 {
@@ -227,6 +229,8 @@ impl<'a> Fields<'a> {
             (is_live && credit.is_some(), "credit", "live"),
             (is_live && has_priority, "priority", "live"),
             (is_live && credit_bytes.is_some(), "credit bytes", "live"),
+            (is_worker && is_live, "worker", "live"),
+            (is_worker && is_auto, "worker", "automatic acknowledgment"),
             (is_queue && is_live, "live", "a queue"),
             (is_queue && !subscriber.is_empty(), "a subscriber", "a queue"),
         ] {
@@ -238,6 +242,7 @@ impl<'a> Fields<'a> {
             sub,
             is_auto,
             is_live,
+            is_worker,
             destination,
             subscriber,
             credit,

@@ -101,6 +101,7 @@ pub fn subscribe(
     out.extend_from_slice(&subscribe.sub.to_be_bytes());
     let flags = bit(subscribe.is_auto, flag::AUTO)
         | bit(subscribe.is_live, flag::LIVE)
+        | bit(subscribe.is_worker, flag::WORKER)
         | bit(subscribe.credit.is_some(), flag::CREDIT)
         | bit(subscribe.priority != 0, flag::PRIORITY);
     out.push(flags);

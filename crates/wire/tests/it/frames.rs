@@ -127,7 +127,7 @@ fn flags_and_numbers_that_there_are_not() {
     assert_eq!(wrong(command, &[&[4, 0], &beyond.to_be_bytes(), HANDLE]), error);
 
     let command = CommandKind::Subscribe;
-    assert_eq!(wrong(command, &[&[0, 0, 0, 1, 16], QUEUE, &[0; 21]]), unknown(command, 16));
+    assert_eq!(wrong(command, &[&[0, 0, 0, 1, 32], QUEUE, &[0; 21]]), unknown(command, 32));
     let error = bad(command, "priority", 0);
     assert_eq!(wrong(command, &[&[0, 0, 0, 1, 8], QUEUE, &[0; 25]]), error);
     assert_eq!(wrong(command, &[&[0, 0, 0, 0, 0], QUEUE, &[0; 21]]), bad(command, "sub", 0));
@@ -189,6 +189,8 @@ fn what_does_not_go_together() {
     subscribe(6, topic, b"\0", [1, 0, 0], "credit", "live");
     subscribe(2, topic, b"\0", [0, 1, 0], "credit bytes", "live");
     subscribe(2, topic, b"\0", [0, 0, 1], "visibility", "live");
+    subscribe(18, topic, b"\0", [0, 0, 0], "worker", "live");
+    subscribe(17, QUEUE, b"\0", [0, 0, 0], "worker", "automatic acknowledgment");
     subscribe(2, QUEUE, b"\0", [0, 0, 0], "live", "a queue");
     subscribe(0, QUEUE, b"\x01s", [0, 0, 0], "a subscriber", "a queue");
 }

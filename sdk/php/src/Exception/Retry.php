@@ -14,7 +14,7 @@ enum Retry: string
     /** The same request can succeed later. */
     case Later = 'later';
 
-    private const NEVER = [109, 113, 216, 300, 502, 702];
+    private const NEVER = [109, 113, 216, 300, 502];
     private const LATER = [
         111, 112, 115, 206, 207, 213, 302, 402, 403, 600, 603, 604, 607, 608, 609, 610, 611, 612,
         613, 614, 700, 701, 703, 704, 705, 707, 709,

@@ -53,6 +53,11 @@ calls! {
         session.deliver_as_stream();
     }
 
+    /// Applies [`Session::mark_worker`].
+    async fn mark_worker_at(session, tag: Tag) -> () {
+        session.mark_worker(tag);
+    }
+
     /// Prepares a subscription. `names` are its source, its key and its durable name, and
     /// `tag` has the name that the client gave it.
     async fn subscribe_at(
@@ -209,6 +214,13 @@ impl Session {
         }
         if matches!(change, Change::Unsubscribe) {
             self.hold_replies_for(shard);
+        }
+    }
+
+    /// Applies [`Self::mark_worker`] to a subscription on another shard.
+    pub(crate) fn mark_linked_worker(&mut self, shard: u16, tag: Tag) {
+        if let Some(link) = self.link(shard) {
+            link.notify(&request::mark_worker_at(tag));
         }
     }
 

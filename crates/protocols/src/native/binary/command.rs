@@ -104,6 +104,9 @@ impl Handler {
         let session = &mut self.session;
         let subscribed =
             self.consumer.subscribe(session, subscription, to, (options, wanted.priority)).await;
+        if wanted.is_worker {
+            self.consumer.mark_worker(session, sub_id.as_bytes());
+        }
         let Err(refusal) = subscribed else { return Ok(()) };
         Err(consumer::refused(session, refusal, (kind, listened_to)).await)
     }

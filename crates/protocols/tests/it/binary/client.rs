@@ -162,6 +162,7 @@ pub(crate) fn subscription(sub: u32, destination: Destination<'_>, is_live: bool
         sub,
         is_auto,
         is_live,
+        is_worker: false,
         destination,
         subscriber,
         credit,

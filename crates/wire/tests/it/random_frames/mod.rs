@@ -138,6 +138,7 @@ fn subscribe() -> impl Strategy<Value = Vec<u8>> {
                 sub,
                 is_auto: auto && !is_live,
                 is_live,
+                is_worker: !auto && !is_live && req % 2 == 0,
                 destination,
                 subscriber: if is_queue || is_live { b"" } else { &other },
                 credit: credit.filter(|_| !is_live),

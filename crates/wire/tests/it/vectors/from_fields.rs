@@ -22,6 +22,7 @@ pub(crate) fn command(out: &mut Vec<u8>, frame: &str, fields: &Value) {
                 sub: int(fields, "sub"),
                 is_auto: flag(fields, "auto"),
                 is_live: flag(fields, "live"),
+                is_worker: fields["worker"] == true,
                 destination: to(fields, &name, &key),
                 subscriber: text(fields, "subscriber").as_bytes(),
                 credit: fields["credit"].as_u64().map(|credit| credit.try_into().unwrap()),

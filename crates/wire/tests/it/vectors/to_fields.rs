@@ -152,13 +152,17 @@ fn message(message: &Message<'_>, has_properties: bool) -> Value {
 }
 
 fn subscribe(req: u32, subscribe: &Subscribe<'_>) -> Value {
-    json!({
+    let mut fields = json!({
         "req": req, "sub": subscribe.sub, "auto": subscribe.is_auto, "live": subscribe.is_live,
         "destination": to(&subscribe.destination), "subscriber": told(subscribe.subscriber),
         "credit": subscribe.credit,
         "credit_bytes": subscribe.credit_bytes.unwrap_or_default(),
         "visibility": subscribe.visibility.unwrap_or_default(),
-    })
+    });
+    if subscribe.is_worker {
+        fields["worker"] = true.into();
+    }
+    fields
 }
 
 fn handle(handle: Handle) -> Value {
