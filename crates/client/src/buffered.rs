@@ -203,7 +203,11 @@ impl Buffers {
     pub(crate) async fn flush(&self) {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         for mut state in all {
-            let _ = state.wait_for(|it| it.stats.pending == 0).await;
+            // Messages that are published meanwhile must not delay the close.
+            let done = |it: &BufferStats| it.confirmed + it.failed;
+            let stats = state.borrow().stats;
+            let target = done(&stats) + stats.pending as u64;
+            let _ = state.wait_for(|it| it.stats.pending == 0 || done(&it.stats) >= target).await;
         }
     }
 }

@@ -2,19 +2,20 @@
 //! the CLI.
 
 use std::process::Command;
+use std::sync::Arc;
 use std::time::Duration;
 
 use courant_client::admin::{Answer, Backoff, Collection, ExchangeKind, List, Overflow, Request};
 use courant_client::testing::TestBroker;
 use courant_client::{
     BufferOptions, Bytes, Client, Data, Destination, Job, Json, Login, NewMessage, Options,
-    QueueSettings, WorkerError,
+    QueueSettings, Transaction, WorkerError,
 };
 use courant_e2e::random::soak_seed;
 use courant_e2e::server::Launch;
 use courant_e2e::{binary, cli};
 use rustix::process::Signal;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 
 fn start() -> TestBroker {
     TestBroker::start_program(binary::path().unwrap()).unwrap()
@@ -152,6 +153,49 @@ fn a_long_job_runs_once_through_a_restart() {
 }
 
 #[test]
+fn a_handler_acks_in_a_transaction_after_a_restart() {
+    let data = tempfile::tempdir().unwrap();
+    let server = Launch::new(data.path()).unwrap().start().unwrap();
+    let address = server.address().unwrap().to_string();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let client = Client::connect(Options::new(&address).declare_on_first_use()).await.unwrap();
+        let jobs = Destination::queue("jobs").unwrap();
+        client.publish(&jobs, "job").await.unwrap();
+        client.publish(&jobs, "next").await.unwrap();
+        let (events, mut received) = mpsc::channel(8);
+        let (own, redelivered) = (client.clone(), Arc::new(Notify::new()));
+        let worker = client.worker(&jobs).concurrency(2).run(async move |job: Job| {
+            if job.payload() == "next" {
+                events.send("next".to_owned()).await?;
+            } else if job.payload() == "last" {
+                redelivered.notify_one();
+            } else {
+                redelivered.notified().await;
+                let mut transaction = Transaction::new();
+                transaction.ack(&job);
+                let result = own.commit(transaction).await.map(drop);
+                events.send(format!("{result:?}")).await?;
+            }
+            Ok(())
+        });
+        let test = async {
+            assert_eq!(received.recv().await.unwrap(), "next");
+            server.kill().unwrap();
+            let _server = Launch::new(data.path()).unwrap().native(&address).start().unwrap();
+            let other = Client::connect(Options::new(&address)).await.unwrap();
+            other.publish(&jobs, "last").await.unwrap();
+            while let Some(event) = received.recv().await.filter(|it| it != "Ok(())") {
+                assert_eq!(event, "next");
+            }
+        };
+        tokio::select! {
+            stopped = worker => panic!("the worker stopped: {stopped:?}"),
+            ended = tokio::time::timeout(Duration::from_secs(30), test) => ended.unwrap(),
+        }
+    });
+}
+
+#[test]
 fn a_worker_outlasts_a_typo_in_its_role() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("courant.toml");
@@ -198,6 +242,23 @@ fn closing_the_client_flushes_its_buffered_publishers() {
         }
         assert!(client.close().await);
         assert_eq!(broker.connect().await.unwrap().queue("jobs").await.unwrap().ready, 100);
+    });
+}
+
+#[test]
+fn closing_the_client_does_not_wait_for_later_publishes() {
+    with_client(async |client| {
+        let jobs = client.declare_queue("jobs", QueueSettings::new()).await.unwrap();
+        let publisher = client.buffered_publisher(BufferOptions::new().rate(200)).await.unwrap();
+        for _ in 0..20 {
+            publisher.publish(&jobs, "job").await.unwrap();
+        }
+        tokio::spawn(async move {
+            while publisher.publish(&jobs, "later").await.is_ok() {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        });
+        assert!(client.close().await);
     });
 }
 
