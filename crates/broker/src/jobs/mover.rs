@@ -205,9 +205,7 @@ impl Shard {
             let must_keep = state.engine.must_keep(leaving);
             let (to, is_own) = match policies.dead_letters() {
                 DeadLetters::None if !must_keep => (None, false),
-                DeadLetters::Own
-                    if !must_keep && state.engine.has_enough_dead_letters(leaving) =>
-                {
+                DeadLetters::Own if !must_keep && state.engine.has_enough_dead_letters(leaving) => {
                     (None, false)
                 }
                 DeadLetters::To(place) if !leaving.is_unroutable => {

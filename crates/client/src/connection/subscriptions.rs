@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use courant_wire::binary::request;
 
+use crate::connection::link::Link;
 use crate::connection::task::Responder;
 use crate::error::{EndOfSubscription, Refusal, RequestError};
 use crate::message::Delivered;
-use crate::connection::link::Link;
 use crate::subscription::{Inbox, Subscribe};
 
 /// All subscriptions of a client. Dropping this value notifies their readers.

@@ -213,7 +213,8 @@ impl Queue {
         if self.dues.first() > now_ms || *left == 0 {
             return;
         }
-        let is_cold = |number| self.stored.chunks.place(number).is_some_and(|it| it.chunk.is_cold());
+        let is_cold =
+            |number| self.stored.chunks.place(number).is_some_and(|it| it.chunk.is_cold());
         if let Some((number, _)) = self.dues.awaited.take().filter(|it| is_cold(it.0)) {
             self.dues.awaited = Some((number, now_ms.saturating_add(AWAIT_MS)));
             return;

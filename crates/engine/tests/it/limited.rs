@@ -3,8 +3,8 @@
 use courant_engine::{
     Admission, Attempts, Back, BindTo, Cause, Conditions, Effects, Engine, ExchangeKind,
     ExchangeOptions, Handle, Lease, NEVER, NoRoom, Overflow, Principal, Publish, QueueId,
-    QueueOptions, QueuePolicies, Record, Refusal, ReturnCause, Selector, SessionId, Settling, SubscribeOptions,
-    SubscriptionId, Topology, Verdict,
+    QueueOptions, QueuePolicies, Record, Refusal, ReturnCause, Selector, SessionId, Settling,
+    SubscribeOptions, SubscriptionId, Topology, Verdict,
 };
 use std::sync::Arc;
 
