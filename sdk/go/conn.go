@@ -48,6 +48,8 @@ type conn struct {
 	wake     chan struct{}
 	// done is closed after all waiters have been told that the connection ended.
 	done chan struct{}
+	// features lists the broker's optional features, and is set by the login.
+	features []string
 	// silentTicks counts the ticks of watch since the node was last heard from.
 	silentTicks atomic.Int32
 

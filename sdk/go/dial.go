@@ -66,10 +66,11 @@ func (d dialer) logIn(ctx context.Context, socket net.Conn, address string) (*co
 	ctx, cancel := context.WithTimeout(ctx, d.dialTimeout+leaderWait)
 	defer cancel()
 	login := d.login()
-	_, err := c.call(ctx, func(b []byte, req uint32) []byte {
+	fields, err := c.call(ctx, func(b []byte, req uint32) []byte {
 		return wire.AppendConnect(b, req, login)
 	})
 	if err == nil {
+		c.features = wire.ParseFeatures(fields)
 		return c, nil
 	}
 	c.close(fmt.Errorf("no response to the login: %w", ctx.Err()))

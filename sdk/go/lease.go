@@ -97,6 +97,17 @@ func (w *worker) resume(l *lease, now time.Time) bool {
 	return true
 }
 
+// dropExpired forgets an earlier delivery of a message, which expired unread while the process was
+// paused. The search is limited, since every retry pays for it. The caller holds the worker's lock.
+func (w *worker) dropExpired(id MessageID) {
+	const searchMax = 256
+	for _, l := range w.waiting[max(len(w.waiting)-searchMax, 0):] {
+		if idOf(l.handle) == id {
+			l.released = true
+		}
+	}
+}
+
 // returnWaiting gives back the messages that have not started. The caller holds the worker's lock.
 func (w *worker) returnWaiting() {
 	for _, l := range w.waiting {

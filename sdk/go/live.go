@@ -1,12 +1,14 @@
 package courant
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"example.com/courant/internal/wire"
 )
@@ -22,14 +24,22 @@ type liveEntry struct {
 	request wire.Subscription
 	// deliver runs on the connection's reader.
 	deliver func(*wire.Delivery)
-	// conn is the connection on which the subscription was last sent. The set's lock guards it.
-	conn *conn
+	// patience is how long the subscription is retried if the broker rejects it after it has worked.
+	patience time.Duration
 	// ready is closed when the broker first accepts the subscription.
 	ready chan struct{}
-	once  sync.Once
 	// life ends with the subscription.
 	life context.Context
 	end  context.CancelCauseFunc
+
+	// The set's lock guards these fields.
+
+	// conn is the connection on which the subscription was last sent.
+	conn       *conn
+	hasWorked  bool
+	rejectedAt time.Time
+	// revoked is the reason why the broker ended a subscription that is being retried.
+	revoked error
 }
 
 // A liveSet holds the live subscriptions of a client, and restores them on each new connection.
@@ -53,24 +63,55 @@ func (s *liveSet) endAll(err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, e := range s.entries {
-		e.end(err)
+		e.end(cmp.Or(e.revoked, err))
 	}
 }
 
 func (s *liveSet) send(e *liveEntry) {
-	if e.conn = s.conn; e.conn == nil {
+	c := s.conn
+	if e.conn = c; c == nil {
 		return
 	}
-	e.conn.send(func(b []byte, req uint32) []byte {
+	c.send(func(b []byte, req uint32) []byte {
 		return wire.AppendSubscribe(b, req, e.request)
 	}, func(r reply) bool {
-		if r.err == nil {
-			e.once.Do(func() { close(e.ready) })
-		} else if !isLost(r.err) {
-			e.end(r.err)
+		if !isLost(r.err) {
+			s.subscribed(e, c, r.err)
 		}
 		return true
 	})
+}
+
+// subscribed applies the broker's response, and repeats a rejected subscription as a worker does.
+func (s *liveSet) subscribed(e *liveEntry, c *conn, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil {
+		if !e.hasWorked {
+			close(e.ready)
+		}
+		e.hasWorked, e.rejectedAt, e.revoked = true, time.Time{}, nil
+		return
+	}
+	if e.rejectedAt.IsZero() {
+		e.rejectedAt = time.Now()
+	}
+	if !e.hasWorked || time.Since(e.rejectedAt) >= e.patience {
+		e.end(cmp.Or(e.revoked, err))
+		return
+	}
+	c.settings.log.Warn("courant: cannot restore a live subscription yet", "error", err)
+	time.AfterFunc(time.Second, func() { s.resend(e, c, nil) })
+}
+
+// resend subscribes again, unless the subscription has ended or has moved to another connection.
+func (s *liveSet) resend(e *liveEntry, c *conn, revoked error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if e.conn == c && e.life.Err() == nil {
+		e.revoked = cmp.Or(revoked, e.revoked)
+		s.send(e)
+	}
 }
 
 func (s *liveSet) remove(e *liveEntry) {
@@ -90,7 +131,7 @@ func (s *liveSet) find(number uint32) *liveEntry {
 	return s.entries[number]
 }
 
-func (s *liveSet) receive(_ *conn, frame byte, body []byte) error {
+func (s *liveSet) receive(c *conn, frame byte, body []byte) error {
 	switch frame {
 	case wire.FrameLive, wire.FrameLiveWithMore:
 		number, d, err := wire.ParseLive(frame, body)
@@ -100,7 +141,11 @@ func (s *liveSet) receive(_ *conn, frame byte, body []byte) error {
 		return err
 	case wire.FrameCancel:
 		number, reason, err := wire.ParseCancel(body)
-		if e := s.find(number); e != nil {
+		switch e := s.find(number); {
+		case e == nil:
+		case reason == "not_allowed" && e.patience > 0:
+			s.resend(e, c, canceled(reason))
+		default:
 			e.end(canceled(reason))
 		}
 		return err
@@ -110,9 +155,9 @@ func (s *liveSet) receive(_ *conn, frame byte, body []byte) error {
 
 // listen starts a live subscription, and waits until the broker has accepted it.
 func (c *Client) listen(
-	ctx context.Context, from wire.Destination, deliver func(*wire.Delivery),
+	ctx context.Context, from wire.Destination, patience time.Duration, deliver func(*wire.Delivery),
 ) (*liveEntry, error) {
-	e := &liveEntry{deliver: deliver, ready: make(chan struct{})}
+	e := &liveEntry{deliver: deliver, patience: patience, ready: make(chan struct{})}
 	e.life, e.end = context.WithCancelCause(c.link.life)
 	s := &c.live
 	s.mu.Lock()
@@ -164,7 +209,7 @@ func SubscribeKey[T any](
 		return nil, invalid("source %q: a queue has no live subscriptions, so use Work", from)
 	}
 	s := &Subscription[T]{client: c, inbox: make(chan *wire.Delivery, liveCountMax)}
-	s.entry, err = c.listen(ctx, source, func(d *wire.Delivery) {
+	s.entry, err = c.listen(ctx, source, c.link.dialer.loginPatience(), func(d *wire.Delivery) {
 		if size := int64(len(d.Payload)); s.bytes.Load()+size <= liveBytesMax {
 			select {
 			case s.inbox <- d:

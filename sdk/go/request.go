@@ -42,10 +42,11 @@ func (r *requester) address(ctx context.Context, c *Client) (string, error) {
 		}
 		from := wire.Destination{Type: wire.Exchange, Name: replyExchange}
 		from.Key = hex.EncodeToString(key[:])
-		entry, err := c.listen(ctx, from, r.deliver)
+		// A rejection needs no retries, because the next request subscribes again.
+		entry, err := c.listen(ctx, from, 0, r.deliver)
 		if errors.Is(err, ErrNoSuchExchange) {
 			if err = c.DeclareExchange(ctx, replyExchange, ExchangeSettings{}); err == nil {
-				entry, err = c.listen(ctx, from, r.deliver)
+				entry, err = c.listen(ctx, from, 0, r.deliver)
 			}
 		}
 		if err != nil {

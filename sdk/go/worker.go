@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -150,9 +151,13 @@ func (w *worker) subscribe(ctx context.Context, c *conn) error {
 		w.limitPrefetch()
 	}
 	w.mu.Unlock()
+	var flags byte = wire.HasPrefetch
+	if slices.Contains(c.features, "worker") {
+		flags |= wire.Worker
+	}
 	_, err := c.call(ctx, func(b []byte, req uint32) []byte {
 		return wire.AppendSubscribe(b, req, wire.Subscription{
-			Number: workerSubscription, Flags: wire.HasPrefetch, From: w.source,
+			Number: workerSubscription, Flags: flags, From: w.source,
 			Subscriber: w.subscriber, Prefetch: uint32(w.concurrency + w.buffer),
 			VisibilityMS: milliseconds(w.lease),
 		})
@@ -219,6 +224,9 @@ func (w *worker) receive(c *conn, frame byte, body []byte) error {
 		switch {
 		case w.resume(l, now):
 		case !w.stopping:
+			if d.Attempt > 1 {
+				w.dropExpired(idOf(d.Handle))
+			}
 			w.waiting = append(w.waiting, l)
 			w.arrived.Signal()
 		case !w.isTransient():

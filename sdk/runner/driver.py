@@ -67,10 +67,10 @@ class Driver:
         except asyncio.TimeoutError:
             raise CheckError(f"timed out waiting for {what}") from None
 
-    def terminate(self) -> None:
-        self._trace("SIGTERM")
+    def send_signal(self, name: str) -> None:
+        self._trace(name)
         with contextlib.suppress(ProcessLookupError):
-            self._process.send_signal(signal.SIGTERM)
+            self._process.send_signal(signal.Signals[name])
 
     async def kill(self) -> None:
         await kill(self._process)

@@ -75,11 +75,14 @@ class Run:
         expect(result[key], step.get(key, {}))
 
     async def step_stop(self, _: None, step: Step) -> None:
-        self.driver(step).terminate()
+        self.driver(step).send_signal("SIGTERM")
         await self.step_result(None, step)
 
     async def step_kill(self, _: None, step: Step) -> None:
         await self.driver(step).kill()
+
+    async def step_signal(self, name: str, step: Step) -> None:
+        self.driver(step).send_signal(name)
 
     async def step_pending(self, milliseconds: int, step: Step) -> None:
         await asyncio.sleep(milliseconds / 1000)
@@ -167,6 +170,12 @@ class Run:
             return (await self.text(f"LIST messages {queue} count:1000"))[:-1]
 
         await poll(messages, pattern)
+
+    async def step_subscriptions(self, count: int, _: Step) -> None:
+        async def subscriptions() -> list[Fields]:
+            return (await self.text(f"LIST subscriptions {self.variables['topic']}"))[:-1]
+
+        await poll(subscriptions, {"$length": count})
 
     async def step_ordered(self, count: int, _: Step) -> None:
         items = (await self.text(f"LIST messages {self.variables['queue']} count:1000"))[:-1]

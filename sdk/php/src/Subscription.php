@@ -27,6 +27,8 @@ final class Subscription implements \IteratorAggregate
 {
     /** The broker sends a comment at this interval. */
     private const HEARTBEAT = 15;
+    /** The seconds for which a subscription that has worked is retried after a rejection. */
+    private const PATIENCE = 15;
 
     private readonly Connection $connection;
     private readonly Request $request;
@@ -35,6 +37,8 @@ final class Subscription implements \IteratorAggregate
     private int $failures = 0;
     private float $retryAt = 0;
     private ?\Throwable $problem = null;
+    private bool $hasWorked = false;
+    private ?float $rejectedAt = null;
 
     /** @internal */
     public function __construct(
@@ -56,6 +60,7 @@ final class Subscription implements \IteratorAggregate
         if (!$session->declaring([$source], fn (): bool => $this->await($isOpen, $deadline))) {
             throw new TimeoutException("cannot subscribe to $from in time", false, $this->problem);
         }
+        $this->hasWorked = true;
     }
 
     /**
@@ -109,19 +114,28 @@ final class Subscription implements \IteratorAggregate
             $this->retryAt = 0;
             return $connection->response !== null && $this->read();
         } catch (ConnectionException | BrokerException $error) {
-            if ($error instanceof BrokerException && $error->retry !== Retry::Later) {
+            $isRejected = $error instanceof BrokerException && $error->retry !== Retry::Later;
+            if ($isRejected && !$this->isPatient()) {
                 throw $error;
             }
             $this->problem = $error;
-            $this->retryAt = Clock::now() + Clock::backoff(++$this->failures);
+            $this->retryAt = Clock::now() + ($isRejected ? 1 : Clock::backoff(++$this->failures));
             return !$this->events->isEmpty();
         }
+    }
+
+    /** A user, a permission or a topic can be missing during a reload or a deploy. */
+    private function isPatient(): bool
+    {
+        return $this->hasWorked
+            && Clock::now() - ($this->rejectedAt ??= Clock::now()) < self::PATIENCE;
     }
 
     private function read(): bool
     {
         $response = $this->connection->response;
         $ended = $this->connection->receive() !== null;
+        $this->rejectedAt = $response->status === 200 ? null : $this->rejectedAt;
         $end = $response->status === 200 ? strrpos($response->body, "\n\n") : false;
         if ($end !== false) {
             preg_match_all('/^data: (.*)$/m', substr($response->body, 0, $end), $lines);

@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import time
 
 import pytest
 from conftest import wait_for
@@ -19,6 +20,32 @@ def test_both_apis_have_the_same_methods(name: str) -> None:
         }
 
     assert methods(courant) == methods(courant.aio)
+
+
+def test_a_blocked_event_loop_neither_fails_nor_repeats_other_jobs(
+    app: courant.Client, broker: Broker
+) -> None:
+    app.declare("queue:blocked", max_attempts=1)
+    for job in ("block", "a", "b", "c"):
+        app.publish("queue:blocked", job)
+    started: list[str] = []
+
+    async def main() -> None:
+        async with await courant.aio.connect(broker.url) as client:
+
+            @client.worker("queue:blocked", lease=1, buffer=1)
+            async def handler(job: str) -> None:
+                started.append(job)
+                time.sleep(3.5 if job == "block" else 0)
+
+            running = asyncio.create_task(client.run(signals=False))
+            while (stats := await client.stats("queue:blocked")).ready or stats.unacked:
+                await asyncio.sleep(0.01)
+            running.cancel()
+            await asyncio.wait([running])
+
+    asyncio.run(main())
+    assert sorted(started) == ["a", "b", "block", "c"]
 
 
 def test_cancelling_run_lets_the_handler_finish(broker: Broker, queue: str) -> None:

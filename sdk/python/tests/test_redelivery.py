@@ -152,6 +152,25 @@ def test_acks_in_quick_succession_share_a_later_sync() -> None:
     assert rig.deliver()
 
 
+def test_an_ack_after_a_blocked_lease_is_repeated_also_in_quick_succession() -> None:
+    rig = Rig()
+    rig.consumer.finish(rig.job, None)
+    rig.verdicts()
+    rig.confirm()
+    blocking = rig.deliver()
+    assert blocking
+    rig.now += 7
+    rig.consumer.finish(blocking, None)
+    rig.verdicts()
+    rig.on_data(refused(502, rig.last_req, 0, 1))
+    rig.confirm()
+    rig.wait(1)
+    rig.verdicts()
+    rig.confirm()
+    assert not rig.deliver()
+    assert rig.verdicts() == [(Verdict.ACK, 3)]
+
+
 def test_a_failed_transaction_does_not_become_a_plain_ack() -> None:
     rig = Rig()
     flow = courant.Transaction(rig.settings, rig.job)._commit(rig)

@@ -203,6 +203,16 @@ def test_a_worker_subscribes_again_after_a_temporary_error() -> None:
     assert session.take_output()[0] == wire.Command.SUBSCRIBE
 
 
+@pytest.mark.parametrize(("features", "flags"), [(b"keep,workers", 0x04), (b"keep,worker", 0x14)])
+def test_the_worker_flag_needs_its_feature(features: bytes, flags: int) -> None:
+    session = Fake()
+    Consumer(session, WorkerSpec("queue:q", lambda _: None, {}))
+    session.on_open()
+    session.take_output()
+    session.on_data(frame(0x80, bytes(8) + b"version:0.1.0 features:" + features))
+    assert session.take_output()[13] == flags
+
+
 def test_the_retry_delay_doubles_up_to_five_minutes() -> None:
     for attempt, most in ((1, 1000), (2, 2000), (9, 256_000), (10, 300_000), (65_535, 300_000)):
         assert 0.75 * most <= retry_delay_ms(attempt) <= most

@@ -26,8 +26,9 @@ export class Deque<T> {
     return item;
   }
 
-  toArray(): T[] {
-    return this.#items.slice(this.#head) as T[];
+  /** Returns the items, or at most `limit` of the newest. */
+  toArray(limit = this.length): T[] {
+    return this.#items.slice(Math.max(this.#head, this.#items.length - limit)) as T[];
   }
 
   /** Replaces the contents, and returns what they were. */

@@ -100,6 +100,23 @@ test("a job that blocks past its lease runs once", { timeout: 30_000 }, async (t
   assert.equal(started, 1);
 });
 
+test("a blocked event loop does not affect other jobs", { timeout: 30_000 }, async (t) => {
+  const { app } = await start(t);
+  await app.declare("queue:once", { maxAttempts: 1 });
+  for (const job of ["block", "a", "b", "c"]) await app.publish("queue:once", job);
+  const started: unknown[] = [];
+  const handler = ({ data }: Job) => {
+    started.push(data);
+    if (data === "block") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3500);
+  };
+  await app.startWorker("queue:once", handler, { lease: 1000, buffer: 1 });
+  for (let left = 1; left > 0; await sleep(10)) {
+    const { ready, unacked } = await app.stats("queue:once");
+    left = ready + unacked;
+  }
+  assert.deepEqual(started.sort(), ["a", "b", "block", "c"]);
+});
+
 test("an exit with unconfirmed messages is logged", async (t) => {
   const { broker } = await start(t);
   const program = `

@@ -1,6 +1,9 @@
 package wire
 
-import "errors"
+import (
+	"errors"
+	"strings"
+)
 
 // The server's frames. A client ignores those that it does not know.
 const (
@@ -61,6 +64,16 @@ func ParseOK(body []byte) (OK, error) {
 	ok := OK{Req: r.u32(), Count: r.u32()}
 	ok.Rest = r.rest
 	return ok, r.err
+}
+
+// ParseFeatures returns the features that the rest of the OK to a CONNECT lists.
+func ParseFeatures(rest []byte) []string {
+	for _, field := range strings.Fields(string(rest)) {
+		if list, ok := strings.CutPrefix(field, "features:"); ok {
+			return strings.Split(list, ",")
+		}
+	}
+	return nil
 }
 
 // ParsePong returns the request number in the body of a PONG frame.

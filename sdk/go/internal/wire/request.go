@@ -53,6 +53,7 @@ const (
 	AutoAck     = 0x01
 	Live        = 0x02
 	HasPrefetch = 0x04
+	Worker      = 0x10
 )
 
 // The verdicts of SETTLE.

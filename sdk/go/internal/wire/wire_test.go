@@ -35,7 +35,7 @@ type fields struct {
 	CreditBytes                                    uint64 `json:"credit_bytes"`
 	Credit                                         *uint32
 	Transient, Mandatory, Synced, Upto, Auto, Live bool
-	Fallback, Duplicate, Suspect                   bool
+	Fallback, Duplicate, Suspect, Worker           bool
 	HasProperties                                  bool `json:"has_properties"`
 	Level, Kind, Name, Key, Subscriber, Verdict    string
 	Reason, Exchange, Closes, Retry, Sentence      string
@@ -154,6 +154,9 @@ func TestClientVectors(t *testing.T) {
 			s := Subscription{
 				Number: f.Sub, Flags: bits(f.Auto, f.Live, f.Credit != nil), From: f.destination(),
 				Subscriber: f.Subscriber, PrefetchBytes: f.CreditBytes, VisibilityMS: f.Visibility,
+			}
+			if f.Worker {
+				s.Flags |= Worker
 			}
 			if f.Credit != nil {
 				s.Prefetch = *f.Credit

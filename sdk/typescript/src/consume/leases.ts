@@ -2,7 +2,7 @@ import { BrokerError } from "../errors.js";
 import type { Connection } from "../net/connection.js";
 import { backoff, Deferred } from "../time.js";
 import { Writer } from "../wire/bytes.js";
-import { formatId, HANDLE_BYTES } from "../wire/id.js";
+import { formatId, HANDLE_BYTES, ID_BYTES } from "../wire/id.js";
 import type { Delivery } from "../wire/replies.js";
 import { BATCH_MAX, type Settlement, settle, Verdict } from "../wire/requests.js";
 import type { Origin } from "./origin.js";
@@ -68,6 +68,14 @@ export class Lease {
   get signal(): AbortSignal {
     this.#controller ??= new AbortController();
     return this.#controller.signal;
+  }
+
+  /** Compares the keys without formatting them. */
+  isSameJob({ sub, delivery: { source, handle } }: Lease): boolean {
+    for (let at = ID_BYTES - 1; at >= 0; at--) {
+      if (source[handle + at] !== this.delivery.source[this.delivery.handle + at]) return false;
+    }
+    return sub === this.sub;
   }
 
   detach(now: number): void {

@@ -1,12 +1,15 @@
 import { BrokerError, CancelledError } from "../errors.js";
 import type { Connection, Encode } from "../net/connection.js";
-import type { Link, LinkListener } from "../net/link.js";
+import { type Link, type LinkListener, RESUBSCRIBE_MS } from "../net/link.js";
+import { after } from "../time.js";
 import type { Target } from "../wire/destination.js";
 import type { Content, Reply } from "../wire/replies.js";
 import { subscribe, unsubscribe } from "../wire/requests.js";
 
 export interface LiveListener {
   readonly target: Target;
+  /** The subscription ends at the first rejection, because its owner subscribes again on demand. */
+  readonly isOnDemand?: boolean;
   message(content: Content): void;
   end(cause: Error): void;
 }
@@ -17,6 +20,8 @@ export class LiveSubscriptions implements LinkListener {
   readonly #listeners = new Map<number, LiveListener>();
   /** Subscriptions whose first request is still in progress, and restores them itself. */
   readonly #starting = new Set<number>();
+  /** Why the broker ended each subscription that is being retried. */
+  readonly #revoked = new WeakMap<LiveListener, Error>();
   #last = 0;
 
   constructor(link: Link) {
@@ -48,20 +53,44 @@ export class LiveSubscriptions implements LinkListener {
   }
 
   up(connection: Connection): void {
-    for (const [sub, { target }] of this.#listeners) {
-      if (this.#starting.has(sub)) continue;
-      connection.call(request(sub, target)).catch((error) => {
-        if (error instanceof BrokerError) this.#end(sub, error);
-      });
+    for (const sub of this.#listeners.keys()) {
+      if (!this.#starting.has(sub)) this.#restore(connection, sub);
     }
+  }
+
+  /** Repeats a rejected subscription for a while, as a worker does. */
+  #restore(connection: Connection, sub: number, since = performance.now()): void {
+    const listener = this.#listeners.get(sub);
+    if (!listener) return;
+    connection.call(request(sub, listener.target)).then(
+      () => this.#revoked.delete(listener),
+      (error) => {
+        if (!(error instanceof BrokerError)) return;
+        if (listener.isOnDemand || performance.now() - since >= this.#link.patience) {
+          this.#end(sub, error);
+          return;
+        }
+        const what = `cannot subscribe to ${listener.target.destination} yet`;
+        this.#link.context.logger.warn(`${what}: ${error.message}`);
+        after(RESUBSCRIBE_MS, () => this.#restore(connection, sub, since));
+      },
+    );
   }
 
   reply(reply: Reply): void {
     if (reply.type === "live") {
       this.#listeners.get(reply.sub)?.message(reply.content);
     } else if (reply.type === "cancel") {
-      const source = this.#listeners.get(reply.sub)?.target.destination;
-      if (source) this.#end(reply.sub, new CancelledError(source, reply.reason));
+      const { connection } = this.#link;
+      const listener = this.#listeners.get(reply.sub);
+      if (!listener) return;
+      const error = new CancelledError(listener.target.destination, reply.reason);
+      if (reply.reason === "not_allowed" && connection && !listener.isOnDemand) {
+        this.#revoked.set(listener, error);
+        this.#restore(connection, reply.sub);
+      } else {
+        this.#end(reply.sub, error);
+      }
     }
   }
 
@@ -74,7 +103,7 @@ export class LiveSubscriptions implements LinkListener {
   #end(sub: number, cause: Error): void {
     const listener = this.#listeners.get(sub);
     this.#listeners.delete(sub);
-    listener?.end(cause);
+    listener?.end(this.#revoked.get(listener) ?? cause);
   }
 }
 

@@ -17,6 +17,7 @@ const NO_SUCH_EXCHANGE = 203;
 /** Sends requests, and matches the replies that arrive on one live subscription. */
 export class Requester implements LiveListener {
   readonly target: Target;
+  readonly isOnDemand = true;
   readonly #context: Context;
   readonly #live: LiveSubscriptions;
   readonly #admin: Admin;

@@ -28,6 +28,8 @@ const OVERDUE_SNOOZE_MS = 250;
 /** After running handlers for this long, the worker lets timers and I/O have a turn. */
 const SLICE_MS = 10;
 const TICKS_PER_LEASE = 3;
+/** The number of waiting deliveries that are compared with each redelivery. */
+const SEARCH_MAX = 256;
 
 /** Calls the handler for each delivery, keeps the leases alive, and reports the outcomes. */
 export class Runner<T> {
@@ -56,6 +58,10 @@ export class Runner<T> {
 
   /** Queues a delivery. Call `pump` after adding a batch. */
   add(lease: Lease): void {
+    if (lease.delivery.attempt > 1) {
+      // An earlier delivery can have expired unread while the event loop was blocked.
+      for (const each of this.#waiting.toArray(SEARCH_MAX)) each.isOver ||= each.isSameJob(lease);
+    }
     this.#waiting.push(lease);
     if (this.#leaseTimer === undefined) this.#scheduleTick();
   }

@@ -1,7 +1,7 @@
 import { generatorError, isGenerator, optionCheck } from "../checks.js";
 import { asError, CancelledError, ClosedError, ConfigError, messageOf } from "../errors.js";
 import type { Connection } from "../net/connection.js";
-import { isRejection, Link } from "../net/link.js";
+import { isRejection, Link, RESUBSCRIBE_MS } from "../net/link.js";
 import type { Context } from "../net/options.js";
 import type { Codec } from "../payload/codecs.js";
 import type { Schema } from "../payload/schema.js";
@@ -48,7 +48,6 @@ export type Sources = Destination | readonly Destination[];
 
 const PREFETCH_MAX = 65535;
 const LEASE_MAX = 12 * 3600 * 1000;
-const RESUBSCRIBE_MS = 1000;
 const IDLE_MIN = 1000;
 
 const checkOptions = optionCheck<WorkerOptions>("worker", {
@@ -167,7 +166,9 @@ export class Worker implements AsyncDisposable {
 
   /** Once the worker has run, it repeats a rejected subscription for a while. */
   async #subscribeTo(connection: Connection, sub: number): Promise<void> {
-    const request = { ...this.#request, sub, target: (this.#origins[sub - 1] as Origin).target };
+    const { target } = this.#origins[sub - 1] as Origin;
+    const worker = connection.features.includes("worker");
+    const request = { ...this.#request, sub, target, worker };
     const deadline = performance.now() + (this.#hasSubscribed ? this.#link.patience : 0);
     while (!this.#isStopping) {
       try {
@@ -176,7 +177,7 @@ export class Worker implements AsyncDisposable {
         return;
       } catch (error) {
         if (!isRejection(error) || performance.now() >= deadline) throw error;
-        const what = `cannot subscribe to ${request.target.destination} yet`;
+        const what = `cannot subscribe to ${target.destination} yet`;
         this.#link.context.logger.warn(`${what}: ${messageOf(error)}`);
         await settlesWithin(this.done, RESUBSCRIBE_MS);
       }
@@ -206,7 +207,8 @@ export class Worker implements AsyncDisposable {
       if (this.#isStopping) this.#giveBack(lease);
       else this.#runner.add(lease);
     }
-    this.#runner.pump();
+    // After a pause, the next frames of this read can replace deliveries that have expired.
+    this.#link.context.platform.defer(() => this.#runner.pump());
   }
 
   /** The broker has requeued the messages, but the user or its permission may be back soon. */

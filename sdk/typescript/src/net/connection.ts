@@ -35,6 +35,8 @@ export class Connection {
   readonly out = new Writer(64 * 1024);
   /** Resolves when the broker has accepted the login. */
   readonly ready: Promise<void>;
+  /** The broker's optional features, which are known once the connection is ready. */
+  features: readonly string[] = [];
   /** Receives the frames that do not answer a `call`. */
   onReply: (reply: Reply) => void = () => {};
   onClose: (cause: Error) => void = () => {};
@@ -144,7 +146,8 @@ export class Connection {
     this.#timer = this.#failAfter(patience, "no reply to the login");
     const json = JSON.stringify({ ...login, idle_ms: idleMs });
     this.call((out, req) => frames.connect(out, req, json)).then(
-      () => {
+      (rest) => {
+        this.features = /\bfeatures:(\S+)/.exec(new Reader(rest).text())?.[1]?.split(",") ?? [];
         clearTimeout(this.#timer);
         if (this.isOpen) this.#watch();
         this.#handshake.resolve();

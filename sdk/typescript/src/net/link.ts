@@ -24,6 +24,8 @@ const LEADER_CHANGED = 705;
 /** A connection that lasted this long resets the reconnect delay. */
 const STABLE_MS = 5000;
 const PATIENCE_MS = 10_000;
+/** The pause before a rejected subscription is repeated. */
+export const RESUBSCRIBE_MS = 1000;
 
 /** A connection that is replaced whenever it is lost. */
 export class Link {

@@ -57,6 +57,8 @@ export interface Subscribe {
   sub: number;
   target: Target;
   live?: boolean;
+  /** The messages are independent jobs. It needs the broker's feature `worker`. */
+  worker?: boolean;
   subscriber?: string | undefined;
   prefetch?: number | undefined;
   visibility?: number;
@@ -68,6 +70,7 @@ export function subscribe(out: Writer, req: number, options: Subscribe): void {
   let flags = options.live ? 0x02 : 0;
   if (prefetch !== undefined) flags |= 0x04;
   if (priority !== undefined) flags |= 0x08;
+  if (options.worker) flags |= 0x10;
   const mark = out.u8(Command.subscribe).open(4);
   out.u32(req).u32(options.sub).u8(flags).raw(options.target.bytes);
   out.sized(1, options.subscriber ?? "");

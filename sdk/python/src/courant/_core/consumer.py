@@ -394,6 +394,8 @@ class Consumer:
         if not self.is_stopping and is_paused == self._is_paused:
             number = wire.U32.pack(_PAUSED if is_paused else _ACTIVE)
             fields = self.spec.subscribe_paused if is_paused else self.spec.subscribe
+            if b"worker" in self.session.features:
+                fields = bytes([fields[0] | wire.SUBSCRIBE_WORKER]) + fields[1:]
             call = self.session.request(Command.SUBSCRIBE, number + fields)
             call.notify = functools.partial(self._on_subscribed, call, is_paused)
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import logging
 import os
 from collections import deque
 from collections.abc import Callable
@@ -15,8 +16,10 @@ from . import admin, wire
 from .calls import Call, Condition, Flow
 from .outbox import Outgoing, copy_error
 from .publishing import publish
-from .session import Session, State
+from .session import LOGIN_INTERVAL, LOGIN_PATIENCE, Session, State
 from .wire import Command, Reply
+
+logger = logging.getLogger("courant")
 
 REPLY_EXCHANGE = "exchange:courant.replies"
 NO_SUCH_EXCHANGE = 203
@@ -29,12 +32,15 @@ class Live:
         self.dropped = 0
         self.error: CourantError | None = None
         self.on_message: Callable[[Message], None] = self._buffer
+        #: How long the subscription is retried if the broker rejects it after it has worked.
+        self.patience = LOGIN_PATIENCE
         self._session, self._source = session, source
         self._fields = wire.subscribe(wire.SUBSCRIBE_LIVE, wire.destination(source, key))
         self._messages: deque[Message] = deque(maxlen=size)
         self._changed = Condition("message")
         self._subscribed = Condition("response to the subscription")
-        self._is_subscribed = False
+        self._is_subscribed = self._has_worked = False
+        self._rejected_at: float | None = None
         self._number = 0
         self._revoked: CourantError | None = None
 
@@ -78,21 +84,34 @@ class Live:
         self._changed.notify()
 
     def on_ready(self) -> None:
-        self._revoked = None
+        if self.error:
+            return
         call = self._session.request(Command.SUBSCRIBE, wire.U32.pack(self._number) + self._fields)
         call.notify = functools.partial(self._on_subscribed, call)
 
     def _on_subscribed(self, call: Call) -> None:
-        if isinstance(call.error, BrokerError):
-            self.on_close(call.error)
-        elif call.error is None:
-            self._is_subscribed = True
+        if call.error is None:
+            self._is_subscribed = self._has_worked = True
+            self._revoked = self._rejected_at = None
             self._subscribed.notify()
+        elif isinstance(call.error, BrokerError):
+            now = self._session.clock()
+            if self._rejected_at is None:
+                self._rejected_at = now
+            if self._has_worked and now - self._rejected_at < self.patience:
+                logger.warning("cannot subscribe to %s yet: %s", self._source, call.error)
+                self._session.while_connected(LOGIN_INTERVAL, self.on_ready)
+            else:
+                self.on_close(call.error)
 
     def on_frame(self, number: int, body: bytes) -> None:
         if number == Reply.CANCEL:
             error = self._revoked = wire.cancellation(self._source, body)
-            self._session.on_cancel(body, lambda: self.on_close(error))
+            if body[4:] == wire.REVOKED:
+                self._is_subscribed = False
+                self.on_ready()
+            else:
+                self.on_close(error)
         else:
             delivery = wire.live(body, number == Reply.LIVE_WITH_MORE)
             self.on_message(received(delivery, self._session.settings.codecs))
@@ -144,7 +163,8 @@ class Requester:
     def _listen(self) -> Flow[None]:
         if not self._live or self._live.error:
             live = Live(self._session, REPLY_EXCHANGE, self._key, 1)
-            live.on_message = self._on_reply
+            # The next request subscribes again, and declares the exchange if it is missing.
+            live.on_message, live.patience = self._on_reply, 0
             live.open()
             self._live = live
         yield from self._live.ready()

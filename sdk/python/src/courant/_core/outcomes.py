@@ -124,8 +124,10 @@ class Outcomes:
                 self._send_batch(acked[start : start + wire.BATCH_MAX])
 
     def _send_batch(self, deliveries: list[Message]) -> None:
-        if self._unsynced is None:
-            batch, self._unsynced = _Batch(), _Batch()
+        now = self._session.clock()
+        # After a blocked event loop, the reply tells which acks came too late.
+        if self._unsynced is None or any(each._expires < now for each in deliveries):
+            batch, self._unsynced = _Batch(), self._unsynced or _Batch()
             batch.add(deliveries)
             self._request(ACK, batch)
         else:

@@ -97,6 +97,8 @@ class Session:
         self.dial_at = 0.0
         #: Why the last connection ended, or why the session is closed.
         self.error: CourantError | None = None
+        #: The optional features of the broker that last accepted the login.
+        self.features: list[bytes] = []
         self._login = {**settings.login, "idle_ms": round(max(idle, 1.0) * 1000)}
         self._changed = Condition("connection")
         self._requests: dict[int, _Request] = {}
@@ -246,13 +248,6 @@ class Session:
             ),
         )
 
-    def on_cancel(self, body: bytes, end: Callable[[], object]) -> None:
-        """Ends a cancelled subscription, unless the loss of its user also ends the connection."""
-        if body[4:] == wire.REVOKED:
-            self.while_connected(LOGIN_INTERVAL, end)
-        else:
-            end()
-
     def _check_login(self, limit: float) -> None:
         if self.state is State.LOGGING_IN:
             self.on_lost(f"no response to CONNECT within {limit:g} s")
@@ -319,6 +314,7 @@ class Session:
                 logger.info("connected to %s", self.address)
             self.state, self.error, self._rejected = State.READY, None, None
             self._has_logged_in, self._fails_fast = True, False
+            self.features = wire.features(body[8:])
             self._failures, self._rejection, self._rounds = [], None, 0
             unsent = list(self._requests.values())
             for subscriber in list(self.subscribers.values()):

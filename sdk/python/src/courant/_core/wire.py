@@ -23,7 +23,7 @@ REVOKED = b"not_allowed"
 
 PUBLISH_TRANSIENT, PUBLISH_PROPERTIES = 0x01, 0x10
 PUBLISH_LEVELS = {"committed": 0, "written": 0x04, "memory": 0x08}
-SUBSCRIBE_LIVE, SUBSCRIBE_PREFETCH = 0x02, 0x04
+SUBSCRIBE_LIVE, SUBSCRIBE_PREFETCH, SUBSCRIBE_WORKER = 0x02, 0x04, 0x10
 SETTLE_SYNCED, SETTLE_REASON, SETTLE_FALLBACK, SETTLE_KEEP = 0x01, 0x04, 0x08, 0x10
 DELIVER_MORE, DELIVER_SUSPECT = 0x01, 0x02
 CONFIRM_DUPLICATE = 0x80
@@ -135,6 +135,14 @@ def destination(text: str, key: str = "") -> bytes:
 def publish_head(text: str, key: str = "", flags: int = 0) -> bytes:
     """Returns the fields of a PUBLISH between its `req` and its messages."""
     return bytes([flags]) + destination(text, key)
+
+
+def features(fields: bytes) -> list[bytes]:
+    """Returns the features that the OK to a CONNECT lists."""
+    for field in fields.split():
+        if field.startswith(b"features:"):
+            return field.removeprefix(b"features:").split(b",")
+    return []
 
 
 def subscribe(
