@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import re
@@ -10,6 +11,7 @@ from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypedDict
 from urllib.parse import unquote
+from weakref import WeakKeyDictionary
 
 from ._time import Duration, seconds
 from .codecs import Codec, Codecs
@@ -161,6 +163,10 @@ def _address(text: str, number: int) -> Address:
     return Address(found[1] or found[2], port)
 
 
+_certificate_files: WeakKeyDictionary[ssl.SSLContext, tuple[str, str]] = WeakKeyDictionary()
+"""The certificate and key of each context that was built from files."""
+
+
 @dataclass(frozen=True)
 class Settings:
     """The validated options of a client."""
@@ -174,6 +180,14 @@ class Settings:
     read_timeout: float
     codecs: Codecs
     tracer: Tracer | None
+
+    def renewed_tls(self) -> ssl.SSLContext | None:
+        """Returns the context for a new connection, after reading the certificate again."""
+        if self.tls and (files := _certificate_files.get(self.tls)):
+            # Files that are being replaced are read again at the next attempt.
+            with contextlib.suppress(OSError):
+                self.tls.load_cert_chain(*files)
+        return self.tls
 
     @classmethod
     def resolve(cls, url: str | None, given: ClientOptions) -> Settings:
@@ -226,4 +240,5 @@ def _tls(options: ClientOptions, is_required: bool) -> ssl.SSLContext | None:
             context.load_cert_chain(cert, key)
         except OSError as error:
             raise ConfigError(f"cannot load {cert} with the key {key or cert}: {error}") from None
+        _certificate_files[context] = (os.fspath(cert), os.fspath(key or cert))
     return context

@@ -168,8 +168,8 @@ class Link:
         with contextlib.ExitStack() as on_failure:
             on_failure.callback(connection.close)
             connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            if settings.tls:
-                connection = settings.tls.wrap_socket(connection, server_hostname=address.host)
+            if tls := settings.renewed_tls():
+                connection = tls.wrap_socket(connection, server_hostname=address.host)
             connection.setblocking(False)
             on_failure.pop_all()
         return connection

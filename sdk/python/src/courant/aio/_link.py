@@ -134,7 +134,8 @@ class Link:
         connection = _Connection(self)
         loop = asyncio.get_running_loop()
         try:
-            dial = loop.create_connection(lambda: connection, *session.address, ssl=settings.tls)
+            tls = settings.renewed_tls()
+            dial = loop.create_connection(lambda: connection, *session.address, ssl=tls)
             await asyncio.wait_for(dial, settings.dial_timeout)
             if session.state is State.DOWN:
                 self._connection = connection
