@@ -25,8 +25,8 @@ impl Flow {
     /// Returns the number of requests that may start. `retrying` of those running are suspects.
     pub(super) fn slots(&mut self, running: u32, retrying: u32, now: Instant) -> u32 {
         self.pace.grow(now);
-        // Failing suspects count toward the concurrency limit, but not toward the window.
-        let exempt = if self.suspects.are_failing() { retrying } else { 0 };
+        // One failing suspect does not count toward the window, so that it cannot fill a small one.
+        let exempt = u32::from(self.suspects.are_failing() && retrying > 0);
         self.pace.slots(running - exempt, now).min(self.concurrency.saturating_sub(running))
     }
 
