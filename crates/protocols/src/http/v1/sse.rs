@@ -21,7 +21,8 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::{IntoResponse, Response};
 use courant::limits::VISIBILITY_MS_MAX;
 use courant::{
-    Lease, LiveMessage, Message, Session, SubscribeOptions, Subscribed, Tag, subscriber_queue,
+    Cause, Lease, LiveMessage, Message, Session, SubscribeOptions, Subscribed, Tag,
+    subscriber_queue,
 };
 use serde::Deserialize;
 use std::convert::Infallible;
@@ -33,6 +34,8 @@ use utoipa::IntoParams;
 const COMMENT_EVERY: Duration = Duration::from_secs(15);
 /// The number of messages after which the stream of a durable subscriber ends.
 const UNACKNOWLEDGED_MAX: u32 = 1_000;
+/// The start of the comment that ends a stream whose subscription the broker has canceled.
+const ENDED: &str = ": ended: ";
 /// The header that a browser sends when it reconnects.
 const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
 
@@ -65,6 +68,10 @@ impl Format for Events {
     fn live_prefix(&self, _: Tag) -> Vec<u8> {
         b"e".to_vec()
     }
+
+    fn ended(&self, out: &mut Vec<u8>, _: Tag, cause: Cause) {
+        out.extend_from_slice(format!("{ENDED}{}\n\n", cause.as_str()).as_bytes());
+    }
 }
 
 /// The state of a response body that streams events.
@@ -93,7 +100,8 @@ impl Stream {
         let mut events = Vec::with_capacity(self.taken.len());
         for frame in frames(&self.taken) {
             events.extend_from_slice(frame);
-            self.left = self.left.map(|left| left.saturating_sub(1));
+            let is_last = frame.starts_with(ENDED.as_bytes());
+            self.left = if is_last { Some(0) } else { self.left.map(|it| it.saturating_sub(1)) };
         }
         write_buffer::clear(&mut self.taken);
         Some(events.into())
