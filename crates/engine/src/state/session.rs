@@ -213,18 +213,20 @@ impl Session {
                 } else {
                     self.allow_binding_from(exchange, key)?;
                 }
-                if is_own(to) {
-                    return Ok(());
-                }
-                self.allow(Operation::Configure, to)?;
-                let is_unbind = matches!(request, Topology::Unbind { .. });
-                if is_unbind || self.shares(to) || self.may_publish(Scope::Queue, to) {
-                    return Ok(());
-                }
-                // An imported write permission has the scope of exchanges, also for a bound queue.
-                self.allow_forwarding(Scope::Exchange, to)
+                if is_own(to) { Ok(()) } else { self.allow_binding_to(request, to) }
             }
         }
+    }
+
+    /// Checks the permissions on the destination of a binding that is added or removed.
+    fn allow_binding_to(&self, request: &Topology<'_>, to: &str) -> Result<(), Refusal> {
+        self.allow(Operation::Configure, to)?;
+        let is_unbind = matches!(request, Topology::Unbind { .. });
+        if is_unbind || self.shares(to) || self.may_publish(Scope::Queue, to) {
+            return Ok(());
+        }
+        // An imported write permission has the scope of exchanges, also for a bound queue.
+        self.allow_forwarding(Scope::Exchange, to)
     }
 
     /// Checks the permission to bind a queue or an exchange to `exchange`.
