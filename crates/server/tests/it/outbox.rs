@@ -390,6 +390,27 @@ fn the_current_permissions_of_the_user_apply() {
 }
 
 #[test]
+fn rows_are_retried_in_order_once_their_destination_is_available() {
+    let mut shop = Shop::new();
+    let outbox = shop.outbox("shop", "app");
+    let with = |queue: &str| format!("{outbox}{}", user("app", &format!("publish = ['{queue}']")));
+    let site = Site::start(&with("orders"));
+    let send = |shop: &mut Shop, payloads: &[&str], errors: usize| {
+        shop.order(payloads);
+        shop.await_pending(0);
+        assert_eq!(shop.errors().len(), errors, "after {payloads:?}");
+    };
+    send(&mut shop, &["1", "2"], 2);
+    site.declare("DECLARE queue:orders");
+    send(&mut shop, &["3"], 0);
+    site.reload(&with("typo"));
+    send(&mut shop, &["4"], 1);
+    site.reload(&with("orders"));
+    until("the row is published", || shop.errors().is_empty());
+    assert_eq!(drain(&site, "orders"), ["1", "2", "3", "4"]);
+}
+
+#[test]
 fn rows_wait_for_a_missing_namespace() {
     let mut shop = Shop::new();
     shop.order(&["waits"]);

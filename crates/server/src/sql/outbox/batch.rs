@@ -21,6 +21,8 @@ pub(super) struct Outcome {
     pub(super) published: Vec<Key>,
     /// The rows that can never be published as they are, with the reasons.
     pub(super) rejected: Vec<(Key, String)>,
+    /// The rejected rows whose destination is missing or denied, with that destination.
+    pub(super) unavailable: Vec<(String, Key)>,
     pub(super) full: Vec<Full>,
     /// With several shards, the indexes of the published and the rejected rows in the batch.
     pub(super) published_at: Vec<usize>,
@@ -45,6 +47,15 @@ impl Outcome {
         let mut reason = visible::one_line(reason);
         reason.truncate(reason.floor_char_boundary(ERROR_BYTES_MAX));
         self.rejected.push((key.clone(), reason));
+    }
+
+    /// Rejects a valid row that the broker did not accept.
+    fn reject_message(&mut self, message: &Message<'_>, refusal: Refusal, reason: &str) {
+        use Refusal::{NoSuchExchange, NoSuchQueue, NoSuchTopic, NotAllowed};
+        self.reject(message.key, reason);
+        if matches!(refusal, NoSuchQueue | NoSuchTopic | NoSuchExchange | NotAllowed) {
+            self.unavailable.push((message.destination.to_owned(), message.key.clone()));
+        }
     }
 }
 
@@ -158,7 +169,7 @@ async fn publish_across(
             || reason::describe(session.rejection(outgoing.to, refusal), message, namespace);
         match scope(refusal) {
             Scope::Row | Scope::Route | Scope::RouteAndHeaders => {
-                outcome.reject(message.key, &reason());
+                outcome.reject_message(message, refusal, &reason());
                 outcome.rejected_at.push(at);
             }
             Scope::Destination | Scope::Broker => {
@@ -193,9 +204,9 @@ fn set_aside(
                     && (matches!(scope, Scope::Route)
                         || other.properties.headers == properties.headers)
             };
-            outcome.reject(later.remove(0).0.key, &reason);
+            outcome.reject_message(later.remove(0).0, refusal, &reason);
             for (message, _) in later.extract_if(.., is_alike) {
-                outcome.reject(message.key, &reason);
+                outcome.reject_message(message, refusal, &reason);
             }
         }
         Scope::Destination => {

@@ -112,7 +112,10 @@ fn payload(row: &Row) -> Result<&[u8], String> {
     Ok(payload)
 }
 
-fn parse_destination<'a>(text: &'a str, key: Option<&'a str>) -> Result<Destination<'a>, String> {
+pub(super) fn parse_destination<'a>(
+    text: &'a str,
+    key: Option<&'a str>,
+) -> Result<Destination<'a>, String> {
     let Some((kind @ ("queue" | "topic" | "exchange"), name)) = text.split_once(':') else {
         return Err(format!(
             "{:?} is not a valid destination. Use queue:NAME, topic:NAME or exchange:NAME",

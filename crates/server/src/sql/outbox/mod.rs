@@ -19,6 +19,7 @@ mod reason;
 mod settings;
 mod status;
 mod table;
+mod unavailable;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,6 +37,7 @@ use fence::Fence;
 pub(super) use settings::Settings;
 use status::Status;
 use table::{Key, Table};
+use unavailable::Unavailable;
 
 /// The first and the longest pause after an error.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -58,6 +60,7 @@ pub(super) struct Relay {
     status: Arc<Status>,
     fence: Fence,
     blocked: Blocked,
+    unavailable: Unavailable,
     backoff: Duration,
     count_at: Instant,
     /// Why the relay may not see all rows. It still publishes those that it sees.
@@ -75,6 +78,7 @@ impl Relay {
             settings,
             status,
             blocked: Blocked::new(),
+            unavailable: Unavailable::default(),
             backoff: BACKOFF_MIN,
             count_at: Instant::now(),
             visibility_problem: None,
@@ -172,9 +176,12 @@ impl Relay {
             return Ok(self.stall(table.row_problem().unwrap_or_default()));
         }
         self.blocked.retry_if_due();
-        let started = Instant::now();
-        let skipped = self.blocked.destinations();
+        let (started, skipped) = (Instant::now(), self.blocked.destinations());
         let page = table.read(&skipped).await?;
+        // The rows of this page must not overtake those that can be retried.
+        if table.unmark(&self.unavailable.take_available(session.session()).await).await? {
+            return Ok(Duration::ZERO);
+        }
         let has_all_rows = skipped.is_empty() && !page.is_full && table.row_problem().is_none();
         let slow_poll_pause = SLOW_POLL_PAUSE_MAX.min(started.elapsed() * PAUSE_FACTOR);
         // The page is also empty if another relay has the table. Its receipts must then stay.
@@ -218,11 +225,9 @@ impl Relay {
             receipts.clear(&gone, has_all_rows).await.context("cannot clear the receipts")?;
         }
         self.status.add_rejected(&outcome.rejected);
+        self.unavailable.add(outcome.unavailable);
         let has_blocked = self.blocked.add(outcome.full);
-        match &self.visibility_problem {
-            Some(problem) => self.status.fail(problem.clone()),
-            None => self.status.succeed((!has_blocked).then(|| self.blocked.reasons())),
-        }
+        self.report_page(has_blocked);
         let poll = self.settings.poll.min(table.poll_max);
         Ok(if has_blocked || has_worked && page.is_full {
             Duration::ZERO
@@ -231,6 +236,14 @@ impl Relay {
         } else {
             poll.min(self.blocked.until_retry()).max(slow_poll_pause)
         })
+    }
+
+    /// Updates the status after a page, which may have blocked a further destination.
+    fn report_page(&self, has_blocked: bool) {
+        match &self.visibility_problem {
+            Some(problem) => self.status.fail(problem.clone()),
+            None => self.status.succeed((!has_blocked).then(|| self.blocked.reasons())),
+        }
     }
 
     /// Reports a problem that does not affect the connection, and returns the pause.

@@ -425,6 +425,22 @@ impl Table {
         Ok(rejected.len() == keys.len())
     }
 
+    /// Clears the `error` column of rows, except those that are locked or protected. Returns false
+    /// if the list is empty.
+    pub(super) async fn unmark(&mut self, keys: &[Key]) -> Result<bool> {
+        for part in keys.chunks(PAGE_ROWS_MAX) {
+            let sql = format!("UPDATE {} SET error = NULL WHERE id = ?", self.name);
+            let sql = self.db.dialect().bind(&sql);
+            let update = |key: &Key| Statement::new(sql.as_str(), vec![Value::Int(key.0)]);
+            let updates: Vec<_> = self.find(part, SKIP_LOCKED).await?.iter().map(update).collect();
+            if !updates.is_empty() {
+                let result = self.db.batch(&updates).await;
+                self.unless_row_error(result).context("cannot retry rejected rows")?;
+            }
+        }
+        Ok(!keys.is_empty())
+    }
+
     /// Counts the rows, which reads the whole table.
     pub(super) async fn counts(&mut self) -> Result<Counts> {
         let (name, created) = (&self.name, created_sql(self.db.dialect()));
