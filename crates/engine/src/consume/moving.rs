@@ -103,15 +103,20 @@ impl Engine {
             && self.queues.get(leaving.queue).is_some_and(Queue::keeps_failures)
     }
 
-    /// Returns true if `NAME/dead` has reached its limit, which is [`DEAD_LETTERS_MAX`] by default.
-    /// If every message that a TTL or `drop-oldest` removes were kept, they would free no space.
+    /// Returns true if `NAME/dead` has no limit of its own, and has reached that of a policy or
+    /// else [`DEAD_LETTERS_MAX`]. If every message that a TTL or `drop-oldest` removes were kept,
+    /// those settings would free no space.
     pub fn has_enough_dead_letters(&self, leaving: &Leaving) -> bool {
         let find = |it: &Queue| self.find_queue(it.namespace, &dead_letter_queue(it.name.as_str()));
         let dead = self.queues.get(leaving.queue).and_then(find).and_then(|id| self.queues.get(id));
-        dead.is_some_and(|it| match it.policies.max_length.or(it.policies.max_bytes) {
-            None => it.present() + it.in_flight() >= DEAD_LETTERS_MAX,
-            Some(_) if it.policies.overflow == Overflow::DropOldest => false,
-            Some(_) => it.is_full(leaving.size.saturating_add(DEATH_HEADER_BYTES)),
+        let is_limited = |it: &QueuePolicies| it.max_length.or(it.max_bytes).is_some();
+        dead.is_some_and(|it| {
+            if !is_limited(&it.policies) {
+                return it.present() + it.in_flight() >= DEAD_LETTERS_MAX;
+            }
+            !is_limited(it.own_settings())
+                && it.policies.overflow != Overflow::DropOldest
+                && it.is_full(leaving.size.saturating_add(DEATH_HEADER_BYTES))
         })
     }
 

@@ -2,9 +2,9 @@
 
 use courant_engine::{
     Admission, Attempts, Back, BindTo, Cause, Conditions, Effects, Engine, ExchangeKind,
-    ExchangeOptions, Handle, Lease, NEVER, NoRoom, Overflow, Principal, Publish, QueueId,
-    QueueOptions, QueuePolicies, Record, Refusal, ReturnCause, Selector, SessionId, Settling,
-    SubscribeOptions, SubscriptionId, Topology, Verdict,
+    ExchangeOptions, Handle, Lease, NEVER, NoRoom, Overflow, Policy, PolicyRule, PolicyValue,
+    Principal, Publish, QueueId, QueueOptions, QueuePolicies, Record, Refusal, ReturnCause,
+    Selector, SessionId, Settling, SubscribeOptions, SubscriptionId, Topology, Verdict,
 };
 use std::sync::Arc;
 
@@ -246,12 +246,17 @@ fn each_queue_has_its_own_time_of_blocking() {
 }
 
 #[test]
-fn a_full_dead_letter_queue_takes_no_overflowing_messages() {
+fn a_dead_letter_queue_at_the_limit_of_a_policy_takes_no_overflowing_messages() {
     let mut bench = Bench::new();
     let limited = QueueOptions { max_length: Some(1), ..QueueOptions::default() };
     let (overflow, max_attempts) = (Overflow::DropOldest, Some(1));
     bench.declare("q", QueueOptions { overflow, max_attempts, ..limited });
-    bench.declare("q/dead", limited);
+    bench.declare("q/dead", QueueOptions::default());
+    let mut rule = PolicyRule::new("cap", ".*");
+    rule.is_operator = true;
+    rule.settings.push((Policy::find("max_length").unwrap(), PolicyValue::Number(1)));
+    let record = bench.engine.admit_policy(bench.me, &Arc::new(rule)).unwrap();
+    bench.engine.apply(&record, &mut bench.effects);
     for _ in 0..2 {
         bench.send("q", 1).unwrap();
     }
@@ -260,6 +265,8 @@ fn a_full_dead_letter_queue_takes_no_overflowing_messages() {
     assert!(!bench.engine.has_enough_dead_letters(&dead[0]));
     bench.send("q/dead", 1).unwrap();
     assert!(bench.engine.has_enough_dead_letters(&dead[0]));
+    bench.change(Topology::ChangeQueue("q/dead", &limited.into())).unwrap();
+    assert!(!bench.engine.has_enough_dead_letters(&dead[0]), "its own limit makes them wait");
 }
 
 /// Returns a queue that runs one message of a key at a time, with three of one key.
