@@ -44,7 +44,12 @@ async fn publish(broker: Broker, publisher: usize, seed: u64) {
     }
 }
 
-async fn consume(broker: Broker, seed: u64, handled: Handled, is_over: Arc<AtomicBool>) {
+async fn consume(
+    broker: Broker,
+    (seed, is_ordered): (u64, bool),
+    handled: Handled,
+    is_over: Arc<AtomicBool>,
+) {
     let mut dice = Dice::new(seed);
     while !is_over.load(Ordering::SeqCst) {
         let mut client = Client::new(&broker);
@@ -61,7 +66,7 @@ async fn consume(broker: Broker, seed: u64, handled: Handled, is_over: Arc<Atomi
                 let Event::Got(got) = event else { panic!("{event:?}") };
                 let mut words = got.text().split(' ').map(|word| word.parse().unwrap_or(0));
                 let (publisher, number) = (words.next().unwrap(), words.next().unwrap());
-                if got.attempt == 1 {
+                if is_ordered && got.attempt == 1 {
                     let before = last.insert(publisher, number);
                     assert!(before < Some(number), "{publisher}: {number} came after {before:?}");
                 }
@@ -78,7 +83,7 @@ async fn consume(broker: Broker, seed: u64, handled: Handled, is_over: Arc<Atomi
     }
 }
 
-async fn storm(broker: Broker, seed: u64) {
+async fn storm(broker: Broker, seed: u64, consumers: usize, is_ordered: bool) {
     let mut owner = Client::new(&broker);
     owner.declare("q").await;
     let (handled, is_over) = (Handled::default(), Arc::new(AtomicBool::new(false)));
@@ -86,10 +91,10 @@ async fn storm(broker: Broker, seed: u64) {
     let publishers: Vec<_> = (0..PUBLISHERS)
         .map(|publisher| tokio::spawn(publish(broker.clone(), publisher, dice.roll())))
         .collect();
-    let consumers: Vec<_> = (0..CONSUMERS)
+    let consumers: Vec<_> = (0..consumers)
         .map(|_| {
             let (handled, is_over) = (Arc::clone(&handled), Arc::clone(&is_over));
-            tokio::spawn(consume(broker.clone(), dice.roll(), handled, is_over))
+            tokio::spawn(consume(broker.clone(), (dice.roll(), is_ordered), handled, is_over))
         })
         .collect();
     for publisher in publishers {
@@ -116,13 +121,24 @@ async fn storm(broker: Broker, seed: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn every_message_is_handled_once_over_a_log_in_memory() {
-    storm(Broker::in_memory(Options::default()).unwrap(), seed()).await;
+    storm(Broker::in_memory(Options::default()).unwrap(), seed(), CONSUMERS, true).await;
 }
 
-/// With a small cache and little room, so that bodies are read back and publishers wait, and with
-/// snapshots all the time.
+/// A consumer can end while a body is being read for it. That counts as no delivery, so another
+/// consumer can get a first attempt after later messages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn every_message_is_handled_once_over_a_log_on_disk() {
+    storm_on_disk(CONSUMERS, false).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_single_consumer_gets_messages_from_disk_in_order() {
+    storm_on_disk(1, true).await;
+}
+
+/// Uses a small cache and low limits, so that bodies are read back and publishers wait. Snapshots
+/// are written all the time.
+async fn storm_on_disk(consumers: usize, is_ordered: bool) {
     let testing = Testing { fill_ahead_bytes: Some(0), ..Testing::default() };
     let options = Options {
         cache_bytes_max: 1,
@@ -137,6 +153,6 @@ async fn every_message_is_handled_once_over_a_log_on_disk() {
     let open = || Broker::open_disk(SimDisk::new().mount(), options);
     let broker = tokio::task::block_in_place(open).unwrap();
     let upkeep = Upkeep::of(&broker);
-    storm(broker, seed()).await;
+    storm(broker, seed(), consumers, is_ordered).await;
     tokio::task::block_in_place(|| drop(upkeep));
 }
