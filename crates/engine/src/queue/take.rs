@@ -9,9 +9,9 @@ use crate::effect::Effects;
 use crate::limits::STEP_MESSAGES_MAX;
 
 impl Queue {
-    /// The message that is handed over next. If it is not in memory there is none until its page
-    /// is, which is asked for. What is in its way leaves, or is left behind, a step's worth at
-    /// most.
+    /// Returns the next message to deliver. If it is not in memory, this requests its page and
+    /// returns `None`. Earlier messages that cannot be delivered are removed or skipped, up to
+    /// [`STEP_MESSAGES_MAX`] per call.
     #[inline]
     pub(crate) fn next(&mut self, now_ms: u64, effects: &mut Effects) -> Option<Taken> {
         if self.fair.is_some() {
@@ -123,9 +123,9 @@ impl Queue {
         }
     }
 
-    /// Takes messages that have neither conditions nor past, as long as `hand` wants more, of the
-    /// chunk where the cursor is. What is not so simple, and what comes behind, is taken one by
-    /// one. Says whether it is known that nothing does.
+    /// Takes messages without conditions or earlier attempts from the cursor's chunk, while `hand`
+    /// returns true. The caller takes all others one at a time. Returns true if the queue is known
+    /// to have no further message.
     #[inline]
     pub(crate) fn take_run(&mut self, mut hand: impl FnMut(Taken) -> bool) -> bool {
         let is_plain = !self.has_rare

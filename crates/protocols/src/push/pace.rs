@@ -9,12 +9,12 @@ use tokio::time::Instant;
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_mins(5));
 /// The delays between attempts to connect, and the range of waits without `Retry-After`.
 const PROBE_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(10));
-/// What each 429 response in a row adds to the wait. It does not double, because each wait may be
-/// caused by just one bad message.
+/// Each further 429 response lengthens the wait by this time. The wait does not double, because
+/// each one may be caused by just one bad message.
 const THROTTLE_STEP: Duration = Duration::from_millis(10);
 /// The requests that follow a repeated `Retry-After`, to find a message that the endpoint accepts.
 const ROUND: u32 = 8;
-/// What each failure of an outage adds to the time between two requests, and the longest time.
+/// The increase of the gap between two requests per failure of an outage, and the longest gap.
 const OUTAGE_GAPS: (Duration, Duration) = (Duration::from_micros(10), Duration::from_secs(1));
 /// The time after which the window grows without a success.
 const GROW_EVERY: Duration = Duration::from_millis(500);
