@@ -9,6 +9,7 @@ import { type Config, parseConfig } from "./config.js";
 import { ConfigError, messageOf } from "./errors.js";
 import type { ConnectOptions } from "./net/options.js";
 import { node } from "./node/platform.js";
+import { fromFiles } from "./node/tls-files.js";
 import type { Database } from "./sql/drivers.js";
 import type { Executor } from "./sql/executor.js";
 import { Outbox, type OutboxOptions } from "./sql/outbox.js";
@@ -23,12 +24,15 @@ export function connect(url?: string | ConnectOptions, options?: ConnectOptions)
   return open(node, "courant://127.0.0.1:7530", url, options);
 }
 
-/** Reads a JSON configuration file. The paths of TLS files are relative to it. */
+/**
+ * Reads a JSON configuration file. The paths of TLS files are relative to it, and those files are
+ * read again for each connection.
+ */
 export async function loadConfig(file: string | URL): Promise<Config> {
   const path = typeof file === "string" ? file : fileURLToPath(file);
-  const readPem = async (key: string, name: string | undefined) => {
-    if (!name) return undefined;
-    const location = resolve(dirname(path), name);
+  const locate = (name: string | undefined) => name && resolve(dirname(path), name);
+  const readPem = async (key: string, location: string | undefined) => {
+    if (!location) return undefined;
     const pem = await readFile(location, "utf8").catch((cause) => {
       throw new ConfigError(`cannot read ${key}: ${messageOf(cause)}`, { cause });
     });
@@ -37,10 +41,12 @@ export async function loadConfig(file: string | URL): Promise<Config> {
   };
   try {
     const config = parseConfig(await readFile(path, "utf8"), process.env);
-    const ca = await readPem("caFile", config.tlsFiles.ca);
-    const cert = await readPem("certFile", config.tlsFiles.cert);
-    const key = await readPem("keyFile", config.tlsFiles.key);
-    if (ca || cert || key) config.tls = { ca, cert, key };
+    const files = config.tlsFiles;
+    const paths = { ca: locate(files.ca), cert: locate(files.cert), key: locate(files.key) };
+    const ca = await readPem("caFile", paths.ca);
+    const cert = await readPem("certFile", paths.cert);
+    const key = await readPem("keyFile", paths.key);
+    if (ca || cert || key) config.tls = fromFiles(paths, { ca, cert, key });
     return config;
   } catch (cause) {
     throw new ConfigError(`cannot load ${path}: ${messageOf(cause)}`, { cause });

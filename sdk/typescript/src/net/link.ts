@@ -82,6 +82,7 @@ export class Link {
   /** Connects in the background, until the link ends or has been rejected for `patience` ms. */
   start(first = this.context.preferred, patience = this.patience): void {
     const run = async () => {
+      const reported = new Set<string>();
       let rejectedAt: number | undefined;
       while (!this.ended && !this.connection) {
         if (this.#failures > 0) await this.#backOff();
@@ -89,9 +90,11 @@ export class Link {
         if (errors.length === 0) return;
         this.#failures ||= 1;
         const rejection = errors.find(isRejection);
-        if (!rejection) continue;
-        rejectedAt ??= performance.now();
-        if (performance.now() - rejectedAt >= patience) return this.#giveUp(rejection);
+        if (rejection) {
+          rejectedAt ??= performance.now();
+          if (performance.now() - rejectedAt >= patience) return this.#giveUp(rejection);
+        }
+        this.#report(reported);
       }
     };
     run().catch((error) => this.#end(asError(error)));
@@ -169,6 +172,16 @@ export class Link {
     const cause = errors.length === 1 ? errors[0] : new AggregateError(errors);
     this.problem = new ConnectionError(`cannot connect to ${lines.join(" or ")}`, { cause });
     return errors;
+  }
+
+  /** Logs why an attempt failed, unless that cause is in `reported`. */
+  #report(reported: Set<string>): void {
+    if (this.ended || !this.problem) return;
+    const message = this.problem.message.replaceAll("\n", "");
+    // Numbers such as times can differ between attempts that fail for the same reason.
+    const cause = message.replace(/\d+/g, "");
+    if (!reported.has(cause)) this.context.logger.warn(`${message}. Retrying.`);
+    reported.add(cause);
   }
 
   #adopt(connection: Connection): void {

@@ -4,6 +4,7 @@ import { Deque } from "../deque.js";
 import { ConfigError, messageOf } from "../errors.js";
 import type { Endpoint, TlsOptions } from "../net/options.js";
 import type { Transport, TransportEvents } from "../net/platform.js";
+import { renewed } from "./tls-files.js";
 
 /** Large writes are split, so that the write timeout can observe their progress. */
 const PIECE_BYTES = 256 * 1024;
@@ -14,14 +15,15 @@ export class TcpTransport implements Transport {
   readonly #socket: Socket;
   readonly #pieces = new Deque<Uint8Array>();
 
-  constructor(endpoint: Endpoint, tls: TlsOptions | undefined, events: TransportEvents) {
+  constructor(endpoint: Endpoint, given: TlsOptions | undefined, events: TransportEvents) {
     const { host, port, secure } = endpoint;
+    const { tls, problem } = renewed(given);
     this.#socket = (secure ? dialTls(endpoint, tls) : connect({ host, port }))
       .setNoDelay(true)
       .once(secure ? "secureConnect" : "connect", events.open)
       // Slicing a plain array is faster than slicing a Buffer, and browsers get the same type.
       .on("data", (it: Buffer) => events.data(new Uint8Array(it.buffer, it.byteOffset, it.length)))
-      .on("error", (error) => events.close(describe(error)))
+      .on("error", (error) => events.close(describe(error, problem)))
       .on("close", () => events.close(new Error("the broker closed the connection")));
   }
 
@@ -49,7 +51,7 @@ export class TcpTransport implements Transport {
   }
 }
 
-function dialTls({ host, port }: Endpoint, tls: TlsOptions = {}): Socket {
+function dialTls({ host, port }: Endpoint, tls: TlsOptions): Socket {
   const pem = (value: string | Uint8Array | undefined) =>
     value instanceof Uint8Array ? Buffer.from(value) : value;
   const [ca, cert, key] = [pem(tls.ca), pem(tls.cert), pem(tls.key)];
@@ -65,7 +67,8 @@ function dialTls({ host, port }: Endpoint, tls: TlsOptions = {}): Socket {
 }
 
 /** A host with several addresses fails with an `AggregateError` that has no message. */
-function describe(error: Error): Error {
-  if (!(error instanceof AggregateError)) return error;
-  return new Error(error.errors.map(messageOf).join(", "), { cause: error });
+function describe(error: Error, problem: string | undefined): Error {
+  if (!(error instanceof AggregateError) && !problem) return error;
+  const message = (error instanceof AggregateError ? error.errors : [error]).map(messageOf);
+  return new Error(message.join(", ") + (problem ? `; ${problem}` : ""), { cause: error });
 }
