@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"regexp"
 	"slices"
 	"time"
 
@@ -48,11 +49,18 @@ func (d dialer) login() []byte {
 	return encoded
 }
 
-func (d dialer) dialOne(ctx context.Context, address string) (*conn, error) {
+func (d dialer) dialOne(ctx context.Context, address string) (_ *conn, err error) {
 	tcp := &net.Dialer{Timeout: d.dialTimeout}
 	dial := tcp.DialContext
 	if d.secure {
-		dial = (&tls.Dialer{NetDialer: tcp, Config: d.tls}).DialContext
+		if problem := d.loadTLS(); problem != nil {
+			defer func() {
+				if err != nil {
+					err = fmt.Errorf("%w; cannot reload the TLS files: %s", err, problem.Error())
+				}
+			}()
+		}
+		dial = (&tls.Dialer{NetDialer: tcp, Config: d.loaded.Load()}).DialContext
 	}
 	socket, err := dial(ctx, "tcp", address)
 	if err != nil {
@@ -110,12 +118,16 @@ func (d dialer) dial(ctx context.Context, lost *conn) (*conn, error) {
 // permission or a queue can be missing during a reload or a deploy.
 func (d dialer) loginPatience() time.Duration { return min(10*time.Second, d.timeout/2) }
 
+// numbers matches the ports and times that differ between attempts that fail for the same reason.
+var numbers = regexp.MustCompile(`\d+`)
+
 // redial dials until it succeeds, ctx ends, or the broker has rejected the login for as long as
-// patience. It passes each earlier failure to report.
+// patience. It passes each earlier failure to report, and logs each cause once.
 func (d dialer) redial(
 	ctx context.Context, lost *conn, patience time.Duration, report func(error),
 ) (*conn, error) {
 	var rejectedAt time.Time
+	logged := map[string]bool{}
 	for attempt := 1; ; attempt++ {
 		c, err := d.dial(ctx, lost)
 		if isPermanent(err) && rejectedAt.IsZero() {
@@ -124,7 +136,8 @@ func (d dialer) redial(
 		if err == nil || isPermanent(err) && time.Since(rejectedAt) >= patience {
 			return c, err
 		}
-		if attempt == 1 && ctx.Err() == nil {
+		if cause := numbers.ReplaceAllString(err.Error(), ""); !logged[cause] && ctx.Err() == nil {
+			logged[cause] = true
 			d.log.Warn("courant: cannot reach the broker; retrying", "error", err)
 		}
 		report(err)

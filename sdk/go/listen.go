@@ -209,7 +209,8 @@ func (o offer) secured(s *settings) net.Conn {
 	if !s.secure {
 		return o.socket
 	}
-	config := s.tls.Clone()
+	_ = s.loadTLS() // The previous files apply if the current ones are unusable.
+	config := s.loaded.Load().Clone()
 	if config.ServerName == "" {
 		config.ServerName, _, _ = net.SplitHostPort(o.address)
 	}

@@ -29,6 +29,8 @@ type settings struct {
 	networks                  []netip.Prefix
 	// preferred is the index of the address that last accepted a connection.
 	preferred atomic.Int64
+	// loaded is tls with the last usable contents of the TLS files.
+	loaded atomic.Pointer[tls.Config]
 }
 
 // Token logs in with a token.
@@ -55,10 +57,12 @@ func TLS(config *tls.Config) Option {
 	return func(s *settings) { s.tls, s.secure = config.Clone(), true }
 }
 
-// CAFile turns on TLS and trusts only the certificates in a PEM file.
+// CAFile turns on TLS and trusts only the certificates in a PEM file, which is read again for each
+// connection.
 func CAFile(path string) Option { return func(s *settings) { s.caFile, s.secure = path, true } }
 
-// ClientCertificate turns on TLS and presents the certificate in a pair of PEM files.
+// ClientCertificate turns on TLS and presents the certificate in a pair of PEM files. They are read
+// again for each connection, so they can be renewed while the client runs.
 func ClientCertificate(certFile, keyFile string) Option {
 	return func(s *settings) { s.certFile, s.keyFile, s.secure = certFile, keyFile, true }
 }
@@ -120,20 +124,25 @@ func newSettings(url string, options []Option) (*settings, error) {
 	if s.token != "" && s.user != "" {
 		return nil, invalid("credentials: specify a token or a user, but not both")
 	}
+	if !s.secure {
+		return s, nil
+	}
+	if s.tls == nil {
+		s.tls = &tls.Config{MinVersion: tls.VersionTLS12}
+	}
 	return s, s.loadTLS()
 }
 
+// loadTLS reads the TLS files. If one is unusable, s.loaded keeps its previous value.
 func (s *settings) loadTLS() error {
-	if s.secure && s.tls == nil {
-		s.tls = &tls.Config{MinVersion: tls.VersionTLS12}
-	}
+	config := s.tls.Clone()
 	if s.caFile != "" {
 		pem, err := os.ReadFile(s.caFile)
 		if err != nil {
 			return invalid("CA file: %w", err)
 		}
-		s.tls.RootCAs = x509.NewCertPool()
-		if !s.tls.RootCAs.AppendCertsFromPEM(pem) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(pem) {
 			return invalid("CA file: %s contains no PEM certificate", s.caFile)
 		}
 	}
@@ -142,7 +151,8 @@ func (s *settings) loadTLS() error {
 		if err != nil {
 			return invalid("client certificate: %w", err)
 		}
-		s.tls.Certificates = []tls.Certificate{certificate}
+		config.Certificates = []tls.Certificate{certificate}
 	}
+	s.loaded.Store(config)
 	return nil
 }
