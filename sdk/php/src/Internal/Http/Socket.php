@@ -28,6 +28,10 @@ final class Socket
     public function __construct(private readonly Endpoint $endpoint, string $host, string $target)
     {
         $options = $endpoint->options;
+        if (($options->caFile ?? $options->certFile) !== null) {
+            // PHP caches the targets of symbolic links, which change when a certificate is renewed.
+            clearstatcache(true);
+        }
         $context = stream_context_create([
             'socket' => ['tcp_nodelay' => true],
             'ssl' => array_filter([

@@ -27,6 +27,8 @@ final class Channel
 
     public readonly Connection $connection;
     private int $failures = 0;
+    /** @var array<string, true> The causes that were logged since the last success. */
+    private array $reported = [];
     private float $retryAt = 0;
     private bool $connecting = false;
     private ?float $rejectedAt = null;
@@ -86,6 +88,7 @@ final class Channel
             $json = $this->isBusy() ? $this->connection->receive()?->json() : null;
             if ($json !== null) {
                 [$this->failures, $this->rejectedAt, $this->hasWorked] = [0, null, true];
+                $this->reported = [];
                 $this->session->hasLoggedIn = true;
             }
             return $json;
@@ -140,10 +143,13 @@ final class Channel
 
     private function backOff(\Throwable $error): void
     {
-        if (++$this->failures === 1) {
+        // Numbers such as sizes can differ between attempts that fail for the same reason.
+        $cause = preg_replace('/\d+/', '', $error->getMessage());
+        if (!isset($this->reported[$cause])) {
+            $this->reported[$cause] = true;
             $this->session->warn("the worker is reconnecting: {$error->getMessage()}");
         }
-        $this->retryAt = Clock::now() + Clock::backoff($this->failures);
+        $this->retryAt = Clock::now() + Clock::backoff(++$this->failures);
         $this->connecting = false;
     }
 }
