@@ -77,6 +77,20 @@ func (w *worker) detachAll() {
 	w.rememberUnsynced()
 }
 
+// awaited returns the handles of the jobs that wait for a redelivery. The caller holds the
+// worker's lock.
+func (w *worker) awaited() (handles []wire.Handle) {
+	for _, l := range w.running {
+		if l != nil && l.conn == nil && !l.released {
+			handles = append(handles, l.handle)
+		}
+	}
+	for _, o := range w.remembered {
+		handles = append(handles, o.handle)
+	}
+	return handles
+}
+
 // resume gives a redelivery to the handler that is still running its message, or applies the
 // verdict of one that has finished. It returns false if the message needs a new handler.
 func (w *worker) resume(l *lease, now time.Time) bool {

@@ -33,6 +33,7 @@ type outcomes struct {
 type outcome struct {
 	verdict wire.Verdict
 	at      time.Time
+	handle  wire.Handle
 }
 
 var ack = wire.Verdict{Action: wire.Ack}
@@ -40,7 +41,7 @@ var ack = wire.Verdict{Action: wire.Ack}
 // conclude sends the verdict of a job, or remembers it if the connection has been lost.
 func (w *worker) conclude(l *lease, v wire.Verdict) {
 	if !l.settle(v) {
-		w.remember(idOf(l.handle), v)
+		w.remember(l.handle, v)
 	} else if v.Action == wire.Ack && len(w.unsynced) < outcomesMax {
 		if w.unsynced = append(w.unsynced, l.handle); w.syncing == nil {
 			w.sync(l.conn)
@@ -94,9 +95,9 @@ func (w *worker) syncAgain(c *conn) {
 	}
 }
 
-func (w *worker) remember(id MessageID, v wire.Verdict) {
+func (w *worker) remember(handle wire.Handle, v wire.Verdict) {
 	if len(w.remembered) < outcomesMax {
-		w.remembered[id] = outcome{v, time.Now()}
+		w.remembered[idOf(handle)] = outcome{v, time.Now(), handle}
 	}
 }
 
@@ -104,7 +105,7 @@ func (w *worker) remember(id MessageID, v wire.Verdict) {
 func (w *worker) rememberUnsynced() {
 	maps.DeleteFunc(w.remembered, func(_ MessageID, o outcome) bool { return w.hasExpired(o) })
 	for _, handle := range w.unsynced {
-		w.remember(idOf(handle), ack)
+		w.remember(handle, ack)
 	}
 	w.unsynced, w.syncing = nil, nil
 }

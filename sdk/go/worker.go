@@ -150,6 +150,7 @@ func (w *worker) subscribe(ctx context.Context, c *conn) error {
 	if w.conn, w.connectedAt = c, time.Now(); w.stuck > 0 {
 		w.limitPrefetch()
 	}
+	awaited := w.awaited()
 	w.mu.Unlock()
 	var flags byte = wire.HasPrefetch
 	if slices.Contains(c.features, "worker") {
@@ -162,6 +163,10 @@ func (w *worker) subscribe(ctx context.Context, c *conn) error {
 			VisibilityMS: milliseconds(w.lease),
 		})
 	})
+	// The broker rejects the extension of an old lease, but learns that the job did not crash.
+	for _, handle := range awaited {
+		c.settle(wire.Verdict{Action: wire.Extend, MS: milliseconds(w.lease)}, handle)
+	}
 	return err
 }
 

@@ -201,7 +201,10 @@ impl Worker {
                     Err(end) => break Err(WorkerError::Ended(end)),
                 },
                 Some(Ok(restored)) = restoring.join_next() => match restored {
-                    Ok(source) => subscriptions.push(source),
+                    Ok(source) => {
+                        subscriptions.push(source);
+                        pool.report_survival();
+                    }
                     Err(end) => break Err(WorkerError::Ended(end)),
                 },
             }

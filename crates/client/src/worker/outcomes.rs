@@ -5,7 +5,7 @@ use std::collections::{HashMap, VecDeque};
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::time::Duration;
 
-use courant_wire::MessageId;
+use courant_wire::{Handle, MessageId};
 use tokio::time::Instant;
 
 use super::handler::Failure;
@@ -33,40 +33,44 @@ impl Identity {
 #[derive(Debug, Default)]
 pub(super) struct Outcomes {
     /// The outcomes that were sent on the current connection, oldest first.
-    sent: VecDeque<(Instant, Identity, Outcome)>,
+    sent: VecDeque<(Instant, Identity, Outcome, Option<Handle>)>,
     /// The outcomes that wait for a redelivery, with the time at which that wait began.
-    lost: HashMap<Identity, (Instant, Outcome)>,
+    lost: HashMap<Identity, (Instant, Outcome, Option<Handle>)>,
 }
 
 impl Outcomes {
     /// Notes an outcome that was sent. A redelivery after a nack or a snooze is intended.
-    pub(super) fn note_sent(&mut self, identity: Identity, outcome: &Outcome) {
+    pub(super) fn note_sent(&mut self, job: &Message, outcome: &Outcome) {
         if matches!(outcome, Err(Failure::Retry(_) | Failure::Snooze(_))) {
             return;
         }
         if self.sent.len() == OUTCOMES_MAX {
             self.sent.pop_front();
         }
-        self.sent.push_back((Instant::now(), identity, outcome.clone()));
+        self.sent.push_back((Instant::now(), Identity::of(job), outcome.clone(), job.handle()));
     }
 
     /// Notes the outcome of a delivery whose connection has ended.
-    pub(super) fn note_lost(&mut self, identity: Identity, outcome: Outcome) {
+    pub(super) fn note_lost(&mut self, identity: Identity, outcome: Outcome, old: Option<Handle>) {
         if self.lost.len() < OUTCOMES_MAX {
-            self.lost.insert(identity, (Instant::now(), outcome));
+            self.lost.insert(identity, (Instant::now(), outcome, old));
         }
     }
 
     pub(super) fn note_disconnect(&mut self) {
-        for (_, identity, outcome) in std::mem::take(&mut self.sent) {
-            self.note_lost(identity, outcome);
+        for (_, identity, outcome, handle) in std::mem::take(&mut self.sent) {
+            self.note_lost(identity, outcome, handle);
         }
     }
 
     /// Starts the wait for redeliveries, however long the broker was unavailable.
     pub(super) fn note_reconnect(&mut self) {
         let now = Instant::now();
-        self.lost.values_mut().for_each(|(since, _)| *since = now);
+        self.lost.values_mut().for_each(|(since, ..)| *since = now);
+    }
+
+    pub(super) fn lost_handles(&self) -> impl Iterator<Item = Option<Handle>> {
+        self.lost.values().map(|(.., handle)| *handle)
     }
 
     /// Returns a message whose outcome may not be stored yet.
@@ -81,10 +85,10 @@ impl Outcomes {
 
     /// Forgets the outcomes whose messages have not been redelivered within this time.
     pub(super) fn expire(&mut self, wait: Duration) {
-        self.lost.retain(|_, (since, _)| since.elapsed() < wait);
+        self.lost.retain(|_, (since, ..)| since.elapsed() < wait);
     }
 
     pub(super) fn take(&mut self, identity: Identity) -> Option<Outcome> {
-        self.lost.remove(&identity).map(|(_, outcome)| outcome)
+        self.lost.remove(&identity).map(|(_, outcome, _)| outcome)
     }
 }

@@ -204,7 +204,25 @@ impl Pool {
             }
             Event::Synced(Some(before)) => self.outcomes.note_stored(before),
             Event::Synced(None) => {}
-            Event::ConnectionChanged => self.outcomes.note_reconnect(),
+            Event::ConnectionChanged => {
+                self.outcomes.note_reconnect();
+                self.report_survival();
+            }
+        }
+    }
+
+    /// Extends the leases of earlier connections. The broker rejects that, but learns that their
+    /// jobs did not crash. The client restores its subscriptions before it sends any request.
+    pub(super) fn report_survival(&mut self) {
+        let live = self.running.values().filter(|it| !matches!(it.delivery, Delivery::Canceled(_)));
+        let old = live.filter(|it| it.job.delivered.epoch != self.epoch).map(|it| it.job.handle());
+        let handles: Vec<_> = old.chain(self.outcomes.lost_handles()).flatten().collect();
+        if self.client.current_status().is_connected {
+            let (client, lease) = (self.client.clone(), self.settings.lease);
+            self.renewals.spawn(async move {
+                extend(&client, &handles, lease).await;
+                Vec::new()
+            });
         }
     }
 
@@ -289,16 +307,16 @@ impl Pool {
     /// Reports the outcome of a handler, or keeps it for the redelivery.
     async fn finish(&mut self, id: Id, result: Result<(), JobError>) {
         let Some(Running { job, delivery, .. }) = self.running.remove(&id) else { return };
-        let outcome = result.map_err(|JobError(failure)| failure);
+        let (outcome, old) = (result.map_err(|JobError(failure)| failure), job.handle());
         match delivery {
             Delivery::Held(held) => self.report(&held, outcome).await,
-            Delivery::Awaited(_) => self.outcomes.note_lost(Identity::of(&job), outcome),
+            Delivery::Awaited(_) => self.outcomes.note_lost(Identity::of(&job), outcome, old),
             Delivery::Canceled(_) => {}
         }
     }
 
     async fn report(&mut self, job: &Job, outcome: Outcome) {
-        self.outcomes.note_sent(Identity::of(job), &outcome);
+        self.outcomes.note_sent(job, &outcome);
         // If the connection has ended, the broker redelivers the message, so errors are ignored.
         match outcome {
             Ok(()) => {

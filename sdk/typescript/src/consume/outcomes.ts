@@ -29,7 +29,7 @@ interface Batch {
 export class Outcomes {
   readonly #defer: (task: () => void) => void;
   readonly #lease: number;
-  readonly #remembered = new Map<string, { how: Settlement; at: number }>();
+  readonly #remembered = new Map<string, { how: Settlement; at: number; handle: Uint8Array }>();
   readonly #handles = new Writer(16 * 1024);
   /** The first lease of the acks in `#handles`. */
   #first: Lease | undefined;
@@ -50,7 +50,7 @@ export class Outcomes {
   add(lease: Lease, how: Settlement): void {
     if (lease.isOver) return;
     if (lease.detached) {
-      this.#remember(lease.key, how);
+      this.#remember(lease.sub, lease.handle, how);
     } else if (how === ACK) {
       const isFull = this.#handles.length === BATCH_MAX * HANDLE_BYTES;
       if (isFull || this.#first?.sub !== lease.sub) this.#beginBatch(lease);
@@ -75,6 +75,12 @@ export class Outcomes {
     if (this.#hasExpired(outcome.at)) return false;
     this.add(lease, outcome.how);
     return true;
+  }
+
+  /** Returns the handles of a subscription's outcomes that wait for a redelivery. */
+  awaited(sub: number): Uint8Array[] {
+    const own = [...this.#remembered].filter(([key]) => key.startsWith(`${sub} `));
+    return own.map(([, { handle }]) => handle);
   }
 
   flush(): void {
@@ -115,7 +121,7 @@ export class Outcomes {
 
   #rememberAcks({ handles, sub }: Batch): void {
     for (let offset = 0; offset < handles.length; offset += HANDLE_BYTES) {
-      this.#remember(keyOf(sub, handles, offset), ACK);
+      this.#remember(sub, handles.subarray(offset, offset + HANDLE_BYTES), ACK);
     }
   }
 
@@ -130,8 +136,10 @@ export class Outcomes {
     return performance.now() - Math.max(at, this.#connectedAt) > this.#lease;
   }
 
-  #remember(key: string, how: Settlement): void {
-    this.#remembered.set(key, { how, at: performance.now() });
+  #remember(sub: number, view: Uint8Array, how: Settlement): void {
+    // The view would keep the payloads of its frame in memory.
+    const handle = new Uint8Array(view);
+    this.#remembered.set(keyOf(sub, handle, 0), { how, at: performance.now(), handle });
     if (this.#remembered.size <= OUTCOMES_MAX) return;
     const oldest = [...this.#remembered.keys()].slice(0, BATCH_MAX);
     for (const each of oldest) this.#remembered.delete(each);

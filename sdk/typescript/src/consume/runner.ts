@@ -7,7 +7,7 @@ import { type Schema, validate } from "../payload/schema.js";
 import { after, Deferred, type Timer } from "../time.js";
 import { traceOf } from "../tracing.js";
 import { truncatedUtf8 } from "../wire/bytes.js";
-import { Verdict } from "../wire/requests.js";
+import { settle, Verdict } from "../wire/requests.js";
 import { type Handler, Job, Reject, Snooze } from "./job.js";
 import { extend, GIVE_BACK, type Lease, nack } from "./leases.js";
 import { ACK, Outcomes } from "./outcomes.js";
@@ -88,6 +88,16 @@ export class Runner<T> {
 
   up(connection: Connection): void {
     this.#outcomes.up(connection);
+  }
+
+  /** Extends the old leases. The broker rejects that, but learns that no job crashed. */
+  reportSurvival(connection: Connection, sub: number): void {
+    const held = [...this.#running.keys()].filter((it) => it.detached && !it.isOver);
+    const handles = held.filter((it) => it.sub === sub).map((it) => it.handle);
+    for (const handle of handles.concat(this.#outcomes.awaited(sub))) {
+      settle(connection.out, 0, { verdict: Verdict.extend, ms: this.#options.lease }, handle);
+    }
+    connection.flushSoon();
   }
 
   /** Lets the running handlers continue for one lease, in which their messages can return. */

@@ -172,7 +172,9 @@ export class Worker implements AsyncDisposable {
     const deadline = performance.now() + (this.#hasSubscribed ? this.#link.patience : 0);
     while (!this.#isStopping) {
       try {
-        await connection.call((out, req) => frames.subscribe(out, req, request));
+        const reply = connection.call((out, req) => frames.subscribe(out, req, request));
+        this.#runner.reportSurvival(connection, sub);
+        await reply;
         this.#revoked = undefined;
         return;
       } catch (error) {

@@ -214,7 +214,7 @@ class Consumer:
         elif redelivery:
             self._outcomes.send(redelivery, outcome)
         else:
-            self._outcomes.remember(message._id, outcome, hash(message.payload))
+            self._outcomes.remember(message._handle, outcome, hash(message.payload))
         if message in self._stuck:
             self._stuck.remove(message)
             self._limit_prefetch()
@@ -398,6 +398,16 @@ class Consumer:
                 fields = bytes([fields[0] | wire.SUBSCRIBE_WORKER]) + fields[1:]
             call = self.session.request(Command.SUBSCRIBE, number + fields)
             call.notify = functools.partial(self._on_subscribed, call, is_paused)
+            self._report_survival()
+
+    def _report_survival(self) -> None:
+        """Extends the old leases. The broker rejects that, but learns that no job crashed."""
+        handles = [message._handle for message in self._detached]
+        handles += [handle for *_, handle in self._outcomes.remembered.values()]
+        for start in range(0, len(handles), wire.BATCH_MAX):
+            batch = handles[start : start + wire.BATCH_MAX]
+            body = wire.settle(Verdict.EXTEND, batch, round(self.spec.lease * 1000))
+            self.session.request(Command.SETTLE, body, on_stale=lambda _: None)
 
     def _unsubscribe(self, is_paused: bool) -> None:
         self.session.send(Command.UNSUBSCRIBE, wire.U32.pack(_PAUSED if is_paused else _ACTIVE))

@@ -19,6 +19,7 @@ from .wire import Command, Verdict
 
 #: The fields of a SETTLE before its handles.
 Outcome = bytes
+_Remembered = tuple[Outcome, int | None, float, bytes]
 
 ACK: Outcome = wire.settle(Verdict.ACK, (), flags=wire.SETTLE_SYNCED)
 REMEMBERED_MAX = 1 << 16
@@ -47,7 +48,7 @@ def reject(reason: str, *, keep: bool) -> Outcome:
 
 
 def is_repeat(delivery: Message, payload_hash: int | None) -> bool:
-    """An equal ID is not proof, because a broker with a new data directory uses IDs again."""
+    """An equal ID is not proof, because a broker restored from a disk snapshot repeats IDs."""
     return delivery.redelivered and hash(delivery.payload) == payload_hash
 
 
@@ -86,8 +87,8 @@ class Outcomes:
 
     def __init__(self, session: Session, lease: float, on_reply: Callable[[], object]) -> None:
         self._session, self._lease, self._on_reply = session, lease, on_reply
-        #: The outcome, payload hash and expiry of each message whose redelivery is expected.
-        self.remembered: OrderedDict[bytes, tuple[Outcome, int | None, float]] = OrderedDict()
+        #: The outcome, payload hash, expiry and handle of each message that awaits a redelivery.
+        self.remembered: OrderedDict[bytes, _Remembered] = OrderedDict()
         #: The deliveries whose acks wait for the session's next write.
         self.acked: list[Message] = []
         #: During a sync and the pause after it, the acks that were sent without the sync flag.
@@ -156,7 +157,7 @@ class Outcomes:
             elif call.error or not were_sent:
                 for at in range(len(handles)) if call.error else stale:
                     id = handles[at][: wire.ID_SIZE]
-                    self.remember(id, outcome, batch.hashes()[id])
+                    self.remember(handles[at], outcome, batch.hashes()[id])
             if self._session.state is State.READY:
                 if outcome is ACK:
                     self._session.while_connected(SYNC_PAUSE, self._sync)
@@ -167,30 +168,31 @@ class Outcomes:
         call.notify = on_reply
         self._requested.add(batch)
 
-    def remember(self, id: bytes, outcome: Outcome, payload_hash: int | None) -> None:
-        self.remembered[id] = outcome, payload_hash, self._session.clock() + self._lease
+    def remember(self, handle: bytes, outcome: Outcome, payload_hash: int | None) -> None:
+        expires = self._session.clock() + self._lease
+        self.remembered[handle[: wire.ID_SIZE]] = outcome, payload_hash, expires, handle
         if len(self.remembered) > REMEMBERED_MAX:
             self.remembered.popitem(last=False)
 
     def recall(self, delivery: Message) -> Outcome | None:
         """Returns the outcome of an earlier delivery of the same message, at most once."""
-        outcome, payload_hash, expires = self.remembered.pop(delivery._id, (None, None, 0.0))
+        outcome, payload_hash, expires, _ = self.remembered.pop(delivery._id, (None, None, 0.0, 0))
         is_valid = self._session.clock() <= expires and is_repeat(delivery, payload_hash)
         return outcome if is_valid else None
 
     def expire(self) -> None:
         now = self._session.clock()
-        for id in [id for id, (_, _, expires) in self.remembered.items() if expires < now]:
+        for id in [id for id, (_, _, expires, _) in self.remembered.items() if expires < now]:
             del self.remembered[id]
 
     def renew(self) -> None:
         """Restarts the wait for the redeliveries, which could not arrive without a connection."""
-        for id, (outcome, payload_hash, _) in list(self.remembered.items()):
-            self.remember(id, outcome, payload_hash)
+        for outcome, payload_hash, _, handle in list(self.remembered.values()):
+            self.remember(handle, outcome, payload_hash)
 
     def on_disconnect(self) -> None:
         batch = self._unsynced or _Batch()
         batch.add(self.acked)
-        for id, payload_hash in batch.hashes().items():
-            self.remember(id, ACK, payload_hash)
+        for handle in batch.handles:
+            self.remember(handle, ACK, batch.hashes()[handle[: wire.ID_SIZE]])
         self.acked, self._unsynced = [], None
