@@ -63,6 +63,24 @@ impl Engine {
         }
     }
 
+    /// Notes that a worker has tried to extend a delivery that has ended. It still has the job, so
+    /// only its connection was lost, and the message is no longer a suspect.
+    #[cold]
+    pub(super) fn note_survivor(&mut self, session: SessionId, seq: u64) {
+        let volatile = &mut self.volatile;
+        let Some(who) = volatile.sessions.get_mut(session.0) else { return };
+        let own = who.subscriptions.iter().filter_map(|id| volatile.subscriptions.get(id.0));
+        for worker in own.filter(|it| it.is_worker) {
+            self.queues
+                .edit(worker.queue, |queue| queue.suspects.as_mut().map(|it| it.acquit(seq)));
+            if let Some(Isolation::Running(lease)) = who.isolation
+                && volatile.leases.get(lease, seq).is_some()
+            {
+                who.isolation = None;
+            }
+        }
+    }
+
     /// Handles a connection that was lost without a clean close. Call it before [`Self::detach`].
     ///
     /// A subscription whose messages do not become suspects fails its oldest one.

@@ -81,7 +81,11 @@ impl Engine {
         }
         match selector {
             Selector::One(handle) => {
-                let id = self.holder(session, handle)?;
+                let id = self.holder(session, handle).inspect_err(|_| {
+                    if matches!(verdict.0, Verdict::Extend(_)) {
+                        self.note_survivor(session, handle.seq);
+                    }
+                })?;
                 let is_there = self.settle_one(id, handle.lease, verdict, now_ms, effects);
                 if is_there { Ok(1) } else { Err(Refusal::NotOpen) }
             }

@@ -72,6 +72,11 @@ impl CrashSuspects {
     /// waiting for a whole batch.
     pub(crate) fn note_timeout(&mut self, seq: u64) {
         self.note_charged(seq);
+        self.acquit(seq);
+    }
+
+    /// Delivers a message normally again, as if it had shared no crash.
+    pub(crate) fn acquit(&mut self, seq: u64) {
         self.crashed_once.remove(&seq);
         self.isolated.remove(&seq);
     }

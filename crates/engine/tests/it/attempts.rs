@@ -203,6 +203,29 @@ fn a_job_that_blocks_every_worker_is_delayed() {
     assert_eq!(firsts, [firsts[0], firsts[0], firsts[0] + 1]);
 }
 
+#[test]
+fn jobs_that_outlive_their_connections_are_not_suspects() {
+    // In the second case, a connection is lost before the worker can report its jobs.
+    for is_reported in [[true, true, true], [false, true, true]] {
+        let mut bench = Bench::new(4);
+        bench.start_worker(4);
+        let mut running = bench.dispatch();
+        for is_reported in is_reported {
+            bench.come_again(true);
+            bench.start_worker(4);
+            let mut redelivered = bench.dispatch();
+            for job in running.iter().filter(|_| is_reported) {
+                let old = Selector::One(Handle { seq: job.seq, lease: job.lease });
+                let Bench { engine, effects, me, now_ms, .. } = &mut bench;
+                engine.settle(*me, old, Verdict::Extend(None), *now_ms, effects).unwrap_err();
+            }
+            redelivered.extend(bench.dispatch());
+            assert_eq!(redelivered.len(), 4);
+            running = redelivered;
+        }
+    }
+}
+
 /// Returns a queue of four messages that have shared two crashes.
 fn with_suspects() -> Bench {
     let mut bench = Bench::new(4);
