@@ -8,6 +8,7 @@ use crate::error::OpenError;
 use crate::jobs::Jobs;
 use crate::limits::SHARD;
 use crate::log::recovery::{self, Replayed};
+use crate::log::skip;
 use crate::memory::budget::Budget;
 use crate::options::Options;
 use crate::options::partition::Partition;
@@ -17,7 +18,7 @@ use crate::shard::Shard;
 use crate::shard::local_log::LocalLog;
 use crate::threads;
 use courant_engine::limits::SEQ_BLOCK;
-use courant_engine::partition::{first_seq, shard_of_seq};
+use courant_engine::partition::shard_of_seq;
 use courant_engine::{Engine, Principal, Record, Refusal};
 use courant_storage::{
     CLUSTER_DIRECTORY, Disk, Memory, MemoryOptions, Progress, RealDisk, Recovered, Store, Wal,
@@ -42,6 +43,16 @@ pub(crate) struct Resumed {
     pub(crate) watch: Stopwatch,
     /// Set if the broker is one of several shards.
     pub(crate) partition: Option<Partition>,
+}
+
+/// Returns the block of numbers for a new term. `next` follows the last block that was used, and
+/// `shard` is set if the store is one of several shards.
+fn block_of_term(next: u64, shard: Option<u16>) -> Result<u64, OpenError> {
+    if next == 1 {
+        return skip::first_block(shard).map_err(OpenError::Folder);
+    }
+    let end = next.saturating_add(1).saturating_mul(SEQ_BLOCK);
+    if shard.is_some_and(|it| shard_of_seq(end) != it) { Err(OpenError::Numbers) } else { Ok(next) }
 }
 
 /// Opens the write-ahead log, and logs the progress of a long scan.
@@ -151,11 +162,8 @@ impl Broker {
         #[cfg_attr(not(feature = "testing"), expect(unused_mut, reason = "for the switch"))]
         let Resumed { mut engine, replayed, clock, was_clean, log, watch, partition } = resumed;
         let mut opening = engine.opening();
-        if let (Record::Opened { block, .. }, Some(partition)) = (&mut opening, &partition) {
-            *block = (first_seq(partition.shard) / SEQ_BLOCK + 1).max(*block);
-            if shard_of_seq((*block + 1).saturating_mul(SEQ_BLOCK)) != partition.shard {
-                return Err(OpenError::Numbers);
-            }
+        if let Record::Opened { block, .. } = &mut opening {
+            *block = block_of_term(*block, partition.as_ref().map(|it| it.shard))?;
         }
         let first = Shard::first_seq(&opening).ok_or(OpenError::Numbers)?;
         #[cfg(feature = "testing")]

@@ -1,4 +1,4 @@
-//! Moves the message numbers of a restored store past those that its original may have used.
+//! Keeps the message numbers of a new or restored store apart from those of the one it replaces.
 //!
 //! Each run of a broker takes the next block of numbers, so a restored store would take the same
 //! blocks as its original did after the backup. To prevent that, it gets the opening record of an
@@ -25,6 +25,8 @@ const START_INTERVAL_MS: u64 = 1_000;
 const BLOCKS_MIN: u64 = 1 << 12;
 /// The limit on the random part of a skip, which separates restores of the same backup.
 const RANDOM_BLOCKS_MAX: u64 = 1 << 20;
+/// The blocks in which a new store starts. Their IDs have one length, and stay below 2^53.
+const FIRST_BLOCKS: Range<u64> = (1 << 18)..(5 << 18);
 /// The first block whose numbers do not fit into a signed 64-bit integer, as SQL needs them to.
 const BLOCKS_END: u64 = (1 << 63) / SEQ_BLOCK;
 /// Each part of a skip takes at most the remaining blocks divided by this, so they never run out.
@@ -82,9 +84,8 @@ impl Skip {
     ) -> io::Result<Self> {
         let now_ms = (Clocks::of_machine().wall_ms)();
         let age_ms = now_ms.saturating_sub(since_ms.unwrap_or(now_ms));
-        let random = getrandom::u64().map_err(|error| io::Error::other(error.to_string()))?;
         let last = blocks.start.max(last_seq / SEQ_BLOCK);
-        Ok(Self { term, block: target(last..blocks.end, age_ms, random) })
+        Ok(Self { term, block: target(last..blocks.end, age_ms, random()?) })
     }
 
     /// Writes the record into an open batch.
@@ -97,6 +98,17 @@ impl Skip {
         let meta = FrameMeta { kind, version, critical: true, lane, seq, term };
         open.push_with(meta, |out| codec::encode(&record, out), |_| ());
     }
+}
+
+/// Returns the block in which a new store starts. It is random, so that a consumer that remembers
+/// the IDs of an earlier store does not take new messages for duplicates.
+pub(crate) fn first_block(shard: Option<u16>) -> io::Result<u64> {
+    let offset = FIRST_BLOCKS.start + random()? % (FIRST_BLOCKS.end - FIRST_BLOCKS.start);
+    Ok(blocks_of(shard).start + offset)
+}
+
+fn random() -> io::Result<u64> {
+    getrandom::u64().map_err(|error| io::Error::other(error.to_string()))
 }
 
 /// Returns the blocks of one of several shards, or of a store that is the only shard.

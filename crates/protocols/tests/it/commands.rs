@@ -45,8 +45,8 @@ async fn check(script: &[(&str, &str)]) {
     for (typed, expected) in script {
         for expected in expected.lines() {
             let line = lines.next().unwrap_or("nothing");
-            let fits = match expected.strip_suffix('…') {
-                Some(beginning) => line.starts_with(beginning),
+            let fits = match expected.split_once('…') {
+                Some((start, end)) => line.starts_with(start) && line.ends_with(end),
                 None => line == expected,
             };
             assert!(fits, "{typed}\n  should say {expected}\n  and says   {line}\nin\n{all}");
@@ -97,8 +97,8 @@ async fn exchanges_have_kinds_and_alternates() {
         ("BIND exchange:lost queue:q", "OK"),
         ("BIND exchange:e exchange:lost key:a.*", "OK"),
         ("BIND exchange:e queue:r key:#", "OK"),
-        ("PUB exchange:e key:a.b 2\nhi", "OK msg_id:4000008 queues:2"),
-        ("PUB exchange:e key:b 2\nhi", "OK msg_id:4000009"),
+        ("PUB exchange:e key:a.b 2\nhi", "OK msg_id:…8 queues:2"),
+        ("PUB exchange:e key:b 2\nhi", "OK msg_id:…9"),
         ("DELETE exchange:e if_unused:yes", "ERR 213 exchange-in-use…"),
         ("UNBIND exchange:e exchange:lost key:a.*", "OK"),
         ("UNBIND exchange:e exchange:lost key:a.*", "ERR 209 no-such-binding…"),
@@ -120,23 +120,23 @@ async fn headers_and_weights_bind() {
         ("DECLARE exchange:w kind:hash", "OK"),
         ("DECLARE queue:q", "OK"),
         ("BIND exchange:h queue:q match:all h:type=video hi:parts=2", "OK"),
-        ("PUB exchange:h h:type=video hi:parts=2 h:more=x 0\n", "OK msg_id:4000005"),
+        ("PUB exchange:h h:type=video hi:parts=2 h:more=x 0\n", "OK msg_id:…5"),
         ("PUB exchange:h h:type=video h:parts=2 0\n", "OK msg_id:…"),
         (
             "PUB exchange:h h:type=video h:parts=2 mandatory:yes req:a 2\nhi",
             "RETURN exchange:h reason:unroutable req:a 2\n\
              hi\n\
-             OK req:a msg_id:4000007 level:memory queues:0",
+             OK req:a msg_id:…7 level:memory queues:0",
         ),
         (
             "PUB exchange:w key:a%20b mandatory:yes 2\nhi",
             "RETURN exchange:w key:a%20b reason:unroutable 2\n\
              hi\n\
-             OK msg_id:4000008 level:memory queues:0",
+             OK msg_id:…8 level:memory queues:0",
         ),
         ("UNBIND exchange:h queue:q match:all hi:parts=2 h:type=video", "OK"),
         ("BIND exchange:w queue:q weight:10", "OK"),
-        ("PUB exchange:w key:a mandatory:yes 0\n", "OK msg_id:400000b"),
+        ("PUB exchange:w key:a mandatory:yes 0\n", "OK msg_id:…b"),
         ("BIND exchange:w queue:q key:x", "ERR 212 bad-binding…"),
         ("DECLARE exchange:d kind:direct", "OK"),
         ("BIND exchange:d queue:q weight:5", "ERR 212 bad-binding…"),

@@ -10,6 +10,7 @@ use courant_e2e::broker::{Broker, until};
 use courant_e2e::cli::{self, Ended};
 use courant_e2e::client::Client;
 use courant_e2e::server::Server;
+use courant_wire::MessageId;
 
 /// A folder with three messages in a queue, of a broker that was stopped.
 fn stopped() -> tempfile::TempDir {
@@ -29,7 +30,11 @@ fn stopped() -> tempfile::TempDir {
 fn courant(arguments: &[&str], folder: &Path) -> Ended {
     let mut command = Command::new(binary::path().expect("the binary"));
     command.args(arguments).arg(folder);
-    cli::start_command(command).expect("it starts").end().expect("it ends")
+    let mut ended = cli::start_command(command).expect("it starts").end().expect("it ends");
+    if !arguments.contains(&"--json") {
+        ended.stdout = in_first_block(&ended.stdout);
+    }
+    ended
 }
 
 fn segment(folder: &Path) -> PathBuf {
@@ -59,6 +64,36 @@ fn without_sizes(text: &str) -> String {
     out
 }
 
+/// Replaces the random block of the message IDs and sequence numbers with block 1, padded with `_`.
+fn in_first_block(text: &str) -> String {
+    let mut out = text.to_owned();
+    for word in text.split(|it: char| !it.is_ascii_alphanumeric()) {
+        let mut plain = Vec::new();
+        let seq = word.parse::<u64>().ok().filter(|it| word.len() == 16 && it >> 50 > 0);
+        let id =
+            MessageId::parse(word.as_bytes()).ok().filter(|it| (1..8).contains(&(it.seq >> 50)));
+        match (seq, id) {
+            (Some(seq), _) => plain.extend((1 << 32 | seq & 0xff).to_string().bytes()),
+            (_, Some(id)) => MessageId { seq: 1 << 32 | id.seq & 0xff, ..id }.write(&mut plain),
+            _ => continue,
+        }
+        out = out.replace(word, &format!("{:_>1$}", String::from_utf8_lossy(&plain), word.len()));
+    }
+    out
+}
+
+#[test]
+fn a_new_directory_does_not_repeat_the_ids_of_another() {
+    let first_id = || {
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        let server = Server::start(folder.path()).expect("the broker starts");
+        let mut client = Client::connect(server.address().expect("ready")).expect("a connection");
+        client.line("DECLARE queue:orders").expect("a queue");
+        client.publish("queue:orders", b"x").expect("a confirm")
+    };
+    assert_ne!(first_id(), first_id());
+}
+
 #[test]
 fn a_whole_folder_is_said_to_be_whole() {
     let folder = stopped();
@@ -76,21 +111,21 @@ fn a_whole_folder_is_said_to_be_whole() {
     assert_eq!(
         without_sizes(&shown),
         "Segment                               Used  Live  Reclaimable  \
-         Records   First seq    Last seq\n\
+         Records         First seq          Last seq\n\
          0000000000000001-00000001.segment  #.# KiB  69 B      #.# KiB        \
-         5  4294967296  4294967300\n\
+         5  ______4294967296  ______4294967300\n\
          \n\
-         Stream   Replay from    Last seq\n\
-         changes            0  4294967300\n\
+         Stream   Replay from          Last seq\n\
+         changes            0  ______4294967300\n\
          \n\
-         Queue   Namespace  Messages  Delayed  Size   Oldest  Settings\n\
-         orders  /                 3        0  69 B  4000002\n\
+         Queue   Namespace  Messages  Delayed  Size       Oldest  Settings\n\
+         orders  /                 3        0  69 B  ____4000002\n\
          \n\
          Snapshot: none\n"
     );
     let records = courant(&["inspect", "--records"], folder.path()).success().expect("a list");
     let last = records.lines().rev().find(|line| line.contains("published")).expect("a message");
-    assert!(last.contains("0 4294967300 exchange=0 stamp-ms="), "{records}");
+    assert!(last.contains("0 ______4294967300 exchange=0 stamp-ms="), "{records}");
     assert!(last.ends_with("queues=0 body=23"), "{records}");
 }
 
@@ -118,13 +153,13 @@ fn a_damaged_body_is_named_with_its_message_and_queue() {
     let at = flip(&file, b"order number 2", 3);
     let ended = courant(&["check"], folder.path());
     assert_eq!(ended.code(), Some(1));
-    assert!(ended.stdout.contains("message 4000003 in queue orders"), "{}", ended.stdout);
-    assert!(ended.stdout.contains("queue orders: 1 of 3 messages cannot be read:\n    4000003"));
+    assert!(ended.stdout.contains("message ____4000003 in queue orders"), "{}", ended.stdout);
+    assert!(ended.stdout.contains("orders: 1 of 3 messages cannot be read:\n    ____4000003"));
     let json = courant(&["check", "--json"], folder.path()).stdout;
     let json: serde_json::Value = serde_json::from_str(&json).expect("JSON");
     let damage = &json["damage"][0];
     assert_eq!((&damage["what"], &damage["at_start"]), (&"body".into(), &"parked".into()));
-    assert_eq!(damage["message"], "4000003");
+    assert_eq!(in_first_block(damage["message"].as_str().expect("an ID")), "____4000003");
     let (offset, bytes) = (damage["offset"].as_u64(), damage["bytes"].as_u64());
     let (offset, bytes) = (offset.expect("a number"), bytes.expect("a number"));
     assert!((offset..offset + bytes).contains(&at), "{json}");
@@ -141,7 +176,7 @@ fn a_damaged_head_is_refused_by_both_at_the_same_place() {
     assert_eq!(ended.code(), Some(1));
     assert!(ended.stdout.contains("1 record is missing"), "{}", ended.stdout);
     assert!(
-        ended.stdout.contains("between 4000002 and 4000004 may be missing"),
+        ended.stdout.contains("between ____4000002 and ____4000004 may be missing"),
         "{}",
         ended.stdout
     );
@@ -165,7 +200,8 @@ fn quarantine_leaves_everything_but_the_damaged_record() {
     assert!(ended.stdout.ends_with("intact: no corruption found\n"), "{}", ended.stdout);
     let aside = folder.path().join("quarantine-1");
     let page = std::fs::read_to_string(aside.join("what-this-is.txt")).expect("the page");
-    assert!(page.contains("lane 0: frames between 4294967298 and 4294967300"), "{page}");
+    let gap = "lane 0: frames between ______4294967298 and ______4294967300";
+    assert!(in_first_block(&page).contains(gap), "{page}");
     let server = Server::start(folder.path()).expect("the broker starts");
     let mut client = Client::connect(server.address().expect("ready")).expect("a connection");
     client.line("SUB queue:orders sub_id:s credit:10").expect("a subscription");

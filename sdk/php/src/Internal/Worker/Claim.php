@@ -56,7 +56,7 @@ final class Claim
 
     public function attach(self $redelivery): void
     {
-        // An equal ID is not proof, because a broker with a new data directory uses IDs again.
+        // An equal ID is not proof, because a broker restored from a disk snapshot uses IDs again.
         $this->void = $this->void || $redelivery->checksum !== $this->checksum;
         $this->redelivery = $redelivery;
         [$this->id, $this->expires] = [$redelivery->id, $redelivery->expires];
