@@ -195,7 +195,7 @@ fn a_row_that_an_exchange_cannot_route_is_kept() {
     assert!(errors[0].starts_with("no binding of exchange x matches the routing key \"eu\""));
     assert_eq!(live.message().unwrap().body, b"live");
     site.declare("BIND exchange:x queue:orders key:eu");
-    shop.run("UPDATE courant_outbox SET error = NULL WHERE id = 1");
+    until("the row is retried", || shop.errors().len() == 1);
     shop.await_pending(0);
     assert_eq!(drain(&site, "orders"), ["matches", "kept"]);
 }
@@ -408,6 +408,31 @@ fn rows_are_retried_in_order_once_their_destination_is_available() {
     site.reload(&with("orders"));
     until("the row is published", || shop.errors().is_empty());
     assert_eq!(drain(&site, "orders"), ["1", "2", "3", "4"]);
+}
+
+#[test]
+fn recent_rejected_rows_are_retried_after_a_restart() {
+    let mut shop = Shop::new();
+    let outbox = shop.outbox("shop", "app");
+    let with = |names: &str| format!("{outbox}{}", user("app", &format!("publish = [{names}]")));
+    let mut site = Site::start(&with("'orders', 'x'"));
+    site.declare("DECLARE queue:denied\nDECLARE exchange:x kind:fanout");
+    shop.run(
+        "INSERT INTO courant_outbox (destination, payload, created_at)
+         VALUES ('queue:orders', 'old', '2020-01-01 00:00:00.250');
+         INSERT INTO courant_outbox (destination, payload)
+         VALUES ('queue:orders', 'missing'), ('queue:denied', 'denied'), ('exchange:x', 'unbound')",
+    );
+    shop.await_pending(0);
+    assert_eq!(shop.errors().len(), 4);
+    reconfigure(&site, &with("'orders', 'x'").replace(&outbox, ""));
+    site.restart();
+    site.declare("DECLARE queue:orders\nBIND exchange:x queue:orders");
+    site.reload(&with("'#'"));
+    site.restart();
+    until("the recent rows are published", || shop.errors().len() == 1);
+    assert_eq!(drain(&site, "orders"), ["missing", "unbound"]);
+    assert_eq!(drain(&site, "denied"), ["denied"]);
 }
 
 #[test]

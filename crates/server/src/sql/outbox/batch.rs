@@ -9,6 +9,7 @@ use super::blocked::Full;
 use super::message::Message;
 use super::reason;
 use super::table::{Key, Row};
+use super::unavailable::Retryable;
 use crate::visible;
 
 /// The longest text in the `error` column, in bytes.
@@ -21,8 +22,7 @@ pub(super) struct Outcome {
     pub(super) published: Vec<Key>,
     /// The rows that can never be published as they are, with the reasons.
     pub(super) rejected: Vec<(Key, String)>,
-    /// The rejected rows whose destination is missing or denied, with that destination.
-    pub(super) unavailable: Vec<(String, Key)>,
+    pub(super) retryable: Vec<Retryable>,
     pub(super) full: Vec<Full>,
     /// With several shards, the indexes of the published and the rejected rows in the batch.
     pub(super) published_at: Vec<usize>,
@@ -51,11 +51,8 @@ impl Outcome {
 
     /// Rejects a valid row that the broker did not accept.
     fn reject_message(&mut self, message: &Message<'_>, refusal: Refusal, reason: &str) {
-        use Refusal::{NoSuchExchange, NoSuchQueue, NoSuchTopic, NotAllowed};
         self.reject(message.key, reason);
-        if matches!(refusal, NoSuchQueue | NoSuchTopic | NoSuchExchange | NotAllowed) {
-            self.unavailable.push((message.destination.to_owned(), message.key.clone()));
-        }
+        self.retryable.extend(Retryable::new(message.destination, message.key, refusal));
     }
 }
 

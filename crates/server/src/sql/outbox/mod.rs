@@ -132,6 +132,7 @@ impl Relay {
         self.status.set_sync_problem(table.sync_problem().await?);
         let mut receipts = self.fence.take(&mut table.db, &self.broker).await?;
         table.fence = self.fence.condition();
+        self.unavailable.add(table.retryable().await?);
         let sharded = receipts.on_all_shards().await;
         self.count_at = Instant::now();
         if let Some(sharded) = sharded.context("cannot read the receipts of all shards")? {
@@ -179,8 +180,9 @@ impl Relay {
         let (started, skipped) = (Instant::now(), self.blocked.destinations());
         let page = table.read(&skipped).await?;
         // The rows of this page must not overtake those that can be retried.
-        if table.unmark(&self.unavailable.take_available(session.session()).await).await? {
-            return Ok(Duration::ZERO);
+        let due = self.unavailable.due(session.session()).await;
+        if !due.is_empty() {
+            return table.unmark(&due).await.map(|()| Duration::ZERO);
         }
         let has_all_rows = skipped.is_empty() && !page.is_full && table.row_problem().is_none();
         let slow_poll_pause = SLOW_POLL_PAUSE_MAX.min(started.elapsed() * PAUSE_FACTOR);
@@ -215,6 +217,7 @@ impl Relay {
         if self.principal().is_none_or(|current| current != principal) {
             outcome.rejected.clear();
             outcome.rejected_at.clear();
+            outcome.retryable.clear();
         }
         let has_worked = !outcome.published.is_empty() || !outcome.rejected.is_empty();
         if !table.mark(&mut outcome.rejected).await? {
@@ -224,10 +227,7 @@ impl Relay {
             let gone = [&outcome.published_at[..], &outcome.rejected_at].concat();
             receipts.clear(&gone, has_all_rows).await.context("cannot clear the receipts")?;
         }
-        self.status.add_rejected(&outcome.rejected);
-        self.unavailable.add(outcome.unavailable);
-        let has_blocked = self.blocked.add(outcome.full);
-        self.report_page(has_blocked);
+        let has_blocked = self.finish_page(outcome);
         let poll = self.settings.poll.min(table.poll_max);
         Ok(if has_blocked || has_worked && page.is_full {
             Duration::ZERO
@@ -238,12 +238,18 @@ impl Relay {
         })
     }
 
-    /// Updates the status after a page, which may have blocked a further destination.
-    fn report_page(&self, has_blocked: bool) {
+    /// Records the outcome of a page, and returns true if it has blocked a further destination.
+    fn finish_page(&mut self, mut outcome: batch::Outcome) -> bool {
+        outcome.rejected.retain(|(key, _)| !self.unavailable.contains(key));
+        self.status.add_rejected(&outcome.rejected);
+        self.unavailable.forget(&outcome.published);
+        self.unavailable.add(outcome.retryable);
+        let has_blocked = self.blocked.add(outcome.full);
         match &self.visibility_problem {
             Some(problem) => self.status.fail(problem.clone()),
             None => self.status.succeed((!has_blocked).then(|| self.blocked.reasons())),
         }
+        has_blocked
     }
 
     /// Reports a problem that does not affect the connection, and returns the pause.

@@ -7,9 +7,12 @@ use anyhow::{Context, Result};
 use courant_sql::{
     ConnectOptions, Connection, Dialect, ErrorKind, SYNCHRONOUS_COMMIT, Statement, Value,
 };
+use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::message::parse_time;
 use super::settings::Settings;
+use super::unavailable::{RETRY_FOR, ROWS_MAX, Retryable};
 use crate::sql::schema;
 
 /// The limits of a page. A larger row is a page by itself.
@@ -425,9 +428,26 @@ impl Table {
         Ok(rejected.len() == keys.len())
     }
 
-    /// Clears the `error` column of rows, except those that are locked or protected. Returns false
-    /// if the list is empty.
-    pub(super) async fn unmark(&mut self, keys: &[Key]) -> Result<bool> {
+    /// Returns the recent rows that an earlier relay has rejected, and that may be accepted now.
+    pub(super) async fn retryable(&mut self) -> Result<Vec<Retryable>> {
+        let (name, created) = (&self.name, created_sql(self.db.dialect()));
+        let sql = format!(
+            "SELECT o.id, {created}, o.destination FROM {name} o WHERE {} \
+             ORDER BY o.id DESC LIMIT {ROWS_MAX}",
+            Retryable::CONDITION
+        );
+        let rows = self.db.query(&sql, &[]).await.context("cannot read the outbox table")?;
+        let since_ms = u64::try_from((Timestamp::now() - RETRY_FOR).as_millisecond()).ok();
+        let recent = |row: &courant_sql::Row| {
+            let key = key(row).ok().filter(|it| parse_time(&it.1) >= since_ms)?;
+            let destination = str::from_utf8(row.get(2).as_bytes()?).ok()?.to_owned();
+            Some(Retryable { destination, key, lacks_binding: false })
+        };
+        Ok(rows.iter().filter_map(recent).collect())
+    }
+
+    /// Clears the `error` column of rows. It skips locked rows, and a page that has a protected one.
+    pub(super) async fn unmark(&mut self, keys: &[Key]) -> Result<()> {
         for part in keys.chunks(PAGE_ROWS_MAX) {
             let sql = format!("UPDATE {} SET error = NULL WHERE id = ?", self.name);
             let sql = self.db.dialect().bind(&sql);
@@ -438,7 +458,7 @@ impl Table {
                 self.unless_row_error(result).context("cannot retry rejected rows")?;
             }
         }
-        Ok(!keys.is_empty())
+        Ok(())
     }
 
     /// Counts the rows, which reads the whole table.

@@ -1,10 +1,10 @@
-//! Remembers the rows that were rejected because their destination was missing or denied, so that
-//! the relay can retry them once it is available. A deploy often causes this for a moment.
+//! Remembers the rows that were rejected because their destination or binding was missing or denied,
+//! so that the relay can retry them. A deploy often causes this for a moment.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
-use courant::{Destination, Operation, Session};
+use courant::{Destination, Operation, Refusal, Session};
 use tokio::time::Instant;
 
 use super::message::parse_destination;
@@ -12,52 +12,100 @@ use super::table::Key;
 
 /// Each destination is checked for every page.
 const DESTINATIONS_MAX: usize = 64;
-/// The most rows that are remembered for one destination.
-const ROWS_MAX: usize = 10_000;
-/// How long a destination is remembered after its last rejected row.
-const REMEMBER_FOR: Duration = Duration::from_hours(1);
+/// The most rows that are remembered for one destination, or are found again after a restart.
+pub(super) const ROWS_MAX: usize = 10_000;
+/// How long a row is retried.
+pub(super) const RETRY_FOR: Duration = Duration::from_hours(1);
+/// The first pause between two retries of a row. Each further one is four times as long.
+const PAUSE_MIN: Duration = Duration::from_secs(4);
 
+/// A rejected row that may be accepted later.
+#[derive(Debug)]
+pub(super) struct Retryable {
+    pub(super) destination: String,
+    pub(super) key: Key,
+    /// The relay cannot check for a binding, so such a row is retried after a pause.
+    pub(super) lacks_binding: bool,
+}
+
+impl Retryable {
+    /// Selects the rows with the errors that [`Self::new`] accepts.
+    pub(super) const CONDITION: &str = "o.error LIKE '% does not exist in namespace %' \
+        OR o.error LIKE '% lacks the publish permission%' OR o.error LIKE 'no binding of %'";
+
+    pub(super) fn new(destination: &str, key: &Key, refusal: Refusal) -> Option<Self> {
+        use Refusal::{NoSuchBinding, NoSuchExchange, NoSuchQueue, NoSuchTopic, NotAllowed};
+        let lacks_binding = refusal == NoSuchBinding;
+        matches!(refusal, NoSuchQueue | NoSuchTopic | NoSuchExchange | NoSuchBinding | NotAllowed)
+            .then(|| Self { destination: destination.to_owned(), key: key.clone(), lacks_binding })
+    }
+}
+
+/// The retries of each row, by destination.
 #[derive(Debug, Default)]
-pub(super) struct Unavailable(BTreeMap<String, Rejected>);
+pub(super) struct Unavailable(BTreeMap<String, HashMap<Key, Retry>>);
 
 #[derive(Debug)]
-struct Rejected {
-    rows: Vec<Key>,
-    last_at: Instant,
-    /// The rows of the last retry, which get no further one if they are rejected again.
-    retried: HashSet<Key>,
+struct Retry {
+    due_at: Instant,
+    /// The pause that follows the next retry.
+    pause: Duration,
+    ends_at: Instant,
 }
 
 impl Unavailable {
-    pub(super) fn add(&mut self, rows: Vec<(String, Key)>) {
-        let last_at = Instant::now();
-        for (destination, key) in rows {
+    pub(super) fn add(&mut self, rows: Vec<Retryable>) {
+        let now = Instant::now();
+        for Retryable { destination, key, lacks_binding } in rows {
             if self.0.len() < DESTINATIONS_MAX || self.0.contains_key(&destination) {
-                let new = Rejected { rows: Vec::new(), last_at, retried: HashSet::new() };
-                let rejected = self.0.entry(destination).or_insert(new);
-                rejected.last_at = last_at;
-                if rejected.rows.len() < ROWS_MAX && !rejected.retried.contains(&key) {
-                    rejected.rows.push(key);
+                let rows = self.0.entry(destination).or_default();
+                let due_at = if lacks_binding { now + PAUSE_MIN } else { now };
+                let retry = Retry { due_at, pause: PAUSE_MIN, ends_at: now + RETRY_FOR };
+                if rows.len() < ROWS_MAX {
+                    rows.entry(key).or_insert(retry);
                 }
             }
         }
     }
 
-    /// Returns the rows whose destinations have become available, and forgets them.
-    pub(super) async fn take_available(&mut self, session: &mut Session) -> Vec<Key> {
-        self.0.retain(|_, it| it.last_at.elapsed() < REMEMBER_FOR);
-        let mut rows = Vec::new();
-        for (destination, rejected) in self.0.iter_mut().filter(|(_, it)| !it.rows.is_empty()) {
-            let Ok(to) = parse_destination(destination, None) else { continue };
-            let exists = match to {
-                Destination::Exchange(name, _) => session.routed().has_exchange(name).await,
-                _ => !session.routed().is_missing(to, Operation::Publish).await,
-            };
-            if exists && session.routed().may_publish(to).await.is_ok() {
-                rejected.retried = rejected.rows.iter().cloned().collect();
-                rows.append(&mut rejected.rows);
+    pub(super) fn contains(&self, key: &Key) -> bool {
+        self.0.values().any(|rows| rows.contains_key(key))
+    }
+
+    pub(super) fn forget(&mut self, published: &[Key]) {
+        for rows in self.0.values_mut() {
+            for key in published {
+                rows.remove(key);
             }
         }
-        rows
     }
+
+    /// Returns the rows whose retry is due and whose destination is available. They stay
+    /// remembered, in case the retry fails.
+    pub(super) async fn due(&mut self, session: &mut Session) -> Vec<Key> {
+        let (now, mut due) = (Instant::now(), Vec::new());
+        for (destination, rows) in &mut self.0 {
+            rows.retain(|_, it| now < it.ends_at);
+            if rows.values().any(|it| it.due_at <= now) && is_available(destination, session).await
+            {
+                for (key, retry) in rows.iter_mut().filter(|(_, it)| it.due_at <= now) {
+                    (retry.due_at, retry.pause) = (now + retry.pause, retry.pause * 4);
+                    due.push(key.clone());
+                }
+            }
+        }
+        self.0.retain(|_, rows| !rows.is_empty());
+        due
+    }
+}
+
+async fn is_available(destination: &str, session: &mut Session) -> bool {
+    let Ok(to) = parse_destination(destination, None) else { return false };
+    let exists = match to {
+        // The permission depends on the routing key of each row.
+        Destination::Exchange("amq.topic", _) => return true,
+        Destination::Exchange(name, _) => session.routed().has_exchange(name).await,
+        _ => !session.routed().is_missing(to, Operation::Publish).await,
+    };
+    exists && session.routed().may_publish(to).await.is_ok()
 }
