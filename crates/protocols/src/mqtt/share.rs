@@ -72,13 +72,12 @@ impl Handler {
     pub(super) async fn join_group(&mut self, text: &str) -> Result<Tag, Refusal> {
         let queue_of = self.door.group_queues();
         let ((_, filter), queue) = split(text).zip(queue_of(text)).ok_or(Refusal::BadName)?;
-        let (key, tag) = (key_of(filter), self.new_tag());
+        let (key, tag, mut settings) = (key_of(filter), self.new_tag(), group_settings());
+        let session_max = self.door.state().session_limits().max_length;
+        settings.options.max_length = settings.max_length.max(Some(session_max));
         for left in (0..JOIN_TRIES).rev() {
-            let mut joined = self
-                .session
-                .join_group_queue(&key, queue.clone(), &group_settings())
-                .await
-                .map(drop);
+            let mut joined =
+                self.session.join_group_queue(&key, queue.clone(), &settings).await.map(drop);
             if joined.is_ok() {
                 let to = Subscribed::Queue(&queue);
                 joined = self.session.prepare_subscription(to, tag, listening()).await;

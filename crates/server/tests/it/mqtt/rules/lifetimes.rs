@@ -70,6 +70,16 @@ fn the_configuration_limits_the_age_and_length_of_sessions() {
 }
 
 #[test]
+fn a_higher_limit_for_sessions_also_applies_to_groups() {
+    let limit = ["--mqtt-session-max-length", "500000"];
+    let broker = Broker::launched(|launch| launch.mqtt().arguments(&limit));
+    let mut member = clean(&broker, "a");
+    member.subscribe("$share/g/t", 1).unwrap();
+    let shown = &broker.json("show queue:t/g --json")[0];
+    assert!(shown.to_string().contains("\"max_length\":500000"), "{shown}");
+}
+
+#[test]
 fn a_group_lasts_while_any_session_subscribes() {
     let mut broker = start();
     let mut members = [clean(&broker, "a"), persistent(&broker, "b"), persistent(&broker, "c")];
