@@ -44,7 +44,7 @@ def test_a_blocked_event_loop_neither_fails_nor_repeats_other_jobs(
             running.cancel()
             await asyncio.wait([running])
 
-    asyncio.run(main())
+    asyncio.run(asyncio.wait_for(main(), 60))
     assert sorted(started) == ["a", "b", "block", "c"]
 
 

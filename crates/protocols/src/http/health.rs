@@ -38,7 +38,7 @@ async fn live(Extension(connection): Extension<Arc<Connection>>) -> impl IntoRes
     answer(if broker.is_poisoned() { broker.problems() } else { Vec::new() })
 }
 
-/// Also fails while the broker rejects messages because it is low on disk space or memory.
+/// Also fails while the broker cannot do its work, such as when it is low on disk space.
 async fn ready(Extension(connection): Extension<Arc<Connection>>) -> impl IntoResponse {
     answer(connection.gate.broker.problems())
 }

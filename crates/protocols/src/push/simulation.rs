@@ -210,7 +210,7 @@ fn an_endpoint_that_limits_everything_gets_its_waits_and_costs_no_attempt() {
             );
             assert_eq!(world.attempts_used(), 0, "{messages}, {wait:?}");
             let late: Vec<_> = world.requests.iter().filter(|it| it.at > MINUTE).collect();
-            assert!(late.iter().all(|it| it.load <= 8));
+            assert!(late.len() > 1 && late.iter().all(|it| it.load <= 8));
             for pair in late.windows(2) {
                 let gap = pair[1].at.saturating_sub(pair[0].at);
                 assert!(gap <= MS || gap >= wait.unwrap_or(MS * 250), "{gap:?}, {wait:?}");
