@@ -11,6 +11,7 @@ pub enum Event {
     /// Session and live subscriptions have missed the messages published in the meantime.
     Connected,
     /// The connection was lost. The client tries to reconnect unless reconnection is disabled.
+    /// The event is repeated once for each TLS or protocol error that prevents a reconnect.
     Disconnected {
         /// A description of the cause.
         cause: String,

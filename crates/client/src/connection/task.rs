@@ -9,7 +9,8 @@
 //! 3. After a disconnect, delivery handles are stale, pending requests fail, and unconfirmed
 //!    messages are queued again. On the next connection, subscriptions are restored first.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -179,7 +180,7 @@ impl Task {
     async fn connect_again(&mut self, previous: usize) -> Option<Link> {
         let options = Arc::clone(&self.shared.options);
         let pause_max = if options.addresses().len() > 1 { CLUSTER_PAUSE_MAX } else { PAUSE_MAX };
-        let mut pause = PAUSE_MIN;
+        let (mut pause, mut reported) = (PAUSE_MIN, BTreeSet::new());
         loop {
             tokio::time::sleep(jittered(pause)).await;
             pause = (pause * 2).min(pause_max);
@@ -197,7 +198,15 @@ impl Task {
                     }
                     self.tell(Event::Refused(refusal));
                 }
-                Err(_) => {}
+                // Network errors are expected during an outage, which has been reported already.
+                Err(ConnectError::Io(error)) if error.kind() != ErrorKind::InvalidData => {}
+                Err(ConnectError::TimedOut) => {}
+                Err(error) => {
+                    // The error for an expired certificate includes the current time.
+                    if reported.insert(error.to_string().replace(char::is_numeric, "")) {
+                        self.tell(Event::Disconnected { cause: error.to_string() });
+                    }
+                }
             }
         }
     }

@@ -154,7 +154,11 @@ fn finish(stream: &TcpStream, tls: &mut ClientConnection) -> io::Result<()> {
 
 fn tls_for(options: &Options, address: &str) -> Result<Option<Box<ClientConnection>>, TlsError> {
     let Some(tls) = &options.tls else { return Ok(None) };
-    let config = config_with(tls.ca.as_deref(), options.identity.as_ref())?;
+    let read = config_with(tls.ca.as_deref(), options.identity.as_ref());
+    let mut last = options.last_tls.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    // The files can be missing or incomplete while a certificate is being renewed.
+    let config = read.or_else(|error| last.clone().ok_or(error))?;
+    *last = Some(Arc::clone(&config));
     Ok(Some(Box::new(secure(address, config)?)))
 }
 

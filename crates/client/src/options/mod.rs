@@ -6,6 +6,7 @@ mod url;
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::{Map, Value};
@@ -29,6 +30,8 @@ pub struct Options {
     addresses: Vec<String>,
     pub(crate) tls: Option<Tls>,
     pub(crate) identity: Option<Identity>,
+    /// The result of the last successful read of the TLS files.
+    pub(crate) last_tls: Arc<Mutex<Option<Arc<rustls::ClientConfig>>>>,
     login: Option<Login>,
     namespace: Option<String>,
     client_id: Option<String>,
@@ -116,6 +119,7 @@ impl Options {
             addresses: url::addresses(&address.into()),
             tls: None,
             identity: None,
+            last_tls: Arc::default(),
             login: None,
             namespace: None,
             client_id: None,
@@ -165,7 +169,7 @@ impl Options {
     #[must_use]
     pub fn tls(mut self, tls: Tls) -> Self {
         self.tls = Some(tls);
-        self
+        Self { last_tls: Arc::default(), ..self }
     }
 
     /// Enables TLS and authenticates with a client certificate. Both files are in PEM format, and
@@ -178,7 +182,7 @@ impl Options {
     ) -> Self {
         self.tls.get_or_insert_default();
         self.identity = Some(Identity { certificate: certificate.into(), key: key.into() });
-        self
+        Self { last_tls: Arc::default(), ..self }
     }
 
     /// Sets the credentials.

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use courant_client::{
-    Client, ConnectError, Destination, Lost, Options, PublishError, PublisherOptions, RequestError,
-    Retry,
+    Client, ConnectError, Destination, Event, Lost, Options, PublishError, PublisherOptions,
+    RequestError, Retry,
 };
 use tokio::join;
 
@@ -40,6 +40,25 @@ fn a_node_that_hangs_does_not_use_up_the_login_timeout() {
         let (client, _peer) = connect(options, &second).await;
         assert_eq!(client.address(), second.address());
         first.accept().await;
+    });
+}
+
+#[test]
+fn a_reconnect_reports_a_repeated_error_once() {
+    run(async {
+        let node = Node::new().await;
+        let (client, peer) = connect(Options::new(node.address()), &node).await;
+        let mut events = client.events();
+        drop(peer);
+        for _ in 0..2 {
+            // A confirm is not a valid response to a login.
+            node.accept().await.0.confirm().await;
+        }
+        let _peer = node.admit().await;
+        assert!(matches!(events.next().await, Some(Event::Disconnected { .. })));
+        let cause = ConnectError::Protocol.to_string();
+        assert_eq!(events.next().await, Some(Event::Disconnected { cause }));
+        assert_eq!(events.next().await, Some(Event::Connected));
     });
 }
 

@@ -385,6 +385,43 @@ fn handles_of_before_a_kill_are_refused_and_the_messages_come_again() {
 }
 
 #[test]
+fn a_reconnect_reports_a_tls_error_and_keeps_the_last_usable_files() {
+    let directory = tempfile::tempdir().unwrap();
+    let [certificate, key, ca, file] =
+        ["cert.pem", "key.pem", "ca.pem", "courant.toml"].map(|it| directory.path().join(it));
+    let issue = || {
+        let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).unwrap();
+        std::fs::write(&certificate, made.cert.pem()).unwrap();
+        std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
+    };
+    issue();
+    std::fs::copy(&certificate, &ca).unwrap();
+    let config = format!("[tls]\ncertificate = {certificate:?}\nkey = {key:?}\n");
+    std::fs::write(&file, config).unwrap();
+    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let file = file.display().to_string();
+    let mut broker = Broker::launched(|it| it.native(&address).arguments(&["--config", &file]));
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let options = Options::new(&address).tls(Tls { ca: Some(ca.clone()) });
+    let client = runtime.block_on(Client::connect(options.clone())).unwrap();
+    let mut events = client.events();
+    let mut expect = |text: &str| {
+        let found = async { while !format!("{:?}", events.next().await).contains(text) {} };
+        runtime.block_on(async { tokio::time::timeout(UNTIL, found).await }).expect(text);
+    };
+    std::fs::remove_file(&ca).unwrap();
+    broker.kill();
+    expect("Connected");
+    let other = options.tls(Tls { ca: Some(directory.path().join("missing.pem")) });
+    assert!(runtime.block_on(Client::connect(other)).is_err());
+    issue();
+    broker.kill();
+    expect("invalid peer certificate");
+    std::fs::copy(&certificate, &ca).unwrap();
+    expect("Connected");
+}
+
+#[test]
 fn a_client_speaks_tls_with_a_broker_it_trusts() {
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
