@@ -52,6 +52,18 @@ class Fake(Session):
         self.timers.run(self.now)
 
 
+def test_each_cause_of_a_failed_reconnect_is_logged_once(caplog: pytest.LogCaptureFixture) -> None:
+    session = Fake()
+    session.log_in()
+    for cause in ("refused", "refused", "expired at 1", "expired at 2"):
+        for _ in SETTINGS.addresses:
+            session._on_failed_dial(courant.ConnectionFailedError(cause))
+    assert [each.getMessage().rpartition(": ")[2] for each in caplog.records] == [
+        "refused",
+        "expired at 1",
+    ]
+
+
 def test_connect_keeps_trying_only_while_there_is_no_leader() -> None:
     session = Fake()
     flow = session.connect()

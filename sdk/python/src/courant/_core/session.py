@@ -105,6 +105,8 @@ class Session:
         self._reader = wire.FrameReader()
         self._out = bytearray()
         self._req = self._connection = self._rounds = 0
+        #: The connection errors that were logged during this outage, without their digits.
+        self._logged: set[str] = set()
         self._failures: list[tuple[Address, CourantError]] = []
         self._has_logged_in = self._fails_fast = self._is_quitting = False
         self._has_heard = self._has_pinged = False
@@ -422,6 +424,9 @@ class Session:
         if self._rejection:
             self._on_rejected_round(self._rejection)
             return
-        logger.log(logging.WARNING if self._rounds == 1 else logging.DEBUG, "%s", self.error)
+        cause = "".join(char for char in causes if not char.isdigit())
+        known = self._logged if self._rounds > 1 else set()
+        logger.log(logging.DEBUG if cause in known else logging.WARNING, "%s", self.error)
+        self._logged = known | {cause}
         delay = min(0.05 * 2 ** min(self._rounds, 10), 3.0)
         self.dial_at = self.clock() + delay * random.uniform(0.5, 1.0)
