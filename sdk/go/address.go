@@ -1,10 +1,8 @@
 package courant
 
 import (
-	"cmp"
 	"net"
 	"net/url"
-	"os"
 	"strconv"
 	"strings"
 	"unicode"
@@ -25,7 +23,6 @@ type endpoint struct {
 // parseURL never quotes the whole URL in an error, because it can contain a password.
 func parseURL(text string) (endpoint, error) {
 	const example = "courant://user:password@host:7530/namespace"
-	text = cmp.Or(text, os.Getenv("COURANT_URL"), "courant://127.0.0.1")
 	scheme, rest, _ := strings.Cut(strings.TrimSpace(text), "://")
 	e := endpoint{secure: strings.EqualFold(scheme, "courants")}
 	if !e.secure && !strings.EqualFold(scheme, "courant") {

@@ -1,10 +1,13 @@
 package courant
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
 	"sync"
+	"time"
 )
 
 // A Client is a connection to a broker, which it restores after a failure. It is safe for
@@ -16,6 +19,11 @@ type Client struct {
 	replies  requester
 	// publishers has each open *Publisher as a key.
 	publishers sync.Map
+	// workers maps each running *worker to a channel that is closed when it has stopped.
+	workers sync.Map
+	// working ends when Close is called, which stops the workers.
+	working  context.Context
+	stopWork context.CancelFunc
 	// listener is set if the broker opens the connections.
 	listener *listener
 	// life ends when the client is closed.
@@ -27,8 +35,11 @@ type Client struct {
 //
 //	courant://user:password@host1,host2:7530/namespace
 //
-// Only one host is required, each host has its own port, and the scheme courants selects TLS. If
-// url is empty, Connect uses the environment variable COURANT_URL, or else the local broker.
+// Only one host is required, each host has its own port, and the scheme courants selects TLS.
+//
+// If url is empty, Connect uses the environment variable COURANT_URL, or else COURANT_ADDR, or else
+// the local broker. It then also reads COURANT_USER, COURANT_PASSWORD, COURANT_TOKEN,
+// COURANT_NAMESPACE, COURANT_TLS and COURANT_CA, for what the options and COURANT_URL leave unset.
 //
 // Connect tries the addresses in order, once each. It keeps trying only while a cluster has no
 // leader. The context limits this call, and has no effect afterward.
@@ -46,6 +57,7 @@ func Connect(ctx context.Context, url string, options ...Option) (*Client, error
 
 func newClient(s *settings) *Client {
 	c := &Client{settings: s}
+	c.working, c.stopWork = context.WithCancel(context.Background())
 	c.replies.setup = make(chan struct{}, 1)
 	c.live.entries = map[uint32]*liveEntry{}
 	c.link = newLink(s, newSender(clientPolicy), c.live.receive, c.live.restore)
@@ -71,10 +83,19 @@ func (c *Client) connect(ctx context.Context) error {
 	return nil
 }
 
-// Close flushes the client's publishers for up to its [Timeout]. Messages that are still
-// unconfirmed then are logged, and fail with [ErrClosed]. It then closes the connection, and ends
-// the client's subscriptions and workers.
+// Close shuts the client's workers down, and waits for their handlers for up to [Grace]. It does
+// not wait for them if a handler calls it.
+//
+// It then flushes the client's publishers for up to its [Timeout]. Messages that are still
+// unconfirmed then are logged, and fail with [ErrClosed]. Finally, it closes the connection and
+// ends the client's subscriptions.
 func (c *Client) Close() error {
+	c.stopWork()
+	if !isInHandler() {
+		for _, stopped := range c.workers.Range {
+			<-stopped.(chan struct{})
+		}
+	}
 	ctx, cancel := c.limit(c.life)
 	defer cancel()
 	for p := range c.publishers.Range {
@@ -90,10 +111,20 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// limit applies the client's timeout to a context that has no deadline.
+// isInHandler reports whether a worker runs the calling goroutine. It inspects the stack, because
+// Close has no context that could tell.
+func isInHandler() bool { return bytes.Contains(debug.Stack(), []byte("courant.(*worker).serve(")) }
+
+// handlerDeadlineKey is the context key of the *time.Time at which a handler times out.
+type handlerDeadlineKey struct{}
+
+// limit applies the client's timeout to a context that has no deadline other than its handler's.
 func (c *Client) limit(ctx context.Context) (context.Context, context.CancelFunc) {
-	if _, ok := ctx.Deadline(); ok {
-		return ctx, func() {}
+	if deadline, ok := ctx.Deadline(); ok {
+		handler, _ := ctx.Value(handlerDeadlineKey{}).(*time.Time)
+		if handler == nil || !handler.Equal(deadline) {
+			return ctx, func() {}
+		}
 	}
 	return context.WithTimeout(ctx, c.settings.timeout)
 }

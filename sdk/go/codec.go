@@ -1,9 +1,11 @@
 package courant
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"unicode/utf8"
 
@@ -102,12 +104,16 @@ func (c codecs) decode(payload []byte, contentType string, target any) error {
 }
 
 // unmarshalJSON is [json.Unmarshal], except that a string receives the text of any payload but a
-// JSON string or null.
+// JSON string or null, and that it accepts the forms that adaptJSON rewrites.
 func unmarshalJSON(payload []byte, target any) error {
 	if text, ok := target.(*string); ok && utf8.Valid(payload) && string(payload) != "null" {
 		*text = string(payload)
 		_ = json.Unmarshal(payload, text) // Only a JSON string replaces the text.
 		return nil
 	}
-	return json.Unmarshal(payload, target)
+	err := json.Unmarshal(payload, target)
+	if t := reflect.TypeOf(target); err != nil && t != nil {
+		return json.Unmarshal(adaptJSON(bytes.TrimSpace(payload), t, 0), target)
+	}
+	return err
 }

@@ -77,13 +77,15 @@ func (c *Config) Listen(ctx context.Context, options ...Option) (*Client, error)
 // ignored.
 //
 // Paths are relative to the file. Durations are milliseconds or strings such as "2s", and a timeout
-// of 0 selects the default. In strings, ${VAR} and ${VAR:-default} expand to environment variables.
+// of 0 selects the default. ${VAR} and ${VAR:-default} expand to environment variables, in a string
+// or in place of a value. In a file without url, declare defaults to true, because Polestar's
+// clients declare nothing.
 func LoadConfig(path string) (*Config, error) {
 	data, err := os.ReadFile(path)
 	if err != nil {
 		return nil, invalid("configuration file: %w", err)
 	}
-	object, err := parseJSONObject(stripComments(bytes.TrimPrefix(data, []byte("\ufeff"))))
+	object, err := parseJSONObject(toStrictJSON(bytes.TrimPrefix(data, []byte("\ufeff"))))
 	if err != nil {
 		return nil, invalid("configuration file %s: expected one JSON object: %w", path, err)
 	}
@@ -107,18 +109,23 @@ func LoadConfig(path string) (*Config, error) {
 const stringPattern = `"(?:[^"\\]|\\.)*"`
 
 var (
-	commentPattern  = regexp.MustCompile(stringPattern + `|//[^\n]*|/\*(?s:.*?)\*/`)
+	commentPattern  = regexp.MustCompile(stringPattern + `|\$\{[^}"\n]*\}|//[^\n]*|/\*(?s:.*?)\*/`)
 	commaPattern    = regexp.MustCompile(stringPattern + `|,\s*[}\]]`)
 	variablePattern = regexp.MustCompile(`\$?\$\{[^}]*\}`)
 	durationPattern = regexp.MustCompile(`^(\d+(?:\.\d+)?) ?(ms|s|m|h)?$`)
 	plainPattern    = regexp.MustCompile(`(?i)^\s*courant://`)
 )
 
-// stripComments removes the comments and trailing commas that Polestar's examples contain.
-func stripComments(data []byte) []byte {
+// toStrictJSON removes the comments and trailing commas that Polestar's examples contain. It quotes
+// each variable outside a string, so that its value cannot change the structure.
+func toStrictJSON(data []byte) []byte {
 	data = commentPattern.ReplaceAllFunc(data, func(match []byte) []byte {
-		if match[0] == '"' {
+		switch match[0] {
+		case '"':
 			return match
+		case '$':
+			quoted, _ := json.Marshal(string(match)) // A string cannot fail.
+			return quoted
 		}
 		return []byte{' '}
 	})
@@ -290,6 +297,9 @@ func (f *configFile) options() (options []Option) {
 	optional(f, &options, "namespace", f.text, Namespace)
 	optional(f, &options, "name", f.text, ClientID)
 	optional(f, &options, "caFile", f.path, CAFile)
+	if !f.has("url") {
+		options = append(options, DeclareOnUse(true))
+	}
 	optional(f, &options, "declare", f.boolean, DeclareOnUse)
 	// Either half of the login can be in the URL.
 	optional(f, &options, "user", f.text, func(user string) Option {

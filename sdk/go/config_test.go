@@ -1,6 +1,7 @@
 package courant
 
 import (
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"log"
@@ -127,5 +128,80 @@ func TestAnInvalidTimeoutIsNamed(t *testing.T) {
 	_, err := newSettings("courant://a", []Option{ReadTimeout(-time.Second)})
 	if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), "ReadTimeout") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestAPolestarFileDeclaresOnUse(t *testing.T) {
+	for text, want := range map[string]string{
+		`{"address": "a"}`:                   "true",
+		`{"hubAddress": "a", "hubPort": 1}`:  "true",
+		`{"address": "a", "declare": false}`: "false",
+		`{"url": "courant://a"}`:             "unset",
+	} {
+		got := "unset"
+		if _, s := loadSettings(t, text); s.declare != nil {
+			got = fmt.Sprint(*s.declare)
+		}
+		if got != want {
+			t.Errorf("%s: got %s", text, got)
+		}
+	}
+}
+
+func TestConfigAcceptsUnquotedVariables(t *testing.T) {
+	t.Setenv("HUB_PORT", "9")
+	t.Setenv("HUB_NAME", `a", "b`)
+	c, s := loadSettings(t, `{"address": "a", "name": ${HUB_NAME}, // ${NOT_SET_ANYWHERE}
+		"topics": [${NOT_SET_ANYWHERE:-x//y},], "port": ${HUB_PORT}}`)
+	if got := fmt.Sprintln(s.addresses, c.Name, c.Topics); got != "[a:9] a\", \"b [x//y]\n" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestTheVariablesOfTheCommandApply(t *testing.T) {
+	for _, row := range []struct {
+		variables, url string
+		options        []Option
+		want           string
+	}{
+		{variables: "", want: "[127.0.0.1:7530] :  /"},
+		{variables: "ADDR=a,b:1 USER=u PASSWORD=p TLS=0", want: "[a:7530 b:1] u:p  /"},
+		{variables: "ADDR=a TOKEN=t USER=u NAMESPACE=x%20y TLS=1", want: "[a:7530] : t /x y TLS"},
+		{variables: "ADDR=courants://u:p@a/n NAMESPACE=m", want: "[a:7530] u:p  /m TLS"},
+		{variables: "ADDR=courant://u:p@a USER=v", want: "[a:7530] v:  /"},
+		{variables: "URL=courant://u:p@a/n ADDR=b TOKEN=t NAMESPACE=m", want: "[a:7530] u:p  /n"},
+		{variables: "URL=courant://u@a PASSWORD=p NAMESPACE=m", want: "[a:7530] u:p  /m"},
+		{"ADDR=a USER=u PASSWORD=p", "", []Option{Token("t")}, "[a:7530] : t /"},
+		{"ADDR=a TOKEN=t NAMESPACE=m", "", []Option{Password("u", "p"), Namespace("n")},
+			"[a:7530] u:p  /n"},
+		{"ADDR=a TOKEN=t USER=u PASSWORD=p", "",
+			[]Option{TLS(&tls.Config{Certificates: make([]tls.Certificate, 1)})}, "[a:7530] :  / TLS"},
+		{"ADDR=a TOKEN=t CA=missing", "courant://b", nil, "[b:7530] :  /"},
+		{variables: "ADDR=a CA=missing", want: "CA file: open missing"},
+		{variables: "ADDR=a:0", want: "COURANT_ADDR: "},
+	} {
+		t.Run(row.variables, func(t *testing.T) {
+			for _, name := range strings.Fields("URL ADDR USER PASSWORD TOKEN NAMESPACE TLS CA") {
+				t.Setenv("COURANT_"+name, "")
+			}
+			for _, variable := range strings.Fields(row.variables) {
+				name, value, _ := strings.Cut(variable, "=")
+				t.Setenv("COURANT_"+name, value)
+			}
+			s, err := newSettings(row.url, row.options)
+			if err != nil {
+				if !errors.Is(err, ErrInvalid) || !strings.Contains(err.Error(), row.want) {
+					t.Error(err)
+				}
+				return
+			}
+			got := fmt.Sprintf("%v %s:%s %s /%s", s.addresses, s.user, s.password, s.token, s.namespace)
+			if s.secure {
+				got += " TLS"
+			}
+			if got != row.want {
+				t.Errorf("got %q, want %q", got, row.want)
+			}
+		})
 	}
 }

@@ -34,7 +34,7 @@ type (
 	encoder func(b []byte, req uint32) []byte
 	// A waiter receives replies until it returns true.
 	waiter func(reply) (done bool)
-	// A receiver gets the frames that are not replies, and owns their bodies.
+	// A receiver gets the frames that no waiter expects, and owns their bodies.
 	receiver func(c *conn, frame byte, body []byte) error
 )
 
@@ -288,6 +288,9 @@ func (c *conn) dispatch(frame byte, body []byte) error {
 		err = &Error{int(e.Number), e.Name, Retry(e.Retry), adviceForGo(e.Name, e.Description)}
 		if e.Closes != 0 {
 			return err
+		}
+		if e.Req == 0 {
+			return c.receive(c, frame, body)
 		}
 		c.deliver(e.Req, reply{index: int(e.Index), count: int(e.Count), err: err})
 		return nil

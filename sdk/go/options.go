@@ -79,7 +79,7 @@ func WriteTimeout(d time.Duration) Option { return func(s *settings) { s.writeTi
 func ReadTimeout(d time.Duration) Option { return func(s *settings) { s.readTimeout = d } }
 
 // Timeout limits each call whose context has no deadline, such as [Connect] and [Client.Publish].
-// The default is 30 seconds.
+// The deadline of [HandlerTimeout] does not replace this limit. The default is 30 seconds.
 func Timeout(d time.Duration) Option { return func(s *settings) { s.timeout = d } }
 
 // WithCodec encodes and decodes a content type, such as "application/protobuf", with codec.
@@ -95,7 +95,13 @@ func WithTracer(tracer Tracer) Option { return func(s *settings) { s.tracer = tr
 func WithLogger(log *slog.Logger) Option { return func(s *settings) { s.log = log } }
 
 func newSettings(url string, options []Option) (*settings, error) {
-	e, err := parseURL(url)
+	var e, inherited endpoint
+	var err error
+	if url == "" {
+		inherited, err = environmentEndpoint()
+	} else {
+		e, err = parseURL(url)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -109,6 +115,9 @@ func newSettings(url string, options []Option) (*settings, error) {
 	}
 	for _, option := range options {
 		option(s)
+	}
+	if url == "" {
+		s.applyEnvironment(inherited)
 	}
 	if s.log == nil {
 		s.log = slog.Default()

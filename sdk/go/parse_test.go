@@ -94,3 +94,33 @@ func TestAPolestarConsumerIsRead(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestTypedJSONAcceptsTheFormsOfOtherLanguages(t *testing.T) {
+	type line struct {
+		Tags map[string]int
+		At   *time.Time `json:"created_at"`
+	}
+	type order struct {
+		line
+		Lines map[string][]line
+		Note  string
+		Any   any
+		ID    uint64
+	}
+	var got order
+	err := unmarshalJSON([]byte(`{"tags": [ ], "note": "2026-01-02T03:04:05", "any": [],
+		"id": 18446744073709551615, "lines": {"a": [{"created_at": "2026-01-02T03:04:05.5"}]}}`), &got)
+	at := time.Date(2026, 1, 2, 3, 4, 5, 5e8, time.UTC)
+	want := order{
+		line{Tags: map[string]int{}}, map[string][]line{"a": {{At: &at}}},
+		"2026-01-02T03:04:05", []any{}, 1<<64 - 1,
+	}
+	if err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v, %v", got, err)
+	}
+	for _, payload := range []string{`[]`, `{"tags": [1]}`, `{"created_at": "today"}`, `{"tags": [`} {
+		if unmarshalJSON([]byte(payload), new(order)) == nil {
+			t.Errorf("%s was accepted", payload)
+		}
+	}
+}

@@ -23,7 +23,8 @@ const (
 //   - Any other error, a panic or [runtime.Goexit] nacks it. The retry delay comes from the queue's
 //     settings, or else starts at 1 second and doubles up to 5 minutes, with jitter.
 //
-// The worker cancels ctx with the cause [ErrLeaseLost], [ErrHandlerTimeout] or [ErrShutdown].
+// The worker cancels ctx with the cause [ErrLeaseLost] or [ErrShutdown]. Its deadline is that of
+// [HandlerTimeout], and has the cause [ErrHandlerTimeout].
 type Handler[T any] func(ctx context.Context, m *Message[T]) error
 
 // A RejectError makes a worker reject a message. See [Reject].
@@ -75,8 +76,8 @@ func Buffer(n int) WorkOption { return func(s *workSettings) { s.buffer = n } }
 // leases after each third of this time. The default is 1 minute.
 func Lease(d time.Duration) WorkOption { return func(s *workSettings) { s.lease = d } }
 
-// HandlerTimeout sets the time after which the worker cancels a handler and stops extending its
-// lease. If the handler is still running a second later, its attempt fails and its result is
+// HandlerTimeout sets the deadline of a handler's context, after which the worker stops extending
+// its lease. If the handler is still running a second later, its attempt fails and its result is
 // ignored. It counts toward [Concurrency] until it returns. The default is 30 minutes.
 func HandlerTimeout(d time.Duration) WorkOption {
 	return func(s *workSettings) { s.handlerTimeout = d }
@@ -119,8 +120,9 @@ func newWorkSettings(options []WorkOption) (workSettings, error) {
 // [Lease]. A message whose payload cannot be decoded as a T is kept as a dead letter.
 //
 // When ctx ends, the worker returns the messages that it has not started, and waits for the running
-// handlers for up to [Grace]. It then cancels them, waits one more second and returns nil. Their
-// messages are redelivered without counting a failed attempt.
+// handlers for up to [Grace]. It then cancels them, waits up to 2 seconds and returns nil. Their
+// messages are redelivered without counting a failed attempt. [Client.Close] shuts the worker down
+// in the same way, but Work then returns [ErrClosed].
 //
 // Work returns an error if retrying cannot help, for example if the queue does not exist.
 func Work[T any](

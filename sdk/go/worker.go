@@ -33,14 +33,20 @@ type worker struct {
 	stuck    int
 	conn     *conn
 	stopping bool
+	// warnedAt is when the worker last logged a rejected verdict.
+	warnedAt time.Time
 	outcomes
 }
 
 // The worker has its own connection, so its subscription number is fixed.
 const workerSubscription = 1
 
-// patience is how long the worker waits for a handler that it has canceled.
-const patience = time.Second
+const (
+	// patience is how long the worker waits for a handler that has timed out.
+	patience = time.Second
+	// cleanupTime is how long a shutdown waits for the handlers that it has canceled.
+	cleanupTime = 2 * time.Second
+)
 
 // giveBack returns a message to its queue without counting a failed attempt.
 var giveBack = wire.Verdict{Action: wire.Snooze}
@@ -58,7 +64,14 @@ func newWorker(c *Client, from string, source wire.Destination, s workSettings) 
 func (w *worker) run(parent context.Context) error {
 	ctx, cancel := context.WithCancel(parent)
 	defer cancel()
-	defer context.AfterFunc(w.client.life, cancel)()
+	stopped := make(chan struct{})
+	defer close(stopped)
+	w.client.workers.Store(w, stopped)
+	defer w.client.workers.Delete(w)
+	defer context.AfterFunc(w.client.working, cancel)()
+	if w.client.working.Err() != nil {
+		cancel()
+	}
 
 	var handlers sync.WaitGroup
 	for slot := range w.concurrency {
@@ -68,8 +81,6 @@ func (w *worker) run(parent context.Context) error {
 	idle := make(chan struct{})
 	go func() { handlers.Wait(); close(idle) }()
 
-	stopped := make(chan struct{})
-	defer close(stopped)
 	go w.keepLeases(stopped)
 	c, err := w.consume(ctx)
 	if err != nil {
@@ -165,7 +176,10 @@ func (w *worker) subscribe(ctx context.Context, c *conn) error {
 	})
 	// The broker rejects the extension of an old lease, but learns that the job did not crash.
 	for _, handle := range awaited {
-		c.settle(wire.Verdict{Action: wire.Extend, MS: milliseconds(w.lease)}, handle)
+		c.send(func(b []byte, req uint32) []byte {
+			v := wire.Verdict{Action: wire.Extend, MS: milliseconds(w.lease)}
+			return wire.AppendSettle(b, req, v, handle)
+		}, func(r reply) bool { return r.count == 0 })
 	}
 	return err
 }
@@ -191,7 +205,7 @@ func (w *worker) shutDown(c *conn, idle <-chan struct{}) {
 	w.releaseAll(ErrShutdown)
 	select {
 	case <-idle:
-	case <-time.After(patience):
+	case <-time.After(cleanupTime):
 	}
 	if c != nil {
 		c.quit()
@@ -209,6 +223,9 @@ func (w *worker) receive(c *conn, frame byte, body []byte) error {
 			w.releaseAll(ErrLeaseLost)
 		}
 		return canceled(reason)
+	}
+	if frame == wire.FrameRefused {
+		w.warnOfRejection(body)
 	}
 	if frame != wire.FrameDeliver {
 		return nil
@@ -240,9 +257,24 @@ func (w *worker) receive(c *conn, frame byte, body []byte) error {
 	})
 }
 
+// warnOfRejection logs that the broker rejected a verdict, at most once per lease.
+func (w *worker) warnOfRejection(body []byte) {
+	e, _ := wire.ParseRefused(body)
+	w.mu.Lock()
+	isDue := e.Count > 0 && time.Since(w.warnedAt) >= w.lease
+	if isDue {
+		w.warnedAt = time.Now()
+	}
+	w.mu.Unlock()
+	if isDue {
+		w.log.Warn("courant: the broker rejected the result of a job, so its message may be "+
+			"redelivered or dead-lettered. If the lease expired, raise Lease or HandlerTimeout",
+			"error", e.Description)
+	}
+}
+
 // serve runs one handler after another until the worker stops, and then calls done.
 func (w *worker) serve(base context.Context, slot int, done func()) {
-	// One timer for all handlers of the slot is cheaper than a context with a deadline for each.
 	timer := time.AfterFunc(w.handlerTimeout, func() { w.timeOut(slot) })
 	defer timer.Stop()
 	var l *lease
@@ -262,11 +294,10 @@ func (w *worker) serve(base context.Context, slot int, done func()) {
 			return
 		}
 		timer.Reset(w.handlerTimeout)
-		if err := w.handle(ctx, l); err != nil {
-			w.finish(slot, l, err, context.Cause(ctx))
-		} else {
-			w.finish(slot, l, nil, nil)
-		}
+		ctx, stop := context.WithDeadlineCause(ctx, l.giveUp, ErrHandlerTimeout)
+		err := w.handle(context.WithValue(ctx, handlerDeadlineKey{}, &l.giveUp), l)
+		w.finish(slot, l, err, context.Cause(ctx))
+		stop()
 	}
 }
 
@@ -285,7 +316,7 @@ func (w *worker) finish(slot int, l *lease, err, cause error) {
 	case l.void:
 		l.settle(giveBack)
 	// A canceled handler may return nil without having done its work.
-	case l.committing, l.canceled && err == nil:
+	case l.committing, cause != nil && err == nil:
 		l.settle(v)
 	default:
 		w.conclude(l, v)
@@ -330,7 +361,8 @@ func (w *worker) timeOut(slot int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if l := w.running[slot]; l != nil && !time.Now().Before(l.giveUp) {
-		l.release(ErrHandlerTimeout)
+		// The deadline ends the context. Canceling it here could change its error to Canceled.
+		l.released, l.canceled = true, true
 		time.AfterFunc(patience, func() { w.abandon(l) })
 	}
 }

@@ -84,3 +84,125 @@ func TestADeletedQueueIsReportedInTheTermsOfTheSDK(t *testing.T) {
 		t.Errorf("logged %s", got)
 	}
 }
+
+func TestClosingTheClientWaitsForItsHandlers(t *testing.T) {
+	ctx, broker, c := start(t)
+	check(t, errorOf(c.Publish(ctx, "queue:q", "job")))
+	started, published := make(chan struct{}), make(chan error, 1)
+	observer := broker.Connect()
+	go func() {
+		_ = courant.Work(ctx, c, "queue:q", func(handling context.Context, _ *text) error {
+			close(started)
+			for subscribed := true; subscribed && ctx.Err() == nil; {
+				subscribed = false
+				for range observer.Consumers(ctx) {
+					subscribed = true
+				}
+			}
+			published <- errorOf(c.Publish(handling, "queue:results", "done"))
+			return nil
+		})
+	}()
+	<-started
+	check(t, c.Close())
+	if len(published) == 0 {
+		t.Fatal("Close returned before the handler")
+	}
+	queue, err := observer.Queue(ctx, "q")
+	if check(t, err, <-published); queue.Ready+queue.Unacked != 0 {
+		t.Errorf("got %+v", queue)
+	}
+}
+
+func TestAHandlerCanCloseItsClient(t *testing.T) {
+	ctx, _, c := start(t)
+	check(t, errorOf(c.Publish(ctx, "queue:q", "job")))
+	err := courant.Work(ctx, c, "queue:q", func(context.Context, *text) error { return c.Close() },
+		courant.Grace(time.Minute))
+	if !errors.Is(err, courant.ErrClosed) || ctx.Err() != nil {
+		t.Errorf("got %v and %v", err, ctx.Err())
+	}
+}
+
+// handleOne runs a worker for one job, and returns after its handler has.
+func handleOne(
+	ctx context.Context, t *testing.T, c *courant.Client,
+	handle func(handling context.Context, stop func()), options ...courant.WorkOption,
+) {
+	t.Helper()
+	check(t, errorOf(c.Publish(ctx, "queue:q", "job")))
+	working, stop := context.WithCancel(ctx)
+	defer stop()
+	returned := make(chan struct{})
+	check(t, courant.Work(working, c, "queue:q", func(handling context.Context, _ *text) error {
+		defer close(returned)
+		defer stop()
+		handle(handling, stop)
+		return nil
+	}, options...))
+	<-returned
+}
+
+func TestTheHandlerTimeoutIsADeadline(t *testing.T) {
+	ctx, _, c := start(t)
+	handleOne(ctx, t, c, func(handling context.Context, _ func()) {
+		child, cancel := context.WithCancel(handling)
+		defer cancel()
+		<-child.Done()
+		_, ok := child.Deadline()
+		if cause := context.Cause(child); !ok || !errors.Is(cause, courant.ErrHandlerTimeout) ||
+			!errors.Is(child.Err(), context.DeadlineExceeded) {
+			t.Errorf("got %v, %v and %v", ok, child.Err(), cause)
+		}
+	}, courant.HandlerTimeout(50*time.Millisecond))
+}
+
+func TestTheClientTimeoutAppliesInAHandler(t *testing.T) {
+	ctx, broker, c := start(t, courant.Timeout(time.Second))
+	handleOne(ctx, t, c, func(handling context.Context, _ func()) {
+		broker.Kill()
+		_, err := c.Publish(handling, "queue:q", "")
+		if !errors.Is(err, context.DeadlineExceeded) || handling.Err() != nil {
+			t.Errorf("got %v and %v", err, handling.Err())
+		}
+	}, courant.HandlerTimeout(20*time.Second))
+}
+
+func TestAShutdownWithoutABrokerHonorsTheGrace(t *testing.T) {
+	ctx, broker, c := start(t)
+	const grace = 300 * time.Millisecond
+	handleOne(ctx, t, c, func(handling context.Context, stop func()) {
+		broker.Kill()
+		stopped := time.Now()
+		stop()
+		<-handling.Done()
+		cause, waited := context.Cause(handling), time.Since(stopped)
+		if !errors.Is(cause, courant.ErrShutdown) || waited < grace {
+			t.Errorf("got %v after %v", cause, waited)
+		}
+	}, courant.Grace(grace))
+}
+
+func TestARejectedAckIsLogged(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	log := make(logLines, 100)
+	c := couranttest.Start(t).Connect(courant.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
+	check(t,
+		c.DeclareQueue(ctx, "q", courant.QueueSettings{MaxAttempts: 1}),
+		errorOf(c.Publish(ctx, "queue:q", "job")),
+	)
+	// The worker stops extending the lease at the timeout, and accepts a result for one more second.
+	workInBackground(ctx, t, c, func(context.Context, *text) error {
+		for ctx.Err() == nil && errorOf(c.Queue(ctx, "q/dead")) != nil {
+			runtime.Gosched()
+		}
+		return nil
+	}, courant.HandlerTimeout(time.Millisecond), courant.Lease(100*time.Millisecond))
+	// On a slow machine, the worker abandons the handler first and logs that.
+	if line := await(ctx, t, log); !strings.Contains(line, "rejected the result") &&
+		!strings.Contains(line, "ignores its context") {
+		t.Errorf("logged %s", line)
+	}
+}

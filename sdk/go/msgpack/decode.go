@@ -6,12 +6,16 @@ import (
 	"fmt"
 	"math"
 	"reflect"
+	"time"
 )
 
 // Unmarshal decodes data into the value that v points to. It ignores unknown struct fields.
 //
 // In an interface, it stores nil, bool, int64, uint64 (only above the range of int64), float64,
 // string, []byte, [time.Time], []any, map[string]any, or map[any]any if a key is not a string.
+//
+// An empty array decodes into a map, and a time string without an offset is UTC, because PHP and
+// Python send these forms.
 func Unmarshal(data []byte, v any) error {
 	target := reflect.ValueOf(v)
 	if target.Kind() != reflect.Pointer || target.IsNil() {
@@ -47,6 +51,11 @@ func assign(to reflect.Value, value any) error {
 		return assign(to.Elem(), value)
 	}
 	if text, ok := value.(string); ok {
+		if to.Type() == timeType {
+			if naive, err := time.Parse("2006-01-02T15:04:05", text); err == nil {
+				return assign(to, naive)
+			}
+		}
 		if parser, ok := to.Addr().Interface().(encoding.TextUnmarshaler); ok {
 			return parser.UnmarshalText([]byte(text))
 		}
@@ -91,6 +100,9 @@ func fits(to, from reflect.Value) bool {
 }
 
 func assignList(to reflect.Value, list []any) error {
+	if to.Kind() == reflect.Map && len(list) == 0 {
+		return assignMap(to, map[any]any{})
+	}
 	if to.Kind() == reflect.Slice {
 		to.Set(reflect.MakeSlice(to.Type(), len(list), len(list)))
 	} else if to.Kind() != reflect.Array || to.Len() != len(list) {

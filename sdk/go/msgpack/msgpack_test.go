@@ -89,3 +89,15 @@ func FuzzUnmarshal(f *testing.F) {
 		_ = Unmarshal(data, new(order))
 	})
 }
+
+func TestTheFormsOfOtherLanguagesAreAccepted(t *testing.T) {
+	var got struct {
+		Tags map[string]int
+		At   time.Time
+	}
+	data, _ := Marshal(map[string]any{"tags": []any{}, "at": "2026-01-02T03:04:05.5"})
+	err := Unmarshal(data, &got)
+	if err != nil || got.Tags == nil || !got.At.Equal(time.Date(2026, 1, 2, 3, 4, 5, 5e8, time.UTC)) {
+		t.Errorf("got %+v, %v", got, err)
+	}
+}
