@@ -1,6 +1,6 @@
 /** The entry point for browsers, which connect over WebSocket. */
 
-import { type Client, open } from "./client.js";
+import { type Client, merged, open } from "./client.js";
 import { ConfigError } from "./errors.js";
 import type { ConnectOptions } from "./net/options.js";
 import type { Platform } from "./net/platform.js";
@@ -21,12 +21,11 @@ const browser: Platform = {
   withTrace: (_, run) => run(),
   currentTrace: () => undefined,
   onExit: () => () => {},
-  env: () => undefined,
 };
 
 /** Connects to a broker. The URL is `ws[s]://[USER:PASSWORD@]HOST[:PORT][,HOST...][/NAMESPACE]`. */
 export function connect(url?: string | ConnectOptions, options?: ConnectOptions): Promise<Client> {
-  return open(browser, "ws://127.0.0.1:7531", url, options);
+  return open(browser, "ws://127.0.0.1:7531", merged(url, options));
 }
 
 /** Publishes through the application's own database transaction, without a broker connection. */

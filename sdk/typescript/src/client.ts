@@ -77,7 +77,7 @@ export class Client extends Admin implements AsyncDisposable {
 
   /** Returns a typed handle for a queue. It does not contact the broker. */
   queue<T = unknown>(name: string, options: QueueOptions<T> = {}): Queue<T> {
-    return new Queue(this, name, options);
+    return new Queue(this, this.#link.context.codecs, name, options);
   }
 
   /** Subscribes to the live messages of a topic, a topic pattern or an exchange. */
@@ -135,14 +135,20 @@ export class Client extends Admin implements AsyncDisposable {
   }
 }
 
+/** Combines the arguments of `connect`. */
+export function merged(
+  target?: string | ConnectOptions,
+  overrides?: ConnectOptions,
+): ConnectOptions {
+  return { ...(typeof target === "string" ? { url: target } : target), ...overrides };
+}
+
 /** Implements `connect` for one platform. */
 export async function open(
   platform: Platform,
   fallbackUrl: string,
-  target: string | ConnectOptions | undefined,
-  overrides: ConnectOptions | undefined,
+  options: ConnectOptions,
 ): Promise<Client> {
-  const options = { ...(typeof target === "string" ? { url: target } : target), ...overrides };
   const link = new Link(toContext(platform, fallbackUrl, options));
   const client = new Client(link);
   await link.connect();

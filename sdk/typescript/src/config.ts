@@ -30,8 +30,8 @@ const WHEN_FULL = new Map<string, WhenFull>([
 ]);
 
 /**
- * Parses a configuration, replacing `${NAME}` and `${NAME:-default}` in its strings with values
- * from `env`. Keys can be camelCase or snake_case.
+ * Parses a configuration, replacing `${NAME}` and `${NAME:-default}` with values from `env`, in a
+ * string or in place of a value. Keys can be camelCase or snake_case.
  */
 export function parseConfig(text: string, env: Environment = {}): Config {
   const file = new Keys(text, env);
@@ -49,7 +49,8 @@ export function parseConfig(text: string, env: Environment = {}): Config {
     token: file.text("token"),
     namespace: file.text("namespace"),
     name: file.text("name"),
-    declare: file.flag("declare"),
+    // Polestar's clients declare nothing.
+    declare: file.flag("declare") ?? (file.has("url") ? undefined : true),
     timeout: file.timeout("timeout"),
     dialTimeout: file.timeout("dialTimeout"),
     writeTimeout: file.timeout("writeTimeout"),
@@ -119,12 +120,17 @@ function simplify(key: string): string {
   return key.replace(/[-_\s]/g, "").toLowerCase();
 }
 
-/** Polestar's examples contain comments and trailing commas. Blanks keep error positions valid. */
+/**
+ * Polestar's examples contain comments and trailing commas. Blanks keep error positions valid. A
+ * variable outside a string is quoted, so that its value cannot change the structure.
+ */
 function toStrictJson(text: string): string {
   const blank = (match: string) => (match[0] === '"' ? match : match.replace(/[^\n]/g, " "));
   return text
     .replace(/^\uFEFF/, "")
-    .replace(/"(?:[^"\\]|\\.)*"|\/\/[^\n]*|\/\*[\s\S]*?\*\//g, blank)
+    .replace(/"(?:[^"\\]|\\.)*"|\$\{[^}"\n]*\}|\/\/[^\n]*|\/\*[\s\S]*?\*\//g, (match) =>
+      match[0] === "$" ? JSON.stringify(match) : blank(match),
+    )
     .replace(/"(?:[^"\\]|\\.)*"|,(?=\s*[}\]])/g, blank);
 }
 

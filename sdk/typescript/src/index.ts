@@ -4,10 +4,11 @@ import { setMaxListeners } from "node:events";
 import { readFile } from "node:fs/promises";
 import { dirname, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { type Client, open } from "./client.js";
+import { type Client, merged, open } from "./client.js";
 import { type Config, parseConfig } from "./config.js";
 import { ConfigError, messageOf } from "./errors.js";
 import type { ConnectOptions } from "./net/options.js";
+import { withEnvironment } from "./node/environment.js";
 import { node } from "./node/platform.js";
 import { fromFiles } from "./node/tls-files.js";
 import type { Database } from "./sql/drivers.js";
@@ -18,10 +19,14 @@ export * from "./api.js";
 
 /**
  * Connects to a broker at `courant[s]://[USER:PASSWORD@]HOST[:PORT][,HOST...][/NAMESPACE]`.
- * The default is `COURANT_URL`, or else `courant://127.0.0.1:7530`.
+ * The default is `COURANT_URL` or `COURANT_ADDR`, or else `courant://127.0.0.1:7530`. Without a URL,
+ * the other variables of the `courant` command also apply.
  */
-export function connect(url?: string | ConnectOptions, options?: ConnectOptions): Promise<Client> {
-  return open(node, "courant://127.0.0.1:7530", url, options);
+export async function connect(
+  url?: string | ConnectOptions,
+  options?: ConnectOptions,
+): Promise<Client> {
+  return open(node, "courant://127.0.0.1:7530", withEnvironment(merged(url, options), process.env));
 }
 
 /**

@@ -3,7 +3,12 @@ import type { QueueInfo } from "./admin/types.js";
 import type { Client } from "./client.js";
 import type { Handler } from "./consume/job.js";
 import type { Worker, WorkerOptions } from "./consume/worker.js";
+import { ConfigError, DecodeError } from "./errors.js";
+import { bytes, type Codecs, decodeWith, encodeWith } from "./payload/codecs.js";
+import { Message } from "./payload/message.js";
+import { verify } from "./payload/schema.js";
 import type { Confirm, PublishOptions } from "./publish/confirmed.js";
+import { toUtf8 } from "./wire/bytes.js";
 import { toTarget } from "./wire/destination.js";
 
 export type QueueOptions<T> = Pick<WorkerOptions<T>, "codec" | "schema">;
@@ -12,12 +17,16 @@ export type QueueOptions<T> = Pick<WorkerOptions<T>, "codec" | "schema">;
 export class Queue<T = unknown> {
   readonly destination: `queue:${string}`;
   readonly #client: Client;
+  readonly #codecs: Codecs;
   readonly #options: QueueOptions<T>;
+  /** Settles when the last message that waits for an async schema has had its turn. */
+  #turn: Promise<unknown> | undefined;
 
   /** @internal */
-  constructor(client: Client, name: string, options: QueueOptions<T>) {
+  constructor(client: Client, codecs: Codecs, name: string, options: QueueOptions<T>) {
     this.destination = `queue:${name}`;
     this.#client = client;
+    this.#codecs = codecs;
     this.#options = options;
     toTarget(this.destination);
   }
@@ -28,8 +37,30 @@ export class Queue<T = unknown> {
     return this;
   }
 
-  publish(data: T, options?: PublishOptions): Promise<Confirm> {
-    return this.#client.publish(this.destination, data, { codec: this.#options.codec, ...options });
+  /** Publishes a message. It fails if a worker would reject the message because of the `schema`. */
+  async publish(data: T, options?: PublishOptions): Promise<Confirm> {
+    const { codec, schema } = this.#options;
+    const given = { codec, ...options };
+    if (!schema) return this.#client.publish(this.destination, data, given);
+    const { payload, properties, send } = this.#encode(data, given);
+    let turn: Promise<unknown> | undefined;
+    try {
+      const check = verify(
+        schema,
+        decodeWith(codec ?? this.#codecs.forMessage(properties), payload),
+      );
+      // Messages are sent in the order of the calls, however long their checks take.
+      if (check || this.#turn) {
+        turn = this.#turn = Promise.allSettled([this.#turn, check]).then(() => {});
+        await turn;
+      }
+      if (turn) await check;
+    } catch (error) {
+      throw error instanceof DecodeError ? this.#rejected(error) : error;
+    } finally {
+      if (this.#turn === turn) this.#turn = undefined;
+    }
+    return send();
   }
 
   work(handler: Handler<T>, options?: WorkerOptions<T>): Promise<void> {
@@ -42,5 +73,32 @@ export class Queue<T = unknown> {
 
   stats(): Promise<QueueInfo> {
     return this.#client.stats(this.destination);
+  }
+
+  /** Encodes the data once, so that the broker receives exactly what the schema has checked. */
+  #encode(data: T, given: PublishOptions) {
+    const send = (value: unknown, options: PublishOptions) => () =>
+      this.#client.publish(this.destination, value, options);
+    const { contentType, contentEncoding } = given;
+    if (data instanceof Message) {
+      const properties = {
+        contentType: contentType ?? data.properties.contentType,
+        contentEncoding: contentEncoding ?? data.properties.contentEncoding,
+      };
+      return { payload: data.payload, properties, send: send(data, given) };
+    }
+    const codec = given.codec ?? this.#codecs.forValue(data, contentType);
+    const body = encodeWith(codec, data);
+    const payload = typeof body === "string" ? toUtf8(body) : new Uint8Array(body);
+    const properties = { contentType: contentType ?? codec.contentType, contentEncoding };
+    return { payload, properties, send: send(payload, { ...given, ...properties, codec: bytes }) };
+  }
+
+  #rejected(cause: DecodeError): ConfigError {
+    const advice = /\bdate\b.*\bstring\b/i.test(cause.message)
+      ? ". JSON turns a Date into a string, so coerce it in the schema or use the msgpack codec."
+      : "";
+    const what = `cannot publish to ${this.destination}, whose workers would reject the message`;
+    return new ConfigError(`${what}: ${cause.message}${advice}`, { cause });
   }
 }

@@ -6,7 +6,14 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { after, test } from "node:test";
 import { inspect } from "node:util";
-import { ConnectionError, fromConfig, loadConfig, parseConfig } from "../src/index.js";
+import {
+  ConnectionError,
+  type ConnectOptions,
+  fromConfig,
+  loadConfig,
+  parseConfig,
+} from "../src/index.js";
+import { withEnvironment } from "../src/node/environment.js";
 import { startBroker } from "../src/testing.js";
 
 const broker = await startBroker();
@@ -79,4 +86,32 @@ test("printing a configuration or a client shows no credentials", async (t) => {
   assert.doesNotMatch(inspect([app, app.publisher()], { depth: null }), /login|password/);
   assert.match(inspect(loaded), /@host/);
   assert.equal(loaded.password, "hunter2");
+});
+
+test("a Polestar file declares on use, and can have unquoted variables", () => {
+  const [port, name] = ["HUB_PORT", "UNSET:-a//b"].map((it) => `\${${it}}`);
+  const config = parseConfig(`{"address": "a", "name": ${name}, "port": ${port}}`, {
+    HUB_PORT: "9",
+  });
+  assert.deepEqual([config.url, config.name, config.declare], ["courant://a:9", "a//b", true]);
+  assert.equal(parse({ address: "a", declare: false }).declare, false);
+  assert.equal(parse({ url: "courant://a" }).declare, undefined);
+});
+
+test("the variables of the command apply after the options and COURANT_URL", () => {
+  const resolve = (variables: string, options: ConnectOptions = {}) => {
+    const env = Object.fromEntries(variables.split(" ").map((it) => `COURANT_${it}`.split("=")));
+    const { url, user, password, token, namespace, tls } = withEnvironment(options, env);
+    return [url, user, password, token, namespace, tls && "TLS"].filter(Boolean).join(" ");
+  };
+  assert.equal(resolve("ADDR=a,b:1 USER=u PASSWORD=p TLS=0"), "courant://a,b:1 u p");
+  assert.equal(resolve("ADDR=a TOKEN=t USER=u NAMESPACE=x%20y TLS=1"), "courant://a t x y TLS");
+  assert.equal(resolve("ADDR=courant://a/n NAMESPACE=m"), "courant://a/n m");
+  assert.equal(resolve("URL=ws://u:p@a/n ADDR=b TOKEN=t NAMESPACE=m CA=c"), "ws://u:p@a/n u p n");
+  assert.equal(resolve("ADDR=a USER=u PASSWORD=p", { token: "t" }), "courant://a t");
+  assert.equal(resolve("ADDR=a TOKEN=t PASSWORD=p", { user: "u" }), "courant://a u p");
+  assert.equal(resolve("ADDR=a TOKEN=t CA=missing", { url: "courant://b" }), "courant://b");
+  assert.equal(resolve("ADDR=a TOKEN=t", { tls: { cert: "c" } }), "courant://a TLS");
+  assert.throws(() => resolve("ADDR=courant://u:p@a USER=v"), /COURANT_PASSWORD/);
+  assert.throws(() => resolve("ADDR=a:0"), /COURANT_ADDR/);
 });

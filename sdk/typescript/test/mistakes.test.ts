@@ -113,3 +113,37 @@ test("errors suggest a fix in this package's terms", async () => {
   );
   assert.match(new CancelledError("queue:a", "not_allowed").message, /revoked.*administrator/);
 });
+
+test("a Buffer in JSON data fails the publish", limit, async () => {
+  const publish = (file: unknown) => app.publish("queue:files", { files: [{ file }] });
+  await assert.rejects(publish(Buffer.from("a")), /cannot hold the Buffer at the key "file"/);
+  await publish(Buffer.from("a").toJSON());
+});
+
+test("a typed queue does not publish what its workers would reject", limit, async () => {
+  const issues = [{ message: "expected date, received string" }];
+  const check = (value: unknown) => (value instanceof Date ? { value } : { issues });
+  for (const validate of [check, async (value: unknown) => check(value)]) {
+    const schema = { "~standard": { validate } };
+    const expected = { name: "ConfigError", message: /queue:dates.*received string.*msgpack/ };
+    await assert.rejects(app.queue("dates", { schema }).publish(new Date()), expected);
+    await app.queue("dates", { schema, codec: msgpack }).publish(new Date());
+  }
+  assert.equal((await app.stats("queue:dates")).ready, 2);
+});
+
+test("an async schema keeps the order and the data of publishes", limit, async () => {
+  const slow = new Deferred();
+  const validate = (value: unknown) =>
+    (value as number[])[0] === 1 ? slow.promise.then(() => ({ value })) : { value };
+  const queue = app.queue("ordered", { schema: { "~standard": { validate } } });
+  const data = [1];
+  const first = queue.publish(data);
+  data[0] = 2;
+  const second = queue.publish(data);
+  slow.resolve();
+  await Promise.all([first, second]);
+  const [seen, stop] = [[] as unknown[], new AbortController()];
+  await queue.work((job) => seen.push(job.data) === 2 && stop.abort(), { signal: stop.signal });
+  assert.deepEqual(seen, [[1], [2]]);
+});

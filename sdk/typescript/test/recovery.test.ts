@@ -126,3 +126,38 @@ test("an exit with unconfirmed messages is logged", async (t) => {
   const { stderr } = spawnSync(process.execPath, ["--input-type=module", "-e", program]);
   assert.match(String(stderr), /unconfirmed messages \(1\)/);
 });
+
+test("an ack that comes after the lease is logged", { timeout: 10_000 }, async (t) => {
+  const warned = new Deferred();
+  const warn = (message: string) => /rejected the result/.test(message) && warned.resolve();
+  const { app, broker } = await start(t, { logger: { info() {}, warn } });
+  await app.declare("queue:once", { maxAttempts: 1 });
+  await app.publish("queue:once", "job");
+  const binary = process.env.COURANT_BIN ?? "courant";
+  const args = ["sub", "queue:once/dead", "-n", "1", "--addr", broker.url];
+  const blockUntilDead = () => {
+    const deadline = performance.now() + 8000;
+    while (spawnSync(binary, args, { timeout: 5000 }).status && performance.now() < deadline);
+  };
+  await app.startWorker("queue:once", blockUntilDead, { lease: 300 });
+  await warned.promise;
+});
+
+for (const state of ["up", "down"]) {
+  test(`close waits for grace and cleanup while the broker is ${state}`, async (t) => {
+    const { app, broker } = await start(t);
+    const started = new Deferred();
+    let reason: Error | undefined;
+    const handler = async ({ signal }: Job) => {
+      started.resolve();
+      await once(signal, "abort");
+      await sleep(100);
+      reason = signal.reason;
+    };
+    await app.startWorker("queue:q", handler, { grace: 100 });
+    await started.promise;
+    if (state === "down") await broker.kill();
+    await app.close();
+    assert.match(String(reason), /grace period/);
+  });
+}

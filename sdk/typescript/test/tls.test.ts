@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { copyFileSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
@@ -69,4 +69,17 @@ test("each cause of a failed reconnect is logged once", { timeout: 20_000 }, asy
   rmSync(path("app-key"));
   await logged(/ENOENT.*app-key/);
   assert.deepEqual(warnings, [...new Set(warnings)]);
+});
+
+test("COURANT_ADDR and COURANT_CA select the broker and its CA", async (t) => {
+  const { broker, path } = await start(t);
+  const { env } = process;
+  t.after(() => {
+    process.env = env;
+  });
+  process.env = { COURANT_ADDR: new URL(broker.url).host, COURANT_CA: path("ca") };
+  const tls = { cert: readFileSync(path("cert")), key: readFileSync(path("key")) };
+  await (await connect({ tls })).close();
+  process.env.COURANT_CA = path("missing");
+  await assert.rejects(connect({ tls }), { name: "ConfigError", message: /COURANT_CA/ });
 });

@@ -95,9 +95,14 @@ export class Runner<T> {
     const held = [...this.#running.keys()].filter((it) => it.detached && !it.isOver);
     const handles = held.filter((it) => it.sub === sub).map((it) => it.handle);
     for (const handle of handles.concat(this.#outcomes.awaited(sub))) {
-      settle(connection.out, 0, { verdict: Verdict.extend, ms: this.#options.lease }, handle);
+      const how = { verdict: Verdict.extend, ms: this.#options.lease };
+      connection
+        .call(
+          (out, req) => settle(out, req, how, handle),
+          () => {},
+        )
+        .catch(() => {});
     }
-    connection.flushSoon();
   }
 
   /** Lets the running handlers continue for one lease, in which their messages can return. */

@@ -49,6 +49,8 @@ export type Sources = Destination | readonly Destination[];
 const PREFETCH_MAX = 65535;
 const LEASE_MAX = 12 * 3600 * 1000;
 const IDLE_MIN = 1000;
+/** How long a shutdown waits for the handlers that it has aborted. */
+const CLEANUP_MS = 2000;
 
 const checkOptions = optionCheck<WorkerOptions>("worker", {
   concurrency: true,
@@ -87,6 +89,7 @@ export class Worker implements AsyncDisposable {
   #isStopping = false;
   #hasSubscribed = false;
   #revoked: Error | undefined;
+  #warnedAt = -Infinity;
 
   /** @internal */
   constructor(
@@ -135,7 +138,8 @@ export class Worker implements AsyncDisposable {
 
   /**
    * Unsubscribes, returns the messages that have not started, and waits up to `grace` for running
-   * handlers. It then aborts the remaining ones, whose messages return without a failed attempt.
+   * handlers. It then aborts the remaining ones, whose messages return without a failed attempt,
+   * and gives them 2 s to clean up.
    */
   stop(): Promise<void> {
     void this.#shutDown();
@@ -192,6 +196,7 @@ export class Worker implements AsyncDisposable {
   }
 
   #receive(reply: Reply): void {
+    if (reply.type === "refused" && reply.count > 0) this.#warnOfRejection(reply.error);
     if (reply.type !== "deliver" && reply.type !== "cancel") return;
     const { connection } = this.#link;
     const origin = this.#origins[reply.sub - 1];
@@ -211,6 +216,19 @@ export class Worker implements AsyncDisposable {
     }
     // After a pause, the next frames of this read can replace deliveries that have expired.
     this.#link.context.platform.defer(() => this.#runner.pump());
+  }
+
+  /** Logs that the broker rejected an ack or another outcome, at most once per lease. */
+  #warnOfRejection(error: Error): void {
+    const { visibility: lease = 0 } = this.#request;
+    if (performance.now() - this.#warnedAt < lease) return;
+    this.#warnedAt = performance.now();
+    const from = this.#origins.map(({ target }) => target.destination).join(" or ");
+    this.#link.context.logger.warn(
+      `the broker rejected the result of a job from ${from}, so its message may be redelivered ` +
+        `or dead-lettered: ${error.message}. If a handler blocks the event loop, raise lease ` +
+        `(${lease} ms) or use a worker thread.`,
+    );
   }
 
   /** The broker has requeued the messages, but the user or its permission may be back soon. */
@@ -244,6 +262,7 @@ export class Worker implements AsyncDisposable {
     await settlesWithin(this.#runner.idle(), this.#grace);
     const closed = new ClosedError(`the worker stopped after a grace period of ${this.#grace} ms`);
     this.#runner.cancelAll(closed);
+    await settlesWithin(this.#runner.idle(), CLEANUP_MS);
     this.#runner.close();
     await this.#link.close(closed);
     for (const outcome of [this.#started, this.#done]) {

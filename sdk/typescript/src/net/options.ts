@@ -28,7 +28,7 @@ export interface Logger {
 }
 
 export interface ConnectOptions {
-  /** The default is `COURANT_URL`, or else a broker on this machine. */
+  /** The default is `COURANT_URL` or `COURANT_ADDR`, or else a broker on this machine. */
   url?: string | undefined;
   user?: string | undefined;
   password?: string | undefined;
@@ -156,7 +156,7 @@ export function toContext(platform: Platform, fallbackUrl: string, from: Partial
   for (const key of from.ignoredKeys ?? []) {
     logger.warn(`ignored unsupported configuration key ${JSON.stringify(key)}`);
   }
-  const url = parseUrl(from.url ?? (platform.env("COURANT_URL") || fallbackUrl));
+  const url = parseUrl(from.url ?? fallbackUrl);
   const { token, tls } = from;
   const user = from.user ?? (token === undefined ? url.user : undefined);
   const password = from.password ?? (token === undefined ? url.password : undefined);

@@ -32,5 +32,4 @@ export interface Platform {
   currentTrace(): TraceContext | undefined;
   /** Runs `task` when the process exits. Returns a function that cancels this. */
   onExit(task: () => void): () => void;
-  env(name: string): string | undefined;
 }

@@ -34,5 +34,4 @@ export const node: Platform = {
       if (exitTasks.size === 0) process.off("exit", runExitTasks);
     };
   },
-  env: (name) => process.env[name],
 };

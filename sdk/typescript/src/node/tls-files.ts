@@ -18,6 +18,19 @@ export function fromFiles(paths: Fields, contents: Fields): TlsOptions {
   return tls;
 }
 
+/** Returns a copy of TLS options that trusts a CA file. All of its files remain renewable. */
+export function withCaFile(tls: TlsOptions, path: string): TlsOptions {
+  const ca = readPem(path);
+  const { paths, first, latest } = sources.get(tls) ?? {};
+  const copy = { ...tls, ca };
+  sources.set(copy, {
+    paths: { ...paths, ca: path },
+    first: { ...first, ca },
+    latest: { ...latest, ca },
+  });
+  return copy;
+}
+
 /** Returns the options for a new connection. If a file is unusable, the previous ones apply. */
 export function renewed(tls: TlsOptions = {}): { tls: TlsOptions; problem?: string } {
   const source = sources.get(tls);

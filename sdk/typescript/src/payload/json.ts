@@ -3,6 +3,7 @@
 /** Unlike a quantifier, the repeated class lets V8 skip most characters. */
 const LONG_NUMBER = new RegExp("\\d".repeat(16));
 const LONG_INTEGER = /(?<![\d."])\d{16}/;
+const MANGLED = ["{}", '{"0":', '{"type":"Buffer","data":['];
 const TOKEN = /\\.|"|-?\d[-+.\deE]*/g;
 
 /** Like `JSON.parse`, but an integer that a number cannot hold safely becomes a `bigint`. */
@@ -33,12 +34,14 @@ export function stringifyJson(value: unknown): string {
   try {
     // A replacer is slow, so it runs only if the output has a shape that mangled values have.
     const output: string | undefined = JSON.stringify(value);
-    if (!output?.includes("{}") && !output?.includes('{"0":')) return output;
+    if (!MANGLED.some((shape) => output?.includes(shape))) return output;
   } catch {
     // Unless a bigint was the cause, the second attempt throws again.
   }
   let mark: string | undefined;
-  const output = JSON.stringify(value, (key, it: unknown) => {
+  const output = JSON.stringify(value, function (this: Record<string, unknown>, key, it: unknown) {
+    // A Buffer's toJSON has already run, so only its holder still has the original.
+    if ((it as { type?: unknown } | null)?.type === "Buffer") rejectLossy(key, this[key]);
     if (typeof it !== "bigint") return rejectLossy(key, it);
     mark ??= newMark();
     return `${mark}${it}`;
@@ -57,6 +60,6 @@ function rejectLossy(key: string, value: unknown): unknown {
   const where = key === "" ? "" : ` at the key ${JSON.stringify(key)}`;
   const fix = isCollection
     ? "Convert it to an object or an array, or use the msgpack codec"
-    : "Convert it to an array, or send a Uint8Array as the payload or with the msgpack codec";
+    : "Convert it to a base64 string or an array, or send a Uint8Array as the payload or with the msgpack codec";
   throw new TypeError(`JSON cannot hold the ${value.constructor.name}${where}. ${fix}.`);
 }

@@ -17,7 +17,18 @@ export interface Schema<T> {
 
 /** Returns the schema's output for a value, or throws a `DecodeError` that lists the issues. */
 export async function validate<T>(schema: Schema<T>, value: unknown): Promise<T> {
-  const result = await schema["~standard"].validate(value);
+  return outputOf(await schema["~standard"].validate(value));
+}
+
+/** Like {@link validate}, but returns a promise only if the schema does. */
+export function verify(schema: Schema<unknown>, value: unknown): Promise<unknown> | undefined {
+  const result = schema["~standard"].validate(value);
+  if ("then" in result) return result.then(outputOf);
+  outputOf(result);
+  return undefined;
+}
+
+function outputOf<T>(result: Result<T>): T {
   if (!result.issues) return result.value;
   const issues = result.issues.map(({ message, path = [] }) => {
     const keys = Array.from(path, (part) => String(typeof part === "object" ? part.key : part));

@@ -1,0 +1,75 @@
+/** The environment variables that this package shares with the `courant` command. */
+
+import type { Environment } from "../config.js";
+import { ConfigError, messageOf } from "../errors.js";
+import type { ConnectOptions } from "../net/options.js";
+import { type BrokerUrl, parseUrl } from "../net/url.js";
+import { withCaFile } from "./tls-files.js";
+
+const OFF = /^(0|f|false|n|no|off|)$/i;
+
+/**
+ * Completes options that have no URL. The options take precedence, then the parts of `COURANT_URL`,
+ * and then the other variables, which override the parts of a URL in `COURANT_ADDR`.
+ */
+export function withEnvironment(options: ConnectOptions, env: Environment): ConnectOptions {
+  if (options.url !== undefined) return options;
+  const address = env.COURANT_ADDR?.trim() || "127.0.0.1";
+  const url =
+    env.COURANT_URL ||
+    (address.includes("://") ? address : `courant://${address.replaceAll(" ", "")}`);
+  const parts = explained(env.COURANT_URL ? "COURANT_URL" : "COURANT_ADDR", () => parseUrl(url));
+  const first: Partial<BrokerUrl> = env.COURANT_URL ? parts : {};
+  const namespace = options.namespace ?? first.namespace ?? decoded(env.COURANT_NAMESPACE);
+  const result = { ...options, ...loginOf(options, first, parts, env), url, namespace };
+  // A WebSocket has no TLS options, so only its scheme decides.
+  if (parts.endpoints[0]?.path !== undefined) return result;
+  const { COURANT_CA: ca, COURANT_TLS: tls = "" } = env;
+  if (ca && options.tls?.ca === undefined) {
+    result.tls = explained("COURANT_CA", () => withCaFile(options.tls ?? {}, ca));
+  } else if (!OFF.test(tls)) {
+    result.tls ??= {};
+  }
+  return result;
+}
+
+function loginOf(
+  options: ConnectOptions,
+  first: Partial<BrokerUrl>,
+  parts: BrokerUrl,
+  env: Environment,
+): ConnectOptions {
+  if (options.token !== undefined) return {};
+  const named = options.user ?? first.user;
+  // A client certificate is a login too, which the variables must not replace.
+  if (options.tls?.cert !== undefined && (named ?? parts.user) === undefined) return {};
+  if (named === undefined && options.password === undefined && env.COURANT_TOKEN) {
+    return { token: env.COURANT_TOKEN };
+  }
+  const user = named ?? (env.COURANT_USER || parts.user);
+  if (user === undefined) return {};
+  // The password in a URL belongs to the user in that URL.
+  const own = user === first.user ? first.password : undefined;
+  const password = options.password ?? own ?? (env.COURANT_PASSWORD || undefined);
+  if (password === undefined && named === undefined && user !== parts.user) {
+    throw new ConfigError("COURANT_USER needs a password: set COURANT_PASSWORD");
+  }
+  return { user, password };
+}
+
+/** The command also accepts percent-encoding in a name. */
+function decoded(name = ""): string | undefined {
+  try {
+    return decodeURIComponent(name) || undefined;
+  } catch {
+    return name;
+  }
+}
+
+function explained<T>(variable: string, read: () => T): T {
+  try {
+    return read();
+  } catch (cause) {
+    throw new ConfigError(`cannot use ${variable}: ${messageOf(cause)}`, { cause });
+  }
+}
