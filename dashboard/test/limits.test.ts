@@ -63,22 +63,6 @@ async function logIn(user: string, hash = ""): Promise<Reader> {
   return reader;
 }
 
-test("a user without access to the default namespace lands in their own", async () => {
-  const reader = await logIn("team");
-  await reader.click(reader.link("Queues"));
-  await reader.link("plans").waitFor();
-  assert.match(reader.page.url(), /namespace=team/);
-  await reader.leave();
-
-  // A link to another namespace is an error, with a way out.
-  const lost = await logIn("team", "#/queues?namespace=%2F");
-  await lost.reads(/has no permission/);
-  await lost.click(lost.link("Go to the overview"));
-  await lost.reads("Longest queues");
-  lost.forgive(/^403 .*me/);
-  await lost.leave();
-});
-
 test("a user who may not list connections is not told that there are none", async () => {
   const reader = await logIn("shop", "#/connections");
   await reader.reads("Listing connections requires the inspect permission");
@@ -159,6 +143,23 @@ test("a closed WebSocket is told that an administrator closed it", async (t) => 
   await reader.click(reader.button("Close the connection"));
   assert.equal(await closed, "1001 an administrator closed the connection");
   await reader.leave();
+});
+
+// The remaining tests need the broker's first samples, which it takes while the others run.
+test("a user without access to the default namespace lands in their own", async () => {
+  const reader = await logIn("team");
+  await reader.click(reader.link("Queues"));
+  await reader.link("plans").waitFor();
+  assert.match(reader.page.url(), /namespace=team/);
+  await reader.leave();
+
+  // A link to another namespace is an error, with a way out.
+  const lost = await logIn("team", "#/queues?namespace=%2F");
+  await lost.reads(/has no permission/);
+  await lost.click(lost.link("Go to the overview"));
+  await lost.reads("Longest queues");
+  lost.forgive(/^403 .*me/);
+  await lost.leave();
 });
 
 test("the overview says that its list of stuck queues is cut off", async () => {

@@ -1,10 +1,10 @@
-/** Every page on a busy broker, wide and narrow, light and dark. */
+/** Every page on a busy broker, in two layouts, or in all four if SOAK_SEED is set. */
 import { after, before, test } from "node:test";
 import type { Browser } from "playwright-core";
 import { openAmqp, type AmqpClient } from "./amqp.ts";
 import { startBroker, type Broker } from "./broker.ts";
 import { play, type Demo } from "./demo.ts";
-import { openBrowser, Reader } from "./reader.ts";
+import { openBrowser, Reader, type Look } from "./reader.ts";
 
 let broker: Broker;
 let demo: Demo;
@@ -62,20 +62,26 @@ const PAGES: Record<string, { hash: string; reads: string | RegExp; open?: strin
   "not-found": { hash: "#/nowhere", reads: /This page does not exist/ },
 };
 
-for (const isDark of [false, true]) {
-  for (const isNarrow of [false, true]) {
-    const look = `${isDark ? "dark" : "light"}-${isNarrow ? "narrow" : "wide"}`;
-    test(`all pages, ${look}`, async () => {
-      const reader = await Reader.open(browser, broker.url, { isDark, isNarrow });
-      for (const [name, { hash, reads, open }] of Object.entries(PAGES)) {
-        await reader.go(hash);
-        await reader.reads(reads);
-        if (open) await reader.click(reader.button(open));
-        await reader.page.locator(".pending").first().waitFor({ state: "detached" });
-        await reader.isUsable();
-        await reader.shoot(`${name}-${look}`);
-      }
-      await reader.leave();
-    });
-  }
+const LOOKS: Record<string, Look> = {
+  "light-wide": {},
+  "dark-narrow": { isDark: true, isNarrow: true },
+  ...(process.env.SOAK_SEED !== undefined && {
+    "light-narrow": { isNarrow: true },
+    "dark-wide": { isDark: true },
+  }),
+};
+
+for (const [layout, look] of Object.entries(LOOKS)) {
+  test(`all pages, ${layout}`, async () => {
+    const reader = await Reader.open(browser, broker.url, look);
+    for (const [name, { hash, reads, open }] of Object.entries(PAGES)) {
+      await reader.go(hash);
+      await reader.reads(reads);
+      if (open) await reader.click(reader.button(open));
+      await reader.page.locator(".pending").first().waitFor({ state: "detached" });
+      await reader.isUsable();
+      await reader.shoot(`${name}-${layout}`);
+    }
+    await reader.leave();
+  });
 }

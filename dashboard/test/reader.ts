@@ -25,9 +25,12 @@ interface Violation {
   nodes: { html: string; failureSummary: string }[];
 }
 
+/** Prefers the headless shell, which has no windows and opens a page in less than half the time. */
 export function openBrowser(): Promise<Browser> {
   const paths = (process.env.PATH ?? "").split(delimiter);
-  const found = paths.map((path) => join(path, "chromium")).find((path) => existsSync(path));
+  const found = ["chromium-headless-shell", "chromium"]
+    .flatMap((name) => paths.map((path) => join(path, name)))
+    .find((path) => existsSync(path));
   if (!found) throw new Error("chromium is not installed");
   return chromium.launch({ executablePath: found, args: ["--no-sandbox"] });
 }
@@ -123,12 +126,13 @@ export class Reader {
 
   /** Checks the page's accessibility with axe. */
   async isUsable(): Promise<void> {
-    await this.page.evaluate(AXE);
+    if (!await this.page.evaluate(() => "axe" in window)) await this.page.evaluate(AXE);
     const violations = await this.page.evaluate(async () => {
       const { axe } = window as unknown as {
-        axe: { run: () => Promise<{ violations: Violation[] }> };
+        axe: { run: (options: object) => Promise<{ violations: Violation[] }> };
       };
-      return (await axe.run()).violations;
+      // All rules still run, but axe does not describe the elements that pass.
+      return (await axe.run({ resultTypes: ["violations"] })).violations;
     });
     const fields = violations.map(({ id, impact, help, nodes }) =>
       `${id} (${impact}): ${help}\n  ${nodes.map((node) => node.html).join("\n  ")}`);

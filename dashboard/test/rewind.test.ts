@@ -16,6 +16,8 @@ before(async () => {
   broker = await startBroker();
   browser = await openBrowser();
   client = await Client.open(broker.native, { client_id: "tester" });
+  // The last test needs a sample of this queue, which the broker takes while the others run.
+  await handled("orders");
 });
 
 after(async () => {
@@ -45,25 +47,6 @@ async function sampled(name: string): Promise<void> {
     await setTimeout(500);
   }
 }
-
-test("the Rewind button starts a rewind, and clicking a chart does not", async () => {
-  await handled("orders");
-  await sampled("orders");
-  const reader = await Reader.open(browser, `${broker.url}/#/queues/orders`);
-  const { page } = reader;
-  const kept = page.locator(".figure", { hasText: "Retained" });
-  await kept.getByText("3", { exact: true }).waitFor();
-  await reader.click(page.locator(".u-over").first());
-  // An open dialog would block this click.
-  await reader.click(reader.button("Rewind"));
-  await reader.reads(/^The queue retains 3 acknowledged messages/);
-  await reader.isUsable();
-  await reader.shoot("rewind");
-  await reader.click(reader.button("Replay messages"));
-  await reader.reads("Requeued 3 messages.");
-  assert.equal((await queue("orders")).ready, 3);
-  await reader.leave();
-});
 
 test("a rewind starts at the given time, and can create a new queue", async () => {
   await handled("jobs");
@@ -118,5 +101,23 @@ test("a rewind warns if the messages may expire or be dropped", async () => {
     if (number === 0) await reader.isUsable();
     await reader.click(reader.button("Cancel"));
   }
+  await reader.leave();
+});
+
+test("the Rewind button starts a rewind, and clicking a chart does not", async () => {
+  await sampled("orders");
+  const reader = await Reader.open(browser, `${broker.url}/#/queues/orders`);
+  const { page } = reader;
+  const kept = page.locator(".figure", { hasText: "Retained" });
+  await kept.getByText("3", { exact: true }).waitFor();
+  await reader.click(page.locator(".u-over").first());
+  // An open dialog would block this click.
+  await reader.click(reader.button("Rewind"));
+  await reader.reads(/^The queue retains 3 acknowledged messages/);
+  await reader.isUsable();
+  await reader.shoot("rewind");
+  await reader.click(reader.button("Replay messages"));
+  await reader.reads("Requeued 3 messages.");
+  assert.equal((await queue("orders")).ready, 3);
   await reader.leave();
 });

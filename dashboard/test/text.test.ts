@@ -1,25 +1,27 @@
 /** Names and messages from clients are always rendered as plain text. */
 import assert from "node:assert/strict";
-import { test } from "node:test";
+import { after, before, describe, test, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
+import type { Browser } from "playwright-core";
 import { startBroker } from "./broker.ts";
 import { Client, escaped } from "./client.ts";
 import { openBrowser, Reader } from "./reader.ts";
 
 const EVIL = "<img src=x onerror=alert(1)>";
 
-test("markup in names, headers and bodies stays text", async (t) => {
+let browser: Browser;
+
+async function checkMarkup(t: TestContext): Promise<void> {
   const broker = await startBroker();
   t.after(broker.stop);
-  const browser = await openBrowser();
-  t.after(() => browser.close());
   const client = await Client.open(broker.native, { client_id: EVIL });
   t.after(() => { client.close(); });
   const name = escaped(EVIL);
   await client.send(`DECLARE queue:${name} max_attempts:1`);
   await client.send(`DECLARE exchange:${name} kind:topic`);
   await client.send(`BIND exchange:${name} queue:${name} key:${name}`);
-  const header = `h:${name.replaceAll("=", "%3D")}=${name}`;  const publish = `PUB queue:${name} ${header} content_type:${name}`;
+  const header = `h:${name.replaceAll("=", "%3D")}=${name}`;
+  const publish = `PUB queue:${name} ${header} content_type:${name}`;
   await client.send(publish, EVIL);
   await client.subscribe(`SUB queue:${name} credit:1`, ({ handle }) => {
     void client.send(`REJECT msg_id:${handle} reason:${name}`);
@@ -47,13 +49,11 @@ test("markup in names, headers and bodies stays text", async (t) => {
     assert.equal(await reader.page.locator("img:not([src='icon.svg'])").count(), 0, hash);
   }
   await reader.leave();
-});
+}
 
-test("bidirectional controls in names are shown as escapes", async (t) => {
+async function checkControls(t: TestContext): Promise<void> {
   const broker = await startBroker();
   t.after(broker.stop);
-  const browser = await openBrowser();
-  t.after(() => browser.close());
   const name = "a\u202Eb";
   const client = await Client.open(broker.native, { client_id: name });
   t.after(() => { client.close(); });
@@ -76,4 +76,12 @@ test("bidirectional controls in names are shown as escapes", async (t) => {
   const exchanges = page.getByRole("combobox", { name: "Exchange" });
   assert.deepEqual(await exchanges.selectOption({ label: "a\\u202Eb" }), [name]);
   await reader.leave();
+}
+
+// Each test waits ten seconds for its broker's first sample, so they run at the same time.
+void describe("text from clients", { concurrency: true }, () => {
+  before(async () => { browser = await openBrowser(); });
+  after(() => browser.close());
+  test("markup in names, headers and bodies stays text", checkMarkup);
+  test("bidirectional controls in names are shown as escapes", checkControls);
 });
