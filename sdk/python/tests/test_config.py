@@ -1,5 +1,6 @@
 import json
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -100,3 +101,36 @@ def test_an_error_names_the_file_and_the_cause(tmp_path: Path, text: str, proble
 def test_a_publisher_has_the_default_port_of_polestar(tmp_path: Path) -> None:
     (tmp_path / "publisher.json").write_text('{"address": "hub"}')
     assert Config.read(tmp_path / "publisher.json").url == "courant://hub:24353"
+
+
+@pytest.mark.parametrize(
+    ("variables", "given", "expected"),
+    [
+        ("", {}, "127.0.0.1:7530"),
+        ("ADDR=a,b:1 USER=u PASSWORD=p TLS=Off", {}, "a:7530 b:1 password=p user=u"),
+        ("ADDR=a TOKEN=t USER=u NAMESPACE=x%20y TLS=1", {}, "a:7530 namespace=x y token=t TLS"),
+        ("ADDR=courant://u:p@a/n NAMESPACE=m", {}, "a:7530 namespace=m password=p user=u"),
+        ("ADDR=courant://u:p@a USER=v", {}, "specify both"),
+        ("URL=courant://u:p@a ADDR=b TOKEN=t USER=v", {}, "a:7530 password=p user=u"),
+        ("URL=courant://u@a/n PASSWORD=p NAMESPACE=m", {}, "a:7530 namespace=n password=p user=u"),
+        ("ADDR=a USER=u PASSWORD=p", {"token": "t"}, "a:7530 token=t"),
+        ("ADDR=a TOKEN=t PASSWORD=p", {"user": "u"}, "a:7530 password=p user=u"),
+        ("ADDR=a TOKEN=t CA=missing", {"url": "courant://b"}, "b:7530"),
+        ("CA=missing", {}, "cannot load the CA certificates in missing"),
+        ("ADDR=a:0", {}, "invalid COURANT_ADDR"),
+    ],
+)
+def test_the_variables_of_the_command_apply(
+    variables: str, given: Any, expected: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pairs = (each.split("=") for each in variables.split())
+    monkeypatch.setattr("os.environ", {f"COURANT_{name}": value for name, value in pairs})
+    try:
+        settings = Settings.resolve(given.pop("url", None), given)
+    except ConfigError as error:
+        found = str(error)[: len(expected)]
+    else:
+        names = ("namespace", "password", "token", "user")
+        login = [f"{name}={settings.login[name]}" for name in names if name in settings.login]
+        found = " ".join([*map(str, settings.addresses), *login, *["TLS"] * bool(settings.tls)])
+    assert found == expected

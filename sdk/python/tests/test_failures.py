@@ -82,6 +82,24 @@ def test_the_attempt_fails_and_the_worker_continues(
     wait_for(lambda: reason in str(app.list("messages", f"{queue}/dead")))
 
 
+def test_an_async_handler_must_await_its_coroutine(
+    broker: Broker, app: courant.Client, queue: str
+) -> None:
+    async def handler(_: object) -> object:
+        return async_callback()
+
+    async def main() -> None:
+        async with courant.aio.connect(broker.url) as client:
+            await client.start_worker(queue, handler)
+            await asyncio.to_thread(broker.drain, queue, DEADLINE)
+
+    app.configure(queue, max_attempts=1)
+    app.declare(f"{queue}/dead")
+    app.publish(queue, "job")
+    asyncio.run(main())
+    wait_for(lambda: "returned a coroutine" in str(app.list("messages", f"{queue}/dead")))
+
+
 @pytest.mark.parametrize("handler", [generator, async_generator])
 def test_a_generator_is_not_a_handler(
     app: courant.Client, queue: str, handler: Callable[[object], object]

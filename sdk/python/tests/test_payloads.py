@@ -65,7 +65,7 @@ def test_a_dataclass_survives_a_round_trip(content_type: str | None) -> None:
         ({"state": "lost"}, "must be 'new' or 'paid'"),
         ({"weights": {"1": True}}, "weights.1 must be float, not bool"),
         ({"lines": [{"size": "s"}]}, r"lines\[0\] lacks the field 'price'"),
-        ({"address": []}, "address must be an object"),
+        ({"address": [1]}, "address must be an object"),
         ({"window": ["2026-01-02"]}, "a list of 2 items"),
     ],
 )

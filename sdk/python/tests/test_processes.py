@@ -1,9 +1,10 @@
 """Workers and publishers in programs that start and end processes."""
 
 import asyncio
+import gc
 
 import pytest
-from conftest import DEADLINE, program
+from conftest import DEADLINE, program, wait_for
 
 import courant.aio
 from courant.testing import Broker
@@ -50,6 +51,21 @@ else:
     fork.Process(target=publish).start()
 """
 
+GEVENT_PRELOAD = """
+from gevent import monkey
+monkey.patch_all()
+import gc, os, sys, gevent, courant
+sys.stderr = sys.stdout
+app = courant.connect(read_timeout=2)
+inherited = [each for each in gc.get_objects() if isinstance(each, gevent.Greenlet)]
+if os.fork() == 0:
+    app.publish(sys.argv[1], "child")
+    gevent.joinall(inherited)
+    os._exit(0)
+os.wait()
+app.publish(sys.argv[1], "parent")
+"""
+
 
 @pytest.mark.parametrize("api", ["blocking", "asyncio"])
 def test_a_handler_can_end_its_children(
@@ -81,3 +97,34 @@ def test_the_end_of_the_loop_reports_unsent_messages(
 
     asyncio.run(main())
     assert "could not publish" in caplog.text
+
+
+def test_inherited_greenlets_end_silently(broker: Broker, app: courant.Client, queue: str) -> None:
+    with program(GEVENT_PRELOAD, broker.url, queue) as process:
+        assert process.communicate(timeout=DEADLINE)[0] == ""
+    assert app.stats(queue).ready == 2
+
+
+def test_a_dropped_client_disconnects_after_its_subscription(
+    broker: Broker, app: courant.Client
+) -> None:
+    app.declare("topic:dropped")
+    subscription = courant.connect(broker.url, name="dropped").subscribe("topic:dropped")
+    thread = subscription._link._thread
+    gc.collect()
+    app.publish("topic:dropped", "news")
+    assert subscription.get(DEADLINE).data == "news"
+    del subscription
+    gc.collect()
+    wait_for(lambda: thread and not thread.is_alive())
+
+
+def test_a_dropped_asyncio_client_disconnects(broker: Broker) -> None:
+    async def main() -> None:
+        task = (await courant.aio.connect(broker.url))._link._task
+        assert task
+        gc.collect()
+        await asyncio.wait([task], timeout=DEADLINE)
+        assert task.done()
+
+    asyncio.run(main())

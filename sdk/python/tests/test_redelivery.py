@@ -245,3 +245,31 @@ def test_a_stuck_handler_counts_once_against_the_prefetch() -> None:
     assert rig.take_output().endswith(session_prefetch(4))
     rig.reconnect()
     assert frame(Command.CREDIT, bytes(4) + session_prefetch(3)) in rig.take_output()
+
+
+def test_a_rejected_ack_is_logged(caplog: pytest.LogCaptureFixture) -> None:
+    rig = Rig()
+    rig.now += 7
+    rig.consumer.finish(rig.job, None)
+    rig.verdicts()
+    rig.on_data(refused(502, rig.last_req, 0, 1))
+    rig.confirm()
+    assert f"cannot acknowledge message {rig.job.id} of queue:q" in caplog.text
+
+
+@pytest.mark.parametrize("is_forced", [False, True])
+def test_a_shutdown_waits_for_a_handler_that_has_lost_its_lease(is_forced: bool) -> None:
+    rig = Rig()
+    rig.on_lost("reset")
+    for _ in range(4):
+        rig.wait(2)
+    assert rig.job._cancellation
+    rig.consumer.stop()
+    grace = rig.consumer.grace_period()
+    call = advance(grace, None)
+    if is_forced:
+        rig.consumer.cancel_running()
+    else:
+        rig.consumer.finish(rig.job, None)
+    with pytest.raises(StopIteration):
+        advance(grace, call)

@@ -10,7 +10,7 @@ from datetime import datetime
 from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, overload
 
 from ._core import envelope, properties, wire
-from ._core.convert import from_plain
+from ._core.convert import from_payload, from_plain
 from ._core.properties import HeaderValue, Properties
 from ._time import Duration, from_epoch, milliseconds, seconds, to_epoch
 from .codecs import DEFAULT_CODECS, JSON, Codecs, _is_json
@@ -172,23 +172,21 @@ class Message:
         if target is str and (not is_structured or _is_json(content_type)):
             return self._convert(self._as_text(), str)
         if is_structured:
-            return self._convert(self.data, target)
-        try:
-            return self._convert(self._decode(JSON), target)
-        except DecodeError as error:
-            with contextlib.suppress(ValueError):
-                return from_plain(self.data, target)
-            with contextlib.suppress(ValueError):
-                return from_plain(self._as_text(), target)
-            self._decode_error = error
-            raise
+            return self._convert(self.data, target, is_json=_is_json(content_type))
+        with contextlib.suppress(ValueError, RecursionError):
+            return from_plain(self._decode(JSON), target)
+        with contextlib.suppress(ValueError):
+            return from_plain(self.data, target)
+        with contextlib.suppress(ValueError):
+            return from_plain(self._as_text(), target)
+        return self._convert(self._decode(JSON), target)
 
     def _as_text(self) -> Any:
         return self.data if isinstance(self.data, str) else self._decode("text/plain")
 
-    def _convert(self, value: Any, target: Any) -> Any:
+    def _convert(self, value: Any, target: Any, *, is_json: bool = True) -> Any:
         try:
-            return from_plain(value, target)
+            return from_payload(value, target, "json" if is_json else "other")
         except (ValueError, RecursionError) as error:
             raise self._undecodable(str(error)) from error
 

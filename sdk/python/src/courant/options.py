@@ -163,6 +163,38 @@ def _address(text: str, number: int) -> Address:
     return Address(found[1] or found[2], port)
 
 
+def _read_environment(given: ClientOptions) -> tuple[list[Address], bool, ClientOptions]:
+    """Like `parse_url`, for `COURANT_URL` and the variables of the `courant` command."""
+    env = {name: value for name, value in os.environ.items() if value}
+    source = "COURANT_URL" if "COURANT_URL" in env else "COURANT_ADDR"
+    url = env.get(source, "127.0.0.1")
+    is_bare = source == "COURANT_ADDR" and "://" not in url
+    try:
+        addresses, use_tls, in_url = parse_url(f"courant://{url}" if is_bare else url)
+    except ConfigError as error:
+        raise ConfigError(f"invalid {source}: {error}") from None
+    names = {"user": "USER", "password": "PASSWORD", "token": "TOKEN", "ca_file": "CA"}
+    separate: Any = {k: env[f"COURANT_{v}"] for k, v in names.items() if f"COURANT_{v}" in env}
+    if "COURANT_NAMESPACE" in env:
+        separate["namespace"] = unquote(env["COURANT_NAMESPACE"])
+    # A login with a higher precedence can be completed, but not replaced.
+    chosen = {*given, *(in_url if source == "COURANT_URL" else ())}
+    if chosen & {"user", "password"}:
+        separate.pop("token", None)
+    elif chosen & {"token", "cert_file"}:
+        separate = {k: v for k, v in separate.items() if k in ("ca_file", "namespace")}
+    if source == "COURANT_URL":
+        options = separate | in_url
+    else:
+        if "user" in in_url and separate.get("user", in_url["user"]) != in_url["user"]:
+            in_url.pop("password", None)
+        options = in_url | separate
+    if "token" in options:
+        options = {k: v for k, v in options.items() if k not in ("user", "password")}
+    is_off = env.get("COURANT_TLS", "0").lower() in ("0", "f", "false", "n", "no", "off")
+    return addresses, use_tls or not is_off, options
+
+
 _certificate_files: WeakKeyDictionary[ssl.SSLContext, tuple[str, str]] = WeakKeyDictionary()
 """The certificate and key of each context that was built from files."""
 
@@ -192,9 +224,7 @@ class Settings:
     @classmethod
     def resolve(cls, url: str | None, given: ClientOptions) -> Settings:
         check_names(given, ClientOptions)
-        if url is None:
-            url = os.environ.get("COURANT_URL") or "courant://127.0.0.1"
-        addresses, use_tls, options = parse_url(url)
+        addresses, use_tls, options = _read_environment(given) if url is None else parse_url(url)
         if "token" in given and "user" not in given:
             options.pop("user", None)
             options.pop("password", None)

@@ -121,8 +121,8 @@ class Consumer:
         self._prefetch = 0
         #: The redeliveries that wait for the response to an earlier ack or reject.
         self._undecided: list[Message] = []
-        self._outcomes = Outcomes(session, spec.lease, self._decide)
-        self._is_subscribed = self._is_paused = False
+        self._outcomes = Outcomes(session, spec.source, spec.lease, self._decide)
+        self._is_subscribed = self._is_paused = self._is_grace_over = False
         self._changed = Condition("response to the subscription")
         self._attached = Condition("redelivery of the message to ack")
         session.subscribers[_ACTIVE] = self
@@ -139,9 +139,12 @@ class Consumer:
 
     def grace_period(self) -> Flow[None]:
         """Waits for the running handlers, and cancels them if the wait times out."""
-        running = self.running.values()
+        # A handler that has only lost its lease, as in an outage, may still finish its job.
+        running, overdue = self.running.values(), self._overdue
         with contextlib.suppress(TimedOutError):
-            yield from self._changed.until(lambda: all(each._cancellation for each in running))
+            yield from self._changed.until(
+                lambda: self._is_grace_over or all(each in overdue for each in running)
+            )
         self.cancel_running()
 
     def cleanup_period(self) -> Flow[None]:
@@ -263,6 +266,7 @@ class Consumer:
             self.session.send(Command.SETTLE, wire.settle(Verdict.SNOOZE, batch))
 
     def cancel_running(self) -> None:
+        self._is_grace_over = True
         for message in list(self.running.values()):
             message._cancel(SHUT_DOWN)
         self._changed.notify()

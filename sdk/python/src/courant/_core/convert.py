@@ -19,7 +19,7 @@ from pathlib import PurePath
 from typing import Any, Literal, Union
 from uuid import UUID
 
-from . import pydantic_models, records
+from . import foreign, pydantic_models, records
 
 _PLAIN = (type(None), bool, int, float, str, bytes, list, dict, datetime)
 #: The types that are written with `str`, and read by their constructors.
@@ -122,6 +122,8 @@ def from_plain(value: Any, target: Any, path: str = "the payload") -> Any:
         return _union(value, arguments, path)
     if cls is Any or not isinstance(cls, type):
         return value
+    if foreign.current.get() and not pydantic_models.is_model(cls):
+        value = foreign.adapt(value, cls, is_record=records.is_record(cls))
     if records.is_record(cls) and not hasattr(cls, "model_validate"):
         return value if type(value) is cls else _record(value, cls, arguments, path)
     if pydantic_models.is_model(cls) and not issubclass(cls, Enum):
@@ -135,6 +137,17 @@ def from_plain(value: Any, target: Any, path: str = "the payload") -> Any:
     if issubclass(cls, _COLLECTIONS) and not issubclass(cls, Enum):
         return _collection(value, cls, arguments, path)
     return _scalar(value, cls, path)
+
+
+def from_payload(value: Any, target: Any, format: foreign.Format) -> Any:
+    """Like `from_plain`, but also accepts the forms of other languages inside a payload."""
+    try:
+        return from_plain(value, target)
+    except ValueError:
+        if not isinstance(value, dict | list):
+            raise
+    with foreign.accepted(format):
+        return from_plain(value, target)
 
 
 def _mismatch(value: object, expected: str, path: str) -> ValueError:
@@ -207,6 +220,9 @@ def _union(value: Any, choices: tuple[Any, ...], path: str) -> Any:
     """Returns the first match, unless a comparable member is closer to the payload."""
     if type(value) in choices:
         return value
+    if foreign.current.get():
+        with contextlib.suppress(ValueError), foreign.accepted(None):
+            return _union(value, choices, path)
     matches: list[tuple[int, Any, Any]] = []
     errors = []
     choices = tuple(each for each in choices if each is not type(None))

@@ -56,7 +56,10 @@ def check_result(result: object) -> None:
     """Fails the attempt if a handler returned code that has not run, instead of running it."""
     if inspect.iscoroutine(result):
         result.close()
-        raise TypeError("the handler returned a coroutine: use courant.aio for it")
+        raise TypeError(
+            "the handler returned a coroutine, which did not run: await it in a handler of "
+            "courant.aio"
+        )
     if inspect.isgenerator(result) or inspect.isasyncgen(result):
         raise TypeError("the handler returned a generator, which did not run: remove its yield")
 

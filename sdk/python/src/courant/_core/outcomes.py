@@ -7,6 +7,7 @@ cannot be told from the retry that it asks for.
 
 from __future__ import annotations
 
+import logging
 import random
 from collections import OrderedDict
 from collections.abc import Callable
@@ -16,6 +17,8 @@ from ..message import Message
 from . import wire
 from .session import Session, State
 from .wire import Command, Verdict
+
+logger = logging.getLogger("courant")
 
 #: The fields of a SETTLE before its handles.
 Outcome = bytes
@@ -85,8 +88,10 @@ class _Batch:
 class Outcomes:
     """The outcomes of one worker, by message ID."""
 
-    def __init__(self, session: Session, lease: float, on_reply: Callable[[], object]) -> None:
-        self._session, self._lease, self._on_reply = session, lease, on_reply
+    def __init__(
+        self, session: Session, source: str, lease: float, on_reply: Callable[[], object]
+    ) -> None:
+        self._session, self._source, self._lease, self._on_reply = session, source, lease, on_reply
         #: The outcome, payload hash, expiry and handle of each message that awaits a redelivery.
         self.remembered: OrderedDict[bytes, _Remembered] = OrderedDict()
         #: The deliveries whose acks wait for the session's next write.
@@ -158,6 +163,8 @@ class Outcomes:
                 for at in range(len(handles)) if call.error else stale:
                     id = handles[at][: wire.ID_SIZE]
                     self.remember(handles[at], outcome, batch.hashes()[id])
+                if stale and not were_sent:
+                    self._warn_of_stale(handles[min(stale)], len(stale) - 1)
             if self._session.state is State.READY:
                 if outcome is ACK:
                     self._session.while_connected(SYNC_PAUSE, self._sync)
@@ -167,6 +174,15 @@ class Outcomes:
         call = self._session.request(Command.SETTLE, body, on_stale=stale.add)
         call.notify = on_reply
         self._requested.add(batch)
+
+    def _warn_of_stale(self, handle: bytes, others: int) -> None:
+        logger.warning(
+            "cannot acknowledge message %s%s of %s: the lease has ended, so the job may run again "
+            "or be dead-lettered. If a handler blocks the event loop or holds the GIL, raise lease",
+            wire.format_id(handle),
+            f" and {others} more" if others else "",
+            self._source,
+        )
 
     def remember(self, handle: bytes, outcome: Outcome, payload_hash: int | None) -> None:
         expires = self._session.clock() + self._lease

@@ -14,6 +14,8 @@ import typing
 from collections.abc import Callable
 from typing import Any
 
+from . import foreign
+
 
 def is_model(cls: Any) -> bool:
     return hasattr(cls, "model_validate") or hasattr(cls, "__get_pydantic_core_schema__")
@@ -47,10 +49,16 @@ def _as_input(value: Any, hint: Any) -> Any:
         return _field_input(value, arguments[0], arguments[1:])
     if origin is typing.Union or origin is types.UnionType:
         choices = [each for each in arguments if each is not type(None)]
+        if value is None and len(choices) < len(arguments):
+            return None
         return _as_input(value, max(choices, key=lambda each: _likeness(value, each)))
+    is_root = getattr(hint, "__pydantic_root_model__", False)
+    # The model's configuration decides how a string becomes bytes.
+    if foreign.current.get() and not is_root and not isinstance(value, str):
+        value = foreign.adapt(value, origin or hint, is_record=bool(_fields(hint)))
     if not isinstance(value, dict | list):
         return value
-    if getattr(hint, "__pydantic_root_model__", False):
+    if is_root:
         return _as_input(value, _fields(hint)["root"].annotation)
     if isinstance(value, dict) and _fields(hint):
         return _model_input(value, hint)

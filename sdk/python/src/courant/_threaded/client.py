@@ -9,6 +9,7 @@ import os
 import queue
 import signal
 import threading
+import weakref
 from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
@@ -39,7 +40,7 @@ Handler = TypeVar("Handler", bound=Callable[..., object])
 
 
 def connect(url: str | None = None, **options: Unpack[ClientOptions]) -> Client:
-    """Connects to `url`, or else to `$COURANT_URL`, or else to the local broker."""
+    """Connects to `url`, or else to `$COURANT_URL`, `$COURANT_ADDR` or the local broker."""
     return Client(url, **options).connect()
 
 
@@ -67,6 +68,7 @@ class Client(BaseClient):
 
     def _open(self) -> None:
         self._link = Link(self._session)
+        weakref.finalize(self, self._link.abandon).atexit = False
         self._workers: set[Worker] = set()
         self._is_running = False
         #: Wakes `run`. Unlike an Event, this kind of queue is safe to use in a signal handler.
@@ -173,7 +175,9 @@ class Client(BaseClient):
         """Receives the messages of a topic or exchange live: at most once, and without acks."""
         live = Live(self._session, source, key, integer(buffer, "buffer", 1))
         self._run(live.start())
-        return Subscription(self._link, live)
+        subscription = Subscription(self._link, live)
+        subscription._client = self
+        return subscription
 
     def worker(self, source: str, **options: Unpack[WorkerOptions]) -> Callable[[Handler], Handler]:
         """Registers the decorated function as a handler, which `run` starts."""

@@ -62,6 +62,7 @@ class Link:
         self._alarm: tuple[socket.socket, socket.socket] | None = None
         self._is_woken = False
         self._is_asleep = False
+        self._is_abandoned = False
         session.wake = self._wake
         fork_aware.add(self)
 
@@ -99,6 +100,13 @@ class Link:
         if self._thread and self._thread is not threading.current_thread():
             # A dial cannot be interrupted, but its thread ends as soon as it returns.
             self._thread.join(0.2)
+
+    def abandon(self) -> None:
+        """Makes the thread close the session. A finalizer can run anywhere, so it takes no lock."""
+        self._is_abandoned = True
+        if alarm := self._alarm:
+            with contextlib.suppress(OSError):
+                alarm[1].send(b"\0")
 
     def _after_fork(self) -> None:
         # If the child kept the socket open, the broker would not notice the parent's death.
@@ -151,8 +159,9 @@ class Link:
         try:
             self._socket = self._dial()
             with self.lock:
-                if session.state is State.DOWN:
-                    session.on_open()
+                if session.state is not State.DOWN:
+                    return
+                session.on_open()
             self._pump(self._socket)
         except (OSError, UnicodeError) as error:
             with self.lock:
@@ -205,22 +214,30 @@ class Link:
 
     def _sleep(self, until: float | None, events: int) -> None:
         """Waits for the socket, a timer or `wake`."""
-        assert self._alarm
         with self.lock:
+            if self._is_abandoned:
+                self.session.close(ClosedError("the client was garbage-collected"))
             if self._is_woken or self.session.state is State.CLOSED:
                 return
-            self._is_asleep = True
+            assert self._alarm
+            self._is_asleep, alarm = True, self._alarm[0]
             times = [each for each in (until, self.session.timers.next_due) if each is not None]
         selector: Any = _Selector()
-        selector.register(self._alarm[0], selectors.EVENT_READ)
+        selector.register(alarm, selectors.EVENT_READ)
         if events:
             selector.register(self._socket, events)
         timeout = min(times, default=float("inf")) - self.session.clock()
         ready = selector.select(min(timeout, 3600))
         self._is_asleep = False
-        if any(key.fileobj is self._alarm[0] for key, _ in ready):
-            self._alarm[0].recv(4096)
+        # With gevent, this thread is a greenlet. It survives a fork, which closes the alarm.
+        if self._alarm and any(key.fileobj is alarm for key, _ in ready):
+            alarm.recv(4096)
 
 
 class _IoThread(threading.Thread):
     """A connection's thread, which would deadlock if it waited for a call."""
+
+    def _delete(self) -> None:
+        # `threading` forgets its threads in a fork, but with gevent they still end in the child.
+        with contextlib.suppress(KeyError):
+            super()._delete()  # type: ignore[misc]

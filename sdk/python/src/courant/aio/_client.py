@@ -8,6 +8,7 @@ import contextlib
 import os
 import signal
 import threading
+import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
@@ -38,7 +39,7 @@ Handler = TypeVar("Handler", bound=Callable[..., Awaitable[object]])
 
 
 def connect(url: str | None = None, **options: Unpack[ClientOptions]) -> Client:
-    """Returns a client for `url`, or else for `$COURANT_URL`, or else for the local broker.
+    """Returns a client for `url`, or else for `$COURANT_URL`, `$COURANT_ADDR` or the local broker.
 
     Use it with `await` or `async with` to connect and to verify the login.
     """
@@ -59,6 +60,7 @@ class Client(BaseClient):
     def __init__(self, url: str | None = None, **options: Unpack[ClientOptions]) -> None:
         super().__init__(url, options)
         self._link = Link(self._session)
+        weakref.finalize(self, self._link.abandon).atexit = False
         self._publishers: set[Publisher] = set()
         self._workers: set[Worker] = set()
         self._is_running = False
@@ -158,7 +160,9 @@ class Client(BaseClient):
         """Receives the messages of a topic or exchange live: at most once, and without acks."""
         live = Live(self._session, source, key, integer(buffer, "buffer", 1))
         await self._run(live.start())
-        return Subscription(self._link, live)
+        subscription = Subscription(self._link, live)
+        subscription._client = self
+        return subscription
 
     def worker(self, source: str, **options: Unpack[WorkerOptions]) -> Callable[[Handler], Handler]:
         """Registers the decorated function as a handler, which `run` starts."""

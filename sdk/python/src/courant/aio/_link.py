@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import functools
 import logging
+import os
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
@@ -38,6 +40,7 @@ class Link:
         self._timer: asyncio.TimerHandle | None = None
         self._timer_due: float | None = None
         self._is_woken = False
+        self._pid = 0
         self._stepped: asyncio.Future[None] | None = None
         session.wake = self._wake
 
@@ -75,11 +78,17 @@ class Link:
             self._task.cancel()
             await asyncio.wait([self._task])
 
+    def abandon(self) -> None:
+        """Ends the task from any thread, unless its loop is closed or is a parent process's."""
+        if self._task and self._pid == os.getpid():
+            with contextlib.suppress(RuntimeError):
+                self._task.get_loop().call_soon_threadsafe(self._task.cancel)
+
     def _start(self) -> None:
         if self.session.state is State.CLOSED:
             return
         if self._task is None:
-            self._task = spawn(self._serve())
+            self._task, self._pid = spawn(self._serve()), os.getpid()
         elif self._task.get_loop() is not asyncio.get_running_loop():
             raise RuntimeError("the client belongs to another event loop: create one per loop")
 

@@ -12,6 +12,9 @@ from ._link import Link
 class Subscription:
     """An iterator over live messages, which ends when it or its client is closed."""
 
+    #: Keeps the client, and with it the connection, from being garbage-collected.
+    _client: object
+
     def __init__(self, link: Link, live: Live) -> None:
         self._link, self._live = link, live
 

@@ -102,8 +102,8 @@ class Worker:
                     raise asyncio.CancelledError
                 handled.set(message)
                 if hasattr(result := invoke(message), "__await__"):
-                    await result
-                elif result is not None:
+                    result = await result
+                if result is not None:
                     check_result(result)
             except (KeyboardInterrupt, GeneratorExit):
                 # These come from the interpreter, and are not failures of the handler.
@@ -136,6 +136,6 @@ class Worker:
         assert consumer.tracer
         with consumer.tracer.handling(consumer.spec.source, message):
             if hasattr(result := consumer.spec.invoke(message), "__await__"):
-                await result
-            elif result is not None:
+                result = await result
+            if result is not None:
                 check_result(result)
