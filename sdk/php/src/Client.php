@@ -35,7 +35,8 @@ final class Client
      *
      * @param ?string $url `courant://user:password@host1,host2:7531/namespace`, with the broker's
      *     HTTP port. The scheme `courants` selects TLS, and `http` and `https` also work. The
-     *     default is the environment variable COURANT_URL, or else the local broker.
+     *     default is the environment variable COURANT_URL, or else COURANT_ADDR, or else the local
+     *     broker. Without a URL, the other variables of the `courant` command also apply.
      * @throws ConfigException|ConnectionException|BrokerException|TimeoutException
      */
     public static function connect(
@@ -65,9 +66,10 @@ final class Client
      *
      * @param mixed $data A string is sent as text, `Bytes` unchanged, and anything else as JSON.
      *     The content type in `$properties` can select another codec.
-     * @param ?string $dedup The broker discards the message if it has recently seen this key, which
-     *     makes resending safe.
-     * @param ?string $ordering Messages with the same key are handled one at a time, in order.
+     * @param string|int|null $dedup The broker discards the message if it has recently seen this
+     *     key, which makes resending safe. An integer is the same key as its digits.
+     * @param string|int|null $ordering Messages with the same key are handled one at a time, in
+     *     order.
      * @param array<string, bool|int|float|string|null> $headers
      * @param string $key The routing key for an exchange.
      * @throws ConfigException|BrokerException|TimeoutException
@@ -75,8 +77,8 @@ final class Client
     public function publish(
         string $to,
         mixed $data,
-        ?string $dedup = null,
-        ?string $ordering = null,
+        string|int|null $dedup = null,
+        string|int|null $ordering = null,
         ?float $delay = null,
         array $headers = [],
         Properties $properties = new Properties(),

@@ -60,9 +60,13 @@ final class Message extends Envelope
     {
         $codecs = $this->session->codecs;
         $contentType = $this->properties->contentType;
-        $this->received->decoded ??= [$codecs->decode($this->payload, $contentType)];
-        $value = $this->received->decoded[0];
-        return $class === null ? $value : $codecs->instantiate($class, $value);
+        try {
+            $this->received->decoded ??= [$codecs->decode($this->payload, $contentType)];
+            $value = $this->received->decoded[0];
+            return $class === null ? $value : $codecs->instantiate($class, $value);
+        } catch (DecodeException $error) {
+            throw $this->received->decodeError = $error;
+        }
     }
 
     /** Publishes the response to a request. */

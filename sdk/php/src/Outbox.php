@@ -57,8 +57,8 @@ final class Outbox
     public function publish(
         string $to,
         mixed $data,
-        ?string $dedup = null,
-        ?string $ordering = null,
+        string|int|null $dedup = null,
+        string|int|null $ordering = null,
         ?float $delay = null,
         array $headers = [],
         Properties $properties = new Properties(),

@@ -71,8 +71,8 @@ final class Publisher
     public function publish(
         string $to,
         mixed $data,
-        ?string $dedup = null,
-        ?string $ordering = null,
+        string|int|null $dedup = null,
+        string|int|null $ordering = null,
         ?float $delay = null,
         array $headers = [],
         Properties $properties = new Properties(),

@@ -51,8 +51,8 @@ final class Transaction
     public function publish(
         string $to,
         mixed $data,
-        ?string $dedup = null,
-        ?string $ordering = null,
+        string|int|null $dedup = null,
+        string|int|null $ordering = null,
         ?float $delay = null,
         array $headers = [],
         Properties $properties = new Properties(),

@@ -13,6 +13,9 @@ final class CompatibilityTest extends TestCase
     public function testTheReleasedApiIsUnchanged(): void
     {
         $released = file(__DIR__ . '/released-api.txt', FILE_IGNORE_NEW_LINES);
-        self::assertSame([], array_diff($released, PublicApi::lines()));
+        // A parameter of a final class can accept more types without breaking a caller.
+        $keys = '/\?string (\$(dedup|ordering) =)/';
+        $widened = preg_replace($keys, 'string|int|null $1', $released);
+        self::assertSame([], array_diff($widened, PublicApi::lines()));
     }
 }

@@ -6,6 +6,8 @@ namespace Courant\Tests;
 
 use Courant\Admin\QueueSettings;
 use Courant\Bytes;
+use Courant\Envelope;
+use Courant\Format;
 use Courant\Message;
 use Courant\Properties;
 use Courant\Reject;
@@ -119,5 +121,57 @@ final class HandlerTest extends WorkerCase
         });
         $this->awaitEmpty();
         self::assertSame(1, $this->noted('publisher failed'));
+    }
+
+    public function testOtherUndecodableDataFailsOnlyTheAttempt(): void
+    {
+        $this->app->admin->changeQueue('q', new QueueSettings(retryDelay: 3600));
+        $this->app->publish('queue:q', 'job');
+        $this->app->drain('queue:q', fn () => Envelope::decode('other data', Format::Json));
+        self::assertSame(1, $this->noted('DecodeException'));
+        self::assertSame(1, $this->app->admin->queue('q')->delayed);
+    }
+
+    public function testAReturnedGeneratorFailsTheAttempt(): void
+    {
+        $this->app->admin->changeQueue('q', new QueueSettings(retryDelay: 3600));
+        $this->app->publish('queue:q', 'job');
+        $steps = static fn (): \Generator => yield;
+        $this->app->drain('queue:q', static fn (): \Generator => $steps());
+        self::assertSame(1, $this->app->admin->queue('q')->delayed);
+    }
+
+    public function testATimeoutEndsTheSubprocesses(): void
+    {
+        // The socket reaches its end when no process has the other side open.
+        [$ours, $theirs] = stream_socket_pair(STREAM_PF_UNIX, STREAM_SOCK_STREAM, 0);
+        $this->app->admin->changeQueue('q', new QueueSettings(maxAttempts: 1));
+        $this->app->publish('queue:q', 'job');
+        $this->work(function () use ($theirs): void {
+            $process = proc_open('sleep 100 | sleep 100', [1 => $theirs], $pipes);
+            unset($pipes);
+            proc_close($process);
+        }, timeout: 0.1);
+        fclose($theirs);
+        $this->awaitEmpty();
+        $this->stopWorker();
+        stream_set_blocking($ours, false);
+        $this->await(static fn (): bool => fread($ours, 1) === '' && feof($ours));
+    }
+
+    public function testDrainLogsAnAckAfterItsLease(): void
+    {
+        $this->app->admin->changeQueue('q', new QueueSettings(maxAttempts: 1));
+        $this->app->publish('queue:q', 'job');
+        $this->app->drain('queue:q', $this->awaitEmpty(...), lease: 0.1);
+        self::assertSame(1, $this->noted('cannot ack message'));
+    }
+
+    public function testAnIntegerKeyIsItsDigits(): void
+    {
+        $this->app->publish('queue:q', 'job', dedup: 7, ordering: 8);
+        $properties = new Properties(dedup: 7);
+        self::assertTrue($this->app->publish('queue:q', 'job', dedup: '7')->duplicate);
+        self::assertTrue($this->app->publish('queue:q', 'job', properties: $properties)->duplicate);
     }
 }

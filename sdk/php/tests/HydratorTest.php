@@ -120,4 +120,26 @@ final class HydratorTest extends TestCase
             self::assertSame($size, $codecs->instantiate($target::class, $json)->size);
         }
     }
+
+    /**
+     * @testWith ["2020-01-02T03:04:05", "2020-01-02T03:04:05+00:00"]
+     *           ["2020-01-02", "2020-01-02T00:00:00+00:00"]
+     *           ["2020-01-02T03:04:05+02:00", "2020-01-02T03:04:05+02:00"]
+     */
+    public function testTheFormsOfPythonAndGoAreAccepted(string $sent, string $expected): void
+    {
+        $target = new class {
+            public \DateTimeImmutable $at;
+            public array $parts;
+        };
+        $zone = date_default_timezone_get();
+        date_default_timezone_set('Asia/Tokyo');
+        try {
+            $value = ['at' => $sent, 'parts' => null];
+            $found = (new Codecs([]))->instantiate($target::class, $value);
+        } finally {
+            date_default_timezone_set($zone);
+        }
+        self::assertSame([$expected, []], [$found->at->format('c'), $found->parts]);
+    }
 }

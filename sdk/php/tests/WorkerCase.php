@@ -52,6 +52,11 @@ abstract class WorkerCase extends TestCase
         posix_setpgid($this->pid, $this->pid);
     }
 
+    protected function stopWorker(): void
+    {
+        posix_kill($this->pid, SIGTERM);
+    }
+
     protected function note(string $text): void
     {
         file_put_contents($this->notes, "$text\n", FILE_APPEND);

@@ -76,6 +76,8 @@ final class Hydrator
             is_string($value) && preg_match('/^-?\d{19,}$/D', $value) === 1
                 && array_intersect(['float', 'string'], explode('|', $type)) === ['float']
                 => (float) $value,
+            // Go writes a nil slice or map as null.
+            $value === null && (string) $target->getType() === 'array' => [],
             $target->getType() instanceof \ReflectionUnionType => self::union($type, $value),
             $value === null, !$target->getType() instanceof \ReflectionNamedType,
             $target->getType()->isBuiltin() => $value,
@@ -120,9 +122,10 @@ final class Hydrator
     private static function time(string $type, mixed $value): object
     {
         $value = $value instanceof \DateTimeInterface ? $value->format('Y-m-d\TH:i:s.up') : $value;
-        $pattern = '/^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d{1,9})?(Z|[+-]\d\d:\d\d)$/iD';
+        $pattern = '/^\d{4}-\d\d-\d\d(T\d\d:\d\d:\d\d(\.\d{1,9})?(Z|[+-]\d\d:\d\d)?)?$/iD';
         $isTime = is_string($value) && preg_match($pattern, $value) === 1;
-        $time = $isTime ? date_create_immutable($value) : false;
+        // Python writes a date or a naive time without an offset.
+        $time = $isTime ? date_create_immutable($value, new \DateTimeZone('UTC')) : false;
         if ($time === false || \DateTimeImmutable::getLastErrors() !== false) {
             throw new \ValueError("the value for a $type is not an RFC 3339 time");
         }

@@ -22,6 +22,8 @@ final class Received
     public bool $void = false;
     /** The exception with which the handler failed. */
     public ?\Throwable $error = null;
+    /** The latest failure to decode this payload, as opposed to other data in the handler. */
+    public ?\Throwable $decodeError = null;
     private ?CancelReason $reason = null;
     private ?string $newId = null;
 

@@ -44,8 +44,8 @@ final class Session
      */
     public static function merge(
         Properties $properties,
-        ?string $dedup,
-        ?string $ordering,
+        string|int|null $dedup,
+        string|int|null $ordering,
         ?float $delay,
         array $headers,
     ): Properties {

@@ -19,17 +19,17 @@ final class Endpoint
 
     /** @var non-empty-list<array{string, int}> Hosts and ports. */
     public readonly array $addresses;
+    public readonly Options $options;
     public readonly bool $secure;
     public readonly string $namespace;
     /** @var array<int, float> When a connection found each address frozen, by index. */
     public array $frozenAt = [];
     private readonly ?\SensitiveParameterValue $authorization;
 
-    public function __construct(
-        #[\SensitiveParameter] ?string $url,
-        public readonly Options $options,
-    ) {
-        $url = trim($url ?? (getenv('COURANT_URL') ?: 'courant://127.0.0.1'));
+    public function __construct(#[\SensitiveParameter] ?string $url, Options $options)
+    {
+        $usesEnvironment = $url === null;
+        $url = trim($url ?? Environment::url());
         $pattern = '~^(courants?|https?)://(?:([^/?#]*)@)?([^/?#@]*)(?:/([^?#@]*))?$~iD';
         if (preg_match($pattern, $url, $parts, PREG_UNMATCHED_AS_NULL) !== 1) {
             throw new ConfigException(
@@ -39,7 +39,10 @@ final class Endpoint
         }
         [, $scheme, $login, $hosts, $path] = $parts;
         $scheme = strtolower($scheme);
+        $options = $usesEnvironment ? Environment::complete($options, $login, $path) : $options;
+        $this->options = $options;
         $this->secure = str_ends_with($scheme, 's')
+            || ($usesEnvironment && Environment::requiresTls())
             || ($options->caFile ?? $options->certFile) !== null;
         $this->namespace = $options->namespace ?? rawurldecode($path ?? '');
         $this->addresses = array_map(

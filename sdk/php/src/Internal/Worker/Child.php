@@ -111,7 +111,8 @@ final class Child
     public function kill(): void
     {
         if ($this->alive && !$this->hasExited()) {
-            posix_kill($this->pid, SIGKILL);
+            // The retry of a job must not run while the job's subprocesses continue.
+            $this->claim ? ProcessTree::kill($this->pid) : posix_kill($this->pid, SIGKILL);
             pcntl_waitpid($this->pid, $status);
         }
         $this->alive = false;

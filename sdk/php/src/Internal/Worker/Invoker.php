@@ -29,7 +29,7 @@ final class Invoker
         float $flushWait = INF,
     ): Verdict {
         $outer = Session::$trace;
-        [$endSpan, $error] = [null, null];
+        [$message, $endSpan, $error] = [null, null, null];
         try {
             $message = new Message($session, $received);
             // The handler decompresses a payload itself.
@@ -41,15 +41,28 @@ final class Invoker
                 ? array_intersect_key($headers, ['traceparent' => 0, 'tracestate' => 0])
                 : [];
             $endSpan = $session->options->tracer?->startHandler($received->queue, $message);
-            $failure = Publishers::flushAfter($session, fn () => $handler($message), $flushWait);
+            $call = static fn () => self::checkResult($handler($message));
+            $failure = Publishers::flushAfter($session, $call, $flushWait);
             return $failure === null ? new Verdict('ack') : throw $failure;
         } catch (Snooze $error) {
             return Verdict::giveBack($error->delay);
         } catch (\Throwable $error) {
+            if ($message === null && $error instanceof DecodeException) {
+                $received->decodeError = $error;
+            }
             return self::judge($session, $received, $error);
         } finally {
             Session::$trace = $outer;
             $endSpan?->__invoke($error);
+        }
+    }
+
+    private static function checkResult(mixed $result): void
+    {
+        if ($result instanceof \Generator) {
+            throw new \TypeError(
+                'the handler returned a generator, which did not run: iterate it in the handler',
+            );
         }
     }
 
@@ -64,7 +77,7 @@ final class Invoker
         $received->error = $error;
         return match (true) {
             $error instanceof Reject => Verdict::reject($error->getMessage()),
-            $error instanceof DecodeException => Verdict::deadLetter($error->getMessage()),
+            $error === $received->decodeError => Verdict::deadLetter($error->getMessage()),
             default => Verdict::nack($reason, $attempt),
         };
     }

@@ -79,22 +79,27 @@ final class Supervisor
             $expires = Clock::now() + $settings->lease;
             $received = new Received($messages[0], $queue);
             $verdict = Invoker::invoke($session, $settings->handler, $received, $settings->lease);
-            if ($verdict->action === 'ack' || Clock::now() < $expires) {
-                $this->settle($received, $verdict);
+            $canSettle = $verdict->action === 'ack' || Clock::now() < $expires;
+            if (!($canSettle && $this->settle($received, $verdict)) && !$received->committed) {
+                $session->warn(
+                    "cannot $verdict->action message {$messages[0]['id']} in queue $queue: its "
+                    . 'lease has ended, so it may run again or be dead-lettered. Raise lease',
+                );
             }
         }
         return $count;
     }
 
-    private function settle(Received $received, Verdict $verdict): void
+    /** Returns whether the broker has applied the verdict. */
+    private function settle(Received $received, Verdict $verdict): bool
     {
         ['id' => $id, 'attempt' => $attempt] = $received->json;
         $body = [$verdict->action => [$id]] + $verdict->fields;
         try {
             $path = Request::queuePath($received->queue, 'settle');
-            $this->session->transport->call(Request::json($path, $body));
+            return $this->session->transport->call(Request::json($path, $body))['refused'] === [];
         } catch (BrokerException $error) {
-            $this->settle($received, $verdict->fallback($attempt) ?? throw $error);
+            return $this->settle($received, $verdict->fallback($attempt) ?? throw $error);
         }
     }
 
