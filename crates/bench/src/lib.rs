@@ -30,3 +30,5 @@ pub mod redis_stream;
 pub mod relay;
 pub mod route;
 pub mod server;
+#[cfg(feature = "broker")]
+mod session;

@@ -38,15 +38,12 @@ pub(crate) fn run(arguments: &[String]) -> Result<Outcome> {
     run_against(arguments, process::shipped_binary)
 }
 
-/// Runs a short fault campaign on clusters of the dev build, and then the one with injected bugs.
+/// Runs a short fault campaign on clusters of the dev build.
 pub(crate) fn check_cluster() -> Result<Outcome> {
     packages::install()?;
-    let run = |line: &str| {
-        let arguments: Vec<_> = line.split(' ').map(str::to_owned).collect();
-        run_against(&arguments, process::dev_binary)
-    };
-    run("cluster --kills 6 --partitions 4 --others 8 --stalls 1 --rolling 0 --any-time --seed 1")?;
-    run("cluster-bugs --seed 1")
+    let line =
+        "cluster --kills 6 --partitions 4 --others 8 --stalls 1 --rolling 0 --any-time --seed 1";
+    run_against(&line.split(' ').map(str::to_owned).collect::<Vec<_>>(), process::dev_binary)
 }
 
 fn run_against(arguments: &[String], broker: fn(&Path) -> Result<PathBuf>) -> Result<Outcome> {

@@ -19,6 +19,16 @@ use crate::{packages, workspace};
 const FILE: &str = "crates/bench/counts.toml";
 const TOLERANCE: f64 = 0.05;
 const MESSAGES: u64 = 20_000;
+/// The paths of [`Paths::All`] that [`Paths::WithoutBroker`] omits.
+const BROKER_PATHS: [&str; 2] = ["live", "transient"];
+
+/// The paths to measure.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Paths {
+    All,
+    /// Those of the codecs and the engine, which compile much faster.
+    WithoutBroker,
+}
 
 #[derive(Args)]
 pub(crate) struct CountsOptions {
@@ -47,22 +57,23 @@ pub(crate) fn run(options: &CountsOptions) -> Result<()> {
     if options.write {
         return write(options.reason.as_deref());
     }
-    check().map(|outcome| outcome.print("counts"))
+    check(Paths::All).map(|outcome| outcome.print("counts"))
 }
 
-/// Measures every path and compares.
-pub(crate) fn check() -> Result<Outcome> {
+/// Measures the paths and compares them with the file.
+pub(crate) fn check(paths: Paths) -> Result<Outcome> {
     let root = workspace::root()?;
     let text = std::fs::read_to_string(root.join(FILE))
         .with_context(|| format!("no {FILE}: make it with `cargo xtask counts --write`"))?;
-    let (arch, known) = parse(&text)?;
+    let (arch, mut known) = parse(&text)?;
+    known.retain(|path, _| paths == Paths::All || !BROKER_PATHS.contains(&path.as_str()));
     if arch != std::env::consts::ARCH {
         return Ok(Outcome::PassedWith(format!(
             "instruction counts were NOT compared: {FILE} is for {arch}, this is {}",
             std::env::consts::ARCH
         )));
     }
-    let (faults, notes) = compare(&known, &measure_all(&root)?);
+    let (faults, notes) = compare(&known, &measure(&root, paths)?);
     for line in faults.iter().chain(&notes) {
         eprintln!("{line}");
     }
@@ -77,7 +88,7 @@ fn write(reason: Option<&str>) -> Result<()> {
         Ok(text) => parse(&text)?.1,
         Err(_) => Counts::new(),
     };
-    let counts = merge(&known, &measure_all(&root)?, reason)?;
+    let counts = merge(&known, &measure(&root, Paths::All)?, reason)?;
     std::fs::write(&path, render(std::env::consts::ARCH, &counts))
         .with_context(|| format!("cannot write {FILE}"))
 }
@@ -167,9 +178,9 @@ fn render(arch: &str, counts: &Counts) -> String {
     text
 }
 
-fn measure_all(root: &Path) -> Result<BTreeMap<String, f64>> {
+fn measure(root: &Path, paths: Paths) -> Result<BTreeMap<String, f64>> {
     packages::install_these(&[("valgrind", "valgrind", "counts instructions")])?;
-    let program = program(root)?;
+    let program = program(root, paths)?;
     let listed = process::output(Command::new(&program).arg("--list"))?;
     let mut measured = BTreeMap::new();
     for path in listed.lines().filter_map(|line| line.split_whitespace().next()) {
@@ -190,10 +201,11 @@ fn measure_all(root: &Path) -> Result<BTreeMap<String, f64>> {
     Ok(measured)
 }
 
-fn program(root: &Path) -> Result<PathBuf> {
-    process::release_binary(root, "courant-bench", "counts").context(
-        "the program that runs the hot paths (package courant-bench, binary `counts`) is not there",
-    )
+fn program(root: &Path, paths: Paths) -> Result<PathBuf> {
+    let mut build = process::cargo(root);
+    build.args(["build", "--release", "--locked", "-p", "courant-bench"]);
+    build.args((paths == Paths::WithoutBroker).then_some("--no-default-features"));
+    process::built(&mut build, "counts").context("cannot build the program `counts`")
 }
 
 fn instructions(program: &Path, path: &str, messages: u64) -> Result<u64> {

@@ -17,7 +17,17 @@ const BUILT: &[&str] =
 /// The files that say which packages are needed.
 const PACKAGES: &str = "package-lock.json";
 
+/// Checks the dev build in two layouts.
 pub(crate) fn check(root: &Path) -> Result<Outcome> {
+    check_with(root, &process::dev_binary(root)?, None)
+}
+
+/// Checks the release build in all four layouts.
+pub(crate) fn soak(root: &Path) -> Result<Outcome> {
+    check_with(root, &process::shipped_binary(root)?, Some(("SOAK_SEED", "1")))
+}
+
+fn check_with(root: &Path, binary: &Path, variable: Option<(&str, &str)>) -> Result<Outcome> {
     packages::install()?;
     let work = copy(root)?;
     let npm = |arguments: &[&str]| {
@@ -40,8 +50,7 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
             committed.display()
         );
     }
-    let binary = process::dev_binary(root)?;
-    process::run(npm(&["run", "--silent", "test"]).env("COURANT_BIN", binary))?;
+    process::run(npm(&["run", "--silent", "test"]).env("COURANT_BIN", binary).envs(variable))?;
     Ok(Outcome::Passed)
 }
 

@@ -33,7 +33,11 @@ pub(crate) const STEPS: &[Step] = &[
         about: "a short fault campaign on clusters",
         run: |_| campaigns::check_cluster(),
     },
-    Step { name: "counts", about: "instructions per message", run: |_| counts::check() },
+    Step {
+        name: "counts",
+        about: "instructions per message in the codecs and the engine",
+        run: |_| counts::check(counts::Paths::WithoutBroker),
+    },
 ];
 
 /// Runs the `external` test targets with the given Cargo command.

@@ -9,7 +9,7 @@ use anyhow::Result;
 use super::{containers, external};
 use crate::process::{self, Outcome, passed};
 use crate::steps::Step;
-use crate::{campaigns, debian, fuzz, package, sql};
+use crate::{campaigns, counts, dashboard, debian, fuzz, package, sql};
 
 pub(crate) const STEPS: &[Step] = &[
     Step {
@@ -26,6 +26,12 @@ pub(crate) const STEPS: &[Step] = &[
             external::tests(root, &mut cargo_at_full_size(root)?)
         },
     },
+    Step {
+        name: "counts",
+        about: "instructions per message, also through the broker",
+        run: |_| counts::check(counts::Paths::All),
+    },
+    Step { name: "dashboard", about: "every page in all four layouts", run: dashboard::soak },
     Step {
         name: "fulldisk",
         about: "a small disk that is filled and drained",
@@ -64,6 +70,11 @@ pub(crate) const STEPS: &[Step] = &[
         name: "cluster",
         about: "200 kills, 100 partitions and disk faults on 3 and 5 nodes",
         run: |_| campaign("cluster"),
+    },
+    Step {
+        name: "cluster-bugs",
+        about: "the campaign's checker finds injected bugs",
+        run: |_| campaign("cluster-bugs --seed 1"),
     },
     Step {
         name: "cluster-join",
