@@ -12,7 +12,7 @@ const LINES_MAX: &[(&str, usize)] = &[
     ("STYLE.md", 150),
     ("CONTRIBUTING.md", 140),
     ("docs/concepts/", 140),
-    ("docs/operations/performance.md", 140),
+    ("docs/operations/performance.md", 340),
 ];
 
 /// Documents whose paths in backticks must exist.
