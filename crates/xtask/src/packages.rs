@@ -14,6 +14,7 @@ const GO_CLIENT: &str = "/usr/share/gocode/src/github.com/rabbitmq/amqp091-go/co
 
 const PACKAGES: &[Package] = &[
     ("chromium", "chromium", "opens the dashboard and the API reference"),
+    ("chromium-headless-shell", "chromium-headless-shell", "runs the dashboard's tests"),
     ("curl", "curl", "calls the HTTP API"),
     ("git", "git", "lists the files of the tree"),
     ("go", "golang-go", "runs the Go programs of the worker tutorial"),

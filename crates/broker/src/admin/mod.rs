@@ -1,6 +1,5 @@
-//! Administrative operations, with one request type and one response type.
+//! Administrative operations, whose request and response types are in `request.rs`.
 //!
-//! The text, binary and JSON protocols are encodings of these types, which are in `request.rs`.
 //! This file dispatches the requests. Declarations are in `declare.rs`, and lists in `list.rs`.
 //!
 //! In a sharded cluster, a request runs on the session's home shard, and each of its steps goes to

@@ -1,6 +1,6 @@
 //! Runs the requests of [`courant_wire::admin`] for every protocol that carries them.
 //!
-//! This directory is the only place that converts between that model and the broker's types.
+//! This directory converts between that model and the broker's types.
 //! `object.rs` converts the broker's objects, `list.rs` pages through them, `settings.rs` has the
 //! queue settings, and `input.rs` validates the fields of requests.
 

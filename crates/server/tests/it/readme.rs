@@ -34,10 +34,9 @@ fn the_curl_examples_of_the_http_reference_succeed() {
 /// A copy of the README's Rust example, with the address as a parameter.
 #[expect(clippy::print_stdout, reason = "the example prints")]
 async fn program(address: &str) -> Result<(), Box<dyn std::error::Error>> {
-    use courant_client::{Client, Destination, Options, Subscribe};
+    use courant_client::{Client, Options, QueueSettings, Subscribe};
     let client = Client::connect(Options::new(address)).await?;
-    client.command("DECLARE queue:orders").await?;
-    let orders = Destination::queue("orders")?;
+    let orders = client.declare_queue("orders", QueueSettings::new()).await?;
     client.publish(&orders, "from Rust").await?; // returns once it is on disk
     let mut subscription = client.subscribe(Subscribe::new(orders)).await?;
     let message = subscription.next().await?;

@@ -446,7 +446,7 @@ impl Table {
         Ok(rows.iter().filter_map(recent).collect())
     }
 
-    /// Clears the `error` column of rows. It skips locked rows, and a page that has a protected one.
+    /// Clears the `error` column of rows. It skips locked rows, and a page with a protected one.
     pub(super) async fn unmark(&mut self, keys: &[Key]) -> Result<()> {
         for part in keys.chunks(PAGE_ROWS_MAX) {
             let sql = format!("UPDATE {} SET error = NULL WHERE id = ?", self.name);

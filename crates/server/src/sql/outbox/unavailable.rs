@@ -1,5 +1,5 @@
-//! Remembers the rows that were rejected because their destination or binding was missing or denied,
-//! so that the relay can retry them. A deploy often causes this for a moment.
+//! Remembers the rows that were rejected because their destination or binding was missing or
+//! denied, so that the relay can retry them. A deploy often causes this for a moment.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;

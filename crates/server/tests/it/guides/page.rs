@@ -14,7 +14,7 @@ const CONFIGURATION: &str = "courant.toml";
 
 /// The parts of an output that differ between runs: times, ages, message IDs and ports.
 const VOLATILE: &str = concat!(
-    r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b\d+(\.\d+)?m?s\b|\b\w000\w{3}(\.\w+)?\b",
+    r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b\d+(\.\d+)?m?s\b|\b(\w{4})?\w000\w{3}(\.\w+)?\b",
     r"|(?<=127\.0\.0\.1:)\d+",
 );
 
