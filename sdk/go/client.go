@@ -1,13 +1,12 @@
 package courant
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"runtime/debug"
+	"reflect"
+	"runtime"
 	"sync"
-	"time"
 )
 
 // A Client is a connection to a broker, which it restores after a failure. It is safe for
@@ -39,7 +38,8 @@ type Client struct {
 //
 // If url is empty, Connect uses the environment variable COURANT_URL, or else COURANT_ADDR, or else
 // the local broker. It then also reads COURANT_USER, COURANT_PASSWORD, COURANT_TOKEN,
-// COURANT_NAMESPACE, COURANT_TLS and COURANT_CA, for what the options and COURANT_URL leave unset.
+// COURANT_NAMESPACE, COURANT_TLS and COURANT_CA, for what the options leave unset. With
+// COURANT_URL, they add only a missing password, and the CA if TLS is already on.
 //
 // Connect tries the addresses in order, once each. It keeps trying only while a cluster has no
 // leader. The context limits this call, and has no effect afterward.
@@ -84,7 +84,8 @@ func (c *Client) connect(ctx context.Context) error {
 }
 
 // Close shuts the client's workers down, and waits for their handlers for up to [Grace]. It does
-// not wait for them if a handler calls it.
+// not wait for them if a handler calls it directly. If a handler waits for another goroutine that
+// calls Close, the two block each other until Grace ends, and for up to 2 seconds more.
 //
 // It then flushes the client's publishers for up to its [Timeout]. Messages that are still
 // unconfirmed then are logged, and fail with [ErrClosed]. Finally, it closes the connection and
@@ -113,16 +114,29 @@ func (c *Client) Close() error {
 
 // isInHandler reports whether a worker runs the calling goroutine. It inspects the stack, because
 // Close has no context that could tell.
-func isInHandler() bool { return bytes.Contains(debug.Stack(), []byte("courant.(*worker).serve(")) }
+func isInHandler() bool {
+	serve := runtime.FuncForPC(reflect.ValueOf((*worker).serve).Pointer()).Name()
+	callers := make([]uintptr, 64)
+	for runtime.Callers(0, callers) == len(callers) {
+		callers = make([]uintptr, 2*len(callers))
+	}
+	for frames := runtime.CallersFrames(callers[:runtime.Callers(0, callers)]); ; {
+		if frame, more := frames.Next(); frame.Function == serve || !more {
+			return frame.Function == serve
+		}
+	}
+}
 
-// handlerDeadlineKey is the context key of the *time.Time at which a handler times out.
-type handlerDeadlineKey struct{}
+// handlerKey is the context key of the context that a worker created for its handler.
+type handlerKey struct{}
 
-// limit applies the client's timeout to a context that has no deadline other than its handler's.
+// limit applies the client's timeout to a context that has no deadline, or is a handler's own. A
+// context that the handler derived with a longer timeout reports the handler's deadline, so only
+// its Done channel tells the two apart.
 func (c *Client) limit(ctx context.Context) (context.Context, context.CancelFunc) {
-	if deadline, ok := ctx.Deadline(); ok {
-		handler, _ := ctx.Value(handlerDeadlineKey{}).(*time.Time)
-		if handler == nil || !handler.Equal(deadline) {
+	if _, ok := ctx.Deadline(); ok {
+		handler, _ := ctx.Value(handlerKey{}).(context.Context)
+		if handler == nil || handler.Done() != ctx.Done() {
 			return ctx, func() {}
 		}
 	}

@@ -25,19 +25,26 @@ func environmentEndpoint() (endpoint, error) {
 	return e, nil
 }
 
-// applyEnvironment sets the login, namespace and TLS settings that neither the options nor
-// COURANT_URL have specified. As in the courant command, the variables override COURANT_ADDR's URL.
+// variable returns an environment variable that COURANT_URL turns off.
+func variable(name string) string {
+	if os.Getenv("COURANT_URL") != "" {
+		return ""
+	}
+	return os.Getenv(name)
+}
+
+// applyEnvironment sets the login, namespace and TLS settings that the options have not specified.
+// As in the courant command, the variables override COURANT_ADDR's URL. They add only a missing
+// password to COURANT_URL, and a CA if TLS is already on.
 func (s *settings) applyEnvironment(e endpoint) {
-	login := endpoint{user: os.Getenv("COURANT_USER"), password: os.Getenv("COURANT_PASSWORD")}
-	token, namespace := os.Getenv("COURANT_TOKEN"), os.Getenv("COURANT_NAMESPACE")
+	hasURL := os.Getenv("COURANT_URL") != ""
+	login := endpoint{user: variable("COURANT_USER"), password: os.Getenv("COURANT_PASSWORD")}
+	token, namespace := variable("COURANT_TOKEN"), variable("COURANT_NAMESPACE")
 	if decoded, err := url.PathUnescape(namespace); err == nil {
 		namespace = decoded
 	}
-	if os.Getenv("COURANT_URL") != "" {
-		namespace = cmp.Or(e.namespace, namespace)
-		if e.user != "" {
-			login.user, login.password, token = e.user, cmp.Or(e.password, login.password), ""
-		}
+	if hasURL {
+		login.password = cmp.Or(e.password, login.password)
 	}
 	s.addresses, s.namespace = e.addresses, cmp.Or(s.namespace, namespace, e.namespace)
 	// A client certificate is a login too, which the variables must not replace.
@@ -49,17 +56,18 @@ func (s *settings) applyEnvironment(e endpoint) {
 	if s.token == "" && s.user == "" {
 		s.token = token
 	}
-	if s.token == "" {
+	if s.token == "" && cmp.Or(s.user, login.user, e.user) != "" {
 		// The password in a URL belongs to the user in that URL.
 		if s.user = cmp.Or(s.user, login.user, e.user); s.user != e.user {
 			e.password, login.password = "", os.Getenv("COURANT_PASSWORD")
 		}
 		s.password = cmp.Or(s.password, login.password, e.password)
 	}
-	if s.tls == nil || s.tls.RootCAs == nil {
+	s.secure = s.secure || e.secure
+	if (s.secure || !hasURL) && (s.tls == nil || s.tls.RootCAs == nil) {
 		s.caFile = cmp.Or(s.caFile, os.Getenv("COURANT_CA"))
 	}
 	off := []string{"", "0", "f", "false", "n", "no", "off"}
-	s.secure = s.secure || e.secure || s.caFile != "" ||
-		!slices.Contains(off, strings.ToLower(os.Getenv("COURANT_TLS")))
+	s.secure = s.secure || s.caFile != "" ||
+		!slices.Contains(off, strings.ToLower(variable("COURANT_TLS")))
 }

@@ -94,7 +94,7 @@ func (w *worker) awaited() (handles []wire.Handle) {
 // resume gives a redelivery to the handler that is still running its message, or applies the
 // verdict of one that has finished. It returns false if the message needs a new handler.
 func (w *worker) resume(l *lease, now time.Time) bool {
-	// A first delivery can have a known ID if the broker was started with new data.
+	// A first delivery can have a known ID if the broker was restored from a disk snapshot.
 	if l.Attempt == 1 && !l.Suspect {
 		return false
 	}

@@ -117,7 +117,14 @@ func TestClosingTheClientWaitsForItsHandlers(t *testing.T) {
 func TestAHandlerCanCloseItsClient(t *testing.T) {
 	ctx, _, c := start(t)
 	check(t, errorOf(c.Publish(ctx, "queue:q", "job")))
-	err := courant.Work(ctx, c, "queue:q", func(context.Context, *text) error { return c.Close() },
+	var closeAt func(depth int) error
+	closeAt = func(depth int) error {
+		if depth == 0 {
+			return c.Close()
+		}
+		return closeAt(depth - 1)
+	}
+	err := courant.Work(ctx, c, "queue:q", func(context.Context, *text) error { return closeAt(200) },
 		courant.Grace(time.Minute))
 	if !errors.Is(err, courant.ErrClosed) || ctx.Err() != nil {
 		t.Errorf("got %v and %v", err, ctx.Err())
@@ -166,6 +173,19 @@ func TestTheClientTimeoutAppliesInAHandler(t *testing.T) {
 			t.Errorf("got %v and %v", err, handling.Err())
 		}
 	}, courant.HandlerTimeout(20*time.Second))
+}
+
+func TestAHandlerCanSetALongerTimeoutThanTheClient(t *testing.T) {
+	ctx, broker, c := start(t, courant.Timeout(time.Second))
+	handleOne(ctx, t, c, func(handling context.Context, _ func()) {
+		broker.Kill()
+		long, cancel := context.WithTimeout(handling, time.Hour)
+		defer cancel()
+		defer time.AfterFunc(1200*time.Millisecond, cancel).Stop()
+		if _, err := c.Publish(long, "queue:q", ""); long.Err() == nil {
+			t.Errorf("the call ended before its context: %v", err)
+		}
+	}, courant.HandlerTimeout(time.Minute))
 }
 
 func TestAShutdownWithoutABrokerHonorsTheGrace(t *testing.T) {
