@@ -37,18 +37,15 @@ export class Queue<T = unknown> {
     return this;
   }
 
-  /** Publishes a message. It fails if a worker would reject the message because of the `schema`. */
+  /** Publishes a message. It fails if the `schema` accepts the data but not its decoded form. */
   async publish(data: T, options?: PublishOptions): Promise<Confirm> {
     const { codec, schema } = this.#options;
     const given = { codec, ...options };
     if (!schema) return this.#client.publish(this.destination, data, given);
-    const { payload, properties, send } = this.#encode(data, given);
+    const { decode, send } = this.#encode(data, given);
     let turn: Promise<unknown> | undefined;
     try {
-      const check = verify(
-        schema,
-        decodeWith(codec ?? this.#codecs.forMessage(properties), payload),
-      );
+      const check = decode && verify(schema, data, decode);
       // Messages are sent in the order of the calls, however long their checks take.
       if (check || this.#turn) {
         turn = this.#turn = Promise.allSettled([this.#turn, check]).then(() => {});
@@ -79,19 +76,15 @@ export class Queue<T = unknown> {
   #encode(data: T, given: PublishOptions) {
     const send = (value: unknown, options: PublishOptions) => () =>
       this.#client.publish(this.destination, value, options);
+    if (data instanceof Message) return { decode: undefined, send: send(data, given) };
     const { contentType, contentEncoding } = given;
-    if (data instanceof Message) {
-      const properties = {
-        contentType: contentType ?? data.properties.contentType,
-        contentEncoding: contentEncoding ?? data.properties.contentEncoding,
-      };
-      return { payload: data.payload, properties, send: send(data, given) };
-    }
     const codec = given.codec ?? this.#codecs.forValue(data, contentType);
     const body = encodeWith(codec, data);
     const payload = typeof body === "string" ? toUtf8(body) : new Uint8Array(body);
     const properties = { contentType: contentType ?? codec.contentType, contentEncoding };
-    return { payload, properties, send: send(payload, { ...given, ...properties, codec: bytes }) };
+    const decode = () =>
+      decodeWith(this.#options.codec ?? this.#codecs.forMessage(properties), payload);
+    return { decode, send: send(payload, { ...given, ...properties, codec: bytes }) };
   }
 
   #rejected(cause: DecodeError): ConfigError {

@@ -112,6 +112,11 @@ test("the variables of the command apply after the options and COURANT_URL", () 
   assert.equal(resolve("ADDR=a TOKEN=t PASSWORD=p", { user: "u" }), "courant://a u p");
   assert.equal(resolve("ADDR=a TOKEN=t CA=missing", { url: "courant://b" }), "courant://b");
   assert.equal(resolve("ADDR=a TOKEN=t", { tls: { cert: "c" } }), "courant://a TLS");
+  assert.equal(resolve("URL=courant://a NAMESPACE=m TOKEN=t TLS=1 CA=missing"), "courant://a");
+  assert.equal(resolve("URL=courant://a USER=u PASSWORD=p"), "courant://a");
+  assert.equal(resolve("URL=courant://u@a PASSWORD=p"), "courant://u@a u p");
+  assert.equal(resolve("ADDR=a PASSWORD=p"), "courant://a");
+  assert.throws(() => resolve("URL=courants://a CA=missing"), /COURANT_CA/);
   assert.throws(() => resolve("ADDR=courant://u:p@a USER=v"), /COURANT_PASSWORD/);
   assert.throws(() => resolve("ADDR=a:0"), /COURANT_ADDR/);
 });

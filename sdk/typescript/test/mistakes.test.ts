@@ -114,10 +114,31 @@ test("errors suggest a fix in this package's terms", async () => {
   assert.match(new CancelledError("queue:a", "not_allowed").message, /revoked.*administrator/);
 });
 
-test("a Buffer in JSON data fails the publish", limit, async () => {
-  const publish = (file: unknown) => app.publish("queue:files", { files: [{ file }] });
-  await assert.rejects(publish(Buffer.from("a")), /cannot hold the Buffer at the key "file"/);
-  await publish(Buffer.from("a").toJSON());
+test("a Buffer in JSON data is sent as its toJSON(), with one warning", limit, async (t) => {
+  const warn = t.mock.method(console, "warn", () => {});
+  const file = Buffer.from("a");
+  await app.publish("queue:files", { file });
+  await app.publish("queue:files", { file });
+  const [seen, stop] = [[] as unknown[], new AbortController()];
+  await app.work("queue:files", (job) => seen.push(job.data) === 2 && stop.abort(), {
+    signal: stop.signal,
+  });
+  assert.deepEqual(seen, [{ file: file.toJSON() }, { file: file.toJSON() }]);
+  assert.equal(warn.mock.callCount(), 1);
+  assert.match(String(warn.mock.calls[0]?.arguments[0]), /Buffer at the key "file"/);
+});
+
+test("a typed queue leaves the refinements of its schema to the workers", limit, async (t) => {
+  const fail = () => ({ issues: [{ message: "unknown customer" }] });
+  const crash = () => assert.fail("no database");
+  for (const refine of [fail, async () => fail(), crash, async () => crash()]) {
+    const validate = t.mock.fn(refine);
+    const queue = app.queue("refined", { schema: { "~standard": { validate } } });
+    await queue.publish({ ids: [1], note: undefined });
+    assert.equal(validate.mock.callCount(), 0);
+    await queue.publish({ at: new Date() });
+  }
+  assert.equal((await app.stats("queue:refined")).ready, 8);
 });
 
 test("a typed queue does not publish what its workers would reject", limit, async () => {
@@ -137,7 +158,7 @@ test("an async schema keeps the order and the data of publishes", limit, async (
   const validate = (value: unknown) =>
     (value as number[])[0] === 1 ? slow.promise.then(() => ({ value })) : { value };
   const queue = app.queue("ordered", { schema: { "~standard": { validate } } });
-  const data = [1];
+  const data = [1, Number.NaN]; // JSON changes NaN, so the schema runs.
   const first = queue.publish(data);
   data[0] = 2;
   const second = queue.publish(data);
@@ -145,5 +166,5 @@ test("an async schema keeps the order and the data of publishes", limit, async (
   await Promise.all([first, second]);
   const [seen, stop] = [[] as unknown[], new AbortController()];
   await queue.work((job) => seen.push(job.data) === 2 && stop.abort(), { signal: stop.signal });
-  assert.deepEqual(seen, [[1], [2]]);
+  assert.deepEqual(seen.flat(), [1, null, 2, null]);
 });

@@ -71,7 +71,7 @@ export class Runner<T> {
    * one that has finished. Returns false if the message needs a new handler.
    */
   resume(lease: Lease): boolean {
-    // A first delivery can have a known ID if the broker was started with new data.
+    // A first delivery can have a known ID if the broker was restored from a disk snapshot.
     if (lease.delivery.attempt === 1 && !lease.delivery.suspect) return false;
     if (this.#outcomes.repeat(lease)) return true;
     const earlier = this.#index().get(lease.key);

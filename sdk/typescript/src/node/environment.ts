@@ -9,17 +9,18 @@ import { withCaFile } from "./tls-files.js";
 const OFF = /^(0|f|false|n|no|off|)$/i;
 
 /**
- * Completes options that have no URL. The options take precedence, then the parts of `COURANT_URL`,
- * and then the other variables, which override the parts of a URL in `COURANT_ADDR`.
+ * Completes options that have no URL. The options take precedence. The other variables override
+ * the parts of a URL in `COURANT_ADDR`, but only complete `COURANT_URL`.
  */
-export function withEnvironment(options: ConnectOptions, env: Environment): ConnectOptions {
+export function withEnvironment(options: ConnectOptions, all: Environment): ConnectOptions {
   if (options.url !== undefined) return options;
-  const address = env.COURANT_ADDR?.trim() || "127.0.0.1";
+  const address = all.COURANT_ADDR?.trim() || "127.0.0.1";
   const url =
-    env.COURANT_URL ||
+    all.COURANT_URL ||
     (address.includes("://") ? address : `courant://${address.replaceAll(" ", "")}`);
-  const parts = explained(env.COURANT_URL ? "COURANT_URL" : "COURANT_ADDR", () => parseUrl(url));
-  const first: Partial<BrokerUrl> = env.COURANT_URL ? parts : {};
+  const parts = explained(all.COURANT_URL ? "COURANT_URL" : "COURANT_ADDR", () => parseUrl(url));
+  const first: Partial<BrokerUrl> = all.COURANT_URL ? parts : {};
+  const env = all.COURANT_URL ? completing(options, parts, all) : all;
   const namespace = options.namespace ?? first.namespace ?? decoded(env.COURANT_NAMESPACE);
   const result = { ...options, ...loginOf(options, first, parts, env), url, namespace };
   // A WebSocket has no TLS options, so only its scheme decides.
@@ -31,6 +32,15 @@ export function withEnvironment(options: ConnectOptions, env: Environment): Conn
     result.tls ??= {};
   }
   return result;
+}
+
+/** Returns the variables that can complete `COURANT_URL`. */
+function completing(options: ConnectOptions, url: BrokerUrl, env: Environment): Environment {
+  const hasTls = options.tls !== undefined || url.endpoints[0]?.secure;
+  return {
+    COURANT_PASSWORD: url.password === undefined ? env.COURANT_PASSWORD : undefined,
+    COURANT_CA: hasTls ? env.COURANT_CA : undefined,
+  };
 }
 
 function loginOf(

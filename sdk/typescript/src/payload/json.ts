@@ -3,8 +3,11 @@
 /** Unlike a quantifier, the repeated class lets V8 skip most characters. */
 const LONG_NUMBER = new RegExp("\\d".repeat(16));
 const LONG_INTEGER = /(?<![\d."])\d{16}/;
-const MANGLED = ["{}", '{"0":', '{"type":"Buffer","data":['];
+const MANGLED = ["{}", '{"0":'];
+const BUFFER = '{"type":"Buffer","data":[';
 const TOKEN = /\\.|"|-?\d[-+.\deE]*/g;
+
+let hasWarned = false;
 
 /** Like `JSON.parse`, but an integer that a number cannot hold safely becomes a `bigint`. */
 export function parseJson(text: string): unknown {
@@ -34,14 +37,15 @@ export function stringifyJson(value: unknown): string {
   try {
     // A replacer is slow, so it runs only if the output has a shape that mangled values have.
     const output: string | undefined = JSON.stringify(value);
-    if (!MANGLED.some((shape) => output?.includes(shape))) return output;
+    const has = (shape: string) => output?.includes(shape);
+    if (!MANGLED.some(has) && (hasWarned || !has(BUFFER))) return output;
   } catch {
     // Unless a bigint was the cause, the second attempt throws again.
   }
   let mark: string | undefined;
   const output = JSON.stringify(value, function (this: Record<string, unknown>, key, it: unknown) {
     // A Buffer's toJSON has already run, so only its holder still has the original.
-    if ((it as { type?: unknown } | null)?.type === "Buffer") rejectLossy(key, this[key]);
+    if ((it as { type?: unknown } | null)?.type === "Buffer") warnOfBuffer(key, this[key]);
     if (typeof it !== "bigint") return rejectLossy(key, it);
     mark ??= newMark();
     return `${mark}${it}`;
@@ -52,6 +56,15 @@ export function stringifyJson(value: unknown): string {
 /** Returns a random prefix, which tells a quoted integer from the strings in the data. */
 function newMark(): string {
   return `${crypto.getRandomValues(new Uint32Array(4)).join("_")}:`;
+}
+
+function warnOfBuffer(key: string, value: unknown): void {
+  if (hasWarned || !ArrayBuffer.isView(value)) return;
+  hasWarned = true;
+  console.warn(
+    `courant: the Buffer at the key ${JSON.stringify(key)} is sent in JSON as an object with an ` +
+      "array of numbers. Restore it with Buffer.from(), or use a base64 string or the msgpack codec.",
+  );
 }
 
 function rejectLossy(key: string, value: unknown): unknown {
