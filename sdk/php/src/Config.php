@@ -39,8 +39,9 @@ final class Config
      * matter. Other keys are reported to `error_log` and ignored.
      *
      * Paths are relative to the file. Durations are milliseconds or strings such as "2s", and a
-     * timeout of 0 selects the default. In strings, `${VAR}` and `${VAR:-default}` expand to
-     * environment variables.
+     * timeout of 0 selects the default. `${VAR}` and `${VAR:-default}` expand to environment
+     * variables, in a string or in place of a value. In a file without `url`, `declare` defaults
+     * to true.
      *
      * @throws ConfigException
      */
@@ -107,7 +108,9 @@ final class Config
 
     private static function options(ConfigFile $file): Options
     {
-        $arguments = ['declare' => $file->boolean('declare')];
+        // Polestar's clients declare nothing.
+        $declare = $file->has('declare') ? $file->boolean('declare') : !$file->has('url');
+        $arguments = ['declare' => $declare];
         foreach (['token', 'user', 'password', 'namespace'] as $key) {
             $arguments[$key] = $file->text($key);
         }

@@ -64,6 +64,15 @@ final class ConfigFileTest extends TestCase
         self::assertStringContainsString(base64_encode('app:p'), $endpoint->authorization());
     }
 
+    public function testAPolestarFileDeclaresAndCanHaveUnquotedVariables(): void
+    {
+        $config = $this->load('{"address": "a", "port": ${UNSET:-9}, "name": ${UNSET:-a//b}}');
+        self::assertSame(['courant://a:9', 'a//b'], [$config->url, $config->name]);
+        self::assertTrue($config->options->declare);
+        self::assertFalse($this->load('{"address": "a", "declare": false}')->options->declare);
+        self::assertFalse($this->load('{"url": "courant://a"}')->options->declare);
+    }
+
     public function testAnAddressSelectsThePort(): void
     {
         $ports = [

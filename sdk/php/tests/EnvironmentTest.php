@@ -36,7 +36,11 @@ final class EnvironmentTest extends TestCase
      *           ["ADDR=courants://u:1@a:7530/n NAMESPACE=m", "a:7531/m u:1 TLS"]
      *           ["ADDR=courant://u:p@a USER=v", "a:7531/ v:"]
      *           ["URL=courant://u:p@a:9/n ADDR=b:1 TOKEN=t USER=v NAMESPACE=m", "a:9/n u:p"]
-     *           ["URL=courant://u@a PASSWORD=p NAMESPACE=m CA=/etc/hosts", "a:7531/m u:p TLS"]
+     *           ["URL=courant://u@a PASSWORD=p NAMESPACE=m CA=/etc/hosts TLS=1", "a:7531/ u:p"]
+     *           ["URL=courant://a TOKEN=t", "a:7531/"]
+     *           ["URL=courant://a USER=u PASSWORD=p", "a:7531/"]
+     *           ["ADDR=a PASSWORD=p", "a:7531/"]
+     *           ["ADDR=a TOKEN=t USER=u", "a:7531/  TLS", {"certFile": "/etc/hosts"}]
      *           ["ADDR=courant://v:q@a USER=u PASSWORD=p", "a:7531/ Bearer t", {"token": "t"}]
      *           ["ADDR=a TOKEN=t PASSWORD=p", "a:7531/ u:p", {"user": "u"}]
      *           ["ADDR=a TOKEN=t CA=missing TLS=1", "b:7531/", {}, "courant://b"]
@@ -56,6 +60,13 @@ final class EnvironmentTest extends TestCase
         $tls = $endpoint->secure ? 'TLS' : '';
         $found = implode(',', $hosts) . "/$endpoint->namespace $login $tls";
         self::assertSame($expected, trim($found));
+    }
+
+    public function testTheCaCompletesAUrlWithTls(): void
+    {
+        putenv('COURANT_URL=HTTPS://a');
+        putenv('COURANT_CA=' . __FILE__);
+        self::assertSame(__FILE__, (new Endpoint(null, new Options()))->options->caFile);
     }
 
     public function testAnotherNativePortDoesNotRevealTheHttpPort(): void

@@ -1,4 +1,5 @@
 import json
+import ssl
 from pathlib import Path
 from typing import Any
 
@@ -62,7 +63,7 @@ def test_a_polestar_file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, encodi
     (tmp_path / "c.json").write_text(json.dumps(CONSUMER), encoding)
     assert Config.read(tmp_path / "c.json") == Config(
         "courant://[::1]:24353",
-        {"name": "billing", "dial_timeout": 1, "write_timeout": 2},
+        {"name": "billing", "declare": True, "dial_timeout": 1, "write_timeout": 2},
         {"queue_size": 50, "when_full": "drop_old"},
         {},
         ["sensors.all", "${literal}"],
@@ -98,6 +99,14 @@ def test_an_error_names_the_file_and_the_cause(tmp_path: Path, text: str, proble
         Config.read(tmp_path / "c.json")
 
 
+def test_a_variable_can_be_unquoted(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HUB_PORT", "9")
+    text = '{"address": "a", "port": ${HUB_PORT}, "name": ${UNSET:-a//b}, "declare": false}'
+    (tmp_path / "c.json").write_text(text)
+    config = Config.read(tmp_path / "c.json")
+    assert (config.url, config.client) == ("courant://a:9", {"name": "a//b", "declare": False})
+
+
 def test_a_publisher_has_the_default_port_of_polestar(tmp_path: Path) -> None:
     (tmp_path / "publisher.json").write_text('{"address": "hub"}')
     assert Config.read(tmp_path / "publisher.json").url == "courant://hub:24353"
@@ -113,6 +122,11 @@ def test_a_publisher_has_the_default_port_of_polestar(tmp_path: Path) -> None:
         ("ADDR=courant://u:p@a USER=v", {}, "specify both"),
         ("URL=courant://u:p@a ADDR=b TOKEN=t USER=v", {}, "a:7530 password=p user=u"),
         ("URL=courant://u@a/n PASSWORD=p NAMESPACE=m", {}, "a:7530 namespace=n password=p user=u"),
+        ("URL=courant://a NAMESPACE=m TLS=1 CA=missing TOKEN=t", {}, "a:7530"),
+        ("URL=courant://a USER=u PASSWORD=p", {}, "a:7530"),
+        ("URL=courants://a CA=missing", {}, "cannot load the CA certificates in missing"),
+        ("ADDR=a PASSWORD=p", {}, "a:7530"),
+        ("ADDR=a TOKEN=t", {"ssl_context": ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)}, "a:7530 TLS"),
         ("ADDR=a USER=u PASSWORD=p", {"token": "t"}, "a:7530 token=t"),
         ("ADDR=a TOKEN=t PASSWORD=p", {"user": "u"}, "a:7530 password=p user=u"),
         ("ADDR=a TOKEN=t CA=missing", {"url": "courant://b"}, "b:7530"),

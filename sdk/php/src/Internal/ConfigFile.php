@@ -26,10 +26,7 @@ final class ConfigFile
         if ($text === false) {
             $this->fail('it does not exist or cannot be read');
         }
-        $object = json_decode((string) preg_replace([
-            '~^\xEF\xBB\xBF|' . self::SKIP_STRINGS . '|//[^\n]*|/\*.*?\*/~s',
-            '~' . self::SKIP_STRINGS . '|,(?=\s*[}\]])~s',
-        ], ' ', $text));
+        $object = json_decode(self::toStrictJson($text));
         if (!$object instanceof \stdClass) {
             $cause = json_last_error() === JSON_ERROR_NONE ? '' : ': ' . json_last_error_msg();
             $this->fail("expected one JSON object$cause");
@@ -132,6 +129,15 @@ final class ConfigFile
     public function fail(string $problem): never
     {
         throw new ConfigException("invalid configuration file $this->path: $problem");
+    }
+
+    /** A variable outside a string is quoted, so that its value cannot change the structure. */
+    private static function toStrictJson(#[\SensitiveParameter] string $text): string
+    {
+        return (string) preg_replace_callback([
+            '~^\xEF\xBB\xBF|' . self::SKIP_STRINGS . '|\$\{[^}"\n]*\}|//[^\n]*|/\*.*?\*/~s',
+            '~' . self::SKIP_STRINGS . '|,(?=\s*[}\]])~s',
+        ], static fn (array $match) => $match[0][0] === '$' ? json_encode($match[0]) : ' ', $text);
     }
 
     private function expand(string $key, mixed $value): string

@@ -21,7 +21,9 @@ _POLESTAR_PORT = 24353
 
 _VARIABLE = re.compile(r"\$\$\{|\$\{(\w+)(?::-([^}]*))?\}")
 _STRING = r'("(?:[^"\\]|\\.)*")'
-_STRING_OR_COMMENT = re.compile(_STRING + r"|//[^\r\n]*|/\*.*?\*/", re.DOTALL)
+_STRING_VARIABLE_OR_COMMENT = re.compile(
+    _STRING + r'|\$\{[^}"\n]*\}|//[^\r\n]*|/\*.*?\*/', re.DOTALL
+)
 _STRING_OR_TRAILING_COMMA = re.compile(_STRING + r"|,(?=\s*[}\]])")
 _UNITS = {"ms": 0.001, "s": 1.0, "m": 60.0, "h": 3600.0}
 _WHEN_FULL = {
@@ -73,9 +75,18 @@ def _load(path: Path) -> dict[str, Any]:
 
 
 def _to_strict_json(text: str) -> str:
-    """Replaces comments and trailing commas with spaces, so that errors keep their positions."""
-    for pattern in (_STRING_OR_COMMENT, _STRING_OR_TRAILING_COMMA):
-        text = pattern.sub(lambda found: found[1] or re.sub(r".", " ", found[0]), text)
+    """Replaces comments and trailing commas with spaces, so that errors keep their positions.
+
+    A variable outside a string is quoted, so that its value cannot change the structure.
+    """
+
+    def replace(found: re.Match[str]) -> str:
+        if found[0].startswith("$"):
+            return json.dumps(found[0])
+        return found[1] or re.sub(r".", " ", found[0])
+
+    for pattern in (_STRING_VARIABLE_OR_COMMENT, _STRING_OR_TRAILING_COMMA):
+        text = pattern.sub(replace, text)
     return text
 
 
@@ -202,9 +213,13 @@ def _interpret(keys: _Keys, path: Path) -> Config:
     def beside(value: Any) -> Path:
         return path.parent / _text(value)
 
+    is_polestar = not keys.has("url")
     url = _url(keys)
     client = keys.section(user=_text, password=_text, token=_text, namespace=_text, name=_text)
     client |= keys.section(declare=_boolean, ca_file=beside, cert_file=beside, key_file=beside)
+    if is_polestar:
+        # Polestar's clients declare nothing.
+        client.setdefault("declare", True)
     names = ("timeout", "dial_timeout", "write_timeout", "read_timeout")
     timeouts = keys.section(**dict.fromkeys(names, _duration))
     client |= {name: value for name, value in timeouts.items() if value}

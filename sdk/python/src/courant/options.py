@@ -163,9 +163,20 @@ def _address(text: str, number: int) -> Address:
     return Address(found[1] or found[2], port)
 
 
+def _select_variables(given: ClientOptions) -> dict[str, str]:
+    """Returns the variables that apply. The others only complete `COURANT_URL`, if it is set."""
+    env = {name: value for name, value in os.environ.items() if value}
+    if "COURANT_URL" not in env:
+        return env
+    names = ["COURANT_URL", "COURANT_PASSWORD"]
+    if env["COURANT_URL"].strip().lower().startswith("courants:") or given.get("cert_file"):
+        names.append("COURANT_CA")
+    return {name: env[name] for name in names if name in env}
+
+
 def _read_environment(given: ClientOptions) -> tuple[list[Address], bool, ClientOptions]:
     """Like `parse_url`, for `COURANT_URL` and the variables of the `courant` command."""
-    env = {name: value for name, value in os.environ.items() if value}
+    env = _select_variables(given)
     source = "COURANT_URL" if "COURANT_URL" in env else "COURANT_ADDR"
     url = env.get(source, "127.0.0.1")
     is_bare = source == "COURANT_ADDR" and "://" not in url
@@ -177,12 +188,15 @@ def _read_environment(given: ClientOptions) -> tuple[list[Address], bool, Client
     separate: Any = {k: env[f"COURANT_{v}"] for k, v in names.items() if f"COURANT_{v}" in env}
     if "COURANT_NAMESPACE" in env:
         separate["namespace"] = unquote(env["COURANT_NAMESPACE"])
-    # A login with a higher precedence can be completed, but not replaced.
+    # A login with a higher precedence can be completed, but not replaced. A TLS context does not
+    # reveal whether it has a client certificate, so it counts as a login.
     chosen = {*given, *(in_url if source == "COURANT_URL" else ())}
     if chosen & {"user", "password"}:
         separate.pop("token", None)
-    elif chosen & {"token", "cert_file"}:
+    elif chosen & {"token", "cert_file", "ssl_context"}:
         separate = {k: v for k, v in separate.items() if k in ("ca_file", "namespace")}
+    if "user" not in {*given, *in_url, *separate}:
+        separate.pop("password", None)
     if source == "COURANT_URL":
         options = separate | in_url
     else:

@@ -39,7 +39,7 @@ final class Endpoint
         }
         [, $scheme, $login, $hosts, $path] = $parts;
         $scheme = strtolower($scheme);
-        $options = $usesEnvironment ? Environment::complete($options, $login, $path) : $options;
+        $options = $usesEnvironment ? Environment::complete($options, $login, $scheme) : $options;
         $this->options = $options;
         $this->secure = str_ends_with($scheme, 's')
             || ($usesEnvironment && Environment::requiresTls())

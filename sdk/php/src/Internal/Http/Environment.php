@@ -27,21 +27,25 @@ final class Environment
     }
 
     /**
-     * Adds the separate variables to the options. They override COURANT_ADDR, but not COURANT_URL.
+     * Adds the separate variables to the options. They override the parts of COURANT_ADDR.
      *
      * @param ?string $login The user and password in the URL. It becomes null if they are replaced.
-     * @param ?string $path The namespace in the URL.
+     * @param string $scheme The scheme of the URL, in lowercase.
      */
     public static function complete(
         Options $options,
         #[\SensitiveParameter] ?string &$login,
-        ?string $path,
+        string $scheme,
     ): Options {
         $isFirst = self::get('URL') !== null;
-        $namespace = $isFirst && ($path ?? '') !== '' ? null : self::get('NAMESPACE');
-        $values = ['caFile' => self::get('CA')]
+        $hasTls = str_ends_with($scheme, 's') || $options->certFile !== null;
+        $namespace = self::get('NAMESPACE');
+        $values = ['caFile' => $isFirst && !$hasTls ? null : self::get('CA')]
             + ($namespace === null ? [] : ['namespace' => rawurldecode($namespace)])
             + self::credentials($options, $isFirst ? $login : null);
+        if (($options->user ?? $values['user'] ?? $login) === null) {
+            unset($values['password']);
+        }
         $user = rawurldecode(explode(':', $login ?? '')[0]);
         $hasToken = ($options->token ?? $values['token'] ?? null) !== null;
         // The password in a URL belongs to the user in that URL.
@@ -60,6 +64,8 @@ final class Environment
         $isChosen = ($options->user ?? $options->password ?? $login) !== null;
         return match (true) {
             $options->token !== null => [],
+            // A client certificate is a login too.
+            !$isChosen && $options->certFile !== null => [],
             !$isChosen && self::get('TOKEN') !== null => ['token' => self::get('TOKEN')],
             default => [
                 'user' => $login === null ? self::get('USER') : null,
@@ -83,8 +89,12 @@ final class Environment
         return ($scheme ?: 'courant://') . $login . $hosts . $path;
     }
 
+    /** If COURANT_URL is set, only the variables that can complete it apply. */
     private static function get(string $name): ?string
     {
+        if (!in_array($name, ['URL', 'PASSWORD', 'CA'], true) && self::get('URL') !== null) {
+            return null;
+        }
         $value = getenv("COURANT_$name");
         return $value === false || $value === '' ? null : $value;
     }
