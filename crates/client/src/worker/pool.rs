@@ -217,7 +217,7 @@ impl Pool {
         let live = self.running.values().filter(|it| !matches!(it.delivery, Delivery::Canceled(_)));
         let old = live.filter(|it| it.job.delivered.epoch != self.epoch).map(|it| it.job.handle());
         let handles: Vec<_> = old.chain(self.outcomes.lost_handles()).flatten().collect();
-        if self.client.current_status().is_connected {
+        if !handles.is_empty() && self.client.current_status().is_connected {
             let (client, lease) = (self.client.clone(), self.settings.lease);
             self.renewals.spawn(async move {
                 extend(&client, &handles, lease).await;

@@ -102,11 +102,13 @@ impl Engine {
             return;
         }
         for id in who.subscriptions.clone() {
-            let Some(list) = self.volatile.subscriptions.get(id.0).map(|it| it.open) else {
-                continue;
-            };
+            let Some(subscription) = self.volatile.subscriptions.get(id.0) else { continue };
+            let list = subscription.open;
             let Some(oldest) = self.volatile.leases.first(list).copied() else { continue };
-            if holds_several && self.can_become_suspect(&oldest) {
+            // A worker may still come back and report that only its connection was lost.
+            let may_have_survived = subscription.is_worker
+                && self.queues.get(oldest.queue).is_some_and(|it| !it.is_suspect(oldest.taken.seq));
+            if (holds_several || may_have_survived) && self.can_become_suspect(&oldest) {
                 self.queues.edit(oldest.queue, |queue| {
                     let suspects = queue.suspects.get_or_insert_default();
                     self.volatile

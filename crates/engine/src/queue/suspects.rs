@@ -21,6 +21,12 @@ pub(crate) struct CrashSuspects {
 }
 
 impl Queue {
+    /// Returns true if a consumer has crashed while it held this message.
+    pub(crate) fn is_suspect(&self, seq: u64) -> bool {
+        let suspects = self.suspects.as_ref();
+        suspects.is_some_and(|it| it.crashed_once.contains(&seq) || it.is_isolated(seq))
+    }
+
     /// Counts a crash that a message has caused, and returns its delay. Returns `None` if the
     /// queue's settings decide what happens to it.
     #[cold]
@@ -28,9 +34,8 @@ impl Queue {
         if self.policies.max_attempts.is_some() || self.policies.retry_delay_ms.is_some() {
             return None;
         }
-        let suspects = self.suspects.get_or_insert_default();
-        let shared = u8::from(suspects.is_isolated(seq));
-        let count = suspects.charges.entry(seq).or_insert(shared);
+        let uncharged = u8::from(self.is_suspect(seq));
+        let count = self.suspects.get_or_insert_default().charges.entry(seq).or_insert(uncharged);
         *count = count.saturating_add(1);
         // Most first crashes are not caused by a message.
         count.checked_sub(2).map(|more| (DELAY_MS << more.min(16)).min(DELAY_MS_MAX))

@@ -226,6 +226,27 @@ fn jobs_that_outlive_their_connections_are_not_suspects() {
     }
 }
 
+#[test]
+fn the_only_job_of_a_worker_fails_by_crashes_but_not_by_lost_connections() {
+    let mut bench = Bench::with_limit(1, Some(1));
+    bench.start_worker(1);
+    let mut job = bench.dispatch()[0];
+    for _ in 0..3 {
+        bench.come_again(true);
+        bench.start_worker(1);
+        let old = Selector::One(Handle { seq: job.seq, lease: job.lease });
+        let Bench { engine, effects, me, now_ms, .. } = &mut bench;
+        engine.settle(*me, old, Verdict::Extend(None), *now_ms, effects).unwrap_err();
+        job = bench.dispatch()[0];
+    }
+    for counts in [(1, 0), (0, 1)] {
+        bench.come_again(true);
+        assert_eq!(bench.counts(), counts);
+        bench.start_worker(1);
+        bench.dispatch();
+    }
+}
+
 /// Returns a queue of four messages that have shared two crashes.
 fn with_suspects() -> Bench {
     let mut bench = Bench::new(4);

@@ -67,7 +67,7 @@ impl Connection {
     fn report(&mut self, event: Event) -> Result<(), Refused> {
         match event {
             Event::Disconnected { cause } => {
-                (self.is_up, self.losses) = (false, self.losses + 1);
+                (self.is_up, self.losses) = (false, self.losses + u64::from(self.is_up));
                 let address = &self.address;
                 print_note(&format!("lost the connection to {address} ({cause}). Reconnecting"));
             }
