@@ -411,6 +411,20 @@ fn rows_are_retried_in_order_once_their_destination_is_available() {
 }
 
 #[test]
+fn the_rows_of_a_new_topic_wait_for_its_subscribers() {
+    let mut shop = Shop::new();
+    let site = shop.site();
+    shop.app.insert("topic:paid", &["early"]).unwrap();
+    shop.await_pending(0);
+    site.declare("DECLARE topic:paid");
+    shop.order(&["the relay has seen the topic"]);
+    shop.await_pending(0);
+    site.declare("DECLARE topic:paid name:audit");
+    until("the row is retried", || shop.errors().is_empty());
+    assert_eq!(drain(&site, "paid/audit"), ["early"]);
+}
+
+#[test]
 fn recent_rejected_rows_are_retried_after_a_restart() {
     let mut shop = Shop::new();
     let outbox = shop.outbox("shop", "app");

@@ -240,9 +240,13 @@ impl Relay {
 
     /// Records the outcome of a page, and returns true if it has blocked a further destination.
     fn finish_page(&mut self, mut outcome: batch::Outcome) -> bool {
+        let retryable: BTreeSet<_> = outcome.retryable.iter().map(|it| &it.key).collect();
+        let invalid = outcome.rejected.iter().map(|it| &it.0).filter(|it| !retryable.contains(it));
+        for key in invalid.chain(&outcome.published) {
+            self.unavailable.forget(key);
+        }
         outcome.rejected.retain(|(key, _)| !self.unavailable.contains(key));
         self.status.add_rejected(&outcome.rejected);
-        self.unavailable.forget(&outcome.published);
         self.unavailable.add(outcome.retryable);
         let has_blocked = self.blocked.add(outcome.full);
         match &self.visibility_problem {

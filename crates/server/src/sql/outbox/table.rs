@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::message::parse_time;
 use super::settings::Settings;
-use super::unavailable::{RETRY_FOR, ROWS_MAX, Retryable};
+use super::unavailable::{Missing, RETRY_FOR, ROWS_MAX, Retryable};
 use crate::sql::schema;
 
 /// The limits of a page. A larger row is a page by itself.
@@ -431,8 +431,9 @@ impl Table {
     /// Returns the recent rows that an earlier relay has rejected, and that may be accepted now.
     pub(super) async fn retryable(&mut self) -> Result<Vec<Retryable>> {
         let (name, created) = (&self.name, created_sql(self.db.dialect()));
+        let cast = if self.db.dialect() == Dialect::Postgres { "::text" } else { "" };
         let sql = format!(
-            "SELECT o.id, {created}, o.destination FROM {name} o WHERE {} \
+            "SELECT o.id, {created}, o.destination{cast} FROM {name} o WHERE {} \
              ORDER BY o.id DESC LIMIT {ROWS_MAX}",
             Retryable::CONDITION
         );
@@ -441,7 +442,9 @@ impl Table {
         let recent = |row: &courant_sql::Row| {
             let key = key(row).ok().filter(|it| parse_time(&it.1) >= since_ms)?;
             let destination = str::from_utf8(row.get(2).as_bytes()?).ok()?.to_owned();
-            Some(Retryable { destination, key, lacks_binding: false })
+            let is_topic = destination.starts_with("topic:");
+            let missing = if is_topic { Missing::Topic } else { Missing::Other };
+            Some(Retryable { destination, key, missing })
         };
         Ok(rows.iter().filter_map(recent).collect())
     }

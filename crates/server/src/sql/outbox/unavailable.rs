@@ -16,28 +16,44 @@ const DESTINATIONS_MAX: usize = 64;
 pub(super) const ROWS_MAX: usize = 10_000;
 /// How long a row is retried.
 pub(super) const RETRY_FOR: Duration = Duration::from_hours(1);
-/// The first pause between two retries of a row. Each further one is four times as long.
+/// The first and the longest pause between two retries of a row.
 const PAUSE_MIN: Duration = Duration::from_secs(4);
+const PAUSE_MAX: Duration = Duration::from_mins(5);
+/// How long the rows of a new topic wait for its subscribers, without which they reach nobody.
+const TOPIC_PAUSE: Duration = Duration::from_secs(10);
 
 /// A rejected row that may be accepted later.
 #[derive(Debug)]
 pub(super) struct Retryable {
     pub(super) destination: String,
     pub(super) key: Key,
-    /// The relay cannot check for a binding, so such a row is retried after a pause.
-    pub(super) lacks_binding: bool,
+    pub(super) missing: Missing,
+}
+
+/// The thing that a row is waiting for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Missing {
+    /// The relay cannot check for a binding, so it retries the row after each pause.
+    Binding,
+    Topic,
+    /// A queue, an exchange or a permission.
+    Other,
 }
 
 impl Retryable {
     /// Selects the rows with the errors that [`Self::new`] accepts.
     pub(super) const CONDITION: &str = "o.error LIKE '% does not exist in namespace %' \
-        OR o.error LIKE '% lacks the publish permission%' OR o.error LIKE 'no binding of %'";
+        OR o.error LIKE '% lacks the publish permission%' OR o.error LIKE 'permission denied%' \
+        OR o.error LIKE 'no binding of %'";
 
     pub(super) fn new(destination: &str, key: &Key, refusal: Refusal) -> Option<Self> {
-        use Refusal::{NoSuchBinding, NoSuchExchange, NoSuchQueue, NoSuchTopic, NotAllowed};
-        let lacks_binding = refusal == NoSuchBinding;
-        matches!(refusal, NoSuchQueue | NoSuchTopic | NoSuchExchange | NoSuchBinding | NotAllowed)
-            .then(|| Self { destination: destination.to_owned(), key: key.clone(), lacks_binding })
+        let missing = match refusal {
+            Refusal::NoSuchBinding => Missing::Binding,
+            Refusal::NoSuchTopic => Missing::Topic,
+            Refusal::NoSuchQueue | Refusal::NoSuchExchange | Refusal::NotAllowed => Missing::Other,
+            _ => return None,
+        };
+        Some(Self { destination: destination.to_owned(), key: key.clone(), missing })
     }
 }
 
@@ -51,16 +67,17 @@ struct Retry {
     /// The pause that follows the next retry.
     pause: Duration,
     ends_at: Instant,
+    missing: Missing,
 }
 
 impl Unavailable {
     pub(super) fn add(&mut self, rows: Vec<Retryable>) {
         let now = Instant::now();
-        for Retryable { destination, key, lacks_binding } in rows {
+        for Retryable { destination, key, missing } in rows {
             if self.0.len() < DESTINATIONS_MAX || self.0.contains_key(&destination) {
                 let rows = self.0.entry(destination).or_default();
-                let due_at = if lacks_binding { now + PAUSE_MIN } else { now };
-                let retry = Retry { due_at, pause: PAUSE_MIN, ends_at: now + RETRY_FOR };
+                let due_at = if missing == Missing::Binding { now + PAUSE_MIN } else { now };
+                let retry = Retry { due_at, pause: PAUSE_MIN, ends_at: now + RETRY_FOR, missing };
                 if rows.len() < ROWS_MAX {
                     rows.entry(key).or_insert(retry);
                 }
@@ -72,11 +89,9 @@ impl Unavailable {
         self.0.values().any(|rows| rows.contains_key(key))
     }
 
-    pub(super) fn forget(&mut self, published: &[Key]) {
+    pub(super) fn forget(&mut self, key: &Key) {
         for rows in self.0.values_mut() {
-            for key in published {
-                rows.remove(key);
-            }
+            rows.remove(key);
         }
     }
 
@@ -89,7 +104,12 @@ impl Unavailable {
             if rows.values().any(|it| it.due_at <= now) && is_available(destination, session).await
             {
                 for (key, retry) in rows.iter_mut().filter(|(_, it)| it.due_at <= now) {
-                    (retry.due_at, retry.pause) = (now + retry.pause, retry.pause * 4);
+                    if retry.missing == Missing::Topic {
+                        (retry.due_at, retry.missing) = (now + TOPIC_PAUSE, Missing::Other);
+                        continue;
+                    }
+                    retry.due_at = now + retry.pause;
+                    retry.pause = PAUSE_MAX.min(retry.pause * 4);
                     due.push(key.clone());
                 }
             }
