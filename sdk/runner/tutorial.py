@@ -26,7 +26,7 @@ def _blocks(title: str, language: str) -> list[str]:
 
 def _words(output: str) -> list[list[str]]:
     """Returns the words of each line, without times, message IDs and the names of error types."""
-    output = re.sub(r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b\w000\w{3}\b", "*", output)
+    output = re.sub(r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b\w+000\w{3}\b", "*", output)
     return [line.split() for line in re.sub(r"\w*Error: ", "", output).splitlines()]
 
 

@@ -36,7 +36,7 @@ def blocks(text: str, language: str) -> list[str]:
 
 def masked(output: str) -> list[list[str]]:
     """Returns the words of each line, without times and message IDs."""
-    output = re.sub(r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b\w000\w{3}\b", "*", output)
+    output = re.sub(r"\d{4}-\d\d-\d\dT[\d:.]+Z|\b\w+000\w{3}\b", "*", output)
     return [line.split() for line in output.splitlines()]
 
 
