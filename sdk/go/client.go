@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"runtime"
 	"sync"
+	"time"
 )
 
 // A Client is a connection to a broker, which it restores after a failure. It is safe for
@@ -127,16 +128,15 @@ func isInHandler() bool {
 	}
 }
 
-// handlerKey is the context key of the context that a worker created for its handler.
-type handlerKey struct{}
+// handlerDeadlineKey is the context key of the [time.Time] at which a handler times out.
+type handlerDeadlineKey struct{}
 
-// limit applies the client's timeout to a context that has no deadline, or is a handler's own. A
-// context that the handler derived with a longer timeout reports the handler's deadline, so only
-// its Done channel tells the two apart.
+// limit applies the client's timeout to a context that has no deadline other than its handler's.
+// That includes one derived with a later deadline, which [context.WithDeadline] discards.
 func (c *Client) limit(ctx context.Context) (context.Context, context.CancelFunc) {
-	if _, ok := ctx.Deadline(); ok {
-		handler, _ := ctx.Value(handlerKey{}).(context.Context)
-		if handler == nil || handler.Done() != ctx.Done() {
+	if deadline, ok := ctx.Deadline(); ok {
+		handler, inHandler := ctx.Value(handlerDeadlineKey{}).(time.Time)
+		if !inHandler || !handler.Equal(deadline) {
 			return ctx, func() {}
 		}
 	}

@@ -79,8 +79,8 @@ func WriteTimeout(d time.Duration) Option { return func(s *settings) { s.writeTi
 func ReadTimeout(d time.Duration) Option { return func(s *settings) { s.readTimeout = d } }
 
 // Timeout limits each call whose context has no deadline, such as [Connect] and [Client.Publish].
-// It also limits a call with a handler's context, unless the handler has derived one with its own
-// timeout or cancellation. The default is 30 seconds.
+// In a handler, it applies unless the context has an earlier deadline than that of
+// [HandlerTimeout]. The default is 30 seconds.
 func Timeout(d time.Duration) Option { return func(s *settings) { s.timeout = d } }
 
 // WithCodec encodes and decodes a content type, such as "application/protobuf", with codec.

@@ -295,7 +295,7 @@ func (w *worker) serve(base context.Context, slot int, done func()) {
 		}
 		timer.Reset(w.handlerTimeout)
 		ctx, stop := context.WithDeadlineCause(ctx, l.giveUp, ErrHandlerTimeout)
-		err := w.handle(context.WithValue(ctx, handlerKey{}, ctx), l)
+		err := w.handle(context.WithValue(ctx, handlerDeadlineKey{}, l.giveUp), l)
 		w.finish(slot, l, err, context.Cause(ctx))
 		stop()
 	}

@@ -175,11 +175,24 @@ func TestTheClientTimeoutAppliesInAHandler(t *testing.T) {
 	}, courant.HandlerTimeout(20*time.Second))
 }
 
+func TestTheClientTimeoutAppliesUnderAHandlersWithCancel(t *testing.T) {
+	ctx, _, c := start(t, courant.Timeout(time.Second))
+	check(t, c.DeclareQueue(ctx, "unanswered", courant.QueueSettings{}))
+	handleOne(ctx, t, c, func(handling context.Context, _ func()) {
+		child, cancel := context.WithCancel(handling)
+		defer cancel()
+		_, err := courant.Request[string](child, c, "queue:unanswered", "")
+		if !errors.Is(err, context.DeadlineExceeded) || child.Err() != nil {
+			t.Errorf("got %v and %v", err, child.Err())
+		}
+	}, courant.HandlerTimeout(5*time.Second))
+}
+
 func TestAHandlerCanSetALongerTimeoutThanTheClient(t *testing.T) {
 	ctx, broker, c := start(t, courant.Timeout(time.Second))
 	handleOne(ctx, t, c, func(handling context.Context, _ func()) {
 		broker.Kill()
-		long, cancel := context.WithTimeout(handling, time.Hour)
+		long, cancel := context.WithTimeout(handling, 30*time.Second)
 		defer cancel()
 		defer time.AfterFunc(1200*time.Millisecond, cancel).Stop()
 		if _, err := c.Publish(long, "queue:q", ""); long.Err() == nil {
