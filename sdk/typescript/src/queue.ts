@@ -19,8 +19,6 @@ export class Queue<T = unknown> {
   readonly #client: Client;
   readonly #codecs: Codecs;
   readonly #options: QueueOptions<T>;
-  /** Settles when the last message that waits for an async schema has had its turn. */
-  #turn: Promise<unknown> | undefined;
 
   /** @internal */
   constructor(client: Client, codecs: Codecs, name: string, options: QueueOptions<T>) {
@@ -37,25 +35,16 @@ export class Queue<T = unknown> {
     return this;
   }
 
-  /** Publishes a message. It fails if the `schema` accepts the data but not its decoded form. */
+  /** Publishes a message. It fails if a sync `schema` accepts the data but not its decoded form. */
   async publish(data: T, options?: PublishOptions): Promise<Confirm> {
     const { codec, schema } = this.#options;
     const given = { codec, ...options };
     if (!schema) return this.#client.publish(this.destination, data, given);
     const { decode, send } = this.#encode(data, given);
-    let turn: Promise<unknown> | undefined;
     try {
-      const check = decode && verify(schema, data, decode);
-      // Messages are sent in the order of the calls, however long their checks take.
-      if (check || this.#turn) {
-        turn = this.#turn = Promise.allSettled([this.#turn, check]).then(() => {});
-        await turn;
-      }
-      if (turn) await check;
+      if (decode) verify(schema, data, decode);
     } catch (error) {
       throw error instanceof DecodeError ? this.#rejected(error) : error;
-    } finally {
-      if (this.#turn === turn) this.#turn = undefined;
     }
     return send();
   }

@@ -144,13 +144,29 @@ test("a typed queue leaves the refinements of its schema to the workers", limit,
 test("a typed queue does not publish what its workers would reject", limit, async () => {
   const issues = [{ message: "expected date, received string" }];
   const check = (value: unknown) => (value instanceof Date ? { value } : { issues });
-  for (const validate of [check, async (value: unknown) => check(value)]) {
-    const schema = { "~standard": { validate } };
-    const expected = { name: "ConfigError", message: /queue:dates.*received string.*msgpack/ };
-    await assert.rejects(app.queue("dates", { schema }).publish(new Date()), expected);
-    await app.queue("dates", { schema, codec: msgpack }).publish(new Date());
-  }
-  assert.equal((await app.stats("queue:dates")).ready, 2);
+  const schema = { "~standard": { validate: check } };
+  const expected = { name: "ConfigError", message: /queue:dates.*received string.*msgpack/ };
+  await assert.rejects(app.queue("dates", { schema }).publish(new Date()), expected);
+  await app.queue("dates", { schema, codec: msgpack }).publish(new Date());
+  assert.equal((await app.stats("queue:dates")).ready, 1);
+});
+
+test("close waits for a publish with an async schema", limit, async () => {
+  const client = await broker.connect();
+  const slow = new Deferred();
+  const schema = { "~standard": { validate: () => slow.promise.then(fail) } };
+  const published = client.queue<Date>("closing", { schema }).publish(new Date());
+  await client.close();
+  slow.resolve();
+  await published;
+  assert.equal((await app.stats("queue:closing")).ready, 1);
+});
+
+test("a refinement that hangs blocks no publish", limit, async () => {
+  const schema = { "~standard": { validate: () => new Promise<never>(() => {}) } };
+  const queue = app.queue<unknown>("hung", { schema });
+  await Promise.all([queue.publish(new Date()), queue.publish("plain")]);
+  assert.equal((await app.stats("queue:hung")).ready, 2);
 });
 
 test("an async schema keeps the order and the data of publishes", limit, async () => {

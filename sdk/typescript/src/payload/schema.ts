@@ -8,9 +8,6 @@ interface Issue {
 type Result<T> =
   { readonly value: T; readonly issues?: undefined } | { readonly issues: readonly Issue[] };
 
-/** The result of a schema, or `undefined` if it threw. */
-type Outcome = Result<unknown> | undefined;
-
 /** A validator that implements Standard Schema, as those of Zod, Valibot and ArkType do. */
 export interface Schema<T> {
   readonly "~standard": {
@@ -25,38 +22,28 @@ export async function validate<T>(schema: Schema<T>, value: unknown): Promise<T>
 
 /**
  * Throws a `DecodeError` if the schema accepts a value but rejects its decoded form. Other failures
- * can depend on the consumer's state, so they are ignored. Returns a promise only if the schema does.
+ * can depend on the consumer's state, so they are ignored. An async schema is not awaited.
  */
-export function verify(
-  schema: Schema<unknown>,
-  original: unknown,
-  decode: () => unknown,
-): Promise<void> | undefined {
-  let results: (Outcome | Promise<Outcome>)[];
+export function verify(schema: Schema<unknown>, original: unknown, decode: () => unknown): void {
+  let result: Result<unknown> | undefined;
   try {
     const decoded = decode();
-    if (isSame(original, decoded)) return undefined;
-    results = [original, decoded].map((value) => attempt(schema, value));
+    if (isSame(original, decoded)) return;
+    const before = validateSync(schema, original);
+    if (before && !before.issues) result = validateSync(schema, decoded);
   } catch {
-    // A producer's codec may be unable to decode.
-    return undefined;
+    // A producer may be unable to decode, or to run a refinement.
+    return;
   }
-  if (results.some((it) => it && "then" in it)) return Promise.all(results).then(compare);
-  compare(results as Outcome[]);
+  if (result) outputOf(result);
+}
+
+/** Returns `undefined` if the schema returns a promise, and ignores that promise's rejection. */
+function validateSync(schema: Schema<unknown>, value: unknown): Result<unknown> | undefined {
+  const result = schema["~standard"].validate(value);
+  if (!("then" in result)) return result;
+  result.then(undefined, () => {});
   return undefined;
-}
-
-function compare([original, decoded]: Outcome[]): void {
-  if (original && !original.issues && decoded) outputOf(decoded);
-}
-
-function attempt(schema: Schema<unknown>, value: unknown): Outcome | Promise<Outcome> {
-  try {
-    const result = schema["~standard"].validate(value);
-    return "then" in result ? result.catch(() => undefined) : result;
-  } catch {
-    return undefined;
-  }
 }
 
 /** Compares primitives, arrays and plain objects. A missing property equals `undefined`. */
