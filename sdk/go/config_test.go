@@ -175,6 +175,7 @@ func TestTheVariablesOfTheCommandApply(t *testing.T) {
 		{variables: "URL=courant://a USER=u PASSWORD=p", want: "[a:7530] :  /"},
 		{variables: "URL=courants://a CA=missing", want: "CA file: open missing"},
 		{variables: "ADDR=a PASSWORD=p", want: "[a:7530] :  /"},
+		{"URL=courant://u:p@a", "", []Option{Password("v", "")}, "[a:7530] v:  /"},
 		{"ADDR=a USER=u PASSWORD=p", "", []Option{Token("t")}, "[a:7530] : t /"},
 		{"ADDR=a TOKEN=t NAMESPACE=m", "", []Option{Password("u", "p"), Namespace("n")},
 			"[a:7530] u:p  /n"},

@@ -123,6 +123,7 @@ def test_a_publisher_has_the_default_port_of_polestar(tmp_path: Path) -> None:
         ("URL=courant://u:p@a ADDR=b TOKEN=t USER=v", {}, "a:7530 password=p user=u"),
         ("URL=courant://u@a/n PASSWORD=p NAMESPACE=m", {}, "a:7530 namespace=n password=p user=u"),
         ("URL=courant://a NAMESPACE=m TLS=1 CA=missing TOKEN=t", {}, "a:7530"),
+        ("URL=courant://u:p@a", {"user": "v"}, "a:7530 password=p user=v"),
         ("URL=courant://a USER=u PASSWORD=p", {}, "a:7530"),
         ("URL=courants://a CA=missing", {}, "cannot load the CA certificates in missing"),
         ("ADDR=a PASSWORD=p", {}, "a:7530"),
