@@ -107,7 +107,7 @@ test("the variables of the command apply after the options and COURANT_URL", () 
   assert.equal(resolve("ADDR=a,b:1 USER=u PASSWORD=p TLS=0"), "courant://a,b:1 u p");
   assert.equal(resolve("ADDR=a TOKEN=t USER=u NAMESPACE=x%20y TLS=1"), "courant://a t x y TLS");
   assert.equal(resolve("ADDR=courant://a/n NAMESPACE=m"), "courant://a/n m");
-  assert.equal(resolve("URL=ws://u:p@a/n ADDR=b TOKEN=t NAMESPACE=m CA=c"), "ws://u:p@a/n u p n");
+  assert.equal(resolve("URL=ws://u:p@a/n ADDR=b TOKEN=t NAMESPACE=m CA=c"), "ws://u:p@a/n u p");
   assert.equal(resolve("ADDR=a USER=u PASSWORD=p", { token: "t" }), "courant://a t");
   assert.equal(resolve("ADDR=a TOKEN=t PASSWORD=p", { user: "u" }), "courant://a u p");
   assert.equal(resolve("ADDR=a TOKEN=t CA=missing", { url: "courant://b" }), "courant://b");

@@ -6,6 +6,8 @@ import type { ConnectOptions } from "../net/options.js";
 import { type BrokerUrl, parseUrl } from "../net/url.js";
 import { withCaFile } from "./tls-files.js";
 
+type Login = Pick<ConnectOptions, "user" | "password">;
+
 const OFF = /^(0|f|false|n|no|off|)$/i;
 
 /**
@@ -19,10 +21,10 @@ export function withEnvironment(options: ConnectOptions, all: Environment): Conn
     all.COURANT_URL ||
     (address.includes("://") ? address : `courant://${address.replaceAll(" ", "")}`);
   const parts = explained(all.COURANT_URL ? "COURANT_URL" : "COURANT_ADDR", () => parseUrl(url));
-  const first: Partial<BrokerUrl> = all.COURANT_URL ? parts : {};
+  const urlLogin: Login = all.COURANT_URL ? parts : {};
   const env = all.COURANT_URL ? completing(options, parts, all) : all;
-  const namespace = options.namespace ?? first.namespace ?? decoded(env.COURANT_NAMESPACE);
-  const result = { ...options, ...loginOf(options, first, parts, env), url, namespace };
+  const namespace = options.namespace ?? decoded(env.COURANT_NAMESPACE);
+  const result = { ...options, ...loginOf(options, urlLogin, parts, env), url, namespace };
   // A WebSocket has no TLS options, so only its scheme decides.
   if (parts.endpoints[0]?.path !== undefined) return result;
   const { COURANT_CA: ca, COURANT_TLS: tls = "" } = env;
@@ -43,14 +45,15 @@ function completing(options: ConnectOptions, url: BrokerUrl, env: Environment): 
   };
 }
 
+/** `urlLogin` is the login in `COURANT_URL`. `parts` can also come from `COURANT_ADDR`. */
 function loginOf(
   options: ConnectOptions,
-  first: Partial<BrokerUrl>,
+  urlLogin: Login,
   parts: BrokerUrl,
   env: Environment,
 ): ConnectOptions {
   if (options.token !== undefined) return {};
-  const named = options.user ?? first.user;
+  const named = options.user ?? urlLogin.user;
   // A client certificate is a login too, which the variables must not replace.
   if (options.tls?.cert !== undefined && (named ?? parts.user) === undefined) return {};
   if (named === undefined && options.password === undefined && env.COURANT_TOKEN) {
@@ -59,7 +62,7 @@ function loginOf(
   const user = named ?? (env.COURANT_USER || parts.user);
   if (user === undefined) return {};
   // The password in a URL belongs to the user in that URL.
-  const own = user === first.user ? first.password : undefined;
+  const own = user === urlLogin.user ? urlLogin.password : undefined;
   const password = options.password ?? own ?? (env.COURANT_PASSWORD || undefined);
   if (password === undefined && named === undefined && user !== parts.user) {
     throw new ConfigError("COURANT_USER needs a password: set COURANT_PASSWORD");

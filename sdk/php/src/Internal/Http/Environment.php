@@ -37,12 +37,12 @@ final class Environment
         #[\SensitiveParameter] ?string &$login,
         string $scheme,
     ): Options {
-        $isFirst = self::get('URL') !== null;
+        $hasUrl = self::get('URL') !== null;
         $hasTls = str_ends_with($scheme, 's') || $options->certFile !== null;
         $namespace = self::get('NAMESPACE');
-        $values = ['caFile' => $isFirst && !$hasTls ? null : self::get('CA')]
+        $values = ['caFile' => $hasUrl && !$hasTls ? null : self::get('CA')]
             + ($namespace === null ? [] : ['namespace' => rawurldecode($namespace)])
-            + self::credentials($options, $isFirst ? $login : null);
+            + self::credentials($options, $hasUrl ? $login : null);
         if (($options->user ?? $values['user'] ?? $login) === null) {
             unset($values['password']);
         }
@@ -68,7 +68,7 @@ final class Environment
             !$isChosen && $options->certFile !== null => [],
             !$isChosen && self::get('TOKEN') !== null => ['token' => self::get('TOKEN')],
             default => [
-                'user' => $login === null ? self::get('USER') : null,
+                'user' => self::get('USER'),
                 'password' => str_contains($login ?? '', ':') ? null : self::get('PASSWORD'),
             ],
         };
