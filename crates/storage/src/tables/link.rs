@@ -244,7 +244,7 @@ impl Link {
                      {NOTHING_LOST}"
                 )));
             }
-            if lasted >= Some(CLOSING_OUTAGE_MAX) && self.health().is_closing {
+            if lasted >= Some(CLOSING_OUTAGE_MAX) && self.is_closing() {
                 return Err(self.fail(&format!("it was unavailable during the shutdown: {why}")));
             }
             let mut health = self.health();
@@ -341,6 +341,10 @@ impl Link {
     pub(super) fn begin_close(&self) {
         self.health().is_closing = true;
         self.changed.notify_all();
+    }
+
+    pub(super) fn is_closing(&self) -> bool {
+        self.health().is_closing
     }
 
     /// Ends [`Link::renew_until_closed`].

@@ -4,6 +4,7 @@
 //! live frames is removed. One that would shrink by at least a third is rewritten, together with
 //! adjacent segments that are also sparse or small. Each step is one change of the state, so a
 //! crash leaves either the old segments or the new one, and the other side is listed as garbage.
+//! A shutdown stops the work between two statements, and the next start continues it.
 
 use std::ops::Range;
 
@@ -129,7 +130,7 @@ fn rewrite_some(
             reclaimed.more = true;
             break;
         }
-        let segment = rewrite(catalog, &group, live)?;
+        let Some(segment) = rewrite(catalog, &group, live)? else { break };
         let (before, after) = (used_bytes(&group), segment.index.total.bytes);
         replace(catalog, &group, Some(segment))?;
         // A rewrite that freed nothing must not make the caller repeat it.
@@ -181,8 +182,16 @@ fn is_sparse(group: &[&Part]) -> bool {
     live_bytes(group) * 3 <= used_bytes(group) * 2
 }
 
-/// Copies the live frames of a group to a new segment, which counts as garbage for now.
-fn rewrite(catalog: &Catalog, group: &[&Part], live: &LiveSeqs) -> Result<Segment, KeepError> {
+/// Copies the live frames of a group to a new segment, which counts as garbage for now. Returns
+/// `None` if the store is closing.
+fn rewrite(
+    catalog: &Catalog,
+    group: &[&Part],
+    live: &LiveSeqs,
+) -> Result<Option<Segment>, KeepError> {
+    if catalog.link.is_closing() {
+        return Ok(None);
+    }
     let id = catalog.change(|state| {
         let id = state.allocate();
         state.garbage.push(id);
@@ -195,6 +204,9 @@ fn rewrite(catalog: &Catalog, group: &[&Part], live: &LiveSeqs) -> Result<Segmen
         let ranges =
             catalog.segments().get(part.id).map(|it| it.index.ranges(QUERY_BYTES, |_| true));
         for rows in ranges.unwrap_or_default() {
+            if catalog.link.is_closing() {
+                return Ok(None);
+            }
             copy_live(catalog, part.id, rows, live, &mut packer)?;
             if packer.rows() >= COMMIT_ROWS {
                 commit(catalog, &mut segment, packer.take())?;
@@ -203,7 +215,7 @@ fn rewrite(catalog: &Catalog, group: &[&Part], live: &LiveSeqs) -> Result<Segmen
     }
     commit(catalog, &mut segment, packer.take())?;
     let entry = catalog.commit_index(segment.entry, &segment.index.encode());
-    Ok(Segment { entry: entry.map_err(KeepError::Poisoned)?, ..segment })
+    Ok(Some(Segment { entry: entry.map_err(KeepError::Poisoned)?, ..segment }))
 }
 
 fn copy_live(
@@ -281,6 +293,10 @@ pub(super) fn sweep(catalog: &Catalog) -> Result<bool, KeepError> {
     for id in garbage {
         if let Some(cause) = catalog.link.failure() {
             return Err(KeepError::Poisoned(cause));
+        }
+        if catalog.link.is_closing() {
+            outcome = Ok(false);
+            break;
         }
         outcome = match catalog.link.remove(id) {
             Ok(()) => {

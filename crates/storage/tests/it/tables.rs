@@ -355,6 +355,24 @@ fn segments_that_a_dump_has_locked_are_removed_later() {
 }
 
 #[test]
+fn a_shutdown_leaves_the_rest_of_a_compaction_to_the_next_start() {
+    let (tables, live) = (MemoryTables::default(), (100..=600).step_by(10).collect::<Vec<_>>());
+    let running = Running::new(&tables, options());
+    running.commit(1..=600);
+    let segments = || tables.server().contents.segments.len();
+    let before = segments();
+    running.store.begin_close();
+    assert!(running.compact(601, &live));
+    assert_eq!(segments(), before);
+    drop(running);
+
+    let running = Running::new(&tables, options());
+    assert!(!running.compact(601, &live));
+    assert!(segments() < before / 2);
+    live.iter().try_for_each(|seq| read(&running.store, *seq)).unwrap();
+}
+
+#[test]
 fn the_clock_the_format_and_an_unclean_shutdown_are_stored() {
     let tables = MemoryTables::default();
     let running = Running::new(&tables, options());
