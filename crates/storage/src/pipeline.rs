@@ -361,6 +361,8 @@ struct LogThread<S> {
     unsynced_since: Option<Instant>,
     /// Since when there is something that no seal covers.
     unsealed_since: Option<Instant>,
+    /// How long the last sync took.
+    sync_time: Duration,
 }
 
 impl<S: Sink> LogThread<S> {
@@ -373,6 +375,7 @@ impl<S: Sink> LogThread<S> {
             soon_since: None,
             unsynced_since: None,
             unsealed_since: None,
+            sync_time: Duration::ZERO,
         }
     }
 
@@ -478,14 +481,20 @@ impl<S: Sink> LogThread<S> {
         if closing {
             return Some(Step::Close);
         }
-        past(self.unsealed_since, self.shared.options.seal_delay).then_some(Step::Seal)
+        past(self.unsealed_since, self.seal_delay()).then_some(Step::Seal)
+    }
+
+    /// Returns the idle time before a seal. An append has to wait for the two syncs of a running
+    /// seal, so a slow disk must be idle for longer.
+    fn seal_delay(&self) -> Duration {
+        self.shared.options.seal_delay.max(10 * self.sync_time.min(Duration::from_secs(1)))
     }
 
     fn deadline(&self) -> Option<Instant> {
         let after = |since: Option<Instant>, delay| since.map(|since| since + delay);
         let write = after(self.soon_since, self.shared.options.write_delay);
         let sync = after(self.unsynced_since, self.shared.options.sync_delay);
-        let seal = after(self.unsealed_since, self.shared.options.seal_delay);
+        let seal = after(self.unsealed_since, self.seal_delay());
         [write, sync.or(seal)].into_iter().flatten().min()
     }
 
@@ -523,7 +532,9 @@ impl<S: Sink> LogThread<S> {
     }
 
     fn sync(&mut self) -> Result<(), Poison> {
+        let start = Instant::now();
         self.sink.sync()?;
+        self.sync_time = start.elapsed();
         self.sink.committed(&self.unsynced);
         self.unsynced_since = None;
         let Some(up_to) = self.unsynced.last().map(|batch| batch.ticket()) else { return Ok(()) };

@@ -20,7 +20,10 @@ pub(super) const NO_USERS: &str = "has no users, but the other nodes do, so it c
 /// Notes a sync that takes too long. `checks` counts the consecutive calls that found one. It takes
 /// several, because a process that got no CPU time finds every sync overdue at first.
 pub(super) fn check_syncs(core: &Core, checks: &mut u32) {
-    let limit = 3 * core.options.election_timeout;
+    // A write can wait for several syncs. If all disks are slow, another leader would do no better.
+    let fastest_ms = core.peers.online().iter().map(|it| it.sync_ms).min().unwrap_or(0);
+    let timeout = core.options.election_timeout;
+    let limit = 3 * (timeout + timeout.min(Duration::from_millis(fastest_ms)));
     let is_overdue = core.members().any(|member| {
         // The WAL syncs much more data at once than the Raft log.
         let of_wal = lock(&member.machine.syncing).is_some_and(|it| it.elapsed() > 3 * limit);

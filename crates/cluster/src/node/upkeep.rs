@@ -26,12 +26,13 @@ pub(super) async fn run(core: &Core, member: &Member) -> Result<(), ClusterError
         let state = member.log.state();
         // The founder cannot add nodes before its first purge.
         let is_new = state.purged.is_none() && state.checkpoint.is_some();
-        let is_due = is_new || !clock::is_within(last_checkpoint, CHECKPOINT_INTERVAL);
-        // After a slow sync, even an idle node syncs again, to notice when its disk recovers.
-        let was_slow = clock::ms(member.log.sync_times().1) >= fitness::SLOW_SYNC_MS
-            && !clock::is_within(last_checkpoint, 5 * CHECKPOINT_INTERVAL);
+        // Entries wait for the sync of a checkpoint, so a slow disk gets fewer checkpoints. Even an
+        // idle node then writes them, to notice when its disk recovers.
+        let was_slow = clock::ms(member.log.sync_times().1) >= fitness::SLOW_SYNC_MS;
+        let interval = if was_slow { 5 * CHECKPOINT_INTERVAL } else { CHECKPOINT_INTERVAL };
+        let is_due = is_new || !clock::is_within(last_checkpoint, interval);
         let is_old = state.checkpoint != Some(member.machine.position()) || state.others != others;
-        if was_slow || is_due && is_old {
+        if is_due && (was_slow || is_old) {
             last_checkpoint = Some(clock::now());
             if member.machine.checkpoint().await.is_some() {
                 others = state.others;
