@@ -148,9 +148,10 @@ pub(crate) struct Hello {
     /// The number of entries that each of its members must have after any restart.
     #[prost(btree_map = "fixed64, uint64", tag = "27")]
     pub(crate) synced: BTreeMap<u64, u64>,
-    /// The members of other nodes that have restarted with fewer entries.
-    #[prost(fixed64, repeated, tag = "28")]
-    pub(crate) reverted: Vec<u64>,
+    /// The members of other nodes that have restarted with fewer entries, each with the term of
+    /// this node's last entry for the same shard.
+    #[prost(btree_map = "fixed64, uint64", tag = "28")]
+    pub(crate) reverted: BTreeMap<u64, u64>,
     /// Whether it keeps a replica with records that the cluster has lost.
     #[prost(bool, tag = "29")]
     pub(crate) has_diverged: bool,

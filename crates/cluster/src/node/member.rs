@@ -86,6 +86,11 @@ impl Member {
         self.metrics(|metrics| Arc::clone(&metrics.membership_config))
     }
 
+    /// Returns the term of the last entry in the Raft log.
+    pub(super) fn last_term(&self) -> u64 {
+        self.log.last_id().map_or(0, |id| id.leader_id.term)
+    }
+
     pub(super) fn voters(&self) -> Vec<u64> {
         self.membership().voter_ids().collect()
     }

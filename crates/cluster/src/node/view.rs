@@ -16,7 +16,10 @@ pub(super) fn hello(core: &Core) -> Hello {
     reports.retain(|_| core.options.is_sharded());
     let users = lock(&core.users).clone();
     let settings = lock(&core.settings).clone();
-    let others = core.members().flat_map(|it| it.log.with_others(|others| others.clone()));
+    let reverted = core.members().flat_map(|member| {
+        let (others, term) = (member.log.with_others(|it| it.clone()), member.last_term());
+        others.into_iter().filter(|(_, it)| it.is_reverted).map(move |(id, _)| (id, term))
+    });
     Hello {
         address: core.options.address.clone(),
         cluster: core.cluster(),
@@ -48,7 +51,7 @@ pub(super) fn hello(core: &Core) -> Hello {
             .members()
             .map(|it| (it.id, it.machine.synced.load(Ordering::Relaxed)))
             .collect(),
-        reverted: others.filter(|(_, it)| it.is_reverted).map(|(id, _)| id).collect(),
+        reverted: reverted.collect(),
         has_diverged: core.condition.has_diverged.load(Ordering::Relaxed),
     }
 }

@@ -152,6 +152,37 @@ fn the_last_copy_of_lost_messages_is_kept_and_reported() {
 }
 
 #[test]
+fn the_majority_survives_if_the_last_copy_also_reveals_the_old_snapshot() {
+    let mut cluster = Cluster::start(3);
+    let (intact, reverted) = (cluster.leader(), cluster.follower());
+    let lagging = 3 - intact - reverted;
+    let revert = snapshot(&mut cluster[reverted]);
+    cluster.restart(reverted);
+    cluster[lagging].kill();
+    publish(&cluster, intact);
+    // Each shutdown writes a checkpoint, and the second one stores the progress of the first.
+    cluster[reverted].stop().unwrap();
+    cluster.restart(reverted);
+    cluster.wait_status(intact, "the restart", |it| it["nodes"][reverted]["online"] == true);
+    cluster[intact].stop().unwrap();
+    cluster[reverted].kill();
+    revert();
+    cluster[reverted].spawn().unwrap();
+    cluster.restart(lagging);
+    // The shutdowns have used terms, which the other two nodes must pass.
+    for node in [reverted, lagging].repeat(2) {
+        cluster.lead(node);
+    }
+    // Without a leader, the old copy is revealed before the loss is.
+    cluster[lagging].kill();
+    cluster[intact].start().unwrap();
+    until("a member leaves", || cluster.nodes.iter().any(|it| it.log().contains("a new ID")));
+    cluster[intact].stop().unwrap();
+    cluster[lagging].start().unwrap();
+    check_kept(&mut cluster, intact);
+}
+
+#[test]
 fn a_full_copy_does_not_overwrite_lost_messages() {
     let mut cluster = Cluster::start(3);
     let intact = lose_messages(&mut cluster);
