@@ -411,17 +411,25 @@ fn rows_are_retried_in_order_once_their_destination_is_available() {
 }
 
 #[test]
-fn the_rows_of_a_new_topic_wait_for_its_subscribers() {
+fn the_rows_of_a_new_topic_wait_for_its_subscribers_in_order() {
     let mut shop = Shop::new();
-    let site = shop.site();
-    shop.app.insert("topic:paid", &["early"]).unwrap();
+    let outbox = shop.outbox("shop", "app");
+    let with = |names: &str| format!("{outbox}{}", user("app", &format!("publish = [{names}]")));
+    let site = Site::start(&with("'orders'"));
+    site.declare("DECLARE queue:orders");
+    shop.app.insert("topic:paid", &["denied"]).unwrap();
+    shop.await_pending(0);
+    site.reload(&with("'#'"));
+    shop.app.insert("topic:paid", &["missing"]).unwrap();
     shop.await_pending(0);
     site.declare("DECLARE topic:paid");
-    shop.order(&["the relay has seen the topic"]);
-    shop.await_pending(0);
+    shop.app.insert("topic:paid", &["new"]).unwrap();
+    shop.order(&["passes"]);
+    until("the relay has seen the topic", || !drain(&site, "orders").is_empty());
     site.declare("DECLARE topic:paid name:audit");
-    until("the row is retried", || shop.errors().is_empty());
-    assert_eq!(drain(&site, "paid/audit"), ["early"]);
+    until("the rows are retried", || shop.errors().is_empty());
+    shop.await_pending(0);
+    assert_eq!(drain(&site, "paid/audit"), ["denied", "missing", "new"]);
 }
 
 #[test]

@@ -40,10 +40,6 @@ impl Blocked {
         Self { reasons: BTreeMap::new(), delay: DELAY_MIN, has_moved: false, retry_at: None }
     }
 
-    pub(super) fn destinations(&self) -> Vec<&str> {
-        self.reasons.keys().map(String::as_str).collect()
-    }
-
     /// Returns the reason why each destination is blocked.
     pub(super) fn reasons(&self) -> &BTreeMap<String, String> {
         &self.reasons

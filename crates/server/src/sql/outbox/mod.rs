@@ -110,7 +110,7 @@ impl Relay {
             }
             let mut pause = self.round(&mut table, &mut receipts).await?;
             let row_problem = table.row_problem();
-            if row_problem.is_some() {
+            if row_problem.is_some() || !self.unavailable.is_empty() {
                 pause = pause.min(COUNT_INTERVAL);
             }
             self.status.set_row_problem(row_problem);
@@ -177,14 +177,15 @@ impl Relay {
             return Ok(self.stall(table.row_problem().unwrap_or_default()));
         }
         self.blocked.retry_if_due();
-        let (started, skipped) = (Instant::now(), self.blocked.destinations());
-        let page = table.read(&skipped).await?;
+        let started = Instant::now();
+        let mut page = table.read(&self.skipped()).await?;
         // The rows of this page must not overtake those that can be retried.
-        let due = self.unavailable.due(session.session()).await;
-        if !due.is_empty() {
-            return table.unmark(&due).await.map(|()| Duration::ZERO);
+        if let Some(due) = self.unavailable.due(session.session()).await {
+            table.unmark(&due).await?;
+            page = table.read(&self.skipped()).await?;
         }
-        let has_all_rows = skipped.is_empty() && !page.is_full && table.row_problem().is_none();
+        let has_all_rows =
+            self.skipped().is_empty() && !page.is_full && table.row_problem().is_none();
         let slow_poll_pause = SLOW_POLL_PAUSE_MAX.min(started.elapsed() * PAUSE_FACTOR);
         // The page is also empty if another relay has the table. Its receipts must then stay.
         if page.rows.is_empty() && receipts.has_rows() {
@@ -236,6 +237,11 @@ impl Relay {
         } else {
             poll.min(self.blocked.until_retry()).max(slow_poll_pause)
         })
+    }
+
+    /// Returns the destinations that a page leaves out.
+    fn skipped(&self) -> Vec<&str> {
+        self.blocked.reasons().keys().map(String::as_str).chain(self.unavailable.paused()).collect()
     }
 
     /// Records the outcome of a page, and returns true if it has blocked a further destination.

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::message::parse_time;
 use super::settings::Settings;
-use super::unavailable::{Missing, RETRY_FOR, ROWS_MAX, Retryable};
+use super::unavailable::{RETRY_FOR, ROWS_MAX, Retryable};
 use crate::sql::schema;
 
 /// The limits of a page. A larger row is a page by itself.
@@ -442,9 +442,7 @@ impl Table {
         let recent = |row: &courant_sql::Row| {
             let key = key(row).ok().filter(|it| parse_time(&it.1) >= since_ms)?;
             let destination = str::from_utf8(row.get(2).as_bytes()?).ok()?.to_owned();
-            let is_topic = destination.starts_with("topic:");
-            let missing = if is_topic { Missing::Topic } else { Missing::Other };
-            Some(Retryable { destination, key, missing })
+            Some(Retryable { destination, key, lacks_binding: false })
         };
         Ok(rows.iter().filter_map(recent).collect())
     }

@@ -27,17 +27,8 @@ const TOPIC_PAUSE: Duration = Duration::from_secs(10);
 pub(super) struct Retryable {
     pub(super) destination: String,
     pub(super) key: Key,
-    pub(super) missing: Missing,
-}
-
-/// The thing that a row is waiting for.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Missing {
-    /// The relay cannot check for a binding, so it retries the row after each pause.
-    Binding,
-    Topic,
-    /// A queue, an exchange or a permission.
-    Other,
+    /// The relay cannot check for a binding, so it retries such a row after each pause.
+    pub(super) lacks_binding: bool,
 }
 
 impl Retryable {
@@ -47,19 +38,29 @@ impl Retryable {
         OR o.error LIKE 'no binding of %'";
 
     pub(super) fn new(destination: &str, key: &Key, refusal: Refusal) -> Option<Self> {
-        let missing = match refusal {
-            Refusal::NoSuchBinding => Missing::Binding,
-            Refusal::NoSuchTopic => Missing::Topic,
-            Refusal::NoSuchQueue | Refusal::NoSuchExchange | Refusal::NotAllowed => Missing::Other,
+        let lacks_binding = match refusal {
+            Refusal::NoSuchBinding => true,
+            Refusal::NoSuchQueue
+            | Refusal::NoSuchTopic
+            | Refusal::NoSuchExchange
+            | Refusal::NotAllowed => false,
             _ => return None,
         };
-        Some(Self { destination: destination.to_owned(), key: key.clone(), missing })
+        Some(Self { destination: destination.to_owned(), key: key.clone(), lacks_binding })
     }
 }
 
 /// The retries of each row, by destination.
 #[derive(Debug, Default)]
-pub(super) struct Unavailable(BTreeMap<String, HashMap<Key, Retry>>);
+pub(super) struct Unavailable(BTreeMap<String, Waiting>);
+
+#[derive(Debug, Default)]
+struct Waiting {
+    rows: HashMap<Key, Retry>,
+    /// When a topic was first found to be available.
+    appeared_at: Option<Instant>,
+    is_paused: bool,
+}
 
 #[derive(Debug)]
 struct Retry {
@@ -67,17 +68,16 @@ struct Retry {
     /// The pause that follows the next retry.
     pause: Duration,
     ends_at: Instant,
-    missing: Missing,
 }
 
 impl Unavailable {
     pub(super) fn add(&mut self, rows: Vec<Retryable>) {
         let now = Instant::now();
-        for Retryable { destination, key, missing } in rows {
+        for Retryable { destination, key, lacks_binding } in rows {
             if self.0.len() < DESTINATIONS_MAX || self.0.contains_key(&destination) {
-                let rows = self.0.entry(destination).or_default();
-                let due_at = if missing == Missing::Binding { now + PAUSE_MIN } else { now };
-                let retry = Retry { due_at, pause: PAUSE_MIN, ends_at: now + RETRY_FOR, missing };
+                let rows = &mut self.0.entry(destination).or_default().rows;
+                let due_at = if lacks_binding { now + PAUSE_MIN } else { now };
+                let retry = Retry { due_at, pause: PAUSE_MIN, ends_at: now + RETRY_FOR };
                 if rows.len() < ROWS_MAX {
                     rows.entry(key).or_insert(retry);
                 }
@@ -85,36 +85,50 @@ impl Unavailable {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     pub(super) fn contains(&self, key: &Key) -> bool {
-        self.0.values().any(|rows| rows.contains_key(key))
+        self.0.values().any(|it| it.rows.contains_key(key))
     }
 
     pub(super) fn forget(&mut self, key: &Key) {
-        for rows in self.0.values_mut() {
-            rows.remove(key);
+        for waiting in self.0.values_mut() {
+            waiting.rows.remove(key);
         }
     }
 
-    /// Returns the rows whose retry is due and whose destination is available. They stay
-    /// remembered, in case the retry fails.
-    pub(super) async fn due(&mut self, session: &mut Session) -> Vec<Key> {
-        let (now, mut due) = (Instant::now(), Vec::new());
-        for (destination, rows) in &mut self.0 {
+    /// Returns the new topics, all of whose rows wait for subscribers.
+    pub(super) fn paused(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter(|(_, it)| it.is_paused).map(|(name, _)| name.as_str())
+    }
+
+    /// Returns the rows whose retry is due and whose destination is available, or `None` if there
+    /// are none and no topic has been paused. The rows stay remembered, in case the retry fails.
+    pub(super) async fn due(&mut self, session: &mut Session) -> Option<Vec<Key>> {
+        let (now, mut due) = (Instant::now(), None::<Vec<Key>>);
+        for (destination, Waiting { rows, appeared_at, is_paused }) in &mut self.0 {
             rows.retain(|_, it| now < it.ends_at);
-            if rows.values().any(|it| it.due_at <= now) && is_available(destination, session).await
+            *is_paused = appeared_at.is_some_and(|then| now < then + TOPIC_PAUSE);
+            if *is_paused
+                || rows.values().all(|it| it.due_at > now)
+                || !is_available(destination, session).await
             {
-                for (key, retry) in rows.iter_mut().filter(|(_, it)| it.due_at <= now) {
-                    if retry.missing == Missing::Topic {
-                        (retry.due_at, retry.missing) = (now + TOPIC_PAUSE, Missing::Other);
-                        continue;
-                    }
-                    retry.due_at = now + retry.pause;
-                    retry.pause = PAUSE_MAX.min(retry.pause * 4);
-                    due.push(key.clone());
-                }
+                continue;
+            }
+            let due = due.get_or_insert_default();
+            if destination.starts_with("topic:") && appeared_at.is_none() {
+                (*appeared_at, *is_paused) = (Some(now), true);
+                continue;
+            }
+            for (key, retry) in rows.iter_mut().filter(|(_, it)| it.due_at <= now) {
+                retry.due_at = now + retry.pause;
+                retry.pause = PAUSE_MAX.min(retry.pause * 4);
+                due.push(key.clone());
             }
         }
-        self.0.retain(|_, rows| !rows.is_empty());
+        self.0.retain(|_, it| !it.rows.is_empty());
         due
     }
 }
