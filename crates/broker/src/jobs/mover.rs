@@ -56,6 +56,7 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
                 waiting.retry(&mut |it, paused| {
                     shard.try_move(it, paused, crossing.as_mut(), &mut warnings)
                 });
+                let _ = shard.update(|state| waiting.report(&mut state.engine));
                 tried = Instant::now();
             }
             let mut dead = Vec::new();

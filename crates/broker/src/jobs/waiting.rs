@@ -3,7 +3,7 @@
 //! A full destination pauses only a *group*: the messages with the same source queue, exchange and
 //! routing key. A failed read pauses the whole source queue, because the group is in the body.
 
-use courant_engine::{Leaving, QueueId};
+use courant_engine::{Engine, Leaving, QueueId};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// A queue keeps its further dead letters while this many of its groups are paused.
@@ -25,35 +25,41 @@ pub(super) type Paused = BTreeMap<Group, VecDeque<Leaving>>;
 pub(super) type Attempt<'a> = &'a mut dyn FnMut(&mut Leaving, &Paused) -> Result<(), Group>;
 
 #[derive(Debug, Default)]
-pub(super) struct Waiting(HashMap<QueueId, Paused>);
+pub(super) struct Waiting {
+    paused: HashMap<QueueId, Paused>,
+    /// The size of each queue's waiting messages.
+    bytes: HashMap<QueueId, u64>,
+}
 
 impl Waiting {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.paused.is_empty()
     }
 
     pub(super) fn is_full(&self, queue: QueueId) -> bool {
-        self.0.get(&queue).is_some_and(|paused| paused.len() >= GROUPS_MAX)
+        self.paused.get(&queue).is_some_and(|paused| paused.len() >= GROUPS_MAX)
     }
 
     /// Moves a message, or adds it to the group that is returned.
     pub(super) fn offer(&mut self, mut leaving: Leaving, attempt: Attempt<'_>) -> Option<Group> {
-        let group = match self.0.get(&leaving.queue) {
+        let group = match self.paused.get(&leaving.queue) {
             Some(paused) if paused.contains_key(&Group::Unread) => Group::Unread,
             paused => attempt(&mut leaving, paused.unwrap_or(&Paused::new())).err()?,
         };
-        self.0.entry(leaving.queue).or_default().entry(group).or_default().push_back(leaving);
+        *self.bytes.entry(leaving.queue).or_default() += u64::from(leaving.size);
+        self.paused.entry(leaving.queue).or_default().entry(group).or_default().push_back(leaving);
         Some(group)
     }
 
     /// Moves the messages of each group, up to the first that still has to wait.
     pub(super) fn retry(&mut self, attempt: Attempt<'_>) {
-        for (queue, paused) in std::mem::take(&mut self.0) {
+        for (queue, paused) in std::mem::take(&mut self.paused) {
             for (group, mut rest) in paused {
                 while let Some(first) = rest.pop_front() {
+                    self.bytes.entry(queue).and_modify(|it| *it -= u64::from(first.size));
                     if self.offer(first, attempt) == Some(group) {
                         // The rest can be long, so it is not copied.
-                        let list = self.0.entry(queue).or_default().entry(group).or_default();
+                        let list = self.paused.entry(queue).or_default().entry(group).or_default();
                         let earlier = std::mem::replace(list, rest);
                         earlier.into_iter().rev().for_each(|it| list.push_front(it));
                         break;
@@ -61,5 +67,15 @@ impl Waiting {
                 }
             }
         }
+    }
+
+    /// Tells the engine how much waits in each queue, and in which queues the wait has ended.
+    pub(super) fn report(&mut self, engine: &mut Engine) {
+        self.bytes.retain(|queue, bytes| {
+            let groups = self.paused.get(queue).into_iter().flat_map(Paused::values);
+            let count = groups.map(|it| it.len() as u64).sum();
+            engine.note_waiting_dead_letters(*queue, count, *bytes);
+            count > 0
+        });
     }
 }

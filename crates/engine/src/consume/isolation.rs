@@ -83,7 +83,8 @@ impl Engine {
 
     /// Handles a connection that was lost without a clean close. Call it before [`Self::detach`].
     ///
-    /// A subscription whose messages do not become suspects fails its oldest one.
+    /// A subscription whose messages do not become suspects fails its oldest one. For a worker,
+    /// even a single message becomes a suspect first.
     pub fn lose(&mut self, session: SessionId, effects: &mut Effects) {
         let Some(who) = self.volatile.sessions.get_mut(session.0) else { return };
         who.is_stalled = true;

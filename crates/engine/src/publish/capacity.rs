@@ -38,7 +38,7 @@ pub struct PartialRoute {
 }
 
 /// Returns the reason why a queue does not take a message with this total size and body size.
-fn lacks_capacity(queue: &Queue, (size, body): (u32, u32)) -> Option<Refusal> {
+fn lacks_capacity(queue: &Queue, route: &Route, (size, body): (u32, u32)) -> Option<Refusal> {
     let settings = &queue.policies;
     let is_above_capacity = settings.max_bytes.is_some_and(|max| u64::from(size) > max);
     if settings.max_message_bytes.is_some_and(|max| body > max)
@@ -47,10 +47,27 @@ fn lacks_capacity(queue: &Queue, (size, body): (u32, u32)) -> Option<Refusal> {
         return Some(Refusal::MessageTooLargeForQueue);
     }
     let size = if settings.counts_bodies() { body } else { size };
-    (settings.overflow != Overflow::DropOldest && queue.is_full(size)).then_some(Refusal::QueueFull)
+    let is_full = settings.overflow != Overflow::DropOldest && queue.is_full(size);
+    // A redrive has to pass, because it makes room for the dead letters.
+    (is_full || queue.is_full_of_dead_letters && !route.is_forwarded).then_some(Refusal::QueueFull)
 }
 
 impl Engine {
+    /// Notes the number and the size of a queue's dead letters that wait for their destination.
+    /// While they alone reach a limit that an operator policy has set, publishers find it full.
+    pub fn note_waiting_dead_letters(&mut self, id: QueueId, count: u64, bytes: u64) {
+        let policies = &self.durable.policies;
+        self.queues.edit(id, |queue| {
+            let name = (queue.namespace, queue.name.as_str());
+            let rule = policies.find(name, Some(queue.policies.queue_type), true);
+            queue.is_full_of_dead_letters = count > 0
+                && rule.is_some_and(|it| {
+                    it.limit("max_length").is_some_and(|max| count >= max)
+                        || it.limit("max_bytes").is_some_and(|max| bytes >= max)
+                });
+        });
+    }
+
     /// Returns true if every queue of a route has room for a message: its bytes with properties,
     /// and those of its body, which alone a limit of one message is about. With `may_hold` a full
     /// queue that blocks asks for the publisher to wait; otherwise it refuses.
@@ -77,7 +94,7 @@ impl Engine {
             let Some(queue) = queues.get(id).filter(|queue| queue.is_limited) else {
                 continue;
             };
-            let Some(refusal) = lacks_capacity(queue, (size, body)) else { continue };
+            let Some(refusal) = lacks_capacity(queue, route, (size, body)) else { continue };
             if refusal != Refusal::QueueFull {
                 volatile.held.truncate(first_held);
                 return Err(NoRoom::Refused(refusal));
@@ -102,7 +119,7 @@ impl Engine {
     pub fn without_full(&self, route: &Route, bytes: (u32, u32)) -> PartialRoute {
         let (mut full, mut dead_lettering) = (Vec::new(), Vec::new());
         for queue in route.queues().filter_map(|id| self.queues.get(id)) {
-            match lacks_capacity(queue, bytes) {
+            match lacks_capacity(queue, route, bytes) {
                 Some(Refusal::QueueFull) if queue.dead_letters_rejections() => {
                     dead_lettering.push(queue.id);
                 }
@@ -143,9 +160,9 @@ impl Engine {
         volatile.held.dedup_by_key(|(id, size, _)| (*id, *size));
         let all = volatile.held.len();
         volatile.held.retain(|(id, size, _)| {
-            queues
-                .get(*id)
-                .is_some_and(|queue| queue.is_full(*size) && queue.makes_publisher_wait())
+            queues.get(*id).is_some_and(|it| {
+                (it.is_full(*size) || it.is_full_of_dead_letters) && it.makes_publisher_wait()
+            })
         });
         volatile.held.len() < all
     }

@@ -184,6 +184,7 @@ impl Engine {
             is_limited,
             counts_bodies,
             needs_headers: walk.needs_headers,
+            is_forwarded: by.is_forwarded,
         })
     }
 

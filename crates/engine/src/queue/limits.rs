@@ -53,6 +53,7 @@ impl Queue {
     pub(crate) fn dead_letters_rejections(&self) -> bool {
         self.policies.amqp_overflow == AmqpOverflow::RejectPublishDlx
             && self.policies.dead_letters() != DeadLetters::None
+            && !self.is_full_of_dead_letters
     }
 
     /// Notes that a rejected message will arrive only to be dead-lettered.

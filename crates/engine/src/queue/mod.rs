@@ -136,6 +136,7 @@ pub struct Leaving {
 
 /// One queue.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(crate) struct Queue {
     pub(crate) id: QueueId,
     /// What it needs and the shard does not know yet.
@@ -144,6 +145,8 @@ pub(crate) struct Queue {
     pub(crate) filed: u8,
     /// Whether its policies limit what comes in.
     pub(crate) is_limited: bool,
+    /// Whether the dead letters that wait in it have reached the limit of an operator policy.
+    pub(crate) is_full_of_dead_letters: bool,
     /// Whether it keeps what was handled.
     is_retaining: bool,
     /// Messages that were admitted and are not applied yet.
@@ -246,6 +249,7 @@ impl Queue {
             needs: Need::Timer as u8,
             filed: 0,
             is_limited: policies.has_limits(),
+            is_full_of_dead_letters: false,
             is_retaining: policies.retains(),
             policies,
             totals: Totals::default(),

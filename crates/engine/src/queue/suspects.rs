@@ -52,7 +52,7 @@ impl CrashSuspects {
         self.isolated.contains(&seq)
     }
 
-    /// Notes that a consumer crashed while it held this message and others.
+    /// Notes that a consumer crashed while it held this message.
     pub(crate) fn note_crash(&mut self, seq: u64) {
         if self.is_isolated(seq) || !self.crashed_once.insert(seq) {
             self.isolate(seq);

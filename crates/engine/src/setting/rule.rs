@@ -126,6 +126,14 @@ impl PolicyRule {
         move |name| pattern.matches(name)
     }
 
+    /// Returns the value of a numeric setting.
+    pub(crate) fn limit(&self, name: &str) -> Option<u64> {
+        self.settings.iter().find_map(|(setting, value)| match value {
+            PolicyValue::Number(number) if setting.name == name => Some(*number),
+            _ => None,
+        })
+    }
+
     fn has_delivery_limit(&self) -> bool {
         self.rabbitmq_definition.as_ref().is_some_and(|it| it.contains("\"delivery-limit\""))
     }

@@ -57,6 +57,9 @@ pub struct Route {
     pub counts_bodies: bool,
     /// Where they go depends on their headers too: [`crate::Engine::resolve_with`] decides.
     pub needs_headers: bool,
+    /// Whether the messages come from another queue, and not from a publisher.
+    #[serde(skip)]
+    pub(crate) is_forwarded: bool,
 }
 
 impl Route {

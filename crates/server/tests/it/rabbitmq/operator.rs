@@ -123,6 +123,34 @@ fn an_operator_policy_removes_no_dead_letters_unless_it_singles_them_out() {
 }
 
 #[test]
+fn dead_letters_that_wait_do_not_outgrow_an_operator_limit() {
+    let broker = Broker::start();
+    broker.done("policy set cap .* max-length=2 --operator");
+    let mut client = broker.client();
+    client.line("DECLARE queue:q max_attempts:1").unwrap();
+    let mut accepted = 0;
+    until("the queue rejects a message", || {
+        if client.publish("queue:q", b"m").is_err() {
+            return true;
+        }
+        accepted += 1;
+        client.line("GET queue:q").unwrap();
+        let handle = client.message().unwrap().handle.unwrap();
+        client.line(&format!("NACK msg_id:{handle} confirm:synced")).unwrap();
+        false
+    });
+    assert!(accepted >= 4, "{accepted}");
+
+    let mut received = 0;
+    until("a redrive returns all of them", || {
+        broker.run("dlq redrive q");
+        received += client.drain("q").unwrap().len();
+        received == accepted
+    });
+    until("the queue accepts messages again", || client.publish("queue:q", b"m").is_ok());
+}
+
+#[test]
 fn a_pattern_is_limited_as_a_whole() {
     let (_site, mut api) = start("");
     let pattern = (0..300).map(|n| format!(r"(?=\w+|{n})")).collect::<Vec<_>>().concat();
