@@ -27,9 +27,6 @@ const HTTP_PATIENCE: Duration = Duration::from_secs(6);
 /// The errors that leave the outcome open: `log-poisoned`, `closing` and `leader-changed`.
 const INDEFINITE: [u64; 3] = [700, 701, 705];
 
-/// The error `no-leader`, which promises that no shard has stored the message.
-const NO_LEADER: u64 = 704;
-
 /// A way to publish.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Protocol {
@@ -126,11 +123,7 @@ fn rejection(route: &Route) -> Outcome {
 }
 
 fn of_error(route: &Route, number: u64) -> Outcome {
-    match number {
-        NO_LEADER => Outcome::Rejected,
-        _ if INDEFINITE.contains(&number) => Outcome::Unknown,
-        _ => rejection(route),
-    }
+    if INDEFINITE.contains(&number) { Outcome::Unknown } else { rejection(route) }
 }
 
 /// The message has no delivery mode, because a cluster must replicate it anyway.

@@ -168,9 +168,18 @@ impl Testbed {
     pub(super) fn wait<T>(
         &mut self,
         what: &str,
+        probe: impl FnMut(&mut Self) -> Option<T>,
+    ) -> Result<T> {
+        self.wait_within(WITHIN, what, probe)
+    }
+
+    fn wait_within<T>(
+        &mut self,
+        limit: Duration,
+        what: &str,
         mut probe: impl FnMut(&mut Self) -> Option<T>,
     ) -> Result<T> {
-        let deadline = Instant::now() + WITHIN;
+        let deadline = Instant::now() + limit;
         while Instant::now() < deadline {
             if let Some(found) = probe(self) {
                 return Ok(found);
@@ -181,7 +190,7 @@ impl Testbed {
         let status =
             |node: &Node| node.status().map_or_else(|it| it.to_string(), |it| it.to_string());
         let statuses: Vec<_> = self.nodes.iter().map(status).collect();
-        bail!("not within {WITHIN:?}: {what}\n{}", statuses.join("\n"))
+        bail!("not within {limit:?}: {what}\n{}", statuses.join("\n"))
     }
 
     /// Waits until one of these nodes leads, and returns it.
@@ -205,7 +214,8 @@ impl Testbed {
     /// Waits until the cluster is healthy, and no replica or leader remains to be moved.
     pub(super) fn wait_balanced(&mut self) -> Result<()> {
         self.wait_healthy()?;
-        self.wait("the shards are balanced", |bed| {
+        // The cluster pauses its balancing for 30 seconds after a fault has spoiled a transfer.
+        self.wait_within(2 * WITHIN, "the shards are balanced", |bed| {
             bed.nodes.iter().all(|it| it.status().is_ok_and(|it| is_balanced(&it))).then_some(())
         })
     }
