@@ -143,9 +143,10 @@ async fn run(core: Arc<Core>, member: Arc<Member>) -> Result<(), ClusterError> {
 
 /// Waits until a member turns out to have lost entries, or to have some that the cluster has lost.
 async fn contradicted(core: &Core, member: &Member) {
-    // A witness that has missed a term may have entries that the cluster has lost. It then leaves
-    // the group itself, and the majority needs this member.
-    let is_current = |term: &u64| *term >= member.last_term();
+    // If this member has since joined a term that the witness has missed, the witness may have
+    // entries that the cluster has lost. It then leaves itself, and the majority needs this member.
+    let first_term = member.last_term();
+    let is_current = |term: &u64| member.last_term() <= first_term.max(*term);
     while !member.machine.is_diverged.load(Ordering::Relaxed)
         && !core.peers.online().iter().any(|it| it.reverted.get(&member.id).is_some_and(is_current))
     {
