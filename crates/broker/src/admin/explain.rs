@@ -84,7 +84,16 @@ impl Session {
         let state = self.shard.lock();
         let id = state.engine.queue_of(self.id, Operation::Inspect, name);
         let is_out_of_memory = id.is_ok_and(|id| state.transient.full.contains(&id));
+        let is_full_of_dead_letters = id.is_ok_and(|id| state.engine.is_full_of_dead_letters(id));
         drop(state);
+        if is_full_of_dead_letters {
+            let sentence = format!(
+                "Queue {name} accepts no messages, because its dead letters wait for a full \
+                 destination and have reached the operator policy's limit. Redrive or purge them."
+            );
+            let command = self.if_readable(name, format!("courant dlq ls {place}"));
+            return Some(Finding::new(sentence, command));
+        }
         if is_out_of_memory {
             let sentence = format!(
                 "Queue {name} is not durable and has used up its share of memory, so its \

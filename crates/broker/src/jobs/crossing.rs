@@ -116,6 +116,10 @@ impl Crossing {
         !self.sources.is_empty()
     }
 
+    pub(super) fn letters(&self) -> impl Iterator<Item = &Leaving> {
+        self.sources.values().flat_map(BTreeMap::values).map(|it| &it.leaving)
+    }
+
     /// Returns true if a queue has to keep its further dead letters for now.
     pub(super) fn is_full(&self, queue: QueueId) -> bool {
         self.sources.get(&queue).is_some_and(|letters| letters.len() >= SOURCE_LETTERS_MAX)

@@ -52,11 +52,15 @@ pub(super) fn run(shard: &Shard, shutdown: &Shutdown) {
     while !shutdown.park(pause) {
         is_behind = is_behind && shard.find_dead();
         while !shutdown.is_requested() {
-            if !waiting.is_empty() && tried.elapsed() >= PAUSE {
+            if tried.elapsed() >= PAUSE {
                 waiting.retry(&mut |it, paused| {
                     shard.try_move(it, paused, crossing.as_mut(), &mut warnings)
                 });
-                let _ = shard.update(|state| waiting.report(&mut state.engine));
+                let loads = waiting.loads(crossing.iter().flat_map(Crossing::letters));
+                for (queue, (count, bytes)) in loads {
+                    let _ =
+                        shard.update(|it| it.engine.note_waiting_dead_letters(queue, count, bytes));
+                }
                 tried = Instant::now();
             }
             let mut dead = Vec::new();

@@ -3,7 +3,7 @@
 //! A full destination pauses only a *group*: the messages with the same source queue, exchange and
 //! routing key. A failed read pauses the whole source queue, because the group is in the body.
 
-use courant_engine::{Engine, Leaving, QueueId};
+use courant_engine::{Leaving, QueueId};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// A queue keeps its further dead letters while this many of its groups are paused.
@@ -69,13 +69,24 @@ impl Waiting {
         }
     }
 
-    /// Tells the engine how much waits in each queue, and in which queues the wait has ended.
-    pub(super) fn report(&mut self, engine: &mut Engine) {
-        self.bytes.retain(|queue, bytes| {
+    /// Returns the number and the size of each queue's waiting messages, including `others`. A
+    /// queue whose wait has ended is listed once more.
+    pub(super) fn loads<'a>(
+        &mut self,
+        others: impl Iterator<Item = &'a Leaving>,
+    ) -> HashMap<QueueId, (u64, u64)> {
+        let mut loads: HashMap<QueueId, (u64, u64)> = HashMap::new();
+        for (queue, bytes) in &self.bytes {
             let groups = self.paused.get(queue).into_iter().flat_map(Paused::values);
-            let count = groups.map(|it| it.len() as u64).sum();
-            engine.note_waiting_dead_letters(*queue, count, *bytes);
-            count > 0
-        });
+            loads.insert(*queue, (groups.map(|it| it.len() as u64).sum(), *bytes));
+        }
+        for leaving in others {
+            self.bytes.entry(leaving.queue).or_default();
+            let (count, bytes) = loads.entry(leaving.queue).or_default();
+            *count += 1;
+            *bytes += u64::from(leaving.size);
+        }
+        self.bytes.retain(|queue, _| loads.get(queue).is_some_and(|(count, _)| *count > 0));
+        loads
     }
 }

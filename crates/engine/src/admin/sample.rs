@@ -144,7 +144,8 @@ impl Queue {
         let counts = self.counts();
         let oldest = if counts.ready == 0 { None } else { self.longest_waiting(now_ms) };
         let (id, namespace, name) = (self.id, self.namespace, self.name.clone());
-        let is_full = self.is_full(0) && self.policies.overflow != Overflow::DropOldest;
+        let is_full = self.is_full(0) && self.policies.overflow != Overflow::DropOldest
+            || self.is_full_of_dead_letters;
         let is_polled = self.is_polled(now_ms);
         SampledQueue {
             id,

@@ -48,11 +48,16 @@ fn lacks_capacity(queue: &Queue, route: &Route, (size, body): (u32, u32)) -> Opt
     }
     let size = if settings.counts_bodies() { body } else { size };
     let is_full = settings.overflow != Overflow::DropOldest && queue.is_full(size);
-    // A redrive has to pass, because it makes room for the dead letters.
+    // Moves have to pass, or a redrive or a cycle of dead-letter queues would wait forever.
     (is_full || queue.is_full_of_dead_letters && !route.is_forwarded).then_some(Refusal::QueueFull)
 }
 
 impl Engine {
+    /// Returns true if a queue rejects publishers because too many of its dead letters wait.
+    pub fn is_full_of_dead_letters(&self, id: QueueId) -> bool {
+        self.queues.get(id).is_some_and(|it| it.is_full_of_dead_letters)
+    }
+
     /// Notes the number and the size of a queue's dead letters that wait for their destination.
     /// While they alone reach a limit that an operator policy has set, publishers find it full.
     pub fn note_waiting_dead_letters(&mut self, id: QueueId, count: u64, bytes: u64) {
@@ -60,7 +65,9 @@ impl Engine {
         self.queues.edit(id, |queue| {
             let name = (queue.namespace, queue.name.as_str());
             let rule = policies.find(name, Some(queue.policies.queue_type), true);
-            queue.is_full_of_dead_letters = count > 0
+            let is_waiting = count > 0;
+            let (count, bytes) = queue.with_untaken_dead_letters(count, bytes);
+            queue.is_full_of_dead_letters = is_waiting
                 && rule.is_some_and(|it| {
                     it.limit("max_length").is_some_and(|max| count >= max)
                         || it.limit("max_bytes").is_some_and(|max| bytes >= max)

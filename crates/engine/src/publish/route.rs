@@ -161,11 +161,9 @@ impl Engine {
             }
         }
         once(&mut walk.queues);
-        let is_limited = |id: &QueueId| self.queues.get(*id).is_some_and(|queue| queue.is_limited);
-        let is_limited = walk.queues.iter().any(is_limited);
-        let counts_bodies =
-            |id: &QueueId| self.queues.get(*id).is_some_and(|it| it.policies.counts_bodies());
-        let counts_bodies = is_limited && walk.queues.iter().any(counts_bodies);
+        let queues = || walk.queues.iter().filter_map(|id| self.queues.get(*id));
+        let is_limited = queues().any(|it| it.is_limited);
+        let counts_bodies = is_limited && queues().any(|it| it.policies.counts_bodies());
         let mut durable = Vec::new();
         for queue in walk.queues.iter().filter(|queue| queue.is_durable()) {
             durable.extend_from_slice(&queue.0.to_le_bytes());

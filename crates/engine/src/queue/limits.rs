@@ -34,6 +34,13 @@ impl Queue {
         self.exceeds((count + self.in_flight + 1, bytes + self.in_flight_bytes + u64::from(size)))
     }
 
+    /// Adds the dead letters that the mover has not taken yet to those that it holds. Their size
+    /// is estimated by that of all messages that are leaving.
+    pub(crate) fn with_untaken_dead_letters(&self, count: u64, bytes: u64) -> (u64, u64) {
+        let bytes = if self.dead.is_empty() { bytes } else { self.settling_bytes };
+        (count + self.dead.len() as u64, bytes)
+    }
+
     fn exceeds(&self, (count, bytes): (u64, u64)) -> bool {
         self.policies.max_length.is_some_and(|max| count > max)
             || self.policies.max_bytes.is_some_and(|max| bytes > max)

@@ -140,6 +140,7 @@ fn dead_letters_that_wait_do_not_outgrow_an_operator_limit() {
         false
     });
     assert!(accepted >= 4, "{accepted}");
+    assert!(broker.done("explain q").contains("its dead letters wait"));
 
     let mut received = 0;
     until("a redrive returns all of them", || {
