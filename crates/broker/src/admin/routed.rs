@@ -247,6 +247,20 @@ impl Routed<'_> {
         self.0.trace(to, headers)
     }
 
+    /// Returns true if a queue or a live subscriber on any shard would receive a topic's messages.
+    #[doc(hidden)]
+    pub async fn has_subscribers(self, topic: &str) -> Result<bool, Refusal> {
+        if !self.0.asks_other_shards() {
+            return Ok(has_subscribers(self.0, topic));
+        }
+        for shard in self.0.shards_on_route(Destination::Topic(topic)).await? {
+            if self.0.look_up_has_subscribers(shard, topic).await? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// See [`Session::explain_publishing`].
     pub async fn explain_publishing(self, to: Destination<'_>) -> Result<Vec<Finding>, Refusal> {
         if self.0.asks_other_shards() {
@@ -275,7 +289,19 @@ fn destination_of(to: Publish<'_>) -> Destination<'_> {
     }
 }
 
+fn has_subscribers(session: &mut Session, topic: &str) -> bool {
+    let to = session.destination(Destination::Topic(topic));
+    let (properties, level) =
+        (&courant_engine::Properties::NONE, crate::message::confirm::ConfirmLevel::Committed);
+    let message = Outgoing { to, properties, payload: b"", level, is_durable: true };
+    session.local_route(&message).is_ok_and(|route| route.is_some())
+}
+
 calls! {
+    async fn look_up_has_subscribers(session, topic: &str) -> bool {
+        has_subscribers(session, topic)
+    }
+
     async fn look_up_inspect(session, queue: &str) -> Result<QueueCounts, Refusal> {
         session.inspect(queue)
     }

@@ -293,6 +293,22 @@ crate::delivery::link::calls! {
 }
 
 impl Session {
+    /// Returns whether a message has a recipient on this shard. For an exchange, the lack of one is
+    /// an error.
+    #[doc(hidden)]
+    pub fn check_route(&mut self, message: &Outgoing<'_>) -> Result<bool, Refusal> {
+        let route = self.local_route(message);
+        let known = self.known.get_mut(message.to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
+        if matches!(route, Err(Refusal::NotAllowed)) {
+            // This stores the details of the denial.
+            known.refresh(&self.shard.lock().engine, self.id);
+        }
+        match (route?, known.publish()) {
+            (None, courant_engine::Publish::Exchange(..)) => Err(Refusal::NoSuchBinding),
+            (route, _) => Ok(route.is_some()),
+        }
+    }
+
     async fn publish_rows(
         &mut self,
         (queue, token): (&str, u64),
@@ -307,12 +323,7 @@ impl Session {
         for (parcel, (properties, payload, is_durable)) in parcels.iter().zip(&contents) {
             let (to, level) = (self.destination(parcel.to.destination()), ConfirmLevel::Committed);
             let message = Outgoing { to, properties, payload, level, is_durable: *is_durable };
-            let stored = match self.local_route(&message) {
-                Ok(None) if matches!(parcel.to, Address::Exchange(..)) => {
-                    Err(Refusal::NoSuchBinding)
-                }
-                route => route.map(|route| route.is_some()),
-            };
+            let stored = self.check_route(&message);
             if stored == Ok(true) {
                 pending.push((results.len(), message));
             }

@@ -417,6 +417,12 @@ fn the_rows_of_a_new_topic_wait_for_its_subscribers_in_order() {
     let with = |names: &str| format!("{outbox}{}", user("app", &format!("publish = [{names}]")));
     let site = Site::start(&with("'orders'"));
     site.declare("DECLARE queue:orders");
+    // Older mistakes must not displace this topic.
+    shop.run(
+        "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 1100)
+         INSERT INTO courant_outbox (destination) SELECT 'queue:typo-' || i FROM n",
+    );
+    shop.await_pending(0);
     shop.app.insert("topic:paid", &["denied"]).unwrap();
     shop.await_pending(0);
     site.reload(&with("'#'"));
@@ -427,7 +433,7 @@ fn the_rows_of_a_new_topic_wait_for_its_subscribers_in_order() {
     shop.order(&["passes"]);
     until("the relay has seen the topic", || !drain(&site, "orders").is_empty());
     site.declare("DECLARE topic:paid name:audit");
-    until("the rows are retried", || shop.errors().is_empty());
+    until("the rows are retried", || shop.errors().len() == 1100);
     shop.await_pending(0);
     assert_eq!(drain(&site, "paid/audit"), ["denied", "missing", "new"]);
 }

@@ -9,7 +9,7 @@ use super::blocked::Full;
 use super::message::Message;
 use super::reason;
 use super::table::{Key, Row};
-use super::unavailable::Retryable;
+use super::unavailable::{Retryable, Unavailable};
 use crate::visible;
 
 /// The longest text in the `error` column, in bytes.
@@ -53,6 +53,23 @@ impl Outcome {
     fn reject_message(&mut self, message: &Message<'_>, refusal: Refusal, reason: &str) {
         self.reject(message.key, reason);
         self.retryable.extend(Retryable::new(message.destination, message.key, refusal));
+    }
+
+    /// Rejects the rows for which `error` returns one, without an attempt to publish them.
+    fn reject_early(
+        &mut self,
+        pending: &mut Vec<(&Message<'_>, Outgoing<'_>)>,
+        session: &mut Session,
+        namespace: &str,
+        error: impl Fn(&mut Session, &Message<'_>, &Outgoing<'_>) -> Option<Refusal>,
+    ) {
+        pending.retain(|(message, outgoing)| {
+            let Some(refusal) = error(session, message, outgoing) else { return true };
+            let reason =
+                reason::describe(session.rejection(outgoing.to, refusal), message, namespace);
+            self.reject_message(message, refusal, &reason);
+            false
+        });
     }
 }
 
@@ -101,6 +118,7 @@ pub(super) async fn publish(
     receipts: &mut AnyReceipts,
     rows: &[Row],
     undeleted: &[Key],
+    unavailable: &Unavailable,
 ) -> Result<Outcome, Refusal> {
     let (mut outcome, now_ms) = (Outcome::default(), session.now_ms());
     let mut messages = Vec::with_capacity(rows.len());
@@ -121,6 +139,10 @@ pub(super) async fn publish(
         let level = ConfirmLevel::Committed;
         pending.push((message, Outgoing { to, properties, payload, level, is_durable: true }));
     }
+    outcome.reject_early(&mut pending, session, namespace, |session, message, outgoing| {
+        // The check finds the details of a denial.
+        unavailable.error(message.destination).inspect(|_| _ = session.check_route(outgoing))
+    });
     let receipts = match receipts {
         AnyReceipts::Local(receipts) => receipts,
         AnyReceipts::Sharded(receipts) => {
@@ -129,6 +151,7 @@ pub(super) async fn publish(
         }
     };
     // Each attempt that fails removes at least one row.
+    let mut are_routes_checked = false;
     while !pending.is_empty() {
         let keys: Vec<&Key> = pending.iter().map(|(message, _)| message.key).collect();
         let listed: Vec<&Key> = keys.iter().copied().chain(undeleted).collect();
@@ -139,6 +162,13 @@ pub(super) async fn publish(
             break;
         };
         set_aside(&mut pending, error, session, namespace, &mut outcome)?;
+        // An attempt for each bad route would take quadratic time.
+        if !outcome.retryable.is_empty() && !std::mem::replace(&mut are_routes_checked, true) {
+            outcome.reject_early(&mut pending, session, namespace, |session, _, outgoing| {
+                let error = session.check_route(outgoing).err();
+                error.filter(|it| matches!(scope(*it), Scope::Route | Scope::RouteAndHeaders))
+            });
+        }
     }
     Ok(outcome)
 }

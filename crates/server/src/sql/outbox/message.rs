@@ -67,6 +67,10 @@ impl<'a> Message<'a> {
     }
 }
 
+pub(super) fn destination_of(row: &Row) -> Option<&[u8]> {
+    bytes(row, "destination")
+}
+
 /// Returns the value of a column, unless it is `NULL` or empty.
 fn bytes<'a>(row: &'a Row, column: &str) -> Option<&'a [u8]> {
     let index = COLUMNS.iter().position(|name| *name == column)?;

@@ -26,7 +26,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use courant::{Broker, Client, EmbeddedSession, Principal, Refusal, Refused};
+use courant::{Broker, Client, EmbeddedSession, Principal, Refusal, Refused, Session};
 use tokio::time::{Instant, sleep};
 
 use super::Stop;
@@ -36,7 +36,7 @@ pub(super) use fence::Claims;
 use fence::Fence;
 pub(super) use settings::Settings;
 use status::Status;
-use table::{Key, Table};
+use table::{Key, Page, Table};
 use unavailable::Unavailable;
 
 /// The first and the longest pause after an error.
@@ -110,7 +110,7 @@ impl Relay {
             }
             let mut pause = self.round(&mut table, &mut receipts).await?;
             let row_problem = table.row_problem();
-            if row_problem.is_some() || !self.unavailable.is_empty() {
+            if row_problem.is_some() {
                 pause = pause.min(COUNT_INTERVAL);
             }
             self.status.set_row_problem(row_problem);
@@ -178,21 +178,21 @@ impl Relay {
         }
         self.blocked.retry_if_due();
         let started = Instant::now();
-        let mut page = table.read(&self.skipped()).await?;
-        // The rows of this page must not overtake those that can be retried.
-        if let Some(due) = self.unavailable.due(session.session()).await {
-            table.unmark(&due).await?;
-            page = table.read(&self.skipped()).await?;
-        }
-        let has_all_rows =
-            self.skipped().is_empty() && !page.is_full && table.row_problem().is_none();
+        let (page, has_all_rows) = self.read(table, session.session()).await?;
         let slow_poll_pause = SLOW_POLL_PAUSE_MAX.min(started.elapsed() * PAUSE_FACTOR);
         // The page is also empty if another relay has the table. Its receipts must then stay.
         if page.rows.is_empty() && receipts.has_rows() {
             self.fence.verify(&mut table.db).await?;
         }
         let (namespace, undeleted) = (&self.settings.namespace, &table.undeleted);
-        let publish = batch::publish(session.session(), namespace, receipts, &page.rows, undeleted);
+        let publish = batch::publish(
+            session.session(),
+            namespace,
+            receipts,
+            &page.rows,
+            undeleted,
+            &self.unavailable,
+        );
         let mut outcome = match publish.await {
             Ok(outcome) => outcome,
             Err(refusal) if matches!(receipts, AnyReceipts::Sharded(_)) => {
@@ -229,7 +229,10 @@ impl Relay {
             receipts.clear(&gone, has_all_rows).await.context("cannot clear the receipts")?;
         }
         let has_blocked = self.finish_page(outcome);
-        let poll = self.settings.poll.min(table.poll_max);
+        let mut poll = self.settings.poll.min(table.poll_max);
+        if !self.unavailable.is_empty() {
+            poll = poll.min(unavailable::CHECK_INTERVAL);
+        }
         Ok(if has_blocked || has_worked && page.is_full {
             Duration::ZERO
         } else if has_worked {
@@ -239,9 +242,21 @@ impl Relay {
         })
     }
 
-    /// Returns the destinations that a page leaves out.
-    fn skipped(&self) -> Vec<&str> {
-        self.blocked.reasons().keys().map(String::as_str).chain(self.unavailable.paused()).collect()
+    /// Reads a page, which starts with the rows that can be retried. Also returns whether it has
+    /// all pending rows.
+    async fn read(&mut self, table: &mut Table, session: &mut Session) -> Result<(Page, bool)> {
+        let blocked: Vec<_> = self.blocked.reasons().keys().cloned().collect();
+        let paused = self.unavailable.paused();
+        let mut skipped = [&blocked[..], &paused].concat();
+        let mut page = table.read(&skipped).await?;
+        let due = self.unavailable.due(&page.rows, session).await;
+        if !due.is_empty() || self.unavailable.paused() != paused {
+            table.unmark(&due).await?;
+            skipped = [blocked, self.unavailable.paused()].concat();
+            page = table.read(&skipped).await?;
+        }
+        let has_all_rows = skipped.is_empty() && !page.is_full && table.row_problem().is_none();
+        Ok((page, has_all_rows))
     }
 
     /// Records the outcome of a page, and returns true if it has blocked a further destination.

@@ -239,10 +239,10 @@ impl Table {
         }
     }
 
-    /// Reads the pending rows with the lowest IDs, except those for the `blocked` destinations.
-    pub(super) async fn read(&mut self, blocked: &[&str]) -> Result<Page> {
+    /// Reads the pending rows with the lowest IDs, except those for the `skipped` destinations.
+    pub(super) async fn read(&mut self, skipped: &[String]) -> Result<Page> {
         let limit = self.page_rows;
-        let mut rows = self.select(blocked, limit, SMALL_BYTES_MAX).await?;
+        let mut rows = self.select(skipped, limit, SMALL_BYTES_MAX).await?;
         let (found, mut bytes) = (rows.len(), 0_usize);
         let fits = |row: &&Row| {
             bytes = bytes.saturating_add(row.size);
@@ -253,7 +253,7 @@ impl Table {
         self.page_rows = PAGE_ROWS_MAX.min(2 * if fitting < found { fitting } else { limit });
         let sizes = rows.iter().map(|row| row.size).filter(|size| *size <= self.row_bytes_max);
         if let Some(largest) = sizes.max().filter(|size| *size > SMALL_BYTES_MAX) {
-            rows = self.select(blocked, fitting, largest).await?;
+            rows = self.select(skipped, fitting, largest).await?;
             // A larger row may have been committed between the two queries.
             let is_usable = |row: &&Row| row.size <= largest || row.size > row.size_max;
             let usable = rows.iter().take_while(is_usable).count();
@@ -265,7 +265,7 @@ impl Table {
     /// Selects up to `limit` rows. Values of more than `bytes_max` are returned as `NULL`.
     async fn select(
         &mut self,
-        blocked: &[&str],
+        skipped: &[String],
         limit: usize,
         bytes_max: usize,
     ) -> Result<Vec<Row>> {
@@ -273,10 +273,10 @@ impl Table {
         let number = |number| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
         let mut params = vec![number(bytes_max); COLUMNS.len()];
         let mut others = String::new();
-        if !blocked.is_empty() {
+        if !skipped.is_empty() {
             // Repeating names limits the number of different statements that are prepared.
-            let count = blocked.len().next_power_of_two();
-            params.extend(blocked.iter().cycle().take(count).map(|name| Value::from(*name)));
+            let count = skipped.len().next_power_of_two();
+            params.extend(skipped.iter().cycle().take(count).map(Value::from));
             let destination = match dialect {
                 // A collation can ignore trailing spaces and case.
                 Dialect::MySql => "CAST(CONVERT(o.destination USING utf8mb4) AS BINARY)",
@@ -444,7 +444,7 @@ impl Table {
             let destination = str::from_utf8(row.get(2).as_bytes()?).ok()?.to_owned();
             Some(Retryable { destination, key, lacks_binding: false })
         };
-        Ok(rows.iter().filter_map(recent).collect())
+        Ok(rows.iter().rev().filter_map(recent).collect())
     }
 
     /// Clears the `error` column of rows. It skips locked rows, and a page with a protected one.

@@ -1,26 +1,28 @@
 //! Remembers the rows that were rejected because their destination or binding was missing or
 //! denied, so that the relay can retry them. A deploy often causes this for a moment.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use courant::{Destination, Operation, Refusal, Session};
 use tokio::time::Instant;
 
-use super::message::parse_destination;
-use super::table::Key;
+use super::message::{destination_of, parse_destination};
+use super::table::{Key, Row};
 
-/// Each destination is checked for every page.
-const DESTINATIONS_MAX: usize = 64;
-/// The most rows that are remembered for one destination, or are found again after a restart.
-pub(super) const ROWS_MAX: usize = 10_000;
+/// The most destinations and rows that are remembered. The oldest destination is forgotten first.
+const DESTINATIONS_MAX: usize = 1024;
+pub(super) const ROWS_MAX: usize = 100_000;
+/// The interval between checks of a destination that has no new rows.
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a row is retried.
 pub(super) const RETRY_FOR: Duration = Duration::from_hours(1);
 /// The first and the longest pause between two retries of a row.
 const PAUSE_MIN: Duration = Duration::from_secs(4);
 const PAUSE_MAX: Duration = Duration::from_mins(5);
-/// How long the rows of a new topic wait for its subscribers, without which they reach nobody.
-const TOPIC_PAUSE: Duration = Duration::from_secs(10);
+/// How long all rows of a new topic wait for its first subscriber, and then for the others.
+const FIRST_SUBSCRIBER_WAIT: Duration = Duration::from_mins(1);
+const MORE_SUBSCRIBERS_WAIT: Duration = Duration::from_secs(10);
 
 /// A rejected row that may be accepted later.
 #[derive(Debug)]
@@ -50,16 +52,33 @@ impl Retryable {
     }
 }
 
-/// The retries of each row, by destination.
+/// The rows that will be retried, by destination.
 #[derive(Debug, Default)]
-pub(super) struct Unavailable(BTreeMap<String, Waiting>);
+pub(super) struct Unavailable {
+    destinations: BTreeMap<String, Waiting>,
+    /// The destination of each row.
+    index: HashMap<Key, String>,
+}
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct Waiting {
     rows: HashMap<Key, Retry>,
-    /// When a topic was first found to be available.
-    appeared_at: Option<Instant>,
+    state: State,
+    /// When its latest row was added.
+    added_at: Instant,
+    check_at: Instant,
     is_paused: bool,
+}
+
+/// The result of a destination's last check.
+#[derive(Debug, Clone, Copy)]
+enum State {
+    Unchecked,
+    Rejecting(Refusal),
+    /// The topic's new rows wait until this time, and its rejected ones remain.
+    WithoutSubscribers(Instant),
+    /// All rows wait until this time.
+    Available(Instant),
 }
 
 #[derive(Debug)]
@@ -74,72 +93,137 @@ impl Unavailable {
     pub(super) fn add(&mut self, rows: Vec<Retryable>) {
         let now = Instant::now();
         for Retryable { destination, key, lacks_binding } in rows {
-            if self.0.len() < DESTINATIONS_MAX || self.0.contains_key(&destination) {
-                let rows = &mut self.0.entry(destination).or_default().rows;
-                let due_at = if lacks_binding { now + PAUSE_MIN } else { now };
-                let retry = Retry { due_at, pause: PAUSE_MIN, ends_at: now + RETRY_FOR };
-                if rows.len() < ROWS_MAX {
-                    rows.entry(key).or_insert(retry);
-                }
+            if self.contains(&key) || !self.reserve(&destination) {
+                continue;
             }
+            self.index.insert(key.clone(), destination.clone());
+            let waiting = self.destinations.entry(destination).or_insert_with(|| Waiting {
+                rows: HashMap::new(),
+                state: State::Unchecked,
+                added_at: now,
+                check_at: now,
+                is_paused: false,
+            });
+            let due_at = if lacks_binding { now + PAUSE_MIN } else { now };
+            waiting.rows.insert(key, Retry { due_at, pause: PAUSE_MIN, ends_at: now + RETRY_FOR });
+            waiting.added_at = now;
         }
     }
 
+    /// Returns true if another row fits, for which it may forget the oldest other destination.
+    fn reserve(&mut self, destination: &str) -> bool {
+        let own = self.destinations.get(destination).map(|it| it.rows.len());
+        if own >= Some(ROWS_MAX / 2) {
+            return false;
+        }
+        if self.index.len() >= ROWS_MAX
+            || own.is_none() && self.destinations.len() >= DESTINATIONS_MAX
+        {
+            let others = self.destinations.iter().filter(|(name, _)| *name != destination);
+            let oldest = others.min_by_key(|(_, it)| it.added_at).map(|(name, _)| name.clone());
+            let removed = oldest.and_then(|name| self.destinations.remove(&name));
+            for key in removed.iter().flat_map(|it| it.rows.keys()) {
+                self.index.remove(key);
+            }
+        }
+        true
+    }
+
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.index.is_empty()
     }
 
     pub(super) fn contains(&self, key: &Key) -> bool {
-        self.0.values().any(|it| it.rows.contains_key(key))
+        self.index.contains_key(key)
     }
 
     pub(super) fn forget(&mut self, key: &Key) {
-        for waiting in self.0.values_mut() {
+        let destination = self.index.remove(key);
+        if let Some(waiting) = destination.and_then(|it| self.destinations.get_mut(&it)) {
             waiting.rows.remove(key);
         }
     }
 
     /// Returns the new topics, all of whose rows wait for subscribers.
-    pub(super) fn paused(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().filter(|(_, it)| it.is_paused).map(|(name, _)| name.as_str())
+    pub(super) fn paused(&self) -> Vec<String> {
+        self.destinations.iter().filter(|(_, it)| it.is_paused).map(|it| it.0.clone()).collect()
     }
 
-    /// Returns the rows whose retry is due and whose destination is available, or `None` if there
-    /// are none and no topic has been paused. The rows stay remembered, in case the retry fails.
-    pub(super) async fn due(&mut self, session: &mut Session) -> Option<Vec<Key>> {
-        let (now, mut due) = (Instant::now(), None::<Vec<Key>>);
-        for (destination, Waiting { rows, appeared_at, is_paused }) in &mut self.0 {
-            rows.retain(|_, it| now < it.ends_at);
-            *is_paused = appeared_at.is_some_and(|then| now < then + TOPIC_PAUSE);
-            if *is_paused
-                || rows.values().all(|it| it.due_at > now)
-                || !is_available(destination, session).await
-            {
+    /// Returns the error of a destination's last check. New rows must get it even if the
+    /// destination has appeared since, or they would overtake the earlier ones.
+    pub(super) fn error(&self, destination: &str) -> Option<Refusal> {
+        match self.destinations.get(destination)?.state {
+            State::Rejecting(refusal) => Some(refusal),
+            _ => None,
+        }
+    }
+
+    /// Checks the destinations of a page and those whose turn has come. Returns the rows to retry,
+    /// which stay remembered in case that fails.
+    pub(super) async fn due(&mut self, page: &[Row], session: &mut Session) -> Vec<Key> {
+        let (now, mut due) = (Instant::now(), Vec::new());
+        self.destinations.retain(|_, it| !it.rows.is_empty());
+        if self.is_empty() {
+            return due;
+        }
+        let in_page: HashSet<_> = page.iter().filter_map(destination_of).collect();
+        for (destination, waiting) in &mut self.destinations {
+            if now < waiting.check_at && !in_page.contains(destination.as_bytes()) {
                 continue;
             }
-            let due = due.get_or_insert_default();
-            if destination.starts_with("topic:") && appeared_at.is_none() {
-                (*appeared_at, *is_paused) = (Some(now), true);
-                continue;
+            for (key, _) in waiting.rows.extract_if(|_, it| it.ends_at <= now) {
+                self.index.remove(&key);
             }
-            for (key, retry) in rows.iter_mut().filter(|(_, it)| it.due_at <= now) {
-                retry.due_at = now + retry.pause;
-                retry.pause = PAUSE_MAX.min(retry.pause * 4);
-                due.push(key.clone());
+            waiting.check_at = now + CHECK_INTERVAL;
+            waiting.state = waiting.state.next(destination, session, now).await;
+            waiting.is_paused = matches!(waiting.state,
+                State::WithoutSubscribers(until) | State::Available(until) if now < until);
+            if matches!(waiting.state, State::Available(_)) && !waiting.is_paused {
+                for (key, retry) in waiting.rows.iter_mut().filter(|(_, it)| it.due_at <= now) {
+                    retry.due_at = now + retry.pause;
+                    retry.pause = PAUSE_MAX.min(retry.pause * 4);
+                    due.push(key.clone());
+                }
             }
         }
-        self.0.retain(|_, it| !it.rows.is_empty());
         due
     }
 }
 
-async fn is_available(destination: &str, session: &mut Session) -> bool {
-    let Ok(to) = parse_destination(destination, None) else { return false };
-    let exists = match to {
-        // The permission depends on the routing key of each row.
-        Destination::Exchange("amq.topic", _) => return true,
-        Destination::Exchange(name, _) => session.routed().has_exchange(name).await,
-        _ => !session.routed().is_missing(to, Operation::Publish).await,
-    };
-    exists && session.routed().may_publish(to).await.is_ok()
+impl State {
+    /// Checks a destination. The state stays as it is while a shard cannot be reached.
+    async fn next(self, destination: &str, session: &mut Session, now: Instant) -> Self {
+        let Ok(to) = parse_destination(destination, None) else { return self };
+        let (is_missing, error) = match to {
+            // The permission depends on the routing key of each row.
+            Destination::Exchange("amq.topic", _) => return Self::Available(now),
+            Destination::Exchange(name, _) => {
+                (!session.routed().has_exchange(name).await, Refusal::NoSuchExchange)
+            }
+            Destination::Queue(_) => {
+                (session.routed().is_missing(to, Operation::Publish).await, Refusal::NoSuchQueue)
+            }
+            Destination::Topic(_) => {
+                (session.routed().is_missing(to, Operation::Publish).await, Refusal::NoSuchTopic)
+            }
+        };
+        if session.outbox().is_closed() {
+            return self;
+        }
+        if session.routed().may_publish(to).await == Err(Refusal::NotAllowed) {
+            return Self::Rejecting(Refusal::NotAllowed);
+        }
+        let Destination::Topic(topic) = to else {
+            return if is_missing { Self::Rejecting(error) } else { Self::Available(now) };
+        };
+        // A subscriber with a pattern also receives a topic that nobody has declared.
+        match (session.routed().has_subscribers(topic).await, self) {
+            (Ok(false) | Err(_), _) if is_missing => Self::Rejecting(error),
+            (Err(_), _)
+            | (Ok(false), Self::WithoutSubscribers(_))
+            | (Ok(true), Self::Available(_)) => self,
+            (Ok(false), _) => Self::WithoutSubscribers(now + FIRST_SUBSCRIBER_WAIT),
+            (Ok(true), _) => Self::Available(now + MORE_SUBSCRIBERS_WAIT),
+        }
+    }
 }
