@@ -229,10 +229,7 @@ impl Relay {
             receipts.clear(&gone, has_all_rows).await.context("cannot clear the receipts")?;
         }
         let has_blocked = self.finish_page(outcome);
-        let mut poll = self.settings.poll.min(table.poll_max);
-        if !self.unavailable.is_empty() {
-            poll = poll.min(unavailable::CHECK_INTERVAL);
-        }
+        let poll = self.settings.poll.min(table.poll_max).min(self.unavailable.poll_max());
         Ok(if has_blocked || has_worked && page.is_full {
             Duration::ZERO
         } else if has_worked {

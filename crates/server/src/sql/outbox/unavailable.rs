@@ -14,7 +14,7 @@ use super::table::{Key, Row};
 const DESTINATIONS_MAX: usize = 1024;
 pub(super) const ROWS_MAX: usize = 100_000;
 /// The interval between checks of a destination that has no new rows.
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a row is retried.
 pub(super) const RETRY_FOR: Duration = Duration::from_hours(1);
 /// The first and the longest pause between two retries of a row.
@@ -129,8 +129,9 @@ impl Unavailable {
         true
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.index.is_empty()
+    /// Returns the longest pause before the next call of [`Self::due`].
+    pub(super) fn poll_max(&self) -> Duration {
+        if self.index.is_empty() { Duration::MAX } else { CHECK_INTERVAL }
     }
 
     pub(super) fn contains(&self, key: &Key) -> bool {
@@ -163,7 +164,7 @@ impl Unavailable {
     pub(super) async fn due(&mut self, page: &[Row], session: &mut Session) -> Vec<Key> {
         let (now, mut due) = (Instant::now(), Vec::new());
         self.destinations.retain(|_, it| !it.rows.is_empty());
-        if self.is_empty() {
+        if self.index.is_empty() {
             return due;
         }
         let in_page: HashSet<_> = page.iter().filter_map(destination_of).collect();
