@@ -248,17 +248,20 @@ impl Routed<'_> {
     }
 
     /// Returns true if a queue or a live subscriber on any shard would receive a topic's messages.
+    /// If none would, and the topic is not declared, it fails as a publish does.
     #[doc(hidden)]
     pub async fn has_subscribers(self, topic: &str) -> Result<bool, Refusal> {
         if !self.0.asks_other_shards() {
-            return Ok(has_subscribers(self.0, topic));
+            return has_subscribers(self.0, topic);
         }
+        let mut of_owner = None;
         for shard in self.0.shards_on_route(Destination::Topic(topic)).await? {
-            if self.0.look_up_has_subscribers(shard, topic).await? {
-                return Ok(true);
+            match self.0.look_up_has_subscribers(shard, topic).await? {
+                Ok(true) => return Ok(true),
+                other => of_owner = of_owner.or(Some(other)),
             }
         }
-        Ok(false)
+        of_owner.unwrap_or(Ok(false))
     }
 
     /// See [`Session::explain_publishing`].
@@ -289,16 +292,16 @@ fn destination_of(to: Publish<'_>) -> Destination<'_> {
     }
 }
 
-fn has_subscribers(session: &mut Session, topic: &str) -> bool {
+fn has_subscribers(session: &mut Session, topic: &str) -> Result<bool, Refusal> {
     let to = session.destination(Destination::Topic(topic));
     let (properties, level) =
         (&courant_engine::Properties::NONE, crate::message::confirm::ConfirmLevel::Committed);
     let message = Outgoing { to, properties, payload: b"", level, is_durable: true };
-    session.local_route(&message).is_ok_and(|route| route.is_some())
+    session.local_route(&message).map(|route| route.is_some())
 }
 
 calls! {
-    async fn look_up_has_subscribers(session, topic: &str) -> bool {
+    async fn look_up_has_subscribers(session, topic: &str) -> Result<bool, Refusal> {
         has_subscribers(session, topic)
     }
 

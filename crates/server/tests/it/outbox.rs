@@ -417,6 +417,8 @@ fn the_rows_of_a_new_topic_wait_for_its_subscribers_in_order() {
     let with = |names: &str| format!("{outbox}{}", user("app", &format!("publish = [{names}]")));
     let site = Site::start(&with("'orders'"));
     site.declare("DECLARE queue:orders");
+    // An unrelated pattern must not make the topic look declared.
+    site.declare("DECLARE topic:other.* name:audit");
     // Older mistakes must not displace this topic.
     shop.run(
         "WITH RECURSIVE n (i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 1100)

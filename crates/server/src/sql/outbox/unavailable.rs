@@ -204,9 +204,8 @@ impl State {
             Destination::Queue(_) => {
                 (session.routed().is_missing(to, Operation::Publish).await, Refusal::NoSuchQueue)
             }
-            Destination::Topic(_) => {
-                (session.routed().is_missing(to, Operation::Publish).await, Refusal::NoSuchTopic)
-            }
+            // The search for its subscribers finds out whether it is missing.
+            Destination::Topic(_) => (false, Refusal::NoSuchTopic),
         };
         if session.outbox().is_closed() {
             return self;
@@ -219,7 +218,7 @@ impl State {
         };
         // A subscriber with a pattern also receives a topic that nobody has declared.
         match (session.routed().has_subscribers(topic).await, self) {
-            (Ok(false) | Err(_), _) if is_missing => Self::Rejecting(error),
+            (Err(Refusal::NoSuchTopic), _) => Self::Rejecting(error),
             (Err(_), _)
             | (Ok(false), Self::WithoutSubscribers(_))
             | (Ok(true), Self::Available(_)) => self,
