@@ -9,6 +9,7 @@
 //! `backoff.rs` throttles guessing, `authenticator.rs` performs logins, and `revocation.rs` applies
 //! changed permissions to existing sessions.
 
+mod anonymous;
 mod authenticator;
 mod backoff;
 mod credential;
@@ -20,9 +21,11 @@ use courant_engine::access::{Origin, Pattern};
 use courant_engine::{Grant, Name, NameError, Operation, Operations, Principal};
 use credential::{Digest, PasswordCheck};
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use thiserror::Error;
 
+pub use anonymous::{Anonymous, InvalidNetwork, ListenerKind, Networks};
 pub(crate) use authenticator::Authenticator;
 pub use credential::{Credentials, HashError, NewToken, hash_password, new_token};
 pub use revocation::Revoked;
@@ -172,6 +175,8 @@ pub struct Access {
     /// The hash that a password is checked against if the user does not exist.
     nobody: PasswordCheck,
     anonymous: Arc<Principal>,
+    /// The anonymous users of the listeners.
+    guests: Vec<(Anonymous, Arc<Principal>)>,
     takes_certificates: bool,
     /// The failed logins for these users. They are discarded when the users are replaced.
     backoff: Mutex<Backoff>,
@@ -193,6 +198,7 @@ impl Default for Access {
             tokens: Vec::new(),
             nobody: PasswordCheck::of_nobody(),
             anonymous: Arc::new(anonymous),
+            guests: Vec::new(),
             takes_certificates: false,
             backoff: Mutex::default(),
         }
@@ -202,16 +208,30 @@ impl Default for Access {
 impl Access {
     /// Validates users and roles.
     pub fn new(options: AccessOptions) -> Result<Self, AccessError> {
-        Self::default().with(options)
+        Self::with_logins(options, false, &[])
     }
 
     /// Like `new`, but also accepts client certificates. Every user can log in with one and needs
     /// no other credential.
     pub fn with_certificates(options: AccessOptions) -> Result<Self, AccessError> {
-        Self { takes_certificates: true, ..Self::default() }.with(options)
+        Self::with_logins(options, true, &[])
     }
 
-    fn with(mut self, options: AccessOptions) -> Result<Self, AccessError> {
+    /// Like `new`, but can also accept client certificates, and clients without credentials. The
+    /// user of such clients needs no credential.
+    pub fn with_logins(
+        options: AccessOptions,
+        takes_certificates: bool,
+        anonymous: &[Anonymous],
+    ) -> Result<Self, AccessError> {
+        Self { takes_certificates, ..Self::default() }.with(options, anonymous)
+    }
+
+    fn with(
+        mut self,
+        options: AccessOptions,
+        anonymous: &[Anonymous],
+    ) -> Result<Self, AccessError> {
         let mut roles = BTreeMap::new();
         for role in options.roles {
             let grants = grants(&role)?;
@@ -220,7 +240,7 @@ impl Access {
             }
         }
         for user in options.users {
-            self.add(user, &roles)?;
+            self.add(user, &roles, anonymous)?;
         }
         // Make a login for an unknown user as slow as one for a real user.
         let first = self.users.values().find_map(|user| user.password.as_ref());
@@ -234,6 +254,7 @@ impl Access {
         &mut self,
         options: UserOptions,
         roles: &BTreeMap<String, Vec<Grant>>,
+        anonymous: &[Anonymous],
     ) -> Result<(), AccessError> {
         let UserOptions { name: user, password_hash, token_hashes, roles: names } = options;
         if let Err(reason) = Name::check(user.as_bytes()) {
@@ -242,7 +263,9 @@ impl Access {
         if self.users.contains_key(&user) {
             return Err(AccessError::UserTwice { user });
         }
-        if password_hash.is_none() && token_hashes.is_empty() && !self.takes_certificates {
+        let anonymous: Vec<_> = anonymous.iter().filter(|it| it.user == user).collect();
+        let has_secret = password_hash.is_some() || !token_hashes.is_empty();
+        if !has_secret && !self.takes_certificates && anonymous.is_empty() {
             return Err(AccessError::NoCredential { user });
         }
         let mut grants = Vec::new();
@@ -280,6 +303,13 @@ impl Access {
             let principal = principal(Digest::of_parts(&[b"token", &digest.0]));
             self.tokens.push((digest, principal));
         }
+        for rule in anonymous {
+            // The networks are part of the credential, so changing them closes its sessions.
+            let (listener, networks) = (rule.listener.name(), rule.networks.list().join(","));
+            let digest =
+                Digest::of_parts(&[b"anonymous", listener.as_bytes(), networks.as_bytes()]);
+            self.guests.push((rule.clone(), principal(digest)));
+        }
         let certified = self.takes_certificates.then(|| principal(Digest::of(b"certificate")));
         self.users.insert(user, User { password, certified, roles: names });
         Ok(())
@@ -299,6 +329,16 @@ impl Access {
         self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the listener's anonymous user, if it admits clients from `source`.
+    pub(crate) fn anonymous_user(
+        &self,
+        listener: ListenerKind,
+        source: IpAddr,
+    ) -> Option<Arc<Principal>> {
+        let admits = |it: &Anonymous| it.listener == listener && it.networks.contains(source);
+        self.guests.iter().find(|it| admits(&it.0)).map(|it| Arc::clone(&it.1))
+    }
+
     /// Returns a user's principal for any credential, or the anonymous one if there are no users.
     pub(crate) fn principal(&self, user: &str) -> Option<Arc<Principal>> {
         if self.is_empty() {
@@ -308,7 +348,9 @@ impl Access {
         let by_password = there.password.iter().map(|(_, principal)| principal);
         let by_token = self.tokens.iter().map(|(_, principal)| principal);
         let all = by_password.chain(&there.certified).chain(by_token);
-        all.into_iter().find(|principal| principal.name == user).cloned()
+        all.chain(self.guests.iter().map(|it| &it.1))
+            .find(|principal| principal.name == user)
+            .cloned()
     }
 
     /// Returns the current version of a principal, or `None` if its credential is no longer valid.
@@ -324,7 +366,7 @@ impl Access {
                     other.origin == principal.origin && other.name == principal.name
                 };
                 let all = by_password.chain(by_token).chain(&user.certified);
-                all.into_iter().find(is_it).cloned()
+                all.chain(self.guests.iter().map(|it| &it.1)).find(is_it).cloned()
             }
         }
     }

@@ -129,6 +129,16 @@ impl Broker {
         self.inner.authenticator.access().principal(user)
     }
 
+    /// Returns the listener's anonymous user, if it admits clients from `source`. It must be used
+    /// only for a client that has presented no credentials.
+    pub fn anonymous_user(
+        &self,
+        listener: crate::access::ListenerKind,
+        source: IpAddr,
+    ) -> Option<Arc<Principal>> {
+        self.inner.authenticator.access().anonymous_user(listener, source)
+    }
+
     /// Returns true if any credentials are configured.
     pub fn has_credentials(&self) -> bool {
         !self.inner.authenticator.access().is_empty()

@@ -13,6 +13,7 @@ use crate::net::log::Stranger;
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
 use crate::subscriptions::Subscriptions;
+use courant::access::ListenerKind;
 use courant::{Client, Credentials, Principal, Refusal, Session};
 use courant_wire::amqp::method::{self, id};
 use courant_wire::amqp::{
@@ -204,8 +205,13 @@ impl Greeting<'_> {
         // EXTERNAL identifies a client by its certificate, or as local if there are no users.
         let is_external =
             !self.door.door.gate.broker.has_credentials() || self.writer.certified().is_some();
-        let mechanisms: &[u8] =
-            if is_external { b"PLAIN AMQPLAIN EXTERNAL" } else { b"PLAIN AMQPLAIN" };
+        let mechanisms: &[u8] = if is_external {
+            b"PLAIN AMQPLAIN EXTERNAL"
+        } else if self.anonymous_user().is_some() {
+            b"PLAIN AMQPLAIN EXTERNAL ANONYMOUS"
+        } else {
+            b"PLAIN AMQPLAIN"
+        };
         method::write(&mut start, 0, id::START, |arguments| {
             let arguments = arguments.u8(0).u8(9).table(|table| {
                 table.table("capabilities", capabilities);
@@ -229,6 +235,11 @@ impl Greeting<'_> {
         self.writer.send(&start).await;
     }
 
+    fn anonymous_user(&self) -> Option<Arc<Principal>> {
+        let listener = self.writer.listener(ListenerKind::Amqp);
+        self.door.door.gate.broker.anonymous_user(listener, self.source)
+    }
+
     async fn log_in(&mut self) -> Result<Arc<Principal>, Parted> {
         let login = self.method(|about, method| {
             let Method::StartOk { client, mechanism, response } = method else {
@@ -250,7 +261,11 @@ impl Greeting<'_> {
                 certified.as_deref().map_or(Credentials::None, Credentials::Certificate)
             }
         };
-        let principal = broker.login(&credentials, self.source).await;
+        let is_empty = login.user.as_deref().is_none_or(str::is_empty) && login.password.is_empty();
+        let principal = match self.anonymous_user() {
+            Some(user) if is_empty && certified.is_none() => Ok(user),
+            _ => broker.login(&credentials, self.source).await,
+        };
         let principal = principal.map_err(|refusal| {
             let text = format!(
                 "Login was refused using authentication mechanism {}: {}",
@@ -444,7 +459,7 @@ impl Login {
                     return Ok(Self { user: Some(text(user)), password: text(password) });
                 }
             }
-            b"EXTERNAL" => return Ok(Self { user: None, password: String::new() }),
+            b"EXTERNAL" | b"ANONYMOUS" => return Ok(Self { user: None, password: String::new() }),
             other => {
                 let text = format!(
                     "unsupported authentication mechanism {}",

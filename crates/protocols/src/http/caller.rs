@@ -15,6 +15,7 @@ use axum::http::request::Parts;
 use base64::Engine as _;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
+use courant::access::ListenerKind;
 use courant::{Client, Credentials, Operations, Outlet, Principal, Refusal, Session};
 use serde::Deserialize;
 use std::net::IpAddr;
@@ -122,9 +123,20 @@ impl Connection {
         }
     }
 
+    pub(super) fn anonymous_user(&self) -> Option<Arc<Principal>> {
+        self.gate.broker.anonymous_user(ListenerKind::Http, self.source)
+    }
+
     async fn login(&self, credentials: &Credentials<'_>) -> Result<Arc<Principal>, Problem> {
         let gate = &self.gate;
-        let principal = gate.broker.login(credentials, self.source).await.map_err(|refusal| {
+        let principal = if matches!(credentials, Credentials::None)
+            && let Some(user) = self.anonymous_user()
+        {
+            Ok(user)
+        } else {
+            gate.broker.login(credentials, self.source).await
+        };
+        let principal = principal.map_err(|refusal| {
             let user = match credentials {
                 Credentials::Password { user, .. } => Some(*user),
                 _ => None,
@@ -301,6 +313,14 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
         // RabbitMQ's tools always send credentials, even if the broker has no users.
         let is_ignored = is_open && is_management_api(&parts.uri);
         let credentials = if is_ignored { Credentials::None } else { credentials };
+        // The dashboard shows its login form only if this request fails.
+        if matches!(credentials, Credentials::None)
+            && parts.uri.path() == "/v1/me"
+            && parts.headers.contains_key("x-requested-with")
+            && connection.anonymous_user().is_some()
+        {
+            return Err(Problem::about(Refusal::CredentialsRequired, ""));
+        }
         let principal = connection.login(&credentials).await?;
         let namespace = common.namespace.unwrap_or_else(|| NAMESPACE_DEFAULT.to_owned());
         Ok(Self { connection, principal, namespace, protocol: "http" }.charged())

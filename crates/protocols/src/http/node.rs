@@ -25,6 +25,7 @@ use axum::body::Body;
 use axum::http::header::{EXPECT, HOST, WWW_AUTHENTICATE};
 use axum::http::{Request, Response, StatusCode, Uri, Version};
 use axum::response::IntoResponse;
+use courant::access::ListenerKind;
 use courant::cluster::{Cluster, Logins, Origin, Route, Tunnel};
 use courant::{Broker, Refusal};
 use hyper::body::Incoming;
@@ -229,7 +230,9 @@ impl Client {
             source = stated.unwrap_or(source);
             is_tls = forwarded::is_tls(request.headers()).unwrap_or(is_tls);
         }
-        let origin = match node.allowed.check(&request, !node.logins.has_credentials()) {
+        let is_open = !node.logins.has_credentials()
+            || node.logins.anonymous_user(ListenerKind::Http, source).is_some();
+        let origin = match node.allowed.check(&request, is_open) {
             Ok(origin) => origin,
             Err(problem) => return problem.into_response(),
         };

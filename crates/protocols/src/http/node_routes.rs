@@ -14,6 +14,7 @@ use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
+use courant::access::ListenerKind;
 use courant::cluster::{Cluster, ClusterStatus, Logins};
 use courant::{Broker, Credentials, Operation, Principal, Refusal};
 use std::net::IpAddr;
@@ -97,18 +98,21 @@ impl<S: Send + Sync> FromRequestParts<S> for User {
         }
         let (common, mut decoded) = (Common::of(&parts.uri)?, None);
         let credentials = common.credentials(&parts.headers, &mut decoded)?;
-        let principal =
-            context.logins.login(&credentials, context.source).await.inspect_err(|refusal| {
-                let user = if let Credentials::Password { user, .. } = credentials {
-                    Some(user)
-                } else {
-                    None
-                };
-                context
-                    .port
-                    .log
-                    .refused(Stranger { source: context.source, user, client_id: None }, *refusal);
-            })?;
+        let principal = match context.logins.anonymous_user(ListenerKind::Http, context.source) {
+            Some(user) if matches!(credentials, Credentials::None) => Ok(user),
+            _ => context.logins.login(&credentials, context.source).await,
+        };
+        let principal = principal.inspect_err(|refusal| {
+            let user = if let Credentials::Password { user, .. } = credentials {
+                Some(user)
+            } else {
+                None
+            };
+            context
+                .port
+                .log
+                .refused(Stranger { source: context.source, user, client_id: None }, *refusal);
+        })?;
         let namespace = common.namespace.unwrap_or_else(|| "/".to_owned());
         Ok(Self { context, principal, namespace })
     }

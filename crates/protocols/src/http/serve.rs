@@ -267,7 +267,7 @@ async fn respond(
     if let Some(uri) = forwarded::rewrite(request.uri(), request.headers(), base_path) {
         *request.uri_mut() = uri;
     }
-    let is_open = !door.gate.broker.has_credentials();
+    let is_open = !door.gate.broker.has_credentials() || connection.anonymous_user().is_some();
     if grpc::is_call(&request) {
         return grpc::translate_error(respond_to_grpc(request, door, connection, is_open).await);
     }

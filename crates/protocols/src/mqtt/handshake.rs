@@ -16,6 +16,7 @@ use crate::net::log::Stranger;
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
+use courant::access::ListenerKind;
 use courant::limits::CREDIT_MAX;
 use courant::persistent::{ClientState, FOREVER, Reconnect};
 use courant::{Client, Credentials, Principal, Refusal};
@@ -325,6 +326,13 @@ async fn log_in(
         }
         (user, _) => Credentials::Password { user: user.unwrap_or_default(), password },
     };
+    if certified.is_none()
+        && connect.user.is_none_or(str::is_empty)
+        && password.is_empty()
+        && let Some(user) = broker.anonymous_user(writer.listener(ListenerKind::Mqtt), source)
+    {
+        return Ok(user);
+    }
     Ok(broker.login(&credentials, source).await?)
 }
 

@@ -15,6 +15,7 @@ use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
 use crate::subscriptions::Subscriptions;
+use courant::access::ListenerKind;
 use courant::{Credentials, Outlet, Principal, Refusal};
 use courant_wire::Limits;
 use courant_wire::text::{Command, Decoded, Line, Login, WireError, decode};
@@ -93,7 +94,12 @@ pub(crate) async fn accept(
     let deadline = ahead(door.handshake_within);
     let (mut reader, writer) = begin(stream, deadline, (door, source)).await?;
     let certified = writer.certified();
-    let login = log_in(&mut reader, carry, (door, source, certified.as_deref()));
+    let login = log_in(
+        &mut reader,
+        carry,
+        (door, source, certified.as_deref()),
+        writer.listener(ListenerKind::Native),
+    );
     let (connect, login) = within(deadline, door, login)
         .await
         .unwrap_or_else(|refusal| (None, Err(Refused::about(refusal, ""))));
@@ -185,12 +191,19 @@ async fn log_in(
     reader: &mut Reader,
     carry: &mut Vec<u8>,
     (door, source, certified): (&Door, IpAddr, Option<&str>),
+    listener: ListenerKind,
 ) -> (Option<Connect>, Result<Option<Arc<Principal>>, Refused>) {
     let connect = match listen(reader, carry).await {
         Ok(Some(connect)) => connect,
         Ok(None) => return (None, Ok(None)),
         Err(refused) => return (None, Err(refused)),
     };
+    if let (Login { user: None, password: None, token: None, .. }, None) =
+        (&connect.login, certified)
+        && let Some(user) = door.gate.broker.anonymous_user(listener, source)
+    {
+        return (Some(connect), Ok(Some(user)));
+    }
     let credentials = credentials(&connect.login, certified);
     let principal = door.gate.broker.login(&credentials, source).await;
     let principal = principal.map(Some).map_err(|refusal| Refused::about(refusal, ""));

@@ -40,7 +40,8 @@ impl Pipe {
         let (outgoing, to_client) = channel(OUTGOING_CHUNKS);
         let reader = PipeReader { chunks, unread: Bytes::new() };
         let chunks = Mutex::new(Some(outgoing));
-        let writer = PipeWriter { chunks, chunk_bytes: CHUNK_BYTES, certified: None };
+        let writer =
+            PipeWriter { chunks, chunk_bytes: CHUNK_BYTES, certified: None, is_websocket: true };
         (Self { reader, writer, is_tls }, FarEnd { from_client, to_client })
     }
 
@@ -49,6 +50,7 @@ impl Pipe {
         let (mut pipe, FarEnd { from_client, to_client }) = Self::new(origin.is_tls);
         (pipe.writer.chunk_bytes, pipe.writer.certified) =
             (FORWARDED_CHUNK_BYTES, origin.certified);
+        pipe.writer.is_websocket = false;
         (pipe, Tunnel { requests: from_client, responses: to_client })
     }
 }
@@ -86,6 +88,7 @@ pub(crate) struct PipeWriter {
     chunk_bytes: usize,
     /// The name in the certificate that the client has shown to another node.
     pub(crate) certified: Option<String>,
+    pub(crate) is_websocket: bool,
 }
 
 impl PipeWriter {

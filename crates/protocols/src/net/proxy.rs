@@ -6,10 +6,10 @@
 use std::io;
 use std::net::IpAddr;
 use std::str::FromStr;
-use std::sync::Arc;
 use std::time::Duration;
 
-use ipnet::IpNet;
+pub use courant::access::InvalidNetwork as InvalidProxy;
+use courant::access::Networks;
 use ppp::{v1, v2};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -29,33 +29,19 @@ const PAUSE: Duration = Duration::from_millis(5);
 ///
 /// It is parsed from addresses and networks separated by commas, such as `10.0.0.0/8, ::1`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct TrustedProxies(Arc<[IpNet]>);
-
-/// An entry in a list of trusted proxies is not valid.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not an IP address or a network such as 10.0.0.0/8")]
-pub struct InvalidProxy(String);
+pub struct TrustedProxies(Networks);
 
 impl FromStr for TrustedProxies {
     type Err = InvalidProxy;
 
     fn from_str(text: &str) -> Result<Self, InvalidProxy> {
-        let parse = |entry: &str| {
-            let address = || entry.parse().map(|address: IpAddr| address.to_canonical().into());
-            entry.parse().or_else(|_| address()).map_err(|_| InvalidProxy(entry.to_owned()))
-        };
-        text.split(',')
-            .map(str::trim)
-            .filter(|it| !it.is_empty())
-            .map(parse)
-            .collect::<Result<_, _>>()
-            .map(Self)
+        text.parse().map(Self)
     }
 }
 
 impl TrustedProxies {
     pub(crate) fn contains(&self, address: IpAddr) -> bool {
-        self.0.iter().any(|network| network.contains(&address.to_canonical()))
+        self.0.contains(address)
     }
 }
 

@@ -9,6 +9,7 @@
 
 use crate::net::pipe::{Pipe, PipeReader, PipeWriter};
 use crate::net::tls::{Certificate, name_in};
+use courant::access::ListenerKind;
 use rustls::{Connection, ServerConnection};
 use socket2::SockRef;
 use std::future::poll_fn;
@@ -206,6 +207,11 @@ impl Writer {
                 return;
             }
         }
+    }
+
+    /// Returns the listener that accepted the client: the protocol's `own`, or that of HTTP.
+    pub(crate) fn listener(&self, own: ListenerKind) -> ListenerKind {
+        if matches!(self, Self::Pipe(pipe) if pipe.is_websocket) { ListenerKind::Http } else { own }
     }
 
     /// The name in the certificate that the client has shown.

@@ -15,6 +15,7 @@
 //! A file is read only if it is named explicitly. Its size is limited to [`FILE_BYTES_MAX`].
 
 mod admin;
+mod anonymous;
 mod environment;
 mod expand;
 pub(crate) mod fault;

@@ -18,6 +18,7 @@ use courant_protocols::{
 };
 use tracing_subscriber::filter::LevelFilter;
 
+use super::anonymous::AnonymousUsers;
 use super::outboxes::Outbox;
 
 /// How lines of the log are written.
@@ -177,6 +178,7 @@ pub(crate) struct Settings {
     /// Whether clients with TLS need one.
     pub(crate) tls_client_certificate_required: bool,
     pub(crate) udp: Udp,
+    pub(crate) anonymous: AnonymousUsers,
     /// The targets that push subscriptions may connect to.
     pub(crate) push_allow: Vec<String>,
     /// Additional CAs for webhooks.
@@ -293,6 +295,7 @@ impl Settings {
             tls_client_authorities: None,
             tls_client_certificate_required: false,
             udp: Udp::default(),
+            anonymous: AnonymousUsers::default(),
             push_allow: Vec::new(),
             push_ca_file: None,
             storage_url: String::new(),
@@ -349,10 +352,8 @@ impl Settings {
 
     /// Builds the users and roles.
     pub(crate) fn users(&self) -> Result<Access, AccessError> {
-        match self.tls_client_authorities {
-            Some(_) => Access::with_certificates(self.access.clone()),
-            None => Access::new(self.access.clone()),
-        }
+        let takes_certificates = self.tls_client_authorities.is_some();
+        Access::with_logins(self.access.clone(), takes_certificates, &self.anonymous.rules())
     }
 
     /// How many connections one source may have.
@@ -517,7 +518,7 @@ impl Settings {
             _ if self.tls_client_certificate_required && self.tls_client_authorities.is_none() => {
                 Some(("tls.client_certificate_required", "requires tls.client_ca_file"))
             }
-            _ => None,
+            _ => self.anonymous.conflict(&self.access),
         }
     }
 }

@@ -125,6 +125,20 @@ pub(crate) const OPTIONS: &[Row] = &[
                 user needs the configure permission",
     },
     Row {
+        key: "native.anonymous_user",
+        alias: None,
+        field: Field::Name(|settings| &mut settings.anonymous.native.user),
+        change: Change::Reload,
+        about: "User for clients without credentials",
+    },
+    Row {
+        key: "native.anonymous_networks",
+        alias: None,
+        field: Field::List(|settings| &mut settings.anonymous.native.networks),
+        change: Change::Reload,
+        about: "Networks whose clients may act as the anonymous user",
+    },
+    Row {
         key: "native.tls_required",
         alias: None,
         field: Field::Switch(|settings| &mut settings.native_tls_required),
@@ -139,6 +153,20 @@ pub(crate) const OPTIONS: &[Row] = &[
         change: Change::Restart,
         about: "Address of the AMQP 0-9-1 listener, or `off` to disable it. If this is not set and \
                 the default port is in use, the broker starts without AMQP",
+    },
+    Row {
+        key: "amqp.anonymous_user",
+        alias: None,
+        field: Field::Name(|settings| &mut settings.anonymous.amqp.user),
+        change: Change::Reload,
+        about: "User for clients without credentials",
+    },
+    Row {
+        key: "amqp.anonymous_networks",
+        alias: None,
+        field: Field::List(|settings| &mut settings.anonymous.amqp.networks),
+        change: Change::Reload,
+        about: "Networks whose clients may act as the anonymous user",
     },
     Row {
         key: "amqp.identify_as_courant",
@@ -163,6 +191,20 @@ pub(crate) const OPTIONS: &[Row] = &[
         change: Change::Restart,
         about: "A second MQTT address that accepts only TLS. It replaces the automatic port 8883, \
                 which has the same requirements as port 1883",
+    },
+    Row {
+        key: "mqtt.anonymous_user",
+        alias: None,
+        field: Field::Name(|settings| &mut settings.anonymous.mqtt.user),
+        change: Change::Reload,
+        about: "User for clients without credentials",
+    },
+    Row {
+        key: "mqtt.anonymous_networks",
+        alias: None,
+        field: Field::List(|settings| &mut settings.anonymous.mqtt.networks),
+        change: Change::Reload,
+        about: "Networks whose clients may act as the anonymous user",
     },
     Row {
         key: "mqtt.session_expiry_max",
@@ -192,6 +234,20 @@ pub(crate) const OPTIONS: &[Row] = &[
         about: "Address of the listener for the HTTP API and the dashboard, or `off` to disable \
                 it. If this is not set and the default port is in use, the broker starts without \
                 HTTP",
+    },
+    Row {
+        key: "http.anonymous_user",
+        alias: None,
+        field: Field::Name(|settings| &mut settings.anonymous.http.user),
+        change: Change::Reload,
+        about: "User for clients without credentials",
+    },
+    Row {
+        key: "http.anonymous_networks",
+        alias: None,
+        field: Field::List(|settings| &mut settings.anonymous.http.networks),
+        change: Change::Reload,
+        about: "Networks whose clients may act as the anonymous user",
     },
     Row {
         key: "http.hosts",

@@ -1,6 +1,7 @@
 //! Translates the configuration and definitions of other brokers.
 
 pub(crate) mod blockqueue;
+pub(crate) mod listener;
 pub(crate) mod mosquitto;
 mod output;
 mod page;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
+use crate::import::listener::Listener;
 use crate::import::output::quoted;
 use crate::import::polestar::ImportError;
 use crate::visible::one_line;
@@ -14,6 +15,7 @@ pub(super) const NO_WORKERS: &str = "Courant has no worker pool to configure";
 /// A configuration that is being generated.
 pub(super) struct Page {
     title: String,
+    port: Option<u16>,
     /// The TOML of each option, by section and name. The top-level section is empty.
     options: BTreeMap<(&'static str, &'static str), String>,
     skipped: String,
@@ -31,7 +33,7 @@ impl Page {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let title =
             format!("# Generated from {} by `courant config import {from}`.\n", one_line(&name));
-        Self { title, options: BTreeMap::new(), skipped: String::new() }
+        Self { title, port: None, options: BTreeMap::new(), skipped: String::new() }
     }
 
     /// Sets an option. If it is set twice, the last value counts.
@@ -43,12 +45,7 @@ impl Page {
     pub(super) fn port(&mut self, key: &'static str, port: &str) -> Result<(), ImportError> {
         let invalid =
             |_| ImportError::Value { key, what: "another value", expected: "a port number" };
-        let port: u16 = port.trim().parse().map_err(invalid)?;
-        let text = format!(
-            "# To accept remote clients, define a user and change this address.\n\
-             address = \"127.0.0.1:{port}\"\n"
-        );
-        self.options.insert(("http", "address"), text);
+        self.port = Some(port.trim().parse().map_err(invalid)?);
         Ok(())
     }
 
@@ -71,11 +68,21 @@ impl Page {
         let _ = writeln!(self.skipped, "#   {}: {reason}", one_line(key));
     }
 
-    pub(super) fn finish(self) -> Result<String, ImportError> {
-        let Self { title: mut text, options, skipped } = self;
-        if options.is_empty() && skipped.is_empty() {
+    pub(super) fn is_empty(&self) -> bool {
+        self.port.is_none() && self.options.is_empty() && self.skipped.is_empty()
+    }
+
+    pub(super) fn finish(
+        self,
+        listener: &Listener,
+        default_port: u16,
+    ) -> Result<String, ImportError> {
+        if self.is_empty() {
             return Err(ImportError::Empty);
         }
+        let Self { title: mut text, port, mut options, skipped } = self;
+        let port = port.unwrap_or(default_port).to_string();
+        options.insert(("http", "address"), listener.options("", &port));
         let mut current = "";
         for ((section, _), option) in options {
             if std::mem::replace(&mut current, section) != section {
@@ -83,6 +90,7 @@ impl Page {
             }
             text.push_str(&option);
         }
+        text.push_str(listener.users());
         if !skipped.is_empty() {
             let _ = write!(text, "\n# Not imported:\n{skipped}");
         }
@@ -95,12 +103,12 @@ impl Page {
 pub(super) fn imported(
     name: &str,
     text: &str,
-    import: fn(&Path) -> Result<String, ImportError>,
+    import: fn(&Path, &Listener) -> Result<String, ImportError>,
 ) -> (String, crate::config::Settings) {
     let directory = tempfile::tempdir().unwrap();
     let (path, ours) = (directory.path().join(name), directory.path().join("courant.toml"));
     std::fs::write(&path, text).unwrap();
-    let text = import(&path).unwrap();
+    let text = import(&path, &Listener::default()).unwrap();
     std::fs::write(&ours, &text).unwrap();
     let variables = [("TURSO_AUTH_TOKEN", "token"), ("DATABASE_PASSWORD", "password")];
     let config = crate::config::check(&ours, &crate::config::Environment::of(&variables));

@@ -11,7 +11,7 @@ use std::path::Path;
 use crate::config::fault::nearest;
 use crate::config::node::Node;
 use crate::config::{Fault, file};
-use crate::import::output::quoted;
+use crate::import::listener::{Listener, joined};
 use crate::visible::one_line;
 
 /// The type of Polestar process that a file configures.
@@ -120,7 +120,7 @@ pub(crate) enum ImportError {
 }
 
 /// Converts the file at `path` to TOML.
-pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
+pub(crate) fn import(path: &Path, listener: &Listener) -> Result<String, ImportError> {
     let keys = Keys(file::read_with(path, json_with_comments)?.table);
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let role = keys.role().ok_or(ImportError::Nobody)?;
@@ -137,7 +137,7 @@ pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
     let mut text =
         format!("# Generated from {} by `courant config import polestar`.\n", one_line(&name));
     let also_left = match role {
-        Role::Hub => hub(&keys, &mut text)?,
+        Role::Hub => hub(&keys, listener, &mut text)?,
         Role::Publisher => {
             publisher(&keys, &mut text)?;
             None
@@ -194,13 +194,13 @@ impl Keys {
 /// Writes a hub's options. Returns a key whose value could not be imported, with the reason.
 fn hub(
     keys: &Keys,
+    listener: &Listener,
     text: &mut String,
 ) -> Result<Option<(&'static str, &'static str)>, ImportError> {
-    let address = joined(&keys.plain("ip")?, &keys.port("port")?);
-    let _ = write!(text, "\n[native]\n# ip and port\naddress = {}\n", quoted(&address));
-    if !address.starts_with("127.") && !address.starts_with("[::1]") {
-        text.push_str("# This address requires at least one user.\n");
-    }
+    let port = keys.port("port")?;
+    policy(keys, &port, text);
+    let options = listener.options(&keys.plain("ip")?, &port);
+    let _ = write!(text, "{}\n[native]\n{options}auto_declare = true\n", listener.users());
     match keys.get("readTimeout").map(|node| node.to_text().trim().parse::<u64>()) {
         None => Ok(None),
         Some(Ok(ms @ 20..=7_200_000)) => {
@@ -211,6 +211,19 @@ fn hub(
             Ok(None)
         }
         Some(_) => Ok(Some(("readTimeout", "must be a number of milliseconds from 20 to 7200000"))),
+    }
+}
+
+/// Writes the command that gives all queues the hub's limits.
+fn policy(keys: &Keys, port: &str, text: &mut String) {
+    let number = |key| keys.get(key)?.to_text().trim().parse::<u32>().ok().map(u64::from);
+    let length = number("queueSize").filter(|it| *it > 0).map(|it| format!(" max-length={it}"));
+    let attempts = number("maxRetries").map(|it| format!(" max-attempts={}", it + 1));
+    let settings: String = length.into_iter().chain(attempts).collect();
+    if !settings.is_empty() {
+        let address = shell_word(&joined("localhost", port));
+        text.push_str("# To give all queues the hub's limits, start the broker and run:\n");
+        let _ = writeln!(text, "#   courant policy set polestar '.*'{settings} --addr {address}");
     }
 }
 
@@ -287,15 +300,6 @@ fn left(
     }
 }
 
-/// `HOST:PORT`; IPv6 in brackets.
-fn joined(host: &str, port: &str) -> String {
-    if host.contains(':') && !host.starts_with('[') && !host.contains("${") {
-        format!("[{host}]:{port}")
-    } else {
-        format!("{host}:{port}")
-    }
-}
-
 /// A name as the commands take it.
 fn escaped(name: &str) -> String {
     let mut escaped = Vec::new();
@@ -359,7 +363,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("polestar.json");
         std::fs::write(&path, json).unwrap();
-        import(&path).map_err(|error| error.to_string())
+        import(&path, &Listener::default()).map_err(|error| error.to_string())
     }
 
     /// What a key has after the text was read as a file of ours.
@@ -389,6 +393,8 @@ mod tests {
             let is_named = text.to_lowercase().contains(&format!("#   {} = ", key.to_lowercase()));
             assert!(is_named || *key == "clientQueueFullBehaviour", "{key}: {text}");
         }
+        assert_eq!(value(&text, "native.auto_declare", &environment), "true");
+        assert!(text.contains("'.*' max-length=1000000 max-attempts=4 --addr"), "{text}");
         assert!(text.contains("#   colour: not a Polestar key"), "{text}");
         assert!(text.contains("workerCount = 100: Courant has no worker pool"), "{text}");
     }

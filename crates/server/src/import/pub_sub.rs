@@ -3,13 +3,21 @@
 use std::path::Path;
 
 use crate::config::{Fault, file};
+use crate::import::listener::Listener;
 use crate::import::page::{NO_WORKERS, Page, sqlite_url};
 use crate::import::polestar::ImportError;
 
+const DEFAULT_PORT: u16 = 8060;
+const DEFAULT_DATABASE: &str = "pub-sub";
+
 /// Returns the configuration as TOML.
-pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
+pub(crate) fn import(path: &Path, listener: &Listener) -> Result<String, ImportError> {
     let mut page = Page::new(path, "pub-sub");
     for (number, line) in file::lines(path)? {
+        // Only a file with settings gets the default, so that an empty one remains an error.
+        if page.is_empty() {
+            page.database(&sqlite_url(DEFAULT_DATABASE), None);
+        }
         let line = line.strip_prefix("export ").unwrap_or(&line);
         let Some((key, value)) = line.split_once('=') else {
             let reason = format!("line {number}: expected NAME=VALUE");
@@ -24,7 +32,10 @@ pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
                 page.set("http", "origins", &origins);
             }
             "DATABASE_NAME" => {
-                page.database(&sqlite_url(if value.is_empty() { "pub-sub" } else { value }), None);
+                page.database(
+                    &sqlite_url(if value.is_empty() { DEFAULT_DATABASE } else { value }),
+                    None,
+                );
             }
             // A new database has no tables, so `false` would keep the broker from starting.
             "DO_MIGRATIONS" if matches!(&*value.to_ascii_lowercase(), "false" | "f" | "0") => {
@@ -43,7 +54,7 @@ pub(crate) fn import(path: &Path) -> Result<String, ImportError> {
             _ => page.leave(key, "not a pub-sub variable"),
         }
     }
-    page.finish()
+    page.finish(listener, DEFAULT_PORT)
 }
 
 /// Converts a list of host names or origins into a list of each. A name allows both schemes.
@@ -85,7 +96,12 @@ mod tests {
         assert!(text.contains("\"127.0.0.1:8060\"") && text.contains("hosts = \"a\""), "{text}");
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "HTTP_PORT=http").unwrap();
-        assert!(import(file.path()).unwrap_err().to_string().contains("a port number"));
+        assert!(
+            import(file.path(), &Listener::default())
+                .unwrap_err()
+                .to_string()
+                .contains("a port number")
+        );
     }
 
     #[test]

@@ -79,7 +79,7 @@ impl Backend {
         }
         let node = Node::start(cluster, &settings.data, options).await;
         let node = node.context("cannot start the cluster node")?;
-        node.set_users(&describe_users(&settings.access), settings.access.users.is_empty());
+        node.set_users(&describe_users(settings), settings.access.users.is_empty());
         node.set_settings(settings.shared());
         let logins = Arc::new(Logins::new()?);
         logins.set_access(access);
@@ -145,7 +145,7 @@ impl Backend {
         match self {
             Self::Standalone { broker, .. } => broker.set_access(access),
             Self::Cluster { node, terms } => {
-                node.set_users(&describe_users(&settings.access), settings.access.users.is_empty());
+                node.set_users(&describe_users(settings), settings.access.users.is_empty());
                 terms.logins.set_access(access);
                 let mut state = terms.state();
                 state.settings = settings.clone();
@@ -257,8 +257,8 @@ fn set_users(broker: &Broker, settings: &Settings) -> Revoked {
 
 /// Describes the users and roles, so that nodes can compare them. The password from the environment
 /// is left out, because each node hashes it with its own salt.
-fn describe_users(access: &AccessOptions) -> String {
-    let AccessOptions { mut users, mut roles } = access.clone();
+fn describe_users(settings: &Settings) -> String {
+    let AccessOptions { mut users, mut roles } = settings.access.clone();
     let admin = std::env::var("COURANT_ADMIN_USER").unwrap_or_default();
     for user in users.iter_mut().filter(|user| user.name == admin.trim()) {
         user.password_hash = None;
@@ -269,7 +269,8 @@ fn describe_users(access: &AccessOptions) -> String {
     let roles = roles
         .into_iter()
         .map(|it| (it.name, it.namespace, [it.publish, it.consume, it.configure, it.inspect]));
-    serde_json::json!([users.collect::<Vec<_>>(), roles.collect::<Vec<_>>()]).to_string()
+    let lists = serde_json::json!([users.collect::<Vec<_>>(), roles.collect::<Vec<_>>()]);
+    std::iter::once(lists.to_string()).chain(settings.anonymous.describe()).collect()
 }
 
 impl Terms {

@@ -66,9 +66,11 @@ impl Banner<'_> {
         };
         let users = match settings.access.users.len() {
             0 => "none (local clients have full access)".to_owned(),
-            count => format!("{count} (login required)"),
+            count if settings.anonymous.rules().is_empty() => format!("{count} (login required)"),
+            count => count.to_string(),
         };
         rows.extend([("TLS", tls.to_owned()), ("Users", users)]);
+        rows.extend(settings.anonymous.describe().map(|line| ("Anonymous", line)));
         rows.extend(self.dashboard().map(|url| ("Dashboard", url)));
         let mut text = format!("Courant {VERSION} is ready.\n\n");
         for (name, value) in rows {

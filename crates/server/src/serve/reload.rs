@@ -102,6 +102,7 @@ impl Reload {
             }
         };
         let level = self.in_force.settings.log_level;
+        let anonymous = self.in_force.settings.anonymous.rules();
         let mut differences = take(&mut self.in_force, &new);
         if self.in_force.settings.outboxes != new.settings.outboxes {
             differences.waiting.push("outboxes: the changed list".to_owned());
@@ -110,7 +111,9 @@ impl Reload {
         self.in_force.built_in_roles = new.built_in_roles;
         // Keep the more verbose level until the changes have been logged.
         self.log.set_level(level.max(self.in_force.settings.log_level));
-        if self.in_force.settings.access != new.settings.access {
+        if self.in_force.settings.access != new.settings.access
+            || anonymous != new.settings.anonymous.rules()
+        {
             self.in_force.settings.access = new.settings.access;
             let Revoked { changed, closed } =
                 assembly.backend().set_access(&self.in_force.settings, access);

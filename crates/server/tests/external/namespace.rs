@@ -27,14 +27,60 @@ until grep -q 'nothing was changed' log; do sleep 0.05; done
 ! "$0" declare queue:other 2>&1
 "#;
 
-#[test]
-fn another_machine_needs_credentials_even_after_a_reload_without_users() {
+/// The clients are in a second namespace, whose only link leads to the broker's.
+const ANONYMOUS_SCRIPT: &str = r#"
+set -eu
+ip link set lo up
+touch clients
+unshare --net=clients true
+client() { nsenter --net=clients "$@"; }
+ip link add broker type veth peer name client netns "$PWD/clients"
+ip address add 10.0.0.1/24 dev broker
+ip link set broker up
+client ip address add 10.0.0.2/24 dev client
+client ip link set client up
+printf 'http:\n  port: 8090\n' > config.yaml
+"$0" config import blockqueue config.yaml --anonymous 10.0.0.0/24 > courant.toml
+mkfifo ready
+"$0" serve --config courant.toml > ready 2> log &
+exec 3< ready
+read -r _ <&3
+post() { client curl -s --noproxy '*' -o /dev/null -w '%{http_code}\n' "10.0.0.1:8090$1" -d "$2"; }
+requests() {
+    post /topics '{"name": "loans", "subscribers": [{"name": "mail"}]}'
+    post /topics/loans/messages '{"message": "due"}'
+    post /exchanges '{"name": "parcels", "type": "fanout"}'
+    post /queues '{"name": "vans", "durable": true}'
+    post /bindings '{"exchange_name": "parcels", "queue_name": "vans", "key": "a"}'
+    post /publish '{"exchange_name": "parcels", "key": "a", "payload": {}}'
+}
+requests
+printf '[[users]]\nname = "app"\ntoken_hashes = ["%064d"]\n' 0 > courant.toml
+kill -HUP $!
+until grep -q 'users and roles updated' log; do sleep 0.05; done
+requests
+"#;
+
+fn run_isolated(script: &str) -> String {
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new("unshare");
     // The PID namespace ends the broker together with the shell.
-    command.args(["--net", "--pid", "--kill-child", "sh", "-c", SCRIPT]);
+    command.args(["--net", "--mount", "--pid", "--kill-child", "sh", "-c", script]);
     command.arg(binary::path().unwrap()).current_dir(directory.path());
-    let output = cli::start_command(command).and_then(Running::end).unwrap().success().unwrap();
+    cli::start_command(command).and_then(Running::end).unwrap().success().unwrap()
+}
+
+#[test]
+fn compatibility_requests_from_another_machine_need_the_anonymous_user() {
+    let output = run_isolated(ANONYMOUS_SCRIPT);
+    let statuses: Vec<_> = output.lines().collect();
+    assert!(statuses[..6].iter().all(|status| status.starts_with("20")), "{output}");
+    assert_eq!(statuses[6..], ["401"; 6]);
+}
+
+#[test]
+fn another_machine_needs_credentials_even_after_a_reload_without_users() {
+    let output = run_isolated(SCRIPT);
     assert!(output.starts_with("declared queue:jobs\n"), "{output}");
     assert!(output.contains("303 credentials-required"), "{output}");
 }

@@ -11,6 +11,7 @@ mod accounting;
 mod alarms;
 mod amqp;
 mod amqp_refusals;
+mod anonymous;
 mod attempts;
 mod backup;
 mod bad_inputs;

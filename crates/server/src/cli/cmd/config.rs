@@ -1,17 +1,19 @@
 //! `courant config`: shows the effective values and their sources, and validates a file.
 
 use std::fmt::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use courant::AccessOptions;
+use courant::access::Networks;
 use serde_json::json;
 
 use crate::cli::cmd::import::import_mosquitto;
 use crate::cli::folder_report::{plural, print, size, warn};
 use crate::cli::table::{Align, Table};
 use crate::config::{self, Change, Config, Environment, Flags, OPTIONS, Sources};
+use crate::import::listener::Listener;
 use crate::import::{blockqueue, polestar, pub_sub};
 
 const HELP: &str = "\
@@ -55,16 +57,16 @@ enum Command {
 enum Import {
     /// Convert the JSON file of a Polestar hub, publisher or consumer
     #[command(after_help = HELP)]
-    Polestar(Input),
+    Polestar(ImportArgs),
     /// Convert the YAML configuration of a blockqueue broker
     #[command(name = "blockqueue", after_help = HELP)]
-    BlockQueue(Input),
+    BlockQueue(ImportArgs),
     /// Convert mosquitto.conf and its password and ACL files
     #[command(after_help = HELP)]
     Mosquitto(Input),
     /// Convert the `.env` file of a pub-sub broker
     #[command(after_help = HELP)]
-    PubSub(Input),
+    PubSub(ImportArgs),
 }
 
 #[derive(Debug, Args)]
@@ -91,6 +93,18 @@ struct Input {
     file: PathBuf,
 }
 
+#[derive(Debug, Args)]
+struct ImportArgs {
+    #[command(flatten)]
+    input: Input,
+
+    /// Admit clients from this network without credentials, such as 10.0.0.0/8. Can be repeated
+    #[arg(long, value_name = "NETWORK")]
+    anonymous: Vec<Networks>,
+}
+
+type Convert = fn(&Path, &Listener) -> Result<String, polestar::ImportError>;
+
 impl Configuration {
     /// Runs the subcommand.
     pub(crate) fn run(self) -> anyhow::Result<()> {
@@ -113,12 +127,14 @@ impl Configuration {
                 print(&said)
             }
             Command::Import(import) => {
-                let (file, text) = match import {
-                    Import::Polestar(Input { file }) => (file.clone(), polestar::import(&file)),
-                    Import::BlockQueue(Input { file }) => (file.clone(), blockqueue::import(&file)),
-                    Import::Mosquitto(Input { file }) => return import_mosquitto(&file),
-                    Import::PubSub(Input { file }) => (file.clone(), pub_sub::import(&file)),
-                };
+                let (ImportArgs { input: Input { file }, anonymous }, convert): (_, Convert) =
+                    match import {
+                        Import::Polestar(args) => (args, polestar::import),
+                        Import::BlockQueue(args) => (args, blockqueue::import),
+                        Import::Mosquitto(Input { file }) => return import_mosquitto(&file),
+                        Import::PubSub(args) => (args, pub_sub::import),
+                    };
+                let text = convert(&file, &Listener::new(&anonymous));
                 print(&text.with_context(|| format!("cannot import {}", file.display()))?)
             }
         }

@@ -122,7 +122,10 @@ fn people(
         report.warn("use_username_as_clientid", consequence);
     }
     if people.has_users() && main.allows_anonymous == Some(true) {
-        report.warn("allow_anonymous true", "once users are defined, every client must log in");
+        report.warn(
+            "allow_anonymous true",
+            "every client must log in, unless you set mqtt.anonymous_user",
+        );
     }
     if needs_login && !people.has_users() {
         people.add_placeholder();

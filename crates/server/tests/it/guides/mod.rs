@@ -63,6 +63,18 @@ fn the_program_of_the_embedding_guide_matches_the_example() {
 }
 
 #[test]
+fn replacing_small_brokers() {
+    Page::read("docs/guides/replacing-small-brokers.md")
+        .replace("--addr localhost:24353", "")
+        .replace("localhost:8060", "localhost:7531")
+        .replace("localhost:8090", "localhost:7531")
+        .skip(r"printf 'CONNECT\nPUB queue:prints 6\nposter\nQUIT\n' | nc localhost 7530")
+        .before("courant pub queue:prints ticket", &["courant pub queue:prints poster"])
+        .replace("MSG_ID", r#"$(sed -E 's/.*"id":"([^"]*)".*/\1/' read.json)"#)
+        .run();
+}
+
+#[test]
 fn migrate_from_mosquitto() {
     let files = [
         r"printf 'listener 2000 127.0.0.1\npassword_file passwd\nacl_file acl\n' > mosquitto.conf",

@@ -1,0 +1,83 @@
+//! Clients without credentials, on listeners that have an anonymous user.
+
+use courant_e2e::amqp::Amqp;
+use courant_e2e::broker::site::{Site, authorization};
+use courant_e2e::client::Client;
+use courant_e2e::http::Http;
+use courant_e2e::mqtt::{Hello, Mqtt};
+use courant_wire::mqtt::Version;
+
+const LISTENERS: [&str; 4] = ["native", "amqp", "mqtt", "http"];
+const HELLO: Hello<'_> = Hello { id: "sensor", is_clean: true, expiry_s: 0, will: None };
+
+fn configuration(listener: &str, networks: &str) -> String {
+    format!(
+        "[{listener}]\nanonymous_user = 'guest'\nanonymous_networks = [{networks}]\n\
+         [[users]]\nname = 'guest'\nroles = ['guest']\n\
+         [[roles]]\nname = 'guest'\npublish = ['open']\n"
+    )
+}
+
+fn http_status(site: &Site, headers: &str) -> u16 {
+    let mut http = Http::connect(site.addresses().http).unwrap();
+    http.headers += headers;
+    http.call("GET /v1/me", "").unwrap().status
+}
+
+/// Returns whether each listener admits a client without credentials.
+fn admitted(site: &Site) -> [bool; 4] {
+    let at = site.addresses();
+    [
+        Client::connect(at.native).is_ok(),
+        Amqp::raw(at.amqp).unwrap().open_as("", "").is_ok(),
+        Mqtt::open(at.mqtt, Version::V5, &HELLO).is_ok(),
+        http_status(site, "") == 200,
+    ]
+}
+
+#[test]
+fn it_applies_to_one_listener_and_its_networks_and_never_after_a_wrong_password() {
+    let site = Site::start("");
+    assert_eq!(admitted(&site), [false; 4]);
+    for listener in LISTENERS {
+        site.reload(&configuration(listener, "'127.0.0.2'"));
+        assert_eq!(admitted(&site), [false; 4], "{listener}");
+        site.reload(&configuration(listener, "'127.0.0.0/8'"));
+        assert_eq!(admitted(&site), LISTENERS.map(|it| it == listener));
+        let at = site.addresses();
+        assert!(at.text("guest").is_err() && at.amqp("guest").is_err());
+        assert!(at.mqtt("guest", Version::V5, &HELLO).is_err());
+        assert_eq!(http_status(&site, &authorization("guest", "wrong")), 401);
+    }
+    assert_eq!(http_status(&site, "X-Requested-With: dashboard\r\n"), 401);
+    let address = site.addresses().http;
+    let rebound = site.shell(&format!("curl -s -H 'Host: other.example' {address}/v1/me"));
+    assert!(rebound.stdout.contains("host-not-allowed"), "{rebound:?}");
+}
+
+#[test]
+fn a_client_has_the_roles_of_the_user_until_its_network_is_removed() {
+    let local = configuration("native", "'127.0.0.1'");
+    let site = Site::start(&local);
+    site.declare("DECLARE queue:open\nDECLARE queue:private");
+    let mut client = Client::connect(site.address()).unwrap();
+    client.publish("queue:private", b"denied").unwrap_err();
+    site.reload(&format!("{local}[[roles]]\nname = 'unrelated'\n"));
+    client.publish("queue:open", b"accepted").unwrap();
+    site.reload(&configuration("native", "'127.0.0.2'"));
+    client.publish("queue:open", b"revoked").unwrap_err();
+}
+
+#[test]
+fn it_needs_a_defined_user_and_valid_networks() {
+    let site = Site::start("");
+    for (text, error) in [
+        (configuration("mqtt", ""), "mqtt.anonymous_networks"),
+        (configuration("http", "'10.0.0.0/33'"), "http.anonymous_networks"),
+        ("[amqp]\nanonymous_user = 'nobody'".to_owned(), "must name a user"),
+    ] {
+        std::fs::write(site.folder().join("other.toml"), text).unwrap();
+        let ended = site.shell("courant config check other.toml");
+        assert!(ended.code() == Some(1) && ended.stderr.contains(error), "{ended:?}");
+    }
+}
