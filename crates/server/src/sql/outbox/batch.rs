@@ -141,7 +141,9 @@ pub(super) async fn publish(
     }
     outcome.reject_early(&mut pending, session, namespace, |session, message, outgoing| {
         // The check finds the details of a denial.
-        unavailable.error(message.destination).inspect(|_| _ = session.check_route(outgoing))
+        unavailable
+            .error(message.destination, message.key)
+            .inspect(|_| _ = session.check_route(outgoing))
     });
     let receipts = match receipts {
         AnyReceipts::Local(receipts) => receipts,

@@ -133,6 +133,7 @@ impl Relay {
         let mut receipts = self.fence.take(&mut table.db, &self.broker).await?;
         table.fence = self.fence.condition();
         self.unavailable.add(table.retryable().await?);
+        self.unavailable.end_backoff();
         let sharded = receipts.on_all_shards().await;
         self.count_at = Instant::now();
         if let Some(sharded) = sharded.context("cannot read the receipts of all shards")? {

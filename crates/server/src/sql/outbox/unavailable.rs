@@ -134,6 +134,11 @@ impl Unavailable {
         if self.index.is_empty() { Duration::MAX } else { CHECK_INTERVAL }
     }
 
+    /// Makes all rows due after a reconnect, which may have interrupted their retry.
+    pub(super) fn end_backoff(&mut self) {
+        self.destinations.values_mut().for_each(|it| it.end_backoff(Instant::now()));
+    }
+
     pub(super) fn contains(&self, key: &Key) -> bool {
         self.index.contains_key(key)
     }
@@ -152,9 +157,11 @@ impl Unavailable {
 
     /// Returns the error of a destination's last check. New rows must get it even if the
     /// destination has appeared since, or they would overtake the earlier ones.
-    pub(super) fn error(&self, destination: &str) -> Option<Refusal> {
+    pub(super) fn error(&self, destination: &str, key: &Key) -> Option<Refusal> {
         match self.destinations.get(destination)?.state {
             State::Rejecting(refusal) => Some(refusal),
+            // The last subscriber has left during the retry, so the row is rejected again.
+            State::WithoutSubscribers(_) if self.contains(key) => Some(Refusal::NoSuchTopic),
             _ => None,
         }
     }
@@ -176,7 +183,13 @@ impl Unavailable {
                 self.index.remove(&key);
             }
             waiting.check_at = now + CHECK_INTERVAL;
-            waiting.state = waiting.state.next(destination, session, now).await;
+            let next = waiting.state.next(destination, session, now).await;
+            if let (State::Rejecting(_) | State::WithoutSubscribers(_), State::Available(_)) =
+                (waiting.state, next)
+            {
+                waiting.end_backoff(now);
+            }
+            waiting.state = next;
             waiting.is_paused = matches!(waiting.state,
                 State::WithoutSubscribers(until) | State::Available(until) if now < until);
             if matches!(waiting.state, State::Available(_)) && !waiting.is_paused {
@@ -188,6 +201,13 @@ impl Unavailable {
             }
         }
         due
+    }
+}
+
+impl Waiting {
+    /// Makes all rows due, so that newer ones do not overtake them.
+    fn end_backoff(&mut self, now: Instant) {
+        self.rows.values_mut().for_each(|it| it.due_at = now);
     }
 }
 
