@@ -93,7 +93,7 @@ pub enum AccessError {
     /// A user has no credentials and could never log in.
     #[error(
         "user {user:?} has neither a password hash nor a token hash. Create one with `courant \
-         user hash` or `courant user token`"
+         user hash` or `courant user token`, or remove the user"
     )]
     NoCredential {
         /// The user's name.

@@ -236,8 +236,8 @@ impl Greeting<'_> {
     }
 
     fn anonymous_user(&self) -> Option<Arc<Principal>> {
-        let listener = self.writer.listener(ListenerKind::Amqp);
-        self.door.door.gate.broker.anonymous_user(listener, self.source)
+        let listener = self.writer.listener(ListenerKind::Amqp)?;
+        self.door.door.gate.anonymous_user(listener, self.source)
     }
 
     async fn log_in(&mut self) -> Result<Arc<Principal>, Parted> {
@@ -433,7 +433,7 @@ impl About {
 /// The credentials in a SASL response.
 #[derive(Debug)]
 struct Login {
-    /// `None` for the EXTERNAL mechanism, in which the connection identifies the user.
+    /// `None` for EXTERNAL and ANONYMOUS, in which the connection identifies the user.
     user: Option<String>,
     password: String,
 }

@@ -76,6 +76,12 @@ impl Common {
         Ok(axum::extract::Query::try_from_uri(uri).map_err(|error| invalid_query(&error))?.0)
     }
 
+    /// Returns true unless it is certain that the request has no credentials.
+    pub(super) fn has_credentials(uri: &axum::http::Uri, headers: &axum::http::HeaderMap) -> bool {
+        headers.contains_key(AUTHORIZATION)
+            || !Self::of(uri).is_ok_and(|it| it.access_token.is_none())
+    }
+
     /// Returns the credentials of a request. `decoded` holds those that were in Base64.
     pub(super) fn credentials<'a>(
         &'a self,
@@ -124,7 +130,7 @@ impl Connection {
     }
 
     pub(super) fn anonymous_user(&self) -> Option<Arc<Principal>> {
-        self.gate.broker.anonymous_user(ListenerKind::Http, self.source)
+        self.gate.anonymous_user(ListenerKind::Http, self.source)
     }
 
     async fn login(&self, credentials: &Credentials<'_>) -> Result<Arc<Principal>, Problem> {

@@ -28,7 +28,7 @@ pub(crate) struct Allowed {
 pub(crate) struct Origin(Option<HeaderValue>);
 
 impl Allowed {
-    /// Checks the host and origin of a request. `is_open` means that no users are configured.
+    /// Checks the host and origin of a request. `is_open` means that it needs no credentials.
     pub(crate) fn check<B>(&self, request: &Request<B>, is_open: bool) -> Result<Origin, Problem> {
         let said = request.headers().get(HOST).and_then(|host| host.to_str().ok());
         let host = said.or_else(|| Some(request.uri().authority()?.as_str())).unwrap_or_default();

@@ -231,7 +231,8 @@ impl Client {
             is_tls = forwarded::is_tls(request.headers()).unwrap_or(is_tls);
         }
         let is_open = !node.logins.has_credentials()
-            || node.logins.anonymous_user(ListenerKind::Http, source).is_some();
+            || !request.headers().contains_key("authorization")
+                && node.logins.anonymous_user(ListenerKind::Http, source).is_some();
         let origin = match node.allowed.check(&request, is_open) {
             Ok(origin) => origin,
             Err(problem) => return problem.into_response(),

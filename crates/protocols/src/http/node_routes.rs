@@ -99,7 +99,12 @@ impl<S: Send + Sync> FromRequestParts<S> for User {
         let (common, mut decoded) = (Common::of(&parts.uri)?, None);
         let credentials = common.credentials(&parts.headers, &mut decoded)?;
         let principal = match context.logins.anonymous_user(ListenerKind::Http, context.source) {
-            Some(user) if matches!(credentials, Credentials::None) => Ok(user),
+            Some(user)
+                if matches!(credentials, Credentials::None)
+                    && !context.port.is_trusted(context.source) =>
+            {
+                Ok(user)
+            }
             _ => context.logins.login(&credentials, context.source).await,
         };
         let principal = principal.inspect_err(|refusal| {

@@ -267,7 +267,9 @@ async fn respond(
     if let Some(uri) = forwarded::rewrite(request.uri(), request.headers(), base_path) {
         *request.uri_mut() = uri;
     }
-    let is_open = !door.gate.broker.has_credentials() || connection.anonymous_user().is_some();
+    let is_open = !door.gate.broker.has_credentials()
+        || !request.headers().contains_key("authorization")
+            && connection.anonymous_user().is_some();
     if grpc::is_call(&request) {
         return grpc::translate_error(respond_to_grpc(request, door, connection, is_open).await);
     }

@@ -11,6 +11,7 @@ use crate::net::acceptor::Serve;
 use crate::net::pipe::{FarEnd, Pipe};
 use crate::net::socket::Stream;
 use axum::extract::ws::close_code;
+use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Extension, Router};
@@ -23,8 +24,16 @@ use std::sync::Arc;
 pub(crate) fn route(protocol: &str, door: Arc<dyn Serve>) -> Router {
     let path = format!("/{protocol}");
     let protocol = protocol.to_owned();
-    let open = async move |Extension(connection): Extension<Arc<Connection>>, upgrade: Upgrade| {
-        open((door, protocol), &connection, upgrade)
+    let open = async move |Extension(connection): Extension<Arc<Connection>>,
+                           uri: Uri,
+                           headers: HeaderMap,
+                           upgrade: Upgrade| {
+        open(
+            (door, protocol),
+            &connection,
+            upgrade,
+            super::caller::Common::has_credentials(&uri, &headers),
+        )
     };
     Router::new().route(&path, get(open))
 }
@@ -33,6 +42,7 @@ fn open(
     (door, protocol): (Arc<dyn Serve>, String),
     connection: &Connection,
     upgrade: Upgrade,
+    has_credentials: bool,
 ) -> Result<Response, Problem> {
     if connection.is_too_plain {
         return Err(Problem::about(Refusal::TlsRequired, ""));
@@ -48,7 +58,8 @@ fn open(
     let counted = counted.map_err(|refusal| Problem::about(refusal, ""))?;
     // MQTT 3.1 clients use this subprotocol name.
     let protocols = [protocol, "mqttv3.1".to_owned()];
-    let (pipe, far_end) = Pipe::new(connection.is_tls);
+    let (mut pipe, far_end) = Pipe::new(connection.is_tls);
+    (pipe.writer.is_websocket, pipe.writer.has_http_credentials) = (true, has_credentials);
     let gate = Arc::clone(&connection.gate);
     Ok(upgrade.accept(&protocols, async move |mut socket| {
         let work = Arc::clone(&door).serve(Stream::Pipe(Box::new(pipe)), source, counted);

@@ -93,13 +93,7 @@ pub(crate) async fn accept(
 ) -> Option<Accepted> {
     let deadline = ahead(door.handshake_within);
     let (mut reader, writer) = begin(stream, deadline, (door, source)).await?;
-    let certified = writer.certified();
-    let login = log_in(
-        &mut reader,
-        carry,
-        (door, source, certified.as_deref()),
-        writer.listener(ListenerKind::Native),
-    );
+    let login = log_in(&mut reader, carry, (door, source, &writer));
     let (connect, login) = within(deadline, door, login)
         .await
         .unwrap_or_else(|refusal| (None, Err(Refused::about(refusal, ""))));
@@ -190,17 +184,18 @@ fn not_admitted(refusal: Refusal, user: &str, namespace: &str) -> Refused {
 async fn log_in(
     reader: &mut Reader,
     carry: &mut Vec<u8>,
-    (door, source, certified): (&Door, IpAddr, Option<&str>),
-    listener: ListenerKind,
+    (door, source, writer): (&Door, IpAddr, &Writer),
 ) -> (Option<Connect>, Result<Option<Arc<Principal>>, Refused>) {
     let connect = match listen(reader, carry).await {
         Ok(Some(connect)) => connect,
         Ok(None) => return (None, Ok(None)),
         Err(refused) => return (None, Err(refused)),
     };
+    let (certified, listener) = (writer.certified(), writer.listener(ListenerKind::Native));
+    let certified = certified.as_deref();
     if let (Login { user: None, password: None, token: None, .. }, None) =
         (&connect.login, certified)
-        && let Some(user) = door.gate.broker.anonymous_user(listener, source)
+        && let Some(user) = listener.and_then(|it| door.gate.anonymous_user(it, source))
     {
         return (Some(connect), Ok(Some(user)));
     }

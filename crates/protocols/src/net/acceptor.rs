@@ -90,6 +90,16 @@ impl Gate {
         Ok(Self::on(Port::new(options, broker.has_credentials())?, broker))
     }
 
+    /// Returns the user for a client without credentials, if there is one. A trusted proxy's own
+    /// address has none, because it could stand for any client.
+    pub(crate) fn anonymous_user(
+        &self,
+        listener: courant::access::ListenerKind,
+        source: IpAddr,
+    ) -> Option<Arc<courant::Principal>> {
+        self.broker.anonymous_user(listener, source).filter(|_| !self.is_trusted(source))
+    }
+
     pub(crate) fn on(port: Port, broker: Broker) -> Self {
         if let Some(certificate) = port.tls().0 {
             broker.set_certificate_expiry(certificate.expires_at());

@@ -40,8 +40,13 @@ impl Pipe {
         let (outgoing, to_client) = channel(OUTGOING_CHUNKS);
         let reader = PipeReader { chunks, unread: Bytes::new() };
         let chunks = Mutex::new(Some(outgoing));
-        let writer =
-            PipeWriter { chunks, chunk_bytes: CHUNK_BYTES, certified: None, is_websocket: true };
+        let writer = PipeWriter {
+            chunks,
+            chunk_bytes: CHUNK_BYTES,
+            certified: None,
+            is_websocket: false,
+            has_http_credentials: false,
+        };
         (Self { reader, writer, is_tls }, FarEnd { from_client, to_client })
     }
 
@@ -50,7 +55,6 @@ impl Pipe {
         let (mut pipe, FarEnd { from_client, to_client }) = Self::new(origin.is_tls);
         (pipe.writer.chunk_bytes, pipe.writer.certified) =
             (FORWARDED_CHUNK_BYTES, origin.certified);
-        pipe.writer.is_websocket = false;
         (pipe, Tunnel { requests: from_client, responses: to_client })
     }
 }
@@ -89,6 +93,8 @@ pub(crate) struct PipeWriter {
     /// The name in the certificate that the client has shown to another node.
     pub(crate) certified: Option<String>,
     pub(crate) is_websocket: bool,
+    /// Whether the upgrade request had credentials. Nothing has verified them.
+    pub(crate) has_http_credentials: bool,
 }
 
 impl PipeWriter {

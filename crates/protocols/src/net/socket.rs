@@ -209,9 +209,13 @@ impl Writer {
         }
     }
 
-    /// Returns the listener that accepted the client: the protocol's `own`, or that of HTTP.
-    pub(crate) fn listener(&self, own: ListenerKind) -> ListenerKind {
-        if matches!(self, Self::Pipe(pipe) if pipe.is_websocket) { ListenerKind::Http } else { own }
+    /// Returns the listener whose anonymous user applies: the protocol's `own`, or that of HTTP.
+    pub(crate) fn listener(&self, own: ListenerKind) -> Option<ListenerKind> {
+        match self {
+            Self::Pipe(pipe) if pipe.has_http_credentials => None,
+            Self::Pipe(pipe) if pipe.is_websocket => Some(ListenerKind::Http),
+            _ => Some(own),
+        }
     }
 
     /// The name in the certificate that the client has shown.

@@ -19,9 +19,9 @@ pub(crate) struct AnonymousUsers {
 }
 
 impl AnonymousUser {
-    /// Returns `None` if the list is empty or invalid.
+    /// Returns `None` if the list is invalid. An empty list admits nobody.
     fn networks(&self) -> Option<Networks> {
-        self.networks.join(",").parse().ok().filter(|it| *it != Networks::default())
+        self.networks.join(",").parse().ok()
     }
 }
 
@@ -51,7 +51,9 @@ impl AnonymousUsers {
     /// Returns one line for each listener that has an anonymous user.
     pub(crate) fn describe(&self) -> impl Iterator<Item = String> {
         self.rules().into_iter().map(|Anonymous { listener, user, networks }| {
-            format!("{} clients from {} act as {user}", listener.name(), networks.list().join(", "))
+            let list = networks.list().join(", ");
+            let list = if list.is_empty() { "no network" } else { &list };
+            format!("{} clients from {list} act as {user}", listener.name())
         })
     }
 

@@ -118,6 +118,15 @@ impl Default for Udp {
     }
 }
 
+/// The settings of push subscriptions.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Push {
+    /// The targets that push subscriptions may connect to.
+    pub(crate) allow: Vec<String>,
+    /// Additional CAs for webhooks.
+    pub(crate) ca_file: Option<PathBuf>,
+}
+
 /// All settings of a broker.
 #[derive(Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "each is an independent option")]
@@ -179,10 +188,7 @@ pub(crate) struct Settings {
     pub(crate) tls_client_certificate_required: bool,
     pub(crate) udp: Udp,
     pub(crate) anonymous: AnonymousUsers,
-    /// The targets that push subscriptions may connect to.
-    pub(crate) push_allow: Vec<String>,
-    /// Additional CAs for webhooks.
-    pub(crate) push_ca_file: Option<PathBuf>,
+    pub(crate) push: Push,
     /// The database that stores the log, or empty for the data directory.
     pub(crate) storage_url: String,
     /// Whether the broker creates and upgrades its tables.
@@ -296,8 +302,7 @@ impl Settings {
             tls_client_certificate_required: false,
             udp: Udp::default(),
             anonymous: AnonymousUsers::default(),
-            push_allow: Vec::new(),
-            push_ca_file: None,
+            push: Push::default(),
             storage_url: String::new(),
             storage_migrate: true,
             storage_standby: false,

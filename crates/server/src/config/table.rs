@@ -338,7 +338,7 @@ pub(crate) const OPTIONS: &[Row] = &[
     Row {
         key: "push.allow",
         alias: None,
-        field: Field::List(|settings| &mut settings.push_allow),
+        field: Field::List(|settings| &mut settings.push.allow),
         change: Change::Reload,
         about: "Targets that push subscriptions may connect to: host patterns and networks with \
                 ports, or `public`. By default, none is allowed",
@@ -346,7 +346,7 @@ pub(crate) const OPTIONS: &[Row] = &[
     Row {
         key: "push.ca_file",
         alias: None,
-        field: Field::MaybePath(|settings| &mut settings.push_ca_file),
+        field: Field::MaybePath(|settings| &mut settings.push.ca_file),
         change: Change::Restart,
         about: "PEM file with CAs that are trusted for HTTPS webhooks, in addition to the \
                 system's",

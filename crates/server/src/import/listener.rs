@@ -31,7 +31,11 @@ impl Listener {
     /// Returns the options of the listener's section. An empty `host` means all addresses.
     pub(super) fn options(&self, host: &str, port: &str) -> String {
         if self.0.is_empty() {
-            let host = if host.starts_with("127.") || host == "::1" { host } else { "127.0.0.1" };
+            let host = if host.starts_with("127.") || matches!(host, "::1" | "[::1]") {
+                host
+            } else {
+                "127.0.0.1"
+            };
             return format!(
                 "# To accept remote clients, define a user and change this address, or import the\n\
                  # file again with --anonymous NETWORK.\naddress = {}\n",
@@ -40,7 +44,8 @@ impl Listener {
         }
         let all = if self.0.iter().any(|it| it.contains(':')) { "::" } else { "0.0.0.0" };
         format!(
-            "address = {}\nanonymous_user = \"anonymous\"\nanonymous_networks = {}\n",
+            "# If HTTP clients address the broker by a host name, add it to http.hosts.\n\
+             address = {}\nanonymous_user = \"anonymous\"\nanonymous_networks = {}\n",
             quoted(&joined(if host.is_empty() { all } else { host }, port)),
             quoted(&self.0.join(", "))
         )

@@ -199,7 +199,8 @@ fn hub(
 ) -> Result<Option<(&'static str, &'static str)>, ImportError> {
     let port = keys.port("port")?;
     policy(keys, &port, text);
-    let options = listener.options(&keys.plain("ip")?, &port);
+    let ip = keys.plain("ip")?;
+    let options = format!("# The hub's ip is {}.\n{}", one_line(&ip), listener.options(&ip, &port));
     let _ = write!(text, "{}\n[native]\n{options}auto_declare = true\n", listener.users());
     match keys.get("readTimeout").map(|node| node.to_text().trim().parse::<u64>()) {
         None => Ok(None),

@@ -131,10 +131,12 @@ impl Banner<'_> {
 
     /// Like [`Self::publish_command`], with placeholders for the login and the CA if needed.
     fn first_command(&self) -> String {
-        let login = if self.settings.access.users.is_empty() {
-            ""
-        } else {
+        let has_secret =
+            |it: &courant::UserOptions| it.password_hash.is_some() || !it.token_hashes.is_empty();
+        let login = if self.settings.access.users.iter().any(has_secret) {
             "COURANT_USER=NAME COURANT_PASSWORD=PASSWORD "
+        } else {
+            ""
         };
         let tls = if self.settings.native_tls_required { " --ca CA_FILE" } else { "" };
         format!("{login}{}{tls}", self.publish_command())

@@ -32,9 +32,9 @@ impl Settings {
 
     /// Returns the options of push subscriptions, without those that depend on the listeners.
     pub(crate) fn push(&self) -> Result<PushOptions, Fault> {
-        let allow = Allowlist::parse(&self.push_allow);
+        let allow = Allowlist::parse(&self.push.allow);
         let mut options = PushOptions::new(allow.map_err(|it| Fault::invalid("push.allow", it))?);
-        options.ca_file.clone_from(&self.push_ca_file);
+        options.ca_file.clone_from(&self.push.ca_file);
         Ok(options)
     }
 

@@ -111,6 +111,9 @@ impl Reload {
         self.in_force.built_in_roles = new.built_in_roles;
         // Keep the more verbose level until the changes have been logged.
         self.log.set_level(level.max(self.in_force.settings.log_level));
+        // These come first, so that a new anonymous user does not apply to a new proxy's address.
+        let proxies = self.in_force.settings.trusted_proxies().unwrap_or_default();
+        assembly.listeners().for_each(|it| it.set_trusted_proxies(proxies.clone()));
         if self.in_force.settings.access != new.settings.access
             || anonymous != new.settings.anonymous.rules()
         {
@@ -128,8 +131,6 @@ impl Reload {
         assembly.backend().set_settings(&self.in_force.settings);
         let caps = self.in_force.settings.native_per_source();
         assembly.listeners().for_each(|it| it.set_source_caps(caps));
-        let proxies = self.in_force.settings.trusted_proxies().unwrap_or_default();
-        assembly.listeners().for_each(|it| it.set_trusted_proxies(proxies.clone()));
         for line in &differences.changed {
             tracing::info!("configuration: {line}");
         }

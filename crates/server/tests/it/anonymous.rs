@@ -1,11 +1,12 @@
 //! Clients without credentials, on listeners that have an anonymous user.
 
 use courant_e2e::amqp::Amqp;
-use courant_e2e::broker::site::{Site, authorization};
+use courant_e2e::broker::site::{ADMIN, PASSWORD, Site, authorization};
 use courant_e2e::client::Client;
 use courant_e2e::http::Http;
 use courant_e2e::mqtt::{Hello, Mqtt};
 use courant_wire::mqtt::Version;
+use tokio_tungstenite::tungstenite::{self, Message};
 
 const LISTENERS: [&str; 4] = ["native", "amqp", "mqtt", "http"];
 const HELLO: Hello<'_> = Hello { id: "sensor", is_clean: true, expiry_s: 0, will: None };
@@ -42,7 +43,10 @@ fn it_applies_to_one_listener_and_its_networks_and_never_after_a_wrong_password(
     for listener in LISTENERS {
         site.reload(&configuration(listener, "'127.0.0.2'"));
         assert_eq!(admitted(&site), [false; 4], "{listener}");
-        site.reload(&configuration(listener, "'127.0.0.0/8'"));
+        let local = configuration(listener, "'127.0.0.0/8'");
+        site.reload(&format!("{local}[proxy]\ntrusted = '127.0.0.1'"));
+        assert_eq!(admitted(&site), [false; 4], "a proxy on {listener}");
+        site.reload(&local);
         assert_eq!(admitted(&site), LISTENERS.map(|it| it == listener));
         let at = site.addresses();
         assert!(at.text("guest").is_err() && at.amqp("guest").is_err());
@@ -53,6 +57,9 @@ fn it_applies_to_one_listener_and_its_networks_and_never_after_a_wrong_password(
     let address = site.addresses().http;
     let rebound = site.shell(&format!("curl -s -H 'Host: other.example' {address}/v1/me"));
     assert!(rebound.stdout.contains("host-not-allowed"), "{rebound:?}");
+    let named =
+        format!("curl -sf -u {ADMIN}:'{PASSWORD}' -H 'Host: other.example' {address}/v1/me");
+    site.shell(&named).success().unwrap();
 }
 
 #[test]
@@ -64,7 +71,7 @@ fn a_client_has_the_roles_of_the_user_until_its_network_is_removed() {
     client.publish("queue:private", b"denied").unwrap_err();
     site.reload(&format!("{local}[[roles]]\nname = 'unrelated'\n"));
     client.publish("queue:open", b"accepted").unwrap();
-    site.reload(&configuration("native", "'127.0.0.2'"));
+    site.reload(&configuration("native", ""));
     client.publish("queue:open", b"revoked").unwrap_err();
 }
 
@@ -72,7 +79,7 @@ fn a_client_has_the_roles_of_the_user_until_its_network_is_removed() {
 fn it_needs_a_defined_user_and_valid_networks() {
     let site = Site::start("");
     for (text, error) in [
-        (configuration("mqtt", ""), "mqtt.anonymous_networks"),
+        (configuration("mqtt", "'office'"), "mqtt.anonymous_networks"),
         (configuration("http", "'10.0.0.0/33'"), "http.anonymous_networks"),
         ("[amqp]\nanonymous_user = 'nobody'".to_owned(), "must name a user"),
     ] {
@@ -80,4 +87,20 @@ fn it_needs_a_defined_user_and_valid_networks() {
         let ended = site.shell("courant config check other.toml");
         assert!(ended.code() == Some(1) && ended.stderr.contains(error), "{ended:?}");
     }
+}
+
+#[test]
+fn a_websocket_uses_the_http_keys_unless_its_request_has_credentials() {
+    let site = Site::start(&configuration("mqtt", "'127.0.0.1'"));
+    let is_admitted = |query: &str| {
+        let url = format!("ws://{}/mqtt{query}", site.addresses().http);
+        let (mut socket, _) = tungstenite::connect(url).unwrap();
+        socket.send(Message::binary(HELLO.packet(Version::V5))).unwrap();
+        // This byte is the reason code of CONNACK.
+        socket.read().unwrap().into_data()[3] == 0
+    };
+    assert!(!is_admitted(""));
+    site.reload(&configuration("http", "'127.0.0.1'"));
+    assert!(is_admitted(""));
+    assert!(!is_admitted("?access_token=revoked"));
 }
