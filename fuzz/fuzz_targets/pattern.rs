@@ -43,6 +43,10 @@ fuzz_target!(|input: &[u8]| {
     // A prefix selects the type of destination, and takes no part in matching the name.
     let unprefixed = pattern.strip_prefix("$queue:").or_else(|| pattern.strip_prefix("$exchange:"));
     let pattern = unprefixed.unwrap_or(pattern);
+    // The definition covers only wildcards.
+    if pattern.starts_with("$regex:") {
+        return;
+    }
     let is_shut = name.starts_with('$') && pattern.starts_with(['*', '#']);
     let is_every = pattern.split('.').all(|segment| segment == "#");
     let (pattern, name): (Vec<_>, Vec<_>) =
