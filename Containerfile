@@ -3,6 +3,7 @@ FROM docker.io/library/rust:1.95.0-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends musl-tools
 WORKDIR /src
 COPY . .
+ARG COURANT_COMMIT
 RUN cargo xtask static && packaging/container/root.sh target/static/courant /image
 
 FROM scratch

@@ -101,7 +101,7 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
-      - run: docker build -f Containerfile -t localhost/courant .
+      - run: docker build -f Containerfile --build-arg COURANT_COMMIT="$GITHUB_SHA" -t localhost/courant .
       - run: docker run --rm localhost/courant --version
       - run: docker save --output courant-image.tar localhost/courant
       - uses: actions/upload-artifact@v6

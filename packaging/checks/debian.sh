@@ -3,6 +3,8 @@
 # with systemd in namespaces of its own and has no network.
 # shellcheck source=packaging/checks/assertions.sh
 . "$(dirname "$0")/assertions.sh"
+# shellcheck source=packaging/checks/readme.sh
+. "$(dirname "$0")/readme.sh"
 
 work=$(mktemp -d -t courant-debian-XXXXXX)
 tree=$work/tree
@@ -13,6 +15,8 @@ inside() {
     timeout 120 nsenter --target "$init" --all \
         env -i PATH=/usr/sbin:/usr/bin:/sbin:/bin DEBIAN_FRONTEND=noninteractive "$@"
 }
+courant() { inside courant "$@"; }
+python() { PYTHONPATH=$repository/sdk/python/src timeout 60 nsenter --target "$init" --net python3 "$@"; }
 apt_get() { inside apt-get -qq -y -o Dpkg::Use-Pty=0 -o Dpkg::Options::=--force-confold "$@"; }
 unit() { inside systemctl show courant --value --property "$1"; }
 as_shop() { inside env COURANT_USER=shop COURANT_PASSWORD=secret courant "$@"; }
@@ -118,6 +122,7 @@ prints ok inside courant health --config $config
 prints courant inside stat -c %U "/proc/$(unit MainPID)"
 prints "root:courant 640" inside stat -c '%U:%G %a' $config
 prints "courant:courant 750" inside stat -c '%U:%G %a' $data
+readme_examples
 inside courant pub queue:orders kept --declare
 
 step "the broker comes back after a kill, and after a boot"

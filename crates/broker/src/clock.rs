@@ -12,6 +12,7 @@
 //! The store keeps a simultaneous reading of all three clocks ([`ClockReading`]), which is
 //! written at startup and whenever the wall clock has been set.
 
+use crate::platform;
 use courant_storage::{ClockReading, Disk, Store};
 use rustix::time::{ClockId, Timespec, clock_gettime};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -39,9 +40,7 @@ impl Clocks {
     /// Returns the real clocks of this machine.
     #[cfg_attr(not(feature = "testing"), expect(unreachable_pub, reason = "tests use them"))]
     pub fn of_machine() -> Self {
-        let text = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
-        let boot_id = u128::from_str_radix(&text.trim().replace('-', ""), 16).unwrap_or(0);
-        Self { wall_ms, boot_ms, boot_id }
+        Self { wall_ms, boot_ms, boot_id: platform::boot_id().unwrap_or(0) }
     }
 
     fn read(&self) -> ClockReading {
@@ -56,7 +55,7 @@ fn wall_ms() -> u64 {
 }
 
 fn boot_ms() -> u64 {
-    let Timespec { tv_sec, tv_nsec } = clock_gettime(ClockId::Boottime);
+    let Timespec { tv_sec, tv_nsec } = clock_gettime(platform::BOOT_CLOCK);
     u64::try_from(tv_sec.saturating_mul(1_000).saturating_add(tv_nsec / 1_000_000)).unwrap_or(0)
 }
 

@@ -30,6 +30,7 @@ pub mod memory;
 mod message;
 mod options;
 pub mod persistent;
+mod platform;
 pub mod push;
 mod schedule;
 mod session;
@@ -38,7 +39,6 @@ pub mod span;
 mod stats;
 #[cfg(feature = "testing")]
 pub mod testing;
-mod threads;
 
 pub use access::{Access, AccessError, AccessOptions, Credentials, RoleOptions, UserOptions};
 pub use admin::browse::BrowsedMessage;

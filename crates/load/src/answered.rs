@@ -11,7 +11,6 @@
 use std::collections::VecDeque;
 use std::io::{IoSlice, Write};
 use std::net::Shutdown;
-use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -274,7 +273,7 @@ impl<'a> Publisher<'a> {
         let publishers = self.load.publishers as u64;
         let pace = self.load.rate.map(|rate| Pace::new((rate / publishers).max(1)));
         if pace.is_some() {
-            rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
+            crate::machine::use_precise_timers();
         }
         let on_way = ANSWERED_ON_WAY_BYTES / self.load.body_bytes.max(1) as u64;
         let on_way = on_way.min(ANSWERED_ON_WAY);

@@ -4,7 +4,6 @@
 
 use std::io::Write;
 use std::net::Shutdown;
-use std::num::NonZeroU64;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -102,8 +101,7 @@ impl Sender<'_> {
         span: Span<'_>,
     ) -> Result<Histogram> {
         let Sender { chunk, pace, warm_count } = *self;
-        // By default, the kernel extends each sleep by up to 50 µs.
-        rustix::thread::set_current_timer_slack(NonZeroU64::new(1))?;
+        crate::machine::use_precise_timers();
         let mut late = histogram()?;
         let circle = chunk.messages() as u64;
         let mut sent = 0;

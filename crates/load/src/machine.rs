@@ -1,4 +1,6 @@
-//! Describes the environment of a measurement: the machine and a directory's file system.
+//! The environment of a measurement: the machine, its timers and a directory's file system.
+//!
+//! Only Linux has `/proc`, so the figures that come from it are zero or absent elsewhere.
 
 use std::path::Path;
 
@@ -28,6 +30,12 @@ pub fn look() -> Machine {
         ),
         load_average: [average, average],
     }
+}
+
+/// Makes this thread's sleeps end on time. By default, Linux extends each by up to 50 µs.
+pub(crate) fn use_precise_timers() {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::set_current_timer_slack(std::num::NonZeroU64::new(1));
 }
 
 /// The load average of the last minute.

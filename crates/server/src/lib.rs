@@ -11,6 +11,7 @@ mod cluster_options;
 mod config;
 mod encoding;
 mod import;
+mod platform;
 mod quantity;
 mod serve;
 mod shards;

@@ -15,6 +15,7 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 use rustix::io::Errno;
 
 use crate::direct::{Direct, Staging};
+use crate::platform;
 
 /// A flat folder of files.
 pub trait Disk: Send + Sync {
@@ -231,7 +232,7 @@ impl RealDisk {
     /// With a second handle, if there is one for it, that writes around the page cache.
     fn log_file(&self, name: &str, flags: OFlags) -> io::Result<Arc<dyn File>> {
         let file = self.open_with(name, flags)?;
-        let direct = self.open_with(name, OFlags::DIRECT).ok();
+        let direct = platform::DIRECT.and_then(|flag| self.open_with(name, flag).ok());
         let direct = direct.map(|file| Direct::new(file, &self.staging));
         Ok(Arc::new(RealFile { file, direct }))
     }
@@ -350,14 +351,7 @@ impl File for RealFile {
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
-        use rustix::fs::{FallocateFlags, fallocate};
-        loop {
-            match fallocate(&self.file, FallocateFlags::empty(), 0, len) {
-                Err(Errno::INTR) => {}
-                Err(Errno::OPNOTSUPP | Errno::NOSYS) => return write_zeros(self, len),
-                other => return Ok(other?),
-            }
-        }
+        if platform::try_allocate(&self.file, len)? { Ok(()) } else { write_zeros(self, len) }
     }
 
     fn len(&self) -> io::Result<u64> {

@@ -26,6 +26,7 @@ pub mod limits;
 mod living;
 pub mod memory;
 pub mod pipeline;
+mod platform;
 mod room;
 #[cfg(any(test, feature = "testing"))]
 #[expect(clippy::cast_possible_truncation, reason = "test machinery: small numbers from dice")]

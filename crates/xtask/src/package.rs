@@ -72,6 +72,10 @@ fn install(root: &Path) -> Result<()> {
     install.arg(format!("file://{}", root.display())).arg(package);
     install.arg("--root").arg(&scratch);
     process::run(&mut install)?;
-    process::run(Command::new(scratch.join("bin/courant")).arg("--version"))
+    let binary = scratch.join("bin/courant");
+    let version = process::output(Command::new(&binary).arg("--version"))?;
+    let head = process::output(Command::new("git").current_dir(root).args(["rev-parse", "HEAD"]))?;
+    ensure!(version.contains(&format!("({head:.8})")), "the version lacks the commit: {version}");
+    process::run(Command::new(root.join("packaging/checks/quickstart.sh")).arg(binary))
         .with_context(|| format!("`{line}` installs no `courant` that runs"))
 }

@@ -9,7 +9,7 @@ use super::Access;
 use super::credential::{Credentials, Digest, PasswordCheck};
 use super::source::Source;
 use crate::clock::Stopwatch;
-use crate::threads;
+use crate::platform::threads;
 use courant_engine::{Principal, Refusal};
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};

@@ -6,10 +6,10 @@ use crate::limits::SHARD;
 use crate::log::codec::{self, Scratch};
 use crate::message::dead_letter::LastDeath;
 use crate::message::envelope;
+use crate::platform::threads;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::stats::Stats;
-use crate::threads;
 use courant_engine::{
     Cause, Header, Leaving, MessageId, MessageState, Operation, Properties, Record, Refusal, Seen,
 };

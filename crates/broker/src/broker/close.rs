@@ -2,7 +2,7 @@
 
 use super::Broker;
 use crate::error::CloseError;
-use crate::threads;
+use crate::platform::threads;
 use courant_engine::Refusal;
 use courant_storage::{Purpose, Urgency};
 use std::pin::pin;

@@ -3,7 +3,7 @@
 use super::Broker;
 use crate::error::OpenError;
 use crate::options::Options;
-use crate::threads;
+use crate::platform::threads;
 use courant_storage::Store;
 use courant_storage::tables::{OUTAGE_MAX, TableOptions, TableStore, Tables, Waiting};
 use std::ops::ControlFlow;

@@ -27,7 +27,7 @@ impl Shutdown {
         *waited.unwrap_or_else(PoisonError::into_inner).0
     }
 
-    /// Like [`Self::wait`], but a [`Wakeup`](crate::threads::Wakeup) also ends the wait.
+    /// Like [`Self::wait`], but a [`Wakeup`](crate::platform::threads::Wakeup) also ends the wait.
     pub(crate) fn park(&self, timeout: Duration) -> bool {
         // The job may have used up the unpark token of the shutdown in another wait.
         if !self.is_requested() {

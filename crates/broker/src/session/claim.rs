@@ -132,7 +132,7 @@ impl Session {
             let _memory = self.outbox.reserve(bytes).await?;
             let (shard, session, wanted) = (Arc::clone(&self.shard), self.id, on_disk.clone());
             let read = move || reader::read(&shard, session, &wanted);
-            let (batch, count) = crate::threads::blocking(read).await?;
+            let (batch, count) = crate::platform::threads::blocking(read).await?;
             complete = received.iter().take_while(|it| Some(&it.0) != on_disk.get(count)).count();
             if complete == 0 {
                 return Err(Refusal::BodyUnreadable);

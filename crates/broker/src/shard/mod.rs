@@ -33,13 +33,13 @@ use crate::memory::pool::Pools;
 use crate::message::confirm::ConfirmLevel;
 use crate::options::partition::Partition;
 use crate::options::quota::Limits;
+use crate::platform::threads::Wakeup;
 use crate::push::registry::Registry;
 use crate::shard::state::State;
 use crate::stats::Stats;
 use crate::stats::alarm::Alarms;
 use crate::stats::components::Components;
 use crate::stats::losses::Losses;
-use crate::threads::Wakeup;
 use courant_engine::limits::SEQ_BLOCK;
 use courant_engine::{Engine, Record, Refusal, SessionId};
 use courant_storage::{

@@ -82,6 +82,25 @@ impl Node {
         data: &Path,
         broker: courant::Options,
     ) -> Result<Self, ClusterError> {
+        Self::open_boxed(options, data, broker).await
+    }
+
+    /// A future is compiled in the crate that polls it. The box keeps a second copy of Raft out of
+    /// the caller's crate, which is optimized for size.
+    #[inline(never)]
+    fn open_boxed(
+        options: ClusterOptions,
+        data: &Path,
+        broker: courant::Options,
+    ) -> futures_util::future::BoxFuture<'_, Result<Self, ClusterError>> {
+        Box::pin(Self::open(options, data, broker))
+    }
+
+    async fn open(
+        options: ClusterOptions,
+        data: &Path,
+        broker: courant::Options,
+    ) -> Result<Self, ClusterError> {
         let runtime =
             Builder::new_current_thread().enable_all().thread_name("courant-apply").build();
         let runtime = runtime.map_err(ClusterError::failed)?;

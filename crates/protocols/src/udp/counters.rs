@@ -165,8 +165,7 @@ impl Counters {
 
     /// Returns the state, with the kernel's drops up to now.
     fn current(&self) -> MutexGuard<'_, State> {
-        let table = if self.address.is_ipv4() { "/proc/net/udp" } else { "/proc/net/udp6" };
-        let table = std::fs::read_to_string(table).unwrap_or_default();
+        let table = super::platform::socket_table(self.address);
         let total = self.inode.as_ref().and_then(|inode| kernel_drops(&table, inode));
         let mut state = self.state();
         // The count wraps, and another thread may have read a later one.

@@ -7,6 +7,7 @@
 
 mod counters;
 mod forward;
+mod platform;
 mod publish;
 mod receive;
 mod uncommitted;

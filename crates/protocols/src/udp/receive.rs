@@ -39,10 +39,7 @@ pub(super) struct Batch {
 
 pub(super) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
-    // The kernel lowers the size to `net.core.rmem_max`, except for a privileged process.
-    let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
-    #[cfg(target_os = "linux")]
-    let _ = rustix::net::sockopt::set_socket_recv_buffer_size_force(&socket, SOCKET_BUFFER_BYTES);
+    super::platform::set_receive_buffer(&socket, SOCKET_BUFFER_BYTES);
     socket.set_nonblocking(true)?;
     socket.bind(&address.into())?;
     Ok(socket.into())

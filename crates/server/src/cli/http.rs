@@ -1,18 +1,26 @@
-//! A small blocking HTTP client, for the commands that must work while a cluster has no leader.
+//! An HTTP client, for the commands that must work while a cluster has no leader.
 //! The native protocol cannot serve them, because a node forwards it to the leader.
 
 use std::fmt;
-use std::io::{self, ErrorKind, Read, Write};
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs};
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use http_body_util::{BodyExt as _, Limited};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use hyper::{Method, Request};
+use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use serde::de::DeserializeOwned;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpStream, lookup_host};
+use tokio::time::timeout;
+use tokio_rustls::TlsConnector;
 
 use crate::cli::endpoint::Endpoint;
 use crate::cli::url::PORT_DEFAULT as NATIVE_PORT;
@@ -23,7 +31,7 @@ pub(crate) const HTTP_HELP: &str =
 
 const HTTP_PORT: u16 = 7531;
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
-const RESPONSE_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// The HTTP listeners of one or more brokers.
 #[derive(Debug)]
@@ -100,14 +108,7 @@ impl Nodes {
 
     /// Returns the listener of a broker on this machine.
     pub(crate) fn local(listener: SocketAddr, endpoint: &Endpoint) -> anyhow::Result<Self> {
-        let host = match listener {
-            _ if !listener.ip().is_unspecified() => listener.ip().to_string(),
-            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.to_string(),
-            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.to_string(),
-        };
-        let location =
-            Location { host, port: listener.port(), base_path: String::new(), is_https: false };
-        Self::new(vec![location], endpoint)
+        Self::new(vec![Node::local(listener).location], endpoint)
     }
 
     fn new(locations: Vec<Location>, endpoint: &Endpoint) -> anyhow::Result<Self> {
@@ -177,102 +178,104 @@ impl Location {
     }
 }
 
+/// A connection with or without TLS.
+trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
 impl Node {
+    /// Returns the listener of a broker on this machine, without TLS or credentials.
+    pub(crate) fn local(listener: SocketAddr) -> Self {
+        let host = match listener {
+            _ if !listener.ip().is_unspecified() => listener.ip().to_string(),
+            SocketAddr::V4(_) => Ipv4Addr::LOCALHOST.to_string(),
+            SocketAddr::V6(_) => Ipv6Addr::LOCALHOST.to_string(),
+        };
+        let location =
+            Location { host, port: listener.port(), base_path: String::new(), is_https: false };
+        Self { location, tls: None, authorization: None }
+    }
+
     /// Sends a GET request, and waits up to `limit` for the response.
-    pub(crate) fn get(&self, path: &str, limit: Duration) -> Result<Response, NoResponse> {
-        self.request("GET", path, "", limit)
+    pub(crate) async fn get(&self, path: &str, limit: Duration) -> Result<Response, NoResponse> {
+        self.request(Method::GET, path, "", limit).await
     }
 
     /// Sends a POST request with a JSON body, and waits up to `limit` for the response.
-    pub(crate) fn post(
+    pub(crate) async fn post(
         &self,
         path: &str,
         json: &str,
         limit: Duration,
     ) -> Result<Response, NoResponse> {
-        self.request("POST", path, json, limit)
+        self.request(Method::POST, path, json, limit).await
     }
 
-    /// Uses HTTP/1.0, so the response is not chunked and ends when the connection closes.
-    fn request(
+    async fn request(
         &self,
-        method: &str,
+        method: Method,
         path: &str,
         body: &str,
         limit: Duration,
     ) -> Result<Response, NoResponse> {
-        let authorization = self.authorization.as_ref();
-        let authorization = authorization.map(|value| format!("authorization: {value}\r\n"));
-        let request = format!(
-            "{method} {}{path} HTTP/1.0\r\nhost: {self}\r\n{}content-type: application/json\r\n\
-             content-length: {}\r\n\r\n{body}",
-            self.location.base_path,
-            authorization.unwrap_or_default(),
-            body.len()
-        );
-        let mut socket = self.connect(limit).map_err(NoResponse::NotSent)?;
-        let received = match &self.tls {
-            None => exchange(&mut socket, &request),
-            Some(config) => {
-                let mut stream = self.secure(config, socket).map_err(NoResponse::NotSent)?;
-                exchange(&mut stream, &request)
-            }
-        };
-        let received = received.map_err(|error| match error.kind() {
-            ErrorKind::WouldBlock | ErrorKind::TimedOut => {
-                NoResponse::Unknown(format!("no response within {} seconds", limit.as_secs()))
-            }
-            _ => NoResponse::Unknown(format!("the connection failed: {error}")),
-        })?;
-        Response::parse(&received).ok_or_else(|| {
-            NoResponse::Unknown(format!(
-                "the connection ended without an HTTP response. Check that this is the broker's \
-                 HTTP port, which is {HTTP_PORT} by default"
-            ))
-        })
-    }
-
-    fn connect(&self, limit: Duration) -> io::Result<TcpStream> {
-        let mut failure = io::Error::other("the host has no address");
-        for address in (self.location.host.as_str(), self.location.port).to_socket_addrs()? {
-            match TcpStream::connect_timeout(&address, CONNECT_WITHIN) {
-                Ok(socket) => {
-                    socket.set_read_timeout(Some(limit))?;
-                    socket.set_write_timeout(Some(limit))?;
-                    return Ok(socket);
-                }
-                Err(error) => failure = error,
-            }
+        let mut request = Request::builder()
+            .method(method)
+            .uri(format!("{}{path}", self.location.base_path))
+            .header(HOST, self.to_string())
+            .header(CONTENT_TYPE, "application/json");
+        if let Some(value) = &self.authorization {
+            request = request.header(AUTHORIZATION, value);
         }
-        Err(failure)
+        let request = request.body(body.to_owned()).map_err(io::Error::other);
+        let request = request.map_err(NoResponse::NotSent)?;
+        let stream = self.open(limit).await.map_err(NoResponse::NotSent)?;
+        let why = match timeout(limit, exchange(stream, request)).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(error)) => format!(
+                "the connection ended without an HTTP response ({error}). Check that this is the \
+                 broker's HTTP port, which is {HTTP_PORT} by default"
+            ),
+            Err(_) => format!("no response within {} seconds", limit.as_secs()),
+        };
+        Err(NoResponse::Unknown(why))
     }
 
-    fn secure(
-        &self,
-        config: &Arc<ClientConfig>,
-        mut socket: TcpStream,
-    ) -> io::Result<StreamOwned<ClientConnection, TcpStream>> {
+    /// Connects, and waits up to `limit` for the TLS handshake if there is one.
+    async fn open(&self, limit: Duration) -> io::Result<Box<dyn Stream>> {
+        let socket = self.connect().await?;
+        let Some(config) = &self.tls else { return Ok(Box::new(socket)) };
         let name = ServerName::try_from(self.location.host.clone()).map_err(io::Error::other)?;
-        let mut tls = ClientConnection::new(Arc::clone(config), name).map_err(io::Error::other)?;
-        tls.complete_io(&mut socket).map_err(|error| {
+        let handshake = TlsConnector::from(Arc::clone(config)).connect(name, socket);
+        let stream = timeout(limit, handshake).await?.map_err(|error| {
             io::Error::other(format!(
                 "the TLS handshake failed: {error}. Pass the CA of the broker's certificate with \
                  --ca, and a host name that the certificate lists with --http"
             ))
         })?;
-        Ok(StreamOwned::new(tls, socket))
+        Ok(Box::new(stream))
+    }
+
+    async fn connect(&self) -> io::Result<TcpStream> {
+        let mut failure = io::Error::other("the host has no address");
+        for address in lookup_host((self.location.host.as_str(), self.location.port)).await? {
+            match timeout(CONNECT_WITHIN, TcpStream::connect(address)).await {
+                Ok(Ok(socket)) => return Ok(socket),
+                Ok(Err(error)) => failure = error,
+                Err(elapsed) => failure = elapsed.into(),
+            }
+        }
+        Err(failure)
     }
 }
 
-fn exchange(stream: &mut (impl Read + Write), request: &str) -> io::Result<String> {
-    stream.write_all(request.as_bytes())?;
-    stream.flush()?;
-    let mut received = Vec::new();
-    match stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut received) {
-        // A server may close a TLS connection without an alert. A truncated body is not valid JSON.
-        Err(error) if error.kind() != ErrorKind::UnexpectedEof => Err(error),
-        _ => Ok(String::from_utf8_lossy(&received).into_owned()),
-    }
+async fn exchange(stream: Box<dyn Stream>, request: Request<String>) -> anyhow::Result<Response> {
+    let (mut sender, connection) =
+        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    tokio::spawn(connection);
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await;
+    let body = body.map_err(anyhow::Error::from_boxed)?.to_bytes();
+    Ok(Response { status: head.status.as_u16(), body: String::from_utf8_lossy(&body).into_owned() })
 }
 
 impl fmt::Display for Node {
@@ -294,12 +297,6 @@ impl fmt::Debug for Node {
 }
 
 impl Response {
-    fn parse(received: &str) -> Option<Self> {
-        let (head, body) = received.split_once("\r\n\r\n")?;
-        let status = head.strip_prefix("HTTP/")?.split_whitespace().nth(1)?.parse().ok()?;
-        Some(Self { status, body: body.to_owned() })
-    }
-
     /// Parses the body.
     pub(crate) fn json<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
         serde_json::from_str(&self.body).map_err(|_| {
@@ -336,11 +333,23 @@ mod tests {
         }
     }
 
-    #[test]
-    fn other_protocols_are_not_taken_for_http() {
-        assert_eq!(Response::parse("HTTP/1.0 503 No\r\na: b\r\n\r\n{}").unwrap().status, 503);
+    async fn exchange_with(response: &'static str) -> anyhow::Result<Response> {
+        use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+        let (client, mut server) = tokio::io::duplex(1024);
+        tokio::spawn(async move {
+            server.read_u8().await?;
+            server.write_all(response.as_bytes()).await
+        });
+        exchange(Box::new(client), Request::default()).await
+    }
+
+    #[tokio::test]
+    async fn other_protocols_are_not_taken_for_http() {
+        let chunked = "HTTP/1.1 503 No\r\ntransfer-encoding: chunked\r\n\r\n2\r\n{}\r\n0\r\n\r\n";
+        let response = exchange_with(chunked).await.unwrap();
+        assert_eq!((response.status, &*response.body), (503, "{}"));
         for received in ["", "INFO 200\r\n\r\n", "HTTP/1.0 200 OK\r\n"] {
-            assert!(Response::parse(received).is_none(), "{received}");
+            assert!(exchange_with(received).await.is_err(), "{received}");
         }
     }
 }

@@ -73,9 +73,8 @@ impl Backend {
         shards::reject_part(&settings.data).context("cannot start the cluster node")?;
         // The allocator keeps a 4 MiB block for each thread and size of batch. Shards have many of
         // both, so huge pages would double the node's memory, and they save no CPU time here.
-        #[cfg(target_os = "linux")]
         if cluster.shards > 1 {
-            let _ = rustix::thread::disable_transparent_huge_pages(true);
+            crate::platform::disable_huge_pages();
         }
         let node = Node::start(cluster, &settings.data, options).await;
         let node = node.context("cannot start the cluster node")?;

@@ -1,7 +1,5 @@
 //! Divides the open file limit between sockets and the needs of storage.
 
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-
 /// The descriptors that are reserved for everything except connections.
 const OWN_MAX: u64 = 160;
 /// The descriptors that each further shard needs for its WAL and its Raft log.
@@ -9,10 +7,7 @@ const PER_SHARD: u64 = 96;
 
 /// Raises the limit of this process as far as it may, and returns it.
 pub(crate) fn raise_limit() -> u64 {
-    let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
-    // If this fails, the limit stays as it is.
-    let _ = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
-    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+    crate::platform::raise_file_limit(u64::MAX)
 }
 
 /// Raises the limit, sets the budget for sockets, and returns how many `wanted` connections fit.

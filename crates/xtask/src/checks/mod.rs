@@ -6,5 +6,6 @@
 mod containers;
 pub(crate) mod external;
 pub(crate) mod lint;
+mod platforms;
 pub(crate) mod soak;
 pub(crate) mod webhooks;

@@ -6,7 +6,7 @@ use std::process::Command;
 
 use anyhow::Result;
 
-use super::{containers, external};
+use super::{containers, external, platforms};
 use crate::process::{self, Outcome, passed};
 use crate::steps::Step;
 use crate::{campaigns, counts, dashboard, debian, fuzz, package, sql};
@@ -94,6 +94,8 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "sql", about: "the storage and outbox campaigns on databases", run: sql::soak },
     Step { name: "fuzz", about: "every fuzz target, for a few seconds", run: |_| fuzz::check() },
     Step { name: "doc", about: "rustdoc, without warnings", run: doc },
+    Step { name: "macos", about: "cargo check for macOS", run: platforms::macos },
+    Step { name: "arm64", about: "the quick start on emulated arm64", run: platforms::arm64 },
     Step { name: "package", about: "cargo package and cargo install", run: package::check },
     Step { name: "debian", about: "the Debian package on a fresh system", run: debian::check },
     Step { name: "containers", about: "the image, Compose file and chart", run: containers::check },
@@ -106,6 +108,8 @@ fn cargo_at_full_size(root: &Path) -> Result<Command> {
     eprintln!("SOAK_SEED={seed}");
     let mut cargo = process::cargo(root);
     cargo.env("SOAK_SEED", &seed).env("PROPTEST_RNG_SEED", &seed);
+    // These runs check time limits, so each test gets a core.
+    cargo.env("RUST_TEST_THREADS", std::thread::available_parallelism()?.to_string());
     cargo.env("COURANT_BIN", process::shipped_binary(root)?);
     Ok(cargo)
 }

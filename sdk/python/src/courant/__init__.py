@@ -47,7 +47,7 @@ else:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
-__version__ = "0.1.0"
+__version__ = "0.4.0"
 __all__ = [
     "JSON",
     "MSGPACK",

@@ -1,6 +1,6 @@
 //! `courant health`: checks a broker on hosts that have no `curl`.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,12 +8,10 @@ use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use clap::parser::ValueSource;
 use serde::Deserialize;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::cli::endpoint::{AddressGiven, Endpoint};
 use crate::cli::folder_report::print;
-use crate::cli::http::{HTTP_HELP, Nodes};
+use crate::cli::http::{HTTP_HELP, Node, Nodes};
 use crate::cli::refused::Refused;
 use crate::cli::session::Session;
 use crate::config::{Address, Config, Origin, Sources};
@@ -21,7 +19,6 @@ use crate::config::{Address, Config, Origin, Sources};
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
 /// A cluster node waits five seconds for a leader before it rejects a login.
 const LOGIN_WITHIN: Duration = Duration::from_secs(8);
-const ANSWER_BYTES_MAX: u64 = 64 << 10;
 /// The numbers of the errors about logins and permissions.
 const ACCESS_ERRORS: std::ops::Range<u16> = 300..400;
 /// The number of the error with which a cluster node reports that there is no leader.
@@ -85,7 +82,7 @@ impl Health {
             _ => false,
         };
         let problems = if self.http.is_some() || is_addressed && self.cluster {
-            self.check_remote()?
+            self.check_remote().await?
         } else if is_addressed {
             self.check_native().await?
         } else {
@@ -122,17 +119,15 @@ impl Health {
     }
 
     /// Checks every broker that the options name, over HTTP.
-    fn check_remote(&self) -> anyhow::Result<Vec<String>> {
+    async fn check_remote(&self) -> anyhow::Result<Vec<String>> {
         let nodes = match &self.http {
             Some(list) => Nodes::listed(list, &self.endpoint)?,
             None => Nodes::of_native(&self.endpoint)?,
         };
         let mut problems = Vec::new();
         for node in nodes.iter() {
-            let failed = || format!("the health check of {node} failed");
-            let response = node.get(self.path(), ANSWER_WITHIN).with_context(failed)?;
-            let answer: Answer = response.json().with_context(failed)?;
-            problems.extend(answer.problems.iter().map(|problem| format!("{node}: {problem}")));
+            let found = self.check_node(node).await?;
+            problems.extend(found.iter().map(|problem| format!("{node}: {problem}")));
         }
         Ok(problems)
     }
@@ -140,19 +135,19 @@ impl Health {
     async fn check_http(&self, sources: &Sources) -> anyhow::Result<Vec<String>> {
         let config = sources.load().context("invalid configuration")?;
         let listener = config.settings.http_address;
-        let mut address = listener
+        let address = listener
             .context(
                 "cannot check the broker because http.address is off. \
             Use --addr to check it over the native protocol",
             )?
             .first;
-        match address.ip() {
-            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => address.set_ip(Ipv4Addr::LOCALHOST.into()),
-            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => address.set_ip(Ipv6Addr::LOCALHOST.into()),
-            _ => {}
-        }
-        let answer = in_time(ANSWER_WITHIN, ask(address, self.path())).await;
-        Ok(answer.with_context(|| format!("the health check of {address} failed"))?.problems)
+        self.check_node(&Node::local(address)).await
+    }
+
+    async fn check_node(&self, node: &Node) -> anyhow::Result<Vec<String>> {
+        let failed = || format!("the health check of {node} failed");
+        let response = node.get(self.path(), ANSWER_WITHIN).await.with_context(failed)?;
+        Ok(response.json::<Answer>().with_context(failed)?.problems)
     }
 
     async fn check_native(&self) -> anyhow::Result<Vec<String>> {
@@ -179,15 +174,4 @@ async fn in_time<T>(
 ) -> anyhow::Result<T> {
     let response = tokio::time::timeout(limit, request).await;
     response.unwrap_or_else(|_| Err(anyhow!("no response within {} seconds", limit.as_secs())))
-}
-
-/// Sends an HTTP/1.0 request, so the response ends when the connection closes.
-async fn ask(address: SocketAddr, path: &str) -> anyhow::Result<Answer> {
-    let mut stream = TcpStream::connect(address).await?;
-    stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: localhost\r\n\r\n").as_bytes()).await?;
-    let mut answer = String::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
-    let (_, body) = answer.split_once("\r\n\r\n").unwrap_or_default();
-    let status = answer.lines().next().unwrap_or_default();
-    serde_json::from_str(body).map_err(|_| anyhow!("unexpected response {status:?}"))
 }

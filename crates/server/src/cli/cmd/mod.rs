@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use futures_util::FutureExt as _;
 
 use crate::cli::folder_report::print;
 use crate::cli::item;
@@ -74,7 +75,7 @@ name, %XX stands for any byte, so write a percent sign as %25.
 
 /// A message broker for work queues, pub/sub and device messaging
 #[derive(Debug, Parser)]
-#[command(name = "courant", version, arg_required_else_help = true)]
+#[command(name = "courant", version = env!("VERSION_WITH_COMMIT"), arg_required_else_help = true)]
 #[command(after_help = format!("{FIRST_STEPS}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Cli {
     #[command(subcommand)]
@@ -259,7 +260,8 @@ fn run_client(client: impl Future<Output = anyhow::Result<()>>) -> anyhow::Resul
         .enable_all()
         .build()
         .context("cannot start the runtime")?;
-    let outcome = runtime.block_on(client);
+    // With the box, all commands share one copy of the runtime's code.
+    let outcome = runtime.block_on(client.boxed_local());
     // A read of stdin, or a write into a pipe that nobody empties, may never return: it is left
     // behind instead of waited for.
     runtime.shutdown_background();

@@ -2,10 +2,12 @@
 
 use std::fmt::Write as _;
 
-use clap::{Arg, Command, CommandFactory};
+use clap::{Arg, Args as _, Command, CommandFactory, Id};
 
+use crate::cli::cmd::policies::Policies;
 use crate::cli::cmd::{COMMON_EXIT_CODES, Cli};
 use crate::cli::endpoint::HEADING;
+use crate::config::Flags;
 
 const HEAD: &str = include_str!("reference.md");
 
@@ -51,9 +53,12 @@ fn section(page: &mut String, command: &Command, parent: &str, notes: &mut Vec<S
     if command.get_arguments().any(is_connection) {
         page.push_str(" Accepts the [connection options](#connection-options).");
     }
+    let shared = shared_flags(command, page);
     let _ = writeln!(page, "\n\n```text\n{}\n```", command.clone().render_usage());
-    let is_listed =
-        |arg: &&Arg| !is_connection(arg) && !arg.is_hide_set() && arg.get_id() != "help";
+    let is_listed = |arg: &&Arg| {
+        let is_shared = is_connection(arg) || shared.contains(arg.get_id());
+        !is_shared && !arg.is_hide_set() && arg.get_id() != "help"
+    };
     if command.get_arguments().any(|arg| is_listed(&arg)) {
         page.push('\n');
         options(page, command.get_arguments().filter(is_listed));
@@ -67,6 +72,24 @@ fn section(page: &mut String, command: &Command, parent: &str, notes: &mut Vec<S
     for subcommand in subcommands(command) {
         section(page, subcommand, &name, notes);
     }
+}
+
+/// Links to the page that lists a group of the command's flags, and returns those flags.
+fn shared_flags(command: &Command, page: &mut String) -> Vec<Id> {
+    let empty = || Command::new("group");
+    let has = |id: &Id| command.get_arguments().any(|arg| arg.get_id() == id);
+    for (group, link) in [
+        (Flags::augment_args(empty()), "[configuration option](config.md)"),
+        (Policies::augment_args(empty()), "[queue setting](queue-settings.md)"),
+    ] {
+        let ids = group.get_arguments().map(Arg::get_id).filter(|id| *id != "config");
+        let ids: Vec<Id> = ids.cloned().collect();
+        if ids.iter().all(has) {
+            let _ = write!(page, " Accepts the flag of each {link}.");
+            return ids;
+        }
+    }
+    Vec::new()
 }
 
 /// Appends a table of arguments and options.

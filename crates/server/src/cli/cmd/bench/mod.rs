@@ -16,7 +16,6 @@ use courant_load::plan::{Bench as Session, settings};
 use courant_load::report::{Broker, FORMAT, Kind, Measured, Report, Settings};
 use courant_load::table::table;
 use courant_load::watch::Watch;
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::cli::endpoint::{AddressGiven, Endpoint};
 use crate::cli::folder_report::print;
@@ -322,8 +321,11 @@ impl Bench {
 
     /// Runs the loads, at a broker of its own where there is no other.
     fn measure(self, mut loads: Vec<Measured>, watch: &Watch) -> anyhow::Result<Report> {
-        raise_files();
+        crate::platform::raise_file_limit(FILES_MAX);
         let mut machine = machine::look();
+        if machine.memory_bytes == 0 {
+            machine.memory_bytes = courant::memory::available_bytes();
+        }
         let (way, own) = self.way()?;
         let door = if self.text { Door::Text } else { Door::Binary };
         let mut session = Session::open(&way, door, watch)?;
@@ -407,15 +409,6 @@ impl Bench {
             words.push("--text".to_owned());
         }
         words.join(" ")
-    }
-}
-
-/// As many open files as the loads may need, if that is allowed; the broker gets the same.
-fn raise_files() {
-    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
-    let wanted = maximum.unwrap_or(FILES_MAX).min(FILES_MAX);
-    if current.is_some_and(|current| current < wanted) {
-        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
     }
 }
 

@@ -97,11 +97,11 @@ impl Api {
 
     /// Returns the status from the first node that knows a leader, or else from the first that
     /// responds. A node that is cut off must not hide that the others work.
-    pub(super) fn status(&self) -> anyhow::Result<Reply> {
+    pub(super) async fn status(&self) -> anyhow::Result<Reply> {
         let path = format!("/v1/cluster{}", self.query);
         let (mut leaderless, mut failures) = (None, Vec::new());
         for node in self.nodes.iter() {
-            let response = node.get(&path, STATUS_WITHIN).map_err(anyhow::Error::from);
+            let response = node.get(&path, STATUS_WITHIN).await.map_err(anyhow::Error::from);
             match response.and_then(Reply::of) {
                 Ok(reply) if reply.status.leader.is_some() => return Ok(reply),
                 Ok(reply) => leaderless = leaderless.or(Some(reply)),
@@ -113,12 +113,12 @@ impl Api {
     }
 
     /// Requests a change. It tries the next node only if the request certainly had no effect.
-    pub(super) fn change(&self, action: &str, subject: &str) -> anyhow::Result<Reply> {
+    pub(super) async fn change(&self, action: &str, subject: &str) -> anyhow::Result<Reply> {
         let path = format!("/v1/cluster/{action}{}", self.query);
         let body = json!({ "node": subject }).to_string();
         let (mut leaderless, mut failures) = (None, Vec::new());
         for node in self.nodes.iter() {
-            match node.post(&path, &body, CHANGE_WITHIN).map(Reply::of) {
+            match node.post(&path, &body, CHANGE_WITHIN).await.map(Reply::of) {
                 Ok(Err(error)) if is_no_leader(&error) => leaderless = Some(error),
                 Ok(reply) => return reply,
                 Err(error @ NoResponse::NotSent(_)) => failures.push(format!("{node}: {error}")),

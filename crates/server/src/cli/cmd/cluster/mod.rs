@@ -130,21 +130,21 @@ impl Cluster {
                 let secret = Secret::generate().context("cannot generate a secret")?;
                 print(&format!("{}\n", secret.trim_end()))
             }
-            Command::Status(status) => status.run(),
-            Command::Where(command) => command.run(),
-            Command::Lead(change) => change.run("lead", "is the leader"),
-            Command::Remove(remove) => remove.run(),
+            Command::Status(status) => super::run_client(status.run()),
+            Command::Where(command) => super::run_client(command.run()),
+            Command::Lead(change) => super::run_client(change.run("lead", "is the leader")),
+            Command::Remove(remove) => super::run_client(remove.run()),
             Command::Recover(recover) => recover.run(),
         }
     }
 }
 
 impl Status {
-    fn run(&self) -> anyhow::Result<()> {
+    async fn run(&self) -> anyhow::Result<()> {
         let api = Api::of(&self.target)?;
         let (started, wait) = (Instant::now(), Duration::from_millis(self.wait.unwrap_or(0)));
         let reply = loop {
-            let reply = api.status();
+            let reply = api.status().await;
             let is_final = match &reply {
                 Ok(reply) => {
                     matches!(reply.status.state, ClusterState::Healthy | ClusterState::Standalone)
@@ -155,7 +155,7 @@ impl Status {
             if is_final || started.elapsed() >= wait {
                 break reply?;
             }
-            std::thread::sleep(POLL_EVERY);
+            tokio::time::sleep(POLL_EVERY).await;
         };
         print(&if self.json { reply.json_line() } else { report::text(&reply.status) })?;
         report::verdict(&reply.status)
@@ -163,10 +163,10 @@ impl Status {
 }
 
 impl Remove {
-    fn run(&self) -> anyhow::Result<()> {
+    async fn run(&self) -> anyhow::Result<()> {
         const RISK: &str = "With fewer than 3 nodes, the cluster cannot survive the loss of one";
         // A user may be allowed to remove a node, but not to inspect the cluster.
-        let nodes = Api::of(&self.change.target)?.status().map(|reply| reply.status.nodes);
+        let nodes = Api::of(&self.change.target)?.status().await.map(|reply| reply.status.nodes);
         let is_member = |role| role != NodeRole::Peer;
         let members = nodes.iter().flatten().filter(|it| is_member(it.role)).count();
         if !self.yes && (2..=3).contains(&members) {
@@ -178,13 +178,13 @@ impl Remove {
             }
         }
         let outcome = "was removed. Also remove its address from cluster.peers on the other nodes";
-        self.change.run("remove", outcome)
+        self.change.run("remove", outcome).await
     }
 }
 
 impl Change {
-    fn run(&self, action: &str, outcome: &str) -> anyhow::Result<()> {
-        let reply = Api::of(&self.target)?.change(action, &self.node)?;
+    async fn run(&self, action: &str, outcome: &str) -> anyhow::Result<()> {
+        let reply = Api::of(&self.target)?.change(action, &self.node).await?;
         print(&if self.json { reply.json_line() } else { format!("{} {outcome}\n", self.node) })
     }
 }

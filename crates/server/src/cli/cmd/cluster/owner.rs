@@ -40,8 +40,8 @@ pub(super) struct Where {
 }
 
 impl Where {
-    pub(super) fn run(&self) -> anyhow::Result<()> {
-        let status = Api::of(&self.target)?.status()?.status;
+    pub(super) async fn run(&self) -> anyhow::Result<()> {
+        let status = Api::of(&self.target)?.status().await?.status;
         if matches!(status.state, ClusterState::Standalone | ClusterState::Forming) {
             return report::verdict(&status).map_err(|error| anyhow::anyhow!("{error}"));
         }

@@ -1,0 +1,19 @@
+//! The socket features that only Linux has.
+
+use std::net::SocketAddr;
+
+use socket2::Socket;
+
+/// Sets the size of the receive buffer, as far as the kernel allows.
+pub(super) fn set_receive_buffer(socket: &Socket, bytes: usize) {
+    // Linux lowers the size to `net.core.rmem_max`, except for a privileged process.
+    let _ = socket.set_recv_buffer_size(bytes);
+    #[cfg(target_os = "linux")]
+    let _ = rustix::net::sockopt::set_socket_recv_buffer_size_force(socket, bytes);
+}
+
+/// Returns the kernel's table of the UDP sockets in an address's family, or nothing.
+pub(super) fn socket_table(address: SocketAddr) -> String {
+    let path = if address.is_ipv4() { "/proc/net/udp" } else { "/proc/net/udp6" };
+    std::fs::read_to_string(path).unwrap_or_default()
+}

@@ -1,0 +1,31 @@
+//! Passes the version and its commit to the compiler.
+//!
+//! `COURANT_COMMIT` names the commit for a build outside a clone, such as that of the image.
+
+use std::path::Path;
+use std::process::Command;
+
+fn main() {
+    println!("cargo::rerun-if-env-changed=COURANT_COMMIT");
+    let named = std::env::var("COURANT_COMMIT").ok().filter(|commit| !commit.is_empty());
+    let commit = named.or_else(checked_out).map(|it| format!(" ({it:.8})")).unwrap_or_default();
+    println!("cargo::rustc-env=VERSION_WITH_COMMIT={}{commit}", env!("CARGO_PKG_VERSION"));
+}
+
+fn checked_out() -> Option<String> {
+    // An unpacked archive can be inside another project's repository.
+    git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
+    let directory = git(&["rev-parse", "--absolute-git-dir"])?;
+    for file in ["HEAD", "logs/HEAD"].map(|name| Path::new(&directory).join(name)) {
+        // Cargo would take a missing file for a changed one.
+        if file.exists() {
+            println!("cargo::rerun-if-changed={}", file.display());
+        }
+    }
+    git(&["rev-parse", "HEAD"])
+}
+
+fn git(arguments: &[&str]) -> Option<String> {
+    let output = Command::new("git").args(arguments).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}

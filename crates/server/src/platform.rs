@@ -1,0 +1,23 @@
+//! The process settings that differ between operating systems.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+/// macOS reports no hard limit on open files, but guarantees only `OPEN_MAX` of them.
+const FILES_MAX: u64 = if cfg!(target_os = "macos") { 10_240 } else { u64::MAX };
+
+/// Raises the limit on open files toward `wanted`, and returns the new limit.
+pub(crate) fn raise_file_limit(wanted: u64) -> u64 {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    let wanted = wanted.min(maximum.unwrap_or(FILES_MAX));
+    if current.is_some_and(|current| current < wanted) {
+        // If this fails, the limit stays as it is.
+        let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
+    }
+    getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// Turns off transparent huge pages, which only Linux has.
+pub(crate) fn disable_huge_pages() {
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+}

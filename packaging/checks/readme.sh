@@ -1,0 +1,16 @@
+# shellcheck shell=bash
+# Runs the examples of the README. The caller defines `courant` and `python` for its broker.
+repository=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
+
+readme_examples() {
+    local commands worker output
+    commands=$(grep -E '^courant (pub|sub) ' "$repository/README.md")
+    prints hello eval "$commands"
+    courant pub queue:orders "order 7"
+    worker=$(sed -n '/^import courant$/,/^app.run()$/p' "$repository/README.md")
+    # The worker runs until it is stopped.
+    output=$(python -c "import os, threading
+threading.Timer(5, os.kill, [os.getpid(), 15]).start()
+$worker")
+    [[ $output == "shipping order 7" ]] || fail "the worker printed '$output'"
+}
