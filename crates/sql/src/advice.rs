@@ -6,6 +6,10 @@ use crate::error::{Error, ErrorKind};
 /// How many characters of a statement an error quotes.
 const EXCERPT_MAX: usize = 80;
 
+/// The fix for a connection limit.
+pub(crate) const MORE_CONNECTIONS: &str = "Raise the connection limit of the user, the database or \
+    the server. A broker needs 6 connections for its storage, and more for outboxes";
+
 /// Appends the fix for the error's cause, unless the driver has added a more specific one.
 pub(crate) fn with_advice(dialect: Dialect, error: Error) -> Error {
     match advice(dialect, error.kind()) {

@@ -16,6 +16,7 @@ use courant::{
 use courant_sql::{Connection, ErrorKind, Statement, Url, Value};
 use courant_wire::admin::Ordered;
 use courant_wire::envelope::HeaderValue;
+use percent_encoding::{CONTROLS, utf8_percent_encode};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -41,7 +42,7 @@ pub(super) async fn run(broker: Broker, url: Url, migrate: bool, mut stop: Stop)
                     last_error = None;
                     sleep(PAUSE.max(started.elapsed() * PAUSE_FACTOR)).await;
                 }
-                Err(error) if is_fenced(&error) => return,
+                Err(error) if is_kind(&error, ErrorKind::Guard) => return,
                 Err(error) => {
                     let error = format!("{error:#}");
                     if last_error.as_ref() != Some(&error) {
@@ -56,8 +57,8 @@ pub(super) async fn run(broker: Broker, url: Url, migrate: bool, mut stop: Stop)
     stop.unless_requested(Box::pin(rounds)).await;
 }
 
-fn is_fenced(error: &anyhow::Error) -> bool {
-    error.downcast_ref::<courant_sql::Error>().is_some_and(|it| it.kind() == ErrorKind::Guard)
+fn is_kind(error: &anyhow::Error, kind: ErrorKind) -> bool {
+    error.downcast_ref::<courant_sql::Error>().is_some_and(|it| it.kind() == kind)
 }
 
 struct Summary {
@@ -234,6 +235,14 @@ fn header_value(value: courant::Value<'_>) -> HeaderValue {
     }
 }
 
+/// Percent-encodes the characters of a text that are not ASCII.
+fn as_ascii(value: Value) -> Value {
+    match value {
+        Value::Text(text) => Value::Text(utf8_percent_encode(&text, CONTROLS).to_string()),
+        other => other,
+    }
+}
+
 /// Hashes values. The result may differ between releases, which only rewrites the rows once.
 fn hash(values: &[Value]) -> i64 {
     let mut hasher = DefaultHasher::new();
@@ -279,8 +288,25 @@ impl<'a> Writer<'a> {
             tokio::task::yield_now().await;
             return Ok(());
         }
-        let statements = self.table.upsert(self.db.dialect(), std::mem::take(&mut self.changed));
-        self.write(statements).await
+        let rows = std::mem::take(&mut self.changed);
+        if self.try_upsert(rows.clone()).await? {
+            return Ok(());
+        }
+        for row in rows {
+            if !self.try_upsert(vec![row.clone()]).await? {
+                let row = row.into_iter().map(as_ascii).collect();
+                self.write(self.table.upsert(self.db.dialect(), vec![row])).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns false if the database rejects a value, such as a character that its encoding lacks.
+    async fn try_upsert(&mut self, rows: Vec<Vec<Value>>) -> Result<bool> {
+        match self.write(self.table.upsert(self.db.dialect(), rows)).await {
+            Err(error) if is_kind(&error, ErrorKind::Invalid) => Ok(false),
+            result => result.map(|()| true),
+        }
     }
 
     /// Deletes the rows of the objects that no longer exist.

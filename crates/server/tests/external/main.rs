@@ -20,6 +20,7 @@ mod promtool;
 mod sql_drivers;
 mod sql_outages;
 mod sql_outbox;
+mod sql_settings;
 mod sql_storage;
 mod terminal;
 mod tls;

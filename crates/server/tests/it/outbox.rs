@@ -643,3 +643,21 @@ fn the_statements_of_the_guide_work() {
     shop.await_pending(0);
     assert_eq!(broker.done("peek paid"), "{\"id\":17}\n");
 }
+
+#[test]
+fn a_utf16_file_and_unix_milliseconds_are_converted() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("shop.db");
+    let utf16 = "PRAGMA encoding = 'UTF-16'; CREATE TABLE orders (id)";
+    rusqlite::Connection::open(&file).unwrap().execute_batch(utf16).unwrap();
+    let url = format!("sqlite:{}", file.display());
+    let mut shop = Shop { app: App::with_outbox(&url).unwrap(), url, directory };
+    let site = shop.site();
+    shop.run(
+        "INSERT INTO courant_outbox (destination, payload, deliver_at) VALUES \
+         ('queue:orders', 'später', (unixepoch() + 3600) * 1000), \
+         ('queue:orders', 'fällig', 1700000000000)",
+    );
+    until("both rows are published", || shop.errors().is_empty());
+    assert_eq!(bodies(&site.text(ADMIN).drain("orders").unwrap()), ["fällig"]);
+}

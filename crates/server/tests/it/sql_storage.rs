@@ -191,7 +191,7 @@ fn commands_for_directories_reject_a_url_and_suggest_copy() {
 #[test]
 fn a_connection_string_is_neither_created_nor_printed() {
     let root = tempfile::tempdir().unwrap();
-    for text in ["jdbc:mysql://h/w?password=hunter2", "host=h password=hunter2", "u:hunter2@h/d"] {
+    for text in ["jdbc:h2:mem:w;password=hunter2", "host=h password=hunter2", "u:hunter2@h/d"] {
         for command in ["copy a", "check", "inspect", "backup", "restore b.tar --data"] {
             assert_fails(&root, &format!("courant {command} '{text}'"), "invalid database URL");
         }

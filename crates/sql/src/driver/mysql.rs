@@ -12,6 +12,7 @@ use super::{
     BATCH_IDLE_SECONDS, Driver, KEEPALIVE, Request, STATEMENTS_MAX, checked, decimal, no_arrays,
     text_or_blob, tls,
 };
+use crate::advice::MORE_CONNECTIONS;
 use crate::error::{Error, ErrorKind};
 use crate::options::ConnectOptions;
 use crate::statement::{Outcome, Statement};
@@ -239,7 +240,11 @@ fn value(raw: mysql_async::Value, column: &Column) -> Value {
 
 fn translate_login(error: mysql_async::Error) -> Error {
     if let Some(cause) = tls_cause(&error) {
-        return tls::handshake_failed(cause);
+        let error = tls::handshake_failed(cause);
+        // The client library cannot use our verifier, which would accept such a certificate.
+        let fix = "Give the server a certificate that is not marked as a CA. With `openssl req \
+                   -x509`, add `-addext basicConstraints=CA:FALSE`";
+        return if tls::is_ca_certificate(cause) { error.with_only_fix(fix) } else { error };
     }
     match error {
         mysql_async::Error::Io(IoError::Tls(error)) => {
@@ -261,7 +266,14 @@ fn translate_login(error: mysql_async::Error) -> Error {
 fn translate(error: mysql_async::Error) -> Error {
     const PACKET: &str = "a statement or row is larger than max_allowed_packet. Raise that setting";
     match error {
-        mysql_async::Error::Server(error) => Error::new(kind_of(error.code), error.message),
+        mysql_async::Error::Server(error) => {
+            let translated = Error::new(kind_of(error.code), error.message);
+            match error.code {
+                1040 | 1203 | 1226 => translated.with_fix(MORE_CONNECTIONS),
+                1665 => translated.with_fix("Set the server's binlog_format to ROW or MIXED"),
+                _ => translated,
+            }
+        }
         mysql_async::Error::Driver(DriverError::PacketTooLarge) => {
             Error::new(ErrorKind::TooLarge, PACKET)
         }

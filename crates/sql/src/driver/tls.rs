@@ -38,8 +38,6 @@ pub(super) fn handshake_failed(cause: &rustls::Error) -> Error {
         rustls::Error::InvalidMessage(_) => return failed("the server does not use TLS"),
         other => return failed(&other.to_string()),
     };
-    // Some causes exist only as the debug text of an error type that rustls does not export.
-    let is = |name| format!("{invalid:?}").contains(name);
     let (why, fix) = match invalid {
         Invalid::NotValidForName | Invalid::NotValidForNameContext { .. } => (
             "is not valid for the URL's host",
@@ -52,13 +50,25 @@ pub(super) fn handshake_failed(cause: &rustls::Error) -> Error {
         Invalid::UnknownIssuer | Invalid::BadSignature => {
             ("is not signed by a trusted CA", "Name the server's CA with sslrootcert=FILE")
         }
-        _ if is("CaUsedAsEndEntity") => {
+        _ if is_ca_certificate(cause) => {
             ("is self-signed or a CA certificate", "Name that certificate with sslrootcert=FILE")
         }
-        _ if is("UnsupportedCertVersion") => ("is X.509 version 1, not version 3", REPLACE),
+        _ if is_named(cause, "UnsupportedCertVersion") => {
+            ("is X.509 version 1, not version 3", REPLACE)
+        }
         _ => ("is not a valid server certificate", REPLACE),
     };
     failed(&format!("the server's certificate {why}")).with_fix(fix)
+}
+
+/// Returns true if the server has presented a certificate that is marked as a CA.
+pub(super) fn is_ca_certificate(cause: &rustls::Error) -> bool {
+    is_named(cause, "CaUsedAsEndEntity")
+}
+
+/// Some causes exist only as the debug text of an error type that rustls does not export.
+fn is_named(cause: &rustls::Error, name: &str) -> bool {
+    format!("{cause:?}").contains(name)
 }
 
 fn certificates(what: &str, path: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {

@@ -106,7 +106,8 @@ impl Tables for SqlTables {
     }
 
     fn warnings(&self) -> Vec<String> {
-        self.block(schema::warning(&self.pool)).into_iter().flatten().collect()
+        let limit = self.block(schema::limit_warning(&self.pool));
+        [limit, self.block(schema::warning(&self.pool))].into_iter().flatten().flatten().collect()
     }
 
     fn owner(&self) -> Result<Owner, TablesError> {

@@ -3,6 +3,7 @@
 use courant_storage::tables::NO_TABLES;
 
 use super::pool::{Group, Pool, TIMEOUT};
+use crate::advice::MORE_CONNECTIONS;
 use crate::connection::Connection;
 use crate::dialect::Dialect;
 use crate::error::{Error, ErrorKind};
@@ -97,6 +98,28 @@ pub(super) async fn warning(pool: &Pool) -> Result<Option<String>, Error> {
             "publication {name:?} includes the broker's tables. The broker creates tables while \
              it runs, and a subscriber that lacks one stops replicating all tables. Give the \
              broker its own database, or publish only the application's tables"
+        )
+    }))
+}
+
+/// Describes a connection limit that is too low. It is no error, because a pooler can hide it.
+pub(super) async fn limit_warning(pool: &Pool) -> Result<Option<String>, Error> {
+    // The pool has five connections, and the summary tables use one.
+    const NEEDED: i64 = 6;
+    let sql = match pool.dialect() {
+        Dialect::Postgres => {
+            "SELECT min(least(nullif(rolconnlimit, -1), nullif(datconnlimit, -1))) \
+             FROM pg_roles, pg_database \
+             WHERE rolname = session_user AND datname = current_database() AND NOT rolsuper"
+        }
+        Dialect::MySql => "SELECT @@max_user_connections",
+        Dialect::Sqlite | Dialect::Turso => return Ok(None),
+    };
+    let limit = pool.get(Group::Lease, TIMEOUT).await?.query_one(sql, &[]).await?.opt_int(0)?;
+    Ok(limit.filter(|limit| (1..NEEDED).contains(limit)).map(|limit| {
+        format!(
+            "the connection limit is {limit}, so deliveries and compaction can stall. \
+             {MORE_CONNECTIONS}"
         )
     }))
 }

@@ -1,6 +1,8 @@
 //! Database URLs, and their forms without secrets.
 
+mod other_drivers;
 mod parse;
+mod passfile;
 mod server;
 #[cfg(test)]
 mod tests;
@@ -14,7 +16,11 @@ use std::time::Duration;
 pub(crate) use server::{Host, Server, Tls, TlsMode};
 
 use crate::dialect::Dialect;
-use crate::error::Error;
+use crate::error::{Error, ErrorKind};
+
+fn invalid(message: impl Into<String>) -> Error {
+    Error::new(ErrorKind::Url, message)
+}
 
 /// The location of a database, with its credentials and options.
 ///
@@ -44,7 +50,7 @@ impl Url {
     }
 
     /// Returns whether the text is a URL or another driver's connection string, such as
-    /// `jdbc:postgresql://HOST/NAME`, `host=HOST password=SECRET` or `USER:SECRET@tcp(HOST)/NAME`.
+    /// `jdbc:oracle:thin:@HOST`, `host=HOST password=SECRET` or `USER:SECRET@tcp(HOST)/NAME`.
     /// Text that starts with `/`, `./` or `../` is always a path.
     pub fn is_connection_string(text: &str) -> bool {
         Self::is_url(text) || parse::is_foreign(text.trim())

@@ -10,40 +10,22 @@ use std::time::Duration;
 
 use percent_encoding::percent_decode_str;
 
-use super::Target;
+use super::other_drivers::{TlsParameters, is_ignored, switch, without_driver};
 use super::server::{Host, Server, TlsMode};
+use super::{Target, invalid};
 use crate::dialect::Dialect;
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
 
 const FORMS: &str = "Use sqlite:FILE, postgres://USER:PASSWORD@HOST/DATABASE, \
                      mysql://USER:PASSWORD@HOST/DATABASE or libsql://HOST?authToken=TOKEN";
 const ESCAPES: &str = "In a password, write / as %2F, ? as %3F, & as %26, @ as %40 and % as %25";
 const CONNECT_TIMEOUT_SECONDS_MAX: u64 = 3600;
 
-/// Parameters of other SQLite drivers, for settings that Courant chooses itself.
-const SQLITE_IGNORED: [&str; 11] = [
-    "busytimeout",
-    "cache",
-    "fk",
-    "foreignkeys",
-    "journal",
-    "journalmode",
-    "pragma",
-    "sync",
-    "synchronous",
-    "timeout",
-    "txlock",
-];
-
-fn invalid(message: impl Into<String>) -> Error {
-    Error::new(ErrorKind::Url, message)
-}
-
 fn dialect_of(scheme: &str) -> Option<Dialect> {
-    match scheme {
-        "sqlite" | "sqlite3" => Some(Dialect::Sqlite),
-        "postgres" | "postgresql" => Some(Dialect::Postgres),
-        "mysql" | "mariadb" => Some(Dialect::MySql),
+    match without_driver(scheme) {
+        "sqlite" | "sqlite3" | "file" => Some(Dialect::Sqlite),
+        "postgres" | "postgresql" | "postgis" | "pgsql" => Some(Dialect::Postgres),
+        "mysql" | "mariadb" | "mysql2" | "trilogy" => Some(Dialect::MySql),
         "libsql" | "turso" | "https" | "http" => Some(Dialect::Turso),
         _ => None,
     }
@@ -51,7 +33,10 @@ fn dialect_of(scheme: &str) -> Option<Dialect> {
 
 /// Returns the scheme in lowercase and the text after its colon, if the text is meant as a URL.
 pub(super) fn scheme(text: &str) -> Option<(String, &str)> {
-    let (scheme, rest) = text.split_once(':')?;
+    let (scheme, rest) = match text.split_once(':')? {
+        (prefix, url) if prefix.eq_ignore_ascii_case("jdbc") => url.split_once(':')?,
+        parts => parts,
+    };
     let scheme = scheme.to_ascii_lowercase();
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte);
     let has_form = !scheme.is_empty() && scheme.bytes().all(is_plain) && rest.starts_with("//");
@@ -88,7 +73,12 @@ pub(super) fn target(text: &str) -> Result<Target, Error> {
         return Err(invalid("it contains a control character, such as a line break"));
     }
     let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+    let (has_driver, scheme) = (scheme.contains('+'), without_driver(&scheme).to_owned());
     match dialect {
+        // In SQLAlchemy, the path starts after three slashes.
+        Dialect::Sqlite if has_driver => {
+            sqlite(location.strip_prefix("///").unwrap_or(location), query)
+        }
         Dialect::Sqlite => sqlite(location, query),
         Dialect::Postgres => server(dialect, scheme, location, query).map(Target::Postgres),
         Dialect::MySql => server(dialect, scheme, location, query).map(Target::MySql),
@@ -152,7 +142,7 @@ fn sqlite(location: &str, query: &str) -> Result<Target, Error> {
         }
         ("mode", "memory") => Err(in_memory()),
         ("mode", _) => Err(invalid("mode must be rw or rwc")),
-        _ => Ok(SQLITE_IGNORED.contains(&key)),
+        _ => Ok(is_ignored(Dialect::Sqlite, key)),
     })?;
     Ok(Target::Sqlite { path: PathBuf::from(path), may_create })
 }
@@ -162,8 +152,10 @@ fn sqlite(location: &str, query: &str) -> Result<Target, Error> {
 struct Draft {
     server: Server,
     hosts: Vec<(String, Option<u16>)>,
-    port: Option<u16>,
+    /// One port for all hosts, or one for each.
+    ports: Vec<u16>,
     tls_mode: Option<TlsMode>,
+    other_tls: TlsParameters,
     trusts_system: bool,
 }
 
@@ -226,23 +218,29 @@ fn port(text: &str) -> Result<u16, Error> {
 }
 
 fn tls_mode(dialect: Dialect, value: &str) -> Result<TlsMode, Error> {
-    match value.to_ascii_lowercase().replace('_', "-").as_str() {
-        "disable" | "disabled" => Ok(TlsMode::Disable),
-        "allow" | "prefer" | "preferred" => Ok(TlsMode::Prefer),
-        "require" | "required" => Ok(TlsMode::Require),
-        "verify-ca" => Ok(TlsMode::VerifyCa),
-        "verify-full" | "verify-identity" => Ok(TlsMode::VerifyFull),
-        _ if dialect == Dialect::MySql => Err(invalid(
-            "ssl-mode must be DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY",
-        )),
-        _ => Err(invalid("sslmode must be disable, prefer, require, verify-ca or verify-full")),
-    }
+    TlsMode::parse(value).ok_or_else(|| {
+        invalid(if dialect == Dialect::MySql {
+            "ssl-mode must be DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY"
+        } else {
+            "sslmode must be disable, prefer, require, verify-ca or verify-full"
+        })
+    })
 }
 
-fn connect_timeout(value: &str) -> Result<Option<Duration>, Error> {
+/// Quotes the name of a schema, unless PostgreSQL reads it unchanged without quotes.
+fn exact_schema(name: String) -> String {
+    let is_plain = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'_'));
+    if is_plain { name } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+}
+
+fn connect_timeout(dialect: Dialect, value: &str) -> Result<Option<Duration>, Error> {
     match value.parse() {
         Ok(0) => Ok(None),
         Ok(seconds @ 1..=CONNECT_TIMEOUT_SECONDS_MAX) => Ok(Some(Duration::from_secs(seconds))),
+        // MySQL's drivers for Java and Node.js count milliseconds.
+        Ok(ms) if dialect == Dialect::MySql && ms / 1000 <= CONNECT_TIMEOUT_SECONDS_MAX => {
+            Ok(Some(Duration::from_millis(ms)))
+        }
         _ => Err(invalid(format!(
             "connect_timeout must be a number of seconds up to {CONNECT_TIMEOUT_SECONDS_MAX}"
         ))),
@@ -254,7 +252,7 @@ impl Draft {
         use Dialect::{MySql, Postgres, Turso};
         let server = &mut self.server;
         match (dialect, key) {
-            (_, "connecttimeout") => server.connect_timeout = connect_timeout(&value)?,
+            (_, "connecttimeout") => server.connect_timeout = connect_timeout(dialect, &value)?,
             (_, "passwordfile") => server.secret_file = Some(value.into()),
             (_, "sslrootcert" | "sslca") if value == "system" => self.trusts_system = true,
             (_, "sslrootcert" | "sslca") => server.tls.ca_file = Some(value.into()),
@@ -266,20 +264,25 @@ impl Draft {
                 server.secret = Some(value).filter(|secret| !secret.is_empty());
             }
             (Postgres, "host") => {
-                self.port = self.port.or(self.hosts.first().and_then(|host| host.1));
+                if self.ports.is_empty() {
+                    self.ports.extend(self.hosts.first().and_then(|host| host.1));
+                }
                 self.hosts = value.split(',').map(|name| (name.to_owned(), None)).collect();
             }
             (Postgres, "port") => {
-                self.port = Some(port(&value)?);
+                self.ports = value.split(',').map(port).collect::<Result<_, _>>()?;
                 for host in &mut self.hosts {
                     host.1 = None;
                 }
             }
+            (Postgres, "passfile") => server.passfile = Some(value.into()),
+            (Postgres, "sslsni") => server.tls.omits_name = !switch(key, &value)?,
+            (Postgres, "schema") => server.search_path = Some(exact_schema(value)),
             (Postgres, "dbname") => server.database = value,
             (Postgres, "applicationname") => server.application_name = Some(value),
             (Postgres, "options") => server.options = Some(value),
-            (Postgres, "searchpath") => server.search_path = Some(value),
-            (Postgres, "targetsessionattrs") => match value.as_str() {
+            (Postgres, "searchpath" | "currentschema") => server.search_path = Some(value),
+            (Postgres, "targetsessionattrs" | "targetservertype") => match value.as_str() {
                 // Every connection requires a writable server, because a replica can lag.
                 "any" | "read-write" | "primary" => {}
                 _ => {
@@ -291,19 +294,19 @@ impl Draft {
                 "disable" | "require" => server.channel_binding = Some(value == "require"),
                 _ => return Err(invalid("channel_binding must be disable, prefer or require")),
             },
-            (MySql, "socket" | "unixsocket") if value.starts_with('/') => {
+            (MySql, "socket" | "unixsocket" | "socketpath") if value.starts_with('/') => {
                 self.hosts = vec![(value, None)];
             }
-            (MySql, "socket" | "unixsocket") => {
+            (MySql, "socket" | "unixsocket" | "socketpath") => {
                 return Err(invalid("socket must be an absolute path"));
             }
-            // Other MySQL drivers need these. This one always uses utf8mb4 and UTC.
-            (MySql, "charset" | "collation" | "parsetime" | "loc") => {}
             (Turso, "tls") => match value.as_str() {
                 "0" | "false" => self.tls_mode = Some(TlsMode::Disable),
                 "1" | "true" => self.tls_mode = Some(TlsMode::VerifyFull),
                 _ => return Err(invalid("tls must be 0 or 1")),
             },
+            _ if is_ignored(dialect, key) => {}
+            (Postgres | MySql, _) => return self.other_tls.set(&server.scheme, key, &value),
             _ => return Ok(false),
         }
         Ok(true)
@@ -313,15 +316,20 @@ impl Draft {
         self.server.tls.mode = self.effective_tls_mode(dialect)?;
         let mut server = self.server;
         if server.tls.certificate_file.is_some() != server.tls.key_file.is_some() {
-            return Err(invalid("a client certificate needs both sslcert and sslkey"));
+            return Err(invalid("a client certificate needs both sslcert and sslkey")
+                .with_fix("To name the server's CA, use sslrootcert=FILE"));
         }
-        let default_port = self.port.unwrap_or(match dialect {
+        let default_port = self.ports.first().copied().unwrap_or(match dialect {
             Dialect::Postgres => 5432,
             Dialect::MySql => 3306,
             _ if server.tls.mode == TlsMode::Disable => 80,
             _ => 443,
         });
-        for (name, port) in self.hosts {
+        if self.ports.len() > 1 && self.ports.len() != self.hosts.len() {
+            return Err(invalid("port must have one number, or one for each host"));
+        }
+        for (index, (name, port)) in self.hosts.into_iter().enumerate() {
+            let port = port.or(self.ports.get(index).copied());
             server.hosts.push(checked_host(dialect, &name, port.unwrap_or(default_port))?);
         }
         if server.hosts.len() > 1 && dialect != Dialect::Postgres {
@@ -352,7 +360,7 @@ impl Draft {
                 (_, mode) => Ok(mode.unwrap_or(TlsMode::VerifyFull)),
             };
         }
-        match self.tls_mode {
+        match self.other_tls.mode(self.tls_mode, has_ca_file) {
             None | Some(TlsMode::VerifyFull) if self.trusts_system => Ok(TlsMode::VerifyFull),
             // Anybody can get a certificate from a public CA, so the chain alone proves nothing.
             Some(_) if self.trusts_system => {

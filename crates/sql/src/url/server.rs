@@ -1,11 +1,12 @@
 //! The address, credentials and options of a database server.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::passfile;
 use crate::error::{Error, ErrorKind};
 
 /// A host name, an IP address without brackets, or the absolute path of a Unix socket.
@@ -34,8 +35,8 @@ impl fmt::Display for Host {
     }
 }
 
-/// Whether TLS is used, and what is verified.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+/// Whether TLS is used, and what is verified. A stricter mode is greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub(crate) enum TlsMode {
     Disable,
     /// Uses TLS if the server offers it, and verifies nothing.
@@ -49,6 +50,20 @@ pub(crate) enum TlsMode {
     VerifyFull,
 }
 
+impl TlsMode {
+    /// Parses the name of a mode in any driver.
+    pub(super) fn parse(name: &str) -> Option<Self> {
+        Some(match name.to_ascii_lowercase().replace('_', "-").as_str() {
+            "disable" | "disabled" => Self::Disable,
+            "allow" | "prefer" | "preferred" => Self::Prefer,
+            "require" | "required" | "no-verify" | "skip-verify" | "trust" => Self::Require,
+            "verify-ca" => Self::VerifyCa,
+            "verify-full" | "verify-identity" => Self::VerifyFull,
+            _ => return None,
+        })
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Tls {
     pub(crate) mode: TlsMode,
@@ -56,6 +71,8 @@ pub(crate) struct Tls {
     pub(crate) ca_file: Option<PathBuf>,
     pub(crate) certificate_file: Option<PathBuf>,
     pub(crate) key_file: Option<PathBuf>,
+    /// Whether the handshake leaves out the host name (SNI).
+    pub(crate) omits_name: bool,
 }
 
 /// The index of the host that last accepted a connection. Comparisons of URLs ignore it.
@@ -85,6 +102,7 @@ pub(crate) struct Server {
     pub(crate) tls: Tls,
     pub(crate) connect_timeout: Option<Duration>,
     // The remaining fields apply only to PostgreSQL.
+    pub(crate) passfile: Option<PathBuf>,
     pub(crate) application_name: Option<String>,
     pub(crate) options: Option<String>,
     pub(crate) search_path: Option<String>,
@@ -97,17 +115,30 @@ impl Server {
     /// Returns the current password or token. A file takes precedence over the URL.
     pub(crate) fn current_secret(&self) -> Result<Option<String>, Error> {
         let Some(path) = &self.secret_file else { return Ok(self.secret.clone()) };
-        let text = std::fs::read_to_string(path).map_err(|error| {
-            Error::new(ErrorKind::Authentication, format!("cannot read password_file: {error}"))
-                .with_fix("Check its path and its permissions")
-        })?;
-        Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned()))
+        Ok(Some(read("password_file", path)?.trim_end_matches(['\r', '\n']).to_owned()))
+    }
+
+    /// Like [`Self::current_secret`], but looks in `passfile` if there is no other password.
+    pub(crate) fn password_for(&self, host: &Host) -> Result<Option<String>, Error> {
+        let secret = self.current_secret()?;
+        let (None, Some(path)) = (&secret, &self.passfile) else { return Ok(secret) };
+        let name = if host.is_socket() { "localhost" } else { &host.name };
+        let user = self.user.as_deref().unwrap_or_default();
+        let database = if self.database.is_empty() { user } else { &self.database };
+        Ok(passfile::find(&read("passfile", path)?, [name, &host.port.to_string(), database, user]))
     }
 
     pub(super) fn has_same_tables(&self, other: &Self) -> bool {
         (&self.hosts, &self.database) == (&other.hosts, &other.database)
             && (&self.options, &self.search_path) == (&other.options, &other.search_path)
     }
+}
+
+fn read(parameter: &str, path: &Path) -> Result<String, Error> {
+    std::fs::read_to_string(path).map_err(|error| {
+        Error::new(ErrorKind::Authentication, format!("cannot read {parameter}: {error}"))
+            .with_fix("Check its path and its permissions")
+    })
 }
 
 impl fmt::Display for Server {

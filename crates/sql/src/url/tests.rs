@@ -27,6 +27,10 @@ fn sqlite_spellings_name_their_file() {
         ("sqlite://./data/a.db?mode=rwc&_busy_timeout=5000", "./data/a.db"),
         ("sqlite:/var/a.db", "/var/a.db"),
         ("SQLite3:///var/a%20b.db", "/var/a b.db"),
+        ("file:./dev.db?connection_limit=1", "./dev.db"),
+        ("jdbc:sqlite:a.db", "a.db"),
+        ("sqlite+aiosqlite:///data/a.db", "data/a.db"),
+        ("sqlite+pysqlite:////var/a.db", "/var/a.db"),
         ("sqlite:////var/a.db", "/var/a.db"),
     ] {
         assert_eq!(Url::parse(text).unwrap().sqlite_path(), Some(Path::new(path)), "{text}");
@@ -44,6 +48,12 @@ fn servers_are_displayed_without_secrets() {
         ("mariadb://a:pw@b/c?parseTime=true", "mariadb://a@b:3306/c"),
         ("mysql://a@/c?socket=/run/m.sock", "mysql://a@%2Frun%2Fm.sock:3306/c"),
         ("libsql://a.turso.io?authToken=pw", "libsql://a.turso.io:443"),
+        ("postgresql+psycopg://a/b?keepalives=1&client_encoding=utf8", "postgresql://a:5432/b"),
+        ("jdbc:postgresql://a/b?user=u&password=pw", "postgresql://u@a:5432/b"),
+        ("postgres://a/b?pgbouncer=true&supa=base-pooler.x&pool_timeout=9", "postgres://a:5432/b"),
+        ("postgres:///c?port=1,2&host=a,b&gssencmode=disable", "postgres://a:1,b:2/c"),
+        ("mysql+pymysql://a/b?serverVersion=8&connectTimeout=30000", "mysql://a:3306/b"),
+        ("mysql2://a/b?reconnect=true&pool=5", "mysql2://a:3306/b"),
         ("libsql://a:8080?tls=0", "libsql://a:8080"),
         ("http://a/db/v2/pipeline?auth_token=pw", "http://a:80/db"),
     ] {
@@ -71,6 +81,63 @@ fn tls_modes_follow_each_database_s_client() {
 }
 
 #[test]
+fn the_strictest_tls_parameter_applies_in_any_order() {
+    use TlsMode::{Disable, Require, VerifyCa, VerifyFull};
+    for (query, mode) in [
+        ("ssl=true", VerifyFull),
+        ("tls=TRUE&sslmode=disable", VerifyFull),
+        ("ssl=true&sslmode=require", Require),
+        ("ssl=false&sslmode=verify-full", VerifyFull),
+        ("ssl=true&sslfactory=org.postgresql.ssl.NonValidatingFactory", Require),
+        ("ssl=require", Require),
+        ("tls=skip-verify", Require),
+        ("sslmode=no-verify", Require),
+        ("sslnegotiation=direct", Require),
+        ("sslaccept=strict&sslmode=require", VerifyFull),
+        ("sslaccept=accept_invalid_certs&sslmode=verify-full", VerifyFull),
+        (r#"ssl={"rejectUnauthorized": true}"#, VerifyFull),
+        ("ssl=%7B%22rejectUnauthorized%22:false%7D", Require),
+        ("useSSL=false&allowPublicKeyRetrieval=true", Disable),
+        ("useSSL=false&requireSSL=true", Require),
+        ("useSSL=true", Require),
+        ("useSSL=true&verifyServerCertificate=true", VerifyFull),
+        ("ssl_verify_cert=true&ssl_ca=ca.pem", VerifyCa),
+        ("ssl_verify_identity=true&ssl_ca=ca.pem", VerifyFull),
+    ] {
+        let reversed = query.rsplit('&').collect::<Vec<_>>().join("&");
+        for text in [format!("postgres://a/b?{query}"), format!("mysql://a/b?{reversed}")] {
+            assert_eq!(with_server(&text, |server| server.tls.mode), mode, "{text}");
+        }
+    }
+}
+
+#[test]
+fn a_schema_is_read_as_its_driver_reads_it() {
+    for (query, path) in
+        [("schema=shop", "shop"), ("schema=Shop", "\"Shop\""), ("currentSchema=A,b", "A,b")]
+    {
+        let found = with_server(&format!("postgres://a/b?{query}"), |it| it.search_path.clone());
+        assert_eq!(found.as_deref(), Some(path));
+    }
+}
+
+#[test]
+fn the_first_matching_line_of_a_passfile_supplies_a_missing_password() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "\u{feff}DB:1:b:u:one\r\n\n#*:*:*:u:no\n*:*:*:u:t\\:w\\\\o").unwrap();
+    for (login, password) in [
+        ("u@db:1", Some("one")),
+        ("u@db:2", Some(r"t:w\o")),
+        ("u:own@db:1", Some("own")),
+        ("v@db:1", None),
+    ] {
+        let url = format!("postgres://{login}/b?passfile={}", file.path().display());
+        let found = with_server(&url, |it| it.password_for(&it.hosts[0])).unwrap();
+        assert_eq!(found.as_deref(), password, "{login}");
+    }
+}
+
+#[test]
 fn errors_name_the_cause() {
     for (text, cause) in [
         ("data/courant", "no scheme"),
@@ -85,6 +152,14 @@ fn errors_name_the_cause() {
         ("postgres://a/b?sslmode=require&sslrootcert=system", "verify-full"),
         ("postgres://a/b?sslcert=c.pem", "sslkey"),
         ("postgres://a/b?connect_timeout=soon", "seconds"),
+        ("postgres://a/b?port=1,2", "one for each host"),
+        ("postgres://a/b?gssencmode=require", "gssencmode is not supported"),
+        ("postgres://a/b?ssl_min_protocol_version=TLSv1.3", "is not supported"),
+        ("postgres://a/b?sslcrl=revoked.pem", "is not supported"),
+        ("postgres://a/b?require_auth=scram-sha-256", "is not supported"),
+        ("mysql+ssl://a/b", "is not supported"),
+        ("mysql://a/b?tls=custom", "sslrootcert"),
+        (r#"mysql://a/b?ssl={"ca":"ca.pem"}"#, "sslrootcert"),
         ("mysql://a", "no database"),
         ("mysql://a,b/c", "one host"),
         ("mysql://u:p@tcp(a:3306)/b", "port"),
@@ -117,7 +192,7 @@ fn connection_strings_of_other_drivers_are_not_paths() {
         assert!(!Url::is_connection_string(path), "{path}");
     }
     for text in [
-        "jdbc:sqlite:a.db",
+        "jdbc:oracle:thin:@a",
         "URL=postgres://a/b",
         "host=a dbname=b",
         "Server=a;Pwd=b",

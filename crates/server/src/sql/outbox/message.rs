@@ -172,7 +172,9 @@ fn borrowed(value: &HeaderValue) -> Value<'_> {
 }
 
 fn delivery_time(text: &str) -> Result<u64, String> {
-    parse_time(text).ok_or_else(|| {
+    // A number of another length could be a date without separators, or have another unit.
+    let unix_ms = || text.parse().ok().filter(|_| text.len() == 13);
+    parse_time(text).or_else(unix_ms).ok_or_else(|| {
         let text = excerpt(text);
         // The parser's range ends a day before that of the databases.
         if text.starts_with("9999-12-3") || text == "infinity" {

@@ -541,12 +541,14 @@ fn join_sql(dialect: Dialect, name: &str, lock: &str) -> String {
 /// can make the query fail.
 fn select_sql(dialect: Dialect, name: &str) -> String {
     let (mut sizes, mut values) = (Vec::new(), Vec::new());
+    // SQLite returns text as UTF-8, but casts it to a blob in the file's encoding.
+    let cast = if dialect == Dialect::Sqlite { "TEXT" } else { "BLOB" };
     for column in COLUMNS {
         let value = match (dialect, column) {
             // When `tursodb` casts a blob, it replaces the bytes that are not valid UTF-8.
             (Dialect::Sqlite | Dialect::Turso, _) => format!(
                 "CASE typeof(o.{column}) WHEN 'blob' THEN o.{column} \
-                 ELSE CAST(o.{column} AS BLOB) END"
+                 ELSE CAST(o.{column} AS {cast}) END"
             ),
             (Dialect::Postgres, "deliver_at") => format!("to_json(o.{column}) #>> '{{}}'"),
             (Dialect::MySql, "priority" | "deliver_at" | "ttl_ms") => {

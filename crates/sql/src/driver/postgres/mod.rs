@@ -18,7 +18,7 @@ use futures_util::future::{BoxFuture, join3};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 use tokio_postgres::config::{ChannelBinding, SslMode, TargetSessionAttrs};
-use tokio_postgres::error::{DbError, Severity};
+use tokio_postgres::error::{DbError, Severity, SqlState};
 use tokio_postgres::types::Type;
 use tokio_postgres::{AsyncMessage, Client, Config, RowStream};
 use tokio_postgres_rustls::MakeRustlsConnect;
@@ -27,7 +27,7 @@ use self::codec::{Column, Param};
 use super::{
     BATCH_IDLE_SECONDS, Driver, KEEPALIVE, Request, STATEMENTS_MAX, checked, tls, with_causes,
 };
-use crate::advice::with_statement;
+use crate::advice::{MORE_CONNECTIONS, with_statement};
 use crate::error::{Error, ErrorKind};
 use crate::options::ConnectOptions;
 use crate::statement::{Outcome, Statement};
@@ -114,9 +114,11 @@ impl Postgres {
     }
 
     async fn log_in(server: &Server, host: &Host, mode: SslMode) -> Result<Self, Error> {
-        let connector = MakeRustlsConnect::new(tls::config(&server.tls)?);
+        let mut tls = tls::config(&server.tls)?;
+        tls.enable_sni = !server.tls.omits_name;
+        let connector = MakeRustlsConnect::new(tls);
         let mut config = config(server, host, mode);
-        if let Some(password) = server.current_secret()? {
+        if let Some(password) = server.password_for(host)? {
             config.password(password);
         }
         let (client, mut connection) =
@@ -316,7 +318,7 @@ fn translate_login(error: &tokio_postgres::Error) -> Error {
     } else if message.contains("does not support TLS") {
         return tls::not_offered("sslmode=disable");
     } else if message.contains("password missing") {
-        let message = "the server requires a password, but the URL has none";
+        let message = "the server requires a password, but the URL has none, nor does a passfile";
         return Error::new(ErrorKind::Authentication, message);
     } else if message.starts_with("authentication error") {
         ErrorKind::Authentication
@@ -331,7 +333,9 @@ fn translate_login(error: &tokio_postgres::Error) -> Error {
 fn translate(error: &tokio_postgres::Error) -> Error {
     // The detail of a server error is left out, because it can quote a whole row.
     if let Some(error) = error.as_db_error() {
-        return Error::new(kind_of(error), error.message());
+        let translated = Error::new(kind_of(error), error.message());
+        let is_at_limit = *error.code() == SqlState::TOO_MANY_CONNECTIONS;
+        return if is_at_limit { translated.with_fix(MORE_CONNECTIONS) } else { translated };
     }
     let message = with_causes(error);
     let is_value = ["error serializing", "error deserializing", "error encoding", "expected "]
