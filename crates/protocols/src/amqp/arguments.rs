@@ -106,9 +106,14 @@ impl QueueArguments {
         earlier.max_priority = earlier.max_priority.min(31);
         earlier.options.message_ttl_ms = earlier.message_ttl_ms.map(|ms| ms.max(1));
         earlier.consumer_timeout_ms = None;
+        // AMQP has no name for `block`, so it is exported as `reject-publish`.
+        let mut there = there.clone();
+        if there.overflow == Overflow::Block {
+            there.options.overflow = Overflow::Reject;
+        }
         let differs = |(_, name): &&(&str, &str)| {
             Policy::find(name).is_some_and(|policy| {
-                let value = policy.get(there);
+                let value = policy.get(&there);
                 value != policy.get(&self.policies)
                     && (there.follows_rabbitmq() || value != policy.get(&earlier))
             })

@@ -213,7 +213,13 @@ async fn answer(
     options: &ProxyOptions,
     responder: Responder,
 ) {
-    let service = service_fn(move |request| responder(request).map(Ok::<_, Infallible>));
+    let service = service_fn(move |request| {
+        let response = match reject_head(&request) {
+            Some(response) => Box::pin(std::future::ready(response)),
+            None => responder(request),
+        };
+        response.map(Ok::<_, Infallible>)
+    });
     let streams = u32::try_from(options.streams_max).unwrap_or(STREAMS_MAX).clamp(1, STREAMS_MAX);
     let mut builder = auto::Builder::new(TokioExecutor::new());
     builder
@@ -231,7 +237,8 @@ async fn answer(
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         // Requests that wait must not use up the window that the others need.
         .initial_connection_window_size(streams * STREAM_WINDOW_BYTES)
-        .max_header_list_size(u32::try_from(HEAD_BYTES_MAX).unwrap_or(u32::MAX))
+        // The library's own response has no gRPC status, so `reject_head` applies the limit.
+        .max_header_list_size(u32::try_from(2 * HEAD_BYTES_MAX).unwrap_or(u32::MAX))
         .keep_alive_interval(HEAD_WITHIN);
     let mut served =
         pin!(builder.serve_connection_with_upgrades(TokioIo::new(Lingering::new(stream)), service));
@@ -245,6 +252,22 @@ async fn answer(
     if let Err(error) = ended {
         tracing::debug!(%error, "an HTTP connection ended");
     }
+}
+
+/// Returns the response to a request whose headers are too large or do not suit its path.
+fn reject_head(request: &Request<Incoming>) -> Option<Response<Body>> {
+    let sizes = request.headers().iter().map(|(name, value)| name.as_str().len() + value.len());
+    let bytes: usize = sizes.sum();
+    if bytes <= HEAD_BYTES_MAX {
+        return grpc::wrong_content_type(request).map(Problem::into_response);
+    }
+    let detail = format!(
+        "the request has {bytes} bytes of headers, but the limit is {HEAD_BYTES_MAX}. Send large \
+         values in the body"
+    );
+    let status = axum::http::StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE;
+    let response = Problem::new(Refusal::HeadersTooLarge, detail).with(status).into_response();
+    Some(if grpc::is_call(request) { grpc::translate_error(response) } else { response })
 }
 
 async fn respond(

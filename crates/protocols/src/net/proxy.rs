@@ -22,6 +22,8 @@ const V1_PREFIX: &[u8] = b"PROXY ";
 const V1_BYTES_MAX: usize = 107;
 /// The signature, two bytes for the command and address family, and two for the length.
 const V2_FIXED_BYTES: usize = 16;
+/// Version 2 and the command LOCAL, whose address family and addresses are ignored.
+const V2_LOCAL: u8 = 0x20;
 /// The pause before a header that has arrived in part is looked at again.
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -88,6 +90,10 @@ pub(crate) async fn read_header(stream: &mut TcpStream) -> io::Result<Option<IpA
             while !line.ends_with(b"\n") && line.len() < V1_BYTES_MAX {
                 line.push(stream.read_u8().await?);
             }
+            // The library rejects some of the text that the specification says to ignore.
+            if line.starts_with(b"PROXY UNKNOWN ") && line.ends_with(b"\r\n") {
+                return Ok(None);
+            }
             match v1::Header::try_from(&line[..]).map_err(|error| invalid(&error))?.addresses {
                 v1::Addresses::Tcp4(it) => Some(IpAddr::from(it.source_address)),
                 v1::Addresses::Tcp6(it) => Some(it.source_address.into()),
@@ -99,6 +105,9 @@ pub(crate) async fn read_header(stream: &mut TcpStream) -> io::Result<Option<IpA
             stream.read_exact(&mut bytes).await?;
             let length = u16::from_be_bytes([bytes[V2_FIXED_BYTES - 2], bytes[V2_FIXED_BYTES - 1]]);
             stream.take(length.into()).read_to_end(&mut bytes).await?;
+            if bytes[v2::PROTOCOL_PREFIX.len()] == V2_LOCAL {
+                return Ok(None);
+            }
             let header = v2::Header::try_from(&bytes[..]).map_err(|error| invalid(&error))?;
             match (header.command, header.addresses) {
                 (v2::Command::Proxy, v2::Addresses::IPv4(it)) => Some(it.source_address.into()),

@@ -70,11 +70,13 @@ impl Endpoint {
     /// Sends a request over `pooled` or a new connection.
     ///
     /// `content` is dropped as soon as it has been written, so that a slow endpoint holds no
-    /// memory. The connection is returned if it can carry another request.
+    /// memory. The connection is returned if it can carry another request. `is_repeat` marks
+    /// a message that was sent before without using an attempt.
     pub(super) async fn post(
         &self,
         pooled: Option<Connection>,
         content: impl Borrow<Content>,
+        is_repeat: bool,
         now_ms: u64,
     ) -> (Reply, Option<Connection>) {
         let is_reused = pooled.is_some();
@@ -85,7 +87,10 @@ impl Endpoint {
                 Err(error) => return (error.into(), None),
             },
         };
-        let head = self.signed_head(content.borrow(), now_ms).await;
+        let mut head = self.signed_head(content.borrow(), now_ms).await;
+        if is_repeat && !content.borrow().is_redelivered {
+            head.extend_from_slice(b"courant-redelivered: maybe\r\n");
+        }
         let deadline = clock::ahead(self.push.timeout);
         let exchange = async {
             let is_sent = connection.send(&head, &content.borrow().bytes).await;
@@ -155,6 +160,13 @@ impl Endpoint {
             for secret in secrets.filter(|secret| secret.len() >= SECRET_BYTES_MIN) {
                 let decoded = percent_encoding::percent_decode_str(secret).decode_utf8_lossy();
                 text = text.replace(secret, "(hidden)").replace(&*decoded, "(hidden)");
+                // JSON, HTML and URLs escape the signs of Base64 in many ways.
+                let parts = decoded
+                    .split(['/', '+', '='])
+                    .filter(|_| !self.target.path.starts_with(secret));
+                for part in parts.filter(|part| part.len() >= SECRET_BYTES_MIN) {
+                    text = text.replace(part, "(hidden)");
+                }
             }
         }
         (Reply { outcome, status: Some(head.status), text }, is_done && head.keeps_alive)

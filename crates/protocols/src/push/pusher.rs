@@ -188,7 +188,9 @@ impl PushSender for Shared {
                 let now_ms = self.broker.wall_clock_ms();
                 let number = getrandom::u64().unwrap_or(now_ms);
                 match reserve(Purpose::Webhook, &push.namespace) {
-                    Ok(_counted) => endpoint.post(None, Content::test(number), now_ms).await.0,
+                    Ok(_counted) => {
+                        endpoint.post(None, Content::test(number), false, now_ms).await.0
+                    }
                     Err(error) => error.into(),
                 }
             };

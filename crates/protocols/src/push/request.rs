@@ -30,6 +30,8 @@ pub(super) struct Content {
     /// The number and the checksum that complete the `webhook-id`.
     pub(super) number: u64,
     pub(super) checksum: u32,
+    /// Whether the headers include `courant-redelivered`.
+    pub(super) is_redelivered: bool,
 }
 
 impl Content {
@@ -56,7 +58,13 @@ impl Content {
         let is_foreign = |it: &Header<'_>| it.name == "dead-letter-queue" && it.value != queue;
         let (first, is_event) = (message.first_id(), properties.headers.iter().any(is_foreign));
         let checksum = if is_event { message.checksum() } else { first.checksum };
-        Self { number: first.id.seq, checksum, ..Self::with_body(out, message.payload) }
+        let is_redelivered = message.attempt > 1 || message.is_suspect;
+        Self {
+            number: first.id.seq,
+            checksum,
+            is_redelivered,
+            ..Self::with_body(out, message.payload)
+        }
     }
 
     /// Returns the content of a test request.
@@ -70,7 +78,7 @@ impl Content {
         let body_at = bytes.len();
         bytes.reserve_exact(body.len());
         bytes.extend_from_slice(body);
-        Self { bytes, body_at, number: 0, checksum: 0 }
+        Self { bytes, body_at, ..Self::default() }
     }
 
     pub(super) fn body(&self) -> &[u8] {

@@ -258,7 +258,8 @@ impl Webhook {
         self.flow.pace.started(started);
         self.retrying += u32::from(is_suspect);
         self.running.push(Box::pin(async move {
-            let (reply, connection) = endpoint.post(pooled, delivery, now_ms).await;
+            let (reply, connection) =
+                endpoint.post(pooled, delivery, needs_new || is_suspect, now_ms).await;
             let connection = connection.map(|it| (it, counted));
             Finished { attempt, is_suspect, started, endpoint, reply, connection }
         }));

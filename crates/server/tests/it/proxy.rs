@@ -48,7 +48,10 @@ fn a_proxy_header_gives_each_client_its_own_address_on_every_listener() {
     ]
     .concat();
     let local = [V2, &[0x20, 0, 0, 0]].concat();
-    let headers: [(&[u8], _); 5] = [
+    let local_with_family = [V2, &[0x20, 0x11, 0, 0]].concat();
+    let headers: [(&[u8], _); 7] = [
+        (b"PROXY UNKNOWN a b c d e f g\r\n", "127.0.0.1"),
+        (&local_with_family, "127.0.0.1"),
         (b"PROXY TCP6 2001:db8::7 2001:db8::1 4000 5672\r\n", "2001:db8::7"),
         (&v2, "192.0.2.7"),
         (b"PROXY UNKNOWN\r\n", "127.0.0.1"),

@@ -34,6 +34,8 @@ pub(super) struct Reader {
     memory: UserMemory,
     /// The error that [`Self::pause`] has found.
     error: Option<Problem>,
+    /// If this is false, a compressed request is malformed.
+    pub(super) has_encoding: bool,
 }
 
 /// An encoded request. If it is large, its memory is reserved until this value is dropped.
@@ -50,7 +52,7 @@ impl Received {
 
 impl Reader {
     pub(super) fn new(body: Body) -> Self {
-        Self { body, chunk: Bytes::new(), memory: memory::user(), error: None }
+        Self { body, chunk: Bytes::new(), memory: memory::user(), error: None, has_encoding: true }
     }
 
     /// Waits for the next request of a stream. Returns `None` if the client has closed its side.
@@ -88,12 +90,19 @@ impl Reader {
 
     /// Returns the request of a method that takes exactly one.
     pub(super) async fn single(&mut self, bytes_max: usize) -> Result<Received, Problem> {
-        let received = self.request(bytes_max).await?;
-        let has_more = tokio::time::timeout(REQUEST_WITHIN, self.fill()).await;
-        if has_more.map_err(|_| timed_out())?? {
-            return Err(malformed(&"this method takes one request, but the call has more"));
+        let wrong_count = |count| {
+            let detail = format!("this method takes one request, but the call has {count}");
+            Err(Problem::new(Refusal::NotSupported, detail))
+        };
+        if !self.has_more().await? {
+            return wrong_count("none");
         }
-        Ok(received)
+        let received = self.request(bytes_max).await?;
+        if self.has_more().await? { wrong_count("more") } else { Ok(received) }
+    }
+
+    async fn has_more(&mut self) -> Result<bool, Problem> {
+        tokio::time::timeout(REQUEST_WITHIN, self.fill()).await.map_err(|_| timed_out())?
     }
 
     /// Decodes the only request of a method that publishes nothing.
@@ -106,6 +115,11 @@ impl Reader {
         let flag = header[0];
         if flag > 1 {
             return Err(malformed(&format!("its compression flag is {flag}, not 0 or 1")));
+        }
+        if flag == 1 && !self.has_encoding {
+            return Err(malformed(
+                &"it is marked as compressed, but the call has no grpc-encoding",
+            ));
         }
         let length = length(&header).unwrap_or_default();
         if length > bytes_max {

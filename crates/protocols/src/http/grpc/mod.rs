@@ -9,6 +9,7 @@ mod admin;
 mod batch;
 mod claim;
 mod consume;
+mod deadline;
 mod delivery;
 mod feed;
 mod frame;
@@ -32,7 +33,7 @@ use super::problem::Problem;
 use crate::net::acceptor::Port;
 use axum::body::Body;
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{Method, Request, Response, Version};
+use axum::http::{Method, Request, Response, StatusCode, Version};
 use batch::Trace;
 use courant::Refusal;
 use frame::{Reader, unary};
@@ -55,6 +56,16 @@ pub(super) fn is_call<B>(request: &Request<B>) -> bool {
     is_grpc && request.method() == Method::POST && is_method()
 }
 
+/// Returns the error for a request to one of the methods that has another content type.
+pub(super) fn wrong_content_type<B>(request: &Request<B>) -> Option<Problem> {
+    let path = request.uri().path();
+    let is_method = path.starts_with(PREFIX) || path.starts_with("/grpc.");
+    (is_method && request.method() == Method::POST && !is_call(request)).then(|| {
+        let detail = "this is a gRPC method, so it needs the content type application/grpc";
+        Problem::bad(detail).with(StatusCode::UNSUPPORTED_MEDIA_TYPE)
+    })
+}
+
 /// Returns true if [`respond`] serves a call, and false if [`respond_without_broker`] does.
 pub(super) fn needs_broker<B>(request: &Request<B>) -> bool {
     request.version() == Version::HTTP_2 && request.uri().path().starts_with(PREFIX)
@@ -63,12 +74,13 @@ pub(super) fn needs_broker<B>(request: &Request<B>) -> bool {
 /// Serves a call of the broker's service.
 pub(super) async fn respond(request: Request<Body>, connection: Arc<Connection>) -> Response<Body> {
     let (head, body) = request.into_parts();
-    let called = match Caller::of_grpc(connection, &head.headers).await {
-        Ok(caller) => {
-            call(head.uri.path(), caller, Reader::new(body), Trace::read(&head.headers)).await
-        }
-        Err(problem) => Err(problem),
-    };
+    let called = std::pin::pin!(async {
+        let caller = Caller::of_grpc(connection, &head.headers).await?;
+        let mut reader = Reader::new(body);
+        reader.has_encoding = head.headers.get("grpc-encoding").is_some_and(|it| it != "identity");
+        call(head.uri.path(), caller, reader, Trace::read(&head.headers)).await
+    });
+    let called = deadline::enforce(&head.headers, called).await;
     called.unwrap_or_else(|problem| status::response(&problem))
 }
 

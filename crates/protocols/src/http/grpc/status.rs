@@ -87,6 +87,7 @@ fn code(problem: &Problem) -> Code {
         _ if is_limit => Code::ResourceExhausted,
         _ if is(&[Refusal::UnknownVerb, Refusal::NotSupported]) => Code::Unimplemented,
         _ if is(&[Refusal::DeclaredOtherwise, Refusal::QueueExists]) => Code::AlreadyExists,
+        _ if is(&[Refusal::BadFrame]) => Code::Internal,
         _ if is(&[Refusal::NotOpen]) => Code::Aborted,
         StatusCode::NOT_FOUND => Code::NotFound,
         StatusCode::UNAUTHORIZED => Code::Unauthenticated,

@@ -69,7 +69,8 @@ fn calls_that_expire_during_a_stall_do_not_end_the_channel() {
 
 #[test]
 fn gzip_requests_are_decompressed_within_their_limit() {
-    let (_site, client) = start();
+    let (_site, mut client) = start();
+    client.metadata.push(("grpc-encoding", "gzip".to_owned()));
     let payload = "0123456789".repeat(110_000);
     let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     encoder.write_all(&batch("queue:q", &[&payload]).encode_to_vec()).unwrap();

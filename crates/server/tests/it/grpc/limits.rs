@@ -10,11 +10,11 @@ fn a_malformed_request_ends_only_its_own_call() {
     let mut healthy = consume(&client, "queue:q", 0);
     for method in ["Publish", "PublishStream", "Consume", "Subscribe", "Commit", "Stats"] {
         for (bytes, code, reason) in [
-            (&b"\0\0"[..], INVALID_ARGUMENT, "BAD_FRAME"),
-            (b"\0\0\0\0\x09abc", INVALID_ARGUMENT, "BAD_FRAME"),
-            (b"\0\0\0\0\x02\x0a\x7f", INVALID_ARGUMENT, "BAD_FRAME"),
-            (b"\x07\0\0\0\0", INVALID_ARGUMENT, "BAD_FRAME"),
-            (b"\x01\0\0\0\0", UNIMPLEMENTED, "NOT_SUPPORTED"),
+            (&b"\0\0"[..], INTERNAL, "BAD_FRAME"),
+            (b"\0\0\0\0\x09abc", INTERNAL, "BAD_FRAME"),
+            (b"\0\0\0\0\x02\x0a\x7f", INTERNAL, "BAD_FRAME"),
+            (b"\x07\0\0\0\0", INTERNAL, "BAD_FRAME"),
+            (b"\x01\0\0\0\0", INTERNAL, "BAD_FRAME"),
             (b"\0\x01\x10\0\x01", RESOURCE_EXHAUSTED, "FRAME_TOO_LARGE"),
             (b"\0\xff\xff\xff\xff", RESOURCE_EXHAUSTED, "FRAME_TOO_LARGE"),
         ] {
@@ -30,16 +30,47 @@ fn a_malformed_request_ends_only_its_own_call() {
     let mut twice = client.open("Publish");
     twice.send(&batch("queue:q", &["first"]));
     twice.send(&batch("queue:q", &["second"]));
-    twice.end().is(INVALID_ARGUMENT, "BAD_FRAME");
+    twice.end().is(UNIMPLEMENTED, "NOT_SUPPORTED");
+    let mut empty = client.open("Publish");
+    empty.close();
+    empty.end().is(UNIMPLEMENTED, "NOT_SUPPORTED");
 
     // The batches before a malformed one get their outcomes.
     let mut call = client.open("PublishStream");
     call.send(&batch("queue:q", &["valid"]));
     call.send_bytes(b"\x07\0\0\0\0".to_vec());
     assert_eq!(errors(&call.receive::<pb::PublishResponse>().unwrap().outcomes), [""]);
-    call.end().is(INVALID_ARGUMENT, "BAD_FRAME");
+    call.end().is(INTERNAL, "BAD_FRAME");
     assert_eq!(texts(&receive(&mut healthy, 1)), ["valid"]);
     assert_eq!(counts(&site, "q"), [0, 0, 1]);
+}
+
+#[test]
+fn metadata_is_checked() {
+    let (site, _client) = start();
+    site.http(ADMIN).call("POST /courant.v1.BrokerService/Stats", "{}").unwrap().is(415);
+    for (name, value, code, reason) in [
+        ("grpc-encoding", "snappy".to_owned(), UNIMPLEMENTED, "NOT_SUPPORTED"),
+        ("x-large", "x".repeat(70_000), RESOURCE_EXHAUSTED, "HEADERS_TOO_LARGE"),
+    ] {
+        let mut client = connect(&site, ADMIN);
+        client.metadata.push((name, value));
+        let mut call = client.open("Stats");
+        call.send_bytes(b"\x01\0\0\0\0".to_vec());
+        call.end().is(code, reason);
+    }
+}
+
+#[test]
+fn the_broker_ends_a_call_at_its_deadline() {
+    let (site, client) = start();
+    let mut hurried = connect(&site, ADMIN);
+    hurried.metadata.push(("grpc-timeout", "200m".to_owned()));
+    let wait = pb::ClaimRequest { queue: "q".into(), timeout_ms: 20_000, ..Default::default() };
+    hurried.request("Claim", &wait).end().is(DEADLINE_EXCEEDED, "COMMAND_TIMEOUT");
+    consume(&hurried, "queue:q", 0).end().is(DEADLINE_EXCEEDED, "COMMAND_TIMEOUT");
+    publish(&client, "queue:q", &["later"]);
+    until("the message can be claimed", || claim(&client, "q", 1).len() == 1);
 }
 
 #[test]

@@ -254,3 +254,23 @@ fn an_endpoint_that_stalls_leaves_the_other_messages_in_the_queue() {
     let rest = client.drain("q").unwrap();
     assert_eq!((rest.len(), rest.iter().map(|it| it.attempt).max()), (496, Some(1)));
 }
+
+#[test]
+fn a_repeat_is_marked_and_an_escaped_token_is_hidden() {
+    let endpoint = Endpoint::start(|request| match (&request.body[..], request.reuses) {
+        ("first", _) => Response::status(204),
+        (_, 0) => Response::with(500, "", &request.header("authorization").replace('/', r"\/")),
+        _ => Response::Close,
+    });
+    let site = Site::start(ALLOW);
+    site.declare("DECLARE queue:q max_attempts:1");
+    create(&site, "q", &endpoint, json!({"headers": {"Authorization": "Bearer abcdef/ghijkl"}}));
+    let mut client = site.text(ADMIN);
+    for body in ["first", "second"] {
+        publish_all(&mut client, [("queue:q".to_owned(), body.to_owned())]);
+        wait_empty(&mut client, "q");
+    }
+    assert_eq!(dead_letters(&mut client, "q", 1)[0].1, r"HTTP 500: Bearer (hidden)\/(hidden)");
+    let marks = endpoint.requests().into_iter().map(|it| it.header("courant-redelivered"));
+    assert_eq!(marks.collect::<Vec<_>>(), ["", "", "maybe"]);
+}

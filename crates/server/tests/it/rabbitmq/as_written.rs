@@ -237,3 +237,12 @@ fn every_setting_with_a_default_can_be_declared_with_it() {
     Program::on(&broker).queue("amqp", &json!({"x-single-active-consumer": false}));
     assert!(shown(&broker, "amqp").get("policy.single_active").is_none());
 }
+
+#[test]
+fn importing_an_export_does_not_change_a_blocking_queue() {
+    let broker = start();
+    broker.done("declare queue:q --max-length 5 --overflow block");
+    let exported = api(&broker).call(200, "GET /definitions");
+    api(&broker).call(204, &format!("POST /definitions {exported}"));
+    assert_eq!(shown(&broker, "q")["overflow"], "block");
+}
