@@ -93,7 +93,9 @@ impl Default for BufferOptions {
             rate: 0,
             max_retries: 3,
             connections: 1,
-            on_error: Arc::new(drop),
+            on_error: Arc::new(|Failed { to, error, .. }| {
+                tracing::error!(%to, %error, "a buffered message was not published");
+            }),
         }
     }
 }
@@ -155,7 +157,7 @@ impl BufferOptions {
     }
 
     /// Sets the function that receives each message that could not be published. It runs in a
-    /// background task and must not block.
+    /// background task and must not block. The default logs an error with `tracing`.
     #[must_use]
     pub fn on_error(mut self, on_error: impl Fn(Failed) + Send + Sync + 'static) -> Self {
         self.on_error = Arc::new(on_error);

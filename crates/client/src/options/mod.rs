@@ -1,6 +1,7 @@
 //! Connection options and credentials.
 
 mod config;
+mod environment;
 mod listen;
 mod url;
 
@@ -136,7 +137,11 @@ impl Options {
     /// Unlike [`Options::new`], this also sets a [timeout](Options::timeout) of 30 seconds and an
     /// [idle timeout](Options::idle_timeout) of 60 seconds.
     pub fn from_url(url: &str) -> Result<Self, UrlError> {
-        let Url { address, is_tls, user, password, namespace } = Url::parse(url)?;
+        Self::from_parts(Url::parse(url)?)
+    }
+
+    fn from_parts(url: Url) -> Result<Self, UrlError> {
+        let Url { address, is_tls, user, password, namespace } = url;
         let options = Self::new(address);
         if options.addresses.iter().any(|address| url::host_of(address).is_none()) {
             return Err(UrlError::Address);
@@ -150,9 +155,10 @@ impl Options {
         Ok(options.timeout(Duration::from_secs(30)).idle_timeout(Duration::from_mins(1)))
     }
 
-    /// Creates options from the URL in `COURANT_URL`, or for `127.0.0.1:7530` if it is not set.
+    /// Creates options from the URL in `COURANT_URL`, or else from the variables of the `courant`
+    /// command, such as `COURANT_ADDR` and `COURANT_CA`. The default is `127.0.0.1:7530`.
     pub fn from_env() -> Result<Self, UrlError> {
-        Self::from_url(&std::env::var_os("COURANT_URL").unwrap_or_default().to_string_lossy())
+        environment::read(|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned()))
     }
 
     /// Creates options from a JSON file. See [`Config`] for its keys.

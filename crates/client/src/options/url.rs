@@ -165,7 +165,7 @@ fn is_plain(part: &str) -> bool {
     !part.contains(['/', '?', '#'])
 }
 
-fn decode(part: &str, what: &'static str) -> Result<Option<String>, UrlError> {
+pub(super) fn decode(part: &str, what: &'static str) -> Result<Option<String>, UrlError> {
     let mut buffer = Vec::new();
     let bytes = Text::new(part.as_bytes()).bytes(&mut buffer).ok();
     let text = bytes.and_then(|bytes| std::str::from_utf8(bytes).ok());

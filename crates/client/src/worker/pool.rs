@@ -317,6 +317,14 @@ impl Pool {
 
     async fn report(&mut self, job: &Job, outcome: Outcome) {
         self.outcomes.note_sent(job, &outcome);
+        if let Err(
+            Failure::Retry(reason) | Failure::Reject(reason) | Failure::Undecodable(reason),
+        ) = &outcome
+        {
+            let (queue, attempt) = (job.queue(), job.attempt());
+            let id = job.handle().map(|it| tracing::field::display(it.id));
+            tracing::warn!(queue, id, attempt, reason, "a job failed");
+        }
         // If the connection has ended, the broker redelivers the message, so errors are ignored.
         match outcome {
             Ok(()) => {
