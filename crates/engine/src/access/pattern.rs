@@ -99,6 +99,11 @@ impl Pattern {
         Expression::parse(Scope::split(text).1)?.err()
     }
 
+    /// Converts a regular expression of PCRE, which `RabbitMQ` uses, to the syntax of `$regex:`.
+    pub fn regex_from_pcre(pcre: &str) -> String {
+        expression::from_pcre(pcre)
+    }
+
     /// Returns true if the pattern applies to a type of destination.
     pub(super) fn has_scope(&self, scope: Scope) -> bool {
         match scope {

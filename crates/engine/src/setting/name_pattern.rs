@@ -4,7 +4,9 @@
 //! backreferences has many. The size of a pattern is therefore estimated as the number of automata
 //! that it can have, times the lowest limit at which it compiles.
 
-use fancy_regex::{Assertion, Expr, Regex, RegexBuilder};
+use fancy_regex::{Assertion, BytesMode, Expr, Regex, RegexBuilder};
+
+use crate::access::Pattern;
 
 /// A name that takes more backtracking steps than this does not match.
 const BACKTRACKS_MAX: usize = 10_000;
@@ -23,33 +25,50 @@ pub(crate) struct NamePattern {
 
 impl NamePattern {
     pub(crate) fn new(pattern: &str, bytes_max: usize) -> Result<Self, String> {
+        // PCRE has more syntax, and its ASCII classes make counted repetitions much smaller. Both
+        // are the second choice, so that stored patterns keep their meaning.
+        let converted = Expr::parse_tree(pattern).err().map(|_| Pattern::regex_from_pcre(pattern));
+        let compile =
+            |mode| Self::compile(converted.as_deref().unwrap_or(pattern), mode, bytes_max);
+        let compiled = compile(BytesMode::Unicode).or_else(|_| compile(BytesMode::Ascii));
         let invalid = |error| format!("the pattern is not a valid regular expression: {error}");
-        let expr = Expr::parse_tree(pattern).map_err(invalid)?.expr;
+        compiled.map_err(invalid)?.ok_or_else(|| {
+            format!(
+                "the pattern does not compile within {} MiB of memory. Use fewer lookarounds, or \
+                 ASCII classes such as [a-z0-9_] instead of \\w",
+                bytes_max >> 20
+            )
+        })
+    }
+
+    /// Returns `None` if the pattern needs more than `bytes_max`.
+    fn compile(pattern: &str, mode: BytesMode, bytes_max: usize) -> Result<Option<Self>, String> {
+        let expr = Expr::parse_tree(pattern).map_err(|error| error.to_string())?.expr;
         let automata =
             if expr.has_descendant_or_self(needs_backtracking) { parts(&expr) } else { 1 };
         let (mut builder, mut limit) = (RegexBuilder::new(pattern), AUTOMATON_BYTES_MIN);
+        builder.bytes_mode(mode).backtrack_limit(BACKTRACKS_MAX);
         // Subroutine calls are expanded, so the program can be longer than the pattern.
-        builder.backtrack_limit(BACKTRACKS_MAX).max_prog_size(bytes_max / AUTOMATON_BYTES_MIN);
+        builder.max_prog_size(bytes_max / AUTOMATON_BYTES_MIN);
         while automata.saturating_mul(limit) <= bytes_max {
             match builder.delegate_size_limit(limit).delegate_dfa_size_limit(4 * limit).build() {
                 Ok(regex) => {
                     let bytes = automata.saturating_mul(limit);
-                    return Ok(Self { regex: Some(regex), prefix: prefix(&expr), bytes });
+                    return Ok(Some(Self { regex: Some(regex), prefix: prefix(&expr), bytes }));
                 }
-                Err(error) if limit == AUTOMATON_BYTES_MAX => return Err(invalid(error)),
+                Err(error) if limit == AUTOMATON_BYTES_MAX => return Err(error.to_string()),
                 Err(_) => limit *= 2,
             }
         }
-        Err(format!(
-            "the pattern does not compile within {} MiB of memory. Use fewer lookarounds, or \
-             ASCII classes such as [a-z0-9_] instead of \\w",
-            bytes_max >> 20
-        ))
+        Ok(None)
     }
 
     pub(crate) fn matches(&self, name: &str) -> bool {
         name.starts_with(&self.prefix)
-            && self.regex.as_ref().is_some_and(|regex| regex.is_match(name).unwrap_or(false))
+            && self
+                .regex
+                .as_ref()
+                .is_some_and(|regex| regex.is_match(name.as_bytes()).unwrap_or(false))
     }
 }
 
@@ -82,6 +101,20 @@ fn prefix(expr: &Expr) -> String {
 mod tests {
     use super::*;
     use crate::limits::POLICY_COMPILED_BYTES_MAX;
+
+    #[test]
+    fn counted_classes_and_quoted_text_are_read_as_in_pcre() {
+        for (pattern, name, other) in [
+            (r"^\w{1,32}\.jobs$", "mail.jobs", "é.jobs"),
+            (r"^amq\.gen-[\w-]{22}$", "amq.gen-0123456789-0123456789_", "amq.gen-a"),
+            (r"^\Qé.b\E", "é.b.c", "éxb"),
+            (r"(?<!é).\Q+\E", "ä+", "éx+"),
+            (r"^\w+$", "é", "a.b"),
+        ] {
+            let compiled = NamePattern::new(pattern, POLICY_COMPILED_BYTES_MAX).unwrap();
+            assert!(compiled.matches(name) && !compiled.matches(other), "{pattern}");
+        }
+    }
 
     #[test]
     fn ordinary_patterns_fit_and_match_as_in_the_library() {

@@ -19,43 +19,6 @@ pub(super) fn patterns(regex: &str) -> Option<Vec<String>> {
     Some(found).filter(|found| found.iter().all(|it| courant::Pattern::new(it).is_ok()))
 }
 
-/// Rewrites the syntax of PCRE that `$regex:` patterns lack, or read in another way.
-pub(super) fn from_pcre(mut rest: &str) -> String {
-    // `class` is the position in `out` at which the members of an open class start.
-    let (mut out, mut class) = (String::new(), None);
-    while let Some(first) = rest.chars().next() {
-        let length = match first {
-            '\\' if rest.starts_with(r"\Q") => rest.find(r"\E").map_or(rest.len(), |at| at + 2),
-            '\\' => rest.chars().take(2).map(char::len_utf8).sum(),
-            '[' if class.is_none() => 1 + usize::from(rest.starts_with("[^")),
-            '[' if rest.starts_with("[:") => rest.find(":]").map_or(1, |at| at + 2),
-            _ => first.len_utf8(),
-        };
-        let token;
-        (token, rest) = rest.split_at(length);
-        let starts_no_range = class == Some(out.len())
-            || [r"\w", r"\d", r"\s", ":]", "-"].iter().any(|it| out.ends_with(it))
-                && !out.ends_with(r"\-");
-        match token {
-            _ if token.starts_with(r"\Q") => {
-                out.push_str(&fancy_regex::escape(token[2..].trim_end_matches(r"\E")));
-            }
-            r"\<" | r"\>" => out.push_str(&token[1..]),
-            r"\h" => out.push_str(r"[\t ]"),
-            r"\H" => out.push_str(r"[^\t ]"),
-            "[" | "&" | "~" if class.is_some() => out.extend(['\\', first]),
-            "-" if class.is_some() && starts_no_range => out.push_str(r"\-"),
-            _ => out.push_str(token),
-        }
-        class = match token {
-            "[" | "[^" => class.or(Some(out.len())),
-            "]" => class.filter(|start| start + 1 == out.len()),
-            _ => class,
-        };
-    }
-    out
-}
-
 /// The parts of `a|b`, and of `^(a|b)$` with its ends at each.
 fn alternatives(regex: &str) -> Option<Vec<String>> {
     let Some((before, behind)) = regex.split_once('(') else {

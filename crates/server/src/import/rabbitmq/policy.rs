@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use courant::{ApplyTo, PolicyRule};
+use courant::{ApplyTo, Pattern, PolicyRule};
 use courant_protocols::amqp::{define_policy, is_argument};
 use courant_wire::Limits;
 use courant_wire::text::{DestinationKind, request};
@@ -70,7 +70,7 @@ impl Converted {
                 converted.rule.pattern
             ));
         }
-        converted.regex = Regex::new(&converted.rule.pattern).ok();
+        converted.regex = Regex::new(&Pattern::regex_from_pcre(&converted.rule.pattern)).ok();
         converted
     }
 

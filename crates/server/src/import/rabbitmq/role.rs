@@ -3,7 +3,7 @@
 use courant::Pattern;
 
 use super::definitions::{Definitions, Permission, TopicPermission};
-use super::pattern::{from_pcre, patterns};
+use super::pattern::patterns;
 use crate::import::output::{list, literal};
 
 /// The name under which `RabbitMQ` checks permissions for the default exchange.
@@ -77,7 +77,7 @@ impl<'a> Role<'a> {
         if regex.is_empty() {
             return Vec::new();
         }
-        let (role, expression) = (self.name, from_pcre(regex));
+        let (role, expression) = (self.name, courant::Pattern::regex_from_pcre(regex));
         let exact = format!("{REGEX}{expression}");
         if let Some(error) = Pattern::regex_error(&exact) {
             self.notes.push(format!(
