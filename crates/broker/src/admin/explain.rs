@@ -59,9 +59,9 @@ fn until(then_ms: u64, now_ms: u64) -> String {
     let seconds = then_ms.saturating_sub(now_ms).div_ceil(1000);
     match seconds {
         0..=119 => plural(seconds, "second", "seconds"),
-        120..=7199 => format!("{} minutes", seconds / 60),
-        7200..=172_799 => format!("{} hours", seconds / 3600),
-        _ => format!("{} days", seconds / 86_400),
+        120..=7199 => format!("{} minutes", (seconds + 30) / 60),
+        7200..=172_799 => format!("{} hours", (seconds + 1800) / 3600),
+        _ => format!("{} days", (seconds + 43_200) / 86_400),
     }
 }
 

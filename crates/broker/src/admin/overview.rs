@@ -373,6 +373,15 @@ impl Session {
         })
     }
 
+    /// Like [`Self::view`], but with current counts if there are few queues.
+    pub(super) fn current_view(&self) -> Result<View, Refusal> {
+        let mut view = self.view()?;
+        if let Some(current) = view.sample.with_current_counts(&self.shard) {
+            view.sample = current.into();
+        }
+        Ok(view)
+    }
+
     /// Returns the broker's history for the last hour. Requires the inspect permission for the
     /// whole namespace.
     pub fn history(&self) -> Result<History, Refusal> {
@@ -388,7 +397,7 @@ impl Session {
         Ok(History::new(sample::STEP_OF_QUEUE, points, sample::POINTS_OF_QUEUE))
     }
 
-    /// Returns a summary of the broker's state, based on a sample that may be a few seconds old.
+    /// Returns a summary of the broker's state. Its rates and stuck queues can be 10 seconds old.
     /// It covers the session's own shard. [`Self::merged_overview`] covers all of them.
     pub async fn overview(&mut self) -> Result<Overview, Refusal> {
         let view = self.view()?;
@@ -398,7 +407,7 @@ impl Session {
             problems: self.shard.problems(),
             ..Overview::default()
         };
-        for row in view.rows() {
+        for row in self.current_view()?.rows() {
             overview.add(row);
         }
         if view.sees_all() {

@@ -27,6 +27,8 @@ pub(crate) const STEP_OF_QUEUE: Duration = PAUSE.saturating_mul(ROUNDS_A_POINT);
 pub(crate) const POINTS_OF_QUEUE: usize = 60;
 /// The number of queues that are sampled even if they are idle.
 const IDLE_MAX: usize = 100_000;
+/// The most queues that an overview counts on request.
+const CURRENT_MAX: usize = 1000;
 
 /// The most WAL lookups per round for messages from before startup.
 const LOOKUPS_MAX: usize = 32;
@@ -102,6 +104,32 @@ pub(crate) struct Sample {
 }
 
 impl Sample {
+    /// Returns this sample with the current queues and counts, unless there are too many queues.
+    pub(crate) fn with_current_counts(&self, shard: &Shard) -> Option<Self> {
+        let (mut round, mut rows, mut has_more) = (Round::default(), Vec::new(), true);
+        let (mut seen, mut dead) = (0, HashSet::<QueueId>::new());
+        while has_more {
+            if seen.max(self.rows.len()) > CURRENT_MAX {
+                return None;
+            }
+            has_more = shard.lock().engine.sample(&mut round, &mut |queue, letters| {
+                let known = self.find(queue.namespace, queue.name.as_str());
+                let known = known.filter(|known| known.queue.id == queue.id);
+                let rates = known.map(|known| known.rates).unwrap_or_default();
+                let since_ms = queue.oldest.and(known).and_then(|known| known.since_ms);
+                seen += 1;
+                dead.extend(letters);
+                if !is_internal(queue.name.as_str()) {
+                    rows.push(Row { queue, rates, since_ms, is_dead: false });
+                }
+            });
+        }
+        for row in &mut rows {
+            row.is_dead = dead.contains(&row.queue.id);
+        }
+        Some(Self { rows, ..*self })
+    }
+
     /// A queue of a namespace.
     pub(crate) fn find(&self, namespace: NamespaceId, name: &str) -> Option<&Row> {
         let place = (namespace, name);

@@ -158,7 +158,12 @@ impl Session {
         match found {
             Ok(_) => {
                 let (to, key) = (BindTo::Queue(&queue), at);
-                self.change(Topology::Bind { exchange, to, key }).await?;
+                let bound = self.change(Topology::Bind { exchange, to, key }).await;
+                // Only a new binding requires the configure permission.
+                let labels = self.shard.lock().engine.binding_labels(self.id, (exchange, to, key));
+                if bound != Err(Refusal::NotAllowed) || labels.is_none() {
+                    bound?;
+                }
             }
             Err(Refusal::NoSuchQueue) => {
                 self.declare_subscriber(topic, key, name, QueueOptions::default()).await?;

@@ -1,6 +1,7 @@
 //! Every operation against every permission, through the real binary and after a `kill -9`: allowed
 //! for who has it, refused with 300 for who has not, and taken back while it is used.
 
+use courant_e2e::broker::site::{ADMIN, PASSWORD, Site, user};
 use courant_e2e::broker::{Broker, until};
 use courant_e2e::cli;
 use courant_e2e::client::{Client, ClientError};
@@ -127,4 +128,20 @@ fn taken_back(broker: &Broker, tokens: &[String], change: impl FnOnce()) {
     assert_eq!(boss.message().unwrap().attempt, 2, "what was open went back");
     let ended = cli::run(broker.address(), &["pub", "queue:q", "x"]).unwrap();
     assert!(ended.stderr.contains("303"), "{}", ended.stderr);
+}
+
+#[test]
+fn an_existing_subscriber_needs_only_the_consume_permission() {
+    let site = Site::start(&user("reader", "consume = ['#']"));
+    let run =
+        |user: &str, line: &str| site.run(&format!("{line} --user {user} --password {PASSWORD}"));
+    for line in ["declare topic:t", "declare subscriber t s", "pub topic:t hello"] {
+        run(ADMIN, line).success().unwrap();
+    }
+    assert_eq!(run("reader", "sub topic:t --name s -n 1").success().unwrap(), "hello\n");
+    run(ADMIN, "unbind topic:t queue:t/s").success().unwrap();
+    for name in ["s", "new"] {
+        let denied = run("reader", &format!("sub topic:t --name {name} -n 1"));
+        assert!(denied.stderr.contains("configure"), "{denied:?}");
+    }
 }

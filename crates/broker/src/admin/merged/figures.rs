@@ -131,7 +131,10 @@ impl Session {
             return Ok((overview, Vec::new()));
         }
         let descending = sort != SortBy::Name;
-        Ok((overview, self.view()?.find(&Find { sort, descending, count, ..Find::default() }).0))
+        Ok((
+            overview,
+            self.current_view()?.find(&Find { sort, descending, count, ..Find::default() }).0,
+        ))
     }
 
     pub(super) fn overview_part(
