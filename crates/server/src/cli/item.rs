@@ -196,6 +196,12 @@ impl Item {
         Some(self)
     }
 
+    /// Removes all other fields.
+    pub(crate) fn only(mut self, keys: &[&str]) -> Self {
+        self.fields.retain(|(key, _)| keys.contains(&key.as_str()));
+        self
+    }
+
     /// Keys and values.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.fields.iter().map(|(key, value)| (key.as_str(), value.as_str()))

@@ -44,6 +44,20 @@ pub(crate) enum Fault {
         /// What its parser says, with line and column.
         reason: String,
     },
+    /// An invalid file that another broker could read.
+    #[error(
+        "{} looks like a {broker} file. To import it, run: courant {command} {}",
+        path.display(),
+        crate::shell::path(path)
+    )]
+    Foreign {
+        /// The file.
+        path: PathBuf,
+        /// The name of the other broker.
+        broker: &'static str,
+        /// The subcommand that imports the file.
+        command: &'static str,
+    },
     /// An unknown key.
     #[error("{place}: unknown key {}{}", one_line(key), meant(nearest.as_deref()))]
     UnknownKey {

@@ -52,6 +52,29 @@ pub(crate) fn read_with(
     Ok(Parsed { table, is_blank: text.trim().is_empty() })
 }
 
+/// Names the command that imports a file, if the file seems to belong to another broker.
+pub(super) fn foreign(path: &Path) -> Option<Fault> {
+    // A pipe could block if it is opened again.
+    let text = path.is_file().then(|| text(path))?.ok()?.to_ascii_lowercase();
+    let has = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
+    let has_line =
+        |starts: &[&str]| text.lines().any(|line| starts.iter().any(|it| line.starts_with(it)));
+    let (broker, command) = if has(&["\"rabbit_version\"", "\"vhosts\":"]) {
+        ("RabbitMQ", "import rabbitmq")
+    } else if has(&["\"ip\":", "\"hubaddress\":"]) {
+        ("Polestar", "config import polestar")
+    } else if has_line(&["sqlite:", "pgsql:", "turso:"]) {
+        ("BlockQueue", "config import blockqueue")
+    } else if has_line(&["http_port=", "database_name=", "do_migrations=", "allowed_hosts="]) {
+        ("pub-sub", "config import pub-sub")
+    } else if has_line(&["listener ", "allow_anonymous ", "persistence "]) && !has(&[" = "]) {
+        ("Mosquitto", "config import mosquitto")
+    } else {
+        return None;
+    };
+    Some(Fault::Foreign { path: path.to_owned(), broker, command })
+}
+
 /// Parses JSON.
 pub(crate) fn json(text: &str) -> Result<Node, String> {
     serde_json::from_str(text).map_err(|error| error.to_string())

@@ -189,6 +189,9 @@ impl<'a> Load<'a> {
             }
             Err(fault) => self.faults.push(fault),
         }
+        if !self.faults.is_empty() {
+            self.faults.splice(..0, file::foreign(path));
+        }
     }
 
     /// Applies every key of a table. `prefix` is the name of its section.

@@ -35,7 +35,7 @@ enum Fate {
 
 use Fate::{Left, Needed, Taken};
 
-const PER_QUEUE: &str = "each queue has its own limit: courant declare queue NAME --max-length N";
+const PER_QUEUE: &str = "this is the queue setting max-length, which a policy can set";
 const NO_WORKERS: &str = "Courant has no worker pool to configure";
 const NO_DIAL: &str =
     "consumers connect to the broker. To have it dial one instead, see courant push set --help";
@@ -43,7 +43,7 @@ const NO_WRITE: &str =
     "data for slow clients is limited by size instead. See memory.send_buffers_bytes";
 const IN_CLIENT: &str = "set this in the client library";
 const OVERFLOW: &str = "this is a queue setting: courant declare queue NAME --overflow MODE";
-const ATTEMPTS: &str = "each queue has its own limit: courant declare queue NAME --max-attempts N";
+const ATTEMPTS: &str = "this is the queue setting max-attempts, which a policy can set";
 
 const HUB: &[(&str, Fate)] = &[
     ("ip", Needed),
@@ -218,7 +218,8 @@ fn hub(
 /// Writes the command that gives all queues the hub's limits.
 fn policy(keys: &Keys, port: &str, text: &mut String) {
     let number = |key| keys.get(key)?.to_text().trim().parse::<u32>().ok().map(u64::from);
-    let length = number("queueSize").filter(|it| *it > 0).map(|it| format!(" max-length={it}"));
+    let length = ["clientQueueSize", "queueSize"].into_iter().filter_map(number).find(|it| *it > 0);
+    let length = length.map(|it| format!(" max-length={it}"));
     let attempts = number("maxRetries").map(|it| format!(" max-attempts={}", it + 1));
     let settings: String = length.into_iter().chain(attempts).collect();
     if !settings.is_empty() {
@@ -325,10 +326,11 @@ fn is_same_key(one: &str, other: &str) -> bool {
 }
 
 /// Parses JSON with comments and trailing commas, which the examples of Polestar contain. Both are
-/// replaced with spaces, so that errors keep their positions.
+/// replaced with spaces, so that errors keep their positions. An unquoted `${VAR}` is a string.
 fn json_with_comments(text: &str) -> Result<Node, String> {
     let mut json = text.as_bytes().to_vec();
     let (mut at, mut is_in_string, mut comma) = (0, false, None);
+    let mut quotes = vec![0];
     while let Some(byte) = json.get(at).copied() {
         let rest = text.get(at..).filter(|_| !is_in_string).unwrap_or_default();
         let comment_bytes = match rest.get(..2) {
@@ -339,6 +341,12 @@ fn json_with_comments(text: &str) -> Result<Node, String> {
         if let Some(length) = comment_bytes {
             json[at..at + length].iter_mut().filter(|it| **it != b'\n').for_each(|it| *it = b' ');
             at += length;
+            continue;
+        }
+        if rest.starts_with("${") {
+            let end = rest.find('}').map_or(text.len(), |length| at + length + 1);
+            quotes.extend([at, end]);
+            (at, comma) = (end, None);
             continue;
         }
         match (byte, comma) {
@@ -352,7 +360,9 @@ fn json_with_comments(text: &str) -> Result<Node, String> {
         }
         at += 1;
     }
-    file::json(&String::from_utf8_lossy(&json))
+    quotes.push(json.len());
+    let parts: Vec<_> = quotes.windows(2).map(|ends| &json[ends[0]..ends[1]]).collect();
+    file::json(&String::from_utf8_lossy(&parts.join(&b'"')))
 }
 
 #[cfg(test)]
@@ -395,7 +405,7 @@ mod tests {
             assert!(is_named || *key == "clientQueueFullBehaviour", "{key}: {text}");
         }
         assert_eq!(value(&text, "native.auto_declare", &environment), "true");
-        assert!(text.contains("'.*' max-length=1000000 max-attempts=4 --addr"), "{text}");
+        assert!(text.contains("'.*' max-length=1000 max-attempts=4 --addr"), "{text}");
         assert!(text.contains("#   colour: not a Polestar key"), "{text}");
         assert!(text.contains("workerCount = 100: Courant has no worker pool"), "{text}");
     }

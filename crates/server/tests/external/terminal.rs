@@ -41,13 +41,13 @@ fn a_list_has_all_its_columns() {
                     x     q                a.*\n\
                     y            x                   7\n";
     assert_eq!(broker.done("ls bindings"), bindings);
-    let queues = broker.done("ls queues");
+    let queues = broker.done("ls queues --wide");
     let titles: Vec<&str> = queues.lines().next().unwrap().split_whitespace().collect();
     let all =
         ["Queue", "Ready", "Unacked", "Size", "Consumers", "Delayed", "max_length", "message_ttl"];
     assert_eq!(titles, all);
-    assert_eq!(on_terminal(&broker, 200, "ls queues"), queues);
-    let narrow = on_terminal(&broker, 45, "ls queues");
+    assert_eq!(on_terminal(&broker, 200, "ls queues --wide"), queues);
+    let narrow = on_terminal(&broker, 45, "ls queues --wide");
     let lines: Vec<&str> = narrow.lines().collect();
     assert_eq!(lines[0], "Queue  Ready  Unacked  Size  Consumers", "{narrow}");
     let fix = "To see everything, add \"| less -S\" to the command.";

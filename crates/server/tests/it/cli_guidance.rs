@@ -8,7 +8,8 @@ fn the_counts_of_queues_have_fixed_columns() {
     let broker = Broker::start();
     broker.done("declare a --max-length 5");
     broker.done("pub b x --declare --delay 1h");
-    let table = broker.done("ls queues");
+    assert!(broker.done("ls queues").lines().next().unwrap().ends_with("Delayed"));
+    let table = broker.done("ls queues --wide");
     let rows: Vec<Vec<_>> = table.lines().map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(rows[0][..6], ["Queue", "Ready", "Unacked", "Size", "Consumers", "Delayed"]);
     assert_eq!(rows[1], ["a", "0", "0", "0", "B", "0", "0", "5"]);
@@ -130,4 +131,19 @@ fn a_usage_error_lists_the_choices_and_ignores_the_environment() {
     for text in ["Usage: courant ls [OPTIONS] <WHAT> [DEST]", "queues, topics"] {
         assert!(ended.stderr.contains(text), "{ended:?}");
     }
+}
+
+#[test]
+fn top_counts_a_new_queue_at_once() {
+    let broker = Broker::start();
+    broker.done("pub q hello --declare");
+    let overview = broker.json("top --json").remove(0);
+    assert_eq!([&overview["queues"], &overview["queues_shown"][0]["ready"]], [1, 1]);
+}
+
+#[test]
+fn the_time_until_a_message_is_due_is_rounded() {
+    let broker = Broker::start();
+    broker.done("pub q hello --declare --delay 178m");
+    assert!(broker.done("explain q").contains("3 hours"));
 }

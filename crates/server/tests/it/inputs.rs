@@ -160,3 +160,52 @@ fn a_cron_description_states_that_either_day_field_matches() {
     let text = Broker::start().done(&["schedule", "next", "0 0 1-7 * */7"]);
     assert!(text.starts_with("At 00:00, on day 1-7, or on Sunday\n"), "{text}");
 }
+
+#[test]
+fn the_file_of_another_broker_gets_its_import_command() {
+    let broker = Broker::start();
+    for (name, content, command) in [
+        ("a.json", "{\"ip\": \"::1\", // hub\n\"port\": 1}", "config import polestar"),
+        ("a.yaml", "http:\n  port: 1\nsqlite:\n  db_name: a\n", "config import blockqueue"),
+        ("a.env", "HTTP_PORT=1\n", "config import pub-sub"),
+        ("a.conf", "listener 1 127.0.0.1\n", "config import mosquitto"),
+        ("b.json", r#"{"vhosts": [{"name": "a"}]}"#, "import rabbitmq"),
+    ] {
+        let advice = format!("run: courant {command} {name}");
+        assert_fails(&with_file(&broker, "config check", name, content), &advice);
+        with_file(&broker, command, name, content).success().unwrap();
+    }
+    assert!(!with_file(&broker, "config check", "a.toml", "ip = 1").stderr.contains("import"));
+}
+
+#[test]
+fn a_polestar_hub_keeps_its_unquoted_variables_and_the_limits_of_its_subscribers() {
+    let hub = r#"{"ip": "127.0.0.1", "port": ${PORT:-1}, "clientQueueSize": 5, "maxRetries": 3}"#;
+    let imported = import("polestar", "hub.json", hub).success().unwrap();
+    for part in ["127.0.0.1:${PORT:-1}", "max-length=5 max-attempts=4"] {
+        assert!(imported.contains(part), "{imported}");
+    }
+}
+
+#[test]
+fn a_wildcard_in_a_direct_exchange_causes_a_warning() {
+    let broker = Broker::start();
+    for (kind, is_warned) in [("", true), ("type = 'topic'", false)] {
+        let file = format!(
+            "[queues.q]\n[exchanges.x]\n{kind}\n[[bindings]]\nfrom = 'x'\nto = 'q'\nkey = '*.a'"
+        );
+        let planned = with_file(&broker, "plan", "t.toml", file);
+        assert_eq!(planned.stderr.contains("no special meaning"), is_warned, "{planned:?}");
+    }
+}
+
+#[test]
+fn blank_lines_are_not_json_messages_but_keep_their_numbers() {
+    let broker = Broker::start();
+    broker.done("declare queue:q --max-length 2");
+    let ended = broker.run_with("pub q --lines --content-type application/json", "1\n \n\n2\n3\n");
+    assert_fails(&ended, "line 5");
+    assert_eq!(broker.done("sub q -n 2"), "1\n2\n");
+    broker.run_with("pub q --lines", "\n1\n").success().unwrap();
+    assert_eq!(broker.done("sub q -n 2"), "\n1\n");
+}

@@ -32,9 +32,8 @@ You see the objects that you have the inspect permission for, and the consumers 
 those objects. To see other clients' connections, you need that permission for the
 whole namespace. An AMQP connection is listed once, with the totals of its channels.
 
-The list of queues always starts with the columns Queue, Ready, Unacked, Size,
-Consumers and Delayed. Other columns appear only if they have a value, so use --json
-in scripts.
+The list of queues has the columns Queue, Ready, Unacked, Size, Consumers and
+Delayed. Other columns appear only if they have a value, so use --json in scripts.
 
 Examples:
   courant ls queues
@@ -47,6 +46,7 @@ Examples:
 /// List queues, topics, exchanges, bindings, consumers, connections and more
 #[derive(Debug, Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct List {
     /// Type of object to list. Workers are the broker's background jobs
     #[arg(value_enum)]
@@ -63,6 +63,10 @@ pub(crate) struct List {
     /// Include the internal queues, which hold MQTT state
     #[arg(long, visible_alias = "all")]
     internal: bool,
+
+    /// Add the settings and all other fields to the list of queues
+    #[arg(long)]
+    wide: bool,
 
     /// Print one JSON object per line, with sizes in bytes and times in milliseconds
     #[arg(long)]
@@ -144,7 +148,15 @@ impl What {
 impl List {
     /// Returns the command `courant ls policies`.
     pub(super) fn policies(json: bool, endpoint: Endpoint) -> Self {
-        Self { what: What::Policies, of: None, slow: false, internal: false, json, endpoint }
+        Self {
+            what: What::Policies,
+            of: None,
+            slow: false,
+            internal: false,
+            wide: false,
+            json,
+            endpoint,
+        }
     }
 
     /// Checks the combinations of arguments that the parser cannot check.
@@ -181,6 +193,9 @@ impl List {
             let items = items.iter().map(|item| item.effective(false));
             let items: Vec<_> = match self.what {
                 What::Topics => items.filter_map(Item::into_topic).collect(),
+                What::Queues if !self.wide && !self.json => {
+                    items.map(|item| item.only(QUEUE_COLUMNS)).collect()
+                }
                 _ => items.collect(),
             };
             is_empty &= items.is_empty();

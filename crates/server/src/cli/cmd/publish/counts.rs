@@ -14,7 +14,6 @@ use crate::shell;
 pub(super) struct Counts {
     pub(super) sent: u64,
     pub(super) confirmed: u64,
-    pub(super) answered: u64,
     /// Confirmed, and kept in no queue: at most live subscribers have seen them.
     pub(super) unqueued: u64,
     /// Confirmed, but returned because they were unroutable.
@@ -97,7 +96,7 @@ mod tests {
 
     #[test]
     fn what_became_of_the_messages_is_told() {
-        let mut counts = Counts { sent: 2, answered: 1, ..Counts::default() };
+        let mut counts = Counts { sent: 2, ..Counts::default() };
         counts.confirm(&Confirm { id: None, level: courant_client::Level::Memory, queues: 0 });
         assert_eq!((counts.confirmed, counts.unqueued), (1, 1));
         assert_eq!(counts.summary(), "1 of 2 sent messages confirmed");

@@ -78,7 +78,7 @@ pub(crate) struct Publish {
     #[arg(allow_negative_numbers = true)]
     body: Option<OsString>,
 
-    /// Publish each line of stdin as a separate message
+    /// Publish each line of stdin as a separate message. A JSON content type skips blank lines
     #[arg(long)]
     lines: bool,
 
@@ -282,6 +282,10 @@ struct Run<'a> {
     /// The unconfirmed messages and their body sizes.
     open: VecDeque<(Sent, usize)>,
     open_bytes: usize,
+    /// The number of the last line that was read.
+    line: u64,
+    /// The line number of each message in `open`.
+    open_lines: VecDeque<u64>,
     counts: Counts,
     /// What the broker is short of.
     short_of: Option<String>,
@@ -307,6 +311,8 @@ impl<'a> Run<'a> {
             template,
             open: VecDeque::new(),
             open_bytes: 0,
+            line: 0,
+            open_lines: VecDeque::new(),
             counts,
             short_of: None,
             has_said_why: false,
@@ -357,15 +363,26 @@ impl<'a> Run<'a> {
     }
 
     async fn send_more(&mut self) -> anyhow::Result<()> {
+        let is_json = |name: &str| name.to_ascii_lowercase().contains("json");
+        let skips_blank =
+            self.publish.lines && self.publish.content_type.as_deref().is_some_and(is_json);
         while self.has_room() {
             let body = match &mut self.source {
                 Source::One(body) => body.take().map(Bytes::from),
                 Source::Lines(lines) => lines.next()?.map(Bytes::copy_from_slice),
             };
             let Some(body) = body else { return Ok(()) };
+            self.line += 1;
+            if skips_blank && body.trim_ascii().is_empty() {
+                continue;
+            }
             let bytes = body.len();
             let sent = self.session.client.send(&self.to, self.template.clone().payload(body));
-            let sent = sent.await.map_err(|error| self.failed(error, self.counts.sent))?;
+            let sent = sent.await.map_err(|error| match error {
+                PublishError::Closed => self.session.lost(),
+                error => self.failed(error, self.line),
+            })?;
+            self.open_lines.push_back(self.line);
             self.counts.sent += 1;
             self.open_bytes += bytes;
             self.open.push_back((sent, bytes));
@@ -396,8 +413,7 @@ impl<'a> Run<'a> {
         let (mut printed, mut returned, mut first) = (Vec::new(), Vec::new(), None);
         for (outcome, bytes) in outcomes {
             self.open_bytes -= bytes;
-            let number = self.counts.answered;
-            self.counts.answered += 1;
+            let line = self.open_lines.pop_front().unwrap_or_default();
             let confirm = match outcome {
                 Ok(confirm) => confirm,
                 Err(PublishError::Returned(back)) => {
@@ -406,7 +422,7 @@ impl<'a> Run<'a> {
                     back.confirm
                 }
                 Err(error) => {
-                    let error = self.failed(error, number);
+                    let error = self.failed(error, line);
                     first.get_or_insert(error);
                     continue;
                 }
@@ -424,14 +440,12 @@ impl<'a> Run<'a> {
         Ok(first)
     }
 
-    /// Why the message with that number, from 0, was not confirmed.
-    fn failed(&self, error: PublishError, number: u64) -> anyhow::Error {
+    /// Explains why the message of a line was not confirmed.
+    fn failed(&self, error: PublishError, line: u64) -> anyhow::Error {
         let error = match error {
             PublishError::Refused(refusal) => {
                 anyhow!(Refused::in_session(refusal, &self.session))
             }
-            // The client rejected this message before it was sent.
-            PublishError::Closed if number == self.counts.sent => return self.session.lost(),
             PublishError::Unknown | PublishError::Closed => {
                 let cause = sentence(&self.session.lost());
                 let what = if self.publish.lines { "Unconfirmed messages" } else { "The message" };
@@ -439,7 +453,7 @@ impl<'a> Run<'a> {
             }
             error => anyhow!(error),
         };
-        if self.publish.lines { error.context(format!("line {}", number + 1)) } else { error }
+        if self.publish.lines { error.context(format!("line {line}")) } else { error }
     }
 }
 

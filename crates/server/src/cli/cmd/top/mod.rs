@@ -33,7 +33,7 @@ const KEYS: Duration = Duration::from_millis(100);
 const HELP: &str = "\
 In a terminal, the view refreshes until you press q. Press s to sort the queues by
 the next column. With --json, or if stdout is not a terminal, it is printed once.
-The figures for queues can be up to 10 seconds old.
+Rates can be up to 10 seconds old, and so can the counts of more than 1,000 queues.
 
 Examples:
   courant top
@@ -173,7 +173,7 @@ impl Overview {
         }
         if self.queues.is_empty() {
             let command = self.suggestions.command("courant declare queue NAME");
-            text.push_str("\nNo queues to show. A new queue can take 10 seconds to appear.\n");
+            text.push_str("\nNo queues to show.\n");
             let _ = writeln!(text, "To create one, run: {command}");
             return text;
         }

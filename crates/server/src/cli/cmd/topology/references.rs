@@ -8,7 +8,7 @@ use courant_wire::admin::Collection;
 use courant_wire::text::DestinationKind;
 
 use crate::cli::cmd::topology::changes::{Plan, Step};
-use crate::cli::cmd::topology::file::Topology;
+use crate::cli::cmd::topology::file::{Kind, Topology};
 use crate::cli::cmd::topology::pushes::{self, Push};
 use crate::cli::cmd::topology::there::{all, is_own};
 use crate::cli::folder_report::warn;
@@ -78,6 +78,23 @@ impl Reference {
     }
 }
 
+/// Warns about new bindings whose wildcards a direct exchange would take literally.
+fn warn_about_wildcards(there: &Topology, wanted: &Topology) {
+    for binding in wanted.bindings.iter().filter(|it| !there.bindings.contains(it)) {
+        let name = &binding.from;
+        let exchange = wanted.exchanges.get(name).or(there.exchanges.get(name));
+        if exchange.is_some_and(|it| it.kind == Kind::Direct)
+            && let Some((_, key)) = binding.rule.iter().find(|(field, _)| field == "key")
+            && key.split('.').any(|word| matches!(word, "*" | "#"))
+        {
+            warn(&format!(
+                "the binding key \"{key}\" matches only itself, because * and # have no special \
+                 meaning in the direct exchange \"{name}\". For wildcards, use type = \"topic\""
+            ));
+        }
+    }
+}
+
 /// Fails if a change needs a missing object, and warns if the plan leaves a reference dangling.
 pub(super) async fn check(
     session: &Session,
@@ -85,6 +102,7 @@ pub(super) async fn check(
     wanted: &Topology,
     plan: &Plan,
 ) -> anyhow::Result<()> {
+    warn_about_wildcards(there, wanted);
     let deleted = plan.steps.iter().filter_map(|step| match step {
         Step::DeleteQueue(name, _) => Some((true, name.as_str())),
         Step::DeleteExchange(name) => Some((false, name.as_str())),
