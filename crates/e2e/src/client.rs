@@ -400,7 +400,8 @@ impl Client {
         let left = deadline.saturating_duration_since(Instant::now()).max(Duration::from_millis(1));
         self.stream.set_read_timeout(Some(left)).map_err(ClientError::Socket)?;
         let before = self.input.len();
-        self.input.resize(before + READ_BYTES, 0);
+        // Without optimization, `resize` would write each byte separately.
+        self.input.append(&mut vec![0; READ_BYTES]);
         let read = self.stream.read(&mut self.input[before..]);
         self.input.truncate(before + read.as_ref().map_or(0, |count| *count));
         match read {

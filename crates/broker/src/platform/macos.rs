@@ -12,7 +12,7 @@ pub(crate) fn boot_id() -> Option<u128> {
 }
 
 pub(crate) fn available_bytes() -> u64 {
-    let mut system = System::new();
+    let Ok(mut system) = System::new() else { return u64::MAX };
     system.refresh_memory();
     Some(system.total_memory()).filter(|bytes| *bytes > 0).unwrap_or(u64::MAX)
 }
@@ -20,11 +20,12 @@ pub(crate) fn available_bytes() -> u64 {
 pub(crate) fn resident_bytes() -> Option<u64> {
     thread_local! {
         // The memory alarm calls this often, and each `System` takes a Mach port reference.
-        static SYSTEM: std::cell::RefCell<System> = System::new().into();
+        static SYSTEM: std::cell::RefCell<Option<System>> = System::new().ok().into();
     }
     let pid = Pid::from_u32(std::process::id());
     let memory = ProcessRefreshKind::nothing().with_memory();
     SYSTEM.with_borrow_mut(|system| {
+        let system = system.as_mut()?;
         system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, memory);
         Some(system.process(pid)?.memory())
     })

@@ -22,7 +22,7 @@ const LONG_BYTES: usize = 2 * READ_BYTES;
 const AHEAD_BYTES: usize = 8 * 1024;
 
 thread_local! {
-    static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
+    static SCRATCH: RefCell<Vec<u8>> = RefCell::new(vec![0; SHORT_BYTES + READ_BYTES]);
 }
 
 /// Reads once and passes all unprocessed bytes to `take`, which returns how many it consumed. The
@@ -34,7 +34,6 @@ pub(crate) fn poll_take<T>(
     take: impl FnOnce(&[u8]) -> (usize, T),
 ) -> Poll<Option<(usize, T)>> {
     SCRATCH.with_borrow_mut(|scratch| {
-        scratch.resize(SHORT_BYTES + READ_BYTES, 0);
         if carry.len() > SHORT_BYTES {
             reserve_read(carry);
             let read = ready!(reader.poll_append(context, carry, scratch));
@@ -94,7 +93,6 @@ pub(crate) fn consume(carry: &mut Vec<u8>, count: usize) {
 pub(crate) async fn read_more(reader: &mut Reader, carry: &mut Vec<u8>) -> io::Result<usize> {
     poll_fn(|context| {
         SCRATCH.with_borrow_mut(|scratch| {
-            scratch.resize(SHORT_BYTES + READ_BYTES, 0);
             let mut buffer = ReadBuf::new(&mut scratch[..AHEAD_BYTES]);
             ready!(reader.poll_read(context, &mut buffer))?;
             carry.extend_from_slice(buffer.filled());
