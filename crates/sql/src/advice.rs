@@ -72,7 +72,9 @@ fn advice(dialect: Dialect, kind: ErrorKind) -> Option<&'static str> {
             "Create the schema with CREATE SCHEMA, and GRANT USAGE on it to the user. A name with \
              uppercase letters or spaces needs quotes, as in search_path=%22My-Schema%22"
         }
-        (ErrorKind::MissingDatabase, Sqlite) => "Check the path, or restore the file",
+        (ErrorKind::MissingDatabase, Sqlite) => {
+            "Check the path, or restore the file. For a relative path, write sqlite:PATH"
+        }
         (ErrorKind::MissingDatabase, Turso) => "Check the URL, and that the database exists",
         (ErrorKind::MissingDatabase, _) => {
             "Check the name in the URL, or create the database with CREATE DATABASE"

@@ -102,7 +102,7 @@ pub(super) async fn warning(pool: &Pool) -> Result<Option<String>, Error> {
     }))
 }
 
-/// Describes a connection limit that is too low. It is no error, because a pooler can hide it.
+/// Describes a connection limit that is too low. This is not an error, as a pooler can hide it.
 pub(super) async fn limit_warning(pool: &Pool) -> Result<Option<String>, Error> {
     // The pool has five connections, and the summary tables use one.
     const NEEDED: i64 = 6;

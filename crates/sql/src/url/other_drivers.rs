@@ -18,7 +18,7 @@ const IGNORED: &str = "charset checkouttimeout connectionlimit encoding idletime
     maxconnectionlifetime maxidleconnectionlifetime pool poolhealthcheckperiod poolmaxconnidletime \
     poolmaxconnlifetime poolmaxconns poolminconns poolsize pooltimeout preparedstatements \
     reapingfrequency reconnect serverversion sockettimeout statementcachecapacity \
-    statementcachesize tcpkeepalive timeout timezone";
+    statementcachesize tcpkeepalive timeout timezone advisorylocks connmaxage xmigrationstable";
 const IGNORED_BY_POSTGRES: &str = "binaryparameters clientencoding defaultqueryexecmode \
     fallbackapplicationname keepalives keepalivescount keepalivesidle keepalivesinterval \
     loadbalancehosts pgbouncer prepare preparedstatementcachesize preparethreshold \
@@ -29,7 +29,7 @@ const IGNORED_BY_MYSQL: &str = "allowmultiqueries autocommit autoreconnect cache
     interpolateparams loc maxallowedpacket multiplestatements multistatements parsetime \
     prepstmtcachesize prepstmtcachesqllimit readtimeout rewritebatchedstatements schema \
     servertimezone uselegacydatetimecode useserverprepstmts useunicode writetimeout \
-    zerodatetimebehavior";
+    zerodatetimebehavior sqlmode";
 const IGNORED_BY_SQLITE: &str = "busytimeout cache checksamethread fk foreignkeys journal \
     journalmode pragma sync synchronous txlock";
 
@@ -117,7 +117,16 @@ impl TlsParameters {
             ("gssencmode", "disable" | "prefer")
             | ("sslnegotiation", "postgres")
             | ("sslminprotocolversion", "tlsv1" | "tlsv1.1" | "tlsv1.2") => None,
-            ("gssencmode" | "sslaccept" | "sslfactory" | "sslminprotocolversion", _) => {
+            ("enabledtlsprotocols" | "tlsversions", list) if list.contains("tlsv1.2") => None,
+            (
+                "enabledtlsprotocols"
+                | "tlsversions"
+                | "gssencmode"
+                | "sslaccept"
+                | "sslfactory"
+                | "sslminprotocolversion",
+                _,
+            ) => {
                 return Err(invalid(format!(
                     "this value of {key} is not supported. For TLS 1.2 or later with a verified \
                      server, replace the parameter with sslmode=verify-full"

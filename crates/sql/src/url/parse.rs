@@ -34,7 +34,9 @@ fn dialect_of(scheme: &str) -> Option<Dialect> {
 /// Returns the scheme in lowercase and the text after its colon, if the text is meant as a URL.
 pub(super) fn scheme(text: &str) -> Option<(String, &str)> {
     let (scheme, rest) = match text.split_once(':')? {
-        (prefix, url) if prefix.eq_ignore_ascii_case("jdbc") => url.split_once(':')?,
+        (prefix, url) if matches!(&*prefix.to_ascii_lowercase(), "jdbc" | "r2dbc") => {
+            url.split_once(':')?
+        }
         parts => parts,
     };
     let scheme = scheme.to_ascii_lowercase();
@@ -65,6 +67,9 @@ pub(super) fn is_foreign(text: &str) -> bool {
 }
 
 pub(super) fn target(text: &str) -> Result<Target, Error> {
+    if text.starts_with(['"', '\'']) {
+        return Err(invalid("it starts with a quotation mark. Remove the quotes"));
+    }
     let (scheme, rest) = scheme(text).ok_or_else(|| invalid("it has no scheme").with_fix(FORMS))?;
     let Some(dialect) = dialect_of(&scheme) else {
         return Err(invalid(format!("the scheme {scheme:?} is not supported")).with_fix(FORMS));
@@ -78,6 +83,9 @@ pub(super) fn target(text: &str) -> Result<Target, Error> {
         // In SQLAlchemy, the path starts after three slashes.
         Dialect::Sqlite if has_driver => {
             sqlite(location.strip_prefix("///").unwrap_or(location), query)
+        }
+        Dialect::Sqlite if scheme == "file" && location.starts_with("//localhost/") => {
+            sqlite(&location["//localhost".len()..], query)
         }
         Dialect::Sqlite => sqlite(location, query),
         Dialect::Postgres => server(dialect, scheme, location, query).map(Target::Postgres),
@@ -104,6 +112,10 @@ fn parameters(
     for (index, pair) in query.split('&').filter(|pair| !pair.is_empty()).enumerate() {
         let (name, value) = pair.split_once('=').unwrap_or(("", pair));
         let key = name.to_ascii_lowercase().replace(['-', '_'], "");
+        let is_secret = matches!(key.as_str(), "password" | "authtoken");
+        if !is_secret && hides_tls_parameter(value) {
+            return Err(invalid("a TLS parameter follows a ? or a ;. Separate parameters with &"));
+        }
         if !set(&key, decode(value)?)? {
             let is_word =
                 (1..=32).contains(&key.len()) && key.bytes().all(|b| b.is_ascii_lowercase());
@@ -114,9 +126,15 @@ fn parameters(
             };
             return Err(error.with_fix(format!("The supported parameters are {supported}")));
         }
-        may_be_secret |= matches!(key.as_str(), "password" | "authtoken");
+        may_be_secret |= is_secret;
     }
     Ok(())
+}
+
+fn hides_tls_parameter(value: &str) -> bool {
+    let value = value.to_ascii_lowercase();
+    let mut names = value.split(['?', ';']).skip(1).filter_map(|it| Some(it.split_once('=')?.0));
+    names.any(|name| ["ssl", "tls", "verify", "binding"].iter().any(|word| name.contains(word)))
 }
 
 fn sqlite(location: &str, query: &str) -> Result<Target, Error> {
@@ -125,6 +143,15 @@ fn sqlite(location: &str, query: &str) -> Result<Target, Error> {
     {
         return Err(invalid("SQLite has no user or host. Use sqlite:FILE"));
     }
+    let encrypted =
+        || invalid("encrypted SQLite files are not supported. Encrypt the disk instead");
+    if [";password=", ";pwd=", ";key="].iter().any(|it| path.to_ascii_lowercase().contains(it)) {
+        return Err(encrypted());
+    }
+    let is_key = |pragma: &str| {
+        let pragma = pragma.to_ascii_lowercase();
+        ["key", "hexkey", "textkey", "cipher"].iter().any(|name| pragma.starts_with(name))
+    };
     let path = decode(path)?;
     let in_memory =
         || invalid("an in-memory SQLite database would lose all data at exit. Use sqlite:FILE");
@@ -140,6 +167,7 @@ fn sqlite(location: &str, query: &str) -> Result<Target, Error> {
             may_create = value == "rwc";
             Ok(true)
         }
+        ("pragma", pragma) if is_key(pragma) => Err(encrypted()),
         ("mode", "memory") => Err(in_memory()),
         ("mode", _) => Err(invalid("mode must be rw or rwc")),
         _ => Ok(is_ignored(Dialect::Sqlite, key)),
@@ -187,8 +215,8 @@ fn server(dialect: Dialect, scheme: String, location: &str, query: &str) -> Resu
     let supported = match dialect {
         Dialect::Postgres => {
             "host, port, user, password, password_file, dbname, sslmode, sslrootcert, sslcert, \
-             sslkey, channel_binding, connect_timeout, application_name, options, search_path and \
-             target_session_attrs"
+             sslkey, channel_binding, connect_timeout, application_name, options, search_path, \
+             passfile, sslsni and target_session_attrs"
         }
         Dialect::MySql => {
             "socket, user, password, password_file, ssl-mode, ssl-ca, ssl-cert, ssl-key and \
@@ -236,11 +264,13 @@ fn exact_schema(name: String) -> String {
 fn connect_timeout(dialect: Dialect, value: &str) -> Result<Option<Duration>, Error> {
     match value.parse() {
         Ok(0) => Ok(None),
-        Ok(seconds @ 1..=CONNECT_TIMEOUT_SECONDS_MAX) => Ok(Some(Duration::from_secs(seconds))),
         // MySQL's drivers for Java and Node.js count milliseconds.
-        Ok(ms) if dialect == Dialect::MySql && ms / 1000 <= CONNECT_TIMEOUT_SECONDS_MAX => {
+        Ok(ms @ 1000..)
+            if dialect == Dialect::MySql && ms / 1000 <= CONNECT_TIMEOUT_SECONDS_MAX =>
+        {
             Ok(Some(Duration::from_millis(ms)))
         }
+        Ok(seconds @ 1..=CONNECT_TIMEOUT_SECONDS_MAX) => Ok(Some(Duration::from_secs(seconds))),
         _ => Err(invalid(format!(
             "connect_timeout must be a number of seconds up to {CONNECT_TIMEOUT_SECONDS_MAX}"
         ))),
@@ -258,7 +288,9 @@ impl Draft {
             (_, "sslrootcert" | "sslca") => server.tls.ca_file = Some(value.into()),
             (Postgres | MySql, "sslcert") => server.tls.certificate_file = Some(value.into()),
             (Postgres | MySql, "sslkey") => server.tls.key_file = Some(value.into()),
-            (Postgres | MySql, "sslmode") => self.tls_mode = Some(tls_mode(dialect, &value)?),
+            (Postgres | MySql, "sslmode") => {
+                self.tls_mode = self.tls_mode.max(Some(tls_mode(dialect, &value)?))
+            }
             (Postgres | MySql, "user") => server.user = Some(value),
             (Postgres | MySql, "password") | (Turso, "authtoken") => {
                 server.secret = Some(value).filter(|secret| !secret.is_empty());
@@ -280,7 +312,10 @@ impl Draft {
             (Postgres, "schema") => server.search_path = Some(exact_schema(value)),
             (Postgres, "dbname") => server.database = value,
             (Postgres, "applicationname") => server.application_name = Some(value),
-            (Postgres, "options") => server.options = Some(value),
+            // SQLAlchemy and JDBC write a space as a plus sign.
+            (Postgres, "options") => {
+                server.options = Some(value.replace("+-c", " -c").replace("-c+", "-c "));
+            }
             (Postgres, "searchpath" | "currentschema") => server.search_path = Some(value),
             (Postgres, "targetsessionattrs" | "targetservertype") => match value.as_str() {
                 // Every connection requires a writable server, because a replica can lag.
@@ -318,6 +353,9 @@ impl Draft {
         if server.tls.certificate_file.is_some() != server.tls.key_file.is_some() {
             return Err(invalid("a client certificate needs both sslcert and sslkey")
                 .with_fix("To name the server's CA, use sslrootcert=FILE"));
+        }
+        if server.passfile.is_some() && server.user.is_none() {
+            return Err(invalid("passfile needs a user. Use postgres://USER@HOST/DATABASE"));
         }
         let default_port = self.ports.first().copied().unwrap_or(match dialect {
             Dialect::Postgres => 5432,

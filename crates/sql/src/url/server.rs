@@ -136,8 +136,11 @@ impl Server {
 
 fn read(parameter: &str, path: &Path) -> Result<String, Error> {
     std::fs::read_to_string(path).map_err(|error| {
+        let is_encoding = error.kind() == std::io::ErrorKind::InvalidData;
+        let fix =
+            if is_encoding { "Save it as UTF-8" } else { "Check its path and its permissions" };
         Error::new(ErrorKind::Authentication, format!("cannot read {parameter}: {error}"))
-            .with_fix("Check its path and its permissions")
+            .with_fix(fix)
     })
 }
 
