@@ -100,6 +100,7 @@ impl Properties<'static> {
 
 impl Properties<'_> {
     /// Returns true if no property is set.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         *self == Properties::NONE
     }

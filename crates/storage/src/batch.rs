@@ -35,14 +35,17 @@ struct Lanes {
 }
 
 impl Lanes {
+    #[inline]
     fn iter(&self) -> impl Iterator<Item = &LaneIndex> {
         self.lanes.iter().take(self.used)
     }
 
+    #[inline]
     fn get(&self, lane: LaneId) -> Option<&[(Seq, Offset)]> {
         self.iter().find(|index| index.lane == lane).map(|index| index.entries.as_slice())
     }
 
+    #[inline]
     fn note(&mut self, lane: LaneId, seq: Seq, at: Offset) {
         let known = self.iter().position(|index| index.lane == lane);
         let place = known.unwrap_or_else(|| self.begin(lane));
@@ -346,6 +349,7 @@ impl Batch {
     /// # Panics
     /// Panics if the offset belongs to another batch.
     #[must_use]
+    #[inline]
     pub fn frame(&self, at: Offset) -> Frame<'_> {
         self.decode(at).1
     }
@@ -355,12 +359,14 @@ impl Batch {
     /// # Panics
     /// Panics if the offset belongs to another batch.
     #[must_use]
+    #[inline]
     pub fn body(&self, at: Offset) -> &[u8] {
         self.frame(at).body
     }
 
     /// Returns the offset of the frame with this lane and seq, if it is in this batch.
     #[must_use]
+    #[inline]
     pub fn find(&self, lane: LaneId, seq: Seq) -> Option<Offset> {
         let entries = self.lanes.get(lane)?;
         let at = entries.binary_search_by_key(&seq, |&(seq, _)| seq).ok()?;
@@ -414,6 +420,7 @@ impl Batch {
     }
 
     /// Returns the offsets of one lane's frames, by seq.
+    #[inline]
     pub(crate) fn entries(&self, lane: LaneId) -> &[(Seq, Offset)] {
         self.lanes.get(lane).unwrap_or(&[])
     }
@@ -424,6 +431,7 @@ impl Batch {
     }
 
     #[expect(clippy::indexing_slicing, reason = "a foreign offset is the caller's bug: it panics")]
+    #[inline]
     fn decode(&self, at: Offset) -> (FrameHeader, Frame<'_>) {
         let bytes = &self.bytes[at.0 as usize..];
         let Some(header) = FrameHeader::decode(bytes) else {
@@ -438,6 +446,7 @@ impl Batch {
 
 /// A length that was checked against [`BATCH_BYTES_MAX`].
 #[expect(clippy::cast_possible_truncation, reason = "below BATCH_BYTES_MAX, which fits")]
+#[inline]
 pub(crate) fn small(len: usize) -> u32 {
     debug_assert!(len <= BATCH_BYTES_MAX);
     len as u32

@@ -96,6 +96,7 @@ pub(crate) const COVERED_FROM: usize = 4;
 
 impl FrameHeader {
     /// The header of a frame whose checksums are not computed yet.
+    #[inline]
     pub(crate) fn unsealed(meta: FrameMeta, head_len: u32, body_len: u32) -> FrameHeader {
         FrameHeader {
             header_crc: 0,
@@ -112,6 +113,7 @@ impl FrameHeader {
         }
     }
 
+    #[inline]
     pub(crate) fn encode(&self) -> [u8; FRAME_HEADER_BYTES] {
         let mut bytes = [0; FRAME_HEADER_BYTES];
         let flags = if self.critical { CRITICAL_BIT } else { 0 };
@@ -129,6 +131,7 @@ impl FrameHeader {
     }
 
     /// Decodes the fixed part at the start of `bytes`; `None` if there are too few.
+    #[inline]
     pub(crate) fn decode(bytes: &[u8]) -> Option<FrameHeader> {
         let fixed: &[u8; FRAME_HEADER_BYTES] = bytes.first_chunk()?;
         let u32_at = |at: usize| le_u32(fixed, at);
@@ -163,6 +166,7 @@ impl FrameHeader {
         self.len().next_multiple_of(FRAME_ALIGN_BYTES)
     }
 
+    #[inline]
     pub(crate) fn frame<'a>(&self, head: &'a [u8], body: &'a [u8]) -> Frame<'a> {
         Frame {
             kind: self.kind,
@@ -179,12 +183,14 @@ impl FrameHeader {
 }
 
 /// Four little-endian bytes of `bytes` at `at`; zero where there are too few.
+#[inline]
 pub(crate) fn le_u32(bytes: &[u8], at: usize) -> u32 {
     let chunk = bytes.get(at..).and_then(|tail| tail.first_chunk::<4>());
     chunk.map_or(0, |chunk| u32::from_le_bytes(*chunk))
 }
 
 /// Eight little-endian bytes of `bytes` at `at`; zero where there are too few.
+#[inline]
 pub(crate) fn le_u64(bytes: &[u8], at: usize) -> u64 {
     let chunk = bytes.get(at..).and_then(|tail| tail.first_chunk::<8>());
     chunk.map_or(0, |chunk| u64::from_le_bytes(*chunk))

@@ -112,7 +112,7 @@ impl<'a> HeaderFilter<'a> {
             return None;
         }
         let mode = HeaderMode::from_number(*mode)?;
-        let mut headers = Vec::new();
+        let mut headers = Vec::with_capacity(4);
         let mut last: &[u8] = &[];
         while !rest.is_empty() {
             let begin = rest;
@@ -293,7 +293,7 @@ impl<T: Endpoint> Filters<T> {
         if self.filed.is_empty() {
             return;
         }
-        let mut place = Vec::new();
+        let mut place = Vec::with_capacity(64);
         for header in given {
             for value in [None, Some(&header.value)] {
                 if !file_under(header.name, value, &mut place) {

@@ -198,7 +198,7 @@ struct Matching<'t, T> {
 
 impl<T> Default for Matching<'_, T> {
     fn default() -> Self {
-        let (now, next, staying) = (Vec::new(), Vec::new(), Vec::new());
+        let (now, next, staying) = (Vec::with_capacity(4), Vec::with_capacity(4), Vec::new());
         Self { now, next, staying, is_staying: HashSet::default() }
     }
 }

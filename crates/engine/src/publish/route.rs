@@ -164,8 +164,10 @@ impl Engine {
         let queues = || walk.queues.iter().filter_map(|id| self.queues.get(*id));
         let is_limited = queues().any(|it| it.is_limited);
         let counts_bodies = is_limited && queues().any(|it| it.policies.counts_bodies());
-        let mut durable = Vec::new();
-        for queue in walk.queues.iter().filter(|queue| queue.is_durable()) {
+        // Exact capacities avoid a reallocation when the lists are boxed.
+        let durable_queues = walk.queues.iter().filter(|queue| queue.is_durable());
+        let mut durable = Vec::with_capacity(durable_queues.clone().count() * size_of::<QueueId>());
+        for queue in durable_queues {
             durable.extend_from_slice(&queue.0.to_le_bytes());
         }
         let transient = walk.queues.iter().copied().filter(|queue| !queue.is_durable()).collect();
@@ -312,8 +314,9 @@ impl Engine {
         if !by.is_forwarded && entrance.is_some_and(|there| there.spec.is_internal) {
             return Err(Refusal::ExchangeInternal);
         }
-        let mut found = Vec::new();
+        let mut found = Vec::with_capacity(4);
         let mut at = walk.through.len();
+        walk.through.reserve_exact(1);
         walk.enter(first);
         while let Some(id) = walk.through.get(at) {
             at += 1;

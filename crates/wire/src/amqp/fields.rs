@@ -23,47 +23,56 @@ impl<'a> Fields<'a> {
         WireError::Syntax(self.of)
     }
 
+    #[inline]
     pub(super) fn take(&mut self, count: usize) -> Result<&'a [u8], WireError> {
         let (taken, left) = self.left.split_at_checked(count).ok_or(self.cut_off())?;
         self.left = left;
         Ok(taken)
     }
 
+    #[inline]
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N], WireError> {
         let (taken, left) = self.left.split_first_chunk().ok_or(self.cut_off())?;
         self.left = left;
         Ok(*taken)
     }
 
+    #[inline]
     pub(super) fn u8(&mut self) -> Result<u8, WireError> {
         self.array().map(u8::from_be_bytes)
     }
 
+    #[inline]
     pub(super) fn u16(&mut self) -> Result<u16, WireError> {
         self.array().map(u16::from_be_bytes)
     }
 
+    #[inline]
     pub(super) fn u32(&mut self) -> Result<u32, WireError> {
         self.array().map(u32::from_be_bytes)
     }
 
+    #[inline]
     pub(super) fn u64(&mut self) -> Result<u64, WireError> {
         self.array().map(u64::from_be_bytes)
     }
 
     /// Up to 255 bytes.
+    #[inline]
     pub(super) fn short(&mut self) -> Result<&'a [u8], WireError> {
         let length = self.u8()?;
         self.take(length.into())
     }
 
     /// The same as text.
+    #[inline]
     pub(super) fn text(&mut self) -> Result<&'a str, WireError> {
         let bytes = self.short()?;
         std::str::from_utf8(bytes).map_err(|_| self.cut_off())
     }
 
     /// Like [`Self::text`], but returns [`NOT_UTF8`] for other bytes.
+    #[inline]
     pub(super) fn any_text(&mut self) -> Result<&'a str, WireError> {
         Ok(std::str::from_utf8(self.short()?).unwrap_or(NOT_UTF8))
     }
@@ -76,6 +85,7 @@ impl<'a> Fields<'a> {
 }
 
 /// Writes up to 255 bytes; what is longer is cut off.
+#[inline]
 pub(super) fn put_short(out: &mut Vec<u8>, bytes: &[u8]) {
     let length = u8::try_from(bytes.len()).unwrap_or(u8::MAX);
     out.push(length);

@@ -365,6 +365,7 @@ pub struct Arguments<'o>(&'o mut Vec<u8>);
 impl Arguments<'_> {
     /// A byte, or bits that share one.
     #[must_use]
+    #[inline]
     pub fn u8(self, number: u8) -> Self {
         self.0.push(number);
         self
@@ -372,6 +373,7 @@ impl Arguments<'_> {
 
     /// Two bytes.
     #[must_use]
+    #[inline]
     pub fn u16(self, number: u16) -> Self {
         self.0.extend_from_slice(&number.to_be_bytes());
         self
@@ -379,6 +381,7 @@ impl Arguments<'_> {
 
     /// Four bytes.
     #[must_use]
+    #[inline]
     pub fn u32(self, number: u32) -> Self {
         self.0.extend_from_slice(&number.to_be_bytes());
         self
@@ -386,6 +389,7 @@ impl Arguments<'_> {
 
     /// Eight bytes.
     #[must_use]
+    #[inline]
     pub fn u64(self, number: u64) -> Self {
         self.0.extend_from_slice(&number.to_be_bytes());
         self
@@ -393,6 +397,7 @@ impl Arguments<'_> {
 
     /// Writes a short string, truncated to 255 bytes.
     #[must_use]
+    #[inline]
     pub fn short(self, bytes: &[u8]) -> Self {
         put_short(self.0, bytes);
         self

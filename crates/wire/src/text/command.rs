@@ -375,6 +375,7 @@ impl<'a> Settle<'a> {
     }
 
     /// The delivery of `upto:`: it and all before it, of the same subscription.
+    #[inline]
     pub fn upto(&self) -> Option<Handle> {
         self.options.upto()
     }

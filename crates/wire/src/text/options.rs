@@ -89,10 +89,12 @@ impl<'a> Options<'a> {
     }
 
     /// The first value of `key`.
+    #[inline]
     pub fn get(&self, key: Key) -> Option<Text<'a>> {
-        if self.is_empty() {
-            return None;
-        }
+        if self.is_empty() { None } else { self.search(key) }
+    }
+
+    fn search(&self, key: Key) -> Option<Text<'a>> {
         let name = key.name().as_bytes();
         words(self.raw)
             .find_map(|word| Some(Text::new(word.strip_prefix(name)?.strip_prefix(b":")?)))
@@ -118,11 +120,13 @@ impl<'a> Options<'a> {
     }
 
     /// The value of a key of [`Form::Number`].
+    #[inline]
     pub fn number(&self, key: Key) -> Option<u64> {
         decimal::parse(self.get(key)?.raw()).ok()
     }
 
     /// The value of a key that takes `yes` or `no`.
+    #[inline]
     pub fn yes_no(&self, key: Key) -> Option<bool> {
         self.get(key).map(|value| value.raw() == b"yes")
     }
@@ -158,6 +162,7 @@ impl<'a> Options<'a> {
         Headers { rest: self.raw }
     }
 
+    #[inline]
     pub(crate) fn upto(&self) -> Option<Handle> {
         Handle::parse(self.get(Key::Upto)?.raw()).ok()
     }
