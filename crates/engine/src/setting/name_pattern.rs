@@ -4,7 +4,7 @@
 //! backreferences has many. The size of a pattern is therefore estimated as the number of automata
 //! that it can have, times the lowest limit at which it compiles.
 
-use fancy_regex::{Assertion, BytesMode, Expr, Regex, RegexBuilder};
+use fancy_regex::{Assertion, Expr, Regex, RegexBuilder};
 
 use crate::access::Pattern;
 
@@ -28,9 +28,9 @@ impl NamePattern {
         // PCRE has more syntax, and its ASCII classes make counted repetitions much smaller. Both
         // are the second choice, so that stored patterns keep their meaning.
         let converted = Expr::parse_tree(pattern).err().map(|_| Pattern::regex_from_pcre(pattern));
-        let compile =
-            |mode| Self::compile(converted.as_deref().unwrap_or(pattern), mode, bytes_max);
-        let compiled = compile(BytesMode::Unicode).or_else(|_| compile(BytesMode::Ascii));
+        let pattern = converted.as_deref().unwrap_or(pattern);
+        let compiled = Self::compile(pattern, bytes_max)
+            .or_else(|_| Self::compile(&with_ascii_classes(pattern), bytes_max));
         let invalid = |error| format!("the pattern is not a valid regular expression: {error}");
         compiled.map_err(invalid)?.ok_or_else(|| {
             format!(
@@ -42,12 +42,12 @@ impl NamePattern {
     }
 
     /// Returns `None` if the pattern needs more than `bytes_max`.
-    fn compile(pattern: &str, mode: BytesMode, bytes_max: usize) -> Result<Option<Self>, String> {
+    fn compile(pattern: &str, bytes_max: usize) -> Result<Option<Self>, String> {
         let expr = Expr::parse_tree(pattern).map_err(|error| error.to_string())?.expr;
         let automata =
             if expr.has_descendant_or_self(needs_backtracking) { parts(&expr) } else { 1 };
         let (mut builder, mut limit) = (RegexBuilder::new(pattern), AUTOMATON_BYTES_MIN);
-        builder.bytes_mode(mode).backtrack_limit(BACKTRACKS_MAX);
+        builder.backtrack_limit(BACKTRACKS_MAX);
         // Subroutine calls are expanded, so the program can be longer than the pattern.
         builder.max_prog_size(bytes_max / AUTOMATON_BYTES_MIN);
         while automata.saturating_mul(limit) <= bytes_max {
@@ -65,11 +65,15 @@ impl NamePattern {
 
     pub(crate) fn matches(&self, name: &str) -> bool {
         name.starts_with(&self.prefix)
-            && self
-                .regex
-                .as_ref()
-                .is_some_and(|regex| regex.is_match(name.as_bytes()).unwrap_or(false))
+            && self.regex.as_ref().is_some_and(|regex| regex.is_match(name).unwrap_or(false))
     }
+}
+
+fn with_ascii_classes(pattern: &str) -> String {
+    let convert = |part: &str| {
+        part.replace(r"\w", "[0-9A-Za-z_]").replace(r"\W", "[^0-9A-Za-z_]").replace(r"\d", "[0-9]")
+    };
+    pattern.split(r"\\").map(convert).collect::<Vec<_>>().join(r"\\")
 }
 
 fn needs_backtracking(expr: &Expr) -> bool {
@@ -109,7 +113,8 @@ mod tests {
             (r"^amq\.gen-[\w-]{22}$", "amq.gen-0123456789-0123456789_", "amq.gen-a"),
             (r"^\Qé.b\E", "é.b.c", "éxb"),
             (r"(?<!é).\Q+\E", "ä+", "éx+"),
-            (r"^\w+$", "é", "a.b"),
+            (r"^[äö].\w{1,32}$", "äéa", "aéa"),
+            (r"^\w{1,16}$", "é", "a.b"),
         ] {
             let compiled = NamePattern::new(pattern, POLICY_COMPILED_BYTES_MAX).unwrap();
             assert!(compiled.matches(name) && !compiled.matches(other), "{pattern}");

@@ -70,7 +70,9 @@ impl Converted {
                 converted.rule.pattern
             ));
         }
-        converted.regex = Regex::new(&Pattern::regex_from_pcre(&converted.rule.pattern)).ok();
+        let pattern = &converted.rule.pattern;
+        converted.regex =
+            Regex::new(pattern).or_else(|_| Regex::new(&Pattern::regex_from_pcre(pattern))).ok();
         converted
     }
 
