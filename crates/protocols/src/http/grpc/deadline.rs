@@ -20,7 +20,7 @@ pub(super) async fn enforce(
         return call.await;
     };
     let deadline = clock::ahead(limit);
-    let response = timeout_at(deadline, call).await.map_err(|_| exceeded())??;
+    let response = before(deadline, call).await??;
     Ok(response.map(|body| end_at(deadline, body)))
 }
 
@@ -42,15 +42,22 @@ fn parse(text: &str) -> Option<Duration> {
 fn end_at(deadline: Instant, body: Body) -> Body {
     let frames = futures_util::stream::unfold(Some(body), move |body| async move {
         let mut body = body?;
-        match timeout_at(deadline, body.frame()).await {
+        match before(deadline, body.frame()).await {
             Ok(frame) => Some((frame?, Some(body))),
-            Err(_) => Some((Ok(Frame::trailers(status::trailers(Some(&exceeded())))), None)),
+            Err(late) => Some((Ok(Frame::trailers(status::trailers(Some(&late)))), None)),
         }
     });
     Body::new(StreamBody::new(frames))
 }
 
-fn exceeded() -> Problem {
-    let detail = "the call's deadline has passed; give it a longer one";
-    Problem::new(Refusal::CommandTimeout, detail.to_owned())
+/// Unlike `timeout_at`, this does not start the work after the deadline.
+async fn before<T>(deadline: Instant, work: impl Future<Output = T>) -> Result<T, Problem> {
+    if clock::ahead(Duration::ZERO) < deadline
+        && let Ok(result) = timeout_at(deadline, work).await
+    {
+        return Ok(result);
+    }
+    let detail = "the call's deadline has passed, and the call may have taken effect. To retry a \
+                  publish safely, give its messages deduplication keys";
+    Err(Problem::new(Refusal::CommandTimeout, detail.to_owned()))
 }

@@ -70,6 +70,8 @@ fn the_broker_ends_a_call_at_its_deadline() {
     hurried.request("Claim", &wait).end().is(DEADLINE_EXCEEDED, "COMMAND_TIMEOUT");
     consume(&hurried, "queue:q", 0).end().is(DEADLINE_EXCEEDED, "COMMAND_TIMEOUT");
     publish(&client, "queue:q", &["later"]);
+    hurried.metadata.last_mut().unwrap().1 = "0n".to_owned();
+    hurried.request("Claim", &wait).end().is(DEADLINE_EXCEEDED, "COMMAND_TIMEOUT");
     until("the message can be claimed", || claim(&client, "q", 1).len() == 1);
 }
 
