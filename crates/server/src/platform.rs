@@ -1,4 +1,6 @@
-//! The process settings that differ between operating systems.
+//! The system calls that differ between operating systems.
+
+use std::os::fd::AsFd;
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -14,6 +16,18 @@ pub(crate) fn raise_file_limit(wanted: u64) -> u64 {
         let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(wanted), maximum });
     }
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+}
+
+/// Returns the number of bytes in a pipe, given its write end.
+pub(crate) fn unread_bytes(pipe: impl AsFd) -> rustix::io::Result<u64> {
+    if cfg!(target_os = "macos") {
+        // There, `FIONREAD` counts only the bytes that this end can read.
+        let stat = rustix::fs::fstat(pipe)?;
+        // The buffer disappears with the reader, whether or not it was read.
+        let has_buffer = stat.st_blksize > 0;
+        return has_buffer.then_some(stat.st_size.cast_unsigned()).ok_or(rustix::io::Errno::PIPE);
+    }
+    rustix::io::ioctl_fionread(pipe)
 }
 
 /// Turns off transparent huge pages, which only Linux has.

@@ -1,4 +1,4 @@
-//! The socket features that only Linux has.
+//! The socket features that differ between operating systems.
 
 use std::net::SocketAddr;
 
@@ -6,8 +6,8 @@ use socket2::Socket;
 
 /// Sets the size of the receive buffer, as far as the kernel allows.
 pub(super) fn set_receive_buffer(socket: &Socket, bytes: usize) {
-    // Linux lowers the size to `net.core.rmem_max`, except for a privileged process.
-    let _ = socket.set_recv_buffer_size(bytes);
+    // macOS rejects a size above its limit. Linux lowers it, except for a privileged process.
+    let _ = (0..6).any(|halvings| socket.set_recv_buffer_size(bytes >> halvings).is_ok());
     #[cfg(target_os = "linux")]
     let _ = rustix::net::sockopt::set_socket_recv_buffer_size_force(socket, bytes);
 }

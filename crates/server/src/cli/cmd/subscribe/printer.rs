@@ -49,12 +49,14 @@ async fn wait_until_read() -> io::Result<bool> {
     let (stdout, deadline) = (io::stdout(), Instant::now() + READ_TIME_MAX);
     while Instant::now() < deadline {
         // This is checked first, because a reader can empty the pipe just before it exits.
-        let mut polled = [PollFd::new(&stdout, PollFlags::empty())];
-        let is_closed = poll(&mut polled, Some(&Timespec::default())).is_ok_and(|count| count > 0);
-        match rustix::io::ioctl_fionread(&stdout) {
+        let mut polled = [PollFd::new(&stdout, PollFlags::OUT)];
+        let is_closed = poll(&mut polled, Some(&Timespec::default())).is_ok()
+            && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP);
+        match crate::platform::unread_bytes(&stdout) {
             Ok(0) => return Ok(true),
             Ok(_) if is_closed => return Err(io::ErrorKind::BrokenPipe.into()),
             Ok(_) => sleep(POLL_INTERVAL).await,
+            Err(error @ rustix::io::Errno::PIPE) => return Err(error.into()),
             Err(_) => break,
         }
     }
