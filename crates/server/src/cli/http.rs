@@ -23,6 +23,7 @@ use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use crate::cli::endpoint::Endpoint;
+use crate::cli::session::tls_failure;
 use crate::cli::url::PORT_DEFAULT as NATIVE_PORT;
 
 /// The help of the `--http` flag.
@@ -247,10 +248,9 @@ impl Node {
         let name = ServerName::try_from(self.location.host.clone()).map_err(io::Error::other)?;
         let handshake = TlsConnector::from(Arc::clone(config)).connect(name, socket);
         let stream = timeout(limit, handshake).await?.map_err(|error| {
-            io::Error::other(format!(
-                "the TLS handshake failed: {error}. Pass the CA of the broker's certificate with \
-                 --ca, and a host name that the certificate lists with --http"
-            ))
+            let (why, fix) = tls_failure(&error);
+            let fix = fix.replace("courants://", "https://");
+            io::Error::other(format!("the TLS handshake failed: {why}. {fix}"))
         })?;
         Ok(Box::new(stream))
     }
@@ -302,7 +302,7 @@ impl Response {
         serde_json::from_str(&self.body).map_err(|_| {
             anyhow!(
                 "unexpected response with HTTP status {}. Check that the address belongs to a \
-                 Courant broker with cluster support",
+                 Courant broker",
                 self.status
             )
         })

@@ -297,7 +297,7 @@ fn unconnected(error: ConnectError, endpoint: &Endpoint) -> anyhow::Error {
 }
 
 /// Returns why a TLS handshake failed, and how to fix it.
-fn tls_failure(error: &std::io::Error) -> (String, &'static str) {
+pub(super) fn tls_failure(error: &std::io::Error) -> (String, &'static str) {
     use rustls::CertificateError as Invalid;
     const PASS_CA: &str = "Pass the CA of the broker's certificate with --ca.";
     const REPLACE: &str = "Give the broker a new certificate.";

@@ -209,3 +209,10 @@ fn blank_lines_are_not_json_messages_but_keep_their_numbers() {
     broker.run_with("pub q --lines", "\n1\n").success().unwrap();
     assert_eq!(broker.done("sub q -n 2"), "\n1\n");
 }
+
+#[test]
+fn an_open_mosquitto_listener_stays_closed_and_names_the_anonymous_user() {
+    let ended = import("mosquitto", "m.conf", "listener 1883\nallow_anonymous true\n");
+    assert!(ended.stdout.contains("127.0.0.1:1883"), "{ended:?}");
+    assert!(format!("{ended:?}").contains("mqtt.anonymous_user"), "{ended:?}");
+}

@@ -289,7 +289,7 @@ impl Draft {
             (Postgres | MySql, "sslcert") => server.tls.certificate_file = Some(value.into()),
             (Postgres | MySql, "sslkey") => server.tls.key_file = Some(value.into()),
             (Postgres | MySql, "sslmode") => {
-                self.tls_mode = self.tls_mode.max(Some(tls_mode(dialect, &value)?))
+                self.tls_mode = self.tls_mode.max(Some(tls_mode(dialect, &value)?));
             }
             (Postgres | MySql, "user") => server.user = Some(value),
             (Postgres | MySql, "password") | (Turso, "authtoken") => {

@@ -18,7 +18,8 @@ pub(crate) const STEPS: &[Step] = &[
     Step {
         name: "tests",
         about: "the tests in tests/external",
-        run: |root| tests(root, &mut process::cargo(root)),
+        // Many of them start database servers or a browser.
+        run: |root| tests(root, process::cargo(root).env("RUST_TEST_THREADS", "3")),
     },
     Step { name: "openapi", about: "the HTTP API against its specification", run: openapi::check },
     Step { name: "clients", about: "third-party AMQP and MQTT clients", run: clients::check },

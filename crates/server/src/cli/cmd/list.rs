@@ -33,7 +33,8 @@ those objects. To see other clients' connections, you need that permission for t
 whole namespace. An AMQP connection is listed once, with the totals of its channels.
 
 The list of queues has the columns Queue, Ready, Unacked, Size, Consumers and
-Delayed. Other columns appear only if they have a value, so use --json in scripts.
+Delayed. With --wide, and in other lists, a column appears only if it has a value,
+so use --json in scripts.
 
 Examples:
   courant ls queues

@@ -161,7 +161,10 @@ impl<'a> Selection<'a> {
             {
                 Some(format!("it would get the access rules of {}", main.address()))
             } else if !has_users && listener.is_public() {
-                Some("remote clients must log in, and there are no users".to_owned())
+                let obstacle = "remote clients must log in, and there are no users. To admit \
+                    devices without credentials, define a user with their role, and set \
+                    mqtt.anonymous_user and mqtt.anonymous_networks";
+                Some(obstacle.to_owned())
             } else {
                 None
             };

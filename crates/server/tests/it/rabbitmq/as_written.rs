@@ -246,3 +246,15 @@ fn importing_an_export_does_not_change_a_blocking_queue() {
     api(&broker).call(204, &format!("POST /definitions {exported}"));
     assert_eq!(shown(&broker, "q")["overflow"], "block");
 }
+
+#[test]
+fn an_exported_native_queue_does_not_take_the_default_type() {
+    let broker = start();
+    api(&broker).call(204, r#"PUT /vhosts/%2F {"default_queue_type":"quorum"}"#);
+    broker.done("declare queue:q");
+    let exported = api(&broker).call(200, "GET /definitions");
+    api(&broker).call(204, &format!("POST /definitions {exported}"));
+    for copy in imported(&exported) {
+        assert_eq!(api(&copy).call(200, "GET /queues/%2F/q")["type"], "classic");
+    }
+}

@@ -38,8 +38,14 @@ async fn sections(caller: &Caller, vhost: &str) -> Result<[Vec<Value>; 5], Probl
     // The broker chooses these names, so an import could not create them.
     let is_generated = |name: &str| name.starts_with('$') || name.starts_with("amq.");
     found.retain(|(name, queue, _)| !queue.policies.exclusive && !is_generated(name));
+    let metadata = amqp::vhost::metadata(session);
+    let is_quorum_default = metadata.get("default_queue_type").is_some_and(|it| it == "quorum");
     let queues = found.iter().map(|(name, queue, _)| {
-        let fields = translate::queue(&queue.policies);
+        let mut fields = translate::queue(&queue.policies);
+        // An import would otherwise give a native queue the default type.
+        if is_quorum_default {
+            fields["arguments"]["x-queue-type"] = fields["type"].clone();
+        }
         let mut entry = pick(&fields, &["durable", "auto_delete", "arguments"]);
         (entry["name"], entry["vhost"]) = (json!(name), json!(vhost));
         entry
