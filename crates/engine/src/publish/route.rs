@@ -24,7 +24,7 @@ use crate::limits::{ROUTE_EXCHANGES_MAX, TARGETS_MAX};
 use crate::message::{Header, Properties};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::refusal::Refusal;
-use crate::state::route::{Publish, Route, RouteBy, once};
+use crate::state::route::{Publish, Route, RouteBy, once, split_by_durability};
 use crate::state::session::Session;
 
 /// How far a walk has come.
@@ -164,13 +164,7 @@ impl Engine {
         let queues = || walk.queues.iter().filter_map(|id| self.queues.get(*id));
         let is_limited = queues().any(|it| it.is_limited);
         let counts_bodies = is_limited && queues().any(|it| it.policies.counts_bodies());
-        // Exact capacities avoid a reallocation when the lists are boxed.
-        let durable_queues = walk.queues.iter().filter(|queue| queue.is_durable());
-        let mut durable = Vec::with_capacity(durable_queues.clone().count() * size_of::<QueueId>());
-        for queue in durable_queues {
-            durable.extend_from_slice(&queue.0.to_le_bytes());
-        }
-        let transient = walk.queues.iter().copied().filter(|queue| !queue.is_durable()).collect();
+        let (durable, transient) = split_by_durability(&walk.queues);
         Ok(Route {
             slots,
             version: self.volatile.routes.at(slots),
@@ -179,7 +173,7 @@ impl Engine {
             through: walk.through.into(),
             is_branched: walk.is_branched,
             is_undeclared,
-            durable: durable.into(),
+            durable,
             transient,
             is_limited,
             counts_bodies,

@@ -88,9 +88,7 @@ impl Route {
     }
 
     pub(crate) fn set_queues(&mut self, all: &[QueueId]) {
-        let durable = all.iter().filter(|id| id.is_durable());
-        self.durable = durable.flat_map(|id| id.0.to_le_bytes()).collect();
-        self.transient = all.iter().copied().filter(|id| !id.is_durable()).collect();
+        (self.durable, self.transient) = split_by_durability(all);
     }
 
     /// The queues that a message reaches.
@@ -99,6 +97,17 @@ impl Route {
         let durable = durable.iter().map(|id| QueueId(u32::from_le_bytes(*id)));
         durable.chain(self.transient.iter().copied())
     }
+}
+
+/// Returns the encoded IDs of the durable queues, and the transient queues.
+pub(crate) fn split_by_durability(all: &[QueueId]) -> (Arc<[u8]>, Arc<[QueueId]>) {
+    let durable = all.iter().filter(|id| id.is_durable());
+    // The exact capacity avoids reallocations.
+    let mut encoded = Vec::with_capacity(durable.clone().count() * size_of::<QueueId>());
+    for id in durable {
+        encoded.extend_from_slice(&id.0.to_le_bytes());
+    }
+    (encoded.into(), all.iter().copied().filter(|id| !id.is_durable()).collect())
 }
 
 pub(crate) fn once(queues: &mut Vec<QueueId>) {
