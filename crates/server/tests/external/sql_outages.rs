@@ -220,6 +220,8 @@ fn mariadb_can_change_its_password_its_role_and_its_settings() {
     let set = |setting: &str| server.admin("mysql", &format!("SET GLOBAL {setting}")).unwrap();
     App::with_outbox(&database.url()).unwrap();
     set("sql_select_limit = 2");
+    set("sql_safe_updates = 1");
+    set("completion_type = 1");
     let site = Site::start(&database.url(), true);
     site.fill();
     site.assert_receives_all(site.subscribe());

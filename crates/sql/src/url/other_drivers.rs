@@ -34,7 +34,7 @@ const IGNORED_BY_SQLITE: &str = "busytimeout cache checksamethread fk foreignkey
     journalmode pragma sync synchronous txlock";
 
 fn is_listed(list: &str, word: &str) -> bool {
-    list.split(' ').any(|it| it == word)
+    list.split_whitespace().any(|it| it == word)
 }
 
 /// Returns the scheme without the name of a driver.

@@ -20,6 +20,8 @@ const FORMS: &str = "Use sqlite:FILE, postgres://USER:PASSWORD@HOST/DATABASE, \
                      mysql://USER:PASSWORD@HOST/DATABASE or libsql://HOST?authToken=TOKEN";
 const ESCAPES: &str = "In a password, write / as %2F, ? as %3F, & as %26, @ as %40 and % as %25";
 const CONNECT_TIMEOUT_SECONDS_MAX: u64 = 3600;
+/// MySQL's drivers for Java and Node.js use this spelling, and count milliseconds.
+const CAMEL_CASE_TIMEOUT: &str = "connectTimeout";
 
 fn dialect_of(scheme: &str) -> Option<Dialect> {
     match without_driver(scheme) {
@@ -111,12 +113,18 @@ fn parameters(
     let mut may_be_secret = query.contains('@');
     for (index, pair) in query.split('&').filter(|pair| !pair.is_empty()).enumerate() {
         let (name, value) = pair.split_once('=').unwrap_or(("", pair));
-        let key = name.to_ascii_lowercase().replace(['-', '_'], "");
+        let key = match name {
+            CAMEL_CASE_TIMEOUT => name.to_owned(),
+            _ => name.to_ascii_lowercase().replace(['-', '_'], ""),
+        };
         let is_secret = matches!(key.as_str(), "password" | "authtoken");
-        if !is_secret && hides_tls_parameter(value) {
-            return Err(invalid("a TLS parameter follows a ? or a ;. Separate parameters with &"));
+        let value = decode(value)?;
+        if !is_secret && hides_security_parameter(&key, &value) {
+            return Err(invalid(
+                "the value of a parameter contains a security parameter. Separate them with &",
+            ));
         }
-        if !set(&key, decode(value)?)? {
+        if !set(&key, value)? {
             let is_word =
                 (1..=32).contains(&key.len()) && key.bytes().all(|b| b.is_ascii_lowercase());
             let error = if is_word && !may_be_secret {
@@ -131,10 +139,16 @@ fn parameters(
     Ok(())
 }
 
-fn hides_tls_parameter(value: &str) -> bool {
+/// Returns true if a value has a wrong separator, followed by a parameter that must not be lost.
+fn hides_security_parameter(key: &str, value: &str) -> bool {
+    const WORDS: [&str; 7] = ["ssl", "tls", "verify", "binding", "gss", "auth", "cert"];
     let value = value.to_ascii_lowercase();
-    let mut names = value.split(['?', ';']).skip(1).filter_map(|it| Some(it.split_once('=')?.0));
-    names.any(|name| ["ssl", "tls", "verify", "binding"].iter().any(|word| name.contains(word)))
+    // Spaces separate the server's settings in `options`, whose names can have these words.
+    let is_separator = |it| "?;,&#".contains(it) || it == ' ' && key != "options";
+    let pairs = value.split(is_separator).skip(1);
+    let names = pairs.filter_map(|it| Some(it.split_once('=')?.0));
+    let mut names = names.filter(|name| !name.contains("-c "));
+    names.any(|name| WORDS.iter().any(|word| name.contains(word)))
 }
 
 fn sqlite(location: &str, query: &str) -> Result<Target, Error> {
@@ -261,13 +275,10 @@ fn exact_schema(name: String) -> String {
     if is_plain { name } else { format!("\"{}\"", name.replace('"', "\"\"")) }
 }
 
-fn connect_timeout(dialect: Dialect, value: &str) -> Result<Option<Duration>, Error> {
+fn connect_timeout(value: &str, may_be_ms: bool) -> Result<Option<Duration>, Error> {
     match value.parse() {
         Ok(0) => Ok(None),
-        // MySQL's drivers for Java and Node.js count milliseconds.
-        Ok(ms @ 1000..)
-            if dialect == Dialect::MySql && ms / 1000 <= CONNECT_TIMEOUT_SECONDS_MAX =>
-        {
+        Ok(ms @ 1000..) if may_be_ms && ms / 1000 <= CONNECT_TIMEOUT_SECONDS_MAX => {
             Ok(Some(Duration::from_millis(ms)))
         }
         Ok(seconds @ 1..=CONNECT_TIMEOUT_SECONDS_MAX) => Ok(Some(Duration::from_secs(seconds))),
@@ -282,7 +293,10 @@ impl Draft {
         use Dialect::{MySql, Postgres, Turso};
         let server = &mut self.server;
         match (dialect, key) {
-            (_, "connecttimeout") => server.connect_timeout = connect_timeout(dialect, &value)?,
+            (_, "connecttimeout" | CAMEL_CASE_TIMEOUT) => {
+                let may_be_ms = dialect == MySql && key == CAMEL_CASE_TIMEOUT;
+                server.connect_timeout = connect_timeout(&value, may_be_ms)?;
+            }
             (_, "passwordfile") => server.secret_file = Some(value.into()),
             (_, "sslrootcert" | "sslca") if value == "system" => self.trusts_system = true,
             (_, "sslrootcert" | "sslca") => server.tls.ca_file = Some(value.into()),
@@ -325,6 +339,7 @@ impl Draft {
                 }
             },
             (Postgres, "channelbinding") => match value.as_str() {
+                "prefer" | "disable" if server.channel_binding == Some(true) => {}
                 "prefer" => server.channel_binding = None,
                 "disable" | "require" => server.channel_binding = Some(value == "require"),
                 _ => return Err(invalid("channel_binding must be disable, prefer or require")),
@@ -336,7 +351,7 @@ impl Draft {
                 return Err(invalid("socket must be an absolute path"));
             }
             (Turso, "tls") => match value.as_str() {
-                "0" | "false" => self.tls_mode = Some(TlsMode::Disable),
+                "0" | "false" => self.tls_mode = self.tls_mode.or(Some(TlsMode::Disable)),
                 "1" | "true" => self.tls_mode = Some(TlsMode::VerifyFull),
                 _ => return Err(invalid("tls must be 0 or 1")),
             },

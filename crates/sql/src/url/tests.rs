@@ -114,6 +114,17 @@ fn the_strictest_tls_parameter_applies_in_any_order() {
 }
 
 #[test]
+fn a_repeated_parameter_keeps_channel_binding_and_a_timeout_keeps_its_unit() {
+    let url = "postgres://a/b?channel_binding=require&channel_binding=prefer\
+               &options=-c%20a=b%20-c%20ssl_renegotiation_limit=0";
+    assert_eq!(with_server(url, |it| it.channel_binding), Some(true));
+    for (name, ms) in [("connect_timeout", 1_800_000), ("connectTimeout", 1800)] {
+        let timeout = with_server(&format!("mysql://a/b?{name}=1800"), |it| it.connect_timeout);
+        assert_eq!(timeout, Some(std::time::Duration::from_millis(ms)));
+    }
+}
+
+#[test]
 fn a_schema_is_read_as_its_driver_reads_it() {
     for (query, path) in
         [("schema=shop", "shop"), ("schema=Shop", "\"Shop\""), ("currentSchema=A,b", "A,b")]
@@ -164,6 +175,13 @@ fn errors_name_the_cause() {
         (r#"mysql://a/b?ssl={"ca":"ca.pem"}"#, "sslrootcert"),
         ("postgres://a/b?pgbouncer=true?sslmode=require", "with &"),
         ("mysql://a/b?charset=utf8;useSSL=true", "with &"),
+        ("mysql://a/b?charset=utf8,useSSL=true", "with &"),
+        ("postgres://a/b?pgbouncer=true?gssencmode=require", "with &"),
+        ("postgres://a/b?pgbouncer=true;require_auth=scram-sha-256", "with &"),
+        ("postgres://a/b?pool_timeout=9%26sslmode=require", "with &"),
+        ("postgres://a/b?options=-c%20a=b?sslmode=require", "with &"),
+        ("http://a?authToken=b&tls", "parameter 2 is not supported"),
+        ("http://a?tls=1&tls=0", "contradicts"),
         ("'mysql://a/b'", "quotes"),
         ("mysql://a", "no database"),
         ("mysql://a,b/c", "one host"),
