@@ -39,7 +39,7 @@ fn examples(language: &str, broker: &Broker) -> Vec<String> {
 fn generate_python(directory: &Path) {
     let mut protoc = tool("python3", directory);
     protoc.args(["-m", "grpc_tools.protoc", "--python_out=.", "--grpc_python_out=.", "-I"]);
-    protoc.arg(binary::workspace().join("proto")).arg("courant/v1/courant.proto");
+    protoc.arg(binary::workspace().join("proto/courant/v1")).arg("courant.proto");
     output(protoc);
 }
 

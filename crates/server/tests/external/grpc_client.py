@@ -12,9 +12,9 @@ import threading
 from collections.abc import Iterator
 from typing import Any
 
+import courant_pb2 as pb
+import courant_pb2_grpc as rpc
 import grpc
-from courant.v1 import courant_pb2 as pb
-from courant.v1 import courant_pb2_grpc as rpc
 
 QUEUE = "queue:orders"
 BATCH = 20

@@ -11,14 +11,17 @@ use hyper::body::Frame;
 use std::time::Duration;
 use tokio::time::{Instant, timeout_at};
 
-/// Runs a call within the time that its metadata allows.
+/// Returns the time that a call's metadata allows.
+pub(super) fn limit(headers: &HeaderMap) -> Option<Duration> {
+    parse(headers.get("grpc-timeout")?.to_str().ok()?)
+}
+
+/// Runs a call within its limit.
 pub(super) async fn enforce(
-    headers: &HeaderMap,
+    limit: Option<Duration>,
     call: impl Future<Output = Result<Response<Body>, Problem>>,
 ) -> Result<Response<Body>, Problem> {
-    let Some(limit) = headers.get("grpc-timeout").and_then(|it| parse(it.to_str().ok()?)) else {
-        return call.await;
-    };
+    let Some(limit) = limit else { return call.await };
     let deadline = clock::ahead(limit);
     let response = before(deadline, call).await??;
     Ok(response.map(|body| end_at(deadline, body)))

@@ -1,7 +1,7 @@
 //! Forwards the calls of one client to the leader of any shard, over one HTTP/2 connection.
 
 use super::frame::{self, HEADER_BYTES};
-use super::status;
+use super::{deadline, status};
 use crate::clock;
 use crate::http::problem::Problem;
 use axum::body::{Body, Bytes};
@@ -42,6 +42,15 @@ enum State {
 impl Link {
     /// Forwards a call. `connect` opens a connection to the current leader.
     pub(crate) async fn forward<F: Future<Output = Result<DuplexStream, Problem>>>(
+        &self,
+        request: Request<Incoming>,
+        connect: impl Fn() -> F,
+    ) -> Result<Response<Body>, Problem> {
+        // The leader does not know how long the call has waited for it.
+        deadline::enforce(deadline::limit(request.headers()), self.send(request, connect)).await
+    }
+
+    async fn send<F: Future<Output = Result<DuplexStream, Problem>>>(
         &self,
         mut request: Request<Incoming>,
         connect: impl Fn() -> F,

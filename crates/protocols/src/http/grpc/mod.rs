@@ -80,7 +80,7 @@ pub(super) async fn respond(request: Request<Body>, connection: Arc<Connection>)
         reader.has_encoding = head.headers.get("grpc-encoding").is_some_and(|it| it != "identity");
         call(head.uri.path(), caller, reader, Trace::read(&head.headers)).await
     });
-    let called = deadline::enforce(&head.headers, called).await;
+    let called = deadline::enforce(deadline::limit(&head.headers), called).await;
     called.unwrap_or_else(|problem| status::response(&problem))
 }
 

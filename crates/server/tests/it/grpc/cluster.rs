@@ -95,3 +95,15 @@ fn a_leader_change_ends_streams_but_not_connections() {
         }
     }
 }
+
+#[test]
+fn a_call_that_waits_for_a_leader_ends_at_its_deadline() {
+    let (mut cluster, mut clients) = start_cluster();
+    let follower = cluster.follower();
+    for index in (0..3).filter(|index| *index != follower) {
+        cluster[index].kill();
+    }
+    clients[follower].metadata.push(("grpc-timeout", "200m".to_owned()));
+    until("the node has no leader", || !cluster[follower].is_ready());
+    clients[follower].request("Stats", &()).end().is(DEADLINE_EXCEEDED, "COMMAND_TIMEOUT");
+}
