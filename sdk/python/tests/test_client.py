@@ -118,6 +118,14 @@ def test_run_raises_when_the_queue_is_deleted(app: courant.Client, queue: str) -
         app.run()
 
 
+def test_a_started_worker_logs_that_its_queue_was_deleted(
+    app: courant.Client, queue: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with app.start_worker(queue, lambda _: app.delete(queue)):
+        app.publish(queue, "go")
+        wait_for(lambda: "is stopping" in caplog.text and "queue_deleted" in caplog.text)
+
+
 def test_a_shutdown_abandons_a_stuck_handler(app: courant.Client, queue: str) -> None:
     release = threading.Event()
 

@@ -198,6 +198,7 @@ impl Task {
                 self.close_reason = Some(refusal.clone());
             }
             if refused.closes == Closes::Nothing {
+                tracing::warn!(%refusal, "the broker rejected an ack or another command");
                 return self.tell(Event::Refused(refusal));
             }
             // The broker closes the connection next, and this error is reported as the cause.

@@ -326,8 +326,8 @@ fn normalized(word: &str) -> String {
     word.replace(['_', '-'], "").to_ascii_lowercase()
 }
 
-/// Replaces comments and trailing commas, which Polestar's examples contain, with spaces. Syntax
-/// errors therefore keep their positions.
+/// Replaces comments and trailing commas, which Polestar's examples contain, with spaces, so that
+/// syntax errors keep their lines. An unquoted `${VAR}` becomes a string.
 fn strict_json(text: &str) -> Vec<u8> {
     let mut json = Vec::with_capacity(text.len());
     let (mut rest, mut last_comma) = (text, None);
@@ -336,6 +336,7 @@ fn strict_json(text: &str) -> Vec<u8> {
             [b'/', b'/', ..] => rest.find('\n'),
             [b'/', b'*', ..] => rest.split_at(2).1.find("*/").map(|end| end + 4),
             [b'"', ..] => string_length(rest),
+            [b'$', b'{', ..] => rest.find('}').map(|end| end + 1),
             _ => Some(first.len_utf8()),
         };
         let (token, after) = rest.split_at(length.unwrap_or(rest.len()));
@@ -350,7 +351,11 @@ fn strict_json(text: &str) -> Vec<u8> {
             *comma = b' ';
         }
         last_comma = (first == ',').then_some(json.len());
-        json.extend_from_slice(token.as_bytes());
+        if first == '$' {
+            json.extend_from_slice(Value::from(token).to_string().as_bytes());
+        } else {
+            json.extend_from_slice(token.as_bytes());
+        }
     }
     json
 }
@@ -411,6 +416,12 @@ mod tests {
         assert_eq!(config.options.addresses(), ["[::1]:24353"]);
         assert_eq!(config.publisher.queue_size, 5);
         assert_eq!(config.publisher.when_full, WhenFull::DropOld);
+    }
+
+    #[test]
+    fn a_variable_needs_no_quotes() {
+        let config = parse(r#"{"address": ${HOST}, "port": ${PORT:-9}}"#).unwrap();
+        assert_eq!(config.options.addresses(), ["hub:9"]);
     }
 
     #[test]

@@ -310,3 +310,29 @@ fn the_cli_tries_each_address() {
     let invalid = run("ls queues", "courant://app:secret@a,,b").stderr;
     assert!(invalid.contains("in COURANT_URL") && !invalid.contains("secret"), "{invalid}");
 }
+
+#[test]
+fn failed_jobs_and_failed_buffered_messages_are_logged() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    // Other tests would disable these events for a subscriber that applies to only one thread.
+    let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::WARN);
+    subscriber.with_ansi(false).with_writer(log.reopen().unwrap()).init();
+    let logged = async |text: &str, queue: &str| {
+        let is_it = |line: &str| line.contains(text) && line.contains(queue);
+        while !std::fs::read_to_string(log.path()).unwrap().lines().any(is_it) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    with_client(async |client| {
+        let jobs = client.declare_queue("logged-jobs", QueueSettings::new()).await.unwrap();
+        client.publish(&jobs, "not a number").await.unwrap();
+        tokio::spawn(client.worker(&jobs).run(async |_: Json<u32>| Ok(())));
+        logged("a job failed", "logged-jobs").await;
+        let publisher = client.buffered_publisher(BufferOptions::new()).await.unwrap();
+        publisher
+            .publish(&Destination::exchange("undeclared", b"").unwrap(), "lost")
+            .await
+            .unwrap();
+        logged("a buffered message was not published", "undeclared").await;
+    });
+}
