@@ -140,11 +140,12 @@ impl FromArgMatches for Endpoint {
 
 impl Args for Endpoint {
     fn augment_args(command: clap::Command) -> clap::Command {
-        ConnectionFlags::augment_args(command)
+        // The heading would otherwise apply to the command's later arguments too.
+        ConnectionFlags::augment_args(command).next_help_heading(None)
     }
 
     fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        ConnectionFlags::augment_args_for_update(command)
+        ConnectionFlags::augment_args_for_update(command).next_help_heading(None)
     }
 }
 

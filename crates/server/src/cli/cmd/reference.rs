@@ -23,8 +23,9 @@ pub(super) fn page() -> String {
         let name = command.get_name();
         let _ = writeln!(page, "| [`{name}`](#courant-{name}) | {} |", about(command));
     }
+    let mut notes = Vec::new();
     for command in subcommands(&cli) {
-        section(&mut page, command, "courant", &mut Vec::new());
+        section(&mut page, command, "courant", &mut notes);
     }
     page
 }
@@ -41,9 +42,9 @@ fn about(command: &Command) -> String {
     prose(&command.get_about().map(ToString::to_string).unwrap_or_default())
 }
 
-/// Appends a command and its subcommands. `notes` has the notes of its parents, which are not
-/// repeated.
-fn section(page: &mut String, command: &Command, parent: &str, notes: &mut Vec<String>) {
+/// Appends a command and its subcommands. `notes` has the notes so far with their commands,
+/// so that a repeat can be a link.
+fn section(page: &mut String, command: &Command, parent: &str, notes: &mut Vec<(String, String)>) {
     let name = format!("{parent} {}", command.get_name());
     let level = if parent.contains(' ') { "###" } else { "##" };
     let _ = write!(page, "\n{level} {name}\n\n{}.", about(command).trim_end_matches('.'));
@@ -65,9 +66,16 @@ fn section(page: &mut String, command: &Command, parent: &str, notes: &mut Vec<S
     }
     let note = command.get_after_long_help().or(command.get_after_help());
     let note = note.map(ToString::to_string).unwrap_or_default().replace(COMMON_EXIT_CODES, "");
-    if !note.trim().is_empty() && !notes.contains(&note) {
-        let _ = writeln!(page, "\n```text\n{}\n```", note.trim_end());
-        notes.push(note);
+    match notes.iter().find(|(known, _)| *known == note) {
+        Some((_, first)) if first.split(' ').nth(1) == name.split(' ').nth(1) => {}
+        Some((_, first)) => {
+            let _ = writeln!(page, "\nSee also [`{first}`](#{}).", first.replace(' ', "-"));
+        }
+        None if note.trim().is_empty() => {}
+        None => {
+            let _ = writeln!(page, "\n```text\n{}\n```", note.trim_end());
+            notes.push((note, name.clone()));
+        }
     }
     for subcommand in subcommands(command) {
         section(page, subcommand, &name, notes);
@@ -145,6 +153,11 @@ fn prose(help: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn arguments_after_the_connection_options_are_listed() {
+        assert!(page().contains("| `--apply-to <"));
+    }
 
     #[test]
     fn the_page_is_current() {
