@@ -121,6 +121,13 @@ mod tests {
         }
     }
 
+    /// A stored pattern is compiled without the limit, and must not get another meaning then.
+    #[test]
+    fn a_pattern_past_the_limit_is_not_read_as_ascii() {
+        let error = NamePattern::new(&r"(?=\w{1,16}a)".repeat(50), POLICY_COMPILED_BYTES_MAX);
+        assert!(error.unwrap_err().contains("does not compile within 4 MiB"));
+    }
+
     #[test]
     fn ordinary_patterns_fit_and_match_as_in_the_library() {
         let patterns = r"^ab ^ab* ^ab?c ^a|b (?i)^ab ^a(?i)b ^(ab) b$ ^ab{0}c ^\w+\.\w+$ \bab\b

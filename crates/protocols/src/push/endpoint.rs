@@ -159,7 +159,9 @@ impl Endpoint {
             let secrets = secrets.chain(self.target.secrets());
             for secret in secrets.filter(|secret| secret.len() >= SECRET_BYTES_MIN) {
                 let decoded = percent_encoding::percent_decode_str(secret).decode_utf8_lossy();
-                text = text.replace(secret, "(hidden)").replace(&*decoded, "(hidden)");
+                for form in [secret, &decoded, &decoded.replace('/', "\\/")] {
+                    text = text.replace(form, "(hidden)");
+                }
                 // JSON, HTML and URLs escape the signs of Base64 in many ways.
                 let parts = decoded
                     .split(['/', '+', '='])

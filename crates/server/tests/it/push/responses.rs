@@ -270,7 +270,7 @@ fn a_repeat_is_marked_and_an_escaped_token_is_hidden() {
         publish_all(&mut client, [("queue:q".to_owned(), body.to_owned())]);
         wait_empty(&mut client, "q");
     }
-    assert_eq!(dead_letters(&mut client, "q", 1)[0].1, r"HTTP 500: Bearer (hidden)\/(hidden)");
+    assert_eq!(dead_letters(&mut client, "q", 1)[0].1, r"HTTP 500: Bearer (hidden)");
     let marks = endpoint.requests().into_iter().map(|it| it.header("courant-redelivered"));
     assert_eq!(marks.collect::<Vec<_>>(), ["", "", "maybe"]);
 }
