@@ -23,6 +23,7 @@ const PACKAGES: &[Package] = &[
     ("ip", "iproute2", "sets up a network namespace"),
     ("/usr/sbin/mosquitto", "mosquitto", "bridges to the broker"),
     ("mosquitto_sub", "mosquitto-clients", "is an MQTT client"),
+    ("/usr/sbin/nginx", "nginx-light", "is the reverse proxy of the dashboard guide"),
     ("npm", "npm", "installs client libraries"),
     ("nc", "netcat-openbsd", "is a client of the text protocol"),
     ("pip3", "python3-pip", "installs client libraries and the OpenTelemetry schema"),

@@ -80,7 +80,7 @@ impl Authenticator {
         let access = this.access();
         match *credentials {
             Credentials::None if access.is_empty() && source.to_canonical().is_loopback() => {
-                Ok(Arc::clone(&access.anonymous))
+                Ok(Arc::clone(&access.unrestricted))
             }
             Credentials::None => Err(Refusal::CredentialsRequired),
             _ if access.is_empty() => Err(Refusal::BadCredentials),

@@ -174,9 +174,10 @@ pub struct Access {
     tokens: Vec<(Digest, Arc<Principal>)>,
     /// The hash that a password is checked against if the user does not exist.
     nobody: PasswordCheck,
-    anonymous: Arc<Principal>,
+    /// The principal of every client while there are no users.
+    unrestricted: Arc<Principal>,
     /// The anonymous users of the listeners.
-    guests: Vec<(Anonymous, Arc<Principal>)>,
+    anonymous_users: Vec<(Anonymous, Arc<Principal>)>,
     takes_certificates: bool,
     /// The failed logins for these users. They are discarded when the users are replaced.
     backoff: Mutex<Backoff>,
@@ -192,13 +193,13 @@ struct User {
 
 impl Default for Access {
     fn default() -> Self {
-        let anonymous = Principal { origin: Origin::Anonymous, ..Principal::unrestricted("") };
+        let unrestricted = Principal { origin: Origin::Anonymous, ..Principal::unrestricted("") };
         Self {
             users: BTreeMap::new(),
             tokens: Vec::new(),
             nobody: PasswordCheck::of_nobody(),
-            anonymous: Arc::new(anonymous),
-            guests: Vec::new(),
+            unrestricted: Arc::new(unrestricted),
+            anonymous_users: Vec::new(),
             takes_certificates: false,
             backoff: Mutex::default(),
         }
@@ -308,7 +309,7 @@ impl Access {
             let (listener, networks) = (rule.listener.name(), rule.networks.list().join(","));
             let digest =
                 Digest::of_parts(&[b"anonymous", listener.as_bytes(), networks.as_bytes()]);
-            self.guests.push((rule.clone(), principal(digest)));
+            self.anonymous_users.push((rule.clone(), principal(digest)));
         }
         let certified = self.takes_certificates.then(|| principal(Digest::of(b"certificate")));
         self.users.insert(user, User { password, certified, roles: names });
@@ -336,19 +337,19 @@ impl Access {
         source: IpAddr,
     ) -> Option<Arc<Principal>> {
         let admits = |it: &Anonymous| it.listener == listener && it.networks.contains(source);
-        self.guests.iter().find(|it| admits(&it.0)).map(|it| Arc::clone(&it.1))
+        self.anonymous_users.iter().find(|it| admits(&it.0)).map(|it| Arc::clone(&it.1))
     }
 
     /// Returns a user's principal for any credential, or the anonymous one if there are no users.
     pub(crate) fn principal(&self, user: &str) -> Option<Arc<Principal>> {
         if self.is_empty() {
-            return Some(Arc::clone(&self.anonymous));
+            return Some(Arc::clone(&self.unrestricted));
         }
         let there = self.users.get(user)?;
         let by_password = there.password.iter().map(|(_, principal)| principal);
         let by_token = self.tokens.iter().map(|(_, principal)| principal);
         let all = by_password.chain(&there.certified).chain(by_token);
-        all.chain(self.guests.iter().map(|it| &it.1))
+        all.chain(self.anonymous_users.iter().map(|it| &it.1))
             .find(|principal| principal.name == user)
             .cloned()
     }
@@ -357,7 +358,7 @@ impl Access {
     pub(crate) fn current(&self, principal: &Arc<Principal>) -> Option<Arc<Principal>> {
         match principal.origin {
             Origin::Process => Some(Arc::clone(principal)),
-            Origin::Anonymous => self.is_empty().then(|| Arc::clone(&self.anonymous)),
+            Origin::Anonymous => self.is_empty().then(|| Arc::clone(&self.unrestricted)),
             Origin::Credential(_) => {
                 let user = self.users.get(&principal.name)?;
                 let by_password = user.password.iter().map(|(_, principal)| principal);
@@ -366,7 +367,7 @@ impl Access {
                     other.origin == principal.origin && other.name == principal.name
                 };
                 let all = by_password.chain(by_token).chain(&user.certified);
-                all.chain(self.guests.iter().map(|it| &it.1)).find(is_it).cloned()
+                all.chain(self.anonymous_users.iter().map(|it| &it.1)).find(is_it).cloned()
             }
         }
     }

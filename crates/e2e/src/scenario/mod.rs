@@ -6,6 +6,7 @@ pub mod backup;
 pub mod cluster;
 pub mod fulldisk;
 pub mod memory_group;
+pub mod nginx;
 pub mod outages;
 pub mod scale;
 pub mod udp;

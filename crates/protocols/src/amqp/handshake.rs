@@ -256,7 +256,7 @@ impl Greeting<'_> {
         let credentials = match &login {
             // Without users, every local client is accepted.
             _ if !broker.has_credentials() => Credentials::None,
-            Login { user: Some(user), password } => Credentials::Password { user, password },
+            Login { user: Some(user), password, .. } => Credentials::Password { user, password },
             Login { user: None, .. } => {
                 certified.as_deref().map_or(Credentials::None, Credentials::Certificate)
             }
@@ -269,7 +269,7 @@ impl Greeting<'_> {
         let principal = principal.map_err(|refusal| {
             let text = format!(
                 "Login was refused using authentication mechanism {}: {}",
-                login.mechanism(),
+                login.mechanism,
                 refusal.summary()
             );
             let problem = Problem { refusal, ..Problem::connection(code::ACCESS_REFUSED, text) };
@@ -433,6 +433,7 @@ impl About {
 /// The credentials in a SASL response.
 #[derive(Debug)]
 struct Login {
+    mechanism: &'static str,
     /// `None` for EXTERNAL and ANONYMOUS, in which the connection identifies the user.
     user: Option<String>,
     password: String,
@@ -441,6 +442,10 @@ struct Login {
 impl Login {
     fn read(mechanism: &[u8], response: &[u8]) -> Result<Self, Problem> {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+        let with_password = |user, password| {
+            Ok(Self { mechanism: "PLAIN", user: Some(text(user)), password: text(password) })
+        };
+        let without = |mechanism| Ok(Self { mechanism, user: None, password: String::new() });
         match mechanism {
             b"PLAIN" => {
                 // PLAIN has the authorization identity, the user name and the password.
@@ -448,7 +453,7 @@ impl Login {
                 if let (Some(_), Some(user), Some(password)) =
                     (parts.next(), parts.next(), parts.next())
                 {
-                    return Ok(Self { user: Some(text(user)), password: text(password) });
+                    return with_password(user, password);
                 }
             }
             b"AMQPLAIN" => {
@@ -456,10 +461,11 @@ impl Login {
                 if let (Some(Field::Text(user)), Some(Field::Text(password))) =
                     (table.get("LOGIN"), table.get("PASSWORD"))
                 {
-                    return Ok(Self { user: Some(text(user)), password: text(password) });
+                    return with_password(user, password);
                 }
             }
-            b"EXTERNAL" | b"ANONYMOUS" => return Ok(Self { user: None, password: String::new() }),
+            b"EXTERNAL" => return without("EXTERNAL"),
+            b"ANONYMOUS" => return without("ANONYMOUS"),
             other => {
                 let text = format!(
                     "unsupported authentication mechanism {}",
@@ -472,9 +478,5 @@ impl Login {
             code::SYNTAX_ERROR,
             "the SASL response does not contain a user name and a password",
         ))
-    }
-
-    fn mechanism(&self) -> &'static str {
-        if self.user.is_some() { "PLAIN" } else { "EXTERNAL" }
     }
 }

@@ -25,7 +25,6 @@ use axum::body::Body;
 use axum::http::header::{EXPECT, HOST, WWW_AUTHENTICATE};
 use axum::http::{Request, Response, StatusCode, Uri, Version};
 use axum::response::IntoResponse;
-use courant::access::ListenerKind;
 use courant::cluster::{Cluster, Logins, Origin, Route, Tunnel};
 use courant::{Broker, Refusal};
 use hyper::body::Incoming;
@@ -231,8 +230,8 @@ impl Client {
             is_tls = forwarded::is_tls(request.headers()).unwrap_or(is_tls);
         }
         let is_open = !node.logins.has_credentials()
-            || !request.headers().contains_key("authorization")
-                && node.logins.anonymous_user(ListenerKind::Http, source).is_some();
+            || node_routes::anonymous_user(&node.logins, &node.port, source).is_some()
+                && !caller::Common::has_credentials(request.uri(), request.headers());
         let origin = match node.allowed.check(&request, is_open) {
             Ok(origin) => origin,
             Err(problem) => return problem.into_response(),

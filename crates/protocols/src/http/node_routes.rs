@@ -37,6 +37,15 @@ pub(super) struct Context {
     pub(super) is_tls: bool,
 }
 
+/// Returns the user of a request without credentials. A proxy itself is never anonymous.
+pub(super) fn anonymous_user(
+    logins: &Logins,
+    port: &Port,
+    source: IpAddr,
+) -> Option<Arc<Principal>> {
+    logins.anonymous_user(ListenerKind::Http, source).filter(|_| !port.is_trusted(source))
+}
+
 /// Returns true if one of these routes has the path.
 pub(super) fn has_route(path: &str) -> bool {
     [STATUS, LEAD, REMOVE, METRICS].contains(&path)
@@ -98,13 +107,8 @@ impl<S: Send + Sync> FromRequestParts<S> for User {
         }
         let (common, mut decoded) = (Common::of(&parts.uri)?, None);
         let credentials = common.credentials(&parts.headers, &mut decoded)?;
-        let principal = match context.logins.anonymous_user(ListenerKind::Http, context.source) {
-            Some(user)
-                if matches!(credentials, Credentials::None)
-                    && !context.port.is_trusted(context.source) =>
-            {
-                Ok(user)
-            }
+        let principal = match anonymous_user(&context.logins, &context.port, context.source) {
+            Some(user) if matches!(credentials, Credentials::None) => Ok(user),
             _ => context.logins.login(&credentials, context.source).await,
         };
         let principal = principal.inspect_err(|refusal| {

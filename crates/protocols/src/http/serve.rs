@@ -1,6 +1,6 @@
 //! Serves HTTP/1 and HTTP/2 connections, in plaintext or over TLS, until the listener stops.
 
-use super::caller::{Connection, is_management_api};
+use super::caller::{Common, Connection, is_management_api};
 use super::guard::{self, Allowed};
 use super::memory::{self, STREAM_WINDOW_BYTES};
 use super::problem::Problem;
@@ -291,8 +291,8 @@ async fn respond(
         *request.uri_mut() = uri;
     }
     let is_open = !door.gate.broker.has_credentials()
-        || !request.headers().contains_key("authorization")
-            && connection.anonymous_user().is_some();
+        || connection.anonymous_user().is_some()
+            && !Common::has_credentials(request.uri(), request.headers());
     if grpc::is_call(&request) {
         return grpc::translate_error(respond_to_grpc(request, door, connection, is_open).await);
     }

@@ -61,7 +61,7 @@ pub(super) fn foreign(path: &Path) -> Option<Fault> {
         |starts: &[&str]| text.lines().any(|line| starts.iter().any(|it| line.starts_with(it)));
     let (broker, command) = if has(&["\"rabbit_version\"", "\"vhosts\":"]) {
         ("RabbitMQ", "import rabbitmq")
-    } else if has(&["\"ip\":", "\"hubaddress\":"]) {
+    } else if has(&["\"ip\":", "\"hubaddress\":", "\"hub_address\":"]) {
         ("Polestar", "config import polestar")
     } else if has_line(&["sqlite:", "pgsql:", "turso:"]) {
         ("BlockQueue", "config import blockqueue")

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use crate::config::file;
 use crate::config::node::Node;
-use crate::import::listener::Listener;
+use crate::import::listener::AnonymousNetworks;
 use crate::import::page::{NO_WORKERS, Page, sqlite_url};
 use crate::import::polestar::ImportError;
 use crate::quantity::{time, time_text};
@@ -33,7 +33,7 @@ impl Keys {
 }
 
 /// Returns the configuration as TOML.
-pub(crate) fn import(path: &Path, listener: &Listener) -> Result<String, ImportError> {
+pub(crate) fn import(path: &Path, networks: &AnonymousNetworks) -> Result<String, ImportError> {
     let (mut keys, mut page) = (Keys(Vec::new()), Page::new(path, "blockqueue"));
     keys.add("", file::read(path)?.table);
     // Older versions have only SQLite, and no key that selects it.
@@ -74,7 +74,7 @@ pub(crate) fn import(path: &Path, listener: &Listener) -> Result<String, ImportE
             _ => page.leave(&key, "not a BlockQueue key"),
         }
     }
-    page.finish(listener, courant_protocols::HttpOptions::default().address.port())
+    page.finish(networks, courant_protocols::HttpOptions::default().address.port())
 }
 
 /// Sets `storage.url`. A password or token becomes a reference to an environment variable.

@@ -6,6 +6,8 @@ use crate::import::output::quoted;
 
 const ANONYMOUS_USER: &str = r##"
 # Clients without credentials act as this user. Limit its role to what they need.
+# The courant command and the dashboard need a login. To define one, start the broker with
+# COURANT_ADMIN_USER and COURANT_ADMIN_PASSWORD, and log in with COURANT_USER and COURANT_PASSWORD.
 [[users]]
 name = "anonymous"
 roles = ["anonymous"]
@@ -21,9 +23,9 @@ inspect = ["#"]
 
 /// The networks whose clients need no credentials. Without any, the listener stays on loopback.
 #[derive(Debug, Default)]
-pub(crate) struct Listener(Vec<String>);
+pub(crate) struct AnonymousNetworks(Vec<String>);
 
-impl Listener {
+impl AnonymousNetworks {
     pub(crate) fn new(anonymous: &[Networks]) -> Self {
         Self(anonymous.iter().flat_map(Networks::list).collect())
     }

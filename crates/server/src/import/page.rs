@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
 
-use crate::import::listener::Listener;
+use crate::import::listener::AnonymousNetworks;
 use crate::import::output::quoted;
 use crate::import::polestar::ImportError;
 use crate::visible::one_line;
@@ -74,7 +74,7 @@ impl Page {
 
     pub(super) fn finish(
         self,
-        listener: &Listener,
+        networks: &AnonymousNetworks,
         default_port: u16,
     ) -> Result<String, ImportError> {
         if self.is_empty() {
@@ -82,7 +82,7 @@ impl Page {
         }
         let Self { title: mut text, port, mut options, skipped } = self;
         let port = port.unwrap_or(default_port).to_string();
-        options.insert(("http", "address"), listener.options("", &port));
+        options.insert(("http", "address"), networks.options("", &port));
         let mut current = "";
         for ((section, _), option) in options {
             if std::mem::replace(&mut current, section) != section {
@@ -90,7 +90,7 @@ impl Page {
             }
             text.push_str(&option);
         }
-        text.push_str(listener.users());
+        text.push_str(networks.users());
         if !skipped.is_empty() {
             let _ = write!(text, "\n# Not imported:\n{skipped}");
         }
@@ -103,12 +103,12 @@ impl Page {
 pub(super) fn imported(
     name: &str,
     text: &str,
-    import: fn(&Path, &Listener) -> Result<String, ImportError>,
+    import: fn(&Path, &AnonymousNetworks) -> Result<String, ImportError>,
 ) -> (String, crate::config::Settings) {
     let directory = tempfile::tempdir().unwrap();
     let (path, ours) = (directory.path().join(name), directory.path().join("courant.toml"));
     std::fs::write(&path, text).unwrap();
-    let text = import(&path, &Listener::default()).unwrap();
+    let text = import(&path, &AnonymousNetworks::default()).unwrap();
     std::fs::write(&ours, &text).unwrap();
     let variables = [("TURSO_AUTH_TOKEN", "token"), ("DATABASE_PASSWORD", "password")];
     let config = crate::config::check(&ours, &crate::config::Environment::of(&variables));

@@ -11,7 +11,7 @@ use std::path::Path;
 use crate::config::fault::nearest;
 use crate::config::node::Node;
 use crate::config::{Fault, file};
-use crate::import::listener::{Listener, joined};
+use crate::import::listener::{AnonymousNetworks, joined};
 use crate::visible::one_line;
 
 /// The type of Polestar process that a file configures.
@@ -120,7 +120,7 @@ pub(crate) enum ImportError {
 }
 
 /// Converts the file at `path` to TOML.
-pub(crate) fn import(path: &Path, listener: &Listener) -> Result<String, ImportError> {
+pub(crate) fn import(path: &Path, networks: &AnonymousNetworks) -> Result<String, ImportError> {
     let keys = Keys(file::read_with(path, json_with_comments)?.table);
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let role = keys.role().ok_or(ImportError::Nobody)?;
@@ -137,7 +137,7 @@ pub(crate) fn import(path: &Path, listener: &Listener) -> Result<String, ImportE
     let mut text =
         format!("# Generated from {} by `courant config import polestar`.\n", one_line(&name));
     let also_left = match role {
-        Role::Hub => hub(&keys, listener, &mut text)?,
+        Role::Hub => hub(&keys, networks, &mut text)?,
         Role::Publisher => {
             publisher(&keys, &mut text)?;
             None
@@ -194,14 +194,14 @@ impl Keys {
 /// Writes a hub's options. Returns a key whose value could not be imported, with the reason.
 fn hub(
     keys: &Keys,
-    listener: &Listener,
+    networks: &AnonymousNetworks,
     text: &mut String,
 ) -> Result<Option<(&'static str, &'static str)>, ImportError> {
     let port = keys.port("port")?;
     policy(keys, &port, text);
     let ip = keys.plain("ip")?;
-    let options = format!("# The hub's ip is {}.\n{}", one_line(&ip), listener.options(&ip, &port));
-    let _ = write!(text, "{}\n[native]\n{options}auto_declare = true\n", listener.users());
+    let options = format!("# The hub's ip is {}.\n{}", one_line(&ip), networks.options(&ip, &port));
+    let _ = write!(text, "{}\n[native]\n{options}auto_declare = true\n", networks.users());
     match keys.get("readTimeout").map(|node| node.to_text().trim().parse::<u64>()) {
         None => Ok(None),
         Some(Ok(ms @ 20..=7_200_000)) => {
@@ -374,7 +374,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("polestar.json");
         std::fs::write(&path, json).unwrap();
-        import(&path, &Listener::default()).map_err(|error| error.to_string())
+        import(&path, &AnonymousNetworks::default()).map_err(|error| error.to_string())
     }
 
     /// What a key has after the text was read as a file of ours.

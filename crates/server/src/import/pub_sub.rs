@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::config::{Fault, file};
-use crate::import::listener::Listener;
+use crate::import::listener::AnonymousNetworks;
 use crate::import::page::{NO_WORKERS, Page, sqlite_url};
 use crate::import::polestar::ImportError;
 
@@ -11,7 +11,7 @@ const DEFAULT_PORT: u16 = 8060;
 const DEFAULT_DATABASE: &str = "pub-sub";
 
 /// Returns the configuration as TOML.
-pub(crate) fn import(path: &Path, listener: &Listener) -> Result<String, ImportError> {
+pub(crate) fn import(path: &Path, networks: &AnonymousNetworks) -> Result<String, ImportError> {
     let mut page = Page::new(path, "pub-sub");
     for (number, line) in file::lines(path)? {
         // Only a file with settings gets the default, so that an empty one remains an error.
@@ -54,7 +54,7 @@ pub(crate) fn import(path: &Path, listener: &Listener) -> Result<String, ImportE
             _ => page.leave(key, "not a pub-sub variable"),
         }
     }
-    page.finish(listener, DEFAULT_PORT)
+    page.finish(networks, DEFAULT_PORT)
 }
 
 /// Converts a list of host names or origins into a list of each. A name allows both schemes.
@@ -97,7 +97,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "HTTP_PORT=http").unwrap();
         assert!(
-            import(file.path(), &Listener::default())
+            import(file.path(), &AnonymousNetworks::default())
                 .unwrap_err()
                 .to_string()
                 .contains("a port number")

@@ -7,6 +7,8 @@
 use std::fmt::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};
 
+use courant::access::{Anonymous, ListenerKind};
+
 use crate::cli::endpoint::ADDRESS_DEFAULT;
 use crate::config::{LogFormat, Settings};
 use crate::serve::assemble::Addresses;
@@ -131,9 +133,15 @@ impl Banner<'_> {
 
     /// Like [`Self::publish_command`], with placeholders for the login and the CA if needed.
     fn first_command(&self) -> String {
+        let admits_this_host = |it: &Anonymous| {
+            it.listener == ListenerKind::Native && it.networks.contains(Ipv4Addr::LOCALHOST.into())
+        };
+        let users = &self.settings.access.users;
         let has_secret =
             |it: &courant::UserOptions| it.password_hash.is_some() || !it.token_hashes.is_empty();
-        let login = if self.settings.access.users.iter().any(has_secret) {
+        let rules = self.settings.anonymous.rules();
+        let needs_login = users.iter().any(has_secret) || !rules.is_empty();
+        let login = if needs_login && !rules.iter().any(admits_this_host) {
             "COURANT_USER=NAME COURANT_PASSWORD=PASSWORD "
         } else {
             ""

@@ -15,6 +15,7 @@ mod grpc;
 mod memory_cap;
 mod namespace;
 mod netcat;
+mod nginx;
 mod otel;
 mod promtool;
 mod sql_drivers;

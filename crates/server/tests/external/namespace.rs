@@ -45,10 +45,15 @@ mkfifo ready
 "$0" serve --config courant.toml > ready 2> log &
 exec 3< ready
 read -r _ <&3
-post() { client curl -s --noproxy '*' -o /dev/null -w '%{http_code}\n' "10.0.0.1:8090$1" -d "$2"; }
+call() { client curl -s --noproxy '*' -w '%{http_code}\n' "$@"; }
+post() { call -o /dev/null "10.0.0.1:8090$1" -d "$2"; }
 requests() {
     post /topics '{"name": "loans", "subscribers": [{"name": "mail"}]}'
     post /topics/loans/messages '{"message": "due"}'
+    read=10.0.0.1:8090/topics/loans/subscribers/mail
+    call -o read.json "$read?timeout=5s"
+    id=$(sed -n 's/.*"id":"\([^"]*\)".*/\1/p' read.json)
+    call -o /dev/null -X DELETE "$read/messages/${id:-1}"
     post /exchanges '{"name": "parcels", "type": "fanout"}'
     post /queues '{"name": "vans", "durable": true}'
     post /bindings '{"exchange_name": "parcels", "queue_name": "vans", "key": "a"}'
@@ -74,8 +79,8 @@ fn run_isolated(script: &str) -> String {
 fn compatibility_requests_from_another_machine_need_the_anonymous_user() {
     let output = run_isolated(ANONYMOUS_SCRIPT);
     let statuses: Vec<_> = output.lines().collect();
-    assert!(statuses[..6].iter().all(|status| status.starts_with("20")), "{output}");
-    assert_eq!(statuses[6..], ["401"; 6]);
+    assert!(statuses[..8].iter().all(|status| status.starts_with("20")), "{output}");
+    assert_eq!(statuses[8..], ["401"; 8]);
 }
 
 #[test]

@@ -1,8 +1,10 @@
 //! Clients without credentials, on listeners that have an anonymous user.
 
 use courant_e2e::amqp::Amqp;
+use courant_e2e::broker::grpc::{Grpc, pb};
 use courant_e2e::broker::site::{ADMIN, PASSWORD, Site, authorization};
 use courant_e2e::client::Client;
+use courant_e2e::cluster::Cluster;
 use courant_e2e::http::Http;
 use courant_e2e::mqtt::{Hello, Mqtt};
 use courant_wire::mqtt::Version;
@@ -60,6 +62,8 @@ fn it_applies_to_one_listener_and_its_networks_and_never_after_a_wrong_password(
     let named =
         format!("curl -sf -u {ADMIN}:'{PASSWORD}' -H 'Host: other.example' {address}/v1/me");
     site.shell(&named).success().unwrap();
+    let token = format!("curl -s -H 'Host: other.example' {address}/v1/me?access_token=wrong");
+    assert!(site.shell(&token).stdout.contains("bad-credentials"));
 }
 
 #[test]
@@ -103,4 +107,22 @@ fn a_websocket_uses_the_http_keys_unless_its_request_has_credentials() {
     site.reload(&configuration("http", "'127.0.0.1'"));
     assert!(is_admitted(""));
     assert!(!is_admitted("?access_token=revoked"));
+}
+
+#[test]
+fn it_applies_to_grpc_and_at_every_node_of_a_cluster() {
+    let cluster = Cluster::with_users(3, &configuration("http", "'127.0.0.0/8'"));
+    cluster[0].call("PUT /v1/queues/open", "{}").unwrap().is(204);
+    for index in 0..3 {
+        let address = cluster[index].addresses.http;
+        let mut http = Http::connect(address).unwrap();
+        http.call("POST /v1/queues/open/messages", "a").unwrap().is(200);
+        let batch = pb::PublishRequest {
+            to: "queue:open".to_owned(),
+            messages: vec![pb::NewMessage::default()],
+            ..Default::default()
+        };
+        let publish = |client: Grpc| client.call::<pb::PublishResponse>("Publish", &batch).is_ok();
+        assert!(publish(Grpc::connect(address)) && !publish(Grpc::connect(address).login("guest")));
+    }
 }

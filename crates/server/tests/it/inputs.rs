@@ -39,6 +39,12 @@ fn pub_sub_lines_can_end_in_carriage_returns() {
 }
 
 #[test]
+fn pub_sub_keeps_its_default_port_and_database() {
+    let text = import("pub-sub", ".env", "ALLOWED_HOSTS=a\n").success().unwrap();
+    assert!(text.contains("127.0.0.1:8060") && text.contains("pub-sub-courant.db"), "{text}");
+}
+
+#[test]
 fn an_empty_file_is_not_imported() {
     assert_fails(&import("pub-sub", ".env", ""), "no settings");
     assert_fails(&import("blockqueue", "c.yaml", ""), "no settings");
@@ -166,6 +172,11 @@ fn the_file_of_another_broker_gets_its_import_command() {
     let broker = Broker::start();
     for (name, content, command) in [
         ("a.json", "{\"ip\": \"::1\", // hub\n\"port\": 1}", "config import polestar"),
+        (
+            "c.json",
+            r#"{"name": "n", "hub_address": "h", "hub_port": 1, "topics": ["a"]}"#,
+            "config import polestar",
+        ),
         ("a.yaml", "http:\n  port: 1\nsqlite:\n  db_name: a\n", "config import blockqueue"),
         ("a.env", "HTTP_PORT=1\n", "config import pub-sub"),
         ("a.conf", "listener 1 127.0.0.1\n", "config import mosquitto"),

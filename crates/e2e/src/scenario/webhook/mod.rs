@@ -6,7 +6,6 @@
 
 pub mod endpoint;
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -14,17 +13,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
-use crate::cli::{self, Running};
+use crate::cli;
 use crate::client::Client;
 use crate::figures::Figures;
 use crate::http::Http;
 use crate::server::{Launch, Server};
 use crate::traffic::Publisher;
-use crate::watch::wait_until;
 
 /// The share of `wrk`'s rate that the broker has to reach.
 const SHARE_MIN: f64 = 0.5;
-const NGINX: &str = "/usr/sbin/nginx";
 const POLL_EVERY: Duration = Duration::from_millis(20);
 const DRAINED_WITHIN: Duration = Duration::from_mins(10);
 
@@ -50,7 +47,7 @@ pub struct Plan {
 
 /// Runs the benchmark with its files in `directory`.
 pub fn run(plan: &Plan, directory: &Path) -> Result<Figures> {
-    let (_nginx, address) = start_nginx(directory)?;
+    let (_nginx, address) = super::nginx::start(directory, "client_max_body_size 0; return 204;")?;
     let configuration = directory.join("courant.toml");
     std::fs::write(&configuration, format!("[push]\nallow = ['{address}']\n"))?;
     let arguments = ["--config", configuration.to_str().context("a path")?];
@@ -79,29 +76,6 @@ pub fn run(plan: &Plan, directory: &Path) -> Result<Figures> {
 fn median(mut rates: Vec<f64>) -> f64 {
     rates.sort_by(f64::total_cmp);
     rates[rates.len() / 2]
-}
-
-/// Starts nginx as a single process, which ends when the result is dropped.
-fn start_nginx(directory: &Path) -> Result<(Running, SocketAddr)> {
-    let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
-    let paths = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-    let paths = paths.map(|name| format!("{name}_temp_path {name};")).join(" ");
-    let configuration = format!(
-        "daemon off; master_process off; pid nginx.pid;\n\
-         events {{ worker_connections 4096; }}\n\
-         http {{ access_log off; keepalive_requests 1000000000; client_max_body_size 0; {paths}\n\
-         server {{ listen {address}; return 204; }} }}\n"
-    );
-    std::fs::write(directory.join("nginx.conf"), configuration)?;
-    let mut command = Command::new(NGINX);
-    command.args(["-e", "stderr", "-c", "nginx.conf", "-p"]).arg(directory);
-    let nginx = cli::start_command(command).context("install the package nginx-light")?;
-    // nginx writes this file only after it has bound the port.
-    let is_ready = || directory.join("nginx.pid").exists() && TcpStream::connect(address).is_ok();
-    if wait_until(cli::ENDS_WITHIN, is_ready).is_none() {
-        anyhow::bail!("nginx did not start: {:?}", nginx.end()?);
-    }
-    Ok((nginx, address))
 }
 
 /// Returns the requests per second of `wrk`.

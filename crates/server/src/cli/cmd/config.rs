@@ -13,7 +13,7 @@ use crate::cli::cmd::import::import_mosquitto;
 use crate::cli::folder_report::{plural, print, size, warn};
 use crate::cli::table::{Align, Table};
 use crate::config::{self, Change, Config, Environment, Flags, OPTIONS, Sources};
-use crate::import::listener::Listener;
+use crate::import::listener::AnonymousNetworks;
 use crate::import::{blockqueue, polestar, pub_sub};
 
 const HELP: &str = "\
@@ -103,7 +103,7 @@ struct ImportArgs {
     anonymous: Vec<Networks>,
 }
 
-type Convert = fn(&Path, &Listener) -> Result<String, polestar::ImportError>;
+type Convert = fn(&Path, &AnonymousNetworks) -> Result<String, polestar::ImportError>;
 
 impl Configuration {
     /// Runs the subcommand.
@@ -134,7 +134,7 @@ impl Configuration {
                         Import::Mosquitto(Input { file }) => return import_mosquitto(&file),
                         Import::PubSub(args) => (args, pub_sub::import),
                     };
-                let text = convert(&file, &Listener::new(&anonymous));
+                let text = convert(&file, &AnonymousNetworks::new(&anonymous));
                 print(&text.with_context(|| format!("cannot import {}", file.display()))?)
             }
         }
