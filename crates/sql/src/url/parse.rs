@@ -275,12 +275,19 @@ fn exact_schema(name: String) -> String {
     if is_plain { name } else { format!("\"{}\"", name.replace('"', "\"\"")) }
 }
 
-fn connect_timeout(value: &str, may_be_ms: bool) -> Result<Option<Duration>, Error> {
+/// Reads milliseconds. A number below 1,000 is more likely meant as seconds.
+fn timeout_in_ms(value: &str) -> Result<Option<Duration>, Error> {
     match value.parse() {
-        Ok(0) => Ok(None),
-        Ok(ms @ 1000..) if may_be_ms && ms / 1000 <= CONNECT_TIMEOUT_SECONDS_MAX => {
+        Ok(ms @ 1000..) if ms / 1000 <= CONNECT_TIMEOUT_SECONDS_MAX => {
             Ok(Some(Duration::from_millis(ms)))
         }
+        _ => timeout(value),
+    }
+}
+
+fn timeout(value: &str) -> Result<Option<Duration>, Error> {
+    match value.parse() {
+        Ok(0) => Ok(None),
         Ok(seconds @ 1..=CONNECT_TIMEOUT_SECONDS_MAX) => Ok(Some(Duration::from_secs(seconds))),
         _ => Err(invalid(format!(
             "connect_timeout must be a number of seconds up to {CONNECT_TIMEOUT_SECONDS_MAX}"
@@ -293,10 +300,8 @@ impl Draft {
         use Dialect::{MySql, Postgres, Turso};
         let server = &mut self.server;
         match (dialect, key) {
-            (_, "connecttimeout" | CAMEL_CASE_TIMEOUT) => {
-                let may_be_ms = dialect == MySql && key == CAMEL_CASE_TIMEOUT;
-                server.connect_timeout = connect_timeout(&value, may_be_ms)?;
-            }
+            (MySql, CAMEL_CASE_TIMEOUT) => server.connect_timeout = timeout_in_ms(&value)?,
+            (_, "connecttimeout" | CAMEL_CASE_TIMEOUT) => server.connect_timeout = timeout(&value)?,
             (_, "passwordfile") => server.secret_file = Some(value.into()),
             (_, "sslrootcert" | "sslca") if value == "system" => self.trusts_system = true,
             (_, "sslrootcert" | "sslca") => server.tls.ca_file = Some(value.into()),
