@@ -124,8 +124,14 @@ impl Protocol for Handler {
             Ok(method) => self.of_channel(frame.channel, method).await,
             Err(error) => Err(error.into()),
         };
-        let end = done.err().and_then(|problem| self.tell((frame.channel, cause), &problem));
-        end.map_or(Next::Go, Next::Close)
+        let Err(problem) = done else { return Next::Go };
+        if problem.ends == Ends::Channel
+            && let Some(channel) = self.channel(frame.channel)
+        {
+            // The client expects its deliveries to be back in their queues when it sees the error.
+            Box::pin(channel.session.close_and_wait()).await;
+        }
+        self.tell((frame.channel, cause), &problem).map_or(Next::Go, Next::Close)
     }
 
     fn settle_ahead(&mut self, carry: &mut Vec<u8>) -> usize {
