@@ -61,7 +61,8 @@ fn advice(dialect: Dialect, kind: ErrorKind) -> Option<&'static str> {
             "Check the user and the password in the URL, and percent-encode special characters"
         }
         (ErrorKind::Permission, Sqlite) => {
-            "Give this process write access to the file and to its directory"
+            "Give this process write access to the file and to its directory. For a relative \
+             path, write sqlite:PATH"
         }
         (ErrorKind::Permission, Turso) => "Use a token with write access",
         (ErrorKind::Permission, MySql) => {

@@ -46,7 +46,7 @@ impl AnonymousNetworks {
         }
         let all = if self.0.iter().any(|it| it.contains(':')) { "::" } else { "0.0.0.0" };
         format!(
-            "# If HTTP clients address the broker by a host name, add it to http.hosts.\n\
+            "# Anonymous HTTP clients that use a host name also need it in http.hosts.\n\
              address = {}\nanonymous_user = \"anonymous\"\nanonymous_networks = {}\n",
             quoted(&joined(if host.is_empty() { all } else { host }, port)),
             quoted(&self.0.join(", "))

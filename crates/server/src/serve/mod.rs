@@ -15,3 +15,4 @@ pub(crate) mod tasks;
 #[cfg(feature = "testing")]
 pub(crate) mod test_clock;
 pub(crate) mod tls_files;
+pub(crate) mod warnings;

@@ -6,7 +6,7 @@ use courant_e2e::{binary, markdown};
 
 const CONFIGURATION: &str = "[proxy]\ntrusted = '127.0.0.1'\n\
     [http]\nbase_path = '/mq'\nanonymous_user = 'guest'\nanonymous_networks = '127.0.0.2'\n\
-    [[users]]\nname = 'guest'\nroles = ['guest']\n[[roles]]\nname = 'guest'\n";
+    [[users]]\nname = 'guest'\nroles = ['guest']\n[[roles]]\nname = 'guest'\npublish = ['a']";
 
 #[test]
 fn the_guide_s_proxy_keeps_slashes_in_names_and_the_address_of_the_client() {
@@ -24,6 +24,10 @@ fn the_guide_s_proxy_keeps_slashes_in_names_and_the_address_of_the_client() {
     let login = format!("-u {ADMIN}:{PASSWORD}");
     assert_eq!(status(&login, "/mq/v1/queues/orders%2Fdead"), "200");
     assert_eq!(status(&login, "/mq/v1/queues/orders%252Fdead?escaped=twice"), "200");
+    let upgrade = "-H 'Connection: Upgrade' -H 'Upgrade: websocket' -H 'Sec-WebSocket-Version: 13' \
+                   -H 'Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA=='";
+    let upgraded = site.shell(&format!("curl -si -m 1 {login} {upgrade} {proxy}/mq/v1/ws"));
+    assert!(upgraded.stdout.starts_with("HTTP/1.1 101"), "{upgraded:?}");
 
     assert_eq!(status("--interface 127.0.0.2", "/mq/v1/me"), "200");
     assert_eq!(status("--interface 127.0.0.3 -H 'X-Forwarded-For: 127.0.0.2'", "/mq/v1/me"), "401");

@@ -271,3 +271,18 @@ fn an_option_has_two_names_but_a_source_may_use_only_one() {
     let both = "config show --native-ping-every 1s --native-ping-interval 1s";
     assert_fails(&run(both, &[]), "cannot be used with");
 }
+
+#[test]
+fn a_setting_that_cannot_have_its_effect_causes_a_warning() {
+    let directory = tempfile::tempdir().unwrap();
+    let text = "[native]\nanonymous_user = 'a'\nanonymous_networks = '10.0.0.0/8'\n\
+        [[users]]\nname = 'a'\nroles = ['admin']\n\
+        [[outboxes]]\nname = 'a'\nuser = 'a'\nurl = 'sqlite:///courant-test.db'\n\
+        [[outboxes]]\nname = 'b'\nuser = 'a'\nurl = 'postgres:///a?host=/nonexistent'\n";
+    let launch = Launch::new(&directory.path().join("data")).unwrap();
+    let launch = launch.arguments(&["--config", &write(directory.path(), "c.toml", text)]);
+    let server = launch.with("PGSSLMODE", &"require").start().unwrap();
+    for part in ["change native.address", "write sqlite:courant-test.db", "variable PGSSLMODE"] {
+        courant_e2e::broker::until(part, || server.stderr().contains(part));
+    }
+}

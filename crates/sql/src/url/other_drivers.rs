@@ -23,7 +23,7 @@ const IGNORED_BY_POSTGRES: &str = "binaryparameters clientencoding defaultquerye
     fallbackapplicationname keepalives keepalivescount keepalivesidle keepalivesinterval \
     loadbalancehosts pgbouncer prepare preparedstatementcachesize preparethreshold \
     rewritebatchedinserts sslcompression statementtimeout stringtype supa tcpusertimeout \
-    uselibpqcompat";
+    uselibpqcompat workaround";
 const IGNORED_BY_MYSQL: &str = "allowmultiqueries autocommit autoreconnect cacheprepstmts \
     characterencoding collation connectiontimezone createdatabaseifnotexist datestrings \
     interpolateparams loc maxallowedpacket multiplestatements multistatements parsetime \

@@ -295,6 +295,14 @@ fn timeout(value: &str) -> Result<Option<Duration>, Error> {
     }
 }
 
+/// Every connection requires a writable server, because a replica can lag.
+fn check_writable(target: &str) -> Result<(), Error> {
+    match target {
+        "any" | "read-write" | "primary" => Ok(()),
+        _ => Err(invalid("target_session_attrs must be any, read-write or primary")),
+    }
+}
+
 impl Draft {
     fn set(&mut self, dialect: Dialect, key: &str, value: String) -> Result<bool, Error> {
         use Dialect::{MySql, Postgres, Turso};
@@ -335,14 +343,10 @@ impl Draft {
             (Postgres, "options") => {
                 server.options = Some(value.replace("+-c", " -c").replace("-c+", "-c "));
             }
-            (Postgres, "searchpath" | "currentschema") => server.search_path = Some(value),
-            (Postgres, "targetsessionattrs" | "targetservertype") => match value.as_str() {
-                // Every connection requires a writable server, because a replica can lag.
-                "any" | "read-write" | "primary" => {}
-                _ => {
-                    return Err(invalid("target_session_attrs must be any, read-write or primary"));
-                }
-            },
+            (Postgres, "searchpath" | "currentschema" | "schemasearchpath") => {
+                server.search_path = Some(value);
+            }
+            (Postgres, "targetsessionattrs" | "targetservertype") => check_writable(&value)?,
             (Postgres, "channelbinding") => match value.as_str() {
                 "prefer" | "disable" if server.channel_binding == Some(true) => {}
                 "prefer" => server.channel_binding = None,
@@ -424,7 +428,10 @@ impl Draft {
             Some(_) if self.trusts_system => {
                 Err(invalid("the system's CAs require sslmode=verify-full"))
             }
-            None | Some(TlsMode::Require) if has_ca_file => Ok(TlsMode::VerifyCa),
+            None | Some(TlsMode::Prefer | TlsMode::Require) if has_ca_file => Ok(TlsMode::VerifyCa),
+            None | Some(TlsMode::Prefer) if self.server.tls.certificate_file.is_some() => {
+                Ok(TlsMode::Require)
+            }
             Some(TlsMode::VerifyCa) if !has_ca_file => Err(invalid(if dialect == Dialect::MySql {
                 "VERIFY_CA needs ssl-ca=FILE. To trust the system's CAs, use VERIFY_IDENTITY"
             } else {

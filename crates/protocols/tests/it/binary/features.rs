@@ -91,9 +91,17 @@ async fn a_fallback_delay_yields_to_the_retry_delay_of_the_queue() {
     client.hears(&["OK 4 0 ready:0 delayed:1 "]).await;
     client.subscribes(3, QUEUE, "own", false).await;
     client.hears(&["DELIVER 3 own/2"]).await;
-    client.says(|out| request::line(out, 5, b"LIST messages queue:own")).await;
-    let item = client.told().await;
-    assert!(item.contains(" failed:1 reason:busy "), "{item}");
+    // The list reads the reason from the WAL, to which a nack is written a moment later.
+    let deadline = std::time::Instant::now() + std::time::Duration::from_secs(30);
+    loop {
+        client.says(|out| request::line(out, 5, b"LIST messages queue:own")).await;
+        let item = client.told().await;
+        if item.contains(" failed:1 reason:busy ") {
+            break;
+        }
+        assert!(std::time::Instant::now() < deadline, "{item}");
+        client.hears(&["OK 5"]).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

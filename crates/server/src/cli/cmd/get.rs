@@ -80,8 +80,8 @@ impl Get {
                 if taken == 0 {
                     let Destination { name, .. } = &self.queue;
                     bail!(
-                        "error 402 nothing-waiting: queue \"{name}\" has no ready messages. To \
-                         wait for one, run: courant sub {} -n 1{}",
+                        "error 402 nothing-waiting: queue \"{name}\" has no message that can be \
+                         delivered now. To wait for one, run: courant sub {} -n 1{}",
                         shell::word(&self.queue),
                         session.flags
                     );

@@ -24,6 +24,7 @@ use crate::serve::log::Log;
 use crate::serve::reload::Reload;
 use crate::serve::signals::{Hangups, Signals};
 use crate::serve::tls_files::{self, TlsFiles};
+use crate::serve::warnings;
 
 const HELP: &str = "\
 Flags override environment variables, which override the configuration file.
@@ -74,10 +75,7 @@ impl Serve {
         settings.native_connections_max =
             descriptors::for_connections(settings.native_connections_max, settings.cluster_shards);
         let (mut signals, mut hangups) = (Signals::listen()?, Hangups::listen()?);
-        for (unknown, meant) in sources.environment.likely_typos() {
-            tracing::warn!("ignored unknown variable {unknown}; did you mean {meant}?");
-        }
-        warn_of_unused_store(&settings);
+        warnings::before_start(&settings, &sources.environment);
         if settings.storage_standby {
             // A standby can wait for longer than systemd allows a service to start.
             let _ = sd_notify::notify(&[NotifyState::Ready]);
@@ -91,6 +89,7 @@ impl Serve {
         }
         let banner = Banner { settings: &settings, addresses: &assembly.addresses() };
         banner.log();
+        warnings::after_start(&settings, banner.addresses);
         // This does nothing without systemd.
         let _ = sd_notify::notify(&[NotifyState::Ready]);
         let mut reload = Reload::new(sources, config, log, tls_files);
@@ -153,18 +152,6 @@ async fn owner_gone(is_owned: bool) {
         return std::future::pending().await;
     }
     let _ = tokio::io::copy(&mut tokio::io::stdin(), &mut tokio::io::sink()).await;
-}
-
-/// Warns if the data directory contains a store although the broker uses a database.
-fn warn_of_unused_store(settings: &Settings) {
-    if settings.storage_url().is_some() && settings.data.join("manifest").exists() {
-        tracing::warn!(
-            data = %settings.data.display(),
-            "ignored the store in the data directory because storage.url is set. To move its \
-             messages, stop the broker and run `courant copy DIR URL` with an empty database. If \
-             you have already done that, rename or remove the directory"
-        );
-    }
 }
 
 /// Logs the result of recovery.

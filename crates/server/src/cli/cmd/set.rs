@@ -72,6 +72,10 @@ pub(crate) fn value_of(policy: &Policy, typed: &str) -> Result<String, String> {
     Ok(match policy.form {
         PolicyForm::Milliseconds | PolicyForm::Bytes => quantity_of(policy, typed)?.to_string(),
         PolicyForm::Text => typed.to_owned(),
+        PolicyForm::YesNo => match typed.to_lowercase().parse() {
+            Ok(is_on) => if is_on { "yes" } else { "no" }.to_owned(),
+            Err(_) => typed.to_lowercase(),
+        },
         _ => typed.to_lowercase(),
     })
 }
@@ -157,6 +161,7 @@ mod tests {
             ("retry-delay=10s", "retry_delay", "10000"),
             ("max_bytes=1MiB", "max_bytes", "1048576"),
             ("Paused=Yes", "paused", "yes"),
+            ("paused=False", "paused", "no"),
             ("max-length=default", "max_length", "default"),
             ("dead-letter=queue:Lost", "dead_letter", "queue:Lost"),
         ] {

@@ -163,7 +163,7 @@ impl<'a> Selection<'a> {
             } else if !has_users && listener.is_public() {
                 let obstacle = "remote clients must log in, and there are no users. To admit \
                     devices without credentials, define a user with their role, and set \
-                    mqtt.anonymous_user and mqtt.anonymous_networks";
+                    mqtt.anonymous_user, mqtt.anonymous_networks and a public mqtt.address";
                 Some(obstacle.to_owned())
             } else {
                 None

@@ -1,0 +1,71 @@
+//! Finds settings that are valid, but probably do not have the effect that the operator wants.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::path::Path;
+
+use courant::access::{Anonymous, ListenerKind};
+use courant_sql::{Dialect, Url};
+
+use super::assemble::Addresses;
+use crate::config::{Environment, Settings};
+
+/// Logs the warnings that do not depend on the listeners.
+pub(crate) fn before_start(settings: &Settings, environment: &Environment) {
+    for (unknown, meant) in environment.likely_typos() {
+        tracing::warn!("ignored unknown variable {unknown}; did you mean {meant}?");
+    }
+    if settings.storage_url().is_some() && settings.data.join("manifest").exists() {
+        tracing::warn!(
+            data = %settings.data.display(),
+            "ignored the store in the data directory because storage.url is set. To move its \
+             messages, stop the broker and run `courant copy DIR URL` with an empty database. If \
+             you have already done that, rename or remove the directory"
+        );
+    }
+    let urls = settings.outboxes.iter().map(|it| it.url.as_str()).chain(settings.storage_url());
+    for url in urls.filter_map(|url| Url::parse(url).ok()) {
+        if let Some(warning) = about_database(&url, environment) {
+            tracing::warn!(database = %url, "{warning}");
+        }
+    }
+}
+
+fn about_database(url: &Url, environment: &Environment) -> Option<String> {
+    if let Some(path) = url.sqlite_path().filter(|path| path.parent() == Some(Path::new("/"))) {
+        let name = path.file_name()?.display();
+        return Some(format!(
+            "the database file is in the root directory. For a path that is relative to the \
+             working directory, write sqlite:{name}"
+        ));
+    }
+    let is_set = |name: &&str| environment.get(name).is_some_and(|it| !it.is_empty());
+    let name = ["PGSSLMODE", "PGSSLROOTCERT", "PGCHANNELBINDING"].into_iter().find(is_set)?;
+    let parameter = name[2..].to_lowercase().replace("binding", "_binding");
+    (url.dialect() == Dialect::Postgres).then(|| {
+        format!("ignored the variable {name}. Only the URL's parameter {parameter} applies")
+    })
+}
+
+/// Warns of each anonymous user whose clients cannot reach its listener.
+pub(crate) fn after_start(settings: &Settings, addresses: &Addresses) {
+    for Anonymous { listener, networks, .. } in settings.anonymous.rules() {
+        let first = match listener {
+            ListenerKind::Native => Some(addresses.native),
+            ListenerKind::Amqp => addresses.amqp,
+            ListenerKind::Mqtt => addresses.mqtt,
+            _ => addresses.http,
+        };
+        let name = listener.name();
+        let others = addresses.additional.iter().filter(|it| it.0.eq_ignore_ascii_case(name));
+        let is_local =
+            first.into_iter().chain(others.map(|it| it.1)).all(|it| it.ip().is_loopback());
+        let loopback: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
+        let is_reachable = |it: &IpAddr| networks.contains(*it);
+        if is_local && !networks.list().is_empty() && !loopback.iter().any(is_reachable) {
+            tracing::warn!(
+                "{name}.anonymous_networks lists only remote clients, but the listener is on \
+                 loopback. Unless they connect through a proxy, change {name}.address"
+            );
+        }
+    }
+}
