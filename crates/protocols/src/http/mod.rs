@@ -12,6 +12,7 @@ mod caller;
 pub(crate) mod compat;
 mod dashboard;
 mod denial;
+mod erased;
 mod forwarded;
 mod grpc;
 mod guard;

@@ -1,13 +1,11 @@
 //! Registers the routes under `/v1`, and serves their `OpenAPI` document. The page at `/docs`,
 //! which `dashboard.rs` serves, displays it.
 
+use super::erased::erased;
 use super::problem::Problem;
 use super::{annotations, schema};
 use crate::http::problem::Refusals;
-use crate::http::v1::{
-    browse, claim, commit, dead_letters, overview, policies, publish, pushes, resources, rewind,
-    schedules, search, sse, websocket,
-};
+use crate::http::v1::websocket;
 use axum::Router;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::routing::get;
@@ -16,7 +14,16 @@ use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, Secur
 use utoipa::openapi::{OpenApi as Document, RefOr, Required};
 use utoipa::{Modify, OpenApi};
 use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
+
+/// Like the macro of `utoipa_axum`, but with erased handlers.
+macro_rules! routes {
+    ($($module:ident::$name:ident),+) => {{
+        // That macro looks for the description of a handler beside its name.
+        $(#[allow(unused_imports, clippy::wildcard_imports)] use crate::http::v1::$module::*;)+
+        $(let $name = erased!($name);)+
+        utoipa_axum::routes!($($name),+)
+    }};
+}
 
 #[derive(OpenApi)]
 #[openapi(
@@ -120,15 +127,15 @@ fn monitoring_routes() -> OpenApiRouter {
         .routes(routes!(browse::explain))
         .routes(routes!(dead_letters::groups))
         .routes(routes!(dead_letters::redrive))
-        .routes(routes!(super::v1::connections::close_connection))
-        .routes(routes!(super::v1::cluster::cluster_status))
-        .routes(routes!(super::v1::cluster::lead_cluster))
-        .routes(routes!(super::v1::cluster::remove_cluster_node))
+        .routes(routes!(connections::close_connection))
+        .routes(routes!(cluster::cluster_status))
+        .routes(routes!(cluster::lead_cluster))
+        .routes(routes!(cluster::remove_cluster_node))
         .routes(routes!(overview::users))
         .routes(routes!(overview::me))
         .routes(routes!(overview::overview))
         .routes(routes!(resources::stats))
-        .routes(routes!(super::v1::admin::run_admin))
+        .routes(routes!(admin::run_admin))
         .routes(routes!(overview::history))
         .routes(routes!(overview::history_of_queue))
 }

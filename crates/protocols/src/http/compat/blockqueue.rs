@@ -5,6 +5,7 @@
 //! `error`.
 
 use crate::http::caller::Caller;
+use crate::http::erased::erased;
 use crate::http::input::{GoJson, Path, Query, duration};
 use crate::http::message::{Id, PublishProperties};
 use crate::http::problem::Problem;
@@ -32,14 +33,14 @@ const BATCH_MAX: usize = 100_000;
 pub(crate) fn routes() -> Router {
     let subscriber = "/topics/{topic}/subscribers/{subscriber}";
     Router::new()
-        .route("/topics", get(topics).post(make_topic))
-        .route("/topics/{topic}", delete(delete_topic))
-        .route("/topics/{topic}/messages", post(publish_one))
-        .route("/topics/{topic}/messages/batch", post(publish_many))
-        .route("/topics/{topic}/subscribers", get(status).post(make_subscribers))
-        .route(subscriber, get(read).delete(delete_subscriber))
-        .route(&format!("{subscriber}/messages/batch"), delete(delete_messages))
-        .route(&format!("{subscriber}/messages/{{id}}"), delete(delete_message))
+        .route("/topics", get(erased!(topics)).post(erased!(make_topic)))
+        .route("/topics/{topic}", delete(erased!(delete_topic)))
+        .route("/topics/{topic}/messages", post(erased!(publish_one)))
+        .route("/topics/{topic}/messages/batch", post(erased!(publish_many)))
+        .route("/topics/{topic}/subscribers", get(erased!(status)).post(erased!(make_subscribers)))
+        .route(subscriber, get(erased!(read)).delete(erased!(delete_subscriber)))
+        .route(&format!("{subscriber}/messages/batch"), delete(erased!(delete_messages)))
+        .route(&format!("{subscriber}/messages/{{id}}"), delete(erased!(delete_message)))
         .layer(axum::middleware::map_response(translate_error))
 }
 

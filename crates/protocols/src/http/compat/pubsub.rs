@@ -2,6 +2,7 @@
 //! and a WebSocket that streams a queue's messages. Only `/ping` has a response body.
 
 use crate::http::caller::Caller;
+use crate::http::erased::erased;
 use crate::http::input::{self, GoJson};
 use crate::http::mailbox::{Format, LiveFrames, Mailbox};
 use crate::http::message::{PublishProperties, payload};
@@ -28,12 +29,12 @@ const JSON: &str = "application/json";
 
 pub(crate) fn routes() -> Router {
     Router::new()
-        .route("/exchanges", post(make_exchange))
-        .route("/queues", post(make_queue))
-        .route("/bindings", post(make_binding))
-        .route("/publish", post(publish_one))
-        .route("/ws", get(open))
-        .route("/ping", get(ping))
+        .route("/exchanges", post(erased!(make_exchange)))
+        .route("/queues", post(erased!(make_queue)))
+        .route("/bindings", post(erased!(make_binding)))
+        .route("/publish", post(erased!(publish_one)))
+        .route("/ws", get(erased!(open)))
+        .route("/ping", get(erased!(ping)))
 }
 
 /// Responds without a login, like the other health checks.

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use super::{Listener, Reply};
 use crate::http::caller::Caller;
+use crate::http::erased::erased;
 use crate::http::input::Path;
 use crate::http::problem::Problem;
 
@@ -30,19 +31,22 @@ const SERVICE_CHECKS: [&str; 9] = [
 
 pub(super) fn routes() -> Router {
     let router = Router::new()
-        .route("/api/aliveness-test/{vhost}", get(is_alive))
-        .route("/api/healthchecks/node", get(alarms))
-        .route("/api/healthchecks/node/{node}", get(alarms))
-        .route("/api/health/checks/alarms", get(alarms))
-        .route("/api/health/checks/local-alarms", get(alarms))
-        .route("/api/health/checks/virtual-hosts", get(alarms))
-        .route("/api/health/checks/node-is-mirror-sync-critical", get(healthy))
-        .route("/api/health/checks/node-is-quorum-critical", get(healthy))
-        .route("/api/health/checks/certificate-expiration/{within}/{unit}", get(certificate))
-        .route("/api/health/checks/port-listener/{port}", get(has_port))
-        .route("/api/health/checks/protocol-listener/{protocol}", get(has_protocols));
+        .route("/api/aliveness-test/{vhost}", get(erased!(is_alive)))
+        .route("/api/healthchecks/node", get(erased!(alarms)))
+        .route("/api/healthchecks/node/{node}", get(erased!(alarms)))
+        .route("/api/health/checks/alarms", get(erased!(alarms)))
+        .route("/api/health/checks/local-alarms", get(erased!(alarms)))
+        .route("/api/health/checks/virtual-hosts", get(erased!(alarms)))
+        .route("/api/health/checks/node-is-mirror-sync-critical", get(erased!(healthy)))
+        .route("/api/health/checks/node-is-quorum-critical", get(erased!(healthy)))
+        .route(
+            "/api/health/checks/certificate-expiration/{within}/{unit}",
+            get(erased!(certificate)),
+        )
+        .route("/api/health/checks/port-listener/{port}", get(erased!(has_port)))
+        .route("/api/health/checks/protocol-listener/{protocol}", get(erased!(has_protocols)));
     SERVICE_CHECKS.iter().fold(router, |router, check| {
-        router.route(&format!("/api/health/checks/{check}"), get(is_in_service))
+        router.route(&format!("/api/health/checks/{check}"), get(erased!(is_in_service)))
     })
 }
 

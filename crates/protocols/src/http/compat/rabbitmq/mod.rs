@@ -27,6 +27,7 @@ use std::sync::Arc;
 use axum::routing::{delete, get, post};
 use axum::{Extension, Router};
 
+use crate::http::erased::erased;
 use crate::net::acceptor::Listening;
 
 pub(crate) use error::translate as translate_error;
@@ -59,28 +60,35 @@ pub(crate) fn routes(listeners: Arc<[Listener]>) -> Router {
 }
 
 fn topology() -> Router {
-    let vhost = get(vhosts::show).put(vhosts::declare).delete(vhosts::delete);
-    let queue = get(queues::show).put(queues::declare).delete(queues::delete);
-    let exchange = get(exchanges::show).put(exchanges::declare).delete(exchanges::delete);
-    let between = get(bindings::list_between).post(bindings::declare);
-    let binding = get(bindings::show).delete(bindings::delete);
-    let definitions = get(definitions::export).post(definitions::import);
+    let vhost =
+        get(erased!(vhosts::show)).put(erased!(vhosts::declare)).delete(erased!(vhosts::delete));
+    let queue =
+        get(erased!(queues::show)).put(erased!(queues::declare)).delete(erased!(queues::delete));
+    let exchange = get(erased!(exchanges::show))
+        .put(erased!(exchanges::declare))
+        .delete(erased!(exchanges::delete));
+    let between = get(erased!(bindings::list_between)).post(erased!(bindings::declare));
+    let binding = get(erased!(bindings::show)).delete(erased!(bindings::delete));
+    let definitions = get(erased!(definitions::export)).post(erased!(definitions::import));
     Router::new()
-        .route("/api/vhosts", get(vhosts::list))
+        .route("/api/vhosts", get(erased!(vhosts::list)))
         .route("/api/vhosts/{vhost}", vhost)
-        .route("/api/queues", get(queues::list))
-        .route("/api/queues/{vhost}", get(queues::list))
+        .route("/api/queues", get(erased!(queues::list)))
+        .route("/api/queues/{vhost}", get(erased!(queues::list)))
         .route("/api/queues/{vhost}/{queue}", queue)
-        .route("/api/queues/{vhost}/{queue}/contents", delete(queues::purge))
-        .route("/api/queues/{vhost}/{queue}/bindings", get(bindings::list_of_queue))
-        .route("/api/queues/{vhost}/{queue}/get", post(messages::get))
-        .route("/api/exchanges", get(exchanges::list))
-        .route("/api/exchanges/{vhost}", get(exchanges::list))
+        .route("/api/queues/{vhost}/{queue}/contents", delete(erased!(queues::purge)))
+        .route("/api/queues/{vhost}/{queue}/bindings", get(erased!(bindings::list_of_queue)))
+        .route("/api/queues/{vhost}/{queue}/get", post(erased!(messages::get)))
+        .route("/api/exchanges", get(erased!(exchanges::list)))
+        .route("/api/exchanges/{vhost}", get(erased!(exchanges::list)))
         .route("/api/exchanges/{vhost}/{exchange}", exchange)
-        .route("/api/exchanges/{vhost}/{exchange}/publish", post(messages::publish))
-        .route("/api/exchanges/{vhost}/{exchange}/bindings/{end}", get(bindings::list_of_exchange))
-        .route("/api/bindings", get(bindings::list))
-        .route("/api/bindings/{vhost}", get(bindings::list))
+        .route("/api/exchanges/{vhost}/{exchange}/publish", post(erased!(messages::publish)))
+        .route(
+            "/api/exchanges/{vhost}/{exchange}/bindings/{end}",
+            get(erased!(bindings::list_of_exchange)),
+        )
+        .route("/api/bindings", get(erased!(bindings::list)))
+        .route("/api/bindings/{vhost}", get(erased!(bindings::list)))
         .route("/api/bindings/{vhost}/e/{source}/{type}/{destination}", between)
         .route("/api/bindings/{vhost}/e/{source}/{type}/{destination}/{key}", binding)
         .route("/api/definitions", definitions.clone())
@@ -89,43 +97,49 @@ fn topology() -> Router {
 }
 
 fn broker() -> Router {
-    let user = get(users::show).put(users::reject).delete(users::reject);
-    let permission = get(users::show_permission).put(users::reject).delete(users::reject);
-    let topic_permission = get(node::nothing).put(users::reject).delete(users::reject);
+    let user = get(erased!(users::show)).put(erased!(users::reject)).delete(erased!(users::reject));
+    let permission = get(erased!(users::show_permission))
+        .put(erased!(users::reject))
+        .delete(erased!(users::reject));
+    let topic_permission =
+        get(erased!(node::nothing)).put(erased!(users::reject)).delete(erased!(users::reject));
     Router::new()
-        .route("/api/overview", get(node::overview))
-        .route("/api/nodes", get(node::list))
-        .route("/api/nodes/{node}", get(node::show))
-        .route("/api/cluster-name", get(node::cluster_name))
-        .route("/api/version", get(node::version))
-        .route("/api/feature-flags", get(node::feature_flags))
-        .route("/api/deprecated-features", get(node::nothing))
-        .route("/api/deprecated-features/used", get(node::nothing))
-        .route("/api/extensions", get(node::nothing))
-        .route("/api/parameters", get(node::nothing))
-        .route("/api/global-parameters", get(node::nothing))
-        .route("/api/vhost-limits", get(node::nothing))
-        .route("/api/user-limits", get(node::nothing))
-        .route("/api/vhost-limits/{vhost}", get(vhosts::nothing))
-        .route("/api/user-limits/{user}", get(node::nothing))
-        .route("/api/parameters/{component}", get(node::nothing))
-        .route("/api/parameters/{component}/{vhost}", get(vhosts::nothing))
-        .route("/api/connections", get(connections::list))
-        .route("/api/connections/{connection}", get(connections::show).delete(connections::close))
-        .route("/api/connections/{connection}/channels", get(connections::channels_of))
-        .route("/api/vhosts/{vhost}/connections", get(connections::list))
-        .route("/api/channels", get(connections::list_channels))
-        .route("/api/channels/{channel}", get(connections::show_channel))
-        .route("/api/vhosts/{vhost}/channels", get(connections::list_channels))
-        .route("/api/consumers", get(connections::list_consumers))
-        .route("/api/consumers/{vhost}", get(connections::list_consumers))
-        .route("/api/whoami", get(users::whoami))
-        .route("/api/users", get(users::list))
+        .route("/api/overview", get(erased!(node::overview)))
+        .route("/api/nodes", get(erased!(node::list)))
+        .route("/api/nodes/{node}", get(erased!(node::show)))
+        .route("/api/cluster-name", get(erased!(node::cluster_name)))
+        .route("/api/version", get(erased!(node::version)))
+        .route("/api/feature-flags", get(erased!(node::feature_flags)))
+        .route("/api/deprecated-features", get(erased!(node::nothing)))
+        .route("/api/deprecated-features/used", get(erased!(node::nothing)))
+        .route("/api/extensions", get(erased!(node::nothing)))
+        .route("/api/parameters", get(erased!(node::nothing)))
+        .route("/api/global-parameters", get(erased!(node::nothing)))
+        .route("/api/vhost-limits", get(erased!(node::nothing)))
+        .route("/api/user-limits", get(erased!(node::nothing)))
+        .route("/api/vhost-limits/{vhost}", get(erased!(vhosts::nothing)))
+        .route("/api/user-limits/{user}", get(erased!(node::nothing)))
+        .route("/api/parameters/{component}", get(erased!(node::nothing)))
+        .route("/api/parameters/{component}/{vhost}", get(erased!(vhosts::nothing)))
+        .route("/api/connections", get(erased!(connections::list)))
+        .route(
+            "/api/connections/{connection}",
+            get(erased!(connections::show)).delete(erased!(connections::close)),
+        )
+        .route("/api/connections/{connection}/channels", get(erased!(connections::channels_of)))
+        .route("/api/vhosts/{vhost}/connections", get(erased!(connections::list)))
+        .route("/api/channels", get(erased!(connections::list_channels)))
+        .route("/api/channels/{channel}", get(erased!(connections::show_channel)))
+        .route("/api/vhosts/{vhost}/channels", get(erased!(connections::list_channels)))
+        .route("/api/consumers", get(erased!(connections::list_consumers)))
+        .route("/api/consumers/{vhost}", get(erased!(connections::list_consumers)))
+        .route("/api/whoami", get(erased!(users::whoami)))
+        .route("/api/users", get(erased!(users::list)))
         .route("/api/users/{user}", user)
-        .route("/api/users/{user}/permissions", get(users::permissions_of))
-        .route("/api/permissions", get(users::list_permissions))
-        .route("/api/vhosts/{vhost}/permissions", get(users::list_permissions))
+        .route("/api/users/{user}/permissions", get(erased!(users::permissions_of)))
+        .route("/api/permissions", get(erased!(users::list_permissions)))
+        .route("/api/vhosts/{vhost}/permissions", get(erased!(users::list_permissions)))
         .route("/api/permissions/{vhost}/{user}", permission)
-        .route("/api/topic-permissions", get(node::nothing))
+        .route("/api/topic-permissions", get(erased!(node::nothing)))
         .route("/api/topic-permissions/{vhost}/{user}", topic_permission)
 }

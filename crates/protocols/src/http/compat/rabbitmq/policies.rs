@@ -13,6 +13,7 @@ use super::fields::Fields;
 use super::listing::{Listing, Scope};
 use super::{Answer, Reply, Status, translate};
 use crate::http::caller::Caller;
+use crate::http::erased::erased;
 use crate::http::input::Path;
 use crate::http::problem::Problem;
 use crate::http::v1::policies::{apply_to, no_such_policy};
@@ -26,13 +27,19 @@ struct IsOperator(bool);
 
 pub(super) fn routes() -> Router {
     let ordinary = Router::new()
-        .route("/api/policies", get(list))
-        .route("/api/policies/{vhost}", get(list))
-        .route("/api/policies/{vhost}/{policy}", get(show).put(declare).delete(delete));
+        .route("/api/policies", get(erased!(list)))
+        .route("/api/policies/{vhost}", get(erased!(list)))
+        .route(
+            "/api/policies/{vhost}/{policy}",
+            get(erased!(show)).put(erased!(declare)).delete(erased!(delete)),
+        );
     let operator = Router::new()
-        .route("/api/operator-policies", get(list))
-        .route("/api/operator-policies/{vhost}", get(list))
-        .route("/api/operator-policies/{vhost}/{policy}", get(show).put(declare).delete(delete));
+        .route("/api/operator-policies", get(erased!(list)))
+        .route("/api/operator-policies/{vhost}", get(erased!(list)))
+        .route(
+            "/api/operator-policies/{vhost}/{policy}",
+            get(erased!(show)).put(erased!(declare)).delete(erased!(delete)),
+        );
     ordinary.layer(Extension(IsOperator(false))).merge(operator.layer(Extension(IsOperator(true))))
 }
 
