@@ -131,11 +131,12 @@ pub(crate) async fn accept(
     if credit.is_some() || credit_bytes.is_some() {
         session.set_credit(credit, credit_bytes);
     }
+    // Before the OK is sent, so that a later change of the default does not affect this client.
+    let first_use = FirstUse::new(login.declare.unwrap_or_else(|| door.gate.broker.auto_declare()));
     // Before the OK is sent, so that the next connection finds room.
     counted.set_logged_in();
     session.outbox().reply(&ok(&form, &login), None);
     session.outbox().flush();
-    let first_use = FirstUse::new(login.declare.unwrap_or_else(|| door.gate.broker.auto_declare()));
     // A silent client is pinged after one interval, and its connection is closed after two.
     let ping_every = Duration::from_millis(login.idle_ms.unwrap_or(0).div_ceil(2));
     let handler = match form {
