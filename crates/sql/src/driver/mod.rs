@@ -59,9 +59,13 @@ pub(crate) fn connect(
 ) -> BoxFuture<'_, Result<Box<dyn Driver>, Error>> {
     Box::pin(async move {
         let driver: Box<dyn Driver> = match url.target() {
-            Target::Sqlite { path, may_create } => {
+            Target::Sqlite { path, may_create, secure_delete } => {
                 let create = options.create && *may_create;
-                Box::new(sqlite::Sqlite::open(path, create, options.lock_timeout).await?)
+                let mut file = sqlite::Sqlite::open(path, create, options.lock_timeout).await?;
+                if *secure_delete {
+                    file.call(Request::One("PRAGMA secure_delete = ON", &[])).await?;
+                }
+                Box::new(file)
             }
             Target::Postgres(server) => {
                 Box::new(postgres::Postgres::connect(server, options).await?)

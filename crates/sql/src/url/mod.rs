@@ -31,7 +31,7 @@ pub struct Url(Arc<Target>);
 /// The parts of a URL. It has no `Debug`, because it holds secrets.
 #[derive(PartialEq, Eq)]
 pub(crate) enum Target {
-    Sqlite { path: PathBuf, may_create: bool },
+    Sqlite { path: PathBuf, may_create: bool, secure_delete: bool },
     Postgres(Server),
     MySql(Server),
     Turso(Server),

@@ -110,7 +110,9 @@ impl TlsParameters {
                 None
             }
             ("verifyservercertificate" | "sslverifycert", _) => is_on()?.then_some(VerifyCa),
-            ("sslverifyidentity" | "sslcheckhostname", _) => is_on()?.then_some(VerifyFull),
+            ("sslverifyidentity" | "sslcheckhostname" | "sslverify", _) => {
+                is_on()?.then_some(VerifyFull)
+            }
             ("requiressl", _) => is_on()?.then_some(Require),
             // The server's public key is needed only without TLS.
             ("allowpublickeyretrieval", _) => (!is_on()?).then_some(Require),
@@ -127,8 +129,9 @@ impl TlsParameters {
                 | "sslminprotocolversion",
                 _,
             ) => {
+                let name = key.replace("sslminprotocolversion", "ssl_min_protocol_version");
                 return Err(invalid(format!(
-                    "this value of {key} is not supported. For TLS 1.2 or later with a verified \
+                    "this value of {name} is not supported. For TLS 1.2 or later with a verified \
                      server, replace the parameter with sslmode=verify-full"
                 )));
             }

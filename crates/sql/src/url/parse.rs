@@ -120,9 +120,7 @@ fn parameters(
         let is_secret = matches!(key.as_str(), "password" | "authtoken");
         let value = decode(value)?;
         if !is_secret && hides_security_parameter(&key, &value) {
-            return Err(invalid(
-                "the value of a parameter contains a security parameter. Separate them with &",
-            ));
+            return Err(wrong_separator());
         }
         if !set(&key, value)? {
             let is_word =
@@ -139,6 +137,10 @@ fn parameters(
     Ok(())
 }
 
+fn wrong_separator() -> Error {
+    invalid("the value of a parameter contains another parameter. Separate them with &")
+}
+
 /// Returns true if a value has a wrong separator, followed by a parameter that must not be lost.
 fn hides_security_parameter(key: &str, value: &str) -> bool {
     const WORDS: [&str; 7] = ["ssl", "tls", "verify", "binding", "gss", "auth", "cert"];
@@ -147,8 +149,8 @@ fn hides_security_parameter(key: &str, value: &str) -> bool {
     let is_separator = |it| "?;,&#".contains(it) || it == ' ' && key != "options";
     let pairs = value.split(is_separator).skip(1);
     let names = pairs.filter_map(|it| Some(it.split_once('=')?.0));
-    let mut names = names.filter(|name| !name.contains("-c "));
-    names.any(|name| WORDS.iter().any(|word| name.contains(word)))
+    let mut names = names.filter(|name| !name.contains(" -") && !name.contains("+-"));
+    value.contains("sslmode=") || names.any(|name| WORDS.iter().any(|word| name.contains(word)))
 }
 
 fn sqlite(location: &str, query: &str) -> Result<Target, Error> {
@@ -162,9 +164,9 @@ fn sqlite(location: &str, query: &str) -> Result<Target, Error> {
     if [";password=", ";pwd=", ";key="].iter().any(|it| path.to_ascii_lowercase().contains(it)) {
         return Err(encrypted());
     }
-    let is_key = |pragma: &str| {
+    let is_one_of = |pragma: &str, names: &[&str]| {
         let pragma = pragma.to_ascii_lowercase();
-        ["key", "hexkey", "textkey", "cipher"].iter().any(|name| pragma.starts_with(name))
+        names.iter().any(|name| pragma.starts_with(name))
     };
     let path = decode(path)?;
     let in_memory =
@@ -175,18 +177,25 @@ fn sqlite(location: &str, query: &str) -> Result<Target, Error> {
     if path.trim_start_matches('/') == ":memory:" {
         return Err(in_memory());
     }
-    let mut may_create = true;
+    let (mut may_create, mut secure_delete) = (true, false);
     parameters(query, "mode=rw and mode=rwc", |key, value| match (key, value.as_str()) {
         ("mode", "rw" | "rwc") => {
             may_create = value == "rwc";
             Ok(true)
         }
-        ("pragma", pragma) if is_key(pragma) => Err(encrypted()),
+        ("pragma", it) if is_one_of(it, &["key", "rekey", "hexkey", "textkey", "cipher"]) => {
+            Err(encrypted())
+        }
+        ("pragma", it) if is_one_of(it, &["secure_delete"]) => {
+            let value = it.split(['(', ')', '=']).nth(1).unwrap_or_default().trim();
+            secure_delete |= switch(key, value).unwrap_or(true);
+            Ok(true)
+        }
         ("mode", "memory") => Err(in_memory()),
         ("mode", _) => Err(invalid("mode must be rw or rwc")),
         _ => Ok(is_ignored(Dialect::Sqlite, key)),
     })?;
-    Ok(Target::Sqlite { path: PathBuf::from(path), may_create })
+    Ok(Target::Sqlite { path: PathBuf::from(path), may_create, secure_delete })
 }
 
 /// A server whose parameters are still being read.
@@ -364,6 +373,7 @@ impl Draft {
                 "1" | "true" => self.tls_mode = Some(TlsMode::VerifyFull),
                 _ => return Err(invalid("tls must be 0 or 1")),
             },
+            _ if is_ignored(dialect, key) && value.contains('=') => return Err(wrong_separator()),
             _ if is_ignored(dialect, key) => {}
             (Postgres | MySql, _) => return self.other_tls.set(&server.scheme, key, &value),
             _ => return Ok(false),
@@ -417,6 +427,9 @@ impl Draft {
             return match (self.server.scheme.as_str(), self.tls_mode) {
                 ("http", Some(TlsMode::VerifyFull)) | ("https", Some(TlsMode::Disable)) => {
                     Err(invalid("the parameter tls contradicts the scheme. Remove it"))
+                }
+                ("http", _) if has_ca_file || self.trusts_system => {
+                    Err(invalid("sslrootcert needs TLS. Use https://, or remove the parameter"))
                 }
                 ("http", _) => Ok(TlsMode::Disable),
                 (_, mode) => Ok(mode.unwrap_or(TlsMode::VerifyFull)),

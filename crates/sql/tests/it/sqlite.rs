@@ -74,3 +74,16 @@ async fn a_timeout_or_a_dropped_call_breaks_the_connection() {
         assert!(connection.query("SELECT 1", &[]).await.unwrap_err().is_connection_lost());
     }
 }
+
+#[tokio::test]
+async fn secure_delete_is_not_ignored() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("a.db");
+    std::fs::write(&path, "").unwrap();
+    for (value, expected) in [("(1)", 1), ("=fast", 1), ("(OFF)", 0)] {
+        let url = format!("sqlite:{}?_pragma=secure_delete{value}", path.display());
+        let mut connection = Connection::connect(&Url::parse(&url).unwrap()).await.unwrap();
+        let row = connection.query_one("PRAGMA secure_delete", &[]).await.unwrap();
+        assert_eq!(row.int(0), Ok(expected), "{value}");
+    }
+}

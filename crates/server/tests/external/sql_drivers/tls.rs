@@ -98,11 +98,26 @@ pub(super) async fn check(server: &DbServer, certificates: &Certificates) {
             connect(&format!("{identified}&channel_binding=require")).await.unwrap();
         let sql = "SELECT client_dn FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
         assert_eq!(connection.query_one(sql, &[]).await.unwrap().text(0), Ok("/CN=client"));
+        let plaintext = format!("{by_name}?sslmode=disable&channel_binding=require");
+        let error = connect(&plaintext).await.unwrap_err();
+        assert!(error.to_string().contains("Enable TLS"), "{error}");
     } else {
         server.admin("mysql", &format!("ALTER USER {} REQUIRE X509", database.user)).unwrap();
         assert_eq!(connect(&by_name).await.unwrap_err().kind(), ErrorKind::Authentication);
         connect(&identified).await.unwrap();
     }
+}
+
+#[test]
+fn a_mariadb_certificate_that_is_marked_as_a_ca_gets_its_fix() {
+    let certificates = Certificates::new();
+    for (from, to) in [("ca", "server"), ("ca.key", "server.key")] {
+        std::fs::copy(certificates.path(from), certificates.path(to)).unwrap();
+    }
+    let server = certificates.setup(Kind::Mariadb).start().unwrap();
+    let url = format!("{}?ssl-ca={}", server.database().unwrap().url(), certificates.path("ca"));
+    let error = super::block_on(connect(&url)).unwrap_err();
+    assert!(error.to_string().contains("CA:FALSE"), "{error}");
 }
 
 async fn https(tursodb: SocketAddr, certificates: &Certificates) {

@@ -320,6 +320,9 @@ fn translate_login(error: &tokio_postgres::Error) -> Error {
     } else if message.contains("password missing") {
         let message = "the server requires a password, but the URL has none, nor does a passfile";
         return Error::new(ErrorKind::Authentication, message);
+    } else if message.contains("did not use channel binding") {
+        return Error::new(ErrorKind::Authentication, message)
+            .with_fix("Enable TLS and scram-sha-256 authentication on the server");
     } else if message.starts_with("authentication error") {
         ErrorKind::Authentication
     } else if message.contains("does not allow writes") {
