@@ -340,7 +340,7 @@ impl Access {
         self.anonymous_users.iter().find(|it| admits(&it.0)).map(|it| Arc::clone(&it.1))
     }
 
-    /// Returns a user's principal for any credential, or the anonymous one if there are no users.
+    /// Returns a user's principal for any credential. Without users, it is the unrestricted one.
     pub(crate) fn principal(&self, user: &str) -> Option<Arc<Principal>> {
         if self.is_empty() {
             return Some(Arc::clone(&self.unrestricted));

@@ -448,7 +448,7 @@ impl Handler {
         {
             let arrived = channel.arriving.as_ref().map_or(0, |arriving| arriving.body.len());
             self.arriving_bytes = self.arriving_bytes.saturating_sub(arrived);
-            // The channel's deliveries are requeued before the client receives the error.
+            // The deliveries of this shard are requeued before the client receives the error.
             channel.session.close();
             write_close(&mut close, number, problem, cause);
             channel.session.outbox().notice(&close);

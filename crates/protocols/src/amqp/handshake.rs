@@ -236,7 +236,7 @@ impl Greeting<'_> {
     }
 
     fn anonymous_user(&self) -> Option<Arc<Principal>> {
-        let listener = self.writer.listener(ListenerKind::Amqp)?;
+        let listener = self.writer.anonymous_listener(ListenerKind::Amqp)?;
         self.door.door.gate.anonymous_user(listener, self.source)
     }
 

@@ -159,12 +159,14 @@ impl Caller {
     /// Authenticates a gRPC call by its metadata.
     pub(crate) async fn of_grpc(
         connection: Arc<Connection>,
+        uri: &axum::http::Uri,
         metadata: &axum::http::HeaderMap,
     ) -> Result<Self, Problem> {
         if connection.is_too_plain {
             return Err(Problem::about(Refusal::TlsRequired, ""));
         }
-        let (common, mut decoded) = (Common::default(), None);
+        // The host check counts a token in the query as a credential, so the login must too.
+        let (common, mut decoded) = (Common::of(uri)?, None);
         let principal = connection.login(&common.credentials(metadata, &mut decoded)?).await?;
         // Metadata is ASCII, so other characters are percent-encoded.
         let name = metadata.get(NAMESPACE_KEY).map(axum::http::HeaderValue::as_bytes);

@@ -329,7 +329,7 @@ async fn log_in(
     if certified.is_none()
         && connect.user.is_none_or(str::is_empty)
         && password.is_empty()
-        && let Some(listener) = writer.listener(ListenerKind::Mqtt)
+        && let Some(listener) = writer.anonymous_listener(ListenerKind::Mqtt)
         && let Some(user) = door.door.gate.anonymous_user(listener, source)
     {
         return Ok(user);

@@ -192,7 +192,8 @@ async fn log_in(
         Ok(None) => return (None, Ok(None)),
         Err(refused) => return (None, Err(refused)),
     };
-    let (certified, listener) = (writer.certified(), writer.listener(ListenerKind::Native));
+    let (certified, listener) =
+        (writer.certified(), writer.anonymous_listener(ListenerKind::Native));
     let certified = certified.as_deref();
     if let (Login { user: None, password: None, token: None, .. }, None) =
         (&connect.login, certified)

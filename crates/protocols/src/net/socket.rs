@@ -210,7 +210,7 @@ impl Writer {
     }
 
     /// Returns the listener whose anonymous user applies: the protocol's `own`, or that of HTTP.
-    pub(crate) fn listener(&self, own: ListenerKind) -> Option<ListenerKind> {
+    pub(crate) fn anonymous_listener(&self, own: ListenerKind) -> Option<ListenerKind> {
         match self {
             Self::Pipe(pipe) if pipe.has_http_credentials => None,
             Self::Pipe(pipe) if pipe.is_websocket => Some(ListenerKind::Http),

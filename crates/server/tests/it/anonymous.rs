@@ -124,5 +124,7 @@ fn it_applies_to_grpc_and_at_every_node_of_a_cluster() {
         };
         let publish = |client: Grpc| client.call::<pb::PublishResponse>("Publish", &batch).is_ok();
         assert!(publish(Grpc::connect(address)) && !publish(Grpc::connect(address).login("guest")));
+        let method = "Publish?access_token=wrong";
+        Grpc::connect(address).call::<pb::PublishResponse>(method, &batch).unwrap_err();
     }
 }

@@ -75,7 +75,7 @@ pub(super) fn needs_broker<B>(request: &Request<B>) -> bool {
 pub(super) async fn respond(request: Request<Body>, connection: Arc<Connection>) -> Response<Body> {
     let (head, body) = request.into_parts();
     let called = std::pin::pin!(async {
-        let caller = Caller::of_grpc(connection, &head.headers).await?;
+        let caller = Caller::of_grpc(connection, &head.uri, &head.headers).await?;
         let mut reader = Reader::new(body);
         reader.has_encoding = head.headers.get("grpc-encoding").is_some_and(|it| it != "identity");
         call(head.uri.path(), caller, reader, Trace::read(&head.headers)).await
