@@ -125,11 +125,11 @@ pub use error::{
 pub use event::{Event, Events};
 pub use message::Message;
 pub use new_message::NewMessage;
-#[doc(hidden)]
-pub use options::Url;
 pub use options::{
     Config, ConfigError, Listen, ListenError, Login, Options, Tls, UrlError, WindowSize,
 };
+#[doc(hidden)]
+pub use options::{Url, strict_json};
 pub use payload::CodecError;
 pub use publisher::{Confirm, Publisher, PublisherOptions, Receipt, Sent, Unconfirmed};
 pub use subscription::{Mode, Subscribe, Subscription};

@@ -328,12 +328,12 @@ fn normalized(word: &str) -> String {
 
 /// Replaces comments and trailing commas, which Polestar's examples contain, with spaces, so that
 /// syntax errors keep their lines. An unquoted `${VAR}` becomes a string.
-fn strict_json(text: &str) -> Vec<u8> {
+pub fn strict_json(text: &str) -> Vec<u8> {
     let mut json = Vec::with_capacity(text.len());
     let (mut rest, mut last_comma) = (text, None);
     while let Some(first) = rest.chars().next() {
         let length = match rest.as_bytes() {
-            [b'/', b'/', ..] => rest.find('\n'),
+            [b'/', b'/', ..] => rest.find(['\n', '\r']),
             [b'/', b'*', ..] => rest.split_at(2).1.find("*/").map(|end| end + 4),
             [b'"', ..] => string_length(rest),
             [b'$', b'{', ..] => rest.find('}').map(|end| end + 1),
@@ -389,6 +389,7 @@ mod tests {
             \"topics\": [\"sensors.*\",], }";
         let config = parse(text).unwrap();
         assert_eq!(config.options.addresses(), ["hub.local:99"]);
+        assert!(config.options.declares);
         assert_eq!(config.options.timeouts.dial, Duration::from_millis(250));
         assert_eq!(config.name.as_deref(), Some("a\"//b"));
         assert_eq!(config.topics, [Destination::topic("sensors.*").unwrap()]);

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde_json::{Map, Value};
 
-pub use self::config::{Config, ConfigError};
+pub use self::config::{Config, ConfigError, strict_json};
 pub use self::listen::{Listen, ListenError};
 pub use self::url::{Url, UrlError};
 use crate::limits::{IDLE_MIN, LEASE_MAX, READ_WITHIN_MIN, milliseconds};

@@ -6,7 +6,7 @@ use crate::import::output::quoted;
 
 const ANONYMOUS_USER: &str = r##"
 # Clients without credentials act as this user. Limit its role to what they need.
-# The courant command and the dashboard need a login. To define one, start the broker with
+# The dashboard and the other listeners need a login. To define one, start the broker with
 # COURANT_ADMIN_USER and COURANT_ADMIN_PASSWORD, and log in with COURANT_USER and COURANT_PASSWORD.
 [[users]]
 name = "anonymous"

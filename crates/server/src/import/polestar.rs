@@ -325,44 +325,9 @@ fn is_same_key(one: &str, other: &str) -> bool {
     one.replace('_', "").eq_ignore_ascii_case(&other.replace('_', ""))
 }
 
-/// Parses JSON with comments and trailing commas, which the examples of Polestar contain. Both are
-/// replaced with spaces, so that errors keep their positions. An unquoted `${VAR}` is a string.
+/// Parses JSON as the client library parses Polestar's files.
 fn json_with_comments(text: &str) -> Result<Node, String> {
-    let mut json = text.as_bytes().to_vec();
-    let (mut at, mut is_in_string, mut comma) = (0, false, None);
-    let mut quotes = vec![0];
-    while let Some(byte) = json.get(at).copied() {
-        let rest = text.get(at..).filter(|_| !is_in_string).unwrap_or_default();
-        let comment_bytes = match rest.get(..2) {
-            Some("//") => Some(rest.find(['\n', '\r']).unwrap_or(rest.len())),
-            Some("/*") => rest[2..].find("*/").map(|end| end + 4),
-            _ => None,
-        };
-        if let Some(length) = comment_bytes {
-            json[at..at + length].iter_mut().filter(|it| **it != b'\n').for_each(|it| *it = b' ');
-            at += length;
-            continue;
-        }
-        if rest.starts_with("${") {
-            let end = rest.find('}').map_or(text.len(), |length| at + length + 1);
-            quotes.extend([at, end]);
-            (at, comma) = (end, None);
-            continue;
-        }
-        match (byte, comma) {
-            (b'\\', _) if is_in_string => at += 1,
-            (b'"', _) => is_in_string = !is_in_string,
-            (b'}' | b']', Some(comma)) => json[comma] = b' ',
-            _ => {}
-        }
-        if !byte.is_ascii_whitespace() {
-            comma = (byte == b',' && !is_in_string).then_some(at);
-        }
-        at += 1;
-    }
-    quotes.push(json.len());
-    let parts: Vec<_> = quotes.windows(2).map(|ends| &json[ends[0]..ends[1]]).collect();
-    file::json(&String::from_utf8_lossy(&parts.join(&b'"')))
+    file::json(&String::from_utf8_lossy(&courant_client::strict_json(text)))
 }
 
 #[cfg(test)]

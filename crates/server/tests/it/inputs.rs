@@ -196,6 +196,8 @@ fn a_polestar_hub_keeps_its_unquoted_variables_and_the_limits_of_its_subscribers
     for part in ["127.0.0.1:${PORT:-1}", "max-length=5 max-attempts=4"] {
         assert!(imported.contains(part), "{imported}");
     }
+    let command = imported.lines().find_map(|line| line.strip_prefix('#')?.split_once(" --addr"));
+    Broker::start().shell(command.unwrap().0).success().unwrap();
 }
 
 #[test]

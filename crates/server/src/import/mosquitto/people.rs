@@ -200,7 +200,11 @@ impl People {
     fn report_unused_lines(&self, report: &mut Report) {
         for Line { place, who, .. } in &self.lines {
             match who {
-                Who::Anonymous => report.warn(place, "anonymous clients cannot log in"),
+                Who::Anonymous => report.warn(
+                    place,
+                    "anonymous clients cannot log in. To admit them, set mqtt.anonymous_user, and \
+                     add this topic to that user's role",
+                ),
                 Who::User(name) if !self.names.contains(name) => {
                     report.warn(place, &format!("the user {name} has no password"));
                 }
