@@ -140,8 +140,9 @@ impl Banner<'_> {
         let has_secret =
             |it: &courant::UserOptions| it.password_hash.is_some() || !it.token_hashes.is_empty();
         let rules = self.settings.anonymous.rules();
-        let needs_login = users.iter().any(has_secret) || !rules.is_empty();
-        let login = if needs_login && !rules.iter().any(admits_this_host) {
+        let is_excluded = !rules.is_empty() && !rules.iter().any(admits_this_host);
+        // The anonymous user's roles are often too narrow for the command, so a login is preferred.
+        let login = if users.iter().any(has_secret) || is_excluded {
             "COURANT_USER=NAME COURANT_PASSWORD=PASSWORD "
         } else {
             ""

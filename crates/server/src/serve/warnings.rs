@@ -9,6 +9,13 @@ use courant_sql::{Dialect, Url};
 use super::assemble::Addresses;
 use crate::config::{Environment, Settings};
 
+/// The variables with which libpq asks for security, and the URL parameter of each.
+const LIBPQ_VARIABLES: [(&str, &str); 3] = [
+    ("PGSSLMODE", "sslmode"),
+    ("PGSSLROOTCERT", "sslrootcert"),
+    ("PGCHANNELBINDING", "channel_binding"),
+];
+
 /// Logs the warnings that do not depend on the listeners.
 pub(crate) fn before_start(settings: &Settings, environment: &Environment) {
     for (unknown, meant) in environment.likely_typos() {
@@ -24,26 +31,29 @@ pub(crate) fn before_start(settings: &Settings, environment: &Environment) {
     }
     let urls = settings.outboxes.iter().map(|it| it.url.as_str()).chain(settings.storage_url());
     for url in urls.filter_map(|url| Url::parse(url).ok()) {
-        if let Some(warning) = about_database(&url, environment) {
+        for warning in about_database(&url, environment) {
             tracing::warn!(database = %url, "{warning}");
         }
     }
 }
 
-fn about_database(url: &Url, environment: &Environment) -> Option<String> {
-    if let Some(path) = url.sqlite_path().filter(|path| path.parent() == Some(Path::new("/"))) {
-        let name = path.file_name()?.display();
-        return Some(format!(
+fn about_database(url: &Url, environment: &Environment) -> Vec<String> {
+    let in_root = url.sqlite_path().filter(|path| path.parent() == Some(Path::new("/")));
+    if let Some(name) = in_root.and_then(Path::file_name) {
+        return vec![format!(
             "the database file is in the root directory. For a path that is relative to the \
-             working directory, write sqlite:{name}"
-        ));
+             working directory, write sqlite:{}",
+            name.display()
+        )];
     }
-    let is_set = |name: &&str| environment.get(name).is_some_and(|it| !it.is_empty());
-    let name = ["PGSSLMODE", "PGSSLROOTCERT", "PGCHANNELBINDING"].into_iter().find(is_set)?;
-    let parameter = name[2..].to_lowercase().replace("binding", "_binding");
-    (url.dialect() == Dialect::Postgres).then(|| {
-        format!("ignored the variable {name}. Only the URL's parameter {parameter} applies")
-    })
+    let is_set = |name| environment.get(name).is_some_and(|it| !it.is_empty());
+    LIBPQ_VARIABLES
+        .into_iter()
+        .filter(|&(name, _)| url.dialect() == Dialect::Postgres && is_set(name))
+        .map(|(name, parameter)| {
+            format!("ignored the variable {name}. Only the URL's parameter {parameter} applies")
+        })
+        .collect()
 }
 
 /// Warns of each anonymous user whose clients cannot reach its listener.
@@ -56,9 +66,9 @@ pub(crate) fn after_start(settings: &Settings, addresses: &Addresses) {
             _ => addresses.http,
         };
         let name = listener.name();
-        let others = addresses.additional.iter().filter(|it| it.0.eq_ignore_ascii_case(name));
-        let is_local =
-            first.into_iter().chain(others.map(|it| it.1)).all(|it| it.ip().is_loopback());
+        let mut others = addresses.additional.iter().filter(|it| it.0.eq_ignore_ascii_case(name));
+        let is_local = first.is_some_and(|it| it.ip().is_loopback())
+            && others.all(|it| it.1.ip().is_loopback());
         let loopback: [IpAddr; 2] = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
         let is_reachable = |it: &IpAddr| networks.contains(*it);
         if is_local && !networks.list().is_empty() && !loopback.iter().any(is_reachable) {

@@ -281,8 +281,30 @@ fn a_setting_that_cannot_have_its_effect_causes_a_warning() {
         [[outboxes]]\nname = 'b'\nuser = 'a'\nurl = 'postgres:///a?host=/nonexistent'\n";
     let launch = Launch::new(&directory.path().join("data")).unwrap();
     let launch = launch.arguments(&["--config", &write(directory.path(), "c.toml", text)]);
-    let server = launch.with("PGSSLMODE", &"require").start().unwrap();
-    for part in ["change native.address", "write sqlite:courant-test.db", "variable PGSSLMODE"] {
+    let server = launch.with("PGSSLMODE", &"require").with("PGSSLROOTCERT", &"a").start().unwrap();
+    for part in
+        ["change native.address", "write sqlite:courant-test.db", "PGSSLMODE", "PGSSLROOTCERT"]
+    {
         courant_e2e::broker::until(part, || server.stderr().contains(part));
+    }
+}
+
+#[test]
+fn the_banner_shows_the_anonymous_user_of_an_import() {
+    for (format, name, content) in [
+        ("polestar", "hub.json", r#"{"ip": "127.0.0.1", "port": 1}"#),
+        ("pub-sub", ".env", "HTTP_PORT=1"),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let file = write(directory.path(), name, content);
+        let imported = run(&format!("config import {format} {file} --anonymous 127.0.0.0/8"), &[]);
+        let file = write(directory.path(), "c.toml", &imported.success().unwrap());
+        let store = format!("sqlite:{}/store.db", directory.path().display());
+        let launch = Launch::new(&directory.path().join("data")).unwrap().http();
+        let launch = launch.arguments(&["--config", &file]).with("COURANT_STORAGE_URL", &store);
+        let server = launch.start().unwrap();
+        let mut lines = std::iter::from_fn(|| server.stdout_line(READY_WITHIN).unwrap());
+        let row = lines.find(|line| line.contains("Anonymous")).unwrap();
+        assert!(row.contains("127.0.0.0/8"), "{format}: {row}");
     }
 }
