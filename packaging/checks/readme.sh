@@ -8,9 +8,11 @@ readme_examples() {
     prints hello eval "$commands"
     courant pub queue:orders "order 7"
     worker=$(sed -n '/^import courant$/,/^app.run()$/p' "$repository/README.md")
-    # The worker runs until it is stopped.
-    output=$(python -c "import os, threading
-threading.Timer(5, os.kill, [os.getpid(), 15]).start()
+    # The worker runs until it is stopped, so its first output schedules a SIGTERM.
+    output=$(python -c "import builtins, os, threading
+def print(*words):
+    builtins.print(*words)
+    threading.Timer(1, os.kill, [os.getpid(), 15]).start()
 $worker")
     [[ $output == "shipping order 7" ]] || fail "the worker printed '$output'"
 }
