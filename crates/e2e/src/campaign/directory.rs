@@ -89,7 +89,8 @@ impl Directory {
     /// Stops early once something is wrong, so that the traces are fresh. What is only not marked
     /// does not keep one from looking for worse.
     fn run(&self, cycles: u32, progress: &ProgressBar) -> Result<()> {
-        let first = self.start(&Launch::new(&self.data)?)?;
+        // A short campaign would never fill a first segment of the default size.
+        let first = self.start(&Launch::new(&self.data)?.segments(SEGMENTS_BYTES[0]))?;
         drain::prepare(first.address()?, &self.topology)?;
         // What was declared is durable from its OK on.
         first.kill()?;
