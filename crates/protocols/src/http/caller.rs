@@ -156,7 +156,7 @@ impl Connection {
 }
 
 impl Caller {
-    /// Authenticates a gRPC call by its metadata.
+    /// Authenticates a gRPC call by its metadata, or by a token in its query.
     pub(crate) async fn of_grpc(
         connection: Arc<Connection>,
         uri: &axum::http::Uri,

@@ -166,6 +166,7 @@ fn sqlite(location: &str, query: &str) -> Result<Target, Error> {
     }
     let is_one_of = |pragma: &str, names: &[&str]| {
         let pragma = pragma.to_ascii_lowercase();
+        let pragma = pragma.trim_start().trim_start_matches("main.");
         names.iter().any(|name| pragma.starts_with(name))
     };
     let path = decode(path)?;

@@ -200,6 +200,7 @@ fn errors_name_the_cause() {
         ("https://a?tls=0", "contradicts"),
         ("sqlite:", "no file"),
         ("file:a.db?_pragma=key(a)", "encrypted"),
+        ("file:a.db?_pragma=%20main.key(a)", "encrypted"),
         ("postgres://a/b?passfile=c", "needs a user"),
         ("sqlite::memory:", "in-memory"),
         ("sqlite:a.db?mode=ro", "rw or rwc"),

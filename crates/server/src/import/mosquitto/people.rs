@@ -202,8 +202,8 @@ impl People {
             match who {
                 Who::Anonymous => report.warn(
                     place,
-                    "anonymous clients cannot log in. To admit them, set mqtt.anonymous_user, and \
-                     add this topic to that user's role",
+                    "anonymous clients cannot log in. To admit them, set mqtt.anonymous_user and \
+                     mqtt.anonymous_networks, and add this topic to that user's role",
                 ),
                 Who::User(name) if !self.names.contains(name) => {
                     report.warn(place, &format!("the user {name} has no password"));

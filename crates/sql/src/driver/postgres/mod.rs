@@ -322,7 +322,7 @@ fn translate_login(error: &tokio_postgres::Error) -> Error {
         return Error::new(ErrorKind::Authentication, message);
     } else if message.contains("did not use channel binding") {
         return Error::new(ErrorKind::Authentication, message)
-            .with_fix("Enable TLS and scram-sha-256 authentication on the server");
+            .with_fix("Enable TLS in the URL and on the server, and log in with scram-sha-256");
     } else if message.starts_with("authentication error") {
         ErrorKind::Authentication
     } else if message.contains("does not allow writes") {
