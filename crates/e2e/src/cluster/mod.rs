@@ -3,6 +3,7 @@
 //! [`Cluster`] is a test fixture on the loopback interface, so any failure in it panics. The
 //! methods of a [`Node`] return errors instead.
 
+mod capacity;
 pub mod corrupt;
 pub mod forwarder;
 mod node;
@@ -44,6 +45,8 @@ pub struct Cluster {
     pub nodes: Vec<Node>,
     ports: Ports,
     directory: tempfile::TempDir,
+    /// Declared after the nodes, so that it is released when they have stopped.
+    permit: Option<capacity::Permit>,
 }
 
 impl Cluster {
@@ -72,7 +75,7 @@ impl Cluster {
     pub fn new(size: usize) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let ports = Ports::reserve().expect("free ports");
-        let mut cluster = Self { nodes: Vec::new(), ports, directory };
+        let mut cluster = Self { nodes: Vec::new(), ports, directory, permit: None };
         for _ in 0..size {
             cluster.add();
         }

@@ -4,11 +4,13 @@ use std::path::PathBuf;
 
 use serde_json::Value;
 
+use super::capacity::Permit;
 use super::{Cluster, Node, WITHIN, poll};
 use crate::broker::site::{ADMIN, all_on, user};
 
 /// The default namespace.
 const NAMESPACE: &str = "/";
+const REPLICAS_PER_SHARD: usize = 3;
 
 /// Returns the shard, out of `count`, that owns an ordinary name.
 ///
@@ -116,6 +118,8 @@ impl Node {
 
 impl Cluster {
     /// Starts a cluster without users, and waits until its shards are balanced.
+    ///
+    /// It may first wait for other sharded clusters to end, so a test must have only one at a time.
     pub fn sharded(size: usize, shards: u16) -> Self {
         Self::sharded_with(size, shards, |_| {})
     }
@@ -130,10 +134,12 @@ impl Cluster {
 
     /// Like [`Cluster::sharded`], after `change` has adjusted each node.
     pub fn sharded_with(size: usize, shards: u16, mut change: impl FnMut(&mut Node)) -> Self {
+        let permit = Permit::acquire(size.min(REPLICAS_PER_SHARD) * usize::from(shards));
         let mut cluster = Self::launched(size, |node| {
             node.set_shards(shards);
             change(node);
         });
+        cluster.permit = Some(permit);
         cluster.wait_balanced();
         cluster
     }

@@ -1,0 +1,35 @@
+//! Limits how many Raft replicas the sharded clusters of one test process run at a time.
+//!
+//! Each replica uses CPU time and syncs even while it is idle. With too many of them, leaders miss
+//! their heartbeats and no cluster becomes ready.
+
+use std::sync::{Condvar, Mutex, PoisonError};
+
+const REPLICAS_PER_CORE: usize = 10;
+
+static IN_USE: Mutex<usize> = Mutex::new(0);
+static RELEASED: Condvar = Condvar::new();
+
+/// Permission to run some replicas, until it is dropped.
+#[derive(Debug)]
+pub(super) struct Permit {
+    replicas: usize,
+}
+
+impl Permit {
+    /// Waits until the replicas fit. A cluster that exceeds the limit runs alone.
+    pub(super) fn acquire(replicas: usize) -> Self {
+        let limit = REPLICAS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from);
+        let in_use = IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
+        let in_use = RELEASED.wait_while(in_use, |count| *count > 0 && *count + replicas > limit);
+        *in_use.unwrap_or_else(PoisonError::into_inner) += replicas;
+        Self { replicas }
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        *IN_USE.lock().unwrap_or_else(PoisonError::into_inner) -= self.replicas;
+        RELEASED.notify_all();
+    }
+}
