@@ -35,8 +35,8 @@ pub(crate) struct RivalsOptions {
 pub(crate) fn run(options: &RivalsOptions) -> Result<()> {
     let root = workspace::root()?;
     let environment = root.join("target/peers");
-    // The shard benchmark measures no other broker.
-    if !options.no_install && !options.rest.iter().any(|word| word == "--shards") {
+    let has_peers = !options.rest.iter().any(|word| word == "--shards" || word == "--no-peers");
+    if !options.no_install && has_peers {
         for outcome in [nats(&environment), packages()] {
             if let Err(error) = outcome {
                 eprintln!("rivals: {error:#}; what is missing is not measured");

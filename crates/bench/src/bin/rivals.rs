@@ -86,8 +86,8 @@ struct Arguments {
     /// Compare clusters of three nodes: Courant, nats-server and rabbitmq-server
     #[arg(long, conflicts_with = "workloads")]
     cluster: bool,
-    /// Measure only Courant's cluster
-    #[arg(long, requires = "cluster", conflicts_with = "peers")]
+    /// Measure only Courant
+    #[arg(long, conflicts_with = "peers")]
     no_peers: bool,
     /// Compare Courant's gRPC streams with its AMQP listener, on a durable queue
     #[arg(long, conflicts_with_all = ["workloads", "cluster", "peers"])]
@@ -125,6 +125,10 @@ fn main() -> Result<()> {
     }
     if arguments.workloads.is_empty() {
         arguments.workloads = Workload::value_variants().to_vec();
+    }
+    if arguments.no_peers {
+        let names = PEERS.iter().map(|peer| peer.protocol.name);
+        arguments.peers = names.filter(|it| it.starts_with("courant")).map(str::to_owned).collect();
     }
     for name in &arguments.peers {
         ensure!(PEERS.iter().any(|peer| peer.protocol.name == name), "no peer is called {name}");
