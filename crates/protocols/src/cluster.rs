@@ -152,7 +152,7 @@ impl Listeners {
         match adapter.port().sources.admit_forwarded(source.into()) {
             Ok(counted) => {
                 let work = adapter.serve(Stream::Pipe(Box::new(pipe)), source, counted);
-                tokio::spawn(Carrier::scope(Carrier::current(), work));
+                crate::task::spawn(Carrier::scope(Carrier::current(), work));
             }
             Err(refusal) => {
                 adapter

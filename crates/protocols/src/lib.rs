@@ -19,6 +19,7 @@ mod publish;
 pub mod push;
 mod refusal;
 mod subscriptions;
+mod task;
 mod telemetry;
 pub mod udp;
 

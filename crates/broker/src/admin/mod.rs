@@ -34,6 +34,7 @@ pub use request::{AdminAnswer, AdminRequest, BindingRule, Resource};
 
 use crate::error::Refused;
 use crate::message::destination::Destination;
+use crate::options::partition::Boxed;
 use crate::session::Session;
 use crate::session::subscriber::subscriber_queue;
 use courant_engine::{MessageId, Refusal, Topology};
@@ -45,7 +46,7 @@ impl Session {
         let names_its_quota = matches!(request, AdminRequest::SetPush(..));
         let subject = request.quota_subject();
         let done = self
-            .carry_out(match (request, &internal) {
+            .carry_out_boxed(match (request, &internal) {
                 (AdminRequest::Show(_), Some(name)) => AdminRequest::Show(Resource::Queue(name)),
                 (AdminRequest::Explain(_, id), Some(name)) => AdminRequest::Explain(name, id),
                 (AdminRequest::ChangeQueue(_, changes), Some(name)) => {
@@ -94,6 +95,14 @@ impl Session {
             format!("{}{}", courant_engine::internal::SESSION, name.strip_prefix("mqtt/")?);
         let is_missing = matches!(self.routed().queue(name).await, Err(Refusal::NoSuchQueue));
         (is_missing && self.routed().queue(&internal).await.is_ok()).then_some(internal)
+    }
+
+    /// Hides the type of the future, so that other crates do not compile all handlers again.
+    fn carry_out_boxed<'a>(
+        &'a mut self,
+        request: AdminRequest<'a>,
+    ) -> Boxed<'a, Result<AdminAnswer, Refused>> {
+        Box::pin(self.carry_out(request))
     }
 
     async fn carry_out(&mut self, request: AdminRequest<'_>) -> Result<AdminAnswer, Refused> {

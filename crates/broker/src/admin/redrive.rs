@@ -12,6 +12,7 @@ use crate::jobs::parcel::Address;
 use crate::jobs::redrive::Deaths;
 use crate::message::dead_letter::LastDeath;
 use crate::message::destination::Destination;
+use crate::options::partition::Boxed;
 use crate::platform::threads;
 use crate::session::Session;
 use crate::shard::Shard;
@@ -271,48 +272,45 @@ impl Session {
     }
 
     /// Groups the dead letters of this shard, including those behind `destinations`.
-    async fn dead_letters_here(
-        &mut self,
-        destinations: &[Address],
-    ) -> Result<(Vec<DeadGroup>, bool), Refusal> {
-        let mut queues: BTreeSet<String> =
-            destinations.iter().flat_map(|to| self.dead_letter_queues_behind(to)).collect();
-        if !queues.is_empty() {
-            queues.retain(|queue| self.inspect(queue).is_ok());
-            self.reporter.last.take();
-        }
-        queues.extend(self.view()?.dead_letter_queues());
-        let (mut groups, mut left, mut is_complete) = (BTreeMap::new(), GROUPED_MAX, true);
-        for queue in queues {
-            let (found, has_more) = match self.deaths_in(&queue, left).await {
-                Err(Refusal::NotAllowed | Refusal::NoSuchQueue) => continue,
-                found => found?,
-            };
-            left -= found.len();
-            is_complete &= !has_more;
-            for (_, death) in found {
-                let LastDeath { queue: from, cause, error, time_ms } = &*death;
-                let key = (queue.clone(), from.clone(), cause.clone(), error.clone());
-                if groups.len() == GROUPS_MAX && !groups.contains_key(&key) {
-                    is_complete = false;
-                    continue;
-                }
-                let (count, oldest_ms, newest_ms) = groups.entry(key).or_insert((0, *time_ms, 0));
-                *count += 1;
-                *oldest_ms = (*oldest_ms).min(*time_ms);
-                *newest_ms = (*newest_ms).max(*time_ms);
+    fn dead_letters_here<'a>(
+        &'a mut self,
+        destinations: &'a [Address],
+    ) -> Boxed<'a, Result<(Vec<DeadGroup>, bool), Refusal>> {
+        Box::pin(async move {
+            let mut queues: BTreeSet<String> =
+                destinations.iter().flat_map(|to| self.dead_letter_queues_behind(to)).collect();
+            if !queues.is_empty() {
+                queues.retain(|queue| self.inspect(queue).is_ok());
+                self.reporter.last.take();
             }
-        }
-        let group = |((queue, from, cause, error), (messages, oldest_ms, newest_ms))| DeadGroup {
-            queue,
-            from,
-            cause,
-            error,
-            messages,
-            oldest_ms,
-            newest_ms,
-        };
-        Ok((groups.into_iter().map(group).collect(), is_complete))
+            queues.extend(self.view()?.dead_letter_queues());
+            let (mut groups, mut left, mut is_complete) = (BTreeMap::new(), GROUPED_MAX, true);
+            for queue in queues {
+                let (found, has_more) = match self.deaths_in(&queue, left).await {
+                    Err(Refusal::NotAllowed | Refusal::NoSuchQueue) => continue,
+                    found => found?,
+                };
+                left -= found.len();
+                is_complete &= !has_more;
+                for (_, death) in found {
+                    let LastDeath { queue: from, cause, error, time_ms } = &*death;
+                    let key = (queue.clone(), from.clone(), cause.clone(), error.clone());
+                    if groups.len() == GROUPS_MAX && !groups.contains_key(&key) {
+                        is_complete = false;
+                        continue;
+                    }
+                    let (count, oldest_ms, newest_ms) =
+                        groups.entry(key).or_insert((0, *time_ms, 0));
+                    *count += 1;
+                    *oldest_ms = (*oldest_ms).min(*time_ms);
+                    *newest_ms = (*newest_ms).max(*time_ms);
+                }
+            }
+            let group = |((queue, from, cause, error), (messages, oldest_ms, newest_ms))| {
+                DeadGroup { queue, from, cause, error, messages, oldest_ms, newest_ms }
+            };
+            Ok((groups.into_iter().map(group).collect(), is_complete))
+        })
     }
 
     /// Selects up to 100,000 dead letters of a queue that match `died`. If `messages` is given,

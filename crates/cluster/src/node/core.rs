@@ -174,7 +174,7 @@ impl Core {
         task: impl Future<Output = Result<(), ClusterError>> + Send + 'static,
     ) -> JoinHandle<()> {
         let core = Arc::clone(self);
-        runtime.spawn(async move {
+        let supervised = async move {
             let cause = match AssertUnwindSafe(task).catch_unwind().await {
                 Ok(Ok(())) => return,
                 Ok(Err(error)) => error.to_string(),
@@ -183,7 +183,8 @@ impl Core {
             if !core.is_stopping() {
                 core.failure.send_modify(|failure| *failure = failure.take().or(Some(cause)));
             }
-        })
+        };
+        runtime.spawn(supervised.boxed())
     }
 
     /// Returns the address of a member of any shard, if it is known.

@@ -39,7 +39,8 @@ impl AsyncRuntime for Patient {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        Tokio::spawn(work)
+        // The box keeps Tokio's task code from being compiled for each type of future.
+        Tokio::spawn(futures_util::FutureExt::boxed(work))
     }
 
     fn sleep(time: Duration) -> Self::Sleep {

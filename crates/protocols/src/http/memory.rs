@@ -134,7 +134,7 @@ pub(super) fn charge(body: Body, bytes: usize) -> Body {
 pub(super) fn paced(mut body: Body, reservation: Option<Reservation>) -> Body {
     // `None` marks the regular end.
     let (sender, mut receiver) = mpsc::channel(2);
-    tokio::spawn(async move {
+    crate::task::spawn(async move {
         let _reservation = reservation;
         let send = |frame| sender.send_timeout(frame, WRITE_PATIENCE);
         loop {

@@ -115,13 +115,13 @@ impl NodeListener {
         let door = self.current.get(shard)?;
         let ((requests, incoming), (outgoing, responses)) = (mpsc::channel(1), mpsc::channel(2));
         let (mut stream, relay) = relay::stream(outgoing, incoming);
-        tokio::spawn(relay);
+        crate::task::spawn(relay);
         match self.port.sources.admit_forwarded(origin.source.into()) {
             Ok(counted) => door.serve_forwarded(stream, origin, Arc::new(Mutex::new(counted))),
             Err(refusal) => {
                 let response =
                     serve::rejection(&Refused::from_source(refusal, origin.source.into()));
-                tokio::spawn(async move { stream.write_all(&response).await });
+                crate::task::spawn(async move { stream.write_all(&response).await });
             }
         }
         Some(Tunnel { requests, responses })
@@ -306,7 +306,7 @@ impl Client {
             upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS)
         {
             let (leader, counted) = (hyper::upgrade::on(&mut response), Arc::clone(&self.counted));
-            tokio::spawn(async move {
+            crate::task::spawn(async move {
                 if let Ok((client, leader)) = tokio::try_join!(client, leader) {
                     splice(TokioIo::new(client), TokioIo::new(leader)).await;
                 }
@@ -340,7 +340,7 @@ impl Client {
         let stream = self.open(home).await?;
         let (link, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|_| Refusal::NoLeader)?;
-        tokio::spawn(connection.with_upgrades());
+        crate::task::spawn(connection.with_upgrades());
         Ok(link)
     }
 
@@ -348,7 +348,7 @@ impl Client {
         // The leader limits the connections that have not logged in.
         self.counted.lock().unwrap_or_else(PoisonError::into_inner).set_logged_in();
         let ((stream, relay), port) = (relay::stream(requests, responses), self.node.port.clone());
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             let stopped = async {
                 port.stopped().await;
                 tokio::time::sleep(STOP_GRACE).await;

@@ -154,7 +154,7 @@ impl Door {
             (self.responder(origin.source, counted, origin.is_tls), Carrier::current());
         let responder: Responder =
             Box::new(move |request| Box::pin(Carrier::scope(carrier.clone(), inner(request))));
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             answer(stream, &self.gate, &self.proxy, responder).await;
         });
     }

@@ -56,7 +56,7 @@ impl Upgrade {
         serve: impl FnOnce(Socket) -> F + Send + 'static,
     ) -> Response {
         let Self { checked, stream, accept_key } = self;
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             let (read, write) = tokio::io::split(TokioIo::new(stream?.await.ok()?));
             let (controls, due) = mpsc::channel(CONTROLS_MAX);
             let half = BufReader::with_capacity(READ_BYTES, read);

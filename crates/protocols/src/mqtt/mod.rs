@@ -150,7 +150,7 @@ pub(crate) async fn adapter(door: Door) -> Arc<dyn Serve> {
         );
     }
     let background = Arc::clone(&door);
-    tokio::spawn(async move {
+    crate::task::spawn(async move {
         let state = background.state();
         let groups = state.groups(background.group_queues()).await.map(drop);
         if let Err(refusal) = groups.and(state.limit_session_expiry().await)

@@ -50,7 +50,7 @@ pub(super) async fn listen(door: &Arc<MqttDoor>) -> Result<Arc<Listener>, Refusa
     let listener = Arc::new(Listener);
     *there = Arc::downgrade(&listener);
     let (alive, door) = (Arc::downgrade(&listener), Arc::downgrade(door));
-    tokio::spawn(async move {
+    crate::task::spawn(async move {
         loop {
             tokio::time::sleep(EVERY).await;
             let Some(door) = door.upgrade().filter(|_| alive.strong_count() > 0) else { return };

@@ -175,7 +175,7 @@ impl Will {
         let door = Arc::clone(door);
         let reconnect = (self.stored.delay_s > 0).then(|| id_guard.leave_will());
         let mut id_guard = reconnect.is_none().then_some(id_guard);
-        tokio::spawn(async move {
+        crate::task::spawn(async move {
             let mut tries = TRIES_MAX;
             if let Some(reconnect) = reconnect {
                 tokio::select! {

@@ -42,7 +42,7 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// Accepts connections until the door stops.
 pub(crate) fn start(listener: TcpListener, door: Arc<dyn Serve>) {
-    tokio::spawn(async move {
+    crate::task::spawn(async move {
         let mut log_period = tokio::time::interval(log::PERIOD);
         loop {
             let accepted = tokio::select! {
@@ -80,7 +80,7 @@ async fn admit(mut stream: TcpStream, peer: IpAddr, door: &Arc<dyn Serve>) {
         return;
     }
     let door = Arc::clone(door);
-    tokio::spawn(async move {
+    crate::task::spawn(async move {
         let header = tokio::select! {
             header = timeout(PROXY_HEADER_WITHIN, proxy::read_header(&mut stream)) => header,
             () = door.port().stopped() => return,

@@ -93,7 +93,7 @@ impl Pusher {
         let shared = Arc::new(Shared { broker: broker.clone(), settings, has_begun });
         broker.set_push_sender(&(Arc::clone(&shared) as Arc<dyn PushSender>));
         let (stop, stopped) = oneshot::channel();
-        let supervisor = tokio::spawn(supervise(Arc::clone(&shared), stopped));
+        let supervisor = crate::task::spawn(supervise(Arc::clone(&shared), stopped));
         Ok(Self { shared, stop, supervisor })
     }
 

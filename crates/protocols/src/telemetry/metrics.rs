@@ -157,11 +157,7 @@ fn label(name: &'static str, value: &str) -> Labels {
     Labels::from([(name, value.to_owned())])
 }
 
-fn of_broker(
-    broker: &Broker,
-    is_visible: &impl Fn(&str) -> bool,
-    queues_max: usize,
-) -> Vec<Metric> {
+fn of_broker(broker: &Broker, is_visible: &dyn Fn(&str) -> bool, queues_max: usize) -> Vec<Metric> {
     let version = label("version", env!("CARGO_PKG_VERSION"));
     let mut all = vec![Metric::new("build_info", BUILD_INFO, [(version, 1)])];
     let stats = broker.stats();
@@ -227,7 +223,7 @@ fn of_broker(
 }
 
 /// Returns the metrics of push subscriptions and of the components beside the broker.
-fn of_components(broker: &Broker, is_visible: &impl Fn(&str) -> bool) -> Vec<Metric> {
+fn of_components(broker: &Broker, is_visible: &dyn Fn(&str) -> bool) -> Vec<Metric> {
     let components = broker.components().all();
     let visible = components.iter().filter(|it| is_visible(it.namespace()));
     let pushes = broker.push_readings(is_visible);

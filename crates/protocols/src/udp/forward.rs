@@ -169,7 +169,7 @@ pub(super) fn accept(shared: &Arc<Shared>) -> Option<Tunnel> {
     let (publisher, counters) = (Publisher::current(shared, true)?, Arc::clone(&shared.counters));
     let ((requests, incoming), (outgoing, responses)) =
         (mpsc::channel(CHUNKS_MAX), mpsc::channel(2));
-    tokio::spawn(async move {
+    crate::task::spawn(async move {
         tokio::select! {
             _ = brokers.changed() => {}
             () = serve(publisher, &counters, incoming, outgoing) => {}

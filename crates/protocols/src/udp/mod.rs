@@ -121,7 +121,7 @@ impl UdpListener {
         thread.spawn(move || receive::run(socket, reader, &batches))?;
         let (running, is_running) = watch::channel(());
         let delivering = deliver(waiting, Arc::clone(&shared), cluster);
-        let publishing = tokio::spawn(async move {
+        let publishing = crate::task::spawn(async move {
             delivering.await;
             drop(is_running);
         });

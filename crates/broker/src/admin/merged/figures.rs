@@ -7,6 +7,7 @@ use crate::admin::overview::{
 };
 use crate::admin::request::AdminAnswer;
 use crate::error::Refused;
+use crate::options::partition::Boxed;
 use crate::session::Session;
 use crate::stats::StatsSnapshot;
 use courant_engine::Refusal;
@@ -62,22 +63,24 @@ impl Session {
         stats.map_err(|refusal| Refused::about(refusal, "STATS"))?.complete()
     }
 
-    async fn stats_of_shards(&self) -> Result<Merged<StatsSnapshot>, Refusal> {
-        if !self.is_sharded() {
-            return self.stats().map(Merged::whole);
-        }
-        let own = (self.here(), self.stats_part()?);
-        let others = self.gather(request::stats_at()).await;
-        Ok(Merged::of_checked(own, others).map(|parts| {
-            let (mut sums, mut processes) = (StatsSnapshot::default(), HashSet::new());
-            for (_, (mut stats, process)) in parts {
-                if !processes.insert(process) {
-                    (stats.cpu_us, stats.memory_bytes) = (0, 0);
-                }
-                sums.add(&stats);
+    fn stats_of_shards(&self) -> Boxed<'_, Result<Merged<StatsSnapshot>, Refusal>> {
+        Box::pin(async move {
+            if !self.is_sharded() {
+                return self.stats().map(Merged::whole);
             }
-            sums
-        }))
+            let own = (self.here(), self.stats_part()?);
+            let others = self.gather(request::stats_at()).await;
+            Ok(Merged::of_checked(own, others).map(|parts| {
+                let (mut sums, mut processes) = (StatsSnapshot::default(), HashSet::new());
+                for (_, (mut stats, process)) in parts {
+                    if !processes.insert(process) {
+                        (stats.cpu_us, stats.memory_bytes) = (0, 0);
+                    }
+                    sums.add(&stats);
+                }
+                sums
+            }))
+        })
     }
 
     pub(super) fn stats_part(&self) -> Result<StatsPart, Refusal> {

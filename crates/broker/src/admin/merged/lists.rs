@@ -11,6 +11,7 @@ use super::{Merged, merge_by_name};
 use crate::admin::list::{Collection, Item, ListRequest, Page, read_place, write_place};
 use crate::admin::request::Resource;
 use crate::error::Refused;
+use crate::options::partition::Boxed;
 use crate::session::Session;
 use courant_engine::partition::ShardSet;
 use courant_engine::{BindTo, BindingPlace, Refusal, internal};
@@ -57,26 +58,28 @@ impl Session {
         self.list_entries(wanted, false).await?.complete().map(Page::from)
     }
 
-    async fn list_entries(
-        &mut self,
-        wanted: &ListRequest<'_>,
+    fn list_entries<'a>(
+        &'a mut self,
+        wanted: &'a ListRequest<'a>,
         with_details: bool,
-    ) -> Result<Merged<EntryPage>, Refused> {
-        let alias = Box::pin(self.session_queue(wanted.of)).await;
-        let of = alias.as_deref().map(Resource::Queue).or(wanted.of);
-        let wanted = &ListRequest { of, ..*wanted };
-        if wanted.what == Collection::Messages {
-            return Ok(Merged::whole(self.list_messages(wanted).await?.into()));
-        }
-        wanted.check()?;
-        let page = if self.is_sharded() && !self.is_link() {
-            Box::pin(self.list_shards(wanted, with_details)).await
-        } else if with_details {
-            self.list(wanted).and_then(|page| self.entries(page)).map(Merged::whole)
-        } else {
-            self.list(wanted).map(|page| Merged::whole(page.into()))
-        };
-        page.map_err(|refusal| wanted.error(refusal))
+    ) -> Boxed<'a, Result<Merged<EntryPage>, Refused>> {
+        Box::pin(async move {
+            let alias = self.session_queue(wanted.of).await;
+            let of = alias.as_deref().map(Resource::Queue).or(wanted.of);
+            let wanted = &ListRequest { of, ..*wanted };
+            if wanted.what == Collection::Messages {
+                return Ok(Merged::whole(self.list_messages(wanted).await?.into()));
+            }
+            wanted.check()?;
+            let page = if self.is_sharded() && !self.is_link() {
+                Box::pin(self.list_shards(wanted, with_details)).await
+            } else if with_details {
+                self.list(wanted).and_then(|page| self.entries(page)).map(Merged::whole)
+            } else {
+                self.list(wanted).map(|page| Merged::whole(page.into()))
+            };
+            page.map_err(|refusal| wanted.error(refusal))
+        })
     }
 
     /// Returns the queue of an MQTT session that a list names by its former name, `mqtt/ID`.

@@ -49,6 +49,11 @@ pub(crate) fn decode<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Option<T
     rmp_serde::from_slice(bytes).inspect_err(log).ok()
 }
 
+/// Decodes the reply to a call. The reply is empty if the node is too old to know the method.
+pub(crate) fn decode_reply<R: DeserializeOwned>(reply: &[u8]) -> Result<R, Refusal> {
+    Some(reply).filter(|it| !it.is_empty()).and_then(decode).ok_or(Refusal::NotSupported)
+}
+
 impl Partition {
     /// Calls a method on another shard with all permissions, over a link of its own.
     pub(crate) async fn call<R: DeserializeOwned>(
@@ -62,12 +67,13 @@ impl Partition {
 
     /// Calls a method in parallel on those of `shards` that are not this one. A shard without a
     /// link in `open` gets a temporary one.
-    pub(crate) async fn gather<R: DeserializeOwned>(
+    pub(crate) async fn gather_encoded(
         &self,
         shards: ShardSet,
         (hello, open): (Hello, &BTreeMap<u16, Link>),
-        request: Request<R>,
-    ) -> Vec<(u16, Result<R, Refusal>)> {
+        name: &str,
+        arguments: Option<&[u8]>,
+    ) -> Vec<(u16, Result<bytes::Bytes, Refusal>)> {
         let ask = |shard| {
             let mut temporary = None;
             let link = open.get(&shard).filter(|link| !link.is_broken());
@@ -75,7 +81,7 @@ impl Partition {
                 Some(link) => link,
                 None => temporary.insert(Link::open(self, shard, hello.clone())),
             };
-            let reply = link.call(request.clone());
+            let reply = link.call_encoded(name, arguments);
             async move {
                 let reply = tokio::time::timeout(GATHER_TIME_MAX, reply).await;
                 drop(temporary);

@@ -13,7 +13,7 @@ mod events;
 pub(crate) mod frame;
 mod hello;
 
-pub(crate) use call::{Handler, Reply, Request, calls, decode, encode};
+pub(crate) use call::{Handler, Reply, Request, calls, decode, decode_reply, encode};
 pub(crate) use hello::{Hello, Permissions};
 
 use crate::clock::Clocks;
@@ -114,16 +114,21 @@ impl Link {
         request: Request<R>,
     ) -> impl Future<Output = Result<R, Refusal>> + Send + use<R> {
         let Request { name, arguments, .. } = request;
-        let pending = arguments.map(|arguments| self.start_call(name, &arguments));
+        let reply = self.call_encoded(name, arguments.as_deref());
+        async move { decode_reply(&reply.await?) }
+    }
+
+    /// Like [`Self::call`], without decoding the reply. It takes the fields of a [`Request`].
+    fn call_encoded(
+        &self,
+        name: &str,
+        arguments: Option<&[u8]>,
+    ) -> impl Future<Output = Result<Bytes, Refusal>> + Send + use<> {
+        let pending = arguments.map(|arguments| self.start_call(name, arguments));
         async move {
             let pending = pending.ok_or(Refusal::NotSupported)?;
             pending.ready().await;
-            let reply = pending.take().unwrap_or(Err(Refusal::LeaderChanged))?;
-            // A node of an earlier release may not know the method, and then replies with nothing.
-            Some(&reply[..])
-                .filter(|it| !it.is_empty())
-                .and_then(decode)
-                .ok_or(Refusal::NotSupported)
+            pending.take().unwrap_or(Err(Refusal::LeaderChanged))
         }
     }
 

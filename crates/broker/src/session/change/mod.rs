@@ -22,7 +22,7 @@ impl Session {
     /// in flight, this first waits for capacity.
     pub async fn change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
         if self.is_sharded() {
-            return Box::pin(self.route_change(request)).await;
+            return self.route_change(request).await;
         }
         if let Topology::Bind { exchange, to, .. } = request {
             self.provide(exchange).await?;

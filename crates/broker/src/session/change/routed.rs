@@ -3,6 +3,7 @@
 //! The engine rejects a change that would span shards. If listeners are the only obstacle, this
 //! file removes those that have no bindings and tries again.
 
+use crate::options::partition::Boxed;
 use crate::session::Session;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{BindTo, Refusal, SentTopology, Topology};
@@ -16,26 +17,31 @@ crate::delivery::link::calls! {
 
 impl Session {
     /// Makes a change in a cluster with several shards. A binding belongs to its destination.
-    pub(super) async fn route_change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
-        let name = match request {
-            Topology::DeclareNamespace(name) => {
-                return self.declare_namespace_everywhere(name).await;
+    pub(super) fn route_change<'a>(
+        &'a mut self,
+        request: Topology<'a>,
+    ) -> Boxed<'a, Result<(), Refusal>> {
+        Box::pin(async move {
+            let name = match request {
+                Topology::DeclareNamespace(name) => {
+                    return self.declare_namespace_everywhere(name).await;
+                }
+                Topology::DeclareExchange(name, _)
+                | Topology::DeleteExchange { name, .. }
+                | Topology::DeclareQueue(name, _)
+                | Topology::DeclareQueueWith(name, _)
+                | Topology::ChangeQueue(name, _)
+                | Topology::DeleteQueue { name, .. } => name,
+                Topology::Bind { to, .. } | Topology::Unbind { to, .. } => {
+                    let (BindTo::Queue(name) | BindTo::Exchange(name)) = to;
+                    name
+                }
+            };
+            match self.other_shard(name) {
+                Some(shard) => self.change_at(shard, request.into()).await?,
+                None => self.change_here(request).await,
             }
-            Topology::DeclareExchange(name, _)
-            | Topology::DeleteExchange { name, .. }
-            | Topology::DeclareQueue(name, _)
-            | Topology::DeclareQueueWith(name, _)
-            | Topology::ChangeQueue(name, _)
-            | Topology::DeleteQueue { name, .. } => name,
-            Topology::Bind { to, .. } | Topology::Unbind { to, .. } => {
-                let (BindTo::Queue(name) | BindTo::Exchange(name)) = to;
-                name
-            }
-        };
-        match self.other_shard(name) {
-            Some(shard) => self.change_at(shard, request.into()).await?,
-            None => self.change_here(request).await,
-        }
+        })
     }
 
     async fn change_here(&mut self, request: Topology<'_>) -> Result<(), Refusal> {

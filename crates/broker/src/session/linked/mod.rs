@@ -19,7 +19,7 @@ mod spread;
 use super::Session;
 use super::links::{Connection, Links, Spread};
 use crate::delivery::joint::Part;
-use crate::delivery::link::{Ending, Handler, Hello, Link, Request, decode};
+use crate::delivery::link::{Ending, Handler, Hello, Link, Request, decode, decode_reply};
 use crate::delivery::outbox::Outbox;
 use crate::options::partition::Boxed;
 use courant_engine::Refusal;
@@ -199,7 +199,13 @@ impl Session {
                 return Vec::new();
             };
             let hello = Hello { home: None, ..hello.clone() };
-            partition.gather(shards, (hello, open), request).await
+            let Request { name, arguments, .. } = request;
+            let replies =
+                partition.gather_encoded(shards, (hello, open), name, arguments.as_deref()).await;
+            replies
+                .into_iter()
+                .map(|(shard, reply)| (shard, reply.and_then(|bytes| decode_reply(&bytes))))
+                .collect()
         })
     }
 

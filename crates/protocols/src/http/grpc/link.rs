@@ -93,7 +93,7 @@ impl Link {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let shaken = builder.handshake(TokioIo::new(stream)).await;
         let (sender, connection) = shaken.map_err(|_| Refusal::NoLeader)?;
-        tokio::spawn(connection);
+        crate::task::spawn(connection);
         *state = State::Open(sender.clone());
         Ok(sender)
     }

@@ -52,7 +52,7 @@ impl Stream {
     /// Starts the task, and returns the response that carries its output.
     pub(super) fn start(self, handler: impl Handler) -> Response<Body> {
         let response = frame::response(self.feed.body());
-        tokio::spawn(denial::scope(self.serve(handler)));
+        crate::task::spawn(denial::scope(self.serve(handler)));
         response
     }
 
