@@ -102,7 +102,7 @@ impl Place {
         once(&python, PYTHON, || {
             process::run(Command::new("python3").args(["-m", "venv"]).arg(&python))?;
             let mut pip = Command::new(python.join("bin/pip"));
-            process::run(pip.args(["install", "--quiet"]).args(PYTHON))
+            process::run(pip.args(["install", "--quiet", "--no-compile"]).args(PYTHON))
         })?;
         std::fs::create_dir_all(&work)?;
         once(&work.join("node_modules"), NODE, || {

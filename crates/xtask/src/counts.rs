@@ -212,13 +212,13 @@ fn instructions(program: &Path, path: &str, messages: u64) -> Result<u64> {
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
         .arg(program)
-        .args(["--path", path, "--messages", &messages.to_string()])
+        .args([path, &messages.to_string()])
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .output()
         .context("cannot start valgrind")?;
     let log = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "`counts --path {path}` failed under valgrind:\n{log}");
+    ensure!(output.status.success(), "`counts {path}` failed under valgrind:\n{log}");
     collected(&log).with_context(|| format!("callgrind gave no count for `{path}`:\n{log}"))
 }
 

@@ -35,7 +35,7 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
     if !program.is_file() {
         process::run(Command::new("python3").args(["-m", "venv"]).arg(&environment))?;
         let mut pip = Command::new(environment.join("bin/pip"));
-        process::run(pip.args(["install", "--quiet", PACKAGE]))?;
+        process::run(pip.args(["install", "--quiet", "--no-compile", PACKAGE]))?;
     }
     let binary = process::dev_binary(root)?;
     let data = environment.join("data");

@@ -2,32 +2,19 @@
 
 use std::io::Write as _;
 
-use anyhow::{Context, Result};
-use clap::Parser;
+use anyhow::{Context, Result, bail};
 use courant_bench::path;
 
-/// Run a hot path under callgrind
-#[derive(Debug, Parser)]
-struct Arguments {
-    /// Name the paths, one a line
-    #[arg(long)]
-    list: bool,
-    /// The path
-    #[arg(long, required_unless_present = "list")]
-    path: Option<String>,
-    /// For how many messages
-    #[arg(long, default_value_t = 20_000)]
-    messages: u64,
-}
-
 fn main() -> Result<()> {
-    let arguments = Arguments::parse();
-    if arguments.list {
-        let mut out = std::io::stdout().lock();
-        for (name, _) in path::PATHS {
-            writeln!(out, "{name}")?;
+    match &std::env::args().skip(1).collect::<Vec<_>>()[..] {
+        [flag] if flag == "--list" => {
+            let mut out = std::io::stdout().lock();
+            for (name, _) in path::PATHS {
+                writeln!(out, "{name}")?;
+            }
+            Ok(())
         }
-        return Ok(());
+        [name, messages] => path::run(name, messages.parse().context("MESSAGES is not a number")?),
+        _ => bail!("usage: counts --list, or counts PATH MESSAGES"),
     }
-    path::run(&arguments.path.context("no --path")?, arguments.messages)
 }

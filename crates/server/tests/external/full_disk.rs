@@ -15,23 +15,33 @@ use courant_wire::amqp::method::{MethodId, id};
 use courant_wire::mqtt::Version;
 use courant_wire::mqtt::packet::PacketKind;
 
-/// Far more synced acks than the reserve could hold if nothing were reclaimed.
-const DRAINED: u64 = 20_000;
+/// The size of a run.
+#[derive(Clone, Copy)]
+struct Size {
+    /// More synced acks than the reserve could hold if nothing were reclaimed.
+    drained: u64,
+    body_bytes: usize,
+}
 
-/// Publishes 500 messages of 100 bytes, and returns how many were confirmed.
-fn publish(client: &mut Client) -> u64 {
-    client.send(format!("PUB queue:q 100\n{}\n", "x".repeat(100)).repeat(500).as_bytes()).unwrap();
+const FULL: Size = Size { drained: 20_000, body_bytes: 100 };
+/// For consumers that wait for each ack, which then takes a whole sector. It frees the same space.
+const SHORT: Size = Size { drained: 10_000, body_bytes: 260 };
+
+/// Publishes 500 messages, and returns how many were confirmed.
+fn publish(client: &mut Client, body_bytes: usize) -> u64 {
+    let command = format!("PUB queue:q {body_bytes}\n{}\n", "x".repeat(body_bytes));
+    client.send(command.repeat(500).as_bytes()).unwrap();
     let replies = (0..500).map(|_| format!("{:?}", client.reply().unwrap()));
     replies.filter(|reply| reply.starts_with("Ok")).count() as u64
 }
 
 /// Consumes and acks messages one at a time, each in the most durable way that the protocol has.
-fn consume(from: Addresses, protocol: &str) -> Result<()> {
+fn consume(from: Addresses, protocol: &str, drained: u64) -> Result<()> {
     match protocol {
         "text" => {
             let mut client = from.text(ADMIN)?;
             client.line("SUB queue:q credit:10")?;
-            for _ in 0..DRAINED {
+            for _ in 0..drained {
                 let handle = client.message()?.handle.unwrap();
                 client.line(&format!("ACK msg_id:{handle} confirm:synced"))?;
             }
@@ -46,7 +56,7 @@ fn consume(from: Addresses, protocol: &str) -> Result<()> {
             )
             .await?;
             let queue = courant_client::Destination::queue("q")?;
-            for _ in 0..DRAINED {
+            for _ in 0..drained {
                 let messages = client.claim(&queue, 1).await?;
                 ensure!(messages.len() == 1, "the queue seems empty");
                 client.ack_all(&messages).await?;
@@ -61,7 +71,7 @@ fn consume(from: Addresses, protocol: &str) -> Result<()> {
             client.call(1, MethodId(60, 20), |it| {
                 it.u16(0).short(b"q").short(b"c").u8(0).table(|_| ())
             })?;
-            for _ in 0..DRAINED {
+            for _ in 0..drained {
                 let tag = client.expect(id::DELIVER)?.tag();
                 client.say(1, id::ACK, |it| it.u64(tag).u8(0))?;
             }
@@ -73,14 +83,14 @@ fn consume(from: Addresses, protocol: &str) -> Result<()> {
             let mut client = from.mqtt(ADMIN, Version::V311, &hello)?;
             ensure!(client.subscribe("$queue/q", 1)? == 1);
             // Up to 20 more are on their way when the connection ends.
-            for _ in 0..DRAINED + 20 {
+            for _ in 0..drained + 20 {
                 let id = client.message()?.id;
                 client.answer(PacketKind::PubAck, id)?;
             }
         }
         _ => {
             let mut http = from.http(ADMIN)?;
-            for _ in 0..DRAINED {
+            for _ in 0..drained {
                 let claimed = http.call("POST /v1/queues/q/claim", "")?.json();
                 let id = claimed["messages"][0]["id"].as_str().unwrap();
                 http.call(&format!("DELETE /v1/queues/q/messages/{id}"), "")?.is(204);
@@ -91,6 +101,8 @@ fn consume(from: Addresses, protocol: &str) -> Result<()> {
 }
 
 fn drain_a_full_disk(protocol: &str) {
+    let is_short = soak_seed().is_none() && matches!(protocol, "text" | "http");
+    let Size { drained, body_bytes } = if is_short { SHORT } else { FULL };
     let directory = tempfile::tempdir().unwrap();
     // Publishing resumes when a segment fits again, which is a sixteenth of the volume. The drained
     // messages have to free more than that.
@@ -99,20 +111,21 @@ fn drain_a_full_disk(protocol: &str) {
         Site::launched("", |_| courant_e2e::server::Launch::new(&volume.data()).unwrap());
     site.declare("DECLARE queue:q");
     let mut publisher = site.text(ADMIN);
-    let before: u64 =
-        std::iter::repeat_with(|| publish(&mut publisher)).take_while(|count| *count > 0).sum();
-    assert!(before > 2 * DRAINED, "{before}");
+    let before: u64 = std::iter::repeat_with(|| publish(&mut publisher, body_bytes))
+        .take_while(|count| *count > 0)
+        .sum();
+    assert!(before > 2 * drained, "{before}");
     let (resumed, is_done) = (AtomicU64::new(0), AtomicBool::new(false));
     let consumed = std::thread::scope(|scope| {
         scope.spawn(|| {
             while !is_done.load(Ordering::SeqCst) {
-                resumed.fetch_add(publish(&mut publisher), Ordering::SeqCst);
+                resumed.fetch_add(publish(&mut publisher, body_bytes), Ordering::SeqCst);
                 std::thread::sleep(Duration::from_millis(100));
             }
         });
         let addresses = site.addresses();
-        let consumed = scope.spawn(move || consume(addresses, protocol)).join();
-        let resumes = || resumed.load(Ordering::SeqCst) > DRAINED / 4;
+        let consumed = scope.spawn(move || consume(addresses, protocol, drained)).join();
+        let resumes = || resumed.load(Ordering::SeqCst) > drained / 4;
         let has_resumed =
             courant_e2e::watch::wait_until(Duration::from_secs(30), &mut { resumes }).is_some();
         is_done.store(true, Ordering::SeqCst);
@@ -124,9 +137,9 @@ fn drain_a_full_disk(protocol: &str) {
     assert_eq!(consumed, (true, true), "{protocol}: consumed, resumed\n{}", site.server().stderr());
     site.restart();
     let (left, published) = (site.count("courant_queue_ready"), before + resumed.into_inner());
-    assert!(left + DRAINED <= published, "a restart has undone acks: {left} of {published}");
+    assert!(left + drained <= published, "a restart has undone acks: {left} of {published}");
     site.declare("PURGE queue:q");
-    until("publishing works after a purge", || publish(&mut site.text(ADMIN)) == 500);
+    until("publishing works after a purge", || publish(&mut site.text(ADMIN), body_bytes) == 500);
     site.declare("DELETE queue:q");
 }
 
