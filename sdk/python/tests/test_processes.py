@@ -128,3 +128,25 @@ def test_a_dropped_asyncio_client_disconnects(broker: Broker) -> None:
         assert task.done()
 
     asyncio.run(main())
+
+
+SIGNALED_THREAD = """
+import signal, sys, threading, time, courant
+
+app = courant.connect()
+
+@app.worker(sys.argv[1])
+def handle(_):
+    time.sleep(0.2)  # lets the main thread begin to wait
+    signal.pthread_kill(threading.get_ident(), signal.SIGTERM)
+
+app.run()
+"""
+
+
+def test_run_ends_if_another_thread_receives_the_signal(
+    app: courant.Client, broker: Broker, queue: str
+) -> None:
+    app.publish(queue, "go")
+    with program(SIGNALED_THREAD, broker.url, queue) as worker:
+        assert worker.wait(DEADLINE) == 0

@@ -219,7 +219,7 @@ class Client(BaseClient):
             try:
                 workers += map(self._start, self._specs)
                 while self._workers:
-                    event = events.get()
+                    event = _next_event(events)
                     if not isinstance(event, Worker) or event._consumer.error:
                         break
             finally:
@@ -227,7 +227,7 @@ class Client(BaseClient):
                 while remaining := self._workers.copy():
                     for worker in remaining:
                         worker._begin_stop(cancel=cancel)
-                    cancel = events.get() == "signal"
+                    cancel = _next_event(events) == "signal"
                 self._events, self._is_running = queue.SimpleQueue(), False
         for worker in workers:
             worker.wait()
@@ -309,6 +309,14 @@ def _blocking(handler: Handler) -> Handler:
     if inspect.iscoroutinefunction(handler):
         raise ConfigError(f"the handler {handler.__name__} is async: use courant.aio.connect()")
     return handler
+
+
+def _next_event(events: queue.SimpleQueue[T]) -> T:
+    # Python runs signal handlers only in the main thread, and does not wake it for a signal that
+    # another thread receives or that arrives just before the wait.
+    while True:
+        with contextlib.suppress(queue.Empty):
+            return events.get(timeout=0.2)
 
 
 @contextlib.contextmanager
