@@ -10,16 +10,16 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum};
-use courant_bench::amqp::RABBITMQ;
-use courant_bench::cluster;
-use courant_bench::comparison::{Comparison, Measure};
-use courant_bench::cost::Meter;
-use courant_bench::durable::DurablePeer;
-use courant_bench::own::{Own, durable_load};
-use courant_bench::peer::{PEERS, Peer};
-use courant_bench::protocol::LivePeer;
-use courant_bench::relay::{self, RELAY};
-use courant_bench::server::{Server, binary};
+use courant_bench::rivals::amqp::RABBITMQ;
+use courant_bench::rivals::cluster;
+use courant_bench::rivals::comparison::{Comparison, Measure};
+use courant_bench::rivals::cost::Meter;
+use courant_bench::rivals::durable::DurablePeer;
+use courant_bench::rivals::own::{Own, durable_load};
+use courant_bench::rivals::peer::{PEERS, Peer};
+use courant_bench::rivals::protocol::LivePeer;
+use courant_bench::rivals::relay::{self, RELAY};
+use courant_bench::rivals::server::{Server, binary};
 use courant_load::answered::AnsweredLoad;
 use courant_load::courant::Door;
 use courant_load::figure::float;
@@ -120,15 +120,16 @@ fn main() -> Result<()> {
     }
     if arguments.grpc {
         let time = Duration::from_secs_f64(arguments.seconds);
-        let comparison = courant_bench::grpc::compare(time, arguments.rounds, &arguments.folder)?;
+        let comparison =
+            courant_bench::rivals::grpc::compare(time, arguments.rounds, &arguments.folder)?;
         return report(&comparison, arguments.json, false);
     }
     if arguments.workloads.is_empty() {
         arguments.workloads = Workload::value_variants().to_vec();
     }
     if arguments.no_peers {
-        let names = PEERS.iter().map(|peer| peer.protocol.name);
-        arguments.peers = names.filter(|it| it.starts_with("courant")).map(str::to_owned).collect();
+        let own = PEERS.iter().filter(|peer| peer.is_courant());
+        arguments.peers = own.map(|peer| peer.protocol.name.to_owned()).collect();
     }
     for name in &arguments.peers {
         ensure!(PEERS.iter().any(|peer| peer.protocol.name == name), "no peer is called {name}");

@@ -7,8 +7,8 @@ use anyhow::{Context, Result, bail};
 use courant_load::answered::{Event, OnEvent, Parser};
 use serde_json::Value;
 
-use crate::durable::Durable;
-use crate::link::{Answers, Link, Question};
+use crate::rivals::durable::Durable;
+use crate::rivals::link::{Answers, Link, Question};
 
 const CONNECT: Question<'static> = (b"CONNECT {\"verbose\":false,\"pedantic\":false}\r\n", b"");
 

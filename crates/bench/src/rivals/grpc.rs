@@ -15,12 +15,12 @@ use courant_load::figure::float;
 use courant_load::socket::Socket;
 use courant_load::watch::Watch;
 
-use crate::amqp::RABBITMQ_DURABLE;
-use crate::comparison::{Comparison, Measure};
-use crate::cost::Meter;
-use crate::durable::DurablePeer;
-use crate::own::durable_load;
-use crate::server::{Server, binary, free_port};
+use crate::rivals::amqp::RABBITMQ_DURABLE;
+use crate::rivals::comparison::{Comparison, Measure};
+use crate::rivals::cost::Meter;
+use crate::rivals::durable::DurablePeer;
+use crate::rivals::own::durable_load;
+use crate::rivals::server::{Server, binary, free_port};
 
 const WORKLOAD: &str = "durable 256 B";
 const RATE: Measure =

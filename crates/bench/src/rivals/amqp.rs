@@ -6,9 +6,9 @@ use std::collections::BTreeSet;
 use anyhow::{Result, bail, ensure};
 use courant_load::answered::{Event, OnEvent, Parser};
 
-use crate::durable::Durable;
-use crate::link::{Answers, Question};
-use crate::protocol::Protocol;
+use crate::rivals::durable::Durable;
+use crate::rivals::link::{Answers, Question};
+use crate::rivals::protocol::Protocol;
 
 const GREET: Question<'static> = (b"AMQP\0\0\x09\x01", b"en_US\xce");
 /// connection.start-ok: guest by PLAIN; answered by connection.tune with the broker's defaults.

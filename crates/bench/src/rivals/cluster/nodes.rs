@@ -10,8 +10,8 @@ use anyhow::{Context, Result, bail, ensure};
 use courant_load::figure::float;
 use tempfile::TempDir;
 
-use crate::cost::Usage;
-use crate::server::free_port;
+use crate::rivals::cost::Usage;
+use crate::rivals::server::free_port;
 
 /// The number of nodes in a cluster.
 pub(super) const NODES: usize = 3;

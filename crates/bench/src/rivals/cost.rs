@@ -8,7 +8,7 @@ use std::fs;
 use anyhow::{Context, Result, bail};
 use courant_load::Ran;
 
-use crate::server::Server;
+use crate::rivals::server::Server;
 
 /// Nanoseconds in a tick of `/proc/PID/stat`.
 const TICK_NS: u64 = 10_000_000;

@@ -19,12 +19,12 @@ use courant_load::answered::{AnsweredLoad, AnsweredRun};
 use courant_load::figure::float;
 
 use self::nodes::Nodes;
-use crate::amqp::RABBITMQ;
-use crate::comparison::{Comparison, Measure};
-use crate::own::durable_load;
-use crate::peer::PEERS;
-use crate::protocol::NATS;
-use crate::server::binary;
+use crate::rivals::amqp::RABBITMQ;
+use crate::rivals::comparison::{Comparison, Measure};
+use crate::rivals::own::durable_load;
+use crate::rivals::peer::PEERS;
+use crate::rivals::protocol::NATS;
+use crate::rivals::server::binary;
 
 /// The names of the other brokers whose clusters can be measured.
 pub const RIVALS: [&str; 2] = [NATS.name, RABBITMQ.name];

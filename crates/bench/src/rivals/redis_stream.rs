@@ -4,8 +4,8 @@
 use anyhow::{Context, Result, bail, ensure};
 use courant_load::answered::{Event, OnEvent, Parser};
 
-use crate::durable::Durable;
-use crate::link::Answers;
+use crate::rivals::durable::Durable;
+use crate::rivals::link::Answers;
 
 const READ: &[u8] = b"XREADGROUP GROUP g c COUNT 1000 BLOCK 0 STREAMS bench >\r\n";
 

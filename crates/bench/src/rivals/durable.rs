@@ -6,7 +6,7 @@ use anyhow::Result;
 use courant_load::answered::{AnsweredPath, Parser};
 use courant_load::socket::Socket;
 
-use crate::link::{Answers, Link, Question};
+use crate::rivals::link::{Answers, Link, Question};
 
 /// How one broker keeps messages.
 #[derive(Clone, Copy)]

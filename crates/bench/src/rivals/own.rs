@@ -7,8 +7,8 @@ use courant_load::latency::{self, LatencyLoad, LatencyRun};
 use courant_load::live::{self, LiveLoad};
 use courant_load::watch::Watch;
 
-use crate::cost::{Costs, Meter};
-use crate::server::Server;
+use crate::rivals::cost::{Costs, Meter};
+use crate::rivals::server::Server;
 
 /// Messages that a publisher of a durable queue has unconfirmed.
 pub const UNCONFIRMED: u64 = 1000;

@@ -13,7 +13,7 @@ use courant_load::socket::Socket;
 use courant_wire::text::Login;
 use tempfile::TempDir;
 
-use crate::cost::Usage;
+use crate::rivals::cost::Usage;
 
 /// How long a start may take.
 const READY_WITHIN: Duration = Duration::from_mins(1);

@@ -9,9 +9,9 @@ use courant_wire::mqtt::packet::{self, Read};
 use courant_wire::mqtt::reply::{Publication, answer};
 use courant_wire::mqtt::{PacketKind, Publish, Version, reason};
 
-use crate::durable::Durable;
-use crate::link::Answers;
-use crate::protocol::Protocol;
+use crate::rivals::durable::Durable;
+use crate::rivals::link::Answers;
+use crate::rivals::protocol::Protocol;
 
 const PACKET_BYTES_MAX: usize = 16 << 20;
 

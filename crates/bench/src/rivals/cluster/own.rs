@@ -18,9 +18,9 @@ use serde_json::Value;
 
 use super::nodes::{NODES, Nodes, free_addresses_for, http_get};
 use super::{Cluster, Column};
-use crate::amqp::RABBITMQ_QUORUM;
-use crate::durable::DurablePeer;
-use crate::server::binary;
+use crate::rivals::amqp::RABBITMQ_QUORUM;
+use crate::rivals::durable::DurablePeer;
+use crate::rivals::server::binary;
 
 /// The processes, and the addresses of each node.
 #[derive(Debug)]

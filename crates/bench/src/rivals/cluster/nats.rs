@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use super::nodes::{NODES, Nodes, free_addresses, http_get};
 use super::{Cluster, Column};
-use crate::durable::DurablePeer;
-use crate::jetstream::{JETSTREAM_EXISTING, request};
+use crate::rivals::durable::DurablePeer;
+use crate::rivals::jetstream::{JETSTREAM_EXISTING, request};
 
 /// The processes, and the client address of each. A server's name is its index.
 #[derive(Debug)]

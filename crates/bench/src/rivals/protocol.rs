@@ -7,8 +7,8 @@ use anyhow::Result;
 use courant_load::live::LivePath;
 use courant_load::socket::Socket;
 
-use crate::link::{Answers, Link, Question};
-use crate::server::Server;
+use crate::rivals::link::{Answers, Link, Question};
+use crate::rivals::server::Server;
 
 /// One broker's frames.
 #[derive(Clone, Copy)]

@@ -13,10 +13,10 @@ use courant_load::watch::Watch;
 
 use super::nodes::{NODES, Nodes, free_addresses};
 use super::{Cluster, Column};
-use crate::amqp::RABBITMQ_QUORUM;
-use crate::durable::DurablePeer;
-use crate::peer::{Place, port_mapper, rabbitmq_node, rabbitmq_script};
-use crate::server::free_port;
+use crate::rivals::amqp::RABBITMQ_QUORUM;
+use crate::rivals::durable::DurablePeer;
+use crate::rivals::peer::{Place, port_mapper, rabbitmq_node, rabbitmq_script};
+use crate::rivals::server::free_port;
 
 /// The processes, and the AMQP address of the first node.
 #[derive(Debug)]

@@ -8,8 +8,8 @@ use std::net::TcpListener;
 
 use anyhow::Result;
 
-use crate::link::Answers;
-use crate::protocol::{NATS, Protocol};
+use crate::rivals::link::Answers;
+use crate::rivals::protocol::{NATS, Protocol};
 
 /// The argument that makes `rivals` run [`serve`]. The port follows it.
 pub const ARGUMENT: &str = "--serve-relay";
@@ -62,7 +62,7 @@ fn copy(from: &mut impl Read, to: &mut impl Write) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::link::Link;
+    use crate::rivals::link::Link;
 
     #[test]
     fn the_subscriber_receives_what_the_publisher_sends() {

@@ -6,14 +6,14 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use crate::amqp::{RABBITMQ, RABBITMQ_DURABLE};
-use crate::durable::Durable;
-use crate::jetstream::JETSTREAM;
-use crate::mqtt::{MOSQUITTO, MOSQUITTO_DURABLE};
-use crate::protocol::{NATS, Protocol, REDIS};
-use crate::redis_stream::REDIS_STREAM;
-use crate::relay::{self, RELAY};
-use crate::server::{Server, binary, free_port};
+use crate::rivals::amqp::{RABBITMQ, RABBITMQ_DURABLE};
+use crate::rivals::durable::Durable;
+use crate::rivals::jetstream::JETSTREAM;
+use crate::rivals::mqtt::{MOSQUITTO, MOSQUITTO_DURABLE};
+use crate::rivals::protocol::{NATS, Protocol, REDIS};
+use crate::rivals::redis_stream::REDIS_STREAM;
+use crate::rivals::relay::{self, RELAY};
+use crate::rivals::server::{Server, binary, free_port};
 
 /// What one is started for.
 #[derive(Debug, Clone, Copy)]
@@ -207,6 +207,11 @@ fn mosquitto(place: &Place<'_>) -> Result<Vec<Command>> {
 }
 
 impl Peer {
+    /// Returns true if this is Courant, measured over the protocol of another broker.
+    pub fn is_courant(&self) -> bool {
+        self.version.first() == Some(&OURSELVES)
+    }
+
     /// Returns true if it is installed.
     #[must_use]
     pub fn is_installed(&self) -> bool {
