@@ -4,8 +4,11 @@
 //! their heartbeats and no cluster becomes ready.
 
 use std::sync::{Condvar, Mutex, PoisonError};
+use std::time::Duration;
 
 const REPLICAS_PER_CORE: usize = 10;
+/// Longer than all tests take, so that only a deadlock reaches it.
+const WAIT_MAX: Duration = Duration::from_mins(30);
 
 static IN_USE: Mutex<usize> = Mutex::new(0);
 static RELEASED: Condvar = Condvar::new();
@@ -21,8 +24,11 @@ impl Permit {
     pub(super) fn acquire(replicas: usize) -> Self {
         let limit = REPLICAS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from);
         let in_use = IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
-        let in_use = RELEASED.wait_while(in_use, |count| *count > 0 && *count + replicas > limit);
-        *in_use.unwrap_or_else(PoisonError::into_inner) += replicas;
+        let is_full = |count: &mut usize| *count > 0 && *count + replicas > limit;
+        let waited = RELEASED.wait_timeout_while(in_use, WAIT_MAX, is_full);
+        let (mut in_use, wait) = waited.unwrap_or_else(PoisonError::into_inner);
+        assert!(!wait.timed_out(), "other sharded clusters did not end. Does this test start two?");
+        *in_use += replicas;
         Self { replicas }
     }
 }

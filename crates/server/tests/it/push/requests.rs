@@ -140,9 +140,8 @@ fn a_redriven_message_keeps_its_id() {
 #[test]
 fn the_id_survives_a_dead_letter_queue_on_another_shard() {
     let endpoint = Endpoint::start(|_| Response::status(500));
-    let mut cluster = Cluster::launched(1, |node| {
+    let mut cluster = Cluster::sharded_with(1, 2, |node| {
         node.set("COURANT_PUSH_ALLOW", &endpoint.address());
-        node.set_shards(2);
     });
     let [node, _] = [0, 1].map(|shard| cluster.leader_of(shard));
     let mut client = cluster.client(node);
