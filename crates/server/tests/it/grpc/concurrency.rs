@@ -147,9 +147,13 @@ fn blocked_streams_are_limited_and_their_accepted_batches_finish() {
 fn open_reflection_streams_are_limited() {
     let (_site, client) = start();
     let method = "grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
-    let open: Vec<_> = (0..200).map(|_| client.open(method)).collect();
+    let mut open: Vec<_> = (0..200).map(|_| client.open(method)).collect();
     let code = || client.request(method, &()).end().code;
-    until("the streams are used up", || code() == RESOURCE_EXHAUSTED);
+    until("the streams are used up", || {
+        // The broker starts calls in any order, so the previous probe may have had the last stream.
+        open.push(client.open(method));
+        code() == RESOURCE_EXHAUSTED
+    });
     drop(open);
     until("a stream is free", || code() != RESOURCE_EXHAUSTED);
 }
