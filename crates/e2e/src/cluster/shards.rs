@@ -10,7 +10,8 @@ use crate::broker::site::{ADMIN, all_on, user};
 
 /// The default namespace.
 const NAMESPACE: &str = "/";
-const REPLICAS_PER_SHARD: usize = 3;
+/// The number of replicas of each shard other than shard 0, which every node stores.
+pub const REPLICAS: usize = 3;
 
 /// Returns the shard, out of `count`, that owns an ordinary name.
 ///
@@ -134,7 +135,7 @@ impl Cluster {
 
     /// Like [`Cluster::sharded`], after `change` has adjusted each node.
     pub fn sharded_with(size: usize, shards: u16, mut change: impl FnMut(&mut Node)) -> Self {
-        let permit = Permit::acquire(size.min(REPLICAS_PER_SHARD) * usize::from(shards));
+        let permit = Permit::acquire(size + size.min(REPLICAS) * usize::from(shards - 1));
         let mut cluster = Self::launched(size, |node| {
             node.set_shards(shards);
             change(node);

@@ -12,12 +12,12 @@ use anyhow::{Context, Result, anyhow, bail, ensure};
 use super::load::Load;
 use super::loopback::{self, wait_confirms};
 use crate::broker::site::ADMIN;
+use crate::cluster::shards::REPLICAS;
 use crate::cluster::shards::{Placement, is_balanced, placements};
 use crate::cluster::{Cluster, Node, poll};
 use crate::figures::Figures;
 use crate::random::Random;
 
-const REPLICAS: usize = 3;
 const FIRST_NODES: usize = 3;
 const MOST_NODES: usize = 6;
 const BALANCED_WITHIN: Duration = Duration::from_mins(5);

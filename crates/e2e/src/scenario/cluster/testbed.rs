@@ -11,6 +11,7 @@ use courant_faultfs::{Keep, Mount};
 use super::load::Load;
 use super::network::{FIRST_PORT, Network};
 use crate::broker::site::{ADMIN, Addresses, all_on, user};
+use crate::cluster::shards::REPLICAS;
 use crate::cluster::shards::is_balanced;
 use crate::cluster::{Node, WITHIN};
 use crate::random::Random;
@@ -18,8 +19,6 @@ use crate::random::Random;
 const DISK_BYTES: u64 = 1 << 30;
 /// Small segments make compaction and snapshots frequent.
 const SEGMENT_BYTES: u64 = 1 << 20;
-/// The number of replicas of each shard other than shard 0.
-const REPLICAS: usize = 3;
 const POLL_PAUSE: Duration = Duration::from_millis(50);
 
 /// What is needed to build a testbed.
