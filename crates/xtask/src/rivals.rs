@@ -35,7 +35,8 @@ pub(crate) struct RivalsOptions {
 pub(crate) fn run(options: &RivalsOptions) -> Result<()> {
     let root = workspace::root()?;
     let environment = root.join("target/peers");
-    let has_peers = !options.rest.iter().any(|word| word == "--shards" || word == "--no-peers");
+    let has_peers =
+        !options.rest.iter().any(|word| matches!(&**word, "--shards" | "--grpc" | "--no-peers"));
     if !options.no_install && has_peers {
         for outcome in [nats(&environment), packages()] {
             if let Err(error) = outcome {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{Receiver, Sender};
 
-/// The future of a trait method, or of a large function that other crates await. They would compile
-/// an `async fn` again.
+/// The future of a trait method, or of a large function. Without the box, every crate that awaits
+/// such a function compiles its body again.
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// The client's end of a forwarded connection. Dropping a half closes that direction.

@@ -184,6 +184,7 @@ impl Core {
                 core.failure.send_modify(|failure| *failure = failure.take().or(Some(cause)));
             }
         };
+        // The box keeps Tokio's task code from being compiled for each type of future.
         runtime.spawn(supervised.boxed())
     }
 
