@@ -22,9 +22,11 @@ final class WorkerTest extends TestCase
         $app->admin->declareQueue('q', new QueueSettings(maxAttempts: 1));
         $session = (fn () => $this->session)->call($app);
         $worker = new Worker($session, new Settings(fn () => null, lease: 0.5), 'q');
-        $connection = (fn () => $this->channel->connection)->call($worker);
+        $channel = (fn () => $this->channel)->call($worker);
+        // The first claim ends after 0.1 s. Only a later one waits until the message is published.
+        $isWaiting = fn (): bool => $channel->isWorking() && $channel->connection->hasSent();
         try {
-            self::await(fn (): bool => $worker->advance() ?? $connection->hasSent());
+            self::await(fn (): bool => $worker->advance() ?? $isWaiting());
             $app->publish('queue:q', 'job');
             self::await(fn (): bool => array_sum($app->admin->queue('q')->removed) > 0);
             self::await(fn (): bool => $worker->advance() ?? $worker->isHandling() || count($log));
