@@ -27,7 +27,12 @@ func start(
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	t.Cleanup(cancel)
 	quiet := courant.WithLogger(slog.New(slog.NewTextHandler(io.Discard, nil)))
-	return ctx, broker, broker.Connect(append(options, quiet)...)
+	// The deadline of ctx keeps a short Timeout option from limiting the login.
+	options = append([]courant.Option{courant.DeclareOnUse(true), quiet}, options...)
+	c, err := courant.Connect(ctx, broker.URL, options...)
+	check(t, err)
+	t.Cleanup(func() { _ = c.Close() })
+	return ctx, broker, c
 }
 
 func check(t *testing.T, errs ...error) {

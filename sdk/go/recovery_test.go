@@ -93,10 +93,10 @@ func TestATransactionAcksAJobThatBeganBeforeARestart(t *testing.T) {
 
 func TestAClientThatGaveUpOnItsLoginTriesAgainForTheNextCall(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
-	defer cancel()
 	config := writeFile(t, "courant.toml", "")
 	broker := couranttest.Start(t, "--config", config)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
 	c, err := courant.Connect(ctx, broker.URL, silent, courant.DeclareOnUse(true),
 		courant.Timeout(100*time.Millisecond))
 	check(t, err)

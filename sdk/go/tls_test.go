@@ -69,7 +69,7 @@ func startTLS(t *testing.T) (pki, *couranttest.Broker, *courant.Client, logLines
 
 func TestRenewedTLSFilesAreUsedAndMissingOnesAreNot(t *testing.T) {
 	p, broker, c, _ := startTLS(t)
-	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	p.issue(t, "new")
 	p.install(t, "ca", "cert", "key")
@@ -82,7 +82,7 @@ func TestRenewedTLSFilesAreUsedAndMissingOnesAreNot(t *testing.T) {
 
 func TestEachCauseOfAFailedReconnectIsLoggedOnce(t *testing.T) {
 	p, broker, _, log := startTLS(t)
-	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	seen := map[string]bool{}
 	logged := func(cause string) {

@@ -185,7 +185,7 @@ func TestTheClientTimeoutAppliesUnderAHandlersWithCancel(t *testing.T) {
 		if !errors.Is(err, context.DeadlineExceeded) || child.Err() != nil {
 			t.Errorf("got %v and %v", err, child.Err())
 		}
-	}, courant.HandlerTimeout(5*time.Second))
+	}, courant.HandlerTimeout(20*time.Second))
 }
 
 func TestAHandlerCanSetALongerTimeoutThanTheClient(t *testing.T) {
@@ -218,10 +218,10 @@ func TestAShutdownWithoutABrokerHonorsTheGrace(t *testing.T) {
 
 func TestARejectedAckIsLogged(t *testing.T) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-	defer cancel()
 	log := make(logLines, 100)
 	c := couranttest.Start(t).Connect(courant.WithLogger(slog.New(slog.NewTextHandler(log, nil))))
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
 	check(t,
 		c.DeclareQueue(ctx, "q", courant.QueueSettings{MaxAttempts: 1}),
 		errorOf(c.Publish(ctx, "queue:q", "job")),

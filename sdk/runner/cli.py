@@ -91,7 +91,7 @@ class Checks:
         if sdk.apt:
             await apt
         for command in sdk.commands["setup"]:
-            await shell(command, sdk.directory, sdk.env, nice=0)
+            await shell(command, sdk.directory, sdk.env)
         for spec in sdk.drivers:
             if spec.service and "scenarios" in self._stages:
                 await self._stage.start_service(spec)
@@ -122,11 +122,13 @@ class Checks:
             if stage == "package":
                 await self._report(f"{sdk.name}: {command}", self._package(sdk, command))
             else:
-                await self._report(f"{sdk.name}: {command}", shell(command, sdk.directory, sdk.env))
+                # Tests have leases and timeouts, so the linters yield the CPU to them.
+                check = shell(command, sdk.directory, sdk.env, nice=10 if stage == "lint" else 0)
+                await self._report(f"{sdk.name}: {command}", check)
 
     async def _bench(self) -> None:
         async def show(sdk: Sdk, command: str) -> None:
-            print(await shell(command, sdk.directory, sdk.env, nice=0), end="")
+            print(await shell(command, sdk.directory, sdk.env), end="")
 
         for sdk in self._sdks:
             for command in sdk.commands["bench"] if await self._setups[sdk.name] else ():

@@ -3,7 +3,9 @@
 import asyncio
 import contextlib
 import json
+import os
 import signal
+import time
 from asyncio.subprocess import PIPE, Process
 from collections import deque
 from collections.abc import Callable, Mapping
@@ -71,6 +73,14 @@ class Driver:
         self._trace(name)
         with contextlib.suppress(ProcessLookupError):
             self._process.send_signal(signal.Signals[name])
+
+    async def wait_until_stopped(self) -> None:
+        """Waits for SIGSTOP to take effect. Other threads keep running until one receives it."""
+        deadline = time.monotonic() + DEADLINE
+        while not os.waitpid(self._process.pid, os.WUNTRACED | os.WNOHANG)[0]:
+            if time.monotonic() > deadline:
+                raise CheckError("timed out waiting for the driver to stop")
+            await asyncio.sleep(0.01)
 
     async def kill(self) -> None:
         await kill(self._process)

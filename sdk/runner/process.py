@@ -40,8 +40,8 @@ async def kill(process: Process) -> None:
         await asyncio.wait_for(process.wait(), 5)
 
 
-async def shell(command: str, directory: Path, env: Mapping[str, str], nice: int = 10) -> str:
-    """Runs a Bash command and returns its output. By default, it yields the CPU to scenarios."""
+async def shell(command: str, directory: Path, env: Mapping[str, str], nice: int = 0) -> str:
+    """Runs a Bash command and returns its output."""
     process = await spawn(
         *("nice", "-n", str(nice), "bash", "-euo", "pipefail", "-c", command),
         cwd=directory,

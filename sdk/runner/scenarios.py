@@ -17,7 +17,7 @@ from .patterns import substitute
 from .process import DEADLINE, CheckError, kill, spawn
 from .proxy import Proxy
 from .sdks import DriverSpec
-from .steps import Run, Step, expect
+from .steps import Run, Step, expect, poll
 
 TRACE_LINES = 40
 
@@ -137,7 +137,9 @@ class Stage:
             await asyncio.gather(*(driver.close() for driver in run.drivers.values()))
 
         cleanup.push_async_callback(close_drivers)
-        await run.text(f"DECLARE queue:{name} {scenario.get('settings', '')}")
+        # A cluster on a busy machine can hold another election at any time.
+        declare = f"DECLARE queue:{name} {scenario.get('settings', '')}"
+        await poll(lambda: run.text(declare), {"$length": 1})
         return run
 
     async def _brokers(

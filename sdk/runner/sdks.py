@@ -71,7 +71,7 @@ class Sdk:
             raise CheckError(f"install micromamba, which provides {', '.join(self.conda)}")
         shutil.rmtree(prefix, ignore_errors=True)
         create = "micromamba create -q -y --override-channels -c conda-forge -p"
-        await shell(f"{create} {shlex.join([str(prefix), *self.conda])}", ROOT, self.env, 0)
+        await shell(f"{create} {shlex.join([str(prefix), *self.conda])}", ROOT, self.env)
         stamp.write_text(wanted)
 
 

@@ -82,7 +82,10 @@ class Run:
         await self.driver(step).kill()
 
     async def step_signal(self, name: str, step: Step) -> None:
-        self.driver(step).send_signal(name)
+        driver = self.driver(step)
+        driver.send_signal(name)
+        if name == "SIGSTOP":
+            await driver.wait_until_stopped()
 
     async def step_pending(self, milliseconds: int, step: Step) -> None:
         await asyncio.sleep(milliseconds / 1000)

@@ -32,7 +32,7 @@ final class RecoveryTest extends WorkerCase
                 $transaction->publish('queue:next', 'result');
                 $transaction->ack($message);
             });
-        }, concurrency: $concurrency, lease: 6);
+        }, concurrency: $concurrency, lease: 12);
         $this->await(fn () => $this->noted('started'));
         $process = (fn () => $this->process)->call($this->broker);
         proc_terminate($process, $signal);

@@ -33,10 +33,10 @@ def test_a_blocked_event_loop_neither_fails_nor_repeats_other_jobs(
     async def main() -> None:
         async with await courant.aio.connect(broker.url) as client:
 
-            @client.worker("queue:blocked", lease=1, buffer=1)
+            @client.worker("queue:blocked", lease=2, buffer=1)
             async def handler(job: str) -> None:
                 started.append(job)
-                time.sleep(3.5 if job == "block" else 0)
+                time.sleep(7 if job == "block" else 0)
 
             running = asyncio.create_task(client.run(signals=False))
             while (stats := await client.stats("queue:blocked")).ready or stats.unacked:

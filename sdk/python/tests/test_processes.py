@@ -56,7 +56,7 @@ from gevent import monkey
 monkey.patch_all()
 import gc, os, sys, gevent, courant
 sys.stderr = sys.stdout
-app = courant.connect(read_timeout=2)
+app = courant.connect(read_timeout=6)
 inherited = [each for each in gc.get_objects() if isinstance(each, gevent.Greenlet)]
 if os.fork() == 0:
     app.publish(sys.argv[1], "child")

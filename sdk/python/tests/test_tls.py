@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from conftest import DEADLINE
 
 import courant
 from courant import aio
@@ -60,11 +61,11 @@ def test_a_renewed_certificate_is_used_for_the_next_connection(
                 client.write_text(renewed)
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
-        listener.settimeout(20)
+        listener.settimeout(DEADLINE)
         thread = threading.Thread(target=serve)
         thread.start()
         address = f"127.0.0.1:{listener.getsockname()[1]}"
-        options = {"ca_file": server, "cert_file": client, "timeout": 3}
+        options = {"ca_file": server, "cert_file": client, "timeout": DEADLINE}
         with contextlib.suppress(courant.CourantError):
             connect(f"courants://{address},{address}", options)
         thread.join()

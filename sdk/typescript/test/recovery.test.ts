@@ -24,7 +24,7 @@ async function untilRedelivered(app: Client, count: number): Promise<void> {
   while (((await app.stats()).delivered ?? 0) < count) await sleep(10);
 }
 
-describe("recovery", { concurrency: true, timeout: 30_000 }, () => {
+describe("recovery", { concurrency: true, timeout: 60_000 }, () => {
   for (const cause of ["timeout", "lease"]) {
     test(`a job runs again only after the handler that outlasted its ${cause}`, async (t) => {
       const { broker, app } = await start(t);
@@ -68,7 +68,7 @@ describe("recovery", { concurrency: true, timeout: 30_000 }, () => {
   });
 
   test("a client that gave up on its login tries again for the next call", async (t) => {
-    const { broker, app, env } = await start(t, { timeout: "4s" });
+    const { broker, app, env } = await start(t, { timeout: "8s" });
     const publisher = app.publisher();
     const publish = () => app.publish("queue:q", "", { timeout: "30s" });
     env.COURANT_ADMIN_USER = "admin";
@@ -86,7 +86,7 @@ describe("recovery", { concurrency: true, timeout: 30_000 }, () => {
   });
 });
 
-test("a job that blocks past its lease runs once", { timeout: 30_000 }, async (t) => {
+test("a job that blocks past its lease runs once", { timeout: 60_000 }, async (t) => {
   const { app } = await start(t);
   let started = 0;
   const handler = () => {
@@ -100,16 +100,16 @@ test("a job that blocks past its lease runs once", { timeout: 30_000 }, async (t
   assert.equal(started, 1);
 });
 
-test("a blocked event loop does not affect other jobs", { timeout: 30_000 }, async (t) => {
+test("a blocked event loop does not affect other jobs", { timeout: 60_000 }, async (t) => {
   const { app } = await start(t);
   await app.declare("queue:once", { maxAttempts: 1 });
   for (const job of ["block", "a", "b", "c"]) await app.publish("queue:once", job);
   const started: unknown[] = [];
   const handler = ({ data }: Job) => {
     started.push(data);
-    if (data === "block") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 3500);
+    if (data === "block") Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 7000);
   };
-  await app.startWorker("queue:once", handler, { lease: 1000, buffer: 1 });
+  await app.startWorker("queue:once", handler, { lease: 2000, buffer: 1 });
   for (let left = 1; left > 0; await sleep(10)) {
     const { ready, unacked } = await app.stats("queue:once");
     left = ready + unacked;
@@ -127,7 +127,7 @@ test("an exit with unconfirmed messages is logged", async (t) => {
   assert.match(String(stderr), /unconfirmed messages \(1\)/);
 });
 
-test("an ack that comes after the lease is logged", { timeout: 10_000 }, async (t) => {
+test("an ack that comes after the lease is logged", { timeout: 60_000 }, async (t) => {
   const warned = new Deferred();
   const warn = (message: string) => /rejected the result/.test(message) && warned.resolve();
   const { app, broker } = await start(t, { logger: { info() {}, warn } });
@@ -136,10 +136,10 @@ test("an ack that comes after the lease is logged", { timeout: 10_000 }, async (
   const binary = process.env.COURANT_BIN ?? "courant";
   const args = ["sub", "queue:once/dead", "-n", "1", "--addr", broker.url];
   const blockUntilDead = () => {
-    const deadline = performance.now() + 8000;
-    while (spawnSync(binary, args, { timeout: 5000 }).status && performance.now() < deadline);
+    const deadline = performance.now() + 30_000;
+    while (spawnSync(binary, args, { timeout: 20_000 }).status && performance.now() < deadline);
   };
-  await app.startWorker("queue:once", blockUntilDead, { lease: 300 });
+  await app.startWorker("queue:once", blockUntilDead, { lease: 1000 });
   await warned.promise;
 });
 

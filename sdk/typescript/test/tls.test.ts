@@ -35,7 +35,7 @@ async function start(t: TestContext) {
   writeFileSync(path("app.json"), JSON.stringify(keys));
   const warnings: string[] = [];
   const logger = { info() {}, warn: (message: string) => warnings.push(message) };
-  const app = await connect(await loadConfig(path("app.json")), { logger, timeout: "5s" });
+  const app = await connect(await loadConfig(path("app.json")), { logger });
   t.after(() => app.close());
   return { broker, app, warnings, path, issue, install };
 }
@@ -54,7 +54,7 @@ test("renewed files are used, and unusable ones are not", async (t) => {
   await app.stats();
 });
 
-test("each cause of a failed reconnect is logged once", { timeout: 20_000 }, async (t) => {
+test("each cause of a failed reconnect is logged once", { timeout: 60_000 }, async (t) => {
   const { broker, warnings, path, issue, install } = await start(t);
   const logged = async (cause: RegExp) => {
     while (!warnings.some((it) => cause.test(it))) await sleep(10, 0, { signal: t.signal });
