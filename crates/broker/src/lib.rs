@@ -95,6 +95,8 @@ pub use message::confirm::{Confirm, ConfirmLevel};
 pub use message::dead_letter::DEAD_LETTER_HEADERS;
 pub use message::destination::Destination;
 pub use message::envelope::FirstId;
+#[doc(hidden)]
+pub use message::envelope::{encode_properties, split_properties};
 pub use options::Options;
 pub use options::quota::Limits;
 pub use schedule::calendar::Calendar;
@@ -102,6 +104,8 @@ pub use schedule::{Missed, ScheduleChange, ScheduleMessage, ScheduleReport};
 pub use session::Session;
 pub use session::claim::Claimed;
 pub use session::embedded::{Delivered, EmbeddedSession, Subscription};
+#[doc(hidden)]
+pub use session::publish::mode;
 pub use session::publish::{Backpressure, DestinationId, Outgoing, Published};
 pub use session::subscribe::Subscribed;
 pub use session::subscriber::subscriber_queue;

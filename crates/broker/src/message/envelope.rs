@@ -214,7 +214,8 @@ fn put(out: &mut Vec<u8>, tag: u8, parts: &[&[u8]]) {
     }
 }
 
-fn encode_properties(out: &mut Vec<u8>, properties: &Properties<'_>) {
+/// Appends properties in their stored form.
+pub fn encode_properties(out: &mut Vec<u8>, properties: &Properties<'_>) {
     let texts = [
         (tag::CONTENT_TYPE, properties.content_type.map(str::as_bytes)),
         (tag::CONTENT_ENCODING, properties.content_encoding.map(str::as_bytes)),
@@ -329,10 +330,17 @@ fn short(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 
 /// Decodes the properties. The headers are stored in `headers`, which is cleared first.
 pub(crate) fn decode_properties<'a>(
-    mut bytes: &'a [u8],
+    bytes: &'a [u8],
     headers: &'a mut Vec<Header<'a>>,
 ) -> Properties<'a> {
     headers.clear();
+    let properties = split_properties(bytes, headers);
+    Properties { headers, ..properties }
+}
+
+/// Decodes the result of [`encode_properties`]. The headers are appended to `headers` instead.
+#[inline]
+pub fn split_properties<'a>(mut bytes: &'a [u8], headers: &mut Vec<Header<'a>>) -> Properties<'a> {
     let mut properties = Properties::default();
     while let Some((tag, value, rest)) = property(bytes) {
         bytes = rest;
@@ -359,7 +367,6 @@ pub(crate) fn decode_properties<'a>(
             _ => {}
         }
     }
-    properties.headers = headers;
     properties
 }
 

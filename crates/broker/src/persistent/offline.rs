@@ -18,12 +18,10 @@ struct Replaced {
 impl Session {
     /// Publishes one message as [`Self::publish`] does. At `QoS` 0, offline sessions do not get it.
     pub fn publish_mqtt(&mut self, message: Outgoing<'_>) -> Result<(), Backpressure> {
-        if message.is_durable {
-            return self.publish(&[message], true);
-        }
-        self.without_offline_sessions(&std::iter::once(message.to), |it| {
-            it.publish(&[message], true)
-        })
+        let before = std::mem::replace(&mut self.mode.skips_offline_sessions, true);
+        let published = self.publish(&[message], true);
+        self.mode.skips_offline_sessions = before;
+        published
     }
 
     /// Calls `publish` with routes that leave out offline sessions, and reports the messages that

@@ -10,7 +10,7 @@
 
 use crate::memory::pool::SMALL_BYTES_MAX;
 use crate::session::Session;
-use crate::session::publish::{Outgoing, PublishBuffers};
+use crate::session::publish::Outgoing;
 use crate::shard::Shard;
 use courant_engine::Engine;
 use std::sync::atomic::Ordering;
@@ -33,26 +33,23 @@ pub(crate) struct Hold {
 }
 
 impl Hold {
-    /// Returns the session's wait after a batch, if any. A message that is blocked again keeps its
-    /// original deadline. Called with the shard's lock held.
-    pub(crate) fn after(
+    /// Returns the wait for a batch that has stopped at a full queue. `before` is the previous wait
+    /// of the same message. Called with the shard's lock held.
+    pub(crate) fn new(
         before: Option<Self>,
-        (session, engine, now_ms): (&Session, &mut Engine, u64),
+        session: &Session,
+        engine: &mut Engine,
+        now_ms: u64,
         batch: &[Outgoing<'_>],
-        buffers: &PublishBuffers,
-    ) -> Option<Self> {
-        if !buffers.is_held {
-            return None;
-        }
-        let (shard, before) = (&*session.shard, before.filter(|_| buffers.outcomes.is_empty()));
-        let mut until_ms = before.as_ref().map_or(now_ms.saturating_add(HOLD_MS), |it| it.until_ms);
+    ) -> Self {
+        let mut until_ms = before.map_or(now_ms.saturating_add(HOLD_MS), |it| it.until_ms);
         let bytes: usize = batch.iter().map(|message| message.payload.len()).sum();
-        let is_large = bytes.max(buffers.request_bytes) > SMALL_BYTES_MAX;
+        let is_large = bytes.max(session.mode.request_bytes) > SMALL_BYTES_MAX;
         let is_stuck = engine.blocked_for_ms(now_ms) >= STUCK_MS;
         if is_large && is_stuck && session.outbox.memory().delays_requests() {
             until_ms = now_ms;
         }
-        Some(Self { until_ms, seen: Self::count(shard), is_large })
+        Self { until_ms, seen: Self::count(&session.shard), is_large }
     }
 
     /// Returns true if the message has waited long enough.
@@ -73,20 +70,6 @@ impl Hold {
 
     fn count(shard: &Shard) -> u64 {
         shard.rooms.load(Ordering::Acquire)
-    }
-}
-
-impl Session {
-    /// Makes a full queue reject this session's messages instead of blocking it. This suits a
-    /// session that publishes for many clients.
-    pub fn reject_when_queue_is_full(&mut self) {
-        self.buffers.never_holds = true;
-    }
-
-    /// States the size of a request that the following batches are parts of.
-    #[doc(hidden)]
-    pub fn set_request_bytes(&mut self, bytes: usize) {
-        self.buffers.request_bytes = bytes;
     }
 }
 

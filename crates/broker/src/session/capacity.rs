@@ -5,26 +5,9 @@ use courant_engine::{Engine, NoRoom, PartialRoute, Publish, QueueId, Refusal, Ro
 
 use crate::session::Session;
 use crate::session::publish::DestinationId;
+use crate::session::publish::mode::PartialDelivery;
 use crate::session::route_cache::CachedRoute;
 use crate::shard::state::State;
-
-/// Which queues a message may skip if they reject it.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Skipping {
-    /// Whether it may skip any.
-    pub(crate) is_allowed: bool,
-    /// Whether a full queue fails the publish even so.
-    pub(crate) fails_when_full: bool,
-}
-
-impl Skipping {
-    /// Returns true if a message continues without a queue that has this error.
-    pub(crate) fn tolerates(self, refusal: Refusal) -> bool {
-        self.is_allowed
-            && (refusal == Refusal::MessageTooLargeForQueue
-                || refusal == Refusal::QueueFull && !self.fails_when_full)
-    }
-}
 
 /// Returns true for the queue of a persistent MQTT session without a connection.
 pub(crate) fn is_offline(engine: &Engine, queue: QueueId) -> bool {
@@ -34,27 +17,6 @@ pub(crate) fn is_offline(engine: &Engine, queue: QueueId) -> bool {
 }
 
 impl Session {
-    /// Enables partial delivery: a message that some of its queues reject still goes to the other
-    /// queues and to live subscribers.
-    ///
-    /// Each queue that it misses counts a dropped message. If no recipient remains, the message is
-    /// rejected. Transactions are always all or nothing.
-    pub fn accept_partial_delivery(&mut self) {
-        self.set_partial_delivery(true, true);
-    }
-
-    /// Enables partial delivery separately for queues that the message is too large for, and in
-    /// addition for those that are full.
-    #[inline]
-    pub fn set_partial_delivery(&mut self, if_too_large: bool, if_full: bool) {
-        self.buffers.skipping = Skipping { is_allowed: if_too_large, fails_when_full: !if_full };
-    }
-
-    /// Returns true if a message of the last batch was accepted, but rejected by some queue.
-    pub fn is_partial(&self, index: usize) -> bool {
-        self.buffers.partial.binary_search(&index).is_ok()
-    }
-
     /// Splits a destination into the recipients on this shard that can take `bytes` at once, and
     /// the queues that are full. Returns `None` unless there are both. Offline sessions get
     /// only a durable message.
@@ -85,9 +47,11 @@ impl Session {
     #[inline(never)]
     pub(super) fn find_capacity(
         state: &mut State,
-        (known, route): (&CachedRoute, &Route),
+        known: &CachedRoute,
+        route: &Route,
         sizes: (u32, u32),
-        (may_hold, skipping): (bool, Skipping),
+        may_hold: bool,
+        rule: PartialDelivery,
     ) -> Result<(Option<Box<PartialRoute>>, bool), NoRoom> {
         let engine = &mut state.engine;
         if engine.find_room(route, sizes, false).is_ok() {
@@ -99,11 +63,11 @@ impl Session {
         let partial = Box::new(engine.without_full(route, sizes));
         let refusal = match engine.find_room(&needed, sizes, may_hold) {
             Ok(()) => return Ok((Some(partial), false)),
-            Err(NoRoom::Refused(it)) if skipping.is_allowed || skipping.fails_when_full => it,
+            Err(NoRoom::Refused(it)) if rule != PartialDelivery::Never => it,
             Err(error) => return Err(error),
         };
         let mut full = partial.full.iter().filter(|(id, _)| !is_offline(engine, *id));
-        if let Some((_, refusal)) = full.find(|(_, refusal)| !skipping.tolerates(*refusal)) {
+        if let Some((_, refusal)) = full.find(|(_, refusal)| !rule.tolerates(*refusal)) {
             return Err(NoRoom::Refused(*refusal));
         }
         if partial.route.reach() == 0 && known.live.is_empty() {

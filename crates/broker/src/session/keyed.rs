@@ -6,6 +6,7 @@ use crate::jobs::parcel::{Address, Parcel, is_unroutable};
 use crate::message::confirm::ConfirmLevel;
 use crate::message::envelope;
 use crate::session::Session;
+use crate::session::publish::mode::{PartialDelivery, PublishMode};
 use crate::session::publish::{Outgoing, REFUSED_PAUSE};
 use crate::session::transaction::With;
 use courant_engine::partition::ShardSet;
@@ -27,12 +28,16 @@ crate::delivery::link::calls! {
     pub(crate) async fn publish_keyed_at(session, parcel: Parcel, accepts_partial: bool)
         -> Result<bool, Refusal>
     {
-        session.publish_parcel(&parcel, |it| it.set_partial_delivery(accepts_partial, true)).await
+        let mut mode = PublishMode::default();
+        if accepts_partial {
+            mode.partial_delivery = PartialDelivery::IfTooLargeOrFull;
+        }
+        session.publish_parcel(&parcel, mode).await
     }
 
     /// Like `publish_keyed_at`, with all modes of the publisher.
     async fn publish_with_modes_at(session, parcel: Parcel, modes: u8) -> Result<bool, Refusal> {
-        session.publish_parcel(&parcel, |it| _ = it.set_modes(modes)).await
+        session.publish_parcel(&parcel, PublishMode::decode(modes).0).await
     }
 }
 
@@ -70,9 +75,7 @@ impl Session {
         let published = loop {
             match Box::pin(self.publish_beyond(message, key, &mut sent)).await {
                 // Waiting here keeps the message from the shards that already have it.
-                Err(Refusal::MemoryAlarm | Refusal::MemoryFull | Refusal::DiskFull)
-                    if self.buffers.blocks_when_full && !self.outbox().is_closed() =>
-                {
+                Err(refusal) if self.mode.waits_after(refusal) && !self.outbox().is_closed() => {
                     tokio::time::sleep(REFUSED_PAUSE).await;
                 }
                 published => break published,
@@ -80,7 +83,7 @@ impl Session {
         };
         match published {
             Err(full)
-                if self.buffers.skipping.tolerates(full)
+                if self.mode.partial_delivery.tolerates(full)
                     && (sent.is_routed || matches!(self.local_route(&message), Ok(Some(_)))) =>
             {
                 self.drop_rejected(message.to, full);
@@ -105,10 +108,11 @@ impl Session {
         let mut rejection = None;
         for shard in ShardSet(shards.0 & !sent.shards.0).iter() {
             let parcel = self.parcel_of(&message, key)?;
-            let mut reply = self.publish_with_modes_at(shard, parcel, self.modes(false)).await;
+            let mut reply =
+                self.publish_with_modes_at(shard, parcel, self.mode.encode(false)).await;
             if reply == Err(Refusal::NotSupported) {
                 // That shard's leader runs an earlier release.
-                let accepts_partial = self.buffers.skipping.tolerates(Refusal::QueueFull);
+                let accepts_partial = self.mode.partial_delivery.tolerates(Refusal::QueueFull);
                 let parcel = self.parcel_of(&message, key)?;
                 reply = self.publish_keyed_at(shard, parcel, accepts_partial).await;
             }
@@ -120,7 +124,7 @@ impl Session {
                 Err(refusal) if is_unroutable(refusal) => sent.missing = Some(refusal),
                 // Callers may tolerate a full queue, so it must not hide another error.
                 Err(full @ (Refusal::QueueFull | Refusal::MessageTooLargeForQueue)) => {
-                    let is_final = |it: &Refusal| !self.buffers.skipping.tolerates(*it);
+                    let is_final = |it: &Refusal| !self.mode.partial_delivery.tolerates(*it);
                     rejection = rejection.filter(is_final).or(Some(full));
                 }
                 Err(refusal) => rejection = Some(refusal),
@@ -169,10 +173,10 @@ impl Session {
     async fn publish_parcel(
         &mut self,
         parcel: &Parcel,
-        set_modes: impl FnOnce(&mut Self),
+        mode: PublishMode,
     ) -> Result<bool, Refusal> {
         let mut local = self.local_twin()?;
-        set_modes(&mut local);
+        local.mode = mode;
         let published = local.publish_keyed(parcel).await;
         self.take_denial_of(&local);
         published
@@ -201,8 +205,7 @@ impl Session {
         }
         let is_full =
             matches!(published, Err(Refusal::QueueFull | Refusal::MessageTooLargeForQueue));
-        let skipping = self.buffers.skipping;
-        if !is_full || !skipping.is_allowed && !skipping.fails_when_full {
+        if !is_full || self.mode.partial_delivery == PartialDelivery::Never {
             return published;
         }
         // A transaction neither skips a full queue nor waits for one, so the key follows by itself.

@@ -50,6 +50,7 @@ use courant_engine::{
 };
 use courant_storage::{Ticket, Urgency};
 use in_flight::Flight;
+use publish::mode::PublishMode;
 use publish::{DestinationId, PublishBuffers};
 use route_cache::{CachedRoute, Destinations};
 use std::collections::HashMap;
@@ -72,6 +73,7 @@ pub struct Session {
     /// The subscriptions that have not yet been confirmed to the client.
     pub(crate) begun: Vec<SubscriptionId>,
     pub(crate) last_ticket: Ticket,
+    pub(crate) mode: PublishMode,
     pub(crate) buffers: PublishBuffers,
     pub(crate) touched: Touched,
     pub(crate) in_flight_bytes_max: usize,
@@ -118,6 +120,7 @@ impl Session {
             held: HashMap::new(),
             begun: Vec::new(),
             last_ticket: Ticket::default(),
+            mode: PublishMode::default(),
             buffers: PublishBuffers::default(),
             touched: Touched::new(),
             in_flight_bytes_max,
@@ -165,6 +168,12 @@ impl Session {
     /// Returns the name of a destination's queue, topic or exchange.
     pub fn name_of(&self, to: DestinationId) -> &str {
         self.known.get(to.0 as usize).map_or("", CachedRoute::name)
+    }
+
+    /// Returns the routing key of a destination. For a queue, this is its name.
+    #[doc(hidden)]
+    pub fn key_of(&self, to: DestinationId) -> &[u8] {
+        self.known.get(to.0 as usize).map_or(&[], |known| known.text.key())
     }
 
     /// Checks that the session is permitted to publish to a destination, even one without

@@ -45,13 +45,6 @@ impl Session {
         }
     }
 
-    /// Makes a batch end at the first message that lacks memory or disk space, so that no later
-    /// message overtakes it. This is for adapters that retry such a message instead of reporting an
-    /// error. The client is told that it is blocked.
-    pub fn block_when_full(&mut self) {
-        self.buffers.blocks_when_full = true;
-    }
-
     /// Returns true unless the destination is denied.
     pub(crate) fn may_publish_to(&self, to: DestinationId) -> bool {
         let resolve =

@@ -5,8 +5,8 @@ use crate::log::codec;
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
 use crate::session::Session;
-use crate::session::capacity::Skipping;
 use crate::session::publish::DestinationId;
+use crate::session::publish::mode::PartialDelivery;
 use crate::session::publish::{Backpressure, Outgoing, PublishBuffers};
 use crate::shard::Shard;
 use crate::shard::state::State;
@@ -39,13 +39,39 @@ pub(crate) enum With {
     Key(courant_engine::UsedKey),
 }
 
-impl With {
-    /// Returns the bytes that have to be reserved in the WAL besides those of the messages.
-    pub(crate) fn bytes(&self) -> usize {
-        match self {
-            Self::Record(it) => codec::PUBLISHED_BYTES_MAX + it.0.durable.len() + it.1.len(),
-            Self::Key(_) => codec::KEY_USED_BYTES_MAX,
+/// The state of the operations that accompany a batch.
+#[derive(Debug, Default)]
+pub(crate) enum Transaction {
+    /// There are none, or they have been written.
+    #[default]
+    None,
+    /// They will be written with the batch.
+    Pending(With),
+    /// One of them, or a message, would fail.
+    Rejected(TransactionError),
+}
+
+impl Transaction {
+    #[inline]
+    pub(crate) fn is_pending(&self) -> bool {
+        matches!(self, Self::Pending(_))
+    }
+
+    /// Returns the bytes that pending operations need in the WAL besides those of the messages.
+    pub(crate) fn bytes(&self) -> Option<usize> {
+        let Self::Pending(with) = self else { return None };
+        Some(match with {
+            With::Record(it) => codec::PUBLISHED_BYTES_MAX + it.0.durable.len() + it.1.len(),
+            With::Key(_) => codec::KEY_USED_BYTES_MAX,
             _ => 0,
+        })
+    }
+
+    /// Removes the pending operations, so that they can be written.
+    pub(crate) fn take_pending(&mut self) -> Option<With> {
+        match std::mem::take(self) {
+            Self::Pending(with) => Some(with),
+            Self::None | Self::Rejected(_) => None,
         }
     }
 }
@@ -176,19 +202,18 @@ impl Session {
         batch: &[Outgoing<'_>],
         with: With,
     ) -> Result<Result<(), TransactionError>, Backpressure> {
-        self.buffers.with = Some(with);
-        self.buffers.undone = None;
-        let published = self.publish(batch, true);
-        let is_undone = self.buffers.with.take().is_some();
+        self.buffers.transaction = Transaction::Pending(with);
+        let published = self.publish_here(batch, true);
+        let transaction = std::mem::take(&mut self.buffers.transaction);
         published?;
-        Ok(match self.buffers.undone.take() {
-            Some(undone) => Err(undone),
-            None if is_undone => {
+        Ok(match transaction {
+            Transaction::None => Ok(()),
+            Transaction::Rejected(error) => Err(error),
+            Transaction::Pending(_) => {
                 // The whole batch was rejected.
                 let refusal = self.outcomes().iter().find_map(|outcome| outcome.err());
                 Err(TransactionError { place: 0, refusal: refusal.unwrap_or(Refusal::Closing) })
             }
-            None => Ok(()),
         })
     }
 
@@ -198,6 +223,7 @@ impl Session {
         &self,
         state: &mut State,
         now_ms: u64,
+        is_over_quota: bool,
         batch: &[Outgoing<'_>],
         buffers: &mut PublishBuffers,
     ) -> bool {
@@ -205,7 +231,7 @@ impl Session {
         let checked = if self.shard.alarms.is_disk_short() {
             Err(TransactionError { place: 0, refusal: Refusal::DiskFull })
         } else {
-            self.check_messages(state, now_ms, (batch, buffers), &mut noted)
+            self.check_messages(state, now_ms, is_over_quota, batch, buffers, &mut noted)
         };
         // Undo the reservations. They only let later messages account for earlier ones.
         for (size, targets) in noted {
@@ -213,15 +239,15 @@ impl Session {
         }
         let checked = checked.and_then(|()| {
             let engine = &state.engine;
-            let settles = match &buffers.with {
-                Some(With::Settles(verdicts)) => {
+            let settles = match &buffers.transaction {
+                Transaction::Pending(With::Settles(verdicts)) => {
                     let mut all = verdicts.iter();
                     all.try_fold(0, |nth, (selector, _)| {
                         engine.may_settle(self.id, *selector).map_err(|why| (nth, why))?;
                         Ok(nth + 1)
                     })
                 }
-                Some(With::SettlesIn(queue, verdicts)) => {
+                Transaction::Pending(With::SettlesIn(queue, verdicts)) => {
                     let mut all = verdicts.iter();
                     all.try_fold(0, |nth, (handle, _)| {
                         let may = engine.may_settle_open((self.id, *queue), *handle);
@@ -230,7 +256,9 @@ impl Session {
                     })
                 }
                 // The caller recognizes a duplicate by its key, not by this error.
-                Some(With::Key(key)) if engine.first_with(key.hash, now_ms).is_some() => {
+                Transaction::Pending(With::Key(key))
+                    if engine.first_with(key.hash, now_ms).is_some() =>
+                {
                     Err((0, Refusal::TooManyRequests))
                 }
                 _ => Ok(0),
@@ -240,7 +268,7 @@ impl Session {
         });
         if let Err(undone) = checked {
             buffers.outcomes.extend(batch.iter().map(|_| Err(undone.refusal)));
-            buffers.undone = Some(undone);
+            buffers.transaction = Transaction::Rejected(undone);
         }
         checked.is_ok()
     }
@@ -249,7 +277,9 @@ impl Session {
         &self,
         state: &mut State,
         now_ms: u64,
-        (batch, buffers): (&[Outgoing<'_>], &PublishBuffers),
+        is_over_quota: bool,
+        batch: &[Outgoing<'_>],
+        buffers: &PublishBuffers,
         noted: &mut Vec<(u32, Vec<u8>)>,
     ) -> Result<(), TransactionError> {
         let mut routes = buffers.routes.iter();
@@ -264,7 +294,7 @@ impl Session {
             }
             let names = (known.text.exchange(), known.text.key());
             if route.reach() == 0
-                && matches!(buffers.with, Some(With::Record(_)))
+                && matches!(buffers.transaction, Transaction::Pending(With::Record(_)))
                 && matches!(known.publish(), Publish::Exchange(..))
                 && self.shard.router.targets(route, names).is_empty()
             {
@@ -275,12 +305,12 @@ impl Session {
             let size = size_of_message(envelope.len(), message.payload.len()).map_err(undone)?;
             conditions_of(now_ms, message.properties).map_err(undone)?;
             state.check_shares(route).map_err(undone)?;
-            if !route.transient.is_empty() && buffers.is_used_up {
+            if !route.transient.is_empty() && is_over_quota {
                 return Err(undone(Refusal::NamespaceQuota));
             }
             let body = u32::try_from(message.payload.len()).unwrap_or(size);
-            let modes = (false, Skipping::default());
-            let room = Self::find_capacity(state, (known, route), (size, body), modes);
+            let rule = PartialDelivery::Never;
+            let room = Self::find_capacity(state, known, route, (size, body), false, rule);
             room.map_err(|why| match why {
                 NoRoom::Refused(refusal) => undone(refusal),
                 NoRoom::Held => undone(Refusal::QueueFull),

@@ -9,6 +9,7 @@ use crate::net::backpressure::Wait;
 use crate::net::connection::Batch;
 use crate::publish;
 use courant::Session;
+use courant::mode::PartialDelivery;
 use courant::{
     ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Published, Refusal, Retry,
     Ticket,
@@ -159,7 +160,11 @@ impl Handler {
     /// Makes an ack mean that every queue has the message. MQTT 3 has to ack a message that is too
     /// large for a queue, so the other queues still get that one.
     fn set_guarantee(&mut self, qos: u8) {
-        self.session.set_partial_delivery(qos == 0 || self.agreed.version < Version::V5, qos == 0);
+        self.session.publish_mode_mut().partial_delivery = match (qos, self.agreed.version) {
+            (0, _) => PartialDelivery::IfTooLargeOrFull,
+            (_, Version::V5) => PartialDelivery::NeverAndResent,
+            _ => PartialDelivery::IfTooLarge,
+        };
     }
 
     /// Sends the replies to a batch that has been published.

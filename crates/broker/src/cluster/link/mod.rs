@@ -18,6 +18,7 @@ use crate::options::partition::Tunnel;
 use crate::session::Session;
 use crate::session::linked::batch::{Received, put_outcomes};
 use crate::session::links::{Outcome, Wait};
+use crate::session::publish::mode::PublishMode;
 use bytes::Bytes;
 use courant_storage::Ticket;
 use outlet::{LinkOutlet, Window, put_closed};
@@ -124,7 +125,8 @@ impl Server {
     /// Publishes the messages of a batch that have no outcome yet.
     fn publish(&mut self, frame: &Bytes, mut outcomes: Vec<Outcome>) -> Option<()> {
         let mut fields = Fields(frame);
-        let (id, wants_ids) = (fields.u64()?, self.session.set_modes(fields.u8()?));
+        let (id, (mode, wants_ids)) = (fields.u64()?, PublishMode::decode(fields.u8()?));
+        self.session.mode = mode;
         let received = Received::read(&mut self.session, fields.0)?;
         let mut headers = received.header_buffers();
         let properties = received.properties(&mut headers);

@@ -1,15 +1,15 @@
 //! One shard's part of a batch, and the combination of the outcomes on several shards.
 
 use crate::session::Session;
-use crate::session::capacity::Skipping;
 use crate::session::links::{Outcome, Share, Wait};
+use crate::session::publish::mode::PartialDelivery;
 use crate::session::publish::{DestinationId, Outgoing, Published, REFUSED_PAUSE};
 use courant_engine::Refusal;
 
 impl Outcome {
     /// Combines the outcomes on two shards into what one shard would have reported. The ID and the
     /// error of `self` take precedence.
-    pub(super) fn and(self, other: Self, skipping: Skipping) -> Self {
+    pub(super) fn and(self, other: Self, rule: PartialDelivery) -> Self {
         use Refusal::{
             MessageTooLargeForQueue, NoSuchExchange, NoSuchQueue, NoSuchTopic, QueueFull,
         };
@@ -20,14 +20,14 @@ impl Outcome {
             (_, Err(NoSuchQueue | NoSuchTopic | NoSuchExchange)) => self,
             (Err(NoSuchQueue | NoSuchTopic | NoSuchExchange), _) => other,
             (Ok(published), Err(refusal)) | (Err(refusal), Ok(published))
-                if skipping.tolerates(refusal) && !published.is_unroutable =>
+                if rule.tolerates(refusal) && !published.is_unroutable =>
             {
                 Self { result: Ok(published), is_partial: true }
             }
             // A full queue may be tolerated later, so it must not hide another error.
             (Err(QueueFull | MessageTooLargeForQueue), Err(next))
                 if !matches!(next, QueueFull | MessageTooLargeForQueue)
-                    || next == QueueFull && skipping.fails_when_full =>
+                    || next == QueueFull && rule.is_resent() =>
             {
                 other
             }
@@ -83,7 +83,7 @@ impl Session {
         let _ = self.publish_here(batch, wants_ids);
         let found = &self.buffers.outcomes;
         let is_final = |outcome: &Result<Published, Refusal>| {
-            !outcome.is_err_and(|refusal| self.buffers.is_repeated(refusal))
+            !outcome.is_err_and(|refusal| self.mode.ends_batch(refusal))
         };
         let count = found.iter().rposition(is_final).map_or(0, |last| last + 1);
         let outcome = |(index, result): (usize, &Result<Published, Refusal>)| Outcome {
@@ -104,23 +104,5 @@ impl Session {
             Wait::Alarm => tokio::time::sleep(REFUSED_PAUSE).await,
             Wait::Capacity => self.room_here().await,
         }
-    }
-
-    /// Returns the settings that a link's session needs for a batch, as bits.
-    pub(crate) fn modes(&self, wants_ids: bool) -> u8 {
-        let it = &self.buffers;
-        let Skipping { is_allowed, fails_when_full } = it.skipping;
-        let modes = [wants_ids, it.never_holds, it.blocks_when_full, is_allowed, fails_when_full];
-        modes.into_iter().rev().fold(0, |bits, is_set| bits << 1 | u8::from(is_set))
-    }
-
-    /// Applies the result of [`Self::modes`], and returns `wants_ids`.
-    pub(crate) fn set_modes(&mut self, bits: u8) -> bool {
-        let [wants_ids, never_holds, blocks, is_allowed, fails_when_full] =
-            [0, 1, 2, 3, 4].map(|nth| bits >> nth & 1 == 1);
-        let it = &mut self.buffers;
-        (it.never_holds, it.blocks_when_full) = (never_holds, blocks);
-        it.skipping = Skipping { is_allowed, fails_when_full };
-        wants_ids
     }
 }

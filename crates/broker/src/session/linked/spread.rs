@@ -10,8 +10,8 @@ use super::batch::{put_messages, read_outcome};
 use crate::delivery::joint::Part;
 use crate::delivery::link::frame::{Fields, request};
 use crate::session::Session;
-use crate::session::capacity::Skipping;
 use crate::session::links::{Entry, Outcome, Share, Spread};
+use crate::session::publish::mode::PartialDelivery;
 use crate::session::publish::{Backpressure, DestinationId, Outgoing, Published};
 use courant_engine::partition::ShardSet;
 use courant_engine::{Denial, Refusal};
@@ -26,12 +26,12 @@ impl Entry {
         }
     }
 
-    fn add(&mut self, shard: u16, outcome: Outcome, skipping: Skipping) {
+    fn add(&mut self, shard: u16, outcome: Outcome, rule: PartialDelivery) {
         self.left = self.left.without(shard);
         self.outcome = Some(match self.outcome {
             None => outcome,
-            Some(other) if shard == self.first => outcome.and(other, skipping),
-            Some(other) => other.and(outcome, skipping),
+            Some(other) if shard == self.first => outcome.and(other, rule),
+            Some(other) => other.and(outcome, rule),
         });
     }
 }
@@ -176,7 +176,7 @@ impl Session {
             let (shard, mut fields) = (*shard, Fields(&reply));
             for entry in spread.entries.iter_mut().filter(|it| it.left.has(shard)) {
                 let outcome = read_outcome(&mut fields).ok_or(Refusal::LeaderChanged)?;
-                entry.add(shard, outcome, self.buffers.skipping);
+                entry.add(shard, outcome, self.mode.partial_delivery);
             }
             spread.parts.push(Part { shard, is_publish: true, id: pending.id() });
             spread.sent.pop();
@@ -189,7 +189,7 @@ impl Session {
         if !spread.questions.is_empty() {
             return;
         }
-        let (here, modes, mut all) = (self.here(), self.modes(wants_ids), ShardSet::NONE);
+        let (here, modes, mut all) = (self.here(), self.mode.encode(wants_ids), ShardSet::NONE);
         let runs = std::mem::take(&mut spread.runs);
         for entry in spread.entries.iter_mut().filter(|_| !runs.is_empty()) {
             (entry.shards, entry.left) = (runs[entry.run], runs[entry.run]);
@@ -215,7 +215,7 @@ impl Session {
     /// Publishes this shard's part. It comes last, in the offer that returns its outcomes.
     fn publish_own_part(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>], wants_ids: bool) {
         let (here, mut own, mut outcomes) = (self.here(), Vec::new(), Vec::new());
-        if self.buffers.skipping.fails_when_full {
+        if self.mode.partial_delivery.is_resent() {
             // The subscribers here would otherwise get a copy of every failed attempt.
             for entry in &mut spread.entries {
                 if entry.outcome.is_some_and(|it| it.result == Err(Refusal::QueueFull)) {
@@ -233,7 +233,7 @@ impl Session {
         }
         let waiting = spread.entries.iter_mut().filter(|it| it.left.has(here));
         for (entry, outcome) in waiting.zip(outcomes) {
-            entry.add(here, outcome, self.buffers.skipping);
+            entry.add(here, outcome, self.mode.partial_delivery);
         }
     }
 

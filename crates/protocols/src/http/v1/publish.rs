@@ -203,7 +203,7 @@ pub(crate) async fn admit(
     if matches!(backlog, Some(None)) {
         return vec![Err(Refusal::TooManyRequests); batch.len()];
     }
-    session.set_request_bytes(bytes);
+    session.publish_mode_mut().request_bytes = bytes;
     let mut outcomes = Vec::with_capacity(batch.len());
     while outcomes.len() < batch.len() {
         let rest = &batch[outcomes.len()..];

@@ -1,0 +1,195 @@
+//! Admits one message of a batch: checks its limits, and writes it for its queues.
+
+use super::batch::{Admission, Transient};
+use super::{Outgoing, PublishBuffers, Published};
+use crate::log::codec::{self, Form};
+use crate::message::admission::{conditions_of, size_of_message};
+use crate::message::confirm::ConfirmLevel;
+use crate::message::envelope;
+use crate::session::Session;
+use crate::session::dedup::{self, Sent};
+use crate::session::route_cache::CachedRoute;
+use crate::shard::Shard;
+use crate::shard::state::State;
+use crate::stats::Stats;
+use courant_engine::{Conditions, MessageId, NoRoom, Origin, Refusal, Route, UsedKey};
+use courant_storage::OpenBatch;
+
+/// A message with its destination and its route.
+#[derive(Clone, Copy)]
+pub(super) struct Routed<'a> {
+    pub(super) message: &'a Outgoing<'a>,
+    pub(super) known: &'a CachedRoute,
+    pub(super) route: &'a Route,
+}
+
+impl Session {
+    /// `log` is the WAL's open batch, unless the batch needs none or the disk is full.
+    #[inline]
+    pub(super) fn admit_one(
+        &self,
+        state: &mut State,
+        routed: Routed<'_>,
+        mut log: Option<&mut OpenBatch>,
+        admission: &mut Admission,
+        buffers: &mut PublishBuffers,
+    ) -> Result<Published, NoRoom> {
+        let (Routed { message, known, route }, stamp) = (routed, admission.now_ms);
+        let shard = &*self.shard;
+        let is_plain = message.properties.is_empty();
+        let envelope = envelope_of(known, message, is_plain, &mut buffers.envelope);
+        let size =
+            size_of_message(envelope.len(), message.payload.len()).map_err(NoRoom::Refused)?;
+        let mut conditions = Conditions { admitted_ms: stamp, ..Conditions::default() };
+        if !is_plain {
+            conditions = conditions_of(stamp, message.properties).map_err(NoRoom::Refused)?;
+        }
+        let (is_logged, is_placed) = (!route.durable.is_empty(), !route.transient.is_empty());
+        let sent = (!is_plain)
+            .then(|| dedup::look_up(&state.engine, &known.text, route, message.properties, stamp));
+        let mut key = match sent.flatten() {
+            Some(Sent::First(key)) => Some(key),
+            Some(Sent::Again(seq)) => return Ok(self.duplicate(routed, seq)),
+            None => None,
+        };
+        let is_scarce = is_placed && state.transient.is_scarce();
+        if is_scarce {
+            state.check_shares(route).map_err(NoRoom::Refused)?;
+        }
+        check_place(shard, is_placed && admission.is_over_quota, is_logged && log.is_none())
+            .map_err(NoRoom::Refused)?;
+        let mut partial = None;
+        if route.is_limited {
+            let sizes = (size, u32::try_from(message.payload.len()).unwrap_or(size));
+            let (may_hold, rule) = (admission.may_hold, self.mode.partial_delivery);
+            let is_partial;
+            (partial, is_partial) =
+                Self::find_capacity(state, known, route, sizes, may_hold, rule)?;
+            buffers.partial.extend(is_partial.then_some(buffers.outcomes.len()));
+            conditions.head_bytes = if route.counts_bodies { size - sizes.1 } else { 0 };
+            // The publisher may send it again for the queues that missed it.
+            key = key.filter(|_| !is_partial);
+        }
+        let seq = state.engine.admit(size).map_err(NoRoom::Refused)?;
+        let route = partial.as_ref().map_or(route, |it| self.accept_partial(state, it, seq));
+        let is_logged = !route.durable.is_empty();
+        let write_body = |out: &mut Vec<u8>| {
+            envelope::put_envelope(out, envelope, !message.is_durable);
+            out.extend_from_slice(message.payload);
+        };
+        let mut level = ConfirmLevel::Memory;
+        if is_logged && let Some(log) = &mut log {
+            shard.put_message(log, seq, (route, &conditions, None), write_body);
+            level = if message.is_durable { message.level } else { level }.max(shard.confirm_floor);
+            state.engine.note_in_flight(size - conditions.head_bytes, &route.durable);
+        }
+        if !route.transient.is_empty() {
+            push_transient(shard, &mut admission.transient, seq, write_body);
+            // Nothing is delivered before the batch has been stored.
+            let within_share = is_scarce.then(|| state.skip_full_clients(shard, route));
+            let targets = within_share.as_deref().unwrap_or(&route.transient);
+            let copies = state.engine.place(seq, size, conditions, targets);
+            admission.transient.copies += u64::from(copies);
+        }
+        if let Some(key) = key {
+            dedup::note(shard, state, (UsedKey { seq, ..key }, stamp), log.filter(|_| is_logged));
+        }
+        Ok(published(shard, route, seq, level))
+    }
+
+    /// Reports a message whose deduplication key was used by the message `seq`.
+    #[cold]
+    fn duplicate(&self, Routed { message, known, route }: Routed<'_>, seq: u64) -> Published {
+        Stats::add(&self.shard.stats.deduplicated, 1);
+        self.reporter.dropped("duplicate", known.object(), 1);
+        let level = message.level.max(self.shard.confirm_floor);
+        let level = if route.durable.is_empty() { ConfirmLevel::Memory } else { level };
+        Published { is_duplicate: true, ..published(&self.shard, route, seq, level) }
+    }
+}
+
+/// Returns the route's cached envelope for a plain message, or else encodes one into `buffer`.
+#[inline]
+fn envelope_of<'a>(
+    known: &'a CachedRoute,
+    message: &Outgoing<'_>,
+    is_plain: bool,
+    buffer: &'a mut Vec<u8>,
+) -> &'a [u8] {
+    let text = &known.text;
+    if is_plain {
+        return text.envelope();
+    }
+    buffer.clear();
+    envelope::encode(buffer, (text.exchange(), text.key()), text.publisher(), message.properties);
+    buffer
+}
+
+/// Appends a message to the batch of transient messages. The first one reserves the memory for all
+/// of them, because a batch that grows by itself can take twice the memory.
+#[inline]
+fn push_transient(
+    shard: &Shard,
+    transient: &mut Transient,
+    seq: u64,
+    write_body: impl FnOnce(&mut Vec<u8>),
+) {
+    let capacity = std::mem::take(&mut transient.bytes_max);
+    let open = transient.bodies.get_or_insert_with(OpenBatch::new);
+    open.push_with(shard.meta(Form::PLAIN, seq), |out| out.reserve_exact(capacity), write_body);
+}
+
+/// Fails if a message exceeds its namespace's memory, or needs the log while the disk is full.
+fn check_place(shard: &Shard, is_over_quota: bool, has_no_log: bool) -> Result<(), Refusal> {
+    if is_over_quota {
+        Err(Refusal::NamespaceQuota)
+    } else if has_no_log {
+        Stats::add(&shard.stats.disk_full, 1);
+        Err(Refusal::DiskFull)
+    } else {
+        Ok(())
+    }
+}
+
+/// Returns the outcome of a message that took this route.
+fn published(shard: &Shard, route: &Route, seq: u64, level: ConfirmLevel) -> Published {
+    let queues = u32::try_from(route.reach()).unwrap_or(u32::MAX);
+    let id = Some(MessageId { shard: shard.number, seq });
+    Published { id, queues, ..Published::new(level) }
+}
+
+impl CachedRoute {
+    /// Returns true if the route has to be resolved for each message.
+    pub(crate) fn needs_headers(&self) -> bool {
+        self.route.as_ref().is_ok_and(|route| route.needs_headers)
+    }
+
+    /// Returns an upper bound on the bytes that a message adds to the WAL, excluding its targets.
+    pub(super) fn bytes_max(&self, message: &Outgoing<'_>) -> usize {
+        let properties = envelope::properties_bytes_max(message.properties);
+        let envelope = self.text.envelope_bytes() + properties;
+        let key = message.properties.dedup_key.map_or(0, |_| codec::KEY_USED_BYTES_MAX);
+        codec::PUBLISHED_BYTES_MAX + key + envelope + message.payload.len()
+    }
+}
+
+impl Shard {
+    /// Writes a message for durable queues into an open batch.
+    #[inline]
+    pub(crate) fn put_message(
+        &self,
+        open: &mut OpenBatch,
+        seq: u64,
+        (route, conditions, origin): (&Route, &Conditions, Option<Origin>),
+        write_body: impl FnOnce(&mut Vec<u8>),
+    ) {
+        let form = Form::of_published(conditions, origin);
+        if form != Form::PLAIN {
+            open.needs_folder_version(form.folder);
+        }
+        let head = |out: &mut Vec<u8>| {
+            codec::encode_published(out, route.exchange, (conditions, origin), &route.durable);
+        };
+        open.push_with(self.meta(form, seq), head, write_body);
+    }
+}
