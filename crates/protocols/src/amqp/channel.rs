@@ -2,13 +2,16 @@
 
 use super::outlet::{ChannelOutlet, Line};
 use super::problem::Problem;
+use super::publish::Receipt;
 use super::transaction::Transaction;
 use super::unsettled::Unsettled;
 use crate::consumer::{Consumer, Verdicts};
 use crate::net::write_buffer;
+use crate::publish::Publisher;
 use crate::subscriptions::Subscriptions;
 use courant::memory::Reservation;
-use courant::{Broker, DestinationId, Selector, Session, Verdict};
+use courant::mode::{OnAlarm, PartialDelivery, PublishMode};
+use courant::{Broker, Selector, Session, Verdict};
 use std::sync::Arc;
 
 /// One channel of a connection.
@@ -28,7 +31,7 @@ pub(super) struct Channel {
     pub(super) shared_prefetch: Option<(u16, Vec<u64>)>,
     /// The most recently declared queue, to which an empty queue name refers.
     pub(super) last_queue: String,
-    pub(super) last_destination: Option<(Box<str>, Box<[u8]>, DestinationId)>,
+    pub(super) publisher: Publisher<Receipt>,
     /// The address of the direct reply-to consumer, and its consumer tag.
     pub(super) reply_consumer: Option<(String, String)>,
     /// A message whose remaining frames have not arrived yet.
@@ -65,8 +68,11 @@ impl Channel {
         let session = broker.attach_beside(first, Box::new(outlet));
         let mut session = session.map_err(|refusal| Problem::about(refusal, ""))?;
         session.outbox().set_connection(first.outbox());
-        session.block_when_full();
-        session.accept_partial_delivery();
+        *session.publish_mode_mut() = PublishMode {
+            on_alarm: OnAlarm::Wait,
+            partial_delivery: PartialDelivery::IfTooLargeOrFull,
+            ..PublishMode::default()
+        };
         session.count_every_return();
         session.commit_ignores_orphans();
         Ok(Self {
@@ -80,7 +86,7 @@ impl Channel {
             prefetch: 0,
             shared_prefetch: None,
             last_queue: String::new(),
-            last_destination: None,
+            publisher: Publisher::default(),
             reply_consumer: None,
             arriving: None,
             replies: Vec::new(),

@@ -1,12 +1,14 @@
 //! Reads the frames of a published message, either all at once or one by one as they arrive.
 
 use crate::amqp::channel::{Arriving, Channel};
-use crate::amqp::handler::{Batches, Handler, NoRoomAt, Step, unexpected};
+use crate::amqp::handler::{Batches, Handler, Step, unexpected};
 use crate::amqp::problem::{Problem, code};
-use crate::amqp::publish::{Incoming, PublishBatch};
+use crate::amqp::publish::{BATCH_MAX, Incoming, PublishBatch};
+use crate::net::protocol::Stop;
 use courant::memory::Reservation;
 use courant_wire::amqp::method::id;
 use courant_wire::amqp::{ContentHeader, Frame, FrameKind, Method, Read, frame};
+use std::sync::Arc;
 
 /// The largest body, which is also the default of `RabbitMQ`.
 const BODY_BYTES_MAX: u64 = 16 << 20;
@@ -18,19 +20,19 @@ impl Handler {
     /// header.
     pub(super) fn take_publish<'a>(
         &mut self,
-        (ahead, at): (&'a [u8], usize),
+        ahead: &'a [u8],
         frame: Frame<'a>,
         batches: &mut Batches<'a>,
-    ) -> Result<Step, NoRoomAt> {
+    ) -> Result<Step, Stop> {
         let frame_max = self.line.agreed.frame_max;
         let mut size = frame.size();
         let is_next = |next: &Frame<'_>, kind| next.kind == kind && next.channel == frame.channel;
         let header = match frame::read(ahead.get(size..).unwrap_or_default(), frame_max) {
             Read::Incomplete(wanted) if size + wanted <= frame_max => {
-                return Ok(Step::More(size + wanted));
+                return Err(Stop::Incomplete(size + wanted));
             }
             Read::Frame(next) if is_next(&next, FrameKind::Header) => next,
-            _ => return self.take_start((frame, None), batches),
+            _ => return self.take_start(frame, None, batches),
         };
         size += header.size();
         let content = match ContentHeader::read(header.payload) {
@@ -44,7 +46,7 @@ impl Handler {
                     if size + wanted.max(FRAMING_BYTES) <= frame_max
                         && content.body_size <= (frame_max - size - FRAMING_BYTES) as u64 =>
                 {
-                    return Ok(Step::More(size + wanted));
+                    return Err(Stop::Incomplete(size + wanted));
                 }
                 Read::Frame(next)
                     if is_next(&next, FrameKind::Body)
@@ -53,7 +55,7 @@ impl Handler {
                     size += next.size();
                     body = next.payload;
                 }
-                _ => return self.take_start((frame, Some((header, content.body_size))), batches),
+                _ => return self.take_start(frame, Some((header, content.body_size)), batches),
             }
         }
         let Ok(Method::Publish(publish)) = Method::read(frame.payload) else {
@@ -63,15 +65,17 @@ impl Handler {
             )
             .into());
         };
-        let message = Incoming { start: at, publish, header: header.payload, body };
-        let is_other = batches.publishes.channel != frame.channel;
-        if is_other || batches.publishes.is_full() || !batches.verdicts.all.is_empty() {
-            if let Some(end) = self.finish(batches)? {
-                return Ok(Step::Ended(end));
+        let message = Incoming { publish, header: header.payload, body };
+        let extends_batch =
+            batches.channel == frame.channel && (1..BATCH_MAX).contains(&batches.publishes.len());
+        if !extends_batch {
+            match self.finish(batches) {
+                Err(Stop::Blocked) if self.may_queue_behind_shards(frame.channel) => {}
+                finished => finished?,
             }
-            batches.publishes.channel = frame.channel;
+            batches.channel = frame.channel;
         }
-        let user = self.user.clone();
+        let user = Arc::clone(&self.user);
         let Some(channel) = self.channel(frame.channel) else { return Ok(Step::Done(size)) };
         let added = check(&message, &content, &user).and_then(|()| match channel.transaction {
             Some(_) => channel.add_to_transaction(frame.payload, message, &content.basic),
@@ -85,13 +89,11 @@ impl Handler {
     #[cold]
     fn take_start(
         &mut self,
-        (method, header): (Frame<'_>, Option<(Frame<'_>, u64)>),
+        method: Frame<'_>,
+        header: Option<(Frame<'_>, u64)>,
         batches: &mut Batches<'_>,
-    ) -> Result<Step, NoRoomAt> {
-        // Backpressure rewinds the input to an earlier message, which must find nothing arriving.
-        if let Some(end) = self.finish(batches)? {
-            return Ok(Step::Ended(end));
-        }
+    ) -> Result<Step, Stop> {
+        self.finish(batches)?;
         let Some((header, body_size)) = header else {
             self.begin_arriving(method);
             return Ok(Step::Done(method.size()));
@@ -103,7 +105,7 @@ impl Handler {
         };
         let mut room = self.session.outbox().memory().input();
         if !room.try_grow(size) {
-            return Ok(Step::Wait(consumed));
+            return Err(Stop::Command(consumed));
         }
         self.begin_arriving(method);
         self.keep_header(header, size, room);
@@ -169,14 +171,11 @@ impl Handler {
     /// Handles a content frame, and publishes the message once it is complete.
     pub(super) fn take_part<'a>(
         &mut self,
-        at: usize,
         frame: Frame<'a>,
         batches: &mut Batches<'a>,
-    ) -> Result<Step, NoRoomAt> {
-        if let Some(end) = self.finish(batches)? {
-            return Ok(Step::Ended(end));
-        }
-        let user = self.user.clone();
+    ) -> Result<Step, Stop> {
+        self.finish(batches)?;
+        let user = Arc::clone(&self.user);
         let Some(channel) = self.channel(frame.channel) else {
             return Ok(Step::Done(frame.size()));
         };
@@ -192,7 +191,7 @@ impl Handler {
                 };
                 if content.body_size > 0 {
                     channel.arriving = Some(arriving);
-                    return Ok(Step::Wait(frame.size()));
+                    return Err(Stop::Command(frame.size()));
                 }
                 arriving.size = usize::try_from(content.body_size).unwrap_or(usize::MAX);
                 arriving.header = frame.payload.to_vec();
@@ -213,41 +212,28 @@ impl Handler {
             self.arriving_bytes += frame.payload.len();
             return Ok(Step::Done(frame.size()));
         }
-        let published = channel.publish_arrived(&arriving, at, &user);
-        if let Ok(Err(_)) = published {
-            // The last frame will be read again.
-            arriving.body.truncate(before);
-            if frame.kind == FrameKind::Header {
-                arriving.header.clear();
-            }
-            channel.arriving = Some(arriving);
-            self.waiting = Some(frame.channel);
-            return Err(at);
-        }
+        let published = channel.publish_arrived(&arriving, &user);
+        channel.publisher.hold(arriving.room);
+        self.note_blocked(frame.channel, batches);
         self.arriving_bytes = self.arriving_bytes.saturating_sub(before);
-        Ok(published.map_or_else(Step::from, |_| Step::Done(frame.size())))
+        Ok(published.map_or_else(Step::from, |()| Step::Done(frame.size())))
     }
 }
 
 impl Channel {
     /// Publishes a message that arrived in parts.
-    fn publish_arrived(
-        &mut self,
-        arriving: &Arriving,
-        start: usize,
-        user: &str,
-    ) -> Result<Result<(), usize>, Problem> {
+    fn publish_arrived(&mut self, arriving: &Arriving, user: &str) -> Result<(), Problem> {
         let Arriving { method, header, body, .. } = arriving;
-        let Method::Publish(publish) = Method::read(method)? else { return Ok(Ok(())) };
+        let Method::Publish(publish) = Method::read(method)? else { return Ok(()) };
         let content = ContentHeader::read(header)?;
-        let message = Incoming { start, publish, header, body };
+        let message = Incoming { publish, header, body };
         check(&message, &content, user)?;
         if self.transaction.is_some() {
-            return self.add_to_transaction(method, message, &content.basic).map(Ok);
+            return self.add_to_transaction(method, message, &content.basic);
         }
         let mut batch = PublishBatch::default();
         self.add(message, &content.basic, &mut batch)?;
-        self.publish(&mut batch)
+        self.publish(Some(&mut batch))
     }
 }
 

@@ -2,15 +2,13 @@
 //! are read, and the others run in order afterward.
 
 use super::channel::Channel;
-use super::deferred::Deferred;
 use super::outlet::{Line, write_close};
 use super::problem::{Ends, Problem, code};
 use super::publish::PublishBatch;
 use crate::consumer::Verdicts;
-use crate::net::connection::{Next, Protocol, Stop};
 use crate::net::door::Door;
-use crate::net::keepalive::Ahead;
 use crate::net::log::End;
+use crate::net::protocol::{Ahead, Keepalive, Next, Protocol, Stop};
 use courant::{Broker, Outbox, Refusal, Session, Verdict};
 use courant_wire::amqp::method::id;
 use courant_wire::amqp::{Frame, FrameKind, Method, MethodId, Read, frame};
@@ -37,10 +35,9 @@ pub(super) struct Handler {
     pub(super) line: Arc<Line>,
     /// The channels, indexed by number. Index 0 is unused.
     pub(super) channels: Vec<Option<Slot>>,
-    /// The channel whose message is blocked by backpressure.
-    pub(super) waiting: Option<u16>,
-    pub(super) deferred: Deferred,
-    pub(super) user: String,
+    /// The channels whose messages are blocked, in the order in which that happened.
+    pub(super) blocked: Vec<u16>,
+    pub(super) user: Arc<str>,
     /// The total size of the partly received messages, in bytes.
     pub(super) arriving_bytes: usize,
     /// Whether the client has closed the connection and the broker has confirmed it.
@@ -50,24 +47,20 @@ pub(super) struct Handler {
 /// Publishes or acks that have been read but not yet run. At most one of the two is not empty.
 #[derive(Default)]
 pub(super) struct Batches<'a> {
+    /// The channel that they belong to.
+    pub(super) channel: u16,
     pub(super) publishes: PublishBatch<'a>,
-    /// The channel that the acks belong to.
-    settling: u16,
     pub(super) verdicts: Verdicts,
+    /// Whether a message of this input is blocked.
+    pub(super) is_blocked: bool,
 }
 
 /// The result of handling a frame.
 pub(super) enum Step {
     /// The frame and those that belong to it were handled. They have this many bytes.
     Done(usize),
-    /// The frame and those that belong to it may have to wait. They have this many bytes.
-    Wait(usize),
-    /// The input is incomplete, and this many bytes are needed.
-    More(usize),
     /// The frame is invalid.
     Wrong(Problem),
-    /// An earlier frame ended the connection.
-    Ended(End),
 }
 
 impl From<Problem> for Step {
@@ -76,35 +69,22 @@ impl From<Problem> for Step {
     }
 }
 
-/// The offset of the frame that backpressure has blocked.
-pub(super) type NoRoomAt = usize;
-
 impl Protocol for Handler {
-    const PINGS_MAX: u32 = 3;
-    const PINGS_ALWAYS: bool = true;
-
     fn session(&mut self) -> &mut Session {
-        let waiting = self.waiting.and_then(|number| self.channels.get_mut(usize::from(number)));
-        match waiting {
-            Some(Some(Slot::Open(channel))) => &mut channel.session,
-            _ => &mut self.session,
-        }
+        &mut self.session
     }
 
     fn take(&mut self, input: &[u8]) -> (usize, Stop) {
-        if self.has_deferred()
-            && let Some(stop) = self.take_deferred()
-        {
-            return (0, stop);
-        }
-        match self.take_frames(input) {
-            (start, Stop::Backpressure) => self.defer(input, start),
-            taken => taken,
-        }
-    }
-
-    fn has_deferred(&self) -> bool {
-        !self.deferred.is_empty()
+        let (mut batches, mut at) = (Batches::default(), 0);
+        let stop = loop {
+            match self.take_first(&input[at..], &mut batches) {
+                Ok(bytes) => at += bytes,
+                Err(stop) => break stop,
+            }
+        };
+        let finished = self.finish(&mut batches);
+        self.session.outbox().flush_news();
+        (at, if matches!(stop, Stop::Close(_)) { stop } else { finished.err().unwrap_or(stop) })
     }
 
     async fn run(&mut self, command: &[u8]) -> Next {
@@ -112,7 +92,7 @@ impl Protocol for Handler {
             return Next::Close(End::Disconnected);
         };
         if let Some(done) = self.run_content(command, frame).await {
-            let end = done.err().and_then(|it| self.tell((frame.channel, id::PUBLISH), &it));
+            let end = done.err().and_then(|it| self.tell(frame.channel, id::PUBLISH, &it));
             return end.map_or(Next::Go, Next::Close);
         }
         let cause = Method::id(frame.payload);
@@ -131,74 +111,11 @@ impl Protocol for Handler {
             // The client expects its deliveries to be back in their queues when it sees the error.
             Box::pin(channel.session.close_and_wait()).await;
         }
-        self.tell((frame.channel, cause), &problem).map_or(Next::Go, Next::Close)
-    }
-
-    fn settle_ahead(&mut self, carry: &mut Vec<u8>) -> usize {
-        let (mut at, mut first) = (0, 0);
-        while let Read::Frame(frame) =
-            frame::read(carry.get(at..).unwrap_or_default(), self.line.agreed.frame_max)
-        {
-            let size = frame.size();
-            let is_ahead = match frame.kind {
-                FrameKind::Method if Method::id(frame.payload) == id::PUBLISH => false,
-                FrameKind::Header | FrameKind::Body => false,
-                FrameKind::Heartbeat => true,
-                FrameKind::Method => match self.settle_one(frame) {
-                    Some(()) => true,
-                    None => break,
-                },
-            };
-            if is_ahead {
-                carry.drain(at..at + size);
-            } else {
-                at += size;
-                first = if first == 0 { at } else { first };
-            }
-        }
-        first
-    }
-
-    fn pong_ahead(_: &Outbox, input: &[u8]) -> Ahead {
-        match frame::read(input, usize::MAX) {
-            Read::Frame(frame) if frame.kind == FrameKind::Heartbeat => Ahead::Blank(frame.size()),
-            Read::Incomplete(_) => Ahead::Incomplete,
-            _ => Ahead::Other,
-        }
+        self.tell(frame.channel, cause, &problem).map_or(Next::Go, Next::Close)
     }
 
     fn error(&self) -> Option<&str> {
         self.error.as_deref()
-    }
-
-    fn note_pongs(&mut self, _: u64) {}
-
-    fn ping(&self, outbox: &Outbox) {
-        let mut heartbeat = Vec::new();
-        frame::heartbeat(&mut heartbeat);
-        outbox.notice(&heartbeat);
-    }
-
-    fn is_awaited(&mut self, mut carry: &[u8]) -> bool {
-        while let Read::Frame(frame) = frame::read(carry, self.line.agreed.frame_max) {
-            if frame.kind == FrameKind::Method && Method::id(frame.payload) == id::CLOSE {
-                return false;
-            }
-            carry = &carry[frame.size()..];
-        }
-        self.session.is_consumer() || self.open_channels().any(|it| it.session.is_consumer())
-    }
-
-    fn refuse(&mut self, refusal: Refusal) {
-        let problem = Problem::about(refusal, "");
-        let _ = self.tell((0, MethodId::default()), &problem);
-    }
-
-    fn ping_every(&self, _: &Door) -> Duration {
-        match self.line.agreed.heartbeat {
-            0 => NEVER,
-            seconds => Duration::from_millis(u64::from(seconds) * 500),
-        }
     }
 
     fn congested(&mut self) -> Option<Arc<Outbox>> {
@@ -208,7 +125,8 @@ impl Protocol for Handler {
     }
 
     fn held_bytes(&self) -> usize {
-        self.arriving_bytes + self.deferred.iter().map(|(_, frames)| frames.len()).sum::<usize>()
+        let blocked = self.blocked.iter().filter_map(|number| self.open_channel(*number));
+        self.arriving_bytes + blocked.map(|channel| channel.publisher.held_bytes()).sum::<usize>()
     }
 
     fn end(&mut self, is_lost: bool) {
@@ -230,22 +148,49 @@ impl Protocol for Handler {
     }
 }
 
+impl Keepalive for Handler {
+    const PINGS_MAX: u32 = 3;
+    const PINGS_ALWAYS: bool = true;
+
+    fn pong_ahead(_: &Outbox, input: &[u8]) -> Ahead {
+        match frame::read(input, usize::MAX) {
+            Read::Frame(frame) if frame.kind == FrameKind::Heartbeat => Ahead::Blank(frame.size()),
+            Read::Incomplete(_) => Ahead::Incomplete,
+            _ => Ahead::Other,
+        }
+    }
+
+    fn ping(&self, outbox: &Outbox) {
+        let mut heartbeat = Vec::new();
+        frame::heartbeat(&mut heartbeat);
+        outbox.notice(&heartbeat);
+    }
+
+    fn refuse(&mut self, refusal: Refusal) {
+        let problem = Problem::about(refusal, "");
+        let _ = self.tell(0, MethodId::default(), &problem);
+    }
+
+    fn ping_every(&self, _: &Door) -> Duration {
+        match self.line.agreed.heartbeat {
+            0 => NEVER,
+            seconds => Duration::from_millis(u64::from(seconds) * 500),
+        }
+    }
+}
+
 impl Handler {
     pub(super) fn new(door: &Door, session: Session, line: Arc<Line>, user: String) -> Self {
-        let broker = door.gate.broker.clone();
-        let (channels, waiting, arriving_bytes) = (Vec::new(), None, 0);
-        let has_quit = false;
         Self {
             error: None,
-            broker,
+            broker: door.gate.broker.clone(),
             session,
             line,
-            channels,
-            waiting,
-            deferred: Deferred::new(),
-            user,
-            arriving_bytes,
-            has_quit,
+            channels: Vec::new(),
+            blocked: Vec::new(),
+            user: user.into(),
+            arriving_bytes: 0,
+            has_quit: false,
         }
     }
 
@@ -274,66 +219,41 @@ impl Handler {
         }
     }
 
-    /// Runs the frames at the start of the input that do not have to wait. Returns their size and
-    /// the reason for stopping.
-    pub(super) fn take_frames(&mut self, input: &[u8]) -> (usize, Stop) {
-        self.waiting = None;
-        let mut batches = Batches::default();
-        let taken = self.take_all(input, &mut batches);
-        let taken = taken.and_then(|(at, stop)| match self.finish(&mut batches)? {
-            Some(end) => Ok((at, Stop::Close(end))),
-            None => Ok((at, stop)),
-        });
-        self.session.outbox().flush_news();
-        taken.unwrap_or_else(|start| (start, Stop::Backpressure))
-    }
-
-    /// Handles the first frame of the input, or adds it to a batch.
-    fn take_all<'a>(
+    /// Handles the first frame of the input and those that belong to it, or adds them to a batch.
+    /// Returns their size.
+    #[inline]
+    fn take_first<'a>(
         &mut self,
         input: &'a [u8],
         batches: &mut Batches<'a>,
-    ) -> Result<(usize, Stop), NoRoomAt> {
-        let mut at = 0;
-        loop {
-            let ahead = input.get(at..).unwrap_or_default();
-            let (problem, of, size) = match frame::read(ahead, self.line.agreed.frame_max) {
-                Read::Incomplete(wanted) => return Ok((at, Stop::Incomplete(wanted))),
-                Read::Refused(error) => (error.into(), (0, MethodId::default()), ahead.len()),
-                Read::Frame(frame) => match self.take_frame((ahead, at), frame, batches)? {
-                    Step::Done(bytes) => {
-                        at += bytes;
-                        continue;
-                    }
-                    Step::Wait(bytes) => return Ok((at, Stop::Command(bytes))),
-                    Step::More(wanted) => return Ok((at, Stop::Incomplete(wanted))),
-                    Step::Ended(end) => return Ok((at, Stop::Close(end))),
-                    Step::Wrong(problem) => {
-                        let cause = match frame.kind {
-                            FrameKind::Method => Method::id(frame.payload),
-                            _ => id::PUBLISH,
-                        };
-                        (problem, (frame.channel, cause), frame.size())
-                    }
-                },
-            };
-            // Earlier frames take effect first.
-            if let Some(end) = self.finish(batches)? {
-                return Ok((at, Stop::Close(end)));
-            }
-            at += size;
-            if let Some(end) = self.tell(of, &problem) {
-                return Ok((at, Stop::Close(end)));
-            }
+    ) -> Result<usize, Stop> {
+        let read = frame::read(input, self.line.agreed.frame_max);
+        let (problem, channel, cause, bytes) = match read {
+            Read::Incomplete(wanted) => return Err(Stop::Incomplete(wanted)),
+            Read::Refused(error) => (error.into(), 0, MethodId::default(), input.len()),
+            Read::Frame(frame) => match self.take_frame(input, frame, batches)? {
+                Step::Done(bytes) => return Ok(bytes),
+                Step::Wrong(problem) => {
+                    let is_method = frame.kind == FrameKind::Method;
+                    let cause = if is_method { Method::id(frame.payload) } else { id::PUBLISH };
+                    (problem, frame.channel, cause, frame.size())
+                }
+            },
+        };
+        // Earlier frames take effect first.
+        self.finish(batches)?;
+        if !self.blocked.is_empty() {
+            return Err(Stop::Blocked);
         }
+        self.tell(channel, cause, &problem).map_or(Ok(bytes), |end| Err(Stop::Close(end)))
     }
 
     fn take_frame<'a>(
         &mut self,
-        (ahead, at): (&'a [u8], usize),
+        input: &'a [u8],
         frame: Frame<'a>,
         batches: &mut Batches<'a>,
-    ) -> Result<Step, NoRoomAt> {
+    ) -> Result<Step, Stop> {
         if frame.kind == FrameKind::Heartbeat {
             return Ok(match frame.channel {
                 0 => Step::Done(frame.size()),
@@ -342,16 +262,18 @@ impl Handler {
         }
         let id = Method::id(frame.payload);
         if frame.channel == 0 {
-            return Ok(match frame.kind {
-                FrameKind::Method => Step::Wait(frame.size()),
-                _ => unexpected("a content frame cannot be on channel 0").into(),
-            });
+            return match frame.kind {
+                FrameKind::Method => Err(Stop::Command(frame.size())),
+                _ => Ok(unexpected("a content frame cannot be on channel 0").into()),
+            };
         }
         let is_method = frame.kind == FrameKind::Method;
         let has_room = frame.channel <= self.line.agreed.channel_max;
+        // The rest of an arriving message may be among the frames that an ack overtakes.
+        let is_overtaking = !self.blocked.is_empty() && is_method && is_ack(id);
         match self.slot(frame.channel) {
             None if is_method && id == MethodId(20, 10) && has_room => {
-                return Ok(Step::Wait(frame.size()));
+                return Err(Stop::Command(frame.size()));
             }
             None if is_method && id == id::CHANNEL_CLOSE_OK => return Ok(Step::Done(frame.size())),
             None => {
@@ -361,76 +283,57 @@ impl Handler {
             }
             // Frames that were sent before the client saw `channel.close` are ignored.
             Some(Slot::Closing) if is_method && is_close(id) => {
-                return Ok(Step::Wait(frame.size()));
+                return Err(Stop::Command(frame.size()));
             }
             Some(Slot::Closing) => return Ok(Step::Done(frame.size())),
-            Some(Slot::Open(channel)) if channel.arriving.is_some() => {
-                return self.take_part(at, frame, batches);
+            Some(Slot::Open(channel)) if channel.arriving.is_some() && !is_overtaking => {
+                return self.take_part(frame, batches);
             }
             Some(Slot::Open(_)) => {}
         }
         match (frame.kind, id) {
-            (FrameKind::Method, id::PUBLISH) => self.take_publish((ahead, at), frame, batches),
-            (FrameKind::Method, MethodId(60, 80 | 90 | 120)) => {
-                if !batches.publishes.is_empty() || batches.settling != frame.channel {
-                    if let Some(end) = self.finish(batches)? {
-                        return Ok(Step::Ended(end));
-                    }
-                    batches.settling = frame.channel;
+            (FrameKind::Method, id::PUBLISH) => self.take_publish(input, frame, batches),
+            (FrameKind::Method, _) if is_ack(id) => {
+                if !batches.publishes.is_empty()
+                    || batches.channel != frame.channel
+                    || batches.is_blocked
+                {
+                    self.finish(batches)?;
+                    batches.channel = frame.channel;
                 }
                 let channel = self.channel(frame.channel);
                 let settled = channel.map(|channel| settle(channel, frame, &mut batches.verdicts));
                 Ok(settled.transpose().map_or_else(Step::from, |_| Step::Done(frame.size())))
             }
-            (FrameKind::Method, _) => Ok(Step::Wait(frame.size())),
+            (FrameKind::Method, _) => Err(Stop::Command(frame.size())),
             _ => {
                 Ok(unexpected("received a content frame without a preceding basic.publish").into())
             }
         }
     }
 
-    /// Runs the batched frames. Returns the reason if the connection ends.
-    pub(super) fn finish(&mut self, batches: &mut Batches<'_>) -> Result<Option<End>, NoRoomAt> {
-        let settling = batches.settling;
-        if !batches.verdicts.all.is_empty()
-            && let Some(channel) = self.channel(settling)
-        {
+    /// Runs the batched frames. Fails if a message of this input is blocked, or the connection ends.
+    pub(super) fn finish(&mut self, batches: &mut Batches<'_>) -> Result<(), Stop> {
+        let number = batches.channel;
+        if let Some(channel) = self.channel(number) {
             channel.settle(&mut batches.verdicts);
-        }
-        if batches.publishes.is_empty() {
-            return Ok(None);
-        }
-        let number = batches.publishes.channel;
-        let Some(channel) = self.channel(number) else { return Ok(None) };
-        match channel.publish(&mut batches.publishes) {
-            Ok(Ok(())) => Ok(None),
-            Ok(Err(start)) => {
-                self.waiting = Some(number);
-                Err(start)
-            }
-            Err(problem) => {
-                batches.publishes = PublishBatch::default();
-                Ok(self.tell((number, id::PUBLISH), &problem))
+            if !batches.publishes.is_empty() {
+                match channel.publish(Some(&mut batches.publishes)) {
+                    Ok(()) => self.note_blocked(number, batches),
+                    Err(problem) => {
+                        if let Some(end) = self.tell(number, id::PUBLISH, &problem) {
+                            return Err(Stop::Close(end));
+                        }
+                    }
+                }
             }
         }
-    }
-
-    /// Applies an ack, nack or reject while a publish is blocked. Returns `None` for other frames.
-    fn settle_one(&mut self, frame: Frame<'_>) -> Option<()> {
-        if !matches!(Method::id(frame.payload), MethodId(60, 80 | 90 | 120)) {
-            return None;
-        }
-        let channel = self.channel(frame.channel)?;
-        let mut verdicts = Verdicts::default();
-        // An error is reported later, when the frame is read in order.
-        settle(channel, frame, &mut verdicts).ok()?;
-        channel.settle(&mut verdicts);
-        Some(())
+        if batches.is_blocked { Err(Stop::Blocked) } else { Ok(()) }
     }
 
     /// Sends an error to the client and closes the channel or the connection. Returns the reason if
     /// the connection ends.
-    fn tell(&mut self, (number, cause): (u16, MethodId), problem: &Problem) -> Option<End> {
+    pub(super) fn tell(&mut self, number: u16, cause: MethodId, problem: &Problem) -> Option<End> {
         let mut close = Vec::new();
         let channel = self.channel(number).filter(|_| problem.refusal == Refusal::NotAllowed);
         let denial = channel.and_then(|channel| channel.session.reporter().denial());
@@ -470,6 +373,11 @@ fn settle(channel: &mut Channel, frame: Frame<'_>, verdicts: &mut Verdicts) -> R
     channel.add_verdicts((tag, is_multiple), verdict, verdicts).ok_or_else(|| {
         Problem::channel(code::PRECONDITION_FAILED, format!("unknown delivery tag {tag}"))
     })
+}
+
+/// Returns true for `basic.ack`, `basic.reject` and `basic.nack`.
+pub(super) fn is_ack(id: MethodId) -> bool {
+    matches!(id, MethodId(60, 80 | 90 | 120))
 }
 
 fn is_close(id: MethodId) -> bool {

@@ -7,10 +7,11 @@
 use super::death::HOPS;
 use super::problem::{Problem, code};
 use super::publish::REPLY_TO;
-use crate::publish::Describe;
-use courant::{AmqpExtension, DEAD_LETTER_HEADERS, Header, Properties, Value};
+use crate::publish::{Describe, Draft, Timing};
+use courant::{AmqpExtension, DEAD_LETTER_HEADERS, Value};
 use courant_wire::amqp::ContentHeader;
 use courant_wire::amqp::{Basic, Field, NOT_UTF8, RawProperties, Table, TableWriter};
+use courant_wire::binary::Property;
 
 /// Due messages are found by a timer, so a shorter TTL would expire before any delivery.
 const DUE_TTL_MS_MIN: u64 = 250;
@@ -39,43 +40,40 @@ pub(crate) struct PublishProperties<'a> {
     nested: Vec<String>,
     extension: Vec<u8>,
     reply_to: Option<String>,
-    deadline_ms: Option<u64>,
-    deliver_at_ms: Option<u64>,
+    timing: Timing,
 }
 
 impl<'a> PublishProperties<'a> {
     /// Translates properties. `header` is the payload of the frame from which `basic` was read.
     /// `reply_address` replaces the `reply_to` property.
     pub(crate) fn read(
-        (basic, header): (Basic<'a>, &[u8]),
+        basic: Basic<'a>,
+        header: &[u8],
         reply_address: Option<&str>,
-        now_ms: u64,
     ) -> Result<Self, Problem> {
-        let (mut extension, mut nested, mut deliver_at_ms) = (Vec::new(), Vec::new(), None);
+        let (mut extension, mut nested, mut delay_ms) = (Vec::new(), Vec::new(), None);
         for (name, field) in shared(basic.headers.unwrap_or_default()) {
             if matches!(field, Field::List(_) | Field::Table(_)) {
                 nested.push(json(field).to_string());
             } else if name == AmqpExtension::DELAY_HEADER {
-                let delay_ms = AmqpExtension::delay_ms(value_of(field));
-                deliver_at_ms = delay_ms.map(|ms| now_ms.saturating_add(ms.unsigned_abs()));
+                delay_ms = AmqpExtension::delay_ms(value_of(field)).map(i64::unsigned_abs);
             }
         }
-        let deadline_ms = basic.expiration.map(|text| {
+        let ttl_ms = basic.expiration.map(|text| {
             AmqpExtension::put(&mut extension, AmqpExtension::EXPIRATION, text.as_bytes());
             let ttl_ms: Option<u64> = text.parse().ok().filter(|_| !text.starts_with('+'));
             // The time to live starts when the message is due.
-            let until = |ttl_ms: u64| match deliver_at_ms {
-                Some(due_ms) => due_ms.saturating_add(ttl_ms.max(DUE_TTL_MS_MIN)),
-                None => now_ms.saturating_add(ttl_ms),
+            let from_now = |ttl_ms: u64| {
+                delay_ms.map_or(ttl_ms, |ms| ms.saturating_add(ttl_ms.max(DUE_TTL_MS_MIN)))
             };
-            ttl_ms.map(until).ok_or_else(|| {
+            ttl_ms.map(from_now).ok_or_else(|| {
                 let text = format!(
                     "invalid expiration '{text}': it must be a whole number of milliseconds"
                 );
                 Problem::channel(code::PRECONDITION_FAILED, text)
             })
         });
-        let deadline_ms = deadline_ms.transpose()?;
+        let timing = Timing { ttl_ms: ttl_ms.transpose()?, delay_ms };
         if basic.delivery_mode == Some(1) {
             AmqpExtension::put(&mut extension, AmqpExtension::TRANSIENT, &[]);
         }
@@ -84,56 +82,43 @@ impl<'a> PublishProperties<'a> {
         }
         keep_properties(&mut extension, &basic, header)?;
         let reply_to = reply_address.or(basic.reply_to).map(|name| format!("queue:{name}"));
-        Ok(Self { basic, nested, extension, reply_to, deadline_ms, deliver_at_ms })
+        Ok(Self { basic, nested, extension, reply_to, timing })
     }
 }
 
 impl Describe for PublishProperties<'_> {
-    fn headers<'s>(&'s self, out: &mut Vec<Header<'s>>) {
-        let mut nested = self.nested.iter();
-        for (name, field) in shared(self.basic.headers.unwrap_or_default()) {
+    fn describe<'s>(&'s self, draft: &mut Draft<'s, '_>) {
+        let (basic, mut nested) = (&self.basic, self.nested.iter());
+        for (name, field) in shared(basic.headers.unwrap_or_default()) {
             let value = match field {
                 Field::List(_) | Field::Table(_) => {
                     Value::Text(nested.next().map_or("", String::as_str))
                 }
                 field => value_of(field),
             };
-            out.push(Header { name, value });
+            draft.add_header(name, value);
         }
-        let Basic { message_id, kind, cluster_id, .. } = self.basic;
+        let Basic { message_id, kind, cluster_id, .. } = *basic;
         for (name, text) in [(MESSAGE_ID, message_id), (TYPE, kind), (CLUSTER_ID, cluster_id)] {
-            out.extend(text.map(|text| Header { name, value: Value::Text(text) }));
+            if let Some(text) = text {
+                draft.add_header(name, Value::Text(text));
+            }
         }
-    }
-
-    fn properties<'s>(&'s self, headers: &'s [Header<'s>]) -> Properties<'s> {
-        let basic = &self.basic;
-        let key = |name: &str| {
-            headers.iter().find(|header| header.name == name).and_then(|header| {
-                match header.value {
-                    Value::Text(key) => Some(key.as_bytes()),
-                    _ => None,
-                }
-            })
-        };
-        Properties {
-            content_type: basic.content_type,
-            content_encoding: basic.content_encoding,
-            headers,
-            correlation_id: basic.correlation_id,
-            reply_to: self.reply_to.as_deref(),
-            priority: basic.priority,
-            deadline_ms: self.deadline_ms,
-            deliver_at_ms: self.deliver_at_ms,
-            ordering_key: key(ORDERING_KEY),
-            dedup_key: key(DEDUP_KEY).or_else(|| key(DEDUP_HEADER)),
-            timestamp_ms: basic.timestamp.map(|seconds| seconds.saturating_mul(1000)),
-            app_id: basic.app_id,
-            user_id: basic.user_id,
-            extension: (!self.extension.is_empty())
-                .then_some((AmqpExtension::PROTOCOL, &self.extension[..])),
-            ..Properties::default()
-        }
+        let ordering_key = draft.text_header(ORDERING_KEY);
+        let dedup_key = draft.text_header(DEDUP_KEY).or_else(|| draft.text_header(DEDUP_HEADER));
+        draft.set_some(ordering_key.map(str::as_bytes), Property::OrderingKey);
+        draft.set_some(dedup_key.map(str::as_bytes), Property::DedupKey);
+        draft.set_some(basic.content_type, Property::ContentType);
+        draft.set_some(basic.content_encoding, Property::ContentEncoding);
+        draft.set_some(basic.correlation_id, Property::CorrelationId);
+        draft.set_some(self.reply_to.as_deref(), Property::ReplyTo);
+        draft.set_some(basic.priority, Property::Priority);
+        draft.set_some(self.timing.ttl_ms, Property::TimeToLive);
+        draft.set_some(self.timing.delay_ms, Property::Delay);
+        draft.set_some(basic.timestamp.map(|s| s.saturating_mul(1000)), Property::Timestamp);
+        draft.set_some(basic.app_id, Property::AppId);
+        draft.set_some(basic.user_id, Property::UserId);
+        draft.set_extension(AmqpExtension::PROTOCOL, &self.extension);
     }
 }
 

@@ -4,8 +4,8 @@ use crate::amqp::channel::Channel;
 use crate::amqp::handler::{Handler, Slot};
 use crate::amqp::problem::{Problem, code};
 
-use crate::net::connection::{Next, Protocol};
 use crate::net::log::End;
+use crate::net::protocol::{Next, Protocol};
 use courant_wire::amqp::method::{self, id};
 use courant_wire::amqp::{Method, MethodId};
 

@@ -8,12 +8,12 @@
 //! Each channel has its own session, with its own order of replies, prefetch limit and deliveries.
 
 pub(crate) mod arguments;
+mod blocked;
 mod channel;
 mod consume;
 mod content;
 mod death;
 pub(crate) mod declare;
-mod deferred;
 pub(crate) mod delivery;
 mod handler;
 pub(crate) mod handshake;
@@ -28,11 +28,13 @@ mod unsettled;
 pub(crate) mod vhost;
 
 use crate::net::acceptor::{Listening, Port, Serve, Work};
-use crate::net::connection::{converse, read_more};
+use crate::net::connection::converse;
 use crate::net::door::Door;
+use crate::net::input::Input;
 use crate::net::linger;
 use crate::net::log::End;
 use crate::net::options::NativeOptions;
+use crate::net::read_buffer::read_more;
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
@@ -99,7 +101,9 @@ impl Serve for AmqpDoor {
             let Some(connected) = connected else { return };
             let handshake::Connected { mut handler, mut reader, writer } = connected;
             let user = handler.user.clone();
-            let end = converse(&mut handler, (&mut reader, &mut carry), (&self.door, &user)).await;
+            let end =
+                converse(&mut handler, Input::new(&mut reader, &mut carry), &self.door, &user)
+                    .await;
             let has_quit = handler.has_quit;
             drop(handler);
             if matches!(end, End::Refused(refusal) if refusal.is_shutdown()) {

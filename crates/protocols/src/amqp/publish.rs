@@ -7,64 +7,47 @@ use super::channel::Channel;
 use super::declare::BUILT_IN;
 use super::message::{PERSISTENT, PublishProperties, copies, returned_header};
 use super::problem::{Problem, code, code_of};
-use crate::net::connection::Batch;
-use crate::publish;
+use crate::publish::{self, Batch, Reports, Scratch, Single};
 use courant::{
     ConfirmLevel, Destination, DestinationId, Outbox, Outgoing, Properties, Published,
     REPLY_ADDRESS_PREFIX, Refusal, Selector, Session, Targets, Ticket, TransactionError, Verdict,
 };
 use courant_wire::amqp::method::{self, Publish, id};
 use courant_wire::amqp::{Basic, FrameKind, frame};
+use std::convert::Infallible;
 
 /// The pseudo-queue for direct reply-to.
 pub(super) const REPLY_TO: &str = "amq.rabbitmq.reply-to";
 /// The most messages in a batch.
-const BATCH_MAX: usize = 1024;
+pub(super) const BATCH_MAX: usize = 1024;
 
 /// A message as it was received.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Incoming<'a> {
-    /// The offset in the input from which it can be read again.
-    pub(super) start: usize,
     pub(super) publish: Publish<'a>,
     /// The payload of its header frame.
     pub(super) header: &'a [u8],
     pub(super) body: &'a [u8],
 }
 
-/// Messages that are published together.
-#[derive(Debug, Default)]
-pub(super) struct PublishBatch<'a> {
-    pub(super) channel: u16,
-    messages: Batch<(Incoming<'a>, Outgoing<'a>)>,
-    /// The properties of the messages that have any, each with its index in the batch.
-    said: Vec<(usize, PublishProperties<'a>)>,
+/// Messages of one channel. The echo of each is its routing key and the payload of its header frame.
+pub(super) type PublishBatch<'a, T = Receipt> = Batch<'a, T, PublishProperties<'a>>;
+
+/// What the replies to a message depend on.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Receipt {
+    is_mandatory: bool,
+    has_default_exchange: bool,
 }
 
-impl PublishBatch<'_> {
-    pub(super) fn is_empty(&self) -> bool {
-        self.messages.is_empty()
-    }
-
-    pub(super) fn is_full(&self) -> bool {
-        self.messages.len() >= BATCH_MAX
-    }
-
-    pub(super) fn destination_mut(&mut self, at: usize) -> Option<&mut DestinationId> {
-        self.messages.get_mut(at).map(|(_, outgoing)| &mut outgoing.to)
-    }
-
-    fn remove(&mut self, at: usize) {
-        self.messages.remove(at);
-        self.said.retain(|(place, _)| *place != at);
-        for (place, _) in self.said.iter_mut().filter(|(place, _)| *place > at) {
-            *place -= 1;
-        }
-    }
-
-    fn clear(&mut self) {
-        self.messages.clear();
-        self.said.clear();
+impl<'a> Incoming<'a> {
+    /// Restores a message from its report.
+    fn of(session: &'a Session, report: &Single<'a, Receipt>) -> Self {
+        let (Receipt { is_mandatory, has_default_exchange }, [key, header]) =
+            (report.receipt, report.echo);
+        let exchange = if has_default_exchange { "" } else { session.name_of(report.message.to) };
+        let publish = Publish { exchange, key, is_mandatory, is_immediate: false };
+        Self { publish, header, body: report.message.payload }
     }
 }
 
@@ -72,8 +55,6 @@ impl PublishBatch<'_> {
 enum Untaken {
     /// It is unroutable.
     Unroutable,
-    /// It is retried once there may be capacity.
-    Waits,
     /// Its publisher receives a nack if the channel is in confirm mode.
     Nacked,
     /// The channel closes.
@@ -101,7 +82,6 @@ fn untaken(session: &Session, refusal: Refusal, publish: &Publish<'_>) -> Untake
         Refusal::NoSuchQueue | Refusal::BadName if publish.exchange.is_empty() => {
             Untaken::Unroutable
         }
-        Refusal::MemoryAlarm | Refusal::MemoryFull | Refusal::DiskFull => Untaken::Waits,
         refusal if code_of(refusal).0 == code::RESOURCE_ERROR => Untaken::Nacked,
         Refusal::QueueFull | Refusal::MessageTooLargeForQueue | Refusal::BadDeliveryTime => {
             Untaken::Nacked
@@ -111,12 +91,27 @@ fn untaken(session: &Session, refusal: Refusal, publish: &Publish<'_>) -> Untake
 }
 
 impl Channel {
-    /// Adds a message to a batch.
+    /// Adds a message to a batch, with what its replies need.
     pub(super) fn add<'a>(
         &mut self,
         message: Incoming<'a>,
         basic: &Basic<'a>,
         batch: &mut PublishBatch<'a>,
+    ) -> Result<(), Problem> {
+        self.add_message(message, basic, batch)?;
+        let Publish { exchange, key, is_mandatory, .. } = message.publish;
+        let receipt = Receipt { is_mandatory, has_default_exchange: exchange.is_empty() };
+        batch.end_command(receipt, [key, message.header]);
+        Ok(())
+    }
+
+    /// Translates a message for the broker. An error leaves the batch unchanged.
+    #[inline]
+    pub(super) fn add_message<'a, T: Copy>(
+        &mut self,
+        message: Incoming<'a>,
+        basic: &Basic<'a>,
+        batch: &mut PublishBatch<'a, T>,
     ) -> Result<(), Problem> {
         let Publish { exchange, key, .. } = message.publish;
         let copies = copies(basic)?;
@@ -134,13 +129,10 @@ impl Channel {
             let address = self
                 .reply_address(basic)
                 .or_else(|problem| self.targets_of(to, &Properties::NONE).and(Err(problem)))?;
-            let said =
-                PublishProperties::read((*basic, message.header), address, self.session.now_ms())?;
-            batch.said.push((batch.messages.len(), said));
+            batch.describe_next(PublishProperties::read(*basic, message.header, address)?);
         }
         let (properties, payload) = (&Properties::NONE, message.body);
-        let outgoing = Outgoing { to, properties, payload, level, is_durable };
-        batch.messages.push((message, outgoing));
+        batch.push(Outgoing { to, properties, payload, level, is_durable });
         Ok(())
     }
 
@@ -150,14 +142,11 @@ impl Channel {
         message: Incoming<'a>,
         basic: &Basic<'a>,
     ) -> Result<Option<Targets>, Problem> {
-        let (mut batch, mut headers) = (PublishBatch::default(), Vec::new());
-        self.add(message, basic, &mut batch)?;
-        let Some(&mut to) = batch.destination_mut(0) else { return Ok(None) };
-        let described = batch.said.first().map(|(_, it)| it);
-        let targets = self.targets_of(to, &publish::properties_in(described, &mut headers));
-        if self.session.forget_destinations() {
-            self.last_destination = None;
-        }
+        let (mut batch, mut scratch) = (PublishBatch::<()>::default(), Scratch::default());
+        self.add_message(message, basic, &mut batch)?;
+        let [message] = batch.messages(&self.session, &mut scratch) else { return Ok(None) };
+        let targets = self.targets_of(message.to, message.properties);
+        self.publisher.evict_destinations(&mut self.session);
         targets
     }
 
@@ -192,155 +181,84 @@ impl Channel {
         }
     }
 
-    /// Returns the ID of a destination. The most recent one is cached.
+    /// Returns the ID of a destination.
     fn destination(&mut self, exchange: &str, key: &[u8]) -> DestinationId {
-        if let Some((last, last_key, id)) = &self.last_destination
-            && **last == *exchange
-            && **last_key == *key
-        {
-            return *id;
-        }
-        let id = self.session.destination(match exchange {
-            "" => Destination::Queue(std::str::from_utf8(key).unwrap_or_default()),
-            exchange => Destination::Exchange(exchange, key),
+        let Ok(id) = self.publisher.destination(0, exchange.as_bytes(), key, || {
+            Ok::<_, Infallible>(self.session.destination(match exchange {
+                "" => Destination::Queue(std::str::from_utf8(key).unwrap_or_default()),
+                exchange => Destination::Exchange(exchange, key),
+            }))
         });
-        self.last_destination = Some((exchange.into(), key.into(), id));
         id
     }
 
-    /// Publishes a batch and adds the replies. Under backpressure, the inner error is the offset of
-    /// the first message that has to be read again. The outer error closes the channel.
-    pub(super) fn publish(
-        &mut self,
-        batch: &mut PublishBatch<'_>,
-    ) -> Result<Result<(), usize>, Problem> {
-        if batch.is_empty() {
-            return Ok(Ok(()));
-        }
-        let messages = batch.messages.iter().map(|(_, outgoing)| *outgoing);
-        publish::publish(&mut self.session, messages, &batch.said, false);
-        let done = self.answer(batch);
-        self.session.outbox().flush_news();
-        if let Ok(Ok(())) = done {
-            batch.clear();
-        }
-        // Messages that have to wait are decoded again.
-        if self.session.forget_destinations() {
-            self.last_destination = None;
-        }
+    /// Publishes a batch, or else the blocked messages, and adds the replies. An error closes the
+    /// channel.
+    pub(super) fn publish(&mut self, batch: Option<&mut PublishBatch<'_>>) -> Result<(), Problem> {
+        let Self { session, publisher, confirmed, replies, reply_consumer, .. } = self;
+        let (channel, frame_max) = (self.number, self.frame_max);
+        let reply = |session: &Session, reports: Reports<'_, Receipt>| {
+            let mut answers =
+                Answers::new(session, channel, frame_max, reply_consumer.as_ref(), replies);
+            let mut reports = reports.singles().enumerate();
+            let added =
+                reports.try_for_each(|(index, it)| answers.add(session, index, &it, confirmed));
+            answers.send();
+            added
+        };
+        let done = match batch {
+            Some(batch) => publisher.submit(session, batch, reply),
+            None => publisher.resume(session, reply),
+        };
+        session.outbox().flush_news();
         done
     }
 
     /// Publishes a batch and applies acks atomically. Unroutable messages are left out, and are
-    /// returned if they are mandatory.
+    /// returned if they are mandatory. `received` has the messages of the batch.
     pub(super) async fn publish_together(
         &mut self,
-        batch: &mut PublishBatch<'_>,
+        mut batch: PublishBatch<'_, ()>,
+        mut received: Vec<Incoming<'_>>,
         verdicts: &[(Selector, Verdict)],
     ) -> Result<(), Problem> {
         loop {
-            let messages = batch.messages.iter().map(|(_, outgoing)| *outgoing);
-            let committed =
-                publish::commit(&mut self.session, messages, &batch.said, verdicts).await;
+            let mut scratch = Scratch::default();
+            let messages = batch.messages(&self.session, &mut scratch);
+            let committed = self.session.commit(messages, verdicts).await;
             let Err(TransactionError { place, refusal }) = committed else { break };
             if refusal == Refusal::CrossShard {
                 return Err(Problem::about(refusal, "the transaction"));
             }
-            let Some((message, outgoing)) = batch.messages.get(place) else {
+            let Some(&Outgoing { to, .. }) = messages.get(place) else {
                 return Err(Problem::about(refusal, ""));
             };
+            let message = received.remove(place);
             if !matches!(untaken(&self.session, refusal, &message.publish), Untaken::Unroutable) {
-                return Err(self.session.rejection(outgoing.to, refusal).into());
+                return Err(self.session.rejection(to, refusal).into());
             }
             if !is_returned(&message.publish) {
-                self.session.drop_rejected(outgoing.to, refusal);
+                self.session.drop_rejected(to, refusal);
             }
-            let (outbox, channel, out) = (self.session.outbox(), self.number, &mut self.replies);
-            let reply_address = self.reply_consumer.as_ref().map(|(address, _)| &**address);
-            let mut answers = Answers { outbox, channel, out, acked: None, after: None };
-            if is_returned(&message.publish) {
-                answers.returned(message, reply_address, self.frame_max);
-            }
-            answers.send();
+            self.return_unroutable(&[message]);
             batch.remove(place);
         }
-        let (outbox, channel, out) = (self.session.outbox(), self.number, &mut self.replies);
-        let reply_address = self.reply_consumer.as_ref().map(|(address, _)| &**address);
-        let mut answers = Answers { outbox, channel, out, acked: None, after: None };
-        for ((message, _), outcome) in batch.messages.iter().zip(self.session.outcomes()) {
-            let is_unroutable = outcome.is_ok_and(|published| published.is_unroutable);
-            if is_unroutable && is_returned(&message.publish) {
-                answers.returned(message, reply_address, self.frame_max);
-            }
-        }
-        answers.send();
-        if self.session.forget_destinations() {
-            self.last_destination = None;
-        }
+        let mut outcomes = publish::committed(&self.session);
+        received.retain(|_| outcomes.next().is_some_and(|published| published.is_unroutable));
+        drop(outcomes);
+        self.return_unroutable(&received);
+        self.publisher.evict_destinations(&mut self.session);
         Ok(())
     }
 
-    /// Adds the confirms and returns for the messages of a batch.
-    fn answer(&mut self, batch: &PublishBatch<'_>) -> Result<Result<(), usize>, Problem> {
-        let (outcomes, outbox) = (self.session.outcomes(), self.session.outbox());
-        let (channel, out) = (self.number, &mut self.replies);
-        let reply_address = self.reply_consumer.as_ref().map(|(address, _)| &**address);
-        let mut answers = Answers { outbox, channel, out, acked: None, after: None };
-        for (index, (message, outgoing)) in batch.messages.iter().enumerate() {
-            let Some(outcome) = outcomes.get(index) else {
-                answers.send();
-                return Ok(Err(message.start));
-            };
-            let untaken = match outcome {
-                Ok(Published { is_unroutable: true, .. }) => Some(Untaken::Unroutable),
-                Ok(_) if self.session.is_partial(index) => Some(Untaken::Nacked),
-                Ok(_) => None,
-                Err(refusal) => Some(untaken(&self.session, *refusal, &message.publish)),
-            };
-            // Retrying would reorder the messages if later ones were accepted.
-            let is_last = || outcomes[index..].iter().all(Result::is_err);
-            if matches!(untaken, Some(Untaken::Waits)) && is_last() {
-                answers.send();
-                return Ok(Err(message.start));
-            }
-            if let (Some(Untaken::Wrong), Err(refusal)) = (&untaken, outcome) {
-                answers.send();
-                return Err(self.session.rejection(outgoing.to, *refusal).into());
-            }
-            if let Err(refusal) = outcome {
-                let is_told = if matches!(untaken, Some(Untaken::Unroutable)) {
-                    is_returned(&message.publish)
-                } else {
-                    self.confirmed.is_some()
-                };
-                if !is_told {
-                    self.session.drop_rejected(outgoing.to, *refusal);
-                }
-            }
-            let tag = self.confirmed.as_mut().map(|count| {
-                *count += 1;
-                *count
-            });
-            let after = outcome.as_ref().ok().and_then(|it| Some((it.after?, it.level)));
-            answers.wait_for(after);
-            match untaken {
-                Some(Untaken::Unroutable) if is_returned(&message.publish) => {
-                    answers.returned(message, reply_address, self.frame_max);
-                }
-                Some(Untaken::Waits | Untaken::Nacked) => {
-                    if let Some(tag) = tag {
-                        answers.nacked(tag);
-                    }
-                    continue;
-                }
-                _ => {}
-            }
-            if let Some(tag) = tag {
-                answers.acked(tag);
-            }
+    /// Returns those of the unroutable messages of a transaction that are mandatory.
+    fn return_unroutable(&mut self, messages: &[Incoming<'_>]) {
+        let (consumer, out) = (self.reply_consumer.as_ref(), &mut self.replies);
+        let mut answers = Answers::new(&self.session, self.number, self.frame_max, consumer, out);
+        for message in messages.iter().filter(|message| is_returned(&message.publish)) {
+            answers.returned(message);
         }
         answers.send();
-        Ok(Ok(()))
     }
 }
 
@@ -349,6 +267,9 @@ impl Channel {
 struct Answers<'o> {
     outbox: &'o Outbox,
     channel: u16,
+    frame_max: usize,
+    /// The address of the channel's direct reply-to consumer.
+    reply_address: Option<&'o str>,
     out: &'o mut Vec<u8>,
     /// The first and last numbers of a run of accepted messages that are not confirmed yet.
     acked: Option<(u64, u64)>,
@@ -356,7 +277,60 @@ struct Answers<'o> {
     after: Option<(Ticket, ConfirmLevel)>,
 }
 
-impl Answers<'_> {
+impl<'o> Answers<'o> {
+    fn new(
+        session: &'o Session,
+        channel: u16,
+        frame_max: usize,
+        reply_consumer: Option<&'o (String, String)>,
+        out: &'o mut Vec<u8>,
+    ) -> Self {
+        let (outbox, reply_address) = (session.outbox(), reply_consumer.map(|it| &*it.0));
+        Self { outbox, channel, frame_max, reply_address, out, acked: None, after: None }
+    }
+
+    /// Adds the confirm and the return of the message with this index in its batch. `confirmed` is
+    /// [`Channel::confirmed`].
+    #[inline]
+    fn add(
+        &mut self,
+        session: &Session,
+        index: usize,
+        report: &Single<'_, Receipt>,
+        confirmed: &mut Option<u64>,
+    ) -> Result<(), Problem> {
+        let (to, incoming) = (report.message.to, || Incoming::of(session, report));
+        let untaken = match *report.outcome {
+            Ok(Published { is_unroutable: true, .. }) => Some(Untaken::Unroutable),
+            Ok(_) => session.is_partial(index).then_some(Untaken::Nacked),
+            Err(refusal) => {
+                let untaken = untaken(session, refusal, &incoming().publish);
+                let is_told = match untaken {
+                    Untaken::Wrong => return Err(session.rejection(to, refusal).into()),
+                    Untaken::Unroutable => is_returned(&incoming().publish),
+                    Untaken::Nacked => confirmed.is_some(),
+                };
+                if !is_told {
+                    session.drop_rejected(to, refusal);
+                }
+                Some(untaken)
+            }
+        };
+        self.wait_for(report.outcome.as_ref().ok().and_then(|it| Some((it.after?, it.level))));
+        if matches!(untaken, Some(Untaken::Unroutable)) && is_returned(&incoming().publish) {
+            self.returned(&incoming());
+        }
+        if let Some(tag) = confirmed {
+            *tag += 1;
+            if matches!(untaken, Some(Untaken::Nacked)) {
+                self.nacked(*tag)
+            } else {
+                self.acked(*tag)
+            }
+        }
+        Ok(())
+    }
+
     fn wait_for(&mut self, after: Option<(Ticket, ConfirmLevel)>) {
         if after != self.after {
             self.send();
@@ -383,18 +357,18 @@ impl Answers<'_> {
     }
 
     /// Writes `basic.return` for an unroutable message.
-    fn returned(&mut self, message: &Incoming<'_>, reply_address: Option<&str>, frame_max: usize) {
+    fn returned(&mut self, message: &Incoming<'_>) {
         self.end_acked();
-        let Incoming { publish: Publish { exchange, key, .. }, header, body, .. } = *message;
+        let Incoming { publish: Publish { exchange, key, .. }, header, body } = *message;
         method::write(self.out, self.channel, id::RETURN, |arguments| {
             let arguments = arguments.u16(code::NO_ROUTE).short(b"NO_ROUTE");
             arguments.short(exchange.as_bytes()).short(key)
         });
-        let translated = returned_header(header, reply_address);
+        let translated = returned_header(header, self.reply_address);
         let put =
             |out: &mut Vec<u8>| out.extend_from_slice(translated.as_deref().unwrap_or(header));
         frame::write(self.out, FrameKind::Header, self.channel, put);
-        frame::write_body(self.out, self.channel, body, frame_max);
+        frame::write_body(self.out, self.channel, body, self.frame_max);
     }
 
     fn send(&mut self) {

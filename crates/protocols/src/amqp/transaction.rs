@@ -5,7 +5,7 @@
 use super::channel::Channel;
 use super::problem::{Problem, code};
 use super::publish::{Incoming, PublishBatch};
-use courant::{Handle, Selector, Targets, Verdict};
+use courant::{Handle, Outgoing, Selector, Targets, Verdict};
 use courant_wire::amqp::{Basic, ContentHeader, Method};
 
 /// The most messages in one transaction.
@@ -76,14 +76,15 @@ impl Channel {
     }
 
     async fn commit_all(&mut self, transaction: &Transaction) -> Result<(), Problem> {
-        let mut batch = PublishBatch::default();
-        for (place, Pending { parts, targets }) in transaction.messages.iter().enumerate() {
+        let (mut batch, mut received) = (PublishBatch::default(), Vec::new());
+        for Pending { parts, targets } in &transaction.messages {
             let [method, header, body] = parts;
             let Method::Publish(publish) = Method::read(method)? else { continue };
             let content = ContentHeader::read(header)?;
-            let message = Incoming { start: place, publish, header, body };
-            self.add(message, &content.basic, &mut batch)?;
-            if let (Some(targets), Some(to)) = (targets, batch.destination_mut(place)) {
+            let message = Incoming { publish, header, body };
+            self.add_message(message, &content.basic, &mut batch)?;
+            received.push(message);
+            if let (Some(targets), Some(Outgoing { to, .. })) = (targets, batch.last_mut()) {
                 *to = self.session.destination_with_targets(*to, targets);
             }
         }
@@ -96,6 +97,6 @@ impl Channel {
             transaction.verdicts.iter().filter(|(tag, handle, _)| !is_moot(*tag, *handle));
         let verdicts: Vec<_> =
             verdicts.map(|(_, handle, it)| (Selector::One(*handle), *it)).collect();
-        self.publish_together(&mut batch, &verdicts).await
+        self.publish_together(batch, received, &verdicts).await
     }
 }

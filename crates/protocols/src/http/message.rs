@@ -4,6 +4,7 @@ use super::caller::BASE64;
 use super::input::Time;
 use super::problem::Problem;
 use super::schema;
+use crate::publish::Timing;
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use base64::Engine as _;
@@ -194,7 +195,8 @@ impl PublishProperties {
         headers: &'a [Header<'a>],
         now_ms: u64,
     ) -> Properties<'a> {
-        Properties {
+        let timing = Timing { ttl_ms: self.ttl.map(Time::ms), delay_ms: self.delay.map(Time::ms) };
+        let properties = Properties {
             headers,
             content_type: self.content_type.as_deref(),
             content_encoding: self.content_encoding.as_deref(),
@@ -202,15 +204,13 @@ impl PublishProperties {
             reply_to: self.reply_to.as_deref(),
             app_id: self.app_id.as_deref(),
             timestamp_ms: self.timestamp,
-            deadline_ms: self.ttl.map(|ttl| now_ms.saturating_add(ttl.ms())),
-            deliver_at_ms: self
-                .deliver_at
-                .or(self.delay.map(|delay| now_ms.saturating_add(delay.ms()))),
+            deliver_at_ms: self.deliver_at,
             priority: self.priority.map(|priority| u8::try_from(priority).unwrap_or(u8::MAX)),
             ordering_key: self.ordering_key.as_deref().map(str::as_bytes),
             dedup_key: self.dedup_key.as_deref().map(str::as_bytes).or(self.derived_key.as_deref()),
             ..Properties::default()
-        }
+        };
+        timing.apply(properties, now_ms)
     }
 }
 

@@ -2,21 +2,22 @@
 //! read, and the others in order.
 
 use super::MqttDoor;
+use super::blocked::Stalled;
 use super::deliveries::Deliveries;
 use super::outlet::Agreed;
 use super::problem::Problem;
-use super::publish::{NoRoomAt, PublishBatch};
+use super::publish::{PublishBatch, Receipt};
 use super::subscribe::Way;
 use super::sys;
 use super::topic::Wanted;
 use super::will::Will;
-use crate::net::connection::{Next, Protocol, Stop};
 use crate::net::door::Door;
-use crate::net::keepalive::Ahead;
 use crate::net::log::End;
+use crate::net::protocol::{Ahead, Backpressured, Keepalive, Next, Protocol, Stop};
+use crate::publish::Publisher;
 use courant::limits::MESSAGE_BYTES_MAX;
 use courant::persistent::{ClientIdGuard, ClientState};
-use courant::{DestinationId, MessageId, Outbox, Principal, Refusal, Session, Tag};
+use courant::{MessageId, Outbox, Principal, Refusal, Session, Tag};
 use courant_wire::mqtt::packet::{self, Packet, Read};
 use courant_wire::mqtt::{
     Answer, Disconnect, PacketKind, Publish, Subscribe, Unsubscribe, WireError, reason, reply,
@@ -66,52 +67,40 @@ pub(super) struct Handler {
 
     /// Topics by the numbers that the client gave them.
     pub(super) aliases: Vec<Option<Arc<str>>>,
-    /// The last topic, and whether its messages are remembered besides.
-    pub(super) last_topic: Option<(Box<str>, bool, DestinationId)>,
+    pub(super) publisher: Publisher<Receipt>,
+    pub(super) stalled: Option<Box<Stalled>>,
+    /// The number of `QoS` 2 messages with each ID that wait in the input behind a blocked one.
+    pub(super) postponed_ids: HashMap<u16, u32>,
     pub(super) next_tag: Tag,
     pub(super) replies: Vec<u8>,
 }
 
-/// What came of a packet.
-pub(super) enum Step {
-    Done,
-    /// It may have to wait.
-    Wait,
-}
-
 impl Protocol for Handler {
-    const PINGS_MAX: u32 = 2;
-    const ACKS_MAY_OVERTAKE: bool = true;
-
     fn session(&mut self) -> &mut Session {
         &mut self.session
     }
 
     fn take(&mut self, input: &[u8]) -> (usize, Stop) {
-        let mut batch = PublishBatch::default();
-        let mut at = 0;
+        let (mut batch, mut at) = (PublishBatch::default(), 0);
         let stop = loop {
             let packet = match self.read(&input[at..]) {
                 Read::Incomplete(wanted) => break Ok(Stop::Incomplete(wanted)),
                 Read::Refused(error) => break Err(error.into()),
                 Read::Packet(packet) => packet,
             };
-            match self.take_packet((at, packet), &mut batch) {
-                Ok(Ok(Step::Done)) => at += packet.size,
-                Ok(Ok(Step::Wait)) => break Ok(Stop::Command(packet.size)),
-                Ok(Err(start)) => return self.stop(start, Stop::Backpressure),
-                Err(problem) => break Err(problem),
+            match self.take_packet(&packet, &mut batch).transpose() {
+                None => at += packet.size,
+                Some(stop) => break stop,
             }
         };
-        let done = self.publish(&mut batch);
-        match (done, stop) {
-            (Ok(Err(start)), _) => self.stop(start, Stop::Backpressure),
-            (Err(problem), _) | (_, Err(problem)) => {
-                let end = self.tell(problem);
-                self.stop(at, Stop::Close(end))
-            }
-            (Ok(Ok(())), Ok(stop)) => self.stop(at, stop),
-        }
+        let stop = match self.publish(&mut batch).and_then(|blocked| blocked.map_or(stop, Ok)) {
+            Ok(stop) => stop,
+            Err(_) if self.blocked().is_some() => Stop::Blocked,
+            Err(problem) => Stop::Close(self.tell(problem)),
+        };
+        self.settle();
+        self.session.outbox().flush_news();
+        (at, stop)
     }
 
     async fn run(&mut self, command: &[u8]) -> Next {
@@ -126,65 +115,16 @@ impl Protocol for Handler {
             return Next::Close(End::Disconnected);
         };
         // A connection that says nothing does not keep the memory for it.
-        let done = Box::pin(self.run_packet(&packet)).await;
+        let done = Box::pin(self.run_packet(&packet, command)).await;
         done.unwrap_or_else(|problem| Next::Close(self.tell(problem)))
     }
 
-    fn settle_ahead(&mut self, carry: &mut Vec<u8>) -> usize {
-        self.overtake(carry)
-    }
-
-    fn has_overtaken(&self, carry: &[u8]) -> bool {
-        matches!(self.read(carry), Read::Packet(first) if first.kind != PacketKind::Publish)
-    }
-
-    fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead {
-        match packet::read(input, PACKET_BYTES_MAX) {
-            Read::Packet(Packet { kind: PacketKind::PingReq, body: [], size, .. }) => {
-                let mut pong = Vec::new();
-                reply::pong(&mut pong);
-                outbox.notice(&pong);
-                Ahead::Ping(size)
-            }
-            Read::Incomplete(wanted) if wanted <= 2 => Ahead::Incomplete,
-            _ => Ahead::Other,
-        }
+    fn held_bytes(&self) -> usize {
+        self.blocked_bytes()
     }
 
     fn error(&self) -> Option<&str> {
         self.error.as_deref()
-    }
-
-    fn note_pongs(&mut self, _: u64) {}
-
-    /// The client asks, not the broker.
-    fn ping(&self, _: &Outbox) {}
-
-    /// A live client's PINGREQ is among the packets that are not being read.
-    fn probe(&self, outbox: &Outbox) {
-        Self::pong_ahead(outbox, &[(PacketKind::PingReq as u8) << 4, 0]);
-    }
-
-    fn is_awaited(&mut self, mut carry: &[u8]) -> bool {
-        while let Read::Packet(packet) = self.read(carry) {
-            if packet.kind == PacketKind::Disconnect {
-                return false;
-            }
-            carry = &carry[packet.size..];
-        }
-        self.will.is_some() || !self.subscriptions.is_empty()
-    }
-
-    fn refuse(&mut self, refusal: Refusal) {
-        let _ = self.tell(refusal.into());
-    }
-
-    /// Closed after one and a half to two times what the client said.
-    fn ping_every(&self, _: &Door) -> Duration {
-        match self.keep_alive_s {
-            0 => NEVER,
-            seconds => Duration::from_millis(u64::from(seconds) * 500),
-        }
     }
 
     fn bell(&self) -> Option<Arc<tokio::sync::Notify>> {
@@ -207,40 +147,66 @@ impl Protocol for Handler {
     }
 }
 
-impl Handler {
-    /// Settles what was answered meanwhile.
-    fn stop(&mut self, at: usize, stop: Stop) -> (usize, Stop) {
-        self.settle();
-        self.session.outbox().flush_news();
-        (at, stop)
+impl Keepalive for Handler {
+    const PINGS_MAX: u32 = 2;
+
+    fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead {
+        match packet::read(input, PACKET_BYTES_MAX) {
+            Read::Packet(Packet { kind: PacketKind::PingReq, body: [], size, .. }) => {
+                let mut pong = Vec::new();
+                reply::pong(&mut pong);
+                outbox.notice(&pong);
+                Ahead::Ping(size)
+            }
+            Read::Incomplete(wanted) if wanted <= 2 => Ahead::Incomplete,
+            _ => Ahead::Other,
+        }
     }
 
+    /// The client asks, not the broker.
+    fn ping(&self, _: &Outbox) {}
+
+    /// A live client's PINGREQ is among the packets that are not being read.
+    fn probe(&self, outbox: &Outbox) {
+        Self::pong_ahead(outbox, &[(PacketKind::PingReq as u8) << 4, 0]);
+    }
+
+    fn refuse(&mut self, refusal: Refusal) {
+        let _ = self.tell(refusal.into());
+    }
+
+    /// Closed after one and a half to two times what the client said.
+    fn ping_every(&self, _: &Door) -> Duration {
+        match self.keep_alive_s {
+            0 => NEVER,
+            seconds => Duration::from_millis(u64::from(seconds) * 500),
+        }
+    }
+}
+
+impl Handler {
     pub(super) fn read<'a>(&self, input: &'a [u8]) -> Read<'a> {
         packet::read_as(input, PACKET_BYTES_MAX, self.agreed.version)
     }
 
-    /// Does a packet that need not wait.
+    /// Handles a packet, or adds it to the batch. Returns the reason for stopping before it instead.
     fn take_packet<'a>(
         &mut self,
-        (at, packet): (usize, Packet<'a>),
+        packet: &Packet<'a>,
         batch: &mut PublishBatch<'a>,
-    ) -> Result<Result<Step, NoRoomAt>, Problem> {
+    ) -> Result<Option<Stop>, Problem> {
         let version = self.agreed.version;
-        // A batch that has to wait is read again, so it must not span any other packet.
-        if packet.kind != PacketKind::Publish
-            && !batch.is_empty()
-            && let Err(start) = self.publish(batch)?
-        {
-            return Ok(Err(start));
+        if packet.kind == PacketKind::Publish {
+            return self.take_publish(&Publish::read(packet, version)?, packet.size, batch);
+        }
+        if let Some(stop) = self.publish(batch)? {
+            return Ok(Some(stop));
         }
         match packet.kind {
-            PacketKind::Publish => {
-                return self.take_publish((at, Publish::read(&packet, version)?), batch);
-            }
             kind @ (PacketKind::PubAck | PacketKind::PubRec | PacketKind::PubComp) => {
                 let answer = Answer::read(packet.body, version)?;
                 if !self.is_quick(kind, answer.id) {
-                    return Ok(Ok(Step::Wait));
+                    return Ok(Some(Stop::Command(packet.size)));
                 }
                 if self.acknowledge(kind, answer)?.release {
                     self.answer_with(PacketKind::PubRel, answer.id);
@@ -256,12 +222,12 @@ impl Handler {
                 let text = "PINGREQ must not have a body";
                 return Err(WireError { reason: reason::MALFORMED, text }.into());
             }
-            _ => return Ok(Ok(Step::Wait)),
+            _ => return Ok(Some(Stop::Command(packet.size))),
         }
-        Ok(Ok(Step::Done))
+        Ok(None)
     }
 
-    pub(super) fn pong(&mut self) {
+    fn pong(&mut self) {
         reply::pong(&mut self.replies);
         self.session.outbox().notice(&self.replies);
         self.replies.clear();
@@ -290,8 +256,8 @@ impl Handler {
         self.session.outbox().flush();
     }
 
-    /// Does a packet that may have to wait.
-    async fn run_packet(&mut self, packet: &Packet<'_>) -> Result<Next, Problem> {
+    /// Handles a packet that may have to wait. `bytes` is its encoded form.
+    async fn run_packet(&mut self, packet: &Packet<'_>, bytes: &[u8]) -> Result<Next, Problem> {
         let (version, body) = (self.agreed.version, packet.body);
         match packet.kind {
             PacketKind::Subscribe => self.subscribe(&Subscribe::read(body, version)?).await?,
@@ -299,9 +265,7 @@ impl Handler {
                 self.unsubscribe(&Unsubscribe::read(body, version)?).await?;
             }
             PacketKind::Publish => {
-                if let Err(wait) = self.run_publish(Publish::read(packet, version)?).await? {
-                    return Ok(Next::Blocked(wait));
-                }
+                self.run_or_stall(Publish::read(packet, version)?, bytes).await?
             }
             kind @ (PacketKind::PubAck | PacketKind::PubRec | PacketKind::PubComp) => {
                 self.acknowledge_stored(kind, Answer::read(body, version)?).await?;
@@ -354,7 +318,7 @@ impl Handler {
     }
 
     /// Tells the client what is wrong. Returns why the connection ends.
-    fn tell(&mut self, problem: Problem) -> End {
+    pub(super) fn tell(&mut self, problem: Problem) -> End {
         let mut out = Vec::new();
         self.agreed.disconnect(&mut out, problem.reason, &problem.text);
         self.session.outbox().notice(&out);

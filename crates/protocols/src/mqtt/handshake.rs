@@ -9,15 +9,17 @@ use crate::mqtt::handler::{Handler, PACKET_BYTES_MAX};
 use crate::mqtt::outlet::{Agreed, MqttOutlet};
 use crate::mqtt::problem::{Problem, connect_code};
 use crate::mqtt::publish::ALIAS_MAX;
-use crate::net::connection::read_more;
 use crate::net::handshake::{Insecure, secure, within};
 use crate::net::log::End;
 use crate::net::log::Stranger;
+use crate::net::read_buffer::read_more;
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
+use crate::publish::Publisher;
 use crate::refusal::Refused;
 use courant::access::ListenerKind;
 use courant::limits::CREDIT_MAX;
+use courant::mode::{OnAlarm, PublishMode};
 use courant::persistent::{ClientState, FOREVER, Reconnect};
 use courant::{Client, Credentials, Principal, Refusal};
 use courant_wire::mqtt::packet::{self, Read};
@@ -259,7 +261,11 @@ async fn open(
     );
     let session = door.door.gate.broker.attach(NAMESPACE, &principal, Box::new(outlet));
     let mut session = session.map_err(|refusal| not_admitted(refusal, &principal.name))?;
-    session.block_when_full();
+    *session.publish_mode_mut() = PublishMode {
+        on_alarm: OnAlarm::Wait,
+        skips_offline_sessions: true,
+        ..PublishMode::default()
+    };
     let _ = deliveries.reporter.set(session.reporter().clone());
     let lifetime = (expiry_s, limits.max_length);
     let state = ClientState::open(&mut session, &client_id, connect.is_clean, lifetime)
@@ -289,7 +295,9 @@ async fn open(
         has_rejected: false,
         forwarded: None,
         aliases: Vec::new(),
-        last_topic: None,
+        publisher: Publisher::default(),
+        stalled: None,
+        postponed_ids: HashMap::new(),
         next_tag: 0,
         replies: Vec::new(),
     };

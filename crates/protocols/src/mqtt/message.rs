@@ -1,9 +1,10 @@
 //! Converts message properties between MQTT and the broker.
 
 use super::topic::{QUEUE, swap};
-use crate::publish::Describe;
+use crate::publish::{Describe, Draft};
 use courant::persistent::MqttExtension;
-use courant::{Header, Properties, Value};
+use courant::{ConfirmLevel, DestinationId, Header, Outgoing, Properties, Value};
+use courant_wire::binary::Property;
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::request::is_topic;
 use courant_wire::mqtt::{self, Publish};
@@ -22,26 +23,38 @@ mod user {
     pub(super) const TRACE: &str = "traceparent";
 }
 
-/// What a publisher says of a message, on its way to the broker.
+/// Returns a published message without its properties.
+#[inline]
+pub(super) fn outgoing<'a>(to: DestinationId, publish: &Publish<'a>) -> Outgoing<'a> {
+    let is_durable = publish.qos > 0;
+    let level = if is_durable { ConfirmLevel::Committed } else { ConfirmLevel::Memory };
+    Outgoing { to, properties: &Properties::NONE, payload: publish.payload, level, is_durable }
+}
+
+/// The properties of a published message, translated for the broker.
 #[derive(Debug)]
 pub(super) struct PublishProperties<'a> {
     properties: mqtt::Properties<'a>,
-    own: Vec<u8>,
+    extension: Vec<u8>,
     reply_to: Option<String>,
-    deadline_ms: Option<u64>,
-    deliver_at_ms: Option<u64>,
 }
 
 impl<'a> PublishProperties<'a> {
-    /// `None` if it says nothing beside topic and payload. `flags` are those of [`MqttExtension`]
-    /// beside what the message says itself; with a topic it is a copy for one client.
-    pub(super) fn read(
-        publish: &Publish<'a>,
-        (flags, topic): (u8, &str),
-        now_ms: u64,
-    ) -> Option<Self> {
+    /// Returns `None` if the message has only a topic and a payload.
+    #[inline]
+    pub(super) fn read(publish: &Publish<'a>) -> Option<Self> {
+        Self::with_extension(publish, 0, "")
+    }
+
+    /// Returns the properties with which a message is retained.
+    pub(super) fn retained(publish: &Publish<'a>) -> Option<Self> {
+        let qos_0 = if publish.qos == 0 { MqttExtension::QOS_0 } else { 0 };
+        Self::with_extension(publish, MqttExtension::STORED | qos_0, publish.topic)
+    }
+
+    #[inline]
+    fn with_extension(publish: &Publish<'a>, mut flags: u8, topic: &str) -> Option<Self> {
         let properties = publish.properties;
-        let mut flags = flags;
         if publish.qos == 2 {
             flags |= MqttExtension::QOS_2;
         }
@@ -54,56 +67,40 @@ impl<'a> PublishProperties<'a> {
         if properties.number(id::PAYLOAD_FORMAT) == Some(1) {
             flags |= MqttExtension::TEXT;
         }
-        let expiry_ms = properties.number(id::MESSAGE_EXPIRY).map(|s| u64::from(s) * 1000);
         let response = properties.into_iter().find_map(|(it, value)| match value {
             mqtt::Value::Text(topic) if it == id::RESPONSE_TOPIC => Some(place_of(topic)),
             _ => None,
         });
-        let own =
+        let extension =
             MqttExtension { flags, packet_id: publish.id, subscription_id: 0, topic }.encode();
-        let deadline_ms = expiry_ms.map(|ms| now_ms.saturating_add(ms));
-        let delay_ms = user_property(properties, user::DELAY).and_then(|ms| ms.parse().ok());
-        let deliver_at_ms = delay_ms.map(|ms: u64| now_ms.saturating_add(ms));
-        Some(Self { properties, own, reply_to: response, deadline_ms, deliver_at_ms })
+        Some(Self { properties, extension, reply_to: response })
     }
-}
-
-fn user_property<'a>(properties: mqtt::Properties<'a>, wanted: &str) -> Option<&'a str> {
-    properties.into_iter().find_map(|(_, value)| match value {
-        mqtt::Value::Pair(name, text) if name == wanted => Some(text),
-        _ => None,
-    })
 }
 
 impl Describe for PublishProperties<'_> {
-    fn headers<'s>(&'s self, out: &mut Vec<Header<'s>>) {
-        out.extend(self.properties.into_iter().filter_map(|(_, value)| match value {
-            mqtt::Value::Pair(name, text) => Some(Header { name, value: Value::Text(text) }),
-            _ => None,
-        }));
-    }
-
-    fn properties<'s>(&'s self, headers: &'s [Header<'s>]) -> Properties<'s> {
-        let mut said = Properties {
-            headers,
-            reply_to: self.reply_to.as_deref(),
-            deadline_ms: self.deadline_ms,
-            deliver_at_ms: self.deliver_at_ms,
-            ordering_key: user_property(self.properties, user::ORDERING_KEY).map(str::as_bytes),
-            dedup_key: user_property(self.properties, user::DEDUP_KEY).map(str::as_bytes),
-            priority: user_property(self.properties, user::PRIORITY)
-                .and_then(|text| text.parse().ok()),
-            extension: (!self.own.is_empty()).then_some((MqttExtension::PROTOCOL, &self.own[..])),
-            ..Properties::default()
-        };
+    fn describe<'s>(&'s self, draft: &mut Draft<'s, '_>) {
         for (it, value) in self.properties {
             match value {
-                mqtt::Value::Text(text) if it == id::CONTENT_TYPE => said.content_type = Some(text),
-                mqtt::Value::Bytes(bytes) => said.correlation_id = Some(bytes),
+                mqtt::Value::Pair(name, text) => draft.add_header(name, Value::Text(text)),
+                mqtt::Value::Text(text) if it == id::CONTENT_TYPE => {
+                    draft.set(Property::ContentType(text));
+                }
+                mqtt::Value::Number(seconds) if it == id::MESSAGE_EXPIRY => {
+                    draft.set(Property::TimeToLive(u64::from(seconds) * 1000));
+                }
+                mqtt::Value::Bytes(bytes) => draft.set(Property::CorrelationId(bytes)),
                 _ => {}
             }
         }
-        said
+        let [delay, priority, ordering_key, dedup_key] =
+            [user::DELAY, user::PRIORITY, user::ORDERING_KEY, user::DEDUP_KEY]
+                .map(|name| draft.text_header(name));
+        draft.set_some(delay.and_then(|text| text.parse().ok()), Property::Delay);
+        draft.set_some(priority.and_then(|text| text.parse().ok()), Property::Priority);
+        draft.set_some(ordering_key.map(str::as_bytes), Property::OrderingKey);
+        draft.set_some(dedup_key.map(str::as_bytes), Property::DedupKey);
+        draft.set_some(self.reply_to.as_deref(), Property::ReplyTo);
+        draft.set_extension(MqttExtension::PROTOCOL, &self.extension);
     }
 }
 

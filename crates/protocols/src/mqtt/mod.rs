@@ -9,6 +9,7 @@
 
 mod acks;
 mod bindings;
+mod blocked;
 mod close;
 mod deliveries;
 mod filters;
@@ -17,7 +18,6 @@ pub(crate) mod handshake;
 mod live;
 mod message;
 mod outlet;
-mod overtake;
 mod problem;
 mod publish;
 mod recorder;
@@ -33,6 +33,7 @@ mod will;
 use crate::net::acceptor::{Listening, Port, Serve, Work};
 use crate::net::connection::converse;
 use crate::net::door::Door;
+use crate::net::input::Input;
 use crate::net::options::NativeOptions;
 use crate::net::socket::Stream;
 use crate::net::source::CountedConnection;
@@ -108,10 +109,11 @@ impl Serve for MqttDoor {
             let handshake::Connected { mut handler, mut reader, writer } = connected;
             let user = handler.principal.name.clone();
             let recorder = handler.recorder();
+            let input = Input::new(&mut reader, &mut carry);
             let end = tokio::select! {
                 biased;
                 never = recorder => match never {},
-                end = converse(&mut handler, (&mut reader, &mut carry), (&self.door, &user)) => end,
+                end = converse(&mut handler, input, &self.door, &user) => end,
             };
             Box::pin(handler.close()).await;
             drop(handler);

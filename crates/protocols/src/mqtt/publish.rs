@@ -1,22 +1,23 @@
 //! Handles PUBLISH packets from clients. Consecutive packets of one read form a batch.
 
-use super::handler::{Handler, Step};
-use super::message::PublishProperties;
+use super::handler::Handler;
+use super::message::{PublishProperties, outgoing};
+use super::outlet::Agreed;
 use super::problem::{Problem, reason_of};
 use super::retained;
 use super::topic::{self, QUEUE};
-use crate::net::backpressure::Wait;
-use crate::net::connection::Batch;
-use crate::publish;
-use courant::Session;
+use crate::net::protocol::{Stop, Wait};
+use crate::publish::{self, Batch, Outcome, Reports, properties_of};
 use courant::mode::PartialDelivery;
 use courant::{
-    ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Published, Refusal, Retry,
-    Ticket,
+    ConfirmLevel, Destination, DestinationId, MessageId, Outgoing, Published, Refusal, Retry,
+    Session, Ticket,
 };
 use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::{PacketKind, Publish, Version, WireError, reason, reply};
 use smallvec::SmallVec;
+use std::collections::HashMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 /// Messages of a batch.
@@ -26,45 +27,17 @@ pub(super) const ALIAS_MAX: u16 = 64;
 /// The size of the largest payload.
 const PAYLOAD_BYTES_MAX: usize = 16 << 20;
 
-/// A message as it came.
+/// The messages of one read. Either all of them have `QoS` 0, or none has.
+pub(super) type PublishBatch<'a> = Batch<'a, Receipt, PublishProperties<'a>>;
+
+/// What the reply to a PUBLISH depends on.
 #[derive(Debug, Clone, Copy)]
-struct Incoming {
-    /// Where it begins.
-    start: usize,
-    qos: u8,
-    id: u16,
+pub(super) struct Receipt {
+    pub(super) qos: u8,
+    pub(super) id: u16,
 }
 
-/// Messages that go to the broker together.
-#[derive(Debug, Default)]
-pub(super) struct PublishBatch<'a> {
-    messages: Batch<(Incoming, Outgoing<'a>)>,
-    /// Places of messages with properties, and those.
-    said: Vec<(usize, PublishProperties<'a>)>,
-    /// What has to be on disk besides before they are answered.
-    after: Option<Ticket>,
-    /// Whether a message has an alias in place of its topic.
-    uses_alias: bool,
-    /// Whether other shards have already routed its only message.
-    is_routed_elsewhere: bool,
-}
-
-impl PublishBatch<'_> {
-    pub(super) fn is_empty(&self) -> bool {
-        self.messages.is_empty()
-    }
-
-    /// Returns true if a message may go with the others. Live subscribers get theirs behind those
-    /// of queues: where both are in a batch they would come in another order.
-    pub(super) fn takes(&self, qos: u8) -> bool {
-        let is_same = |(last, _): &(Incoming, _)| (last.qos == 0) == (qos == 0);
-        self.messages.len() < BATCH_MAX && self.messages.last().is_none_or(is_same)
-    }
-}
-
-/// There is no room: the message that begins there has to be read again.
-pub(super) type NoRoomAt = usize;
-/// The result of publishing a single message.
+/// The result of publishing a single message. After a wait, it has to be tried again.
 pub(super) type Attempt = Result<Result<(), Wait>, Problem>;
 
 impl Handler {
@@ -90,71 +63,68 @@ impl Handler {
         known.map(Some).ok_or_else(|| WireError { reason: reason::PROTOCOL, text }.into())
     }
 
-    /// Adds a message to a batch.
-    fn add<'a>(
-        &mut self,
-        (start, publish): (usize, Publish<'a>),
-        topic: &str,
-        batch: &mut PublishBatch<'a>,
-    ) {
-        let Publish { qos, id, payload, .. } = publish;
-        let to = self.destination(topic, qos);
-        if qos == 2 {
-            self.unreleased.insert(id, SmallVec::new());
-        }
-        if let Some(said) = PublishProperties::read(&publish, (0, ""), self.session.now_ms()) {
-            batch.said.push((batch.messages.len(), said));
-        }
-        let (level, is_durable) =
-            if qos > 0 { (ConfirmLevel::Committed, true) } else { (ConfirmLevel::Memory, false) };
-        let properties = &Properties::NONE;
-        let outgoing = Outgoing { to, properties, payload, level, is_durable };
-        batch.messages.push((Incoming { start, qos, id }, outgoing));
-    }
-
-    /// The number of a destination: that of the last one if it is the same.
+    /// Returns the ID of a topic's destination.
     pub(super) fn destination(&mut self, topic: &str, qos: u8) -> DestinationId {
-        let is_remembered = qos == 2 && self.state.is_persistent();
-        if let Some((last, was_remembered, id)) = &self.last_topic
-            && is_remembered == *was_remembered
-            && **last == *topic
-        {
-            return *id;
-        }
-        let mut key = Vec::new();
-        let id = match topic::destination(topic, &mut key) {
-            Destination::Exchange(exchange, key) if is_remembered => {
-                self.session.destination_and_queue((exchange, key), self.state.state_queue())
-            }
-            to => self.session.destination(to),
-        };
-        self.last_topic = Some((topic.into(), is_remembered, id));
+        let is_copied = qos == 2 && self.state.is_persistent();
+        let Ok(id) = self.publisher.destination(is_copied.into(), topic.as_bytes(), &[], || {
+            Ok::<_, Infallible>(match topic::destination(topic, &mut Vec::new()) {
+                Destination::Exchange(exchange, key) if is_copied => {
+                    self.session.destination_and_queue((exchange, key), self.state.state_queue())
+                }
+                to => self.session.destination(to),
+            })
+        });
         id
     }
 
-    /// Publishes a batch and adds the answers. The inner error says where the first message begins
-    /// that found no room.
+    /// Publishes a batch and adds the replies. Returns the reason for stopping if a part of it is
+    /// blocked.
     pub(super) fn publish(
         &mut self,
         batch: &mut PublishBatch<'_>,
-    ) -> Result<Result<(), NoRoomAt>, Problem> {
-        if batch.is_empty() {
-            return Ok(Ok(()));
-        }
-        let batch = std::mem::take(batch);
-        let messages = batch.messages.iter().map(|(_, outgoing)| *outgoing);
-        let wants_ids = self.state.is_persistent();
-        let publish = |it: &mut Session| publish::publish(it, messages, &batch.said, wants_ids);
-        // A batch has either only `QoS` 0 messages or none.
-        let qos = batch.messages.first().map_or(0, |(first, _)| first.qos);
-        self.set_guarantee(qos);
-        if qos == 0 {
-            let destinations = batch.messages.iter().map(|(_, outgoing)| outgoing.to);
-            self.session.without_offline_sessions(&destinations, publish);
-        } else {
-            publish(&mut self.session);
-        }
-        self.finish(&batch)
+    ) -> Result<Option<Stop>, Problem> {
+        let Some(last) = batch.last_mut() else { return Ok(None) };
+        self.set_guarantee(last.is_durable.into());
+        batch.wants_ids = self.state.is_persistent();
+        self.offer(Some(batch))?;
+        Ok(self.publisher.is_blocked().then_some(Stop::Blocked))
+    }
+
+    /// Publishes a batch, or else the blocked messages, and adds the replies.
+    pub(super) fn offer(&mut self, batch: Option<&mut PublishBatch<'_>>) -> Result<(), Problem> {
+        let Self { session, publisher, agreed, unreleased, has_rejected, replies, .. } = self;
+        let mut acks = Acks { agreed, unreleased, has_rejected, out: replies, after: None };
+        let reply = |session: &Session, reports: Reports<'_, Receipt>| {
+            let mut reports = reports.singles();
+            let added = reports
+                .try_for_each(|it| acks.add(session, it.receipt, it.message.to, it.outcome, None));
+            // Even after an error, the client must not send the earlier messages again.
+            acks.send(session);
+            added
+        };
+        let done = match batch {
+            Some(batch) => publisher.submit(session, batch, reply),
+            None => publisher.resume(session, reply),
+        };
+        session.outbox().flush_news();
+        done
+    }
+
+    /// Replies to a single message. `stored` is a further commit that the reply has to wait for.
+    pub(super) fn answer_one(
+        &mut self,
+        publish: &Publish<'_>,
+        to: DestinationId,
+        outcome: Outcome,
+        stored: Option<Ticket>,
+    ) -> Result<(), Problem> {
+        let Self { session, agreed, unreleased, has_rejected, replies, .. } = self;
+        let mut acks = Acks { agreed, unreleased, has_rejected, out: replies, after: None };
+        acks.add(session, Receipt { qos: publish.qos, id: publish.id }, to, &outcome, stored)?;
+        acks.send(session);
+        session.outbox().flush_news();
+        self.publisher.evict_destinations(session);
+        Ok(())
     }
 
     /// Makes an ack mean that every queue has the message. MQTT 3 has to ack a message that is too
@@ -167,120 +137,45 @@ impl Handler {
         };
     }
 
-    /// Sends the replies to a batch that has been published.
-    fn finish(&mut self, batch: &PublishBatch<'_>) -> Result<Result<(), NoRoomAt>, Problem> {
-        let done = self.answer(batch);
-        self.session.outbox().flush_news();
-        if self.session.forget_destinations() {
-            self.last_topic = None;
-        }
-        done
-    }
-
-    /// Adds what became of the messages.
-    fn answer(&mut self, batch: &PublishBatch<'_>) -> Result<Result<(), NoRoomAt>, Problem> {
-        let Self { session, unreleased: sent, has_rejected, replies, agreed, .. } = self;
-        let (version, outcomes, outbox) = (agreed.version, session.outcomes(), session.outbox());
-        let mut last = None;
-        for (index, (message, outgoing)) in batch.messages.iter().enumerate() {
-            let (outcome, left) = (outcomes.get(index), &batch.messages[index..]);
-            // Where others behind it were taken, it would overtake them.
-            let is_last = || outcomes[index..].iter().all(Result::is_err);
-            let waits = match outcome {
-                None => true,
-                Some(Err(refusal)) => may_pass(*refusal) && is_last(),
-                Some(Ok(_)) => false,
-            };
-            if waits {
-                for (message, _) in left {
-                    sent.remove(&message.id);
-                }
-                outbox.reply(replies, last);
-                replies.clear();
-                return Ok(Err(message.start));
-            }
-            let Some(outcome) = outcome else { break };
-            let reason = match reason_for(session, version, (message.qos, outgoing.to), outcome) {
-                Ok(reason::NO_SUBSCRIBERS) if batch.is_routed_elsewhere => reason::SUCCESS,
-                Ok(reason) => reason,
-                Err(problem) => {
-                    // The earlier messages were accepted, so the client must not send them again.
-                    outbox.reply(replies, last);
-                    replies.clear();
-                    return Err(problem);
-                }
-            };
-            let kind = match message.qos {
-                0 => continue,
-                1 => PacketKind::PubAck,
-                _ if reason < reason::UNSPECIFIED => {
-                    sent.insert(
-                        message.id,
-                        outcome.ok().and_then(|it| it.id).into_iter().collect(),
-                    );
-                    PacketKind::PubRec
-                }
-                _ => {
-                    sent.remove(&message.id);
-                    *has_rejected = true;
-                    PacketKind::PubRec
-                }
-            };
-            let after = outcome.ok().and_then(|it| Some((it.after?, it.level)));
-            let after = batch.after.map(|ticket| (ticket, ConfirmLevel::Committed)).or(after);
-            if after != last {
-                outbox.reply(replies, last);
-                replies.clear();
-                last = after;
-            }
-            let error = outcome.err().filter(|_| reason >= reason::UNSPECIFIED);
-            let text = error.map(|refusal| session.rejection(outgoing.to, refusal).sentence);
-            if !text.is_some_and(|it| agreed.explain(replies, (kind, message.id), &[reason], &it)) {
-                reply::answer(replies, version, (kind, message.id), reason);
-            }
-        }
-        outbox.reply(replies, last);
-        replies.clear();
-        Ok(Ok(()))
-    }
-
-    /// Adds a PUBLISH to a batch, unless it needs [`Self::run_publish`].
+    /// Adds a PUBLISH of `bytes` to a batch. Returns the reason for stopping before it instead.
     pub(super) fn take_publish<'a>(
         &mut self,
-        (at, publish): (usize, Publish<'a>),
+        publish: &Publish<'a>,
+        bytes: usize,
         batch: &mut PublishBatch<'a>,
-    ) -> Result<Result<Step, NoRoomAt>, Problem> {
+    ) -> Result<Option<Stop>, Problem> {
+        let Publish { qos, id, .. } = *publish;
         if publish.payload.len() > PAYLOAD_BYTES_MAX {
             return Err(Refusal::MessageTooLarge.into());
         }
         if publish.is_retained
-            || self.keeps_copy(&publish) && self.session.is_sharded()
-            || publish.qos == 2
-                && (self.unreleased.contains_key(&publish.id) || self.expires(&publish))
+            || self.keeps_copy(publish) && self.session.is_sharded()
+            || qos == 2 && (self.unreleased.contains_key(&id) || self.expires(publish))
         {
-            return Ok(Ok(Step::Wait));
+            return Ok(Some(Stop::Command(bytes)));
         }
-        // The batch may be read again, and its aliases must then have the same topics.
-        if batch.uses_alias
-            && !publish.topic.is_empty()
-            && publish.properties.has(id::TOPIC_ALIAS)
-            && let Err(start) = self.publish(batch)?
-        {
-            return Ok(Err(start));
-        }
-        let alias = self.topic_of(&publish)?;
+        let alias = self.topic_of(publish)?;
         let topic = alias.as_deref().unwrap_or(publish.topic);
         if topic::is_reserved(topic) {
-            return Ok(Ok(Step::Wait));
+            return Ok(Some(Stop::Command(bytes)));
         }
-        if !batch.takes(publish.qos)
-            && let Err(start) = self.publish(batch)?
+        // Live subscribers get a batch after its queues, so mixing the two would reorder them.
+        let is_other = batch.last_mut().is_some_and(|last| last.is_durable != (qos > 0));
+        if (is_other || batch.len() >= BATCH_MAX)
+            && let Some(stop) = self.publish(batch)?
         {
-            return Ok(Err(start));
+            return Ok(Some(stop));
         }
-        batch.uses_alias |= publish.topic.is_empty();
-        self.add((at, publish), topic, batch);
-        Ok(Ok(Step::Done))
+        if qos == 2 {
+            self.note_taken(id);
+            self.unreleased.insert(id, SmallVec::new());
+        }
+        if let Some(properties) = PublishProperties::read(publish) {
+            batch.describe_next(properties);
+        }
+        batch.push(outgoing(self.destination(topic, qos), publish));
+        batch.end_command(Receipt { qos, id }, [&[], &[]]);
+        Ok(None)
     }
 
     /// Returns true if the stored copy of a `QoS` 2 message could expire before its PUBREL.
@@ -288,8 +183,7 @@ impl Handler {
         self.state.is_persistent() && publish.properties.has(id::MESSAGE_EXPIRY)
     }
 
-    /// Handles a PUBLISH that cannot be part of a batch. After a wait, it must be called
-    /// again with the same packet.
+    /// Handles a PUBLISH that cannot be part of a batch.
     pub(super) async fn run_publish(&mut self, publish: Publish<'_>) -> Attempt {
         let alias = self.topic_of(&publish)?;
         let topic = alias.as_deref().unwrap_or(publish.topic);
@@ -340,36 +234,107 @@ impl Handler {
         topic: &str,
         is_routed_elsewhere: bool,
     ) -> Attempt {
-        let mut batch = PublishBatch { is_routed_elsewhere, ..PublishBatch::default() };
-        self.add((0, publish), topic, &mut batch);
-        let done = match batch.messages.first() {
-            // Queues have no retained message.
-            Some((_, outgoing)) if publish.is_retained && !topic.starts_with(QUEUE) => {
-                let publish = Publish { topic, ..publish };
-                let session = &mut self.session;
-                match retained::publish(&self.door, session, outgoing.to, &publish).await {
-                    Ok(()) => {}
-                    Err(Refusal::DiskFull) => {
-                        // The next attempt must not count as a duplicate.
-                        if publish.qos == 2 {
-                            self.unreleased.remove(&publish.id);
-                        }
-                        return Ok(Err(Wait::Pause));
-                    }
-                    Err(refusal @ Refusal::QueueFull) => {
-                        self.session.reporter().dropped("retained-limit", topic, 1);
-                        return Err(Problem { text: RETAINED_FULL.to_owned(), ..refusal.into() });
-                    }
-                    Err(refusal) => return Err(Problem::about(refusal, topic)),
+        let (to, mut stored) = (self.destination(topic, publish.qos), None);
+        // Queues have no retained message.
+        let outcome = if publish.is_retained && !topic.starts_with(QUEUE) {
+            let publish = Publish { topic, ..publish };
+            let outcome = match retained::publish(&self.door, &mut self.session, to, &publish).await
+            {
+                Ok(outcome) => outcome,
+                Err(Refusal::DiskFull) => return Ok(Err(Wait::Pause)),
+                Err(refusal @ Refusal::QueueFull) => {
+                    self.session.reporter().dropped("retained-limit", topic, 1);
+                    return Err(Problem { text: RETAINED_FULL.to_owned(), ..refusal.into() });
                 }
-                if publish.qos > 0 {
-                    batch.after = Some(self.session.settles_logged().await?);
-                }
-                self.finish(&batch)?
+                Err(refusal) => return Err(Problem::about(refusal, topic)),
+            };
+            if publish.qos > 0 && outcome.is_some() {
+                stored = Some(self.session.settles_logged().await?);
             }
-            _ => self.publish(&mut batch)?,
+            outcome
+        } else {
+            let (described, mut headers) = (PublishProperties::read(&publish), Vec::new());
+            let properties =
+                &properties_of(described.as_ref(), &mut headers, self.session.now_ms());
+            let message = Outgoing { properties, ..outgoing(to, &publish) };
+            publish::try_send(&mut self.session, message, self.state.is_persistent())
         };
-        Ok(done.map_err(|_| Wait::Room))
+        let Some(mut outcome) = outcome else { return Ok(Err(Wait::Room)) };
+        if is_routed_elsewhere {
+            outcome = routed_elsewhere(outcome);
+        }
+        self.answer_one(&publish, to, outcome, stored).map(Ok)
+    }
+}
+
+/// Corrects the outcome on this shard of a message that has a recipient on another one.
+fn routed_elsewhere(outcome: Outcome) -> Outcome {
+    match outcome {
+        Ok(published) => Ok(Published { is_unroutable: false, ..published }),
+        Err(Refusal::NoSuchTopic | Refusal::NoSuchExchange) => Ok(Published {
+            id: None,
+            level: ConfirmLevel::Memory,
+            queues: 0,
+            is_unroutable: false,
+            after: None,
+            is_duplicate: false,
+        }),
+        Err(refusal) => Err(refusal),
+    }
+}
+
+/// Collects PUBACK and PUBREC packets for the outbox.
+struct Acks<'h> {
+    agreed: &'h Agreed,
+    unreleased: &'h mut HashMap<u16, SmallVec<[MessageId; 1]>>,
+    has_rejected: &'h mut bool,
+    out: &'h mut Vec<u8>,
+    /// The commit that has to complete before `out` is sent.
+    after: Option<(Ticket, ConfirmLevel)>,
+}
+
+impl Acks<'_> {
+    /// Adds the reply to a message. `stored` is a later commit that it has to wait for.
+    #[inline]
+    fn add(
+        &mut self,
+        session: &Session,
+        Receipt { qos, id }: Receipt,
+        to: DestinationId,
+        outcome: &Outcome,
+        stored: Option<Ticket>,
+    ) -> Result<(), Problem> {
+        let reason = reason_for(session, self.agreed.version, qos, to, outcome)?;
+        let kind = match qos {
+            0 => return Ok(()),
+            1 => PacketKind::PubAck,
+            _ if reason < reason::UNSPECIFIED => {
+                self.unreleased.insert(id, outcome.ok().and_then(|it| it.id).into_iter().collect());
+                PacketKind::PubRec
+            }
+            _ => {
+                self.unreleased.remove(&id);
+                *self.has_rejected = true;
+                PacketKind::PubRec
+            }
+        };
+        let after = outcome.ok().and_then(|it| Some((it.after?, it.level)));
+        let after = stored.map(|ticket| (ticket, ConfirmLevel::Committed)).or(after);
+        if after != self.after {
+            self.send(session);
+            self.after = after;
+        }
+        let error = outcome.err().filter(|_| reason >= reason::UNSPECIFIED);
+        let text = error.map(|refusal| session.rejection(to, refusal).sentence);
+        if !text.is_some_and(|text| self.agreed.explain(self.out, (kind, id), &[reason], &text)) {
+            reply::answer(self.out, self.agreed.version, (kind, id), reason);
+        }
+        Ok(())
+    }
+
+    fn send(&mut self, session: &Session) {
+        session.outbox().reply(self.out, self.after);
+        self.out.clear();
     }
 }
 
@@ -377,20 +342,16 @@ impl Handler {
 const RETAINED_FULL: &str =
     "the size limit for retained messages has been reached; delete some of them first";
 
-/// Returns true if a message with this error is retried once there may be capacity.
-pub(super) fn may_pass(refusal: Refusal) -> bool {
-    matches!(refusal, Refusal::MemoryAlarm | Refusal::MemoryFull | Refusal::DiskFull)
-}
-
 /// Returns the reason code for a publish, and reports a message that is dropped without a word.
 ///
 /// MQTT 3 has no reply for an error. If a retry can succeed, the connection is closed, so that the
 /// client sends the message again. Otherwise it gets an ack, or it would send the message forever.
-pub(super) fn reason_for(
+fn reason_for(
     session: &Session,
     version: Version,
-    (qos, to): (u8, DestinationId),
-    outcome: &Result<Published, Refusal>,
+    qos: u8,
+    to: DestinationId,
+    outcome: &Outcome,
 ) -> Result<u8, Problem> {
     let refusal = match outcome {
         Ok(published) if !published.is_unroutable => return Ok(reason::SUCCESS),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use courant::memory::SMALL_BYTES_MAX;
+use courant::mode::OnAlarm;
 use courant::persistent::{MqttExtension, Retain, Retained, RetainedMessage};
 use courant::{
     Backpressure, ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Refusal, Session,
@@ -15,10 +16,10 @@ use courant_wire::mqtt::request::is_topic;
 use super::MqttDoor;
 use super::filters::Options;
 use super::handler::Handler;
-use super::message::PublishProperties;
+use super::message::{PublishProperties, outgoing};
 use super::topic::{Wanted, matches};
 use crate::net::write_buffer;
-use crate::publish::properties_in;
+use crate::publish::{self, Outcome, properties_of};
 
 /// The bytes of retained messages that are written to the outbox at a time.
 const STEP_BYTES: usize = 32 << 10;
@@ -29,8 +30,7 @@ const EMPTY_WITHIN: Duration = Duration::from_millis(500);
 /// The most times that a slow subscriber is sent the values that have changed meanwhile.
 const PASSES_MAX: u32 = 8;
 
-/// Publishes a message and retains it if it is accepted. The result of the publish is in the
-/// session's outcomes, which are empty if the broker applies backpressure.
+/// Publishes a message and retains it if it is accepted. Returns `None` under backpressure.
 ///
 /// With several shards, the caller has to do the others first, and then publish locally.
 pub(super) async fn publish(
@@ -38,21 +38,18 @@ pub(super) async fn publish(
     session: &mut Session,
     to: DestinationId,
     publish: &Publish<'_>,
-) -> Result<(), Refusal> {
+) -> Result<Option<Outcome>, Refusal> {
     let now_ms = session.now_ms();
-    let flags = MqttExtension::STORED | if publish.qos == 0 { MqttExtension::QOS_0 } else { 0 };
-    let published = PublishProperties::read(publish, (0, ""), now_ms);
-    let stored = PublishProperties::read(publish, (flags, publish.topic), now_ms);
+    let (published, stored) =
+        (PublishProperties::read(publish), PublishProperties::retained(publish));
     let (mut headers, mut stored_headers) = (Vec::new(), Vec::new());
-    let properties = &properties_in(published.as_ref(), &mut headers);
-    let is_durable = publish.qos > 0;
-    let level = if is_durable { ConfirmLevel::Committed } else { ConfirmLevel::Memory };
-    let message = Outgoing { to, properties, payload: publish.payload, level, is_durable };
+    let properties = &properties_of(published.as_ref(), &mut headers, now_ms);
+    let message = Outgoing { properties, ..outgoing(to, publish) };
     let retain = Retain {
         topic: publish.topic,
-        properties: &properties_in(stored.as_ref(), &mut stored_headers),
+        properties: &properties_of(stored.as_ref(), &mut stored_headers, now_ms),
     };
-    door.state().retained().await?.publish(session, message, retain).await.map(drop)
+    publish::try_retain(door.state().retained().await?, session, message, retain).await
 }
 
 /// The state at the moment when subscriptions began to deliver.
@@ -179,15 +176,17 @@ impl Handler {
             let to = self.session.destination(Destination::Queue(self.state.queue()));
             let copy =
                 Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable: true };
-            if let Err(backpressure) = self.session.publish(&[copy], true) {
-                return Ok(Err(backpressure));
-            }
-            match self.session.outcomes().first() {
+            let mode = self.session.publish_mode_mut();
+            let on_alarm = std::mem::replace(&mut mode.on_alarm, OnAlarm::Reject);
+            let outcome = publish::try_send(&mut self.session, copy, true);
+            self.session.publish_mode_mut().on_alarm = on_alarm;
+            match outcome {
+                None => return Ok(Err(Backpressure)),
                 Some(Ok(_)) => return Ok(Ok(())),
                 Some(Err(
                     refusal @ (Refusal::Closing | Refusal::LeaderChanged | Refusal::LogPoisoned),
                 )) => {
-                    return Err(*refusal);
+                    return Err(refusal);
                 }
                 _ => {}
             }

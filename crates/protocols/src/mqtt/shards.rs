@@ -6,18 +6,17 @@
 use std::ops::Bound;
 
 use courant::cluster::ShardSet;
-use courant::{ConfirmLevel, DestinationId, Outgoing, Refusal, Session};
+use courant::{DestinationId, Outgoing, Refusal, Session};
+use courant_wire::mqtt::Publish;
 use courant_wire::mqtt::request::SHARE;
-use courant_wire::mqtt::{PacketKind, Publish, reply};
 
 use super::handler::Handler;
-use super::message::PublishProperties;
-use super::problem::Problem;
-use super::publish::{Attempt, may_pass, reason_for};
+use super::message::{PublishProperties, outgoing};
+use super::publish::Attempt;
 use super::subscribe::uses_queue;
 use super::topic::{QUEUE, Wanted};
-use crate::net::backpressure::Wait;
-use crate::publish::properties_in;
+use crate::net::protocol::Wait;
+use crate::publish::properties_of;
 
 /// Sends a message to the other shards that it goes to, and waits until they have accepted it. They
 /// skip a message whose `key` they have seen, unless that is empty. Returns true if any routed it.
@@ -26,12 +25,9 @@ pub(super) async fn publish_elsewhere(
     (to, publish): (DestinationId, &Publish<'_>),
     key: &[u8],
 ) -> Result<bool, Refusal> {
-    let described = PublishProperties::read(publish, (0, ""), session.now_ms());
-    let mut headers = Vec::new();
-    let properties = &properties_in(described.as_ref(), &mut headers);
-    let (payload, is_durable) = (publish.payload, publish.qos > 0);
-    let level = if is_durable { ConfirmLevel::Committed } else { ConfirmLevel::Memory };
-    let message = Outgoing { to, properties, payload, level, is_durable };
+    let (described, mut headers) = (PublishProperties::read(publish), Vec::new());
+    let properties = &properties_of(described.as_ref(), &mut headers, session.now_ms());
+    let message = Outgoing { properties, ..outgoing(to, publish) };
     match session.publish_elsewhere(message, key).await {
         // The local publish reports a denial.
         Err(Refusal::NoSuchTopic | Refusal::NoSuchExchange | Refusal::NotAllowed) => Ok(false),
@@ -75,8 +71,10 @@ impl Handler {
             Err(refusal) if refusal.is_shutdown() || self.session.outbox().is_closed() => {
                 return Err(refusal.into());
             }
-            Err(refusal) if may_pass(refusal) => return Ok(Err(Wait::Pause)),
-            Err(refusal) => self.reject(to, &publish, refusal)?,
+            Err(refusal) if self.session.publish_mode().waits_after(refusal) => {
+                return Ok(Err(Wait::Pause));
+            }
+            Err(refusal) => self.answer_one(&publish, to, Err(refusal), None)?,
         }
         // No PUBREL follows an error.
         if self.keeps_copy(&publish)
@@ -106,27 +104,6 @@ impl Handler {
         let message = (topic, publish.payload);
         let key = self.state.forwarding_key(&mut self.session, publish.id, message).await?;
         publish_elsewhere(&mut self.session, (to, publish), &key).await
-    }
-
-    /// Reports a message that another shard has rejected.
-    fn reject(
-        &mut self,
-        to: DestinationId,
-        publish: &Publish<'_>,
-        refusal: Refusal,
-    ) -> Result<(), Problem> {
-        let version = self.agreed.version;
-        let reason = reason_for(&self.session, version, (publish.qos, to), &Err(refusal))?;
-        if publish.qos > 0 {
-            let kind = if publish.qos == 1 { PacketKind::PubAck } else { PacketKind::PubRec };
-            self.has_rejected |= publish.qos == 2;
-            let text = self.session.rejection(to, refusal).sentence;
-            if !self.agreed.explain(&mut self.replies, (kind, publish.id), &[reason], &text) {
-                reply::answer(&mut self.replies, version, (kind, publish.id), reason);
-            }
-            self.reply();
-        }
-        Ok(())
     }
 
     /// Fails if a new subscription would leave a shard without a part of the Receive Maximum.

@@ -75,7 +75,7 @@ async fn publish(door: &MqttDoor, session: &mut Session) -> Result<(), Refusal> 
         let (properties, payload) = (&Properties::NONE, value.as_bytes());
         let outgoing =
             Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable: false };
-        let _ = session.publish(&[outgoing], false);
+        crate::publish::try_send(session, outgoing, false);
     }
     session.outbox().flush_news();
     Ok(())

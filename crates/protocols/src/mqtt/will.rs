@@ -4,6 +4,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
+use courant::mode::{PartialDelivery, PublishMode};
 use courant::persistent::{ClientIdGuard, Reconnect, StoredWill, WillId};
 use courant::{
     Client, ConfirmLevel, DestinationId, EmbeddedSession, Outgoing, Principal, Published, Refusal,
@@ -17,10 +18,10 @@ use tokio::sync::SemaphorePermit;
 
 use super::handler::{Handler, PACKET_BYTES_MAX};
 use super::handshake::NAMESPACE;
-use super::message::PublishProperties;
+use super::message::{PublishProperties, outgoing};
 use super::problem::Problem;
 use super::{MqttDoor, retained, shards, topic};
-use crate::publish::properties_in;
+use crate::publish::{self, properties_of};
 
 /// The pause between attempts to publish a will, and their number. After that, the will remains
 /// stored until the next start.
@@ -122,7 +123,11 @@ impl Will {
             return Ok(());
         };
         let session = session.session();
-        session.accept_partial_delivery();
+        *session.publish_mode_mut() = PublishMode {
+            partial_delivery: PartialDelivery::IfTooLargeOrFull,
+            skips_offline_sessions: true,
+            ..PublishMode::default()
+        };
         let to = session.destination(topic::destination(publish.topic, &mut Vec::new()));
         let is_for_topic = !publish.topic.starts_with(topic::QUEUE);
         let mut elsewhere = Ok(false);
@@ -229,16 +234,16 @@ async fn publish_plain(
     publish: &Publish<'_>,
     turn: &mut Option<SemaphorePermit<'_>>,
 ) -> Result<Published, Refusal> {
-    let (described, mut headers) =
-        (PublishProperties::read(publish, (0, ""), session.now_ms()), Vec::new());
-    let properties = &properties_in(described.as_ref(), &mut headers);
-    let (payload, is_durable) = (publish.payload, publish.qos > 0);
-    let message = Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable };
-    while session.publish_mqtt(message).is_err() {
+    let (described, mut headers) = (PublishProperties::read(publish), Vec::new());
+    let properties = &properties_of(described.as_ref(), &mut headers, session.now_ms());
+    let message = Outgoing { properties, level: ConfirmLevel::Memory, ..outgoing(to, publish) };
+    loop {
+        if let Some(outcome) = publish::try_send(session, message, true) {
+            return outcome;
+        }
         drop(turn.take());
         session.room().await;
     }
-    session.outcomes().first().copied().unwrap_or(Err(Refusal::Closing))
 }
 
 /// Publishes a will that has the retain flag, and retains it.
@@ -248,8 +253,7 @@ async fn publish_retained(
     to: DestinationId,
     publish: &Publish<'_>,
 ) -> Result<Published, Refusal> {
-    retained::publish(door, session, to, publish).await?;
-    session.outcomes().first().copied().unwrap_or(Err(Refusal::TooManyInFlight))
+    retained::publish(door, session, to, publish).await?.unwrap_or(Err(Refusal::TooManyInFlight))
 }
 
 impl Handler {

@@ -1,20 +1,20 @@
 //! Creates queues and topics on first use, for connections that have asked for it.
 //!
 //! Commands that can wait call [`FirstUse::provide`]. Publishes cannot wait, because they are taken
-//! in batches. The handler therefore looks ahead for a missing destination, takes only the commands
-//! before it, and then stops for an empty command in which it creates the destination.
+//! in batches. The handler therefore stops before a publish whose destination is missing, and
+//! creates that in an empty command.
 //!
 //! With several shards, the check itself has to wait. The handler then stops once per read for each
 //! destination, and checks it in the empty command.
 
-use crate::net::connection::Stop;
+use crate::native::untaken::Untaken;
+use crate::net::protocol::Stop;
 use crate::refusal::Refused;
 use courant::{
-    AdminRequest, Destination, ExchangeKind, ExchangeOptions, Operation, QueuePolicies, Refusal,
-    Session,
+    AdminRequest, Destination, DestinationId, ExchangeKind, ExchangeOptions, Operation,
+    QueuePolicies, Refusal, Session,
 };
 use courant_wire::text::DestinationKind;
-use std::borrow::Cow;
 
 /// The most destinations that are remembered as checked.
 const CHECKED_MAX: usize = 256;
@@ -26,6 +26,8 @@ pub(crate) struct FirstUse {
     state: State,
     /// The destinations that were checked for the current input, if there are several shards.
     checked: Vec<(DestinationKind, String)>,
+    /// The destination of the previous publish.
+    last: Option<(DestinationKind, DestinationId)>,
 }
 
 #[derive(Debug, Default)]
@@ -40,52 +42,15 @@ enum State {
     Failed(Box<Refused>),
 }
 
-/// A command that can be part of a batch.
-#[derive(Debug)]
-pub(crate) struct Batched<'a> {
-    pub(crate) bytes: usize,
-    /// The destination, if the command is a publish with a valid name.
-    pub(crate) to: Option<(DestinationKind, Cow<'a, str>)>,
-}
-
-/// The end of the commands that can be taken, and the size of the command to run after them.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Cut {
-    at: usize,
-    command_bytes: usize,
-}
-
-impl Cut {
-    /// Returns the input that can be taken.
-    #[inline]
-    pub(crate) fn apply(cut: Option<Self>, input: &[u8]) -> &[u8] {
-        cut.and_then(|cut| input.get(..cut.at)).unwrap_or(input)
-    }
-
-    /// Stops for the command at the cut, if everything before it has been taken.
-    #[inline]
-    pub(crate) fn stop(cut: Option<Self>, taken: (usize, Stop)) -> (usize, Stop) {
-        match (cut, taken) {
-            (Some(cut), (at, Stop::Incomplete(_))) => (at, Stop::Command(cut.command_bytes)),
-            _ => taken,
-        }
-    }
-}
-
 impl FirstUse {
     pub(crate) fn new(is_on: bool) -> Self {
         Self { is_on, ..Self::default() }
     }
 
-    /// Lets the next publish proceed without a check.
-    pub(crate) fn skip_next(&mut self) {
-        self.state = State::Tried;
-    }
-
-    /// Notes why the handler has stopped. Checks remain valid for messages that are offered again.
+    /// Notes why the handler has stopped. Checks remain valid for the rest of the input.
     #[inline]
     pub(crate) fn note_stop(&mut self, stop: Stop) {
-        if !self.checked.is_empty() && !matches!(stop, Stop::Backpressure | Stop::Command(0)) {
+        if !self.checked.is_empty() && !matches!(stop, Stop::Blocked | Stop::Command(0)) {
             self.checked = Vec::new();
         }
     }
@@ -99,38 +64,33 @@ impl FirstUse {
         session.is_missing(what, Operation::Publish)
     }
 
-    /// Looks for the first publish whose destination is missing. `next` decodes one command, and
-    /// returns `None` for one that ends the batches.
+    /// Checks the destination of a publish. `continues_batch` is false for the first one of a batch.
     #[cold]
-    pub(crate) fn look_ahead<'a>(
+    pub(super) fn check(
         &mut self,
         session: &Session,
-        input: &'a [u8],
-        next: fn(&'a [u8]) -> Option<Batched<'a>>,
-    ) -> Option<Cut> {
-        let mut at = match self.state {
-            State::Failed(_) => return Some(Cut { at: 0, command_bytes: next(input)?.bytes }),
-            State::Tried => next(input).map_or(0, |first| first.bytes),
-            State::Idle | State::Missing(_) => 0,
-        };
-        self.state = State::Idle;
-        let mut existing = None;
-        loop {
-            let Batched { bytes, to } = next(input.get(at..)?)?;
-            if let Some((kind, name)) = &to
-                && to != existing
+        kind: DestinationKind,
+        to: DestinationId,
+        continues_batch: bool,
+    ) -> Result<(), Untaken> {
+        let name = session.name_of(to);
+        let is_repeated = continues_batch
+            && self.last.is_some_and(|last| last.0 == kind && session.name_of(last.1) == name);
+        match std::mem::take(&mut self.state) {
+            State::Failed(refused) => return Err(Untaken::Invalid(*refused)),
+            State::Idle | State::Missing(_)
+                if !is_repeated && self.may_be_missing(session, kind, name) =>
             {
-                if self.may_be_missing(session, *kind, name) {
-                    self.state = State::Missing(Box::new((*kind, name.to_string())));
-                    return Some(Cut { at, command_bytes: 0 });
-                }
-                existing = to;
+                self.state = State::Missing(Box::new((kind, name.to_owned())));
+                return Err(Stop::Command(0).into());
             }
-            at += bytes;
+            State::Idle | State::Missing(_) | State::Tried => {}
         }
+        self.last = Some((kind, to));
+        Ok(())
     }
 
-    /// Creates the destination that `look_ahead` has found.
+    /// Creates the destination that [`Self::check`] has found missing.
     pub(crate) async fn create_missing(&mut self, session: &mut Session) {
         let State::Missing(missing) = std::mem::take(&mut self.state) else { return };
         let provided = self.provide(session, (missing.0, &missing.1), Operation::Publish).await;
@@ -141,14 +101,6 @@ impl FirstUse {
             self.checked.push(*missing);
         }
         self.state = provided.map_or_else(|it| State::Failed(Box::new(it)), |()| State::Tried);
-    }
-
-    /// Returns the error for a publish whose destination could not be created.
-    pub(crate) fn take_failure(&mut self) -> Result<(), Refused> {
-        match std::mem::take(&mut self.state) {
-            State::Failed(refused) => Err(*refused),
-            _ => Ok(()),
-        }
     }
 
     /// Creates a queue or topic if it is missing and this connection has asked for that.

@@ -7,10 +7,10 @@ use crate::clock::ahead;
 use crate::native::first_use::FirstUse;
 use crate::native::{binary, text};
 use crate::net::acceptor::Port;
-use crate::net::connection::read_more;
 use crate::net::door::Door;
 use crate::net::handshake::{Insecure, TLS_FIRST_BYTE, secure, within};
 use crate::net::log::Stranger;
+use crate::net::read_buffer::read_more;
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
@@ -142,7 +142,8 @@ pub(crate) async fn accept(
     let handler = match form {
         Form::Text(_) => {
             let mut handler = text::Handler::new(session, subscriptions);
-            (handler.is_verbose, handler.ordinal) = (verbose, 1);
+            handler.is_verbose = verbose;
+            handler.ordinals.skip(1);
             (handler.first_use, handler.ping_every_min) = (first_use, ping_every);
             AnyHandler::Text(handler)
         }

@@ -14,6 +14,7 @@ mod policy;
 pub(crate) mod schedule;
 pub(crate) mod text;
 pub(crate) mod transaction;
+mod untaken;
 
 pub use crate::net::acceptor::Listening;
 use crate::net::door::Door;
@@ -22,6 +23,7 @@ use crate::net::socket::Stream;
 
 use crate::net::acceptor::{Port, Serve, Work};
 use crate::net::connection::converse;
+use crate::net::input::Input;
 use crate::net::source::CountedConnection;
 use crate::refusal::Refused;
 use courant::Broker;
@@ -57,10 +59,10 @@ async fn talk(stream: Stream, (source, mut counted): (IpAddr, CountedConnection)
     let mut carry = Vec::new();
     let accepted = handshake::accept(stream, &mut carry, (door, source, &mut counted)).await;
     let Some(Accepted { handler, principal, mut reader, writer }) = accepted else { return };
-    let (ends, door) = ((&mut reader, &mut carry), (door, &principal.name[..]));
+    let (input, user) = (Input::new(&mut reader, &mut carry), &principal.name);
     let end = match handler {
-        AnyHandler::Text(mut handler) => converse(&mut handler, ends, door).await,
-        AnyHandler::Binary(mut handler) => converse(&mut handler, ends, door).await,
+        AnyHandler::Text(mut handler) => converse(&mut handler, input, door, user).await,
+        AnyHandler::Binary(mut handler) => converse(&mut handler, input, door, user).await,
     };
     crate::net::linger::close(&mut reader, &writer, end).await;
 }

@@ -1,6 +1,7 @@
 //! Commits a client's publishes and acknowledgments atomically.
 
 use crate::native::admin::fields;
+use crate::publish;
 use crate::refusal::Refused;
 use courant::{Outgoing, Refusal, Selector, Session, TransactionError, Verdict};
 use courant_wire::MessageId;
@@ -33,7 +34,7 @@ pub(crate) async fn commit(
     Ok(fields(|line| {
         let line = line.number("messages", messages.len() as u64);
         let line = line.number("settled", verdicts.len() as u64);
-        let ids = session.outcomes().iter().filter_map(|outcome| outcome.ok()?.id);
+        let ids = publish::committed(session).filter_map(|published| published.id);
         ids.fold(line, |line, id| line.id("msg_id", MessageId { shard: id.shard, seq: id.seq }))
     }))
 }

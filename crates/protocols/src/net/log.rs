@@ -5,7 +5,7 @@
 //!
 //! The field `door` repeats `protocol`, for scripts that read the logs of earlier releases.
 
-use courant::{Client, Refusal};
+use courant::{Client, Outbox, Refusal};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,6 +27,13 @@ pub(crate) enum End {
     Disconnected,
     /// The broker closed it.
     Refused(Refusal),
+}
+
+impl End {
+    /// Returns the reason for an outbox that has been closed.
+    pub(super) fn of_closed(outbox: &Outbox) -> Self {
+        outbox.refusal().map_or(Self::Disconnected, Self::Refused)
+    }
 }
 
 impl fmt::Display for End {

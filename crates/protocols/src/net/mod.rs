@@ -1,17 +1,19 @@
 //! Networking that all protocols share: listeners, connection limits, sockets and TLS.
 
 pub(crate) mod acceptor;
-pub(crate) mod backpressure;
+mod backpressure;
 pub(crate) mod connection;
 pub(crate) mod descriptors;
 pub(crate) mod door;
 pub(crate) mod handshake;
-pub(crate) mod keepalive;
+pub(crate) mod input;
+mod keepalive;
 pub(crate) mod linger;
 pub(crate) mod listener;
 pub(crate) mod log;
 pub(crate) mod options;
 pub(crate) mod pipe;
+pub(crate) mod protocol;
 pub(crate) mod proxy;
 pub(crate) mod read_buffer;
 pub(crate) mod relay;

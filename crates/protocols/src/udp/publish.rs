@@ -3,10 +3,11 @@
 use super::counters::Cause;
 use super::uncommitted::Uncommitted;
 use super::{PROTOCOL, Shared};
-use crate::native::text::publish::{OwnedProperties, destination_of, is_plain, prepare};
+use crate::native::text::publish::{add_message, destination_of, message};
+use crate::publish::{self, Batch, Scratch};
+use courant::mode::OnBlockingQueue;
 use courant::{
-    Broker, Client, ConfirmLevel, EmbeddedSession, Outgoing, Principal, Properties, Published,
-    Refusal, Refused,
+    Broker, Client, ConfirmLevel, EmbeddedSession, Outgoing, Principal, Published, Refusal, Refused,
 };
 use courant_wire::Limits;
 use courant_wire::text::{Command, Decoded, Publish, decode};
@@ -108,7 +109,7 @@ impl Publisher {
         let client = Client { door: PROTOCOL, ..Client::default() };
         let session = self.broker.internal_session(&options.namespace, &principal, client);
         let mut session = session.map_err(|it| Refused::about(it, &options.namespace))?;
-        session.session().reject_when_queue_is_full();
+        session.session().publish_mode_mut().on_blocking_queue = OnBlockingQueue::Reject;
         let cause = Some(self.cause(Refusal::Closing)).filter(|_| !self.is_forwarded);
         let uncommitted =
             Uncommitted::new(session.session().outbox(), &self.shared.counters, cause);
@@ -118,52 +119,37 @@ impl Publisher {
     /// Returns false if the session has ended.
     async fn publish_in(&self, open: &mut Open, commands: &[Publish<'_>]) -> bool {
         let session = open.session.session();
-        let (mut routed, mut carried) = (Vec::with_capacity(commands.len()), Vec::new());
+        let (mut batch, mut valid) =
+            (Batch::<(), _>::default(), Vec::with_capacity(commands.len()));
         for command in commands {
-            let prepared = if is_plain(command) {
-                destination_of(session, command).map(|to| (to, None))
-            } else {
-                prepare(session, command).map(|(to, properties)| {
-                    carried.push(properties);
-                    (to, Some(carried.len() - 1))
-                })
-            };
-            match prepared {
-                Ok((to, properties)) => routed.push((command, to, properties)),
+            let added = destination_of(session, command).and_then(|to| {
+                let (level, is_durable) = (ConfirmLevel::Committed, true);
+                let message = Outgoing { level, is_durable, ..message(to, command) };
+                add_message(&mut batch, message, &command.options)
+            });
+            match added {
+                Ok(()) => valid.push(command),
                 Err(refused) => self.reject(command, refused.refusal, || refused.sentence),
             }
         }
-        let headers: Vec<_> = carried.iter().map(OwnedProperties::headers).collect();
-        let properties: Vec<_> =
-            carried.iter().zip(&headers).map(|(it, headers)| it.properties(headers)).collect();
-        let outgoing = routed.iter().map(|(command, to, at)| Outgoing {
-            to: *to,
-            properties: at.and_then(|at| properties.get(at)).unwrap_or(&Properties::NONE),
-            payload: command.body,
-            level: ConfirmLevel::Committed,
-            is_durable: true,
-        });
-        let (outgoing, mut done, mut is_open) = (outgoing.collect::<Vec<_>>(), 0, true);
-        while let Some(rest) = outgoing.get(done..).filter(|rest| !rest.is_empty()) {
-            // Messages for other shards get their outcomes when they are offered again.
-            let has_room = session.publish(rest, false).is_ok();
+        let (mut scratch, mut is_open) = (Scratch::default(), true);
+        let messages = batch.messages(session, &mut scratch);
+        publish::send_all(session, messages, false, |session, first, outcomes| {
             let mut published = 0;
-            for (outcome, (command, to, _)) in session.outcomes().iter().zip(&routed[done..]) {
+            for (index, outcome) in (first..).zip(outcomes) {
                 match *outcome {
                     Ok(Published { after: Some(ticket), .. }) => open.uncommitted.push(ticket),
                     Ok(_) => published += 1,
                     Err(refusal) => {
                         is_open &= !matches!(refusal, Refusal::Closing | Refusal::AccessRevoked);
-                        self.reject(command, refusal, || session.rejection(*to, refusal).sentence);
+                        let reason = || session.rejection(messages[index].to, refusal).sentence;
+                        self.reject(valid[index], refusal, reason);
                     }
                 }
             }
             self.shared.counters.published(published);
-            done += session.outcomes().len();
-            if !has_room {
-                session.room().await;
-            }
-        }
+        })
+        .await;
         is_open
     }
 

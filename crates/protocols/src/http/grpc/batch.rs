@@ -4,6 +4,7 @@ use super::frame::{self, Received};
 use super::pb;
 use crate::http::problem::Problem;
 use crate::http::v1::publish::{check_payload, destination};
+use crate::publish::Timing;
 use axum::http::HeaderMap;
 use courant::span::{TRACEPARENT, TRACESTATE};
 use courant::{ConfirmLevel, DestinationId, Header, Outgoing, Properties, Refusal, Session, Value};
@@ -228,13 +229,14 @@ fn properties<'a>(
     now_ms: u64,
 ) -> Properties<'a> {
     let text = |text: &'a str| (!text.is_empty()).then_some(text);
+    let (delay_ms, deliver_at_ms) = match message.schedule {
+        Some(Schedule::DelayMs(delay_ms)) => (Some(delay_ms), None),
+        Some(Schedule::DeliverAtMs(time_ms)) => (None, Some(time_ms)),
+        None => (None, None),
+    };
     let mut all = Properties {
         headers,
-        deadline_ms: message.ttl_ms.map(|ttl_ms| now_ms.saturating_add(ttl_ms)),
-        deliver_at_ms: message.schedule.map(|schedule| match schedule {
-            Schedule::DelayMs(delay_ms) => now_ms.saturating_add(delay_ms),
-            Schedule::DeliverAtMs(time_ms) => time_ms,
-        }),
+        deliver_at_ms,
         dedup_key: text(&message.dedup_key).map(str::as_bytes),
         ..Properties::default()
     };
@@ -248,5 +250,5 @@ fn properties<'a>(
         all.priority = given.priority.map(|priority| u8::try_from(priority).unwrap_or(u8::MAX));
         all.ordering_key = text(&given.ordering_key).map(str::as_bytes);
     }
-    all
+    Timing { ttl_ms: message.ttl_ms, delay_ms }.apply(all, now_ms)
 }

@@ -131,7 +131,7 @@ pub(crate) async fn transact(
         };
         Problem { detail: format!("this request changed nothing: {}", problem.detail), ..problem }
     })?;
-    let messages = session.outcomes().iter().map(|outcome| Confirmed::new(&(*outcome)?));
+    let messages = crate::publish::committed(session).map(Confirmed::new);
     Ok(messages.collect::<Result<Vec<_>, Refusal>>()?)
 }
 

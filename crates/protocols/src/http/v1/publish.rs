@@ -207,11 +207,8 @@ pub(crate) async fn admit(
     let mut outcomes = Vec::with_capacity(batch.len());
     while outcomes.len() < batch.len() {
         let rest = &batch[outcomes.len()..];
-        let done = session.publish(&rest[..piece(rest)], true);
-        outcomes.extend_from_slice(session.outcomes());
-        if done.is_err() {
-            session.room().await;
-        }
+        let add = |_: &Session, _, more: &[_]| outcomes.extend_from_slice(more);
+        crate::publish::send_all(session, &rest[..piece(rest)], true, add).await;
     }
     outcomes
 }

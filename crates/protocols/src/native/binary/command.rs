@@ -6,8 +6,8 @@ use crate::native::binary::live::LiveFrames;
 use crate::native::binary::message::write_delivery;
 use crate::native::binary::outlet::RUN_BYTES_MAX;
 use crate::native::binary::refusal::write_refused;
-use crate::net::connection::Next;
 use crate::net::log::End;
+use crate::net::protocol::Next;
 use crate::net::write_buffer;
 use crate::refusal::Refused;
 use crate::subscriptions::Subscription;
@@ -62,10 +62,12 @@ impl Handler {
             Command::Admin { json } => return Box::pin(self.admin(req, json)).await,
             Command::Commit { frames } => fields = self.commit(frames).await?,
             Command::Connect { .. } => return Err(Refused::about(Refusal::AlreadyConnected, "")),
-            // A PUBLISH gets here only if its destination could not be created.
-            Command::Publish(_) => self.first_use.take_failure()?,
-            // `intake.rs` handles SETTLE, PING and PONG.
-            Command::Settle(_) | Command::Ping | Command::Pong | Command::Quit => {}
+            // `intake.rs` handles these, except for QUIT.
+            Command::Publish(_)
+            | Command::Settle(_)
+            | Command::Ping
+            | Command::Pong
+            | Command::Quit => {}
         }
         if req != 0 {
             reply::ok(&mut self.replies, req, count, fields.trim_ascii_start());

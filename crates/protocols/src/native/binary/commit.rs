@@ -1,11 +1,12 @@
 //! COMMIT, which applies a group of PUBLISH and SETTLE frames atomically.
 
 use crate::native::binary::handler::Handler;
-use crate::native::binary::message::{read_headers, read_properties};
+use crate::native::binary::publish::add_messages;
 use crate::native::binary::settle::SettleBatch;
 use crate::native::transaction::{self, OPERATIONS_MAX};
+use crate::publish::{Batch, Scratch};
 use crate::refusal::Refused;
-use courant::{ConfirmLevel, Operation, Outgoing, Refusal};
+use courant::{ConfirmLevel, Operation, Refusal};
 use courant_wire::Limits;
 use courant_wire::binary::{Command, Decoded, Verdict, decode};
 
@@ -13,7 +14,8 @@ impl Handler {
     /// Does it, and gives the words of the answer.
     pub(super) async fn commit(&mut self, frames: &[u8]) -> Result<Vec<u8>, Refused> {
         let bad = |what| Refused::about(Refusal::BadFrame, what);
-        let (mut at, mut messages, mut settles) = (0, Vec::new(), SettleBatch::default());
+        let (mut at, mut messages, mut settles) =
+            (0, Batch::<(), _>::default(), SettleBatch::default());
         while at < frames.len() {
             let rest = frames.get(at..).unwrap_or_default();
             let (command, consumed) = match decode(rest, &Limits::DEFAULT) {
@@ -28,8 +30,7 @@ impl Handler {
                     let to = (to.kind, to.name()?);
                     self.first_use.provide(&mut self.session, to, Operation::Publish).await?;
                     let to = self.find(&publish.head.destination)?;
-                    let is_durable = !publish.head.is_transient;
-                    messages.extend(publish.messages.map(|message| (to, is_durable, message)));
+                    add_messages(&mut messages, publish, to, ConfirmLevel::Committed);
                 }
                 Command::Settle(settle) if !matches!(settle.verdict, Verdict::Extend { .. }) => {
                     settles.add(&self.session, 0, &settle);
@@ -40,35 +41,10 @@ impl Handler {
                 return Err(bad("COMMIT contains more than 10,000 messages and handles"));
             }
         }
-        let mut headers = Vec::with_capacity(messages.len());
-        for (_, _, message) in &messages {
-            let mut own = Vec::new();
-            read_headers(&message.properties, &mut own);
-            headers.push(own);
-        }
-        let session = &self.session;
-        let properties: Vec<_> = messages
-            .iter()
-            .zip(&headers)
-            .map(|((_, _, message), own)| {
-                read_properties(&message.properties, own, || session.now_ms())
-            })
-            .collect();
-        let outgoing: Vec<_> = messages
-            .iter()
-            .zip(&properties)
-            .map(|((to, is_durable, message), properties)| Outgoing {
-                to: *to,
-                properties,
-                payload: message.payload,
-                level: ConfirmLevel::Committed,
-                is_durable: *is_durable,
-            })
-            .collect();
-        let words = transaction::commit(&mut self.session, &outgoing, settles.verdicts()).await;
-        if self.session.forget_destinations() {
-            self.last_destination = None;
-        }
+        let mut scratch = Scratch::default();
+        let messages = messages.messages(&self.session, &mut scratch);
+        let words = transaction::commit(&mut self.session, messages, settles.verdicts()).await;
+        self.publisher.evict_destinations(&mut self.session);
         words
     }
 }

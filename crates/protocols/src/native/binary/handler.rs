@@ -1,8 +1,9 @@
 //! The state that the commands of a connection share after CONNECT.
 
 use crate::consumer::Consumer;
-use crate::native::binary::publish::LastDestination;
+use crate::native::binary::publish::Receipt;
 use crate::native::first_use::FirstUse;
+use crate::publish::Publisher;
 use crate::subscriptions::Subscriptions;
 use courant::Session;
 use std::sync::Arc;
@@ -13,12 +14,9 @@ use std::time::Duration;
 pub(crate) struct Handler {
     pub(super) session: Session,
     pub(super) consumer: Consumer,
-    pub(super) last_destination: Option<LastDestination>,
+    pub(super) publisher: Publisher<Receipt>,
     /// Replies of one batch.
     pub(super) replies: Vec<u8>,
-    /// How many messages of the PUBLISH that comes next are published already: the others found no
-    /// room.
-    pub(super) published: usize,
     /// Whether a CONFIRM marks duplicates.
     pub(crate) marks_duplicates: bool,
     pub(crate) first_use: FirstUse,
@@ -31,9 +29,8 @@ impl Handler {
         Self {
             session,
             consumer: Consumer::new(subscriptions),
-            last_destination: None,
+            publisher: Publisher::default(),
             replies: Vec::new(),
-            published: 0,
             marks_duplicates: false,
             first_use: FirstUse::default(),
             ping_every_min: Duration::ZERO,

@@ -1,6 +1,6 @@
-//! Encodes deliveries for the binary protocol, and converts message properties in both directions.
+//! Encodes deliveries and their properties for the binary protocol.
 
-use crate::publish::{trace_header, value_in, value_out};
+use crate::publish::{trace_header, value_out};
 use courant::limits::NAME_BYTES_MAX;
 use courant::persistent::short_key;
 use courant::{Header, Lease, Message, Properties, Value};
@@ -61,42 +61,4 @@ pub(super) fn write_properties(out: &mut Vec<u8>, properties: &Properties<'_>) {
     for property in said.iter().flatten() {
         property.write(out);
     }
-}
-
-/// What a client says of a message. `headers` has those of this message, in order.
-pub(super) fn read_properties<'a>(
-    said: &binary::Properties<'a>,
-    headers: &'a [Header<'a>],
-    now_ms: impl Fn() -> u64,
-) -> Properties<'a> {
-    let mut properties = Properties { headers, ..Properties::default() };
-    for property in said.iter() {
-        match property {
-            Property::ContentType(text) => properties.content_type = Some(text),
-            Property::ContentEncoding(text) => properties.content_encoding = Some(text),
-            Property::CorrelationId(bytes) => properties.correlation_id = Some(bytes),
-            Property::ReplyTo(text) => properties.reply_to = Some(text),
-            Property::Timestamp(time) => properties.timestamp_ms = Some(time),
-            Property::AppId(text) => properties.app_id = Some(text),
-            Property::TimeToLive(ms) => properties.deadline_ms = Some(now_ms().saturating_add(ms)),
-            Property::Delay(ms) => properties.deliver_at_ms = Some(now_ms().saturating_add(ms)),
-            Property::DeliverAt(time) => properties.deliver_at_ms = Some(time),
-            Property::Priority(priority) => properties.priority = Some(priority),
-            Property::OrderingKey(key) => properties.ordering_key = Some(key),
-            Property::DedupKey(key) => properties.dedup_key = Some(key),
-            // Headers were read before; the decoder takes no user id from a client.
-            Property::Header(_) | Property::UserId(_) => {}
-        }
-    }
-    properties
-}
-
-/// Adds the headers of a message.
-pub(super) fn read_headers<'a>(said: &binary::Properties<'a>, headers: &mut Vec<Header<'a>>) {
-    headers.extend(said.iter().filter_map(|property| match property {
-        Property::Header(binary::Header { name, value }) => {
-            Some(Header { name, value: value_in(value) })
-        }
-        _ => None,
-    }));
 }

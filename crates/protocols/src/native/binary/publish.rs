@@ -1,247 +1,130 @@
 //! PUBLISH. Consecutive frames of one read are published as one batch.
-//!
-//! If the broker has capacity for only part of a batch, the accepted messages are confirmed. The
-//! frame with the first remaining message is decoded again later, starting at that message.
 
 use crate::native::binary::handler::Handler;
-use crate::native::binary::message::{read_headers, read_properties, write_properties};
+use crate::native::binary::message::write_properties;
 use crate::native::binary::refusal::write_refused;
-use crate::net::connection::Batch;
+use crate::native::untaken::Untaken;
+use crate::net::protocol::Stop;
+use crate::publish::{Batch, Outcome, Report, Reports};
 use crate::refusal::Refused;
 use courant::{
-    Backpressure, ConfirmLevel, Destination, DestinationId, Outbox, Outgoing, Properties,
-    Published, Refusal, Ticket,
+    ConfirmLevel, Destination, DestinationId, Outbox, Outgoing, Properties, Published, Refusal,
+    Session, Ticket,
 };
-use courant_wire::binary::{self, Confirmed, OpenFrame, Publish, PublishHead, reply};
+use courant_wire::MessageId;
+use courant_wire::binary::{self, Confirmed, OpenFrame, Publish, reply};
 use courant_wire::text::{Confirm, DestinationKind};
-use courant_wire::{BATCH_MAX, MessageId};
+use std::convert::Infallible;
 
-/// The last destination of a connection.
-#[derive(Debug)]
-pub(super) struct LastDestination {
-    kind: DestinationKind,
-    name: Box<[u8]>,
-    key: Box<[u8]>,
-    id: DestinationId,
-}
+/// The messages of one read. The echo of a frame is its destination's name and key.
+pub(super) type PublishBatch<'a> = Batch<'a, Receipt, binary::Properties<'a>>;
 
-/// Messages of one read that go to the broker together.
-#[derive(Debug, Default)]
-pub(super) struct PublishBatch<'a> {
-    messages: Batch<Outgoing<'a>>,
-    /// Places of messages with properties, and those.
-    said: Vec<(usize, binary::Properties<'a>)>,
-    frames: Batch<Frame<'a>>,
-}
-
-/// The messages of one frame in a batch.
-#[derive(Debug)]
-struct Frame<'a> {
+/// What the replies to a frame depend on.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Receipt {
     req: u32,
-    /// Where it begins in what was read.
-    start: usize,
-    /// The place of the first in the frame: those before it are published.
-    first: usize,
-    /// How many there are, from there on.
-    count: usize,
-    head: PublishHead<'a>,
+    kind: DestinationKind,
+    is_mandatory: bool,
 }
 
-impl PublishBatch<'_> {
-    pub(super) fn is_empty(&self) -> bool {
-        self.messages.is_empty()
-    }
-
-    /// Returns true if it should be published before more is added.
-    pub(super) fn is_full(&self) -> bool {
-        self.messages.len() >= BATCH_MAX
-    }
-
-    /// The frame of the message with that place in the batch, and its place in the frame.
-    fn find(&self, index: usize) -> Option<(&Frame<'_>, usize)> {
-        let mut left = index;
-        for frame in &self.frames {
-            if left < frame.count {
-                return Some((frame, frame.first + left));
-            }
-            left -= frame.count;
+/// Adds the messages of a frame to a batch.
+#[inline]
+pub(super) fn add_messages<'a, T: Copy>(
+    batch: &mut Batch<'a, T, binary::Properties<'a>>,
+    Publish { head, messages }: Publish<'a>,
+    to: DestinationId,
+    level: ConfirmLevel,
+) {
+    let is_durable = !head.is_transient;
+    for binary::Message { properties, payload } in messages {
+        if !properties.is_empty() {
+            batch.describe_next(properties);
         }
-        None
+        batch.push(Outgoing { to, properties: &Properties::NONE, payload, level, is_durable });
     }
 }
 
 impl Handler {
-    /// Adds the messages of a frame that begins at `start`.
+    /// Adds a frame to a batch.
     pub(super) fn add<'a>(
         &mut self,
-        (req, start): (u32, usize),
+        req: u32,
         publish: Publish<'a>,
         batch: &mut PublishBatch<'a>,
-    ) -> Result<(), Refused> {
-        let Publish { head, messages } = publish;
+    ) -> Result<(), Untaken> {
+        let head = publish.head;
+        let binary::Destination { kind, raw_name, key } = head.destination;
         let to = self.find(&head.destination)?;
-        let first = std::mem::take(&mut self.published);
+        if self.first_use.is_on {
+            self.first_use.check(&self.session, kind, to, !batch.is_empty())?;
+        }
         let level = match head.confirm {
             Confirm::Committed => ConfirmLevel::Committed,
             Confirm::Written => ConfirmLevel::Written,
             Confirm::Memory => ConfirmLevel::Memory,
         };
-        let (properties, is_durable) = (&Properties::NONE, !head.is_transient);
-        let before = batch.messages.len();
-        for binary::Message { properties: said, payload } in messages.skip(first) {
-            if !said.is_empty() {
-                batch.said.push((batch.messages.len(), said));
-            }
-            batch.messages.push(Outgoing { to, properties, payload, level, is_durable });
-        }
-        let count = batch.messages.len() - before;
-        batch.frames.push(Frame { req, start, first, count, head });
+        add_messages(batch, publish, to, level);
+        batch.wants_ids |= req != 0;
+        batch.end_command(Receipt { req, kind, is_mandatory: head.is_mandatory }, [raw_name, key]);
         Ok(())
     }
 
-    /// The number of a destination: that of the last one if it is the same.
+    /// Returns the ID of a destination.
     pub(super) fn find(
         &mut self,
         wanted: &binary::Destination<'_>,
     ) -> Result<DestinationId, Refused> {
         let binary::Destination { kind, raw_name, key } = *wanted;
-        if let Some(last) = &self.last_destination
-            && last.kind == kind
-            && *last.name == *raw_name
-            && *last.key == *key
-        {
-            return Ok(last.id);
-        }
-        let name = wanted.name()?;
-        let to = match kind {
-            DestinationKind::Queue => Destination::Queue(name),
-            DestinationKind::Topic if key.is_empty() => Destination::Topic(name),
-            // A topic with a key is the exchange that it is a name for.
-            _ => Destination::Exchange(name, key),
-        };
-        let id = self.session.destination(to);
-        let (name, key) = (Box::from(raw_name), Box::from(key));
-        self.last_destination = Some(LastDestination { kind, name, key, id });
-        Ok(id)
+        self.publisher.destination(kind as u8, raw_name, key, || {
+            let name = wanted.name()?;
+            Ok(self.session.destination(match kind {
+                DestinationKind::Queue => Destination::Queue(name),
+                DestinationKind::Topic if key.is_empty() => Destination::Topic(name),
+                // A topic with a key means the exchange of that name.
+                _ => Destination::Exchange(name, key),
+            }))
+        })
     }
 
-    /// Publishes the batch and adds the replies. If there was no room for all of it, says where the
-    /// frame begins that has to be read again.
-    pub(super) fn publish(&mut self, batch: &mut PublishBatch<'_>) -> Result<(), usize> {
+    /// Publishes a batch and adds the replies. Fails if a part of it is blocked.
+    pub(super) fn publish(&mut self, batch: &mut PublishBatch<'_>) -> Result<(), Stop> {
         if batch.is_empty() {
             return Ok(());
         }
-        let wants_ids = batch.frames.iter().any(|frame| frame.req != 0);
-        let published = if batch.said.is_empty() {
-            self.session.publish(&batch.messages, wants_ids)
-        } else {
-            self.publish_said(batch, wants_ids)
-        };
-        self.answer(batch);
-        // Messages that have to wait are decoded again.
-        if self.session.forget_destinations() {
-            self.last_destination = None;
-        }
-        if published.is_err()
-            && let Some((frame, place)) = batch.find(self.session.outcomes().len())
-        {
-            self.published = place;
-            return Err(frame.start);
-        }
-        batch.messages.clear();
-        batch.said.clear();
-        batch.frames.clear();
-        Ok(())
+        let reply = replier(&mut self.replies, self.marks_duplicates);
+        let Ok(()) = self.publisher.submit(&mut self.session, batch, reply);
+        if self.publisher.is_blocked() { Err(Stop::Blocked) } else { Ok(()) }
     }
 
-    /// Publishes a batch with properties.
-    fn publish_said(
-        &mut self,
-        batch: &PublishBatch<'_>,
-        wants_ids: bool,
-    ) -> Result<(), Backpressure> {
-        let session = &mut self.session;
-        let (mut headers, mut ends) = (Vec::new(), Vec::new());
-        for (_, said) in &batch.said {
-            read_headers(said, &mut headers);
-            ends.push(headers.len());
-        }
-        let mut start = 0;
-        let mut all = Vec::with_capacity(ends.len());
-        for ((_, said), end) in batch.said.iter().zip(ends) {
-            let own = headers.get(start..end).unwrap_or_default();
-            all.push(read_properties(said, own, || session.now_ms()));
-            start = end;
-        }
-        let mut messages: Batch<Outgoing<'_>> = batch.messages.iter().copied().collect();
-        for ((place, _), properties) in batch.said.iter().zip(&all) {
-            if let Some(message) = messages.get_mut(*place) {
-                message.properties = properties;
-            }
-        }
-        session.publish(&messages, wants_ids)
-    }
-
-    /// Adds what became of the messages that were published.
-    fn answer(&mut self, batch: &PublishBatch<'_>) {
-        self.replies.clear();
-        let session = &self.session;
-        let mut answers = Answers {
-            outbox: session.outbox(),
-            out: &mut self.replies,
-            confirm: None,
-            after: None,
-            marks_duplicates: self.marks_duplicates,
-        };
-        let mut outcomes = session.outcomes();
-        let mut place = 0;
-        for frame in &batch.frames {
-            let (mut own, rest) = outcomes.split_at(frame.count.min(outcomes.len()));
-            outcomes = rest;
-            let mut index = frame.first;
-            while let Some(first) = own.first() {
-                let count = run(own);
-                match first {
-                    Ok(published) => {
-                        if published.is_unroutable && frame.head.is_mandatory {
-                            answers.returned(frame, index, batch, place..place + count);
-                        }
-                        if frame.req != 0 {
-                            answers.confirmed(frame.req, (index, count), published);
-                        }
-                    }
-                    Err(refusal) => {
-                        let binary::Destination { kind, raw_name, .. } = frame.head.destination;
-                        let refused = match batch.messages.get(place) {
-                            Some(message)
-                                if matches!(
-                                    refusal,
-                                    Refusal::NotAllowed
-                                        | Refusal::QueueFull
-                                        | Refusal::MessageTooLargeForQueue
-                                ) =>
-                            {
-                                session.rejection(message.to, *refusal).into()
-                            }
-                            _ => Refused::at(kind, *refusal, &String::from_utf8_lossy(raw_name)),
-                        };
-                        answers.refused(frame, (index, count), &refused);
-                    }
-                }
-                index += count;
-                place += count;
-                own = own.get(count..).unwrap_or_default();
-            }
-        }
-        answers.send();
+    /// Offers the blocked messages again, and adds the replies.
+    pub(super) fn publish_blocked(&mut self) {
+        let reply = replier(&mut self.replies, self.marks_duplicates);
+        let Ok(()) = self.publisher.resume(&mut self.session, reply);
+        self.session.outbox().flush_news();
     }
 }
 
-/// How many outcomes at the beginning can be told as one: the same, with ids that follow each
-/// other.
-fn run(outcomes: &[Result<Published, Refusal>]) -> usize {
+/// Returns the function that replies to the reports of a batch. `out` is its buffer.
+fn replier(
+    out: &mut Vec<u8>,
+    marks_duplicates: bool,
+) -> impl FnOnce(&Session, Reports<'_, Receipt>) -> Result<(), Infallible> {
+    move |session, reports| {
+        out.clear();
+        let outbox = session.outbox();
+        let mut answers = Answers { outbox, out, confirm: None, after: None, marks_duplicates };
+        for report in reports.by_command() {
+            answers.add(session, &report);
+        }
+        answers.send();
+        Ok(())
+    }
+}
+
+/// Returns how many of the first outcomes fit into one reply: equal ones, with consecutive IDs.
+fn run(outcomes: &[Outcome]) -> usize {
     let Some(first) = outcomes.first() else { return 0 };
-    let is_same = |(place, outcome): (u64, &Result<Published, Refusal>)| match (first, outcome) {
+    let is_same = |(place, outcome): (u64, &Outcome)| match (first, outcome) {
         (Ok(first), Ok(other)) => {
             let id = first.id.map(|id| courant::MessageId { seq: id.seq + place, ..id });
             Published { id, ..*first } == *other
@@ -264,7 +147,39 @@ struct Answers<'o> {
 }
 
 impl Answers<'_> {
-    fn confirmed(&mut self, req: u32, (index, count): (usize, usize), published: &Published) {
+    /// Adds the replies to the messages of one frame.
+    #[inline]
+    fn add(&mut self, session: &Session, report: &Report<'_, Receipt>) {
+        let (Receipt { req, kind, is_mandatory }, mut at) = (report.receipt, 0);
+        while let Some(outcome) = report.outcomes.get(at) {
+            let (index, count) = (report.first + at, run(&report.outcomes[at..]));
+            match *outcome {
+                Ok(published) => {
+                    if published.is_unroutable && is_mandatory {
+                        self.returned(report, index, &report.messages[at..at + count]);
+                    }
+                    if req != 0 {
+                        self.confirmed(req, index, count, &published);
+                    }
+                }
+                Err(refusal) => {
+                    let refused = match refusal {
+                        Refusal::NotAllowed
+                        | Refusal::QueueFull
+                        | Refusal::MessageTooLargeForQueue => {
+                            session.rejection(report.messages[at].to, refusal).into()
+                        }
+                        _ => Refused::at(kind, refusal, &String::from_utf8_lossy(report.echo[0])),
+                    };
+                    self.end_confirm();
+                    write_refused(self.out, &refused, req, (short(index), short(count)));
+                }
+            }
+            at += count;
+        }
+    }
+
+    fn confirmed(&mut self, req: u32, index: usize, count: usize, published: &Published) {
         let after = published.after.map(|ticket| (ticket, published.level));
         if after != self.after {
             self.send();
@@ -284,34 +199,14 @@ impl Answers<'_> {
         reply::confirmed(self.out, &entry);
     }
 
-    fn refused(&mut self, frame: &Frame<'_>, (index, count): (usize, usize), refused: &Refused) {
+    /// Returns unroutable messages. The first one has the index `first` in its frame.
+    fn returned(&mut self, report: &Report<'_, Receipt>, first: usize, messages: &[Outgoing<'_>]) {
         self.end_confirm();
-        write_refused(self.out, refused, frame.req, (short(index), short(count)));
-    }
-
-    /// Gives back messages that reached nobody: those of the batch in that range, the first of
-    /// which has that place in its frame.
-    fn returned(
-        &mut self,
-        frame: &Frame<'_>,
-        index: usize,
-        batch: &PublishBatch<'_>,
-        places: std::ops::Range<usize>,
-    ) {
-        self.end_confirm();
-        let binary::Destination { raw_name, key, .. } = frame.head.destination;
-        for (index, place) in (index..).zip(places) {
-            let Some(message) = batch.messages.get(place) else { return };
-            let said = batch.said.binary_search_by_key(&place, |(place, _)| *place);
-            let said = said.ok().and_then(|at| batch.said.get(at)).map(|(_, said)| *said);
-            let mut headers = Vec::new();
-            let said = said.unwrap_or_default();
-            read_headers(&said, &mut headers);
-            let properties = read_properties(&said, &headers, || 0);
-            let (req, index, reason) = (frame.req, short(index), "unroutable");
-            let returned = reply::Returned { req, index, reason, exchange: raw_name, key };
-            let said = |out: &mut Vec<u8>| write_properties(out, &properties);
-            reply::returned(self.out, &returned, said, message.payload);
+        let (req, [exchange, key]) = (report.receipt.req, report.echo);
+        for (index, message) in (short(first)..).zip(messages) {
+            let returned = reply::Returned { req, index, reason: "unroutable", exchange, key };
+            let properties = |out: &mut Vec<u8>| write_properties(out, message.properties);
+            reply::returned(self.out, &returned, properties, message.payload);
         }
     }
 
@@ -329,7 +224,7 @@ impl Answers<'_> {
     }
 }
 
-/// A place or a count of a frame: there are at most [`BATCH_MAX`].
+/// Narrows an index or a count within a frame, which has at most 8,192 messages.
 fn short(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }

@@ -11,8 +11,8 @@ use crate::native::text::handler::Handler;
 use crate::native::text::live::LiveFrames;
 use crate::native::text::transaction::Transaction;
 use crate::native::text::{message, refusal};
-use crate::net::connection::Next;
 use crate::net::log::End;
+use crate::net::protocol::Next;
 use crate::net::write_buffer;
 use crate::refusal::Refused;
 use crate::subscriptions::Subscription;
@@ -45,7 +45,7 @@ impl SettleBatch<'_> {
 }
 
 impl Handler {
-    /// Adds a settle to the batch.
+    /// Adds an ACK, NACK, REJECT or EXTEND to the batch. An error leaves the batch unchanged.
     pub(crate) fn add_settle<'a>(
         &self,
         verb: Verb,
@@ -74,7 +74,7 @@ impl Handler {
             (Verb::Reject, ..) => Verdict::Reject,
             _ => Verdict::Extend(settle.options.number(Key::Ms)),
         };
-        let before = batch.verdicts.all.len();
+        let (reason, before) = (text(options, Key::Reason)?, batch.verdicts.all.len());
         let one = |courant_wire::Handle { id, lease }| {
             Session::selector(id.shard, id.seq, lease.map(Lease))
         };
@@ -85,7 +85,7 @@ impl Handler {
         if fallback_ms.is_some() {
             self.session.prefer_retry_delay(&mut batch.verdicts.all[before..]);
         }
-        if let Some(reason) = text(options, Key::Reason)? {
+        if let Some(reason) = reason {
             batch.verdicts.explain(before, reason);
         }
         let count = batch.verdicts.all.len() - before;
@@ -94,6 +94,7 @@ impl Handler {
     }
 
     /// Settles the batch and adds the replies.
+    #[inline]
     pub(crate) fn settle(&mut self, batch: &mut SettleBatch<'_>, is_synced: bool) {
         if batch.is_empty() {
             return;
@@ -206,8 +207,6 @@ impl Handler {
                 Ok(())
             }
             Command::Connect { .. } => Err(Refused::about(Refusal::AlreadyConnected, "")),
-            // A PUB gets here only if its destination could not be created.
-            Command::Publish(_) => self.first_use.take_failure(),
             // Settles and PING are the reader's; PONG has no reply.
             _ => {
                 let answer = admin::ask(&mut self.session, command).await?;

@@ -2,10 +2,13 @@
 
 use crate::consumer::Consumer;
 use crate::native::first_use::FirstUse;
+use crate::native::text::ordinals::Ordinals;
+use crate::native::text::publish::Receipt;
 use crate::native::text::transaction::Transaction;
+use crate::publish::Publisher;
 use crate::subscriptions::Subscriptions;
-use courant::{DestinationId, Session};
-use courant_wire::text::{DestinationKind, reply};
+use courant::Session;
+use courant_wire::text::reply;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,20 +21,13 @@ pub(crate) struct Handler {
     /// Whether a command without a token gets an OK.
     pub(crate) is_verbose: bool,
     pub(crate) consumer: Consumer,
-    pub(crate) last_destination: LastDestination,
-    /// Commands so far.
-    pub(crate) ordinal: u64,
+    pub(super) publisher: Publisher<Receipt>,
+    pub(crate) ordinals: Ordinals,
     /// What waits for COMMIT, between BEGIN and that.
     pub(crate) transaction: Option<Transaction>,
     pub(crate) first_use: FirstUse,
     /// The shortest interval of pings, if the client has asked for a longer idle timeout.
     pub(crate) ping_every_min: Duration,
-}
-
-/// The last destination of a connection, as it stood on its line.
-#[derive(Debug, Default)]
-pub(crate) struct LastDestination {
-    pub(crate) word: Option<(DestinationKind, Vec<u8>, DestinationId)>,
 }
 
 impl Handler {
@@ -41,8 +37,8 @@ impl Handler {
             replies: Vec::new(),
             is_verbose: true,
             consumer: Consumer::new(subscriptions),
-            last_destination: LastDestination::default(),
-            ordinal: 0,
+            publisher: Publisher::default(),
+            ordinals: Ordinals::default(),
             transaction: None,
             first_use: FirstUse::default(),
             ping_every_min: Duration::ZERO,

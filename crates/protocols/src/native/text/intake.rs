@@ -1,26 +1,28 @@
 //! Decodes incoming commands. Consecutive PUBs of one read form a batch, and so do consecutive
 //! acknowledgments.
 
-use crate::native::first_use::{Batched, Cut};
 use crate::native::text::command::SettleBatch;
 use crate::native::text::handler::Handler;
-use crate::native::text::publish::{PublishBatch, is_plain};
+use crate::native::text::publish::PublishBatch;
 use crate::native::text::refusal;
 use crate::native::text::remote_acks::settle_of;
 use crate::native::text::transaction::Transaction;
-use crate::net::connection::{Next, Protocol, Stop};
+use crate::native::untaken::Untaken;
 use crate::net::door::Door;
-use crate::net::keepalive::Ahead;
 use crate::net::log::End;
+use crate::net::protocol::{Ahead, Backpressured, Keepalive, Next, Protocol, Stop, Turn, Wait};
 use crate::refusal::Refused;
 use courant::{Outbox, Refusal, Session};
 use courant_wire::Limits;
 use courant_wire::text::{Command, Decoded, Verb, decode, reply};
-use std::borrow::Cow;
 use std::time::Duration;
 
-/// A command that asks for nothing.
-const NOTHING: &[u8] = b"PONG\r\n";
+/// The commands that have been taken and not run yet. At most one of the two is not empty.
+#[derive(Debug, Default)]
+struct Batches<'a> {
+    publishes: PublishBatch<'a>,
+    settles: SettleBatch<'a>,
+}
 
 impl Protocol for Handler {
     const QUIT_WAITS_FOR_SHARDS: bool = true;
@@ -30,12 +32,19 @@ impl Protocol for Handler {
     }
 
     fn take(&mut self, input: &[u8]) -> (usize, Stop) {
-        // The destinations of a transaction are created when it is committed.
-        let looks_ahead = self.first_use.is_on && self.transaction.is_none();
-        let cut = looks_ahead.then(|| self.first_use.look_ahead(&self.session, input, batched));
-        let cut = cut.flatten();
-        let (at, stop) = Cut::stop(cut, self.take_all(Cut::apply(cut, input)));
+        let (mut batches, mut at) = (Batches::default(), 0);
+        let stop = loop {
+            match self.take_first(&input[at..], &mut batches) {
+                Ok(bytes) => at += bytes,
+                Err(stop) => break stop,
+            }
+            if self.consumer.must_pause {
+                break Stop::Command(0);
+            }
+        };
         self.first_use.note_stop(stop);
+        let stop = self.finish(&mut batches).err().unwrap_or(stop);
+        self.session.outbox().flush_news();
         (at, stop)
     }
 
@@ -53,54 +62,49 @@ impl Protocol for Handler {
             Box::pin(self.run_settles(input)).await;
             return Next::Go;
         }
-        self.ordinal += 1;
-        self.run_one(&command, self.ordinal).await
+        let ordinal = self.ordinals.assign();
+        self.run_one(&command, ordinal).await
     }
 
-    /// In the carried bytes a PONG takes the place of each, which counts as a command as it did.
-    fn settle_ahead(&mut self, carry: &mut Vec<u8>) -> usize {
-        let (mut at, mut first, mut ordinal) = (0, 0, self.ordinal);
-        loop {
-            let mut batch = SettleBatch::default();
-            let consumed = match decode(&carry[at..], &Limits::DEFAULT) {
-                Decoded::Blank { consumed } => {
-                    at += consumed;
-                    continue;
-                }
-                Decoded::Command { command, consumed } => {
-                    ordinal += 1;
-                    match &command {
-                        Command::Publish(_) | Command::Pong => {
-                            at += consumed;
-                            first = if first == 0 { at } else { first };
-                            continue;
-                        }
-                        Command::Ping { .. } => pong(self.session.outbox(), command.req()),
-                        Command::Ack(settle)
-                        | Command::Nack(settle)
-                        | Command::Reject(settle)
-                        | Command::Extend(settle)
-                            if !self.is_verbose
-                                && command.req().is_none()
-                                && !settle.options.confirm_synced() =>
-                        {
-                            let verb = command.verb();
-                            if self.add_settle(verb, settle, ordinal, &mut batch).is_err() {
-                                return first;
-                            }
-                            self.settle(&mut batch, false);
-                        }
-                        _ => return first,
-                    }
-                    consumed
-                }
-                Decoded::Incomplete { .. } | Decoded::Refused { .. } => return first,
-            };
-            carry.splice(at..at + consumed, NOTHING.iter().copied());
-            at += NOTHING.len();
+    fn held_bytes(&self) -> usize {
+        self.publisher.held_bytes()
+    }
+}
+
+impl Backpressured for Handler {
+    fn blocked(&self) -> Option<(&Session, Wait)> {
+        self.publisher.is_blocked().then_some((&self.session, Wait::Room))
+    }
+
+    async fn resume(&mut self) -> Next {
+        self.publish_blocked();
+        Next::Go
+    }
+
+    fn classify(&self, input: &[u8]) -> Turn {
+        let (command, bytes) = match decode(input, &Limits::DEFAULT) {
+            Decoded::Command { command, consumed } => (command, consumed),
+            Decoded::Blank { consumed } => return Turn::Now(consumed),
+            Decoded::Incomplete { .. } | Decoded::Refused { .. } => return Turn::Stop,
+        };
+        // A reply would overtake the confirms.
+        let is_silent_ack = settle_of(&command).is_some_and(|settle| {
+            !self.is_verbose && command.req().is_none() && !settle.options.confirm_synced()
+        });
+        match command {
+            Command::Publish(_) => Turn::InOrder(bytes),
+            Command::Ping { .. } | Command::Pong => Turn::Now(bytes),
+            _ if is_silent_ack => Turn::Now(bytes),
+            _ => Turn::Stop,
         }
     }
 
+    fn note_postponed(&mut self, _: &[u8]) {
+        self.ordinals.postpone();
+    }
+}
+
+impl Keepalive for Handler {
     fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead {
         match decode(input, &Limits::DEFAULT) {
             Decoded::Command { command: command @ Command::Ping { .. }, consumed } => {
@@ -114,7 +118,7 @@ impl Protocol for Handler {
     }
 
     fn note_pongs(&mut self, count: u64) {
-        self.ordinal += count;
+        self.ordinals.skip(count);
     }
 
     fn ping(&self, outbox: &Outbox) {
@@ -133,75 +137,93 @@ impl Protocol for Handler {
 }
 
 impl Handler {
-    /// Takes the commands at the start of the input into batches, and runs those.
+    /// Runs the first command of the input, or adds it to a batch. Returns its size.
     #[inline]
-    fn take_all(&mut self, input: &[u8]) -> (usize, Stop) {
-        let mut publishes = PublishBatch::default();
-        let mut settles = SettleBatch::default();
-        let mut at = 0;
-        // Where the batch of PUBs that is not published yet begins, and its first ordinal.
-        let mut batch_start = (0, self.ordinal);
-        let stop = loop {
-            let (command, consumed) = match decode(&input[at..], &Limits::DEFAULT) {
-                Decoded::Command { command, consumed } => (command, consumed),
-                Decoded::Blank { consumed } => {
-                    at += consumed;
-                    continue;
-                }
-                Decoded::Incomplete { wanted } => break Stop::Incomplete(wanted),
-                Decoded::Refused { error, consumed, verb, req } => {
-                    if self.finish(&mut publishes, &mut settles).is_err() {
-                        return self.rewind(publishes.done().unwrap_or(batch_start));
-                    }
-                    self.ordinal += 1;
-                    let refused = Refused::from(&error);
-                    let command = self.command_of(verb);
-                    self.send_refusal(&refused, req, command);
-                    match consumed {
-                        Some(consumed) if !refused.closes => at += consumed,
-                        _ => break Stop::Close(End::Refused(refused.refusal)),
-                    }
-                    continue;
-                }
-            };
-            if self.transaction.is_some() && Transaction::takes(&command) {
-                self.keep(&command, &input[at..at + consumed]);
-                at += consumed;
-                continue;
-            }
-            if !extends_batch(&command, &publishes, &settles) {
-                // Order: what came before is done before.
-                if self.finish(&mut publishes, &mut settles).is_err() {
-                    return self.rewind(publishes.done().unwrap_or(batch_start));
-                }
-            }
-            if publishes.is_empty() {
-                batch_start = (at, self.ordinal);
-            }
-            match self.take_one(&command, &mut publishes, &mut settles) {
-                Ok(true) if self.consumer.must_pause => {
-                    at += consumed;
-                    break Stop::Command(0);
-                }
-                Ok(true) => {
-                    at += consumed;
-                    publishes.note_end(at);
-                }
-                Ok(false) => {
-                    break Stop::Command(self.remote_ack_bytes(&input[at..]).max(consumed));
-                }
-                Err(Stop::Backpressure) => {
-                    self.ordinal -= 1;
-                    break Stop::Backpressure;
-                }
-                Err(stop) => break stop,
+    fn take_first<'a>(
+        &mut self,
+        input: &'a [u8],
+        batches: &mut Batches<'a>,
+    ) -> Result<usize, Stop> {
+        let (command, bytes) = match decode(input, &Limits::DEFAULT) {
+            Decoded::Command { command, consumed } => (command, consumed),
+            Decoded::Blank { consumed } => return Ok(consumed),
+            Decoded::Incomplete { wanted } => return Err(Stop::Incomplete(wanted)),
+            Decoded::Refused { error, consumed, verb, req } => {
+                self.finish(batches)?;
+                let (refused, ordinal) = (Refused::from(&error), self.ordinals.assign());
+                return self.reject(&refused, req, Verb::parse(verb).zip(Some(ordinal)), consumed);
             }
         };
-        if self.finish(&mut publishes, &mut settles).is_err() {
-            return self.rewind(publishes.done().unwrap_or(batch_start));
+        if self.transaction.is_some() && Transaction::takes(&command) {
+            self.keep(&command, &input[..bytes]);
+            return Ok(bytes);
         }
-        self.session.outbox().flush_news();
-        (at, stop)
+        match self.take_command(&command, batches) {
+            Ok(()) => Ok(bytes),
+            Err(Untaken::Stop(stop)) => Err(stop),
+            Err(Untaken::MayWait) => Err(Stop::Command(self.remote_ack_bytes(input).max(bytes))),
+            Err(Untaken::Invalid(refused)) => {
+                // Earlier commands get their replies first.
+                self.finish(batches)?;
+                let ordinal = match command {
+                    _ if self.publisher.is_blocked() => return Err(Stop::Blocked),
+                    Command::Publish(_) => self.ordinals.assign_to_publish(),
+                    _ => self.ordinals.assign(),
+                };
+                self.reject(&refused, command.req(), Some((command.verb(), ordinal)), Some(bytes))
+            }
+        }
+    }
+
+    #[inline]
+    fn take_command<'a>(
+        &mut self,
+        command: &Command<'a>,
+        batches: &mut Batches<'a>,
+    ) -> Result<(), Untaken> {
+        if let Command::Publish(publish) = command {
+            self.settle(&mut batches.settles, false);
+            return self.add(publish, &mut batches.publishes);
+        }
+        self.publish(&mut batches.publishes)?;
+        if let Some(settle) = settle_of(command) {
+            // The results of another shard could wait behind a blocked publish.
+            if self.is_elsewhere(settle) && !self.publisher.is_blocked() {
+                return Err(Untaken::MayWait);
+            }
+            self.add_settle(command.verb(), settle, self.ordinals.peek(), &mut batches.settles)?;
+            if settle.options.confirm_synced() {
+                self.settle(&mut batches.settles, true);
+            }
+        } else {
+            self.settle(&mut batches.settles, false);
+            match command {
+                Command::Ping { .. } => pong(self.session.outbox(), command.req()),
+                Command::Pong => {}
+                _ => return Err(Untaken::MayWait),
+            }
+        }
+        self.ordinals.skip(1);
+        Ok(())
+    }
+
+    /// Runs the batched commands. Fails if a publish among them is blocked.
+    fn finish(&mut self, batches: &mut Batches<'_>) -> Result<(), Stop> {
+        self.settle(&mut batches.settles, false);
+        self.publish(&mut batches.publishes)
+    }
+
+    /// Replies to an invalid command. Returns its size, unless that is unknown or the error closes
+    /// the connection.
+    fn reject(
+        &mut self,
+        refused: &Refused,
+        req: Option<&[u8]>,
+        command: Option<(Verb, u64)>,
+        bytes: Option<usize>,
+    ) -> Result<usize, Stop> {
+        self.send_refusal(refused, req, command.filter(|_| !self.is_verbose));
+        bytes.filter(|_| !refused.closes).ok_or(Stop::Close(End::Refused(refused.refusal)))
     }
 
     pub(super) fn send_refusal(
@@ -217,10 +239,10 @@ impl Handler {
 
     /// Keeps a command for COMMIT, and answers it.
     fn keep(&mut self, command: &Command<'_>, bytes: &[u8]) {
-        self.ordinal += 1;
+        let ordinal = self.ordinals.assign();
         let kept = self.transaction.as_mut().map_or(Ok(()), |kept| kept.add(bytes));
         if let Err(refused) = kept {
-            let named = (!self.is_verbose).then_some((command.verb(), self.ordinal));
+            let named = (!self.is_verbose).then_some((command.verb(), ordinal));
             return self.send_refusal(&refused, command.req(), named);
         }
         self.replies.clear();
@@ -228,125 +250,6 @@ impl Handler {
         self.session.outbox().reply(&self.replies, None);
         self.replies.clear();
     }
-
-    fn rewind(&mut self, (at, ordinal): (usize, u64)) -> (usize, Stop) {
-        self.ordinal = ordinal;
-        if self.session.forget_destinations() {
-            self.last_destination.word = None;
-        }
-        self.session.outbox().flush();
-        (at, Stop::Backpressure)
-    }
-
-    fn command_of(&self, verb: &[u8]) -> Option<(Verb, u64)> {
-        if self.is_verbose { None } else { Some((Verb::parse(verb)?, self.ordinal)) }
-    }
-
-    /// Takes one command into a batch, or does it. `Ok(false)` if it may have to wait.
-    fn take_one<'a>(
-        &mut self,
-        command: &Command<'a>,
-        publishes: &mut PublishBatch<'a>,
-        settles: &mut SettleBatch<'a>,
-    ) -> Result<bool, Stop> {
-        let ordinal = self.ordinal + 1;
-        let done = match command {
-            Command::Publish(publish) if is_plain(publish) => {
-                self.add_plain(publish, ordinal, publishes).map_err(|r| (r, publishes))
-            }
-            Command::Publish(publish) => match self.publish_with_options(publish, ordinal) {
-                Ok(Ok(())) => Ok(()),
-                Ok(Err(courant::Backpressure)) => {
-                    self.ordinal += 1;
-                    return Err(Stop::Backpressure);
-                }
-                Err(refused) => Err((refused, publishes)),
-            },
-            Command::Ack(settle)
-            | Command::Nack(settle)
-            | Command::Reject(settle)
-            | Command::Extend(settle) => {
-                if self.is_elsewhere(settle) {
-                    return Ok(false);
-                }
-                let added = self.add_settle(command.verb(), settle, ordinal, settles);
-                if added.is_ok() && settle.options.confirm_synced() {
-                    self.settle(settles, true);
-                }
-                added.map_err(|refused| (refused, publishes))
-            }
-            Command::Ping { .. } => {
-                pong(self.session.outbox(), command.req());
-                Ok(())
-            }
-            Command::Pong => Ok(()),
-            _ => return Ok(false),
-        };
-        self.ordinal = ordinal;
-        if let Err((refused, publishes)) = done {
-            if self.publish(publishes).is_err() {
-                return Err(Stop::Backpressure);
-            }
-            let named = (!self.is_verbose).then_some((command.verb(), ordinal));
-            self.send_refusal(&refused, command.req(), named);
-            if refused.closes {
-                return Err(Stop::Close(End::Refused(refused.refusal)));
-            }
-        }
-        Ok(true)
-    }
-
-    /// Does what was batched, in order: at most one of the two batches holds anything.
-    fn finish(
-        &mut self,
-        publishes: &mut PublishBatch<'_>,
-        settles: &mut SettleBatch<'_>,
-    ) -> Result<(), courant::Backpressure> {
-        self.publish(publishes)?;
-        self.settle(settles, false);
-        Ok(())
-    }
-}
-
-/// Returns true if a command can join the batch that is being collected.
-#[inline]
-fn extends_batch(
-    command: &Command<'_>,
-    publishes: &PublishBatch<'_>,
-    settles: &SettleBatch<'_>,
-) -> bool {
-    match command {
-        Command::Publish(publish) => settles.is_empty() && is_plain(publish),
-        Command::Ack(_) | Command::Nack(_) | Command::Reject(_) | Command::Extend(_) => {
-            publishes.is_empty()
-        }
-        _ => false,
-    }
-}
-
-/// Decodes the first command, unless it is incomplete or may have to wait.
-fn batched(input: &[u8]) -> Option<Batched<'_>> {
-    let (bytes, to) = match decode(input, &Limits::DEFAULT) {
-        Decoded::Command { command: Command::Publish(publish), consumed } => {
-            let to = publish.destination;
-            let name = to.name(&mut Vec::new()).map(str::to_owned);
-            (consumed, name.ok().map(|name| (to.kind, Cow::Owned(name))))
-        }
-        Decoded::Command {
-            command:
-                Command::Ack(_)
-                | Command::Nack(_)
-                | Command::Reject(_)
-                | Command::Extend(_)
-                | Command::Ping { .. }
-                | Command::Pong,
-            consumed,
-        }
-        | Decoded::Blank { consumed }
-        | Decoded::Refused { consumed: Some(consumed), .. } => (consumed, None),
-        _ => return None,
-    };
-    Some(Batched { bytes, to })
 }
 
 /// Answers a PING before all that waits.

@@ -5,6 +5,7 @@ mod handler;
 mod intake;
 mod live;
 pub(crate) mod message;
+mod ordinals;
 mod outlet;
 pub(crate) mod publish;
 mod refusal;

@@ -3,229 +3,109 @@
 use crate::native::option::{OwnedHeader, not_text, text};
 use crate::native::text::handler::Handler;
 use crate::native::text::refusal;
-use crate::net::connection::Batch;
+use crate::native::untaken::Untaken;
+use crate::net::protocol::Stop;
+use crate::publish::{Batch, Describe, Draft, Reports, Single};
 use crate::refusal::Refused;
-use courant::{
-    Backpressure, ConfirmLevel, DestinationId, Header, Outgoing, Properties, Published, Refusal,
-    Session, Ticket,
-};
-use courant_wire::Text;
+use courant::{ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Published, Session};
+use courant_wire::binary::Property;
 use courant_wire::text::reply::{self, Returned};
-use courant_wire::text::{Confirm, Destination, DestinationKind, Key, Options, Publish, Verb};
+use courant_wire::text::{Confirm, DestinationKind, Key, Options, Publish, Verb};
+use std::convert::Infallible;
 
-/// Messages of one read that go to the broker together.
-#[derive(Debug, Default)]
-pub(crate) struct PublishBatch<'a> {
-    messages: Batch<Outgoing<'a>>,
-    /// What was said of each.
-    asked: Batch<Asked<'a>>,
-    /// End and ordinal of the last that was published of a batch that found no room.
-    done: Option<(usize, u64)>,
-    wants_ids: bool,
-    /// What to say of a message that reaches nobody, where that was asked; it is alone then.
-    returned: Option<Returned<'a>>,
-}
+/// The messages of one read. The echo of a command is its `req` token, which is empty if absent.
+pub(super) type PublishBatch<'a> = Batch<'a, Receipt, OwnedProperties>;
 
-/// What a message's command said, beside the message.
+/// What the replies to a PUB depend on.
 #[derive(Debug, Clone, Copy)]
-struct Asked<'a> {
-    req: Option<&'a [u8]>,
+pub(super) struct Receipt {
     ordinal: u64,
-    /// Where the command ends in what was read; 0 for one that stands alone.
-    end: usize,
-}
-
-impl PublishBatch<'_> {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.messages.is_empty()
-    }
-
-    /// The message added last ends there.
-    pub(crate) fn note_end(&mut self, at: usize) {
-        if let Some(last) = self.asked.last_mut()
-            && last.end == 0
-        {
-            last.end = at;
-        }
-    }
-
-    /// How far it was published, if only in part.
-    pub(crate) fn done(&self) -> Option<(usize, u64)> {
-        self.done
-    }
-
-    /// Forgets the first messages, which are published.
-    fn forget(&mut self, count: usize) {
-        if count > 0 {
-            self.done = self.asked.get(count - 1).map(|last| (last.end, last.ordinal));
-        }
-        self.messages.drain(..count.min(self.messages.len()));
-        self.asked.drain(..count.min(self.asked.len()));
-    }
+    is_mandatory: bool,
 }
 
 impl Handler {
-    /// Adds a message that says nothing beside its payload to the batch.
-    pub(crate) fn add_plain<'a>(
+    /// Adds a PUB to a batch.
+    #[inline]
+    pub(super) fn add<'a>(
         &mut self,
         publish: &Publish<'a>,
-        ordinal: u64,
         batch: &mut PublishBatch<'a>,
-    ) -> Result<(), Refused> {
-        let options = &publish.options;
-        let to = match options.get(Key::RoutingKey) {
-            Some(key) => self.find_with_key(&publish.destination, &key)?,
-            None => self.find(&publish.destination)?,
-        };
-        let req = options.req();
+    ) -> Result<(), Untaken> {
+        let (options, kind) = (&publish.options, publish.destination.kind);
+        let name = publish.destination.raw_name.raw();
+        let key = options.get(Key::RoutingKey).map_or(&[][..], |key| key.raw());
+        let find = || destination_of(&mut self.session, publish);
+        let to = self.publisher.destination(kind as u8, name, key, find)?;
+        if self.first_use.is_on {
+            self.first_use.check(&self.session, kind, to, !batch.is_empty())?;
+        }
+        add_message(batch, message(to, publish), options)?;
+        let (req, ordinal) = (options.req(), self.ordinals.assign_to_publish());
+        let is_mandatory = options.yes_no(Key::Mandatory) == Some(true);
         batch.wants_ids |= self.is_verbose || req.is_some();
-        batch.messages.push(Outgoing {
-            to,
-            properties: &Properties::NONE,
-            payload: publish.body,
-            level: level(options),
-            is_durable: options.yes_no(Key::Durable).unwrap_or(true),
-        });
-        batch.asked.push(Asked { req, ordinal, end: 0 });
+        batch.end_command(Receipt { ordinal, is_mandatory }, [req.unwrap_or_default(), &[]]);
         Ok(())
     }
 
-    /// The number of a destination: that of the last one if it is written the same.
-    fn find(&mut self, destination: &Destination<'_>) -> Result<DestinationId, Refused> {
-        let raw = destination.raw_name.raw();
-        if let Some((kind, word, id)) = &self.last_destination.word
-            && *kind == destination.kind
-            && word == raw
-        {
-            return Ok(*id);
-        }
-        let mut buffer = Vec::new();
-        let name = destination.name(&mut buffer)?;
-        let id = self.session.destination(to(destination.kind, name, b""));
-        if let Some((kind, word, number)) = &mut self.last_destination.word {
-            (*kind, *number) = (destination.kind, id);
-            word.clear();
-            word.extend_from_slice(raw);
-        } else {
-            self.last_destination.word = Some((destination.kind, raw.to_vec(), id));
-        }
-        Ok(id)
-    }
-
-    fn find_with_key(
-        &mut self,
-        destination: &Destination<'_>,
-        key: &Text<'_>,
-    ) -> Result<DestinationId, Refused> {
-        let (mut name, mut bytes) = (Vec::new(), Vec::new());
-        let name = destination.name(&mut name)?;
-        let key = key.bytes(&mut bytes).map_err(|_| not_text("an option"))?;
-        std::str::from_utf8(key).map_err(|_| not_text("an option"))?;
-        let kind = kind_with_key(destination.kind, key);
-        Ok(self.session.destination(to(kind, name, key)))
-    }
-
-    /// Publishes the batch and adds the replies. What found no room stays in it.
-    pub(crate) fn publish(&mut self, batch: &mut PublishBatch<'_>) -> Result<(), Backpressure> {
+    /// Publishes a batch and adds the replies. Fails if a part of it is blocked.
+    pub(super) fn publish(&mut self, batch: &mut PublishBatch<'_>) -> Result<(), Stop> {
         if batch.is_empty() {
             return Ok(());
         }
-        let published = self.session.publish(&batch.messages, batch.wants_ids);
-        let count = self.session.outcomes().len();
-        self.replies.clear();
+        let reply = replier(&mut self.replies, self.is_verbose);
+        let Ok(()) = self.publisher.submit(&mut self.session, batch, reply);
+        if self.publisher.is_blocked() { Err(Stop::Blocked) } else { Ok(()) }
+    }
+
+    /// Offers the blocked messages again, and adds the replies.
+    pub(super) fn publish_blocked(&mut self) {
+        let reply = replier(&mut self.replies, self.is_verbose);
+        let Ok(()) = self.publisher.resume(&mut self.session, reply);
+        self.session.outbox().flush_news();
+    }
+}
+
+/// Returns the function that replies to the reports of a batch. `out` is its buffer.
+fn replier(
+    out: &mut Vec<u8>,
+    is_verbose: bool,
+) -> impl FnOnce(&Session, Reports<'_, Receipt>) -> Result<(), Infallible> {
+    move |session, reports| {
+        out.clear();
         let mut after = None;
-        for (at, Asked { req, ordinal, .. }) in batch.asked.iter().enumerate() {
-            let Some(outcome) = self.session.outcomes().get(at).copied() else { break };
-            let wanted = outcome.ok().and_then(|p| p.after.map(|ticket| (ticket, p.level)));
+        for Single { receipt, echo: [req, _], message, outcome } in reports.singles() {
+            let wanted = outcome.as_ref().ok().and_then(|it| Some((it.after?, it.level)));
             if wanted != after {
-                self.send_replies(after);
-                after = wanted;
+                session.outbox().reply(out, std::mem::replace(&mut after, wanted));
+                out.clear();
             }
-            if outcome.is_ok_and(|published| published.is_unroutable)
-                && let (Some(returned), Some(message)) = (&batch.returned, batch.messages.get(at))
-            {
-                reply::returned(&mut self.replies, returned, message.payload);
-            }
-            let Some(Outgoing { to, .. }) = batch.messages.get(at) else { break };
-            self.write_outcome((*to, outcome), *req, *ordinal);
-        }
-        self.send_replies(after);
-        batch.forget(count);
-        published?;
-        (batch.wants_ids, batch.done) = (false, None);
-        if self.session.forget_destinations() {
-            self.last_destination.word = None;
-        }
-        Ok(())
-    }
-
-    fn send_replies(&mut self, after: Option<(Ticket, ConfirmLevel)>) {
-        self.session.outbox().reply(&self.replies, after);
-        self.replies.clear();
-    }
-
-    fn write_outcome(
-        &mut self,
-        (to, outcome): (DestinationId, Result<Published, Refusal>),
-        req: Option<&[u8]>,
-        ordinal: u64,
-    ) {
-        match outcome {
-            Ok(published) => {
-                if self.is_verbose || req.is_some() {
-                    write_published(&mut self.replies, req, &published);
+            let req = Some(req).filter(|req| !req.is_empty());
+            match outcome {
+                Ok(published) => {
+                    if published.is_unroutable && receipt.is_mandatory {
+                        let exchange = session.name_of(message.to).as_bytes();
+                        let key = session.key_of(message.to);
+                        let returned = Returned { exchange, key, reason: "unroutable", req };
+                        reply::returned(out, &returned, message.payload);
+                    }
+                    if is_verbose || req.is_some() {
+                        write_published(out, req, published);
+                    }
+                }
+                Err(refusal) => {
+                    let refused = Refused::from(session.rejection(message.to, *refusal));
+                    let command = (!is_verbose).then_some((Verb::Pub, receipt.ordinal));
+                    refusal::write_reply(out, &refused, req, command);
                 }
             }
-            Err(refusal) => {
-                let refused = Refused::from(self.session.rejection(to, refusal));
-                let command = (!self.is_verbose).then_some((Verb::Pub, ordinal));
-                refusal::write_reply(&mut self.replies, &refused, req, command);
-            }
         }
-    }
-
-    /// Publishes a message with options of any kind, alone.
-    pub(crate) fn publish_with_options(
-        &mut self,
-        publish: &Publish<'_>,
-        ordinal: u64,
-    ) -> Result<Result<(), Backpressure>, Refused> {
-        let options = &publish.options;
-        let mut buffer = Vec::new();
-        let name = publish.destination.name(&mut buffer)?;
-        let key = text(options, Key::RoutingKey)?.unwrap_or_default();
-        let (id, carried) = prepare(&mut self.session, publish)?;
-        let headers = carried.headers();
-        let properties = carried.properties(&headers);
-        let is_durable = options.yes_no(Key::Durable).unwrap_or(true);
-        let payload = publish.body;
-        let is_mandatory = options.yes_no(Key::Mandatory) == Some(true);
-        let (exchange, req) = (name.as_bytes(), options.req());
-        let returned = Returned { exchange, key: key.as_bytes(), reason: "unroutable", req };
-        let mut batch = PublishBatch {
-            messages: Batch::from_iter([Outgoing {
-                to: id,
-                properties: &properties,
-                payload,
-                level: level(options),
-                is_durable,
-            }]),
-            asked: Batch::from_iter([Asked { req: options.req(), ordinal, end: 0 }]),
-            done: None,
-            wants_ids: self.is_verbose || options.req().is_some(),
-            returned: is_mandatory.then_some(returned),
-        };
-        Ok(self.publish(&mut batch))
+        session.outbox().reply(out, after);
+        out.clear();
+        Ok(())
     }
 }
 
-/// Returns true if a PUB has no properties.
-pub(crate) fn is_plain(publish: &Publish<'_>) -> bool {
-    let stays = |key| matches!(key, Key::Req | Key::RoutingKey | Key::Durable | Key::Confirm);
-    publish.options.is_empty() || publish.options.iter().all(|(key, _)| stays(key))
-}
-
-/// Returns a message's destination.
+/// Returns the destination of a PUB.
 pub(crate) fn destination_of(
     session: &mut Session,
     publish: &Publish<'_>,
@@ -233,57 +113,41 @@ pub(crate) fn destination_of(
     let mut buffer = Vec::new();
     let name = publish.destination.name(&mut buffer)?;
     let key = text(&publish.options, Key::RoutingKey)?.unwrap_or_default();
-    let kind = kind_with_key(publish.destination.kind, key.as_bytes());
-    Ok(session.destination(to(kind, name, key.as_bytes())))
+    Ok(session.destination(match publish.destination.kind {
+        DestinationKind::Queue => Destination::Queue(name),
+        DestinationKind::Topic if key.is_empty() => Destination::Topic(name),
+        // A topic with a key means the exchange of that name. The decoder rejects other types.
+        _ => Destination::Exchange(name, key.as_bytes()),
+    }))
 }
 
-/// Returns a message's destination and its properties.
-pub(crate) fn prepare(
-    session: &mut Session,
-    publish: &Publish<'_>,
-) -> Result<(DestinationId, OwnedProperties), Refused> {
-    let options = &publish.options;
-    let to = destination_of(session, publish)?;
-    let mut carried = OwnedProperties::read(options)?;
-    let ttl_ms = options.number(Key::Ttl);
-    carried.deadline_ms = ttl_ms.map(|ms| session.now_ms().saturating_add(ms));
-    let delay_ms = options.number(Key::DelayMs);
-    let deliver_at_ms = options.number(Key::DeliverAt);
-    if delay_ms.is_some() && deliver_at_ms.is_some() {
-        return Err(Refused::bad_option("delay: cannot be combined with deliver_at:"));
-    }
-    let after_ms = delay_ms.map(|ms| session.now_ms().saturating_add(ms));
-    carried.deliver_at_ms = deliver_at_ms.or(after_ms);
-    Ok((to, carried))
-}
-
-/// A topic with a key is the exchange that it is a name for.
-fn kind_with_key(kind: DestinationKind, key: &[u8]) -> DestinationKind {
-    match kind {
-        DestinationKind::Topic if !key.is_empty() => DestinationKind::Exchange,
-        kind => kind,
-    }
-}
-
-/// How far a message has to have come before it is confirmed.
-fn level(options: &Options<'_>) -> ConfirmLevel {
-    match options.confirm() {
+/// Returns the message of a PUB, without its properties.
+#[inline]
+pub(crate) fn message<'a>(to: DestinationId, publish: &Publish<'a>) -> Outgoing<'a> {
+    let level = match publish.options.confirm() {
         Some(Confirm::Memory) => ConfirmLevel::Memory,
         Some(Confirm::Written) => ConfirmLevel::Written,
         Some(Confirm::Committed) | None => ConfirmLevel::Committed,
-    }
+    };
+    let is_durable = publish.options.yes_no(Key::Durable).unwrap_or(true);
+    Outgoing { to, properties: &Properties::NONE, payload: publish.body, level, is_durable }
 }
 
-fn to<'a>(kind: DestinationKind, name: &'a str, key: &'a [u8]) -> courant::Destination<'a> {
-    match kind {
-        DestinationKind::Queue => courant::Destination::Queue(name),
-        DestinationKind::Topic => courant::Destination::Topic(name),
-        // Nobody publishes to a namespace or a schedule: the decoder knows.
-        DestinationKind::Exchange
-        | DestinationKind::Namespace
-        | DestinationKind::Schedule
-        | DestinationKind::Policy => courant::Destination::Exchange(name, key),
+/// Adds a message with the properties among its options. An error leaves the batch unchanged.
+#[inline]
+pub(crate) fn add_message<'a, T: Copy>(
+    batch: &mut Batch<'a, T, OwnedProperties>,
+    message: Outgoing<'a>,
+    options: &Options<'_>,
+) -> Result<(), Refused> {
+    let is_property = |(key, _)| {
+        !matches!(key, Key::Req | Key::RoutingKey | Key::Durable | Key::Confirm | Key::Mandatory)
+    };
+    if !options.is_empty() && options.iter().any(is_property) {
+        batch.describe_next(OwnedProperties::read(options)?);
     }
+    batch.push(message);
+    Ok(())
 }
 
 fn write_published(out: &mut Vec<u8>, req: Option<&[u8]>, published: &Published) {
@@ -319,7 +183,8 @@ pub(crate) struct OwnedProperties {
     reply_to: Option<String>,
     app_id: Option<String>,
     timestamp_ms: Option<u64>,
-    deadline_ms: Option<u64>,
+    ttl_ms: Option<u64>,
+    delay_ms: Option<u64>,
     deliver_at_ms: Option<u64>,
     priority: Option<u8>,
     ordering_key: Option<String>,
@@ -328,6 +193,9 @@ pub(crate) struct OwnedProperties {
 
 impl OwnedProperties {
     fn read(options: &Options<'_>) -> Result<Self, Refused> {
+        if options.get(Key::DelayMs).is_some() && options.get(Key::DeliverAt).is_some() {
+            return Err(Refused::bad_option("delay: cannot be combined with deliver_at:"));
+        }
         let mut headers = Vec::new();
         for header in options.headers() {
             headers.push(OwnedHeader::read(&header)?);
@@ -347,33 +215,32 @@ impl OwnedProperties {
             reply_to: text(options, Key::ReplyTo)?,
             app_id: text(options, Key::AppId)?,
             timestamp_ms: options.number(Key::Timestamp),
-            deadline_ms: None,
-            deliver_at_ms: None,
+            ttl_ms: options.number(Key::Ttl),
+            delay_ms: options.number(Key::DelayMs),
+            deliver_at_ms: options.number(Key::DeliverAt),
             priority: options.number(Key::Priority).and_then(|number| u8::try_from(number).ok()),
             ordering_key: text(options, Key::Ordering)?,
             dedup_key: text(options, Key::Dedup)?,
         })
     }
+}
 
-    pub(crate) fn headers(&self) -> Vec<Header<'_>> {
-        self.headers.iter().map(OwnedHeader::header).collect()
-    }
-
-    pub(crate) fn properties<'a>(&'a self, headers: &'a [Header<'a>]) -> Properties<'a> {
-        Properties {
-            headers,
-            content_type: self.content_type.as_deref(),
-            content_encoding: self.content_encoding.as_deref(),
-            correlation_id: self.correlation_id.as_deref(),
-            reply_to: self.reply_to.as_deref(),
-            app_id: self.app_id.as_deref(),
-            timestamp_ms: self.timestamp_ms,
-            deadline_ms: self.deadline_ms,
-            deliver_at_ms: self.deliver_at_ms,
-            priority: self.priority,
-            ordering_key: self.ordering_key.as_deref().map(str::as_bytes),
-            dedup_key: self.dedup_key.as_deref().map(str::as_bytes),
-            ..Properties::default()
+impl Describe for OwnedProperties {
+    fn describe<'s>(&'s self, draft: &mut Draft<'s, '_>) {
+        for header in self.headers.iter().map(OwnedHeader::header) {
+            draft.add_header(header.name, header.value);
         }
+        draft.set_some(self.content_type.as_deref(), Property::ContentType);
+        draft.set_some(self.content_encoding.as_deref(), Property::ContentEncoding);
+        draft.set_some(self.correlation_id.as_deref(), Property::CorrelationId);
+        draft.set_some(self.reply_to.as_deref(), Property::ReplyTo);
+        draft.set_some(self.app_id.as_deref(), Property::AppId);
+        draft.set_some(self.timestamp_ms, Property::Timestamp);
+        draft.set_some(self.ttl_ms, Property::TimeToLive);
+        draft.set_some(self.delay_ms, Property::Delay);
+        draft.set_some(self.deliver_at_ms, Property::DeliverAt);
+        draft.set_some(self.priority, Property::Priority);
+        draft.set_some(self.ordering_key.as_deref().map(str::as_bytes), Property::OrderingKey);
+        draft.set_some(self.dedup_key.as_deref().map(str::as_bytes), Property::DedupKey);
     }
 }

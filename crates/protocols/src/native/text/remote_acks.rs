@@ -59,12 +59,12 @@ impl Handler {
             && let Some(settle) = settle_of(&command)
         {
             at += size;
-            self.ordinal += 1;
-            match self.add_settle(command.verb(), settle, self.ordinal, &mut batch) {
+            let ordinal = self.ordinals.assign();
+            match self.add_settle(command.verb(), settle, ordinal, &mut batch) {
                 Ok(()) => is_synced |= settle.options.confirm_synced(),
                 Err(refused) => {
                     self.settle_checked(&mut batch, std::mem::take(&mut is_synced)).await;
-                    let named = (!self.is_verbose).then_some((command.verb(), self.ordinal));
+                    let named = (!self.is_verbose).then_some((command.verb(), ordinal));
                     self.send_refusal(&refused, command.req(), named);
                 }
             }

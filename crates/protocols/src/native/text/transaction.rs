@@ -4,12 +4,13 @@
 
 use crate::native::text::command::SettleBatch;
 use crate::native::text::handler::Handler;
-use crate::native::text::publish::prepare;
+use crate::native::text::publish::{add_message, destination_of, message};
 use crate::native::transaction::{self, BYTES_MAX, OPERATIONS_MAX};
+use crate::publish::{Batch, Scratch};
 use crate::refusal::Refused;
 use courant::{ConfirmLevel, Operation, Outgoing, Refusal};
 use courant_wire::Limits;
-use courant_wire::text::{Command, Decoded, Key, decode};
+use courant_wire::text::{Command, Decoded, decode};
 
 /// Commands that wait for COMMIT.
 #[derive(Debug, Default)]
@@ -44,7 +45,8 @@ impl Handler {
             let sentence = "there is no transaction to commit. Send BEGIN first".to_owned();
             return Err(Refused { refusal: Refusal::BadOption, sentence, closes: false });
         };
-        let (mut at, mut publishes, mut settles) = (0, Vec::new(), SettleBatch::default());
+        let (mut at, mut publishes, mut settles) =
+            (0, Batch::<(), _>::default(), SettleBatch::default());
         while let Some(Decoded::Command { command, consumed }) =
             transaction.bytes.get(at..).map(|rest| decode(rest, &Limits::DEFAULT))
         {
@@ -54,8 +56,10 @@ impl Handler {
                     let mut buffer = Vec::new();
                     let to = (publish.destination.kind, publish.destination.name(&mut buffer)?);
                     self.first_use.provide(&mut self.session, to, Operation::Publish).await?;
-                    let (to, said) = prepare(&mut self.session, publish)?;
-                    publishes.push((to, said, *publish));
+                    let to = destination_of(&mut self.session, publish)?;
+                    let committed =
+                        Outgoing { level: ConfirmLevel::Committed, ..message(to, publish) };
+                    add_message(&mut publishes, committed, &publish.options)?;
                 }
                 Command::Ack(settle) | Command::Nack(settle) | Command::Reject(settle) => {
                     self.add_settle(command.verb(), settle, 0, &mut settles)?;
@@ -63,23 +67,10 @@ impl Handler {
                 _ => {}
             }
         }
-        let headers: Vec<_> = publishes.iter().map(|(_, said, _)| said.headers()).collect();
-        let all = publishes.iter().zip(&headers);
-        let properties: Vec<_> = all.map(|((_, said, _), own)| said.properties(own)).collect();
-        let messages: Vec<_> = publishes
-            .iter()
-            .zip(&properties)
-            .map(|((to, _, publish), properties)| Outgoing {
-                to: *to,
-                properties,
-                payload: publish.body,
-                level: ConfirmLevel::Committed,
-                is_durable: publish.options.yes_no(Key::Durable).unwrap_or(true),
-            })
-            .collect();
-        let words = transaction::commit(&mut self.session, &messages, settles.verdicts()).await;
-        self.session.forget_destinations();
-        self.last_destination.word = None;
+        let mut scratch = Scratch::default();
+        let messages = publishes.messages(&self.session, &mut scratch);
+        let words = transaction::commit(&mut self.session, messages, settles.verdicts()).await;
+        self.publisher.evict_destinations(&mut self.session);
         words
     }
 }

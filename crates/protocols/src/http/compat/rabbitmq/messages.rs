@@ -2,6 +2,7 @@
 
 use axum::Json;
 use base64::Engine as _;
+use courant::mode::PartialDelivery;
 use courant::{ConfirmLevel, Destination, Message, Outgoing, Refusal, Session, Settling, Verdict};
 use courant_wire::Limits;
 use serde_json::{Value, json};
@@ -68,11 +69,12 @@ async fn send(
         "" => session.destination(Destination::Queue(key)),
         _ => session.destination(Destination::Exchange(exchange, key.as_bytes())),
     };
-    let described = PublishProperties::read((basic, header), None, session.now_ms())?;
+    let described = PublishProperties::read(basic, header, None)?;
     let mut headers = Vec::new();
-    let properties = &crate::publish::properties_in(Some(&described), &mut headers);
+    let properties =
+        &crate::publish::properties_of(Some(&described), &mut headers, session.now_ms());
     let (level, is_durable) = (ConfirmLevel::Committed, basic.delivery_mode == Some(2));
-    session.accept_partial_delivery();
+    session.publish_mode_mut().partial_delivery = PartialDelivery::IfTooLargeOrFull;
     let published = match session
         .send(Outgoing { to, properties, payload, level, is_durable })
         .await

@@ -1,0 +1,130 @@
+//! Lets acks and pings overtake a PUBLISH that waits for capacity, which the acks may free.
+
+use std::collections::hash_map::Entry;
+
+use courant::Session;
+use courant_wire::mqtt::packet::Read;
+use courant_wire::mqtt::{Answer, PacketKind, Publish};
+
+use super::handler::Handler;
+use super::problem::Problem;
+use crate::net::protocol::{Backpressured, Next, Turn, Wait};
+
+/// A blocked PUBLISH that is not part of a batch, because it takes several steps.
+#[derive(Debug)]
+pub(super) struct Stalled {
+    packet: Vec<u8>,
+    /// Its packet ID, if it has `QoS` 2.
+    unreleased_id: Option<u16>,
+    wait: Wait,
+}
+
+impl Backpressured for Handler {
+    const ACKS_MAY_OVERTAKE: bool = true;
+
+    fn blocked(&self) -> Option<(&Session, Wait)> {
+        let batch = self.publisher.is_blocked().then_some(Wait::Room);
+        Some((&self.session, batch.or(self.stalled.as_ref().map(|stalled| stalled.wait))?))
+    }
+
+    async fn resume(&mut self) -> Next {
+        let done = match self.stalled.take() {
+            Some(stalled) => Box::pin(self.retry(stalled)).await,
+            None => self.offer(None),
+        };
+        self.settle();
+        self.session.outbox().flush_news();
+        done.map_or_else(|problem| Next::Close(self.tell(problem)), |()| Next::Go)
+    }
+
+    fn classify(&self, input: &[u8]) -> Turn {
+        let Read::Packet(packet) = self.read(input) else { return Turn::Stop };
+        match packet.kind {
+            PacketKind::Publish | PacketKind::Subscribe | PacketKind::Unsubscribe => {
+                Turn::InOrder(packet.size)
+            }
+            PacketKind::PubAck | PacketKind::PubRec | PacketKind::PubRel | PacketKind::PubComp => {
+                match Answer::read(packet.body, self.agreed.version) {
+                    // Releasing the ID first would turn a resent message into a new one.
+                    Ok(answer) if packet.kind == PacketKind::PubRel && self.waits(answer.id) => {
+                        Turn::InOrder(packet.size)
+                    }
+                    Ok(_) => Turn::Now(packet.size),
+                    Err(_) => Turn::Stop,
+                }
+            }
+            PacketKind::PingReq => Turn::Now(packet.size),
+            _ => Turn::Stop,
+        }
+    }
+
+    fn note_postponed(&mut self, command: &[u8]) {
+        if let Read::Packet(packet) = self.read(command)
+            && packet.kind == PacketKind::Publish
+            && let Ok(Publish { qos: 2, id, .. }) = Publish::read(&packet, self.agreed.version)
+        {
+            *self.postponed_ids.entry(id).or_default() += 1;
+        }
+    }
+
+    fn is_awaited(&mut self, mut carry: &[u8]) -> bool {
+        while let Read::Packet(packet) = self.read(carry) {
+            if packet.kind == PacketKind::Disconnect {
+                return false;
+            }
+            carry = &carry[packet.size..];
+        }
+        self.will.is_some() || !self.subscriptions.is_empty()
+    }
+}
+
+impl Handler {
+    /// Runs a PUBLISH by itself, and keeps its packet if it has to wait.
+    pub(super) async fn run_or_stall(
+        &mut self,
+        publish: Publish<'_>,
+        packet: &[u8],
+    ) -> Result<(), Problem> {
+        let unreleased_id = (publish.qos == 2).then_some(publish.id);
+        unreleased_id.inspect(|id| self.note_taken(*id));
+        if let Err(wait) = self.run_publish(publish).await? {
+            self.stalled = Some(Box::new(Stalled { packet: packet.to_vec(), unreleased_id, wait }));
+        }
+        Ok(())
+    }
+
+    async fn retry(&mut self, mut stalled: Box<Stalled>) -> Result<(), Problem> {
+        if let Read::Packet(packet) = self.read(&stalled.packet)
+            && let Err(wait) =
+                self.run_publish(Publish::read(&packet, self.agreed.version)?).await?
+        {
+            stalled.wait = wait;
+            self.stalled = Some(stalled);
+        }
+        Ok(())
+    }
+
+    /// Returns the size of the blocked messages, in bytes.
+    pub(super) fn blocked_bytes(&self) -> usize {
+        self.publisher.held_bytes() + self.stalled.as_ref().map_or(0, |it| it.packet.len())
+    }
+
+    /// Notes that a `QoS` 2 message has left the input.
+    pub(super) fn note_taken(&mut self, id: u16) {
+        if !self.postponed_ids.is_empty()
+            && let Entry::Occupied(mut count) = self.postponed_ids.entry(id)
+        {
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+            }
+        }
+    }
+
+    /// Returns true if a `QoS` 2 message with this ID is blocked or postponed.
+    fn waits(&self, id: u16) -> bool {
+        self.postponed_ids.contains_key(&id)
+            || self.stalled.as_ref().is_some_and(|stalled| stalled.unreleased_id == Some(id))
+            || self.publisher.blocked_receipts().any(|it| it.qos == 2 && it.id == id)
+    }
+}

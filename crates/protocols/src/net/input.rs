@@ -1,0 +1,126 @@
+//! The bytes that a connection has received and not run yet. A command leaves them exactly once.
+
+use crate::net::protocol::{Backpressured, Next, Protocol, Stop, Turn};
+use crate::net::read_buffer::{self, READ_BYTES, poll_take};
+use crate::net::socket::Reader;
+use courant::Outbox;
+use courant::memory::Reservation;
+use std::future::poll_fn;
+
+/// The reading side of a connection.
+pub(crate) struct Input<'a> {
+    pub(super) reader: &'a mut Reader,
+    /// The bytes that were carried over from earlier reads.
+    pub(super) carry: &'a mut Vec<u8>,
+    /// The size of the commands at the start of the carry that were classified as
+    /// [`Turn::InOrder`].
+    postponed: usize,
+    large: Large,
+}
+
+/// The memory of a command that is larger than a read.
+enum Large {
+    None,
+    Arriving(Reservation),
+    /// The command has left the carry, but the adapter may hold a blocked copy.
+    Taken {
+        _reservation: Reservation,
+    },
+}
+
+impl<'a> Input<'a> {
+    /// `carry` has the bytes that came after the handshake.
+    pub(crate) fn new(reader: &'a mut Reader, carry: &'a mut Vec<u8>) -> Self {
+        Self { reader, carry, postponed: 0, large: Large::None }
+    }
+
+    /// Waits until the memory for a large command is reserved.
+    pub(super) async fn reserve(&mut self, outbox: &Outbox, bytes: usize) {
+        self.large = Large::Arriving(Box::pin(outbox.memory().input().grown(bytes)).await);
+        self.carry.reserve_exact(bytes.saturating_sub(self.carry.len()));
+    }
+
+    /// Returns true if a command of this size has to wait for [`Self::reserve`].
+    pub(super) fn needs_reservation(&self, bytes: usize) -> bool {
+        bytes > READ_BYTES && !matches!(self.large, Large::Arriving(_))
+    }
+
+    /// Reads once and runs the commands. Returns `None` at the end of the stream.
+    pub(super) async fn read_and_take(&mut self, protocol: &mut impl Protocol) -> Option<Stop> {
+        let Self { reader, carry, .. } = self;
+        let read = poll_fn(|context| poll_take(reader, context, carry, |it| protocol.take(it)));
+        let (consumed, stop) = read.await?;
+        Some(self.note_taken(consumed, stop))
+    }
+
+    /// Runs the carried commands, unless a publish is blocked.
+    pub(super) fn take(&mut self, protocol: &mut impl Backpressured) -> Stop {
+        let (consumed, stop) = match protocol.blocked() {
+            Some(_) => (0, Stop::Blocked),
+            None if self.carry.is_empty() => (0, Stop::Incomplete(0)),
+            None => protocol.take(self.carry),
+        };
+        read_buffer::consume(self.carry, consumed);
+        self.note_taken(consumed, stop)
+    }
+
+    /// Removes the first command from the carry.
+    pub(super) fn split_command(&mut self, bytes: usize) -> Vec<u8> {
+        let rest = self.carry.split_off(bytes);
+        // The command keeps its reservation while it runs.
+        self.note_taken(bytes, Stop::Blocked);
+        std::mem::replace(self.carry, rest)
+    }
+
+    fn note_taken(&mut self, consumed: usize, stop: Stop) -> Stop {
+        self.postponed = self.postponed.saturating_sub(consumed);
+        self.large = match std::mem::replace(&mut self.large, Large::None) {
+            arriving @ Large::Arriving(_) if consumed == 0 => arriving,
+            Large::Arriving(_reservation) | Large::Taken { _reservation }
+                if stop == Stop::Blocked =>
+            {
+                Large::Taken { _reservation }
+            }
+            _ => Large::None,
+        };
+        stop
+    }
+
+    /// Runs the carried commands that may overtake a blocked publish, and keeps the others in
+    /// order. The search continues where the last one ended.
+    pub(super) async fn overtake(&mut self, protocol: &mut impl Backpressured) -> Next {
+        let (mut at, mut next) = (self.postponed, Next::Go);
+        loop {
+            // Consecutive acks run as one batch.
+            let mut end = at;
+            let turn = loop {
+                match protocol.classify(&self.carry[end..]) {
+                    Turn::Now(bytes) => end += bytes,
+                    turn => break turn,
+                }
+            };
+            while at < end && next == Next::Go {
+                let (consumed, stop) = protocol.take(&self.carry[at..end]);
+                at += consumed;
+                match stop {
+                    Stop::Command(bytes) => {
+                        next = Box::pin(protocol.run(&self.carry[at..at + bytes])).await;
+                        at += bytes;
+                    }
+                    Stop::Close(end) => next = Next::Close(end),
+                    Stop::Incomplete(_) | Stop::Blocked => break,
+                }
+            }
+            // An invalid command remains, because its error has to wait for its turn.
+            let (Turn::InOrder(bytes), Next::Go, true) = (turn, next, at == end) else { break };
+            protocol.note_postponed(&self.carry[at..at + bytes]);
+            if self.postponed < at {
+                self.carry.copy_within(at..at + bytes, self.postponed);
+            }
+            self.postponed += bytes;
+            at += bytes;
+        }
+        self.carry.drain(self.postponed..at);
+        next
+    }
+}

@@ -1,0 +1,166 @@
+//! The interface between the read loop and an adapter.
+
+use crate::net::door::Door;
+use crate::net::log::End;
+use courant::{Outbox, Refusal, Session};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
+
+/// The reason why [`Protocol::take`] has stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Stop {
+    /// The next command is incomplete. It has this many bytes, if that is known.
+    Incomplete(usize),
+    /// The next command has this many bytes, and needs [`Protocol::run`]. An empty command lets the
+    /// adapter do other work that may have to wait.
+    Command(usize),
+    /// A publish waits for capacity or for another shard.
+    Blocked,
+    /// The connection closes.
+    Close(End),
+}
+
+/// Whether the connection continues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Next {
+    Go,
+    Close(End),
+}
+
+/// Turns the bytes of a connection into calls on its session.
+pub(crate) trait Protocol {
+    /// Whether the connection of a client that quits stays open until all shards have closed its
+    /// session.
+    const QUIT_WAITS_FOR_SHARDS: bool = false;
+
+    /// Returns the connection's session.
+    fn session(&mut self) -> &mut Session;
+
+    /// Runs the commands at the start of the input that do not have to wait. Returns their size and
+    /// the reason for stopping. Those commands never come again, even if they are blocked.
+    ///
+    /// While a publish is blocked, an invalid command stays in the input.
+    fn take(&mut self, input: &[u8]) -> (usize, Stop);
+
+    /// Runs one command that may have to wait.
+    fn run(&mut self, command: &[u8]) -> impl Future<Output = Next> + Send;
+
+    /// Returns the size of the blocked and the partly received messages, in bytes.
+    fn held_bytes(&self) -> usize;
+
+    /// Returns an outbox that has to drain before more is read.
+    fn congested(&mut self) -> Option<Arc<Outbox>> {
+        let outbox = self.session().outbox();
+        outbox.waits_for_client().then(|| Arc::clone(outbox))
+    }
+
+    /// Returns a notification of work that the outlet has left for [`Self::answer_bell`].
+    fn bell(&self) -> Option<Arc<Notify>> {
+        None
+    }
+
+    /// Does that work. If a part of it has to wait, this stops for an empty command.
+    fn answer_bell(&mut self) -> Stop {
+        Stop::Incomplete(0)
+    }
+
+    /// Returns the details of the error that ended the connection, for the log.
+    fn error(&self) -> Option<&str> {
+        None
+    }
+
+    /// Closes its sessions. `is_lost` is true if the client has crashed.
+    fn end(&mut self, is_lost: bool) {
+        if is_lost {
+            self.session().close_lost();
+        } else {
+            self.session().close();
+        }
+    }
+}
+
+/// What a blocked publish waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wait {
+    /// The capacity that its session lacked.
+    Room,
+    /// A short time, because the session does not know what was lacking.
+    Pause,
+}
+
+/// When a command runs that follows a blocked publish. The number is its size in bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Turn {
+    /// At once.
+    Now(usize),
+    /// After the publish. Later commands may overtake it.
+    InOrder(usize),
+    /// After the publish, like everything that follows. This also covers an incomplete command.
+    Stop,
+}
+
+/// The rules of a protocol for the time in which a publish is blocked.
+pub(crate) trait Backpressured: Protocol {
+    /// Whether acks are independent of the publishes before them, even without backpressure.
+    const ACKS_MAY_OVERTAKE: bool = false;
+
+    /// Returns the session of the first blocked publish, and what it waits for.
+    fn blocked(&self) -> Option<(&Session, Wait)>;
+
+    /// Offers the blocked messages again.
+    fn resume(&mut self) -> impl Future<Output = Next> + Send;
+
+    /// Classifies the first command of the input.
+    fn classify(&self, input: &[u8]) -> Turn;
+
+    /// Notes a command that waits in order. This is called once for each.
+    fn note_postponed(&mut self, _command: &[u8]) {}
+
+    /// Returns true if the end of the stream would mean that the client is lost, and other clients
+    /// would wait for that. A native client may close its side and still wait for its confirms.
+    fn is_awaited(&mut self, _carry: &[u8]) -> bool {
+        false
+    }
+}
+
+/// The command that follows the one that is running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Ahead {
+    /// A PING of this many bytes, which has been answered.
+    Ping(usize),
+    /// This many bytes without a meaning.
+    Blank(usize),
+    /// Too few bytes to tell.
+    Incomplete,
+    /// Any other command, which waits for its turn.
+    Other,
+}
+
+/// The way in which a protocol shows that both sides are alive.
+pub(crate) trait Keepalive: Protocol {
+    /// The number of unanswered pings after which the connection closes.
+    const PINGS_MAX: u32 = 1;
+
+    /// Whether an active client is pinged too.
+    const PINGS_ALWAYS: bool = false;
+
+    /// Returns how long the client may be silent before it is pinged.
+    fn ping_every(&self, door: &Door) -> Duration;
+
+    fn ping(&self, outbox: &Outbox);
+
+    /// Sends something harmless, because only a write detects a dead client that is not being read.
+    fn probe(&self, outbox: &Outbox) {
+        self.ping(outbox);
+    }
+
+    /// Answers a PING at the start of the input while another command is running.
+    fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead;
+
+    /// Notes how many PINGs were answered in that way.
+    fn note_pongs(&mut self, _count: u64) {}
+
+    /// Sends the reason why a silent connection closes.
+    fn refuse(&mut self, refusal: Refusal);
+}

@@ -1,0 +1,210 @@
+//! Passes published messages to the broker, and their outcomes back to the adapter.
+//!
+//! A connection's messages borrow from its read buffer, so its [`Publisher`] copies those that have
+//! to wait. A caller that owns its messages keeps them itself, and uses [`send_all`] or
+//! [`try_send`]. All of them get their outcomes from [`final_outcomes`].
+
+mod batch;
+mod blocked;
+mod properties;
+
+pub(crate) use batch::{Batch, Report, Reports, Scratch, Single};
+pub(crate) use properties::{
+    Describe, Draft, Timing, properties_of, trace_header, value_in, value_out,
+};
+
+use blocked::Blocked;
+use courant::memory::Reservation;
+use courant::persistent::{Retain, Retained};
+use courant::{Destination, DestinationId, Outgoing, Published, Refusal, Session};
+
+/// The result of publishing one message.
+pub(crate) type Outcome = Result<Published, Refusal>;
+
+/// Publishes the batches of one session in order. `T` is what the adapter needs for the reply to a
+/// command.
+///
+/// Each message is reported exactly once. Its report can come from a later call, so a reply must
+/// depend only on the [`Report`] and on the state of the connection.
+#[derive(Debug)]
+pub(crate) struct Publisher<T> {
+    blocked: Option<Box<Blocked<T>>>,
+    last: LastDestination,
+}
+
+/// The most recent destination, as the client spelled it.
+#[derive(Debug, Default)]
+struct LastDestination {
+    id: Option<DestinationId>,
+    kind: u8,
+    name: Vec<u8>,
+    key: Vec<u8>,
+}
+
+impl<T> Default for Publisher<T> {
+    fn default() -> Self {
+        Self { blocked: None, last: LastDestination::default() }
+    }
+}
+
+impl<T: Copy> Publisher<T> {
+    /// Publishes a batch and empties it. `reply` gets the reports of the messages that did not have
+    /// to wait. The others are kept for [`Self::resume`], unless `reply` fails.
+    pub(crate) fn submit<E>(
+        &mut self,
+        session: &mut Session,
+        batch: &mut Batch<'_, T, impl Describe>,
+        reply: impl FnOnce(&Session, Reports<'_, T>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let reported = if self.is_blocked() { Ok(0) } else { batch.offer(session, reply) };
+        if let Ok(count) = reported
+            && count < batch.len()
+        {
+            self.blocked.get_or_insert_with(Box::default).push(batch, count);
+        }
+        batch.clear();
+        self.evict_destinations(session);
+        reported.map(drop)
+    }
+
+    /// Offers the blocked messages again, and reports them as [`Self::submit`] does.
+    pub(crate) fn resume<E>(
+        &mut self,
+        session: &mut Session,
+        reply: impl FnOnce(&Session, Reports<'_, T>) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let Some(mut blocked) = self.blocked.take() else { return Ok(()) };
+        let count = blocked.batch().offer(session, reply)?;
+        blocked.pop(count);
+        self.blocked = Some(blocked).filter(|it| !it.is_empty());
+        self.evict_destinations(session);
+        Ok(())
+    }
+
+    /// Returns true if messages wait. [`Session::room`] tells when to resume.
+    #[inline]
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.blocked.is_some()
+    }
+
+    /// Returns the receipts of the commands that wait.
+    pub(crate) fn blocked_receipts(&self) -> impl Iterator<Item = T> {
+        self.blocked.iter().flat_map(|blocked| blocked.receipts())
+    }
+
+    /// Returns the memory that the blocked messages use, in bytes.
+    #[inline]
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.blocked.as_ref().map_or(0, |blocked| blocked.bytes())
+    }
+
+    /// Keeps the reservation of a large message for as long as that is blocked.
+    pub(crate) fn hold(&mut self, reservation: Reservation) {
+        if let Some(blocked) = &mut self.blocked {
+            blocked.reservation = Some(reservation);
+        }
+    }
+
+    /// Returns the ID of a destination. `find` runs unless it is spelled like the previous one.
+    /// `kind` distinguishes the adapter's types of destination.
+    #[inline]
+    pub(crate) fn destination<E>(
+        &mut self,
+        kind: u8,
+        name: &[u8],
+        key: &[u8],
+        find: impl FnOnce() -> Result<DestinationId, E>,
+    ) -> Result<DestinationId, E> {
+        let last = &mut self.last;
+        if let Some(id) = last.id
+            && last.kind == kind
+            && last.name == name
+            && (key.is_empty() && last.key.is_empty() || last.key == key)
+        {
+            return Ok(id);
+        }
+        let id = find()?;
+        (last.id, last.kind) = (Some(id), kind);
+        name.clone_into(&mut last.name);
+        key.clone_into(&mut last.key);
+        Ok(id)
+    }
+
+    /// Lets the session evict cached routes. This invalidates all destination IDs, so it does
+    /// nothing while messages wait.
+    pub(crate) fn evict_destinations(&mut self, session: &mut Session) {
+        if !self.is_blocked() && session.forget_destinations() {
+            self.last.id = None;
+        }
+    }
+}
+
+/// Returns the outcomes of the first messages of the last batch. The other messages have to be
+/// offered again.
+fn final_outcomes(session: &Session) -> &[Outcome] {
+    let (all, mode) = (session.outcomes(), session.publish_mode());
+    // A message can wait only if no later one was accepted, because it would change their order.
+    let accepted = all.iter().rposition(Result::is_ok).map_or(0, |last| last + 1);
+    let waits = |outcome: &Outcome| outcome.is_err_and(|refusal| mode.waits_after(refusal));
+    all[accepted..].iter().position(waits).map_or(all, |first| &all[..accepted + first])
+}
+
+/// Publishes messages, and waits for capacity as often as necessary. `report` gets the index of a
+/// message and the outcomes from that one on.
+pub(crate) async fn send_all(
+    session: &mut Session,
+    messages: &[Outgoing<'_>],
+    wants_ids: bool,
+    mut report: impl FnMut(&Session, usize, &[Outcome]),
+) {
+    let mut done = 0;
+    while done < messages.len() {
+        let _ = session.publish(&messages[done..], wants_ids);
+        let outcomes = final_outcomes(session);
+        report(session, done, outcomes);
+        done += outcomes.len();
+        if done < messages.len() {
+            session.room().await;
+        }
+    }
+}
+
+/// Publishes one message. Returns `None` if it has to be offered again after [`Session::room`].
+pub(crate) fn try_send(
+    session: &mut Session,
+    message: Outgoing<'_>,
+    wants_id: bool,
+) -> Option<Outcome> {
+    let _ = session.publish(&[message], wants_id);
+    final_outcomes(session).first().copied()
+}
+
+/// Like [`try_send`], and retains the message if it is accepted.
+pub(crate) async fn try_retain(
+    retained: &Retained,
+    session: &mut Session,
+    message: Outgoing<'_>,
+    retain: Retain<'_>,
+) -> Result<Option<Outcome>, Refusal> {
+    let _ = retained.publish(session, message, retain).await?;
+    Ok(final_outcomes(session).first().copied())
+}
+
+/// Returns the outcomes of the messages of a transaction that has just been committed.
+pub(crate) fn committed(session: &Session) -> impl Iterator<Item = &Published> {
+    final_outcomes(session).iter().flatten()
+}
+
+/// Parses a destination: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+pub(crate) fn place<'a>(to: &'a str, key: &'a [u8]) -> Result<Destination<'a>, String> {
+    let parts = to.split_once(':').filter(|(_, name)| !name.is_empty());
+    match parts {
+        Some(("queue", name)) if key.is_empty() => Ok(Destination::Queue(name)),
+        Some(("topic", name)) if key.is_empty() => Ok(Destination::Topic(name)),
+        Some(("queue", _)) => Err("a routing key cannot be used with a queue".to_owned()),
+        Some(("exchange" | "topic", name)) => Ok(Destination::Exchange(name, key)),
+        _ => Err(format!(
+            "{to:?} is not a valid destination. Use queue:NAME, topic:NAME or exchange:NAME"
+        )),
+    }
+}

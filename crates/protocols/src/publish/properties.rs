@@ -1,0 +1,149 @@
+//! Converts the properties of a published message for the broker, for every protocol.
+
+use courant::{Header, Properties, Value};
+use courant_wire::binary::{self, Property};
+
+/// The properties of a message as an adapter has read them.
+pub(crate) trait Describe: Sync {
+    /// Passes each of them to a draft.
+    fn describe<'s>(&'s self, draft: &mut Draft<'s, '_>);
+}
+
+/// The times of a message. Durations start when the broker admits it, so a wait does not use up its
+/// time to live.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Timing {
+    pub(crate) ttl_ms: Option<u64>,
+    pub(crate) delay_ms: Option<u64>,
+}
+
+impl Timing {
+    /// Sets the deadline, and the delivery time of a delayed message.
+    pub(crate) fn apply(self, properties: Properties<'_>, now_ms: u64) -> Properties<'_> {
+        let from_now = |ms: u64| now_ms.saturating_add(ms);
+        Properties {
+            deadline_ms: self.ttl_ms.map(from_now),
+            deliver_at_ms: self.delay_ms.map(from_now).or(properties.deliver_at_ms),
+            ..properties
+        }
+    }
+}
+
+/// Collects the properties of one message. The headers of a batch share one list.
+pub(crate) struct Draft<'a, 'h> {
+    pub(super) properties: Properties<'a>,
+    pub(super) timing: Timing,
+    pub(super) headers: &'h mut Vec<Header<'a>>,
+    first_header: usize,
+}
+
+impl<'a, 'h> Draft<'a, 'h> {
+    /// Collects the properties of a message, and appends its headers to `headers`.
+    #[inline]
+    pub(super) fn of(described: &'a impl Describe, headers: &'h mut Vec<Header<'a>>) -> Self {
+        let (timing, first_header) = (Timing::default(), headers.len());
+        let mut draft = Self { properties: Properties::NONE, timing, headers, first_header };
+        described.describe(&mut draft);
+        draft
+    }
+
+    /// Sets a property, or adds a header.
+    #[inline]
+    pub(crate) fn set(&mut self, property: Property<'a>) {
+        let all = &mut self.properties;
+        match property {
+            Property::Header(header) => self.add_header(header.name, value_in(header.value)),
+            Property::ContentType(text) => all.content_type = Some(text),
+            Property::ContentEncoding(text) => all.content_encoding = Some(text),
+            Property::CorrelationId(bytes) => all.correlation_id = Some(bytes),
+            Property::ReplyTo(text) => all.reply_to = Some(text),
+            Property::Timestamp(time_ms) => all.timestamp_ms = Some(time_ms),
+            Property::AppId(text) => all.app_id = Some(text),
+            Property::UserId(text) => all.user_id = Some(text),
+            Property::TimeToLive(ms) => self.timing.ttl_ms = Some(ms),
+            Property::Delay(ms) => self.timing.delay_ms = Some(ms),
+            Property::DeliverAt(time_ms) => {
+                (all.deliver_at_ms, self.timing.delay_ms) = (Some(time_ms), None);
+            }
+            Property::Priority(priority) => all.priority = Some(priority),
+            Property::OrderingKey(key) => all.ordering_key = Some(key),
+            Property::DedupKey(key) => all.dedup_key = Some(key),
+        }
+    }
+
+    /// Sets a property if the message has it.
+    #[inline]
+    pub(crate) fn set_some<V>(&mut self, value: Option<V>, name: impl FnOnce(V) -> Property<'a>) {
+        if let Some(value) = value {
+            self.set(name(value));
+        }
+    }
+
+    #[inline]
+    pub(crate) fn add_header(&mut self, name: &'a str, value: Value<'a>) {
+        self.headers.push(Header { name, value });
+    }
+
+    /// Returns the value of this message's first header with a name, if that is text.
+    pub(crate) fn text_header(&self, name: &str) -> Option<&'a str> {
+        match self.headers[self.first_header..].iter().find(|it| it.name == name)?.value {
+            Value::Text(text) => Some(text),
+            _ => None,
+        }
+    }
+
+    /// Sets the data that only one protocol understands, unless it is empty.
+    pub(crate) fn set_extension(&mut self, protocol: u8, bytes: &'a [u8]) {
+        self.properties.extension = (!bytes.is_empty()).then_some((protocol, bytes));
+    }
+}
+
+impl Describe for binary::Properties<'_> {
+    fn describe<'s>(&'s self, draft: &mut Draft<'s, '_>) {
+        self.iter().for_each(|property| draft.set(property));
+    }
+}
+
+/// Returns the properties of one message. `headers` is empty storage for its headers.
+pub(crate) fn properties_of<'s>(
+    described: Option<&'s impl Describe>,
+    headers: &'s mut Vec<Header<'s>>,
+    now_ms: u64,
+) -> Properties<'s> {
+    let Some(described) = described else { return Properties::NONE };
+    let Draft { properties, timing, headers, .. } = Draft::of(described, headers);
+    Properties { headers, ..timing.apply(properties, now_ms) }
+}
+
+/// Returns the trace context that an embedding program has set, as the header that clients expect.
+pub(crate) fn trace_header<'a>(properties: &Properties<'a>) -> Option<Header<'a>> {
+    Some(Header { name: courant::span::TRACEPARENT, value: Value::Text(properties.trace?) })
+}
+
+/// Converts the value of a header for the broker.
+#[inline]
+pub(crate) fn value_in(value: binary::Value<'_>) -> Value<'_> {
+    match value {
+        binary::Value::Null => Value::Null,
+        binary::Value::Bool(value) => Value::Bool(value),
+        binary::Value::Int(value) => Value::Int(value),
+        binary::Value::Float(value) => Value::Float(value),
+        binary::Value::Text(value) => Value::Text(value),
+        binary::Value::Bytes(value) => Value::Bytes(value),
+        binary::Value::Time(value) => Value::Time(value),
+    }
+}
+
+/// Converts the value of a header for a client.
+#[inline]
+pub(crate) fn value_out(value: Value<'_>) -> binary::Value<'_> {
+    match value {
+        Value::Null => binary::Value::Null,
+        Value::Bool(value) => binary::Value::Bool(value),
+        Value::Int(value) => binary::Value::Int(value),
+        Value::Float(value) => binary::Value::Float(value),
+        Value::Text(value) => binary::Value::Text(value),
+        Value::Bytes(value) => binary::Value::Bytes(value),
+        Value::Time(value) => binary::Value::Time(value),
+    }
+}
