@@ -16,6 +16,7 @@ mod attempts;
 mod backup;
 mod bad_inputs;
 mod bench;
+mod blocking;
 mod budget;
 mod caps;
 mod certificates;

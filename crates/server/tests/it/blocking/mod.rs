@@ -1,0 +1,176 @@
+//! Blocks a random stream of commands at each of its messages, in every streaming protocol. Each
+//! command must take effect exactly once, and the replies must keep their order.
+
+mod amqp;
+mod binary;
+mod mqtt;
+mod text;
+
+use std::ops::Range;
+
+use courant_e2e::broker::site::{ADMIN, Addresses, Site};
+use courant_e2e::broker::until;
+use courant_e2e::client::{Client, field};
+use courant_e2e::cluster::Cluster;
+use courant_e2e::random::{Random, seed, soak_seed};
+
+/// The number of messages in a stream.
+const MESSAGES: u16 = 12;
+/// The number of deliveries that a stream acknowledges.
+const ACKS: usize = 6;
+const PONG: &str = "pong";
+const END: &str = "end";
+
+#[derive(Debug, Clone)]
+enum Step {
+    /// Publishes the messages with these numbers.
+    Publish(Range<u16>, Style),
+    /// Publishes a message to a queue that does not exist.
+    Misroute,
+    /// Acknowledges the delivery with this index.
+    Ack(usize),
+    Ping,
+    /// A command that overtakes nothing, and whose reply is [`END`].
+    End,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Style {
+    Plain,
+    /// With a TTL, and with its number in the header `n`.
+    Described,
+    /// In whatever way takes the protocol's slow path.
+    Unusual,
+}
+
+/// A client of one protocol.
+trait Speaker {
+    /// Connects, and receives [`ACKS`] deliveries from a queue.
+    fn open(at: Addresses, work: &str) -> Self;
+
+    /// Encodes a step, and adds the replies that it must get. `queue` is also bound to that topic.
+    fn encode(&mut self, step: &Step, queue: &str, out: &mut Vec<u8>, replies: &mut Vec<String>);
+
+    fn send(&mut self, bytes: &[u8]);
+
+    /// Reads a reply, which can stand for several.
+    fn receive(&mut self) -> Vec<String>;
+}
+
+fn steps(random: &mut Random) -> Vec<Step> {
+    let (mut publishes, mut next) = (Vec::new(), 0);
+    while next < MESSAGES {
+        let end = MESSAGES.min(next + [1, 1, 3][random.index(3)]);
+        let style = [Style::Plain, Style::Described, Style::Unusual][publishes.len() % 3];
+        publishes.push(Step::Publish(std::mem::replace(&mut next, end)..end, style));
+    }
+    let mut steps = publishes;
+    let others = [Step::Misroute, Step::Ping].into_iter().cycle().take(6);
+    for step in others.chain((0..ACKS).map(Step::Ack)) {
+        steps.insert(random.index(steps.len() + 1), step);
+    }
+    steps.push(Step::End);
+    steps
+}
+
+/// Returns the numbers of ready and unacked messages.
+fn counts(admin: &mut Client, queue: &str) -> [u16; 2] {
+    let fields = admin.line(&format!("STATS queue:{queue}")).unwrap();
+    ["ready", "open"].map(|name| field(&fields, name).unwrap().parse().unwrap())
+}
+
+/// Runs a stream against a queue that is full after `capacity` messages. Acks are only certain to
+/// overtake the blocked message if everything is on one shard.
+fn run<S: Speaker>(at: Addresses, seed: u64, capacity: u16, has_one_shard: bool) {
+    let mut random = Random::part(seed, capacity.into());
+    let name = format!("{seed}-{capacity}-{}", std::any::type_name::<S>().replace(':', ""));
+    let (queue, work, mut admin) =
+        (format!("q{name}"), format!("w{name}"), at.text(ADMIN).unwrap());
+    admin.line(&format!("DECLARE queue:{queue} max_length:{capacity} overflow:block")).unwrap();
+    admin.line(&format!("BIND exchange:amq.topic queue:{queue} key:{queue}")).unwrap();
+    admin.line(&format!("DECLARE queue:{work}")).unwrap();
+    for _ in 0..ACKS {
+        admin.publish(&format!("queue:{work}"), b"job").unwrap();
+    }
+    let (mut speaker, steps) = (S::open(at, &work), steps(&mut random));
+    let context = format!("seed {seed}, capacity {capacity}: {steps:?}");
+    let (mut bytes, mut expected) = (Vec::new(), Vec::new());
+    for step in &steps {
+        speaker.encode(step, &queue, &mut bytes, &mut expected);
+    }
+    let (first, second) = bytes.split_at(random.index(bytes.len()));
+    speaker.send(first);
+    // The round trip gives the broker time to read the first part by itself.
+    counts(&mut admin, &queue);
+    speaker.send(second);
+
+    until(&format!("the queue is full, {context}"), || counts(&mut admin, &queue)[0] == capacity);
+    if has_one_shard {
+        until(&format!("all acks are applied, {context}"), || counts(&mut admin, &work) == [0, 0]);
+    }
+    // Each ack frees one place, so every later message is blocked too.
+    admin.line(&format!("SUB queue:{queue} credit:1")).unwrap();
+    for step in &steps {
+        let Step::Publish(numbers, style) = step else { continue };
+        for number in numbers.clone().map(|number| number.to_string()) {
+            let message = admin.message().unwrap();
+            assert_eq!(message.body, format!("message {number}").as_bytes(), "{context}");
+            let has_header = message.headers.contains(&("n".to_owned(), number));
+            assert_eq!(has_header, *style == Style::Described, "{context}");
+            admin.line(&format!("ACK msg_id:{}", message.handle.unwrap())).unwrap();
+        }
+    }
+
+    let mut received = Vec::new();
+    while received.last().is_none_or(|last| last != END) {
+        received.extend(speaker.receive());
+    }
+    // Only pongs may change their place.
+    for replies in [&mut received, &mut expected] {
+        replies.sort_by_key(|reply| reply != PONG);
+    }
+    assert_eq!(received, expected, "{context}");
+    assert_eq!(counts(&mut admin, &queue), [0, 0], "{context}");
+    until(&format!("no job remains, {context}"), || counts(&mut admin, &work) == [0, 0]);
+}
+
+fn at_every_position<S: Speaker>() {
+    let site = Site::start("");
+    for round in 0..if soak_seed().is_some() { 10 } else { 1 } {
+        for capacity in 1..MESSAGES {
+            run::<S>(site.addresses(), seed().wrapping_add(round), capacity, true);
+        }
+    }
+}
+
+#[test]
+fn each_text_command_takes_effect_once() {
+    at_every_position::<text::Text>();
+}
+
+#[test]
+fn each_binary_command_takes_effect_once() {
+    at_every_position::<binary::Binary>();
+}
+
+#[test]
+fn each_amqp_command_takes_effect_once() {
+    at_every_position::<amqp::Channel>();
+}
+
+#[test]
+fn each_mqtt_command_takes_effect_once() {
+    at_every_position::<mqtt::Device>();
+}
+
+#[test]
+fn each_command_takes_effect_once_across_shards() {
+    let cluster = Cluster::sharded_with_users(1, 3, "");
+    for capacity in [1, 2, 5, 8] {
+        let at = cluster[0].addresses;
+        run::<text::Text>(at, seed(), capacity, false);
+        run::<binary::Binary>(at, seed(), capacity, false);
+        run::<amqp::Channel>(at, seed(), capacity, false);
+        run::<mqtt::Device>(at, seed(), capacity, false);
+    }
+}
