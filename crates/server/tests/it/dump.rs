@@ -130,9 +130,9 @@ fn the_summary_follows_the_broker_and_writes_only_changed_rows() {
     let queues = "SELECT namespace, name, ready_count, settings ->> 'max_length' \
         FROM courant_queues ORDER BY namespace, name";
     let expected = ["/|gone|0|NULL", "/|idle|0|NULL", "/|orders|1|5", "eu|orders|0|NULL"];
-    assert_eq!(app.rows(queues).unwrap(), expected);
+    await_rows(&mut app, queues, &expected);
     let exchanges = "SELECT type, binding_count FROM courant_exchanges WHERE name = 'shop'";
-    assert_eq!(app.rows(exchanges).unwrap(), ["direct|2"]);
+    await_rows(&mut app, exchanges, &["direct|2"]);
 
     app.run(
         "CREATE TABLE writes (name); CREATE TRIGGER watch AFTER UPDATE ON courant_queues
