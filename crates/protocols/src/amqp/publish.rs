@@ -52,7 +52,7 @@ impl<'a> Incoming<'a> {
 }
 
 /// What happens to a message that the broker did not accept.
-enum Untaken {
+enum Failure {
     /// It is unroutable.
     Unroutable,
     /// Its publisher receives a nack if the channel is in confirm mode.
@@ -74,19 +74,19 @@ fn is_created_on_use(session: &Session, exchange: &str) -> bool {
     session.is_sharded() && BUILT_IN.contains(&exchange)
 }
 
-fn untaken(session: &Session, refusal: Refusal, publish: &Publish<'_>) -> Untaken {
+fn failure_of(session: &Session, refusal: Refusal, publish: &Publish<'_>) -> Failure {
     match refusal {
         Refusal::NoSuchExchange if is_created_on_use(session, publish.exchange) => {
-            Untaken::Unroutable
+            Failure::Unroutable
         }
         Refusal::NoSuchQueue | Refusal::BadName if publish.exchange.is_empty() => {
-            Untaken::Unroutable
+            Failure::Unroutable
         }
-        refusal if code_of(refusal).0 == code::RESOURCE_ERROR => Untaken::Nacked,
+        refusal if code_of(refusal).0 == code::RESOURCE_ERROR => Failure::Nacked,
         Refusal::QueueFull | Refusal::MessageTooLargeForQueue | Refusal::BadDeliveryTime => {
-            Untaken::Nacked
+            Failure::Nacked
         }
-        _ => Untaken::Wrong,
+        _ => Failure::Wrong,
     }
 }
 
@@ -234,7 +234,8 @@ impl Channel {
                 return Err(Problem::about(refusal, ""));
             };
             let message = received.remove(place);
-            if !matches!(untaken(&self.session, refusal, &message.publish), Untaken::Unroutable) {
+            if !matches!(failure_of(&self.session, refusal, &message.publish), Failure::Unroutable)
+            {
                 return Err(self.session.rejection(to, refusal).into());
             }
             if !is_returned(&message.publish) {
@@ -300,29 +301,29 @@ impl<'o> Answers<'o> {
         confirmed: &mut Option<u64>,
     ) -> Result<(), Problem> {
         let (to, incoming) = (report.message.to, || Incoming::of(session, report));
-        let untaken = match *report.outcome {
-            Ok(Published { is_unroutable: true, .. }) => Some(Untaken::Unroutable),
-            Ok(_) => session.is_partial(index).then_some(Untaken::Nacked),
+        let failure = match *report.outcome {
+            Ok(Published { is_unroutable: true, .. }) => Some(Failure::Unroutable),
+            Ok(_) => session.is_partial(index).then_some(Failure::Nacked),
             Err(refusal) => {
-                let untaken = untaken(session, refusal, &incoming().publish);
-                let is_told = match untaken {
-                    Untaken::Wrong => return Err(session.rejection(to, refusal).into()),
-                    Untaken::Unroutable => is_returned(&incoming().publish),
-                    Untaken::Nacked => confirmed.is_some(),
+                let failure = failure_of(session, refusal, &incoming().publish);
+                let is_told = match failure {
+                    Failure::Wrong => return Err(session.rejection(to, refusal).into()),
+                    Failure::Unroutable => is_returned(&incoming().publish),
+                    Failure::Nacked => confirmed.is_some(),
                 };
                 if !is_told {
                     session.drop_rejected(to, refusal);
                 }
-                Some(untaken)
+                Some(failure)
             }
         };
         self.wait_for(report.outcome.as_ref().ok().and_then(|it| Some((it.after?, it.level))));
-        if matches!(untaken, Some(Untaken::Unroutable)) && is_returned(&incoming().publish) {
+        if matches!(failure, Some(Failure::Unroutable)) && is_returned(&incoming().publish) {
             self.returned(&incoming());
         }
         if let Some(tag) = confirmed {
             *tag += 1;
-            if matches!(untaken, Some(Untaken::Nacked)) {
+            if matches!(failure, Some(Failure::Nacked)) {
                 self.nacked(*tag)
             } else {
                 self.acked(*tag)

@@ -118,6 +118,9 @@ impl Handler {
             if *count.get() == 0 {
                 count.remove();
             }
+            if self.postponed_ids.is_empty() {
+                self.postponed_ids.shrink_to_fit();
+            }
         }
     }
 

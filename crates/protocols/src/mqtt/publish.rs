@@ -84,7 +84,7 @@ impl Handler {
         batch: &mut PublishBatch<'_>,
     ) -> Result<Option<Stop>, Problem> {
         let Some(last) = batch.last_mut() else { return Ok(None) };
-        self.set_guarantee(last.is_durable.into());
+        self.set_guarantee(last.is_durable);
         batch.wants_ids = self.state.is_persistent();
         self.offer(Some(batch))?;
         Ok(self.publisher.is_blocked().then_some(Stop::Blocked))
@@ -129,9 +129,9 @@ impl Handler {
 
     /// Makes an ack mean that every queue has the message. MQTT 3 has to ack a message that is too
     /// large for a queue, so the other queues still get that one.
-    fn set_guarantee(&mut self, qos: u8) {
-        self.session.publish_mode_mut().partial_delivery = match (qos, self.agreed.version) {
-            (0, _) => PartialDelivery::IfTooLargeOrFull,
+    fn set_guarantee(&mut self, is_acked: bool) {
+        self.session.publish_mode_mut().partial_delivery = match (is_acked, self.agreed.version) {
+            (false, _) => PartialDelivery::IfTooLargeOrFull,
             (_, Version::V5) => PartialDelivery::NeverAndResent,
             _ => PartialDelivery::IfTooLarge,
         };
@@ -195,7 +195,7 @@ impl Handler {
             self.deny(&publish, topic);
             return Ok(Ok(()));
         }
-        self.set_guarantee(publish.qos);
+        self.set_guarantee(publish.qos > 0);
         // A message for a queue is not retained, and the session keeps no copy of it.
         let is_stored =
             (publish.is_retained || self.keeps_copy(&publish)) && !topic.starts_with(QUEUE);

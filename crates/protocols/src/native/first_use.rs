@@ -26,8 +26,9 @@ pub(crate) struct FirstUse {
     state: State,
     /// The destinations that were checked for the current input, if there are several shards.
     checked: Vec<(DestinationKind, String)>,
-    /// The destination of the previous publish.
-    last: Option<(DestinationKind, DestinationId)>,
+    /// The destination of the previous publish in the current input.
+    last_kind: Option<DestinationKind>,
+    last_name: String,
 }
 
 #[derive(Debug, Default)]
@@ -50,6 +51,7 @@ impl FirstUse {
     /// Notes why the handler has stopped. Checks remain valid for the rest of the input.
     #[inline]
     pub(crate) fn note_stop(&mut self, stop: Stop) {
+        self.last_kind = None;
         if !self.checked.is_empty() && !matches!(stop, Stop::Blocked | Stop::Command(0)) {
             self.checked = Vec::new();
         }
@@ -64,18 +66,16 @@ impl FirstUse {
         session.is_missing(what, Operation::Publish)
     }
 
-    /// Checks the destination of a publish. `continues_batch` is false for the first one of a batch.
+    /// Checks the destination of a publish.
     #[cold]
     pub(super) fn check(
         &mut self,
         session: &Session,
         kind: DestinationKind,
         to: DestinationId,
-        continues_batch: bool,
     ) -> Result<(), Untaken> {
         let name = session.name_of(to);
-        let is_repeated = continues_batch
-            && self.last.is_some_and(|last| last.0 == kind && session.name_of(last.1) == name);
+        let is_repeated = self.last_kind == Some(kind) && self.last_name == name;
         match std::mem::take(&mut self.state) {
             State::Failed(refused) => return Err(Untaken::Invalid(*refused)),
             State::Idle | State::Missing(_)
@@ -86,7 +86,8 @@ impl FirstUse {
             }
             State::Idle | State::Missing(_) | State::Tried => {}
         }
-        self.last = Some((kind, to));
+        self.last_kind = Some(kind);
+        name.clone_into(&mut self.last_name);
         Ok(())
     }
 

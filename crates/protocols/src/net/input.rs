@@ -15,34 +15,27 @@ pub(crate) struct Input<'a> {
     /// The size of the commands at the start of the carry that were classified as
     /// [`Turn::InOrder`].
     postponed: usize,
-    large: Large,
-}
-
-/// The memory of a command that is larger than a read.
-enum Large {
-    None,
-    Arriving(Reservation),
-    /// The command has left the carry, but the adapter may hold a blocked copy.
-    Taken {
-        _reservation: Reservation,
-    },
+    /// The memory of the first command, if that is larger than a read.
+    arriving: Option<Reservation>,
+    /// That memory after the command has left the carry, while it runs or is blocked.
+    taken: Option<Reservation>,
 }
 
 impl<'a> Input<'a> {
     /// `carry` has the bytes that came after the handshake.
     pub(crate) fn new(reader: &'a mut Reader, carry: &'a mut Vec<u8>) -> Self {
-        Self { reader, carry, postponed: 0, large: Large::None }
+        Self { reader, carry, postponed: 0, arriving: None, taken: None }
     }
 
     /// Waits until the memory for a large command is reserved.
     pub(super) async fn reserve(&mut self, outbox: &Outbox, bytes: usize) {
-        self.large = Large::Arriving(Box::pin(outbox.memory().input().grown(bytes)).await);
+        self.arriving = Some(Box::pin(outbox.memory().input().grown(bytes)).await);
         self.carry.reserve_exact(bytes.saturating_sub(self.carry.len()));
     }
 
     /// Returns true if a command of this size has to wait for [`Self::reserve`].
     pub(super) fn needs_reservation(&self, bytes: usize) -> bool {
-        bytes > READ_BYTES && !matches!(self.large, Large::Arriving(_))
+        bytes > READ_BYTES && self.arriving.is_none()
     }
 
     /// Reads once and runs the commands. Returns `None` at the end of the stream.
@@ -50,40 +43,43 @@ impl<'a> Input<'a> {
         let Self { reader, carry, .. } = self;
         let read = poll_fn(|context| poll_take(reader, context, carry, |it| protocol.take(it)));
         let (consumed, stop) = read.await?;
-        Some(self.note_taken(consumed, stop))
+        Some(self.note_stop(consumed, stop))
     }
 
     /// Runs the carried commands, unless a publish is blocked.
     pub(super) fn take(&mut self, protocol: &mut impl Backpressured) -> Stop {
-        let (consumed, stop) = match protocol.blocked() {
-            Some(_) => (0, Stop::Blocked),
-            None if self.carry.is_empty() => (0, Stop::Incomplete(0)),
-            None => protocol.take(self.carry),
-        };
-        read_buffer::consume(self.carry, consumed);
-        self.note_taken(consumed, stop)
+        if protocol.blocked().is_some() {
+            return Stop::Blocked;
+        }
+        self.taken = None;
+        if self.carry.is_empty() {
+            return Stop::Incomplete(0);
+        }
+        let (consumed, stop) = protocol.take(self.carry);
+        read_buffer::remove(self.carry, 0..consumed);
+        self.note_stop(consumed, stop)
     }
 
     /// Removes the first command from the carry.
     pub(super) fn split_command(&mut self, bytes: usize) -> Vec<u8> {
         let rest = self.carry.split_off(bytes);
-        // The command keeps its reservation while it runs.
-        self.note_taken(bytes, Stop::Blocked);
+        self.note_taken(bytes);
         std::mem::replace(self.carry, rest)
     }
 
-    fn note_taken(&mut self, consumed: usize, stop: Stop) -> Stop {
-        self.postponed = self.postponed.saturating_sub(consumed);
-        self.large = match std::mem::replace(&mut self.large, Large::None) {
-            arriving @ Large::Arriving(_) if consumed == 0 => arriving,
-            Large::Arriving(_reservation) | Large::Taken { _reservation }
-                if stop == Stop::Blocked =>
-            {
-                Large::Taken { _reservation }
-            }
-            _ => Large::None,
-        };
+    fn note_stop(&mut self, consumed: usize, stop: Stop) -> Stop {
+        self.note_taken(consumed);
+        if stop != Stop::Blocked {
+            self.taken = None;
+        }
         stop
+    }
+
+    fn note_taken(&mut self, bytes: usize) {
+        self.postponed = self.postponed.saturating_sub(bytes);
+        if bytes > 0 && self.arriving.is_some() {
+            self.taken = self.arriving.take();
+        }
     }
 
     /// Runs the carried commands that may overtake a blocked publish, and keeps the others in
@@ -120,7 +116,7 @@ impl<'a> Input<'a> {
             self.postponed += bytes;
             at += bytes;
         }
-        self.carry.drain(self.postponed..at);
+        read_buffer::remove(self.carry, self.postponed..at);
         next
     }
 }

@@ -9,6 +9,7 @@ use crate::net::socket::Reader;
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
+use std::ops::Range;
 use std::task::{Context, Poll, ready};
 use tokio::io::ReadBuf;
 
@@ -39,7 +40,7 @@ pub(crate) fn poll_take<T>(
             let read = ready!(reader.poll_append(context, carry, scratch));
             return Poll::Ready(matches!(read, Ok(1..)).then(|| {
                 let taken = take(carry);
-                consume(carry, taken.0);
+                remove(carry, 0..taken.0);
                 taken
             }));
         }
@@ -76,16 +77,16 @@ fn reserve_read(carry: &mut Vec<u8>) {
 }
 
 /// Removes processed bytes from the carry, and frees the capacity that the rest does not need.
-pub(crate) fn consume(carry: &mut Vec<u8>, count: usize) {
-    if count == 0 {
+pub(crate) fn remove(carry: &mut Vec<u8>, range: Range<usize>) {
+    if range.is_empty() {
         return;
     }
-    let rest = &carry[count..];
-    let capacity_max = if rest.len() > SHORT_BYTES { LONG_BYTES } else { SHORT_BYTES };
-    if carry.capacity() > capacity_max.max(2 * rest.len()) {
-        *carry = rest.to_vec();
+    let rest = carry.len() - range.len();
+    let capacity_max = if rest > SHORT_BYTES { LONG_BYTES } else { SHORT_BYTES };
+    if carry.capacity() > capacity_max.max(2 * rest) {
+        *carry = [&carry[..range.start], &carry[range.end..]].concat();
     } else {
-        carry.drain(..count);
+        carry.drain(range);
     }
 }
 

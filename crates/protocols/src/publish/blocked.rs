@@ -9,8 +9,10 @@ use std::collections::VecDeque;
 /// The messages that wait, in order, and their commands.
 #[derive(Debug)]
 pub(super) struct Blocked<T> {
-    /// The bytes of all of them. They are freed together.
-    bytes: Vec<u8>,
+    /// The payloads, which are freed together when the last message has left.
+    payloads: Vec<u8>,
+    /// Likewise, the encoded properties and the echoes.
+    details: Vec<u8>,
     messages: VecDeque<StoredMessage>,
     /// The timing of each message that has properties.
     timings: VecDeque<Timing>,
@@ -21,24 +23,39 @@ pub(super) struct Blocked<T> {
     pub(super) reservation: Option<Reservation>,
 }
 
-/// The offsets of two adjacent parts of [`Blocked::bytes`].
+/// The start and the end of a part of a buffer.
 #[derive(Debug, Clone, Copy)]
-struct Parts([u32; 3]);
+struct Span([u32; 2]);
+
+impl Span {
+    fn write(buffer: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) -> Self {
+        let start = buffer.len();
+        write(buffer);
+        Self([start, buffer.len()].map(short))
+    }
+
+    fn copy(buffer: &mut Vec<u8>, bytes: &[u8]) -> Self {
+        Self::write(buffer, |out| out.extend_from_slice(bytes))
+    }
+
+    fn of(self, buffer: &[u8]) -> &[u8] {
+        &buffer[self.0[0] as usize..self.0[1] as usize]
+    }
+}
 
 #[derive(Debug)]
 struct StoredMessage {
     to: DestinationId,
     level: ConfirmLevel,
     is_durable: bool,
-    has_properties: bool,
-    /// Its encoded properties and its payload.
-    parts: Parts,
+    properties: Option<Span>,
+    payload: Span,
 }
 
 #[derive(Debug)]
 struct StoredCommand<T> {
     receipt: T,
-    echo: Parts,
+    echo: [Span; 2],
     /// The number of its messages that wait.
     count: u32,
 }
@@ -59,7 +76,8 @@ impl Describe for StoredProperties<'_> {
 impl<T> Default for Blocked<T> {
     fn default() -> Self {
         Self {
-            bytes: Vec::new(),
+            payloads: Vec::new(),
+            details: Vec::new(),
             messages: VecDeque::new(),
             timings: VecDeque::new(),
             commands: VecDeque::new(),
@@ -75,9 +93,10 @@ impl<T: Copy> Blocked<T> {
         self.messages.is_empty()
     }
 
-    /// Returns its size in bytes, which falls with every message that leaves.
+    /// Returns its size in bytes, which changes whenever a message leaves.
     pub(super) fn bytes(&self) -> usize {
-        self.bytes.len()
+        self.payloads.len()
+            + self.details.len()
             + self.messages.len() * size_of::<StoredMessage>()
             + self.commands.len() * size_of::<StoredCommand<T>>()
     }
@@ -91,50 +110,31 @@ impl<T: Copy> Blocked<T> {
     pub(super) fn push(&mut self, batch: &Batch<'_, T, impl Describe>, first: usize) {
         self.wants_ids |= batch.wants_ids;
         let mut start = 0;
-        for &Command { receipt, echo: [one, other], end } in &batch.commands {
+        for &Command { receipt, echo, end } in &batch.commands {
             let start = std::mem::replace(&mut start, end);
             if end > first {
                 self.reported += first.saturating_sub(start);
-                let echo = self.store(|out| out.extend_from_slice(one), other);
+                let echo = echo.map(|bytes| Span::copy(&mut self.details, bytes));
                 let count = short(end - start.max(first));
                 self.commands.push_back(StoredCommand { receipt, echo, count });
             }
         }
         let messages = &batch.messages[first..];
         self.messages.reserve(messages.len());
-        let mut payload_bytes: usize = messages.iter().map(|it| it.payload.len()).sum();
+        self.payloads.reserve(messages.iter().map(|it| it.payload.len()).sum());
         let mut described = batch.described.iter().skip_while(|(at, _)| *at < first).peekable();
         let mut headers = Vec::new();
         for (index, &Outgoing { to, payload, level, is_durable, .. }) in (first..).zip(messages) {
-            headers.clear();
-            let own = described.next_if(|(at, _)| *at == index);
-            let draft = own.map(|(_, described)| Draft::of(described, &mut headers));
-            let has_properties = draft.is_some();
-            self.timings.extend(draft.as_ref().map(|draft| draft.timing));
-            let write = |out: &mut Vec<u8>| {
-                if let Some(Draft { properties, headers, .. }) = draft {
-                    courant::encode_properties(out, &Properties { headers, ..properties });
-                }
-                // A large message gets no more memory than it needs.
-                out.reserve(payload_bytes);
-            };
-            let parts = self.store(write, payload);
-            payload_bytes -= payload.len();
-            self.messages.push_back(StoredMessage { to, level, is_durable, has_properties, parts });
+            let properties = described.next_if(|(at, _)| *at == index).map(|(_, described)| {
+                headers.clear();
+                let Draft { properties, timing, headers, .. } = Draft::of(described, &mut headers);
+                self.timings.push_back(timing);
+                let properties = Properties { headers, ..properties };
+                Span::write(&mut self.details, |out| courant::encode_properties(out, &properties))
+            });
+            let payload = Span::copy(&mut self.payloads, payload);
+            self.messages.push_back(StoredMessage { to, level, is_durable, properties, payload });
         }
-    }
-
-    fn store(&mut self, write_first: impl FnOnce(&mut Vec<u8>), second: &[u8]) -> Parts {
-        let start = self.bytes.len();
-        write_first(&mut self.bytes);
-        let middle = self.bytes.len();
-        self.bytes.extend_from_slice(second);
-        Parts([start, middle, self.bytes.len()].map(short))
-    }
-
-    fn load(&self, Parts(offsets): Parts) -> [&[u8]; 2] {
-        let [start, middle, end] = offsets.map(|offset| offset as usize);
-        [&self.bytes[start..middle], &self.bytes[middle..end]]
     }
 
     /// Returns all messages. Other shards expect every offer to start with the same ones.
@@ -146,16 +146,16 @@ impl<T: Copy> Blocked<T> {
         let (mut messages, mut timings) = (self.messages.iter(), self.timings.iter().copied());
         for command in &self.commands {
             for message in messages.by_ref().take(command.count as usize) {
-                let StoredMessage { to, level, is_durable, has_properties, parts } = *message;
-                let [encoded, payload] = self.load(parts);
-                if has_properties {
+                let StoredMessage { to, level, is_durable, properties, payload } = *message;
+                if let Some(properties) = properties {
                     let timing = timings.next().unwrap_or_default();
+                    let encoded = properties.of(&self.details);
                     batch.describe_next(StoredProperties { encoded, timing });
                 }
-                let properties = &Properties::NONE;
+                let (properties, payload) = (&Properties::NONE, payload.of(&self.payloads));
                 batch.push(Outgoing { to, properties, payload, level, is_durable });
             }
-            batch.end_command(command.receipt, self.load(command.echo));
+            batch.end_command(command.receipt, command.echo.map(|span| span.of(&self.details)));
         }
         batch
     }
@@ -163,7 +163,7 @@ impl<T: Copy> Blocked<T> {
     /// Removes the first messages, which have been reported.
     pub(super) fn pop(&mut self, count: usize) {
         for message in self.messages.drain(..count) {
-            if message.has_properties {
+            if message.properties.is_some() {
                 self.timings.pop_front();
             }
             self.reported += 1;

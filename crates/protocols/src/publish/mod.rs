@@ -2,7 +2,7 @@
 //!
 //! A connection's messages borrow from its read buffer, so its [`Publisher`] copies those that have
 //! to wait. A caller that owns its messages keeps them itself, and uses [`send_all`] or
-//! [`try_send`]. All of them get their outcomes from [`final_outcomes`].
+//! [`try_send`]. Only [`final_outcomes`] decides which messages have to be offered again.
 
 mod batch;
 mod blocked;

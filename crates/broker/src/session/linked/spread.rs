@@ -119,7 +119,7 @@ impl Session {
         }
         self.finish(spread, &batch[..count]);
         let rest = &batch[count..];
-        // Starting on the rest at once saves the adapter from decoding it once more.
+        // Starting on the rest at once saves the adapter an offer.
         if !rest.is_empty() && spread.entries.is_empty() && self.begin(spread, rest) {
             self.send_parts(spread, rest, wants_ids);
         }

@@ -56,7 +56,7 @@ impl Handler {
         let binary::Destination { kind, raw_name, key } = head.destination;
         let to = self.find(&head.destination)?;
         if self.first_use.is_on {
-            self.first_use.check(&self.session, kind, to, !batch.is_empty())?;
+            self.first_use.check(&self.session, kind, to)?;
         }
         let level = match head.confirm {
             Confirm::Committed => ConfirmLevel::Committed,

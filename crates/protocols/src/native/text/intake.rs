@@ -42,7 +42,7 @@ impl Protocol for Handler {
                 break Stop::Command(0);
             }
         };
-        self.first_use.note_stop(stop);
+        self.first_use.note_stop(if self.publisher.is_blocked() { Stop::Blocked } else { stop });
         let stop = self.finish(&mut batches).err().unwrap_or(stop);
         self.session.outbox().flush_news();
         (at, stop)

@@ -28,7 +28,11 @@ impl Ordinals {
     /// Returns the number of a PUB, which may have been postponed.
     #[inline]
     pub(super) fn assign_to_publish(&mut self) -> u64 {
-        self.postponed.pop_front().unwrap_or_else(|| self.assign())
+        let Some(ordinal) = self.postponed.pop_front() else { return self.assign() };
+        if self.postponed.is_empty() {
+            self.postponed.shrink_to_fit();
+        }
+        ordinal
     }
 
     /// Counts commands that need no number.

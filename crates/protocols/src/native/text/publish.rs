@@ -37,7 +37,7 @@ impl Handler {
         let find = || destination_of(&mut self.session, publish);
         let to = self.publisher.destination(kind as u8, name, key, find)?;
         if self.first_use.is_on {
-            self.first_use.check(&self.session, kind, to, !batch.is_empty())?;
+            self.first_use.check(&self.session, kind, to)?;
         }
         add_message(batch, message(to, publish), options)?;
         let (req, ordinal) = (options.req(), self.ordinals.assign_to_publish());
