@@ -18,6 +18,7 @@ mod net;
 mod publish;
 pub mod push;
 mod refusal;
+mod status;
 mod subscriptions;
 mod task;
 mod telemetry;

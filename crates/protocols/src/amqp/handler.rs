@@ -3,12 +3,13 @@
 
 use super::channel::Channel;
 use super::outlet::{Line, write_close};
-use super::problem::{Ends, Problem, code};
+use super::problem::{Problem, code};
 use super::publish::PublishBatch;
 use crate::consumer::Verdicts;
 use crate::net::door::Door;
 use crate::net::log::End;
 use crate::net::protocol::{Ahead, Keepalive, Next, Protocol, Stop};
+use crate::status::Ends;
 use courant::{Broker, Outbox, Refusal, Session, Verdict};
 use courant_wire::amqp::method::id;
 use courant_wire::amqp::{Frame, FrameKind, Method, MethodId, Read, frame};

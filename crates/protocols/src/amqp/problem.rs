@@ -1,15 +1,9 @@
-//! Maps errors to AMQP reply codes, and decides whether they close the channel or the connection.
+//! Errors as an AMQP client receives them, in the words of `RabbitMQ` where clients look for those.
 
+use crate::status::{Ends, Status};
 use courant::Refusal;
 use courant_wire::amqp::WireError;
 use std::fmt::Display;
-
-/// What an error closes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Ends {
-    Channel,
-    Connection,
-}
 
 /// An error in the form in which the client receives it.
 #[derive(Debug, Clone)]
@@ -101,8 +95,8 @@ impl Problem {
 
     /// Returns a catalog error with a custom text.
     pub(super) fn said(refusal: Refusal, sentence: impl Display) -> Self {
-        let (code, ends) = code_of(refusal);
-        Self::new(code, sentence, ends, refusal)
+        let Status { amqp, amqp_ends, .. } = Status::of(refusal);
+        Self::new(amqp, sentence, amqp_ends, refusal)
     }
 }
 
@@ -116,69 +110,6 @@ impl From<WireError> for Problem {
     fn from(error: WireError) -> Self {
         Self::connection(error.code(), error)
     }
-}
-
-/// Returns the reply code of an error, and what the error closes.
-pub(super) fn code_of(refusal: Refusal) -> (u16, Ends) {
-    let code = match refusal {
-        Refusal::NoSuchQueue
-        | Refusal::NoSuchTopic
-        | Refusal::NoSuchExchange
-        | Refusal::NoSuchBinding
-        | Refusal::NoSuchSubscriber
-        | Refusal::NoSuchMessage
-        | Refusal::NothingWaiting => code::NOT_FOUND,
-        Refusal::NotAllowed
-        | Refusal::ReservedName
-        | Refusal::ExchangeInternal
-        | Refusal::OriginNotAllowed
-        | Refusal::HostNotAllowed => code::ACCESS_REFUSED,
-        Refusal::QueueExclusive => code::RESOURCE_LOCKED,
-        Refusal::BadName
-        | Refusal::BadOption
-        | Refusal::BadPolicy
-        | Refusal::BadBinding
-        | Refusal::BadDeliveryTime
-        | Refusal::PolicyConflict
-        | Refusal::DeclaredOtherwise
-        | Refusal::QueueNotEmpty
-        | Refusal::QueueInUse
-        | Refusal::ExchangeInUse
-        | Refusal::NotDeadLetter
-        | Refusal::NotOpen
-        | Refusal::Ambiguous
-        | Refusal::NoSuchSubscription
-        | Refusal::MessageTooLarge
-        | Refusal::MessageTooLargeForQueue
-        | Refusal::HeadersTooLarge
-        | Refusal::NotUtf8
-        | Refusal::TooManyTargets
-        | Refusal::CrossShard
-        | Refusal::QueueFull => code::PRECONDITION_FAILED,
-        Refusal::TooManySubscriptions
-        | Refusal::TooManyQueues
-        | Refusal::TooManyDeliveries
-        | Refusal::TooManyInFlight
-        | Refusal::TooManyExchanges
-        | Refusal::TooManyBindings
-        | Refusal::NamespaceQuota
-        | Refusal::MemoryFull
-        | Refusal::MemoryAlarm
-        | Refusal::DiskFull
-        | Refusal::BodyUnreadable
-        | Refusal::LogPoisoned => code::RESOURCE_ERROR,
-        Refusal::SubscriptionExists | Refusal::NoSuchNamespace => {
-            return (code::NOT_ALLOWED, Ends::Connection);
-        }
-        Refusal::BadCredentials
-        | Refusal::CredentialsRequired
-        | Refusal::LockedOut
-        | Refusal::AccessRevoked => return (code::ACCESS_REFUSED, Ends::Connection),
-        Refusal::NotSupported => return (code::NOT_IMPLEMENTED, Ends::Connection),
-        // The other errors either close the connection anyway or cannot occur over AMQP.
-        _ => return (code::CONNECTION_FORCED, Ends::Connection),
-    };
-    (code, Ends::Channel)
 }
 
 /// Returns an error about a queue, in the words that clients of `RabbitMQ` look for.

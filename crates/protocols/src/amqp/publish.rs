@@ -6,8 +6,9 @@
 use super::channel::Channel;
 use super::declare::BUILT_IN;
 use super::message::{PERSISTENT, PublishProperties, copies, returned_header};
-use super::problem::{Problem, code, code_of};
+use super::problem::{Problem, code};
 use crate::publish::{self, Batch, Reports, Scratch, Single};
+use crate::status::Status;
 use courant::{
     ConfirmLevel, Destination, DestinationId, Outbox, Outgoing, Properties, Published,
     REPLY_ADDRESS_PREFIX, Refusal, Selector, Session, Targets, Ticket, TransactionError, Verdict,
@@ -82,7 +83,7 @@ fn failure_of(session: &Session, refusal: Refusal, publish: &Publish<'_>) -> Fai
         Refusal::NoSuchQueue | Refusal::BadName if publish.exchange.is_empty() => {
             Failure::Unroutable
         }
-        refusal if code_of(refusal).0 == code::RESOURCE_ERROR => Failure::Nacked,
+        refusal if Status::of(refusal).amqp == code::RESOURCE_ERROR => Failure::Nacked,
         Refusal::QueueFull | Refusal::MessageTooLargeForQueue | Refusal::BadDeliveryTime => {
             Failure::Nacked
         }

@@ -1,5 +1,6 @@
-//! Error responses as `application/problem+json` (RFC 9457), and the HTTP status of every error.
+//! Error responses as `application/problem+json` (RFC 9457).
 
+use crate::status::Status;
 use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
@@ -21,6 +22,8 @@ pub(crate) struct Problem {
     pub(crate) name: &'static str,
     /// A description of the error with a suggested fix. The wording can change between versions.
     pub(crate) detail: String,
+    #[serde(skip)]
+    pub(crate) grpc: tonic::Code,
 }
 
 impl Problem {
@@ -33,20 +36,15 @@ impl Problem {
         if refusal == Refusal::NotAllowed {
             detail = super::denial::report().unwrap_or(detail);
         }
-        let status = status(refusal);
+        let Status { http, grpc, .. } = Status::of(refusal);
         if let Some(remedy) = remedy(refusal)
             && let Some((sentence, _)) = detail.split_once("; ")
         {
             detail = format!("{sentence}; {remedy}");
         }
-        let title = status.canonical_reason().unwrap_or_default();
-        Self {
-            status: status.as_u16(),
-            title,
-            number: refusal.number(),
-            name: refusal.name(),
-            detail,
-        }
+        let title = StatusCode::from_u16(http).ok().and_then(|it| it.canonical_reason());
+        let (number, name) = (refusal.number(), refusal.name());
+        Self { status: http, title: title.unwrap_or_default(), number, name, detail, grpc }
     }
 
     /// Returns the error for an invalid request.
@@ -54,7 +52,7 @@ impl Problem {
         Self::new(Refusal::BadOption, detail.into())
     }
 
-    /// Replaces the status.
+    /// Replaces the HTTP status.
     pub(crate) fn with(mut self, status: StatusCode) -> Self {
         self.status = status.as_u16();
         self.title = status.canonical_reason().unwrap_or_default();
@@ -133,93 +131,6 @@ fn remedy(refusal: Refusal) -> Option<&'static str> {
         Refusal::CredentialsRequired => "send them in the Authorization header",
         _ => return None,
     })
-}
-
-/// Returns true if the request conflicts with the current state.
-fn is_conflict(refusal: Refusal) -> bool {
-    matches!(
-        refusal,
-        // The binding does not fit the type of the exchange.
-        Refusal::BadBinding
-            | Refusal::DeclaredOtherwise
-            | Refusal::QueueExists
-            | Refusal::NothingRetained
-            | Refusal::QueueNotEmpty
-            | Refusal::QueueInUse
-            | Refusal::QueueExclusive
-            | Refusal::ExchangeInUse
-            | Refusal::ExchangeInternal
-            | Refusal::QueueFull
-            | Refusal::SubscriptionExists
-            | Refusal::NotOpen
-            | Refusal::Ambiguous
-            | Refusal::TooManyQueues
-            | Refusal::TooManyExchanges
-            | Refusal::TooManyBindings
-            | Refusal::NamespaceQuota
-            | Refusal::PolicyConflict
-            | Refusal::NotDeadLetter
-            | Refusal::ClusterConflict
-            | Refusal::CrossShard
-            | Refusal::TooManyTargets
-    )
-}
-
-/// Returns the HTTP status of an error.
-fn status(refusal: Refusal) -> StatusCode {
-    match refusal {
-        Refusal::UnknownVerb
-        | Refusal::NoSuchQueue
-        | Refusal::NoSuchTopic
-        | Refusal::NoSuchExchange
-        | Refusal::NoSuchNamespace
-        | Refusal::NoSuchBinding
-        | Refusal::NoSuchSubscriber
-        | Refusal::NoSuchMessage
-        | Refusal::NoSuchSubscription
-        | Refusal::NoSuchNode
-        | Refusal::NoSuchSchedule
-        | Refusal::NoSuchPush
-        | Refusal::NothingWaiting => StatusCode::NOT_FOUND,
-        Refusal::HandshakeTimeout | Refusal::IdleTimeout | Refusal::CommandTimeout => {
-            StatusCode::REQUEST_TIMEOUT
-        }
-        Refusal::HeadersTooLarge => StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
-        Refusal::FrameTooLarge | Refusal::MessageTooLarge | Refusal::MessageTooLargeForQueue => {
-            StatusCode::PAYLOAD_TOO_LARGE
-        }
-        refusal if is_conflict(refusal) => StatusCode::CONFLICT,
-        Refusal::BadCredentials | Refusal::CredentialsRequired | Refusal::AccessRevoked => {
-            StatusCode::UNAUTHORIZED
-        }
-        Refusal::NotAllowed
-        | Refusal::ReservedName
-        | Refusal::OriginNotAllowed
-        | Refusal::TargetNotAllowed => StatusCode::FORBIDDEN,
-        Refusal::HostNotAllowed => StatusCode::MISDIRECTED_REQUEST,
-        Refusal::TlsRequired => StatusCode::UPGRADE_REQUIRED,
-        Refusal::LockedOut
-        | Refusal::TooManyConnections
-        | Refusal::TooManyRequests
-        | Refusal::TooManyUnauthenticated
-        | Refusal::TooManySessions
-        | Refusal::TooManySubscriptions
-        | Refusal::TooManyDeliveries
-        | Refusal::TooManyInFlight
-        | Refusal::SlowReader => StatusCode::TOO_MANY_REQUESTS,
-        Refusal::DiskFull => StatusCode::INSUFFICIENT_STORAGE,
-        Refusal::MemoryFull
-        | Refusal::ConnectionMemory
-        | Refusal::MemoryAlarm
-        | Refusal::LogPoisoned
-        | Refusal::Closing
-        | Refusal::NoLeader
-        | Refusal::ShardUnavailable
-        | Refusal::LeaderChanged
-        | Refusal::BodyUnreadable => StatusCode::SERVICE_UNAVAILABLE,
-        // The request is malformed.
-        _ => StatusCode::BAD_REQUEST,
-    }
 }
 
 /// The request failed.

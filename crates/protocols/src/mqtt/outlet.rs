@@ -3,12 +3,13 @@
 use super::deliveries::{Deliveries, GIVE_BACK, OWN, Open, Stage, State, Unrecorded};
 use super::filters::{Options, Path};
 use super::message::write_properties;
-use super::problem::{Problem, reason_of};
+use super::problem::Problem;
 use super::share;
 use super::topic::topic_of;
 use crate::net::socket::Writer;
 use crate::net::write_buffer::Sending;
 use crate::refusal::CLOSED_BY_ADMIN;
+use crate::status::Status;
 use courant::persistent::{DeadlineClock, MessageCopy, MqttExtension};
 use courant::{
     Alarm, Cause, Client, Flush, Handle, Message, Name, Outlet, Principal, Properties, Refusal,
@@ -388,7 +389,7 @@ impl Outlet for MqttOutlet {
     fn unblocked(&mut self) {}
 
     fn refused(&mut self, refusal: Refusal) {
-        self.disconnect(reason_of(refusal), refusal.summary());
+        self.disconnect(Status::of(refusal).mqtt, refusal.summary());
     }
 
     fn closed_by_admin(&mut self) {

@@ -1,5 +1,6 @@
-//! Maps errors to MQTT reason codes.
+//! Errors as an MQTT client receives them.
 
+use crate::status::Status;
 use courant::{Refusal, Reporter};
 use courant_wire::mqtt::{Version, WireError, reason};
 
@@ -46,49 +47,7 @@ impl Problem {
         // The text has to fit into a packet of a client with a small maximum size.
         let subject = &subject[..subject.floor_char_boundary(100)];
         let template = if subject.is_empty() { refusal.summary() } else { refusal.sentence() };
-        Self { reason: reason_of(refusal), text: template.replace("{}", subject), refusal }
-    }
-}
-
-/// The reason code of a CONNACK that asks the client to try again later.
-const SERVER_UNAVAILABLE: u8 = 0x88;
-
-/// Returns the MQTT 5 reason code of an error.
-pub(super) fn reason_of(refusal: Refusal) -> u8 {
-    match refusal {
-        Refusal::NotAllowed
-        | Refusal::AccessRevoked
-        | Refusal::CredentialsRequired
-        | Refusal::TlsRequired
-        | Refusal::ReservedName => reason::NOT_AUTHORIZED,
-        Refusal::BadCredentials => reason::CREDENTIALS,
-        Refusal::LockedOut => reason::BANNED,
-        Refusal::TakenOver => reason::TAKEN_OVER,
-        Refusal::Closing | Refusal::LeaderChanged => reason::SHUTTING_DOWN,
-        Refusal::NoLeader => SERVER_UNAVAILABLE,
-        Refusal::IdleTimeout | Refusal::CommandTimeout | Refusal::HandshakeTimeout => {
-            reason::KEEP_ALIVE
-        }
-        Refusal::TooManyConnections
-        | Refusal::TooManySessions
-        | Refusal::TooManyUnauthenticated => reason::BUSY,
-        Refusal::MessageTooLarge | Refusal::MessageTooLargeForQueue | Refusal::FrameTooLarge => {
-            reason::TOO_LARGE
-        }
-        Refusal::QueueFull
-        | Refusal::MemoryFull
-        | Refusal::MemoryAlarm
-        | Refusal::DiskFull
-        | Refusal::NamespaceQuota
-        | Refusal::ConnectionMemory
-        | Refusal::SlowReader
-        | Refusal::TooManySubscriptions
-        | Refusal::TooManyQueues
-        | Refusal::TooManyBindings => reason::QUOTA,
-        Refusal::BadName | Refusal::BadBinding | Refusal::NoSuchQueue => reason::TOPIC,
-        Refusal::BadFrame => reason::MALFORMED,
-        Refusal::NoSuchNamespace | Refusal::NoSuchSubscription => reason::ADMINISTRATIVE,
-        _ => reason::UNSPECIFIED,
+        Self { reason: Status::of(refusal).mqtt, text: template.replace("{}", subject), refusal }
     }
 }
 

@@ -3,11 +3,12 @@
 use super::handler::Handler;
 use super::message::{PublishProperties, outgoing};
 use super::outlet::Agreed;
-use super::problem::{Problem, reason_of};
+use super::problem::Problem;
 use super::retained;
 use super::topic::{self, QUEUE};
 use crate::net::protocol::{Stop, Wait};
 use crate::publish::{self, Batch, Outcome, Reports, properties_of};
+use crate::status::Status;
 use courant::mode::PartialDelivery;
 use courant::{
     ConfirmLevel, Destination, DestinationId, MessageId, Outgoing, Published, Refusal, Retry,
@@ -368,8 +369,8 @@ fn reason_for(
     }
     match version {
         // An ack must not have the code "Packet too large".
-        Version::V5 if reason_of(refusal) == reason::TOO_LARGE => Ok(reason::QUOTA),
-        Version::V5 => Ok(reason_of(refusal)),
+        Version::V5 if Status::of(refusal).mqtt == reason::TOO_LARGE => Ok(reason::QUOTA),
+        Version::V5 => Ok(Status::of(refusal).mqtt),
         _ if closes => {
             Err(Problem { text: session.rejection(to, refusal).sentence, ..refusal.into() })
         }

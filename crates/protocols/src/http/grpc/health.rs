@@ -5,7 +5,7 @@ use super::status;
 use crate::http::problem::Problem;
 use crate::net::acceptor::Port;
 use axum::body::{Body, Bytes};
-use axum::http::{Response, StatusCode};
+use axum::http::Response;
 use courant::Refusal;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
@@ -45,7 +45,7 @@ fn report(is_known: bool, is_ready: bool) -> HealthCheckResponse {
 pub(super) async fn check(body: Body, is_ready: Readiness) -> Result<Response<Body>, Problem> {
     if !is_known(body).await? {
         let detail = "unknown service; use an empty name or courant.v1.BrokerService";
-        return Err(Problem::bad(detail).with(StatusCode::NOT_FOUND));
+        return Err(Problem { grpc: tonic::Code::NotFound, ..Problem::bad(detail) });
     }
     Ok(frame::unary(&report(true, is_ready())))
 }

@@ -3,10 +3,10 @@
 use super::{frame, pb};
 use crate::http::problem::Problem;
 use axum::body::Body;
-use axum::http::{HeaderMap, HeaderValue, Response, StatusCode};
+use axum::http::{HeaderMap, HeaderValue, Response};
 use courant::Refusal;
 use std::collections::HashMap;
-use tonic::{Code, Status};
+use tonic::Status;
 use tonic_types::{ErrorDetails, StatusExt as _};
 
 /// The `domain` of every `ErrorInfo`.
@@ -27,7 +27,7 @@ pub(super) fn trailers(problem: Option<&Problem>) -> HeaderMap {
     ]);
     let reason = problem.name.to_ascii_uppercase().replace('-', "_");
     let details = ErrorDetails::with_error_info(reason, DOMAIN, metadata);
-    let status = Status::with_error_details(code(problem), detail(problem), details);
+    let status = Status::with_error_details(problem.grpc, detail(problem), details);
     // The text is percent-encoded and the details are Base64, so both are valid header values.
     let _ = status.add_header(&mut trailers);
     trailers
@@ -79,30 +79,6 @@ fn detail(problem: &Problem) -> String {
     format!("{}; {fix}", text.rsplit_once("; ").map_or(text, |(sentence, _)| sentence))
 }
 
-fn code(problem: &Problem) -> Code {
-    let is = |refusals: &[Refusal]| is_one_of(problem, refusals);
-    // The catalog numbers its limits and quotas from 600.
-    let is_limit = (600..700).contains(&problem.number) || is(&[Refusal::QueueFull]);
-    match problem.status() {
-        _ if is_limit => Code::ResourceExhausted,
-        _ if is(&[Refusal::UnknownVerb, Refusal::NotSupported]) => Code::Unimplemented,
-        _ if is(&[Refusal::DeclaredOtherwise, Refusal::QueueExists]) => Code::AlreadyExists,
-        _ if is(&[Refusal::BadFrame]) => Code::Internal,
-        _ if is(&[Refusal::NotOpen]) => Code::Aborted,
-        StatusCode::NOT_FOUND => Code::NotFound,
-        StatusCode::UNAUTHORIZED => Code::Unauthenticated,
-        StatusCode::FORBIDDEN | StatusCode::MISDIRECTED_REQUEST => Code::PermissionDenied,
-        StatusCode::CONFLICT | StatusCode::UPGRADE_REQUIRED => Code::FailedPrecondition,
-        StatusCode::REQUEST_TIMEOUT => Code::DeadlineExceeded,
-        StatusCode::PAYLOAD_TOO_LARGE
-        | StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE
-        | StatusCode::TOO_MANY_REQUESTS
-        | StatusCode::INSUFFICIENT_STORAGE => Code::ResourceExhausted,
-        StatusCode::SERVICE_UNAVAILABLE => Code::Unavailable,
-        _ => Code::InvalidArgument,
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -115,7 +91,10 @@ mod tests {
             assert!(bytes < 6000, "{refusal} has {bytes} bytes of trailers");
             let status = Status::from_header_map(&trailers).unwrap();
             assert_eq!(status.get_details_error_info().unwrap().metadata["name"], refusal.name());
-            assert!(!refusal.is_shutdown() || status.code() == Code::Unavailable, "{refusal}");
+            assert!(
+                !refusal.is_shutdown() || status.code() == tonic::Code::Unavailable,
+                "{refusal}"
+            );
         }
     }
 }
