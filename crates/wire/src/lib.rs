@@ -23,6 +23,7 @@ pub mod id;
 pub mod limits;
 pub mod mqtt;
 mod ordered;
+pub mod property;
 pub mod quantity;
 pub mod text;
 

@@ -1,15 +1,15 @@
 //! Writes the header and body frames of a delivered message.
 
+use crate::publish::delivered_rows;
 use courant::{AmqpExtension, DEAD_LETTER_HEADERS, Message, Properties, Value};
 use courant_wire::amqp::{
     Basic, ContentHeader, Field, FrameKind, RawProperties, Table, TableWriter, frame,
 };
+use courant_wire::binary::Tag;
+use courant_wire::property::{Carrier, Scalar};
 
 use super::death::DeathHistory;
-use super::message::{
-    CLUSTER_ID, DEDUP_HEADER, DEDUP_KEY, MESSAGE_ID, ORDERING_KEY, PERSISTENT, TYPE, field_of,
-    value_of,
-};
+use super::message::{CLUSTER_ID, DEDUP_HEADER, MESSAGE_ID, PERSISTENT, TYPE, field_of, value_of};
 
 const TRACE: &str = "traceparent";
 const DELIVERY_COUNT: &str = "x-delivery-count";
@@ -176,14 +176,15 @@ fn write_headers(
     if has_count {
         table.add(DELIVERY_COUNT, Field::Int(b'l', i64::from(message.attempt) - 1));
     }
-    let others = [
-        (TRACE, stored.trace.map(str::as_bytes)),
-        (ORDERING_KEY, stored.ordering_key),
-        (DEDUP_KEY, stored.dedup_key.filter(|_| !has(DEDUP_HEADER))),
-        (WHOLE_KEY, Some(message.key).filter(|key| key.len() > KEY_BYTES_MAX)),
-    ];
-    for (name, text) in others {
-        if let Some(text) = text.filter(|_| !has(name)) {
+    let carried = delivered_rows(stored).filter_map(|(row, value)| match (row.amqp, value) {
+        _ if row.tag == Tag::DedupKey && has(DEDUP_HEADER) => None,
+        (Carrier::Header(name), Scalar::Bytes(bytes)) => Some((name, bytes)),
+        _ => None,
+    });
+    let trace = stored.trace.map(|trace| (TRACE, trace.as_bytes()));
+    let whole_key = (message.key.len() > KEY_BYTES_MAX).then_some((WHOLE_KEY, message.key));
+    for (name, text) in trace.into_iter().chain(carried).chain(whole_key) {
+        if !has(name) {
             table.add(name, Field::Text(text));
         }
     }

@@ -26,10 +26,7 @@ pub(super) const CLUSTER_ID: &str = "amqp-cluster-id";
 /// Headers that list additional routing keys. `BCC` is hidden from consumers.
 const COPY: &str = "CC";
 const BLIND_COPY: &str = "BCC";
-/// Headers that the broker interprets.
-pub(super) const ORDERING_KEY: &str = "x-ordering-key";
-pub(super) const DEDUP_KEY: &str = "x-dedup-key";
-/// The name that `RabbitMQ`'s deduplication plugin uses for the same key.
+/// The name that `RabbitMQ`'s deduplication plugin uses for the deduplication key.
 pub(super) const DEDUP_HEADER: &str = "x-deduplication-header";
 
 /// The properties of a published message, translated for the broker.
@@ -104,10 +101,8 @@ impl Describe for PublishProperties<'_> {
                 draft.add_header(name, Value::Text(text));
             }
         }
-        let ordering_key = draft.text_header(ORDERING_KEY);
-        let dedup_key = draft.text_header(DEDUP_KEY).or_else(|| draft.text_header(DEDUP_HEADER));
-        draft.set_some(ordering_key.map(str::as_bytes), Property::OrderingKey);
-        draft.set_some(dedup_key.map(str::as_bytes), Property::DedupKey);
+        draft.set_some(draft.text_header(DEDUP_HEADER).map(str::as_bytes), Property::DedupKey);
+        draft.set_from_headers(|row| row.amqp);
         draft.set_some(basic.content_type, Property::ContentType);
         draft.set_some(basic.content_encoding, Property::ContentEncoding);
         draft.set_some(basic.correlation_id, Property::CorrelationId);

@@ -325,9 +325,9 @@ impl<'o> Answers<'o> {
         if let Some(tag) = confirmed {
             *tag += 1;
             if matches!(failure, Some(Failure::Nacked)) {
-                self.nacked(*tag)
+                self.nacked(*tag);
             } else {
-                self.acked(*tag)
+                self.acked(*tag);
             }
         }
         Ok(())

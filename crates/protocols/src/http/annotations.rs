@@ -5,27 +5,6 @@ use serde_json::{Value, json};
 
 /// The descriptions of the fields that use `schema_with`, whose doc comments `utoipa` ignores.
 const DESCRIPTIONS: &[(&str, &str)] = &[
-    ("Said.content_type", "The MIME type of the payload."),
-    ("Said.content_encoding", "The encoding of the payload, such as `gzip`."),
-    ("Said.correlation_id", "An identifier that matches a reply to its request."),
-    ("Said.reply_to", "The destination for a reply."),
-    ("Said.app_id", "The name of the publishing application."),
-    ("Said.ttl", "The time to live, such as `30s`. A number means seconds."),
-    (
-        "Said.delay",
-        "Delays delivery by this duration, such as `30s`. A number means seconds. It cannot be \
-         combined with `deliver_at`.",
-    ),
-    (
-        "Said.ordering_key",
-        "Messages with the same ordering key are processed one at a time, in order.",
-    ),
-    (
-        "Said.dedup_key",
-        "The deduplication key. Another message with the same key and destination is not \
-         published within the queue's `dedup_window`, which is five minutes by default. The \
-         response then has the ID of the first message.",
-    ),
     ("Said.headers", "The message headers. Each value is a string, a number, a boolean or null."),
     (
         "Received.headers",

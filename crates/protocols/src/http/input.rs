@@ -12,8 +12,7 @@ use axum::http::{HeaderMap, StatusCode};
 use courant::Refusal;
 use courant::memory::SMALL_BYTES_MAX;
 use http_body_util::BodyExt;
-use serde::de::value::MapAccessDeserializer;
-use serde::de::{DeserializeOwned, MapAccess};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -197,30 +196,6 @@ pub(crate) fn some_whole<'de, D: serde::Deserializer<'de>>(
         whole(&number).ok_or_else(|| serde::de::Error::custom(invalid()))
     };
     number.map(read).transpose()
-}
-
-/// A JSON object. Unlike serde's default, an array of its values is not accepted.
-#[derive(Debug, Default)]
-pub(crate) struct Object<T>(pub(crate) T);
-
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
-    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        struct Fields<T>(std::marker::PhantomData<T>);
-
-        impl<'de, T: Deserialize<'de>> serde::de::Visitor<'de> for Fields<T> {
-            type Value = Object<T>;
-
-            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
-                T::deserialize(MapAccessDeserializer::new(map)).map(Object)
-            }
-        }
-
-        from.deserialize_map(Fields(std::marker::PhantomData))
-    }
 }
 
 /// A duration in a query or a body, as text or as a number of seconds.

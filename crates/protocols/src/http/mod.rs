@@ -29,6 +29,7 @@ mod node_metrics;
 mod node_routes;
 mod openapi;
 mod problem;
+mod properties;
 mod rate;
 mod request_headers;
 mod router;

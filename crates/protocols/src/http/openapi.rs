@@ -221,7 +221,7 @@ pub(crate) fn routes() -> Router {
 mod tests {
     use utoipa::ToSchema as _;
 
-    use crate::http::message::PublishProperties;
+    use crate::http::properties::PublishProperties;
 
     #[test]
     fn the_schema_of_publish_properties_keeps_its_released_name() {

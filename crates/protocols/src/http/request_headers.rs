@@ -6,9 +6,11 @@
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use courant::span::{TRACEPARENT, TRACESTATE};
+use courant_wire::binary::{Property, Tag};
+use courant_wire::property::Scalar;
 
-use super::message::PublishProperties;
 use super::problem::Problem;
+use super::properties::PublishProperties;
 
 /// The most bytes of header values that all messages of a request may get copies of.
 const COPIED_BYTES_MAX: usize = 32 << 20;
@@ -24,18 +26,16 @@ impl RequestHeaders {
     /// Fails if copying the headers to so many messages would take too much memory.
     pub(crate) fn check(&self, messages: usize) -> Result<(), Problem> {
         let Self(head) = self;
-        let texts = [
-            &head.correlation_id,
-            &head.reply_to,
-            &head.app_id,
-            &head.ordering_key,
-            &head.dedup_key,
-        ];
+        let texts = head.named.properties().filter(|it| is_copied(it.tag()));
+        let texts = texts.map(|property| match Scalar::of(property) {
+            Some(Scalar::Bytes(bytes)) => bytes.len(),
+            _ => 0,
+        });
         let headers = head
             .headers
             .iter()
             .map(|(name, value)| 100 + name.len() + value.as_str().map_or(0, str::len));
-        let bytes: usize = texts.into_iter().flatten().map(String::len).chain(headers).sum();
+        let bytes: usize = texts.chain(headers).sum();
         if bytes.saturating_mul(messages) > COPIED_BYTES_MAX {
             return Err(Problem::about(courant::Refusal::HeadersTooLarge, ""));
         }
@@ -44,27 +44,22 @@ impl RequestHeaders {
 
     /// Completes the properties of the message at `index` in the request.
     pub(crate) fn give_to(&self, message: &mut PublishProperties, index: usize) {
-        fn fill<T: Clone>(own: &mut Option<T>, default: Option<&T>) {
-            *own = own.take().or_else(|| default.cloned());
-        }
         let Self(head) = self;
-        // Each message needs its own key, and the same one when the request is repeated.
-        let key = head.dedup_key.as_ref().filter(|key| !key.is_empty());
-        message.derived_key = key.map(|key| match index {
-            0 => key.clone().into_bytes(),
-            _ => [key.as_bytes(), &[KEY_SEPARATOR], index.to_string().as_bytes()].concat(),
-        });
-        fill(&mut message.correlation_id, head.correlation_id.as_ref());
-        fill(&mut message.reply_to, head.reply_to.as_ref());
-        fill(&mut message.app_id, head.app_id.as_ref());
-        fill(&mut message.ordering_key, head.ordering_key.as_ref());
-        fill(&mut message.timestamp, head.timestamp.as_ref());
-        fill(&mut message.ttl, head.ttl.as_ref());
-        fill(&mut message.priority, head.priority.as_ref());
-        fill(&mut message.durable, head.durable.as_ref());
-        if message.delay.is_none() && message.deliver_at.is_none() {
-            (message.delay, message.deliver_at) = (head.delay, head.deliver_at);
+        let has_time = message.has(Tag::Delay) || message.has(Tag::DeliverAt);
+        for property in head.named.properties().filter(|it| is_copied(it.tag())) {
+            match property {
+                _ if message.has(property.tag()) => {}
+                Property::Delay(_) | Property::DeliverAt(_) if has_time => {}
+                Property::DedupKey([]) => {}
+                // Each message needs its own key, and the same one when the request is repeated.
+                Property::DedupKey(key) if index > 0 => {
+                    let own = [key, &[KEY_SEPARATOR], index.to_string().as_bytes()].concat();
+                    message.named.dedup_key = Some(own);
+                }
+                _ => message.named.set(property),
+            }
         }
+        message.durable = message.durable.or(head.durable);
         let has_trace = message.headers.keys().any(|name| name.eq_ignore_ascii_case(TRACEPARENT));
         for (name, value) in &head.headers {
             if !has_trace || ![TRACEPARENT, TRACESTATE].contains(&name.as_str()) {
@@ -72,6 +67,11 @@ impl RequestHeaders {
             }
         }
     }
+}
+
+/// Returns false for the properties that describe the body of the request itself.
+fn is_copied(tag: Tag) -> bool {
+    !matches!(tag, Tag::ContentType | Tag::ContentEncoding)
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for RequestHeaders {

@@ -1,7 +1,8 @@
 //! The `OpenAPI` schemas of names, IDs and times.
 
+use courant_wire::property::{Form, Row};
 use utoipa::openapi::schema::{AdditionalProperties, ArrayBuilder, OneOfBuilder, SchemaType};
-use utoipa::openapi::{ObjectBuilder, RefOr, Schema, Type};
+use utoipa::openapi::{KnownFormat, ObjectBuilder, RefOr, Schema, SchemaFormat, Type};
 
 /// Names have up to 255 bytes, so names that are not ASCII have fewer characters.
 macro_rules! name {
@@ -156,6 +157,21 @@ pub(crate) fn lease() -> Schema {
 /// A duration in JSON: a string, a number of seconds, or null.
 fn some_time(time: ObjectBuilder) -> ObjectBuilder {
     time.schema_type(SchemaType::from_iter([Type::String, Type::Number, Type::Null]))
+}
+
+/// A property of a published message.
+pub(crate) fn property(row: &Row) -> ObjectBuilder {
+    let or_null = |kind| SchemaType::from_iter([kind, Type::Null]);
+    match row.form {
+        Form::Text | Form::Bytes => text(SHORT, row.about).schema_type(or_null(Type::String)),
+        Form::Duration => some_time(text(TIME, row.about)).minimum(Some(0)),
+        Form::Time | Form::Priority => ObjectBuilder::new()
+            .schema_type(or_null(Type::Integer))
+            .format(Some(SchemaFormat::KnownFormat(KnownFormat::Int64)))
+            .minimum(Some(0))
+            .default(Some(().into()))
+            .description(Some(row.about)),
+    }
 }
 
 /// The time to live of a message.

@@ -265,7 +265,7 @@ impl Handler {
                 self.unsubscribe(&Unsubscribe::read(body, version)?).await?;
             }
             PacketKind::Publish => {
-                self.run_or_stall(Publish::read(packet, version)?, bytes).await?
+                self.run_or_stall(Publish::read(packet, version)?, bytes).await?;
             }
             kind @ (PacketKind::PubAck | PacketKind::PubRec | PacketKind::PubComp) => {
                 self.acknowledge_stored(kind, Answer::read(body, version)?).await?;

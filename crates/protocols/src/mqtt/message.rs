@@ -1,27 +1,16 @@
 //! Converts message properties between MQTT and the broker.
 
 use super::topic::{QUEUE, swap};
-use crate::publish::{Describe, Draft};
+use crate::publish::{Describe, Draft, delivered_rows};
 use courant::persistent::MqttExtension;
+use courant::span::TRACEPARENT;
 use courant::{ConfirmLevel, DestinationId, Header, Outgoing, Properties, Value};
 use courant_wire::binary::Property;
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::request::is_topic;
 use courant_wire::mqtt::{self, Publish};
+use courant_wire::property::Carrier;
 use std::borrow::Cow;
-
-/// User properties that say what MQTT has no property for. `x-…` are named as in AMQP.
-mod user {
-    pub(super) const DELAY: &str = "x-delay";
-    pub(super) const ORDERING_KEY: &str = "x-ordering-key";
-    pub(super) const DEDUP_KEY: &str = "x-dedup-key";
-    pub(super) const PRIORITY: &str = "x-priority";
-    pub(super) const CONTENT_ENCODING: &str = "content-encoding";
-    pub(super) const TIMESTAMP: &str = "timestamp";
-    pub(super) const APP_ID: &str = "app-id";
-    pub(super) const USER_ID: &str = "user-id";
-    pub(super) const TRACE: &str = "traceparent";
-}
 
 /// Returns a published message without its properties.
 #[inline]
@@ -92,13 +81,7 @@ impl Describe for PublishProperties<'_> {
                 _ => {}
             }
         }
-        let [delay, priority, ordering_key, dedup_key] =
-            [user::DELAY, user::PRIORITY, user::ORDERING_KEY, user::DEDUP_KEY]
-                .map(|name| draft.text_header(name));
-        draft.set_some(delay.and_then(|text| text.parse().ok()), Property::Delay);
-        draft.set_some(priority.and_then(|text| text.parse().ok()), Property::Priority);
-        draft.set_some(ordering_key.map(str::as_bytes), Property::OrderingKey);
-        draft.set_some(dedup_key.map(str::as_bytes), Property::DedupKey);
+        draft.set_from_headers(|row| row.mqtt);
         draft.set_some(self.reply_to.as_deref(), Property::ReplyTo);
         draft.set_extension(MqttExtension::PROTOCOL, &self.extension);
     }
@@ -149,23 +132,13 @@ pub(super) fn write_properties(out: &mut Vec<u8>, said: &Properties<'_>, now_ms:
     for Header { name, value } in said.headers {
         put_user(out, name, &text_of(value));
     }
-    let priority = said.priority.map(|priority| priority.to_string());
-    let timestamp = said.timestamp_ms.map(|ms| ms.to_string());
-    let ordering_key = said.ordering_key.map(String::from_utf8_lossy);
-    let dedup_key = said.dedup_key.map(String::from_utf8_lossy);
-    for (name, text) in [
-        (user::CONTENT_ENCODING, said.content_encoding),
-        (user::APP_ID, said.app_id),
-        (user::USER_ID, said.user_id),
-        (user::TRACE, said.trace),
-        (user::PRIORITY, priority.as_deref()),
-        (user::TIMESTAMP, timestamp.as_deref()),
-        (user::ORDERING_KEY, ordering_key.as_deref()),
-        (user::DEDUP_KEY, dedup_key.as_deref()),
-    ] {
-        let has = |name| said.headers.iter().any(|header| header.name == name);
-        if let Some(text) = text.filter(|_| !has(name)) {
-            put_user(out, name, text);
+    let carried = delivered_rows(said).filter_map(|(row, value)| match row.mqtt {
+        Carrier::Header(name) | Carrier::DeliveryHeader(name) => Some((name, value.to_text())),
+        Carrier::None | Carrier::Own(_) => None,
+    });
+    for (name, text) in carried.chain(said.trace.map(|trace| (TRACEPARENT, trace.into()))) {
+        if !said.headers.iter().any(|header| header.name == name) {
+            put_user(out, name, &text);
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Converts strings and headers to and from command options.
 
-use crate::publish::trace_header;
+use crate::publish::{delivered_rows, trace_header};
 use crate::refusal::Refused;
 use courant::{Header, Properties, Refusal, Value};
 use courant_wire::Text;
+use courant_wire::property::Scalar;
 use courant_wire::text::{HeaderField, HeaderForm, Key, Line, Options};
 
 /// A header, unescaped.
@@ -83,29 +84,10 @@ fn unescape(value: &Text<'_>) -> Result<String, Refused> {
 
 /// Writes what a publisher said beside the body.
 pub(crate) fn properties<'o>(line: Line<'o>, properties: &Properties<'_>) -> Line<'o> {
-    let mut line = headers(line, properties.headers);
-    line = headers(line, trace_header(properties).as_slice());
-    let texts = [
-        ("content_type", properties.content_type.map(str::as_bytes)),
-        ("content_encoding", properties.content_encoding.map(str::as_bytes)),
-        ("correlation_id", properties.correlation_id),
-        ("reply_to", properties.reply_to.map(str::as_bytes)),
-        ("app_id", properties.app_id.map(str::as_bytes)),
-        ("user_id", properties.user_id.map(str::as_bytes)),
-        ("ordering", properties.ordering_key),
-        ("dedup", properties.dedup_key),
-    ];
-    for (name, value) in texts {
-        if let Some(value) = value {
-            line = line.text(name, value);
-        }
-    }
-    let numbers =
-        [("priority", properties.priority.map(u64::from)), ("timestamp", properties.timestamp_ms)];
-    for (name, value) in numbers {
-        if let Some(value) = value {
-            line = line.number(name, value);
-        }
-    }
-    line
+    let line = headers(line, properties.headers);
+    let line = headers(line, trace_header(properties).as_slice());
+    delivered_rows(properties).fold(line, |line, (row, value)| match value {
+        Scalar::Bytes(bytes) => line.text(row.text, bytes),
+        Scalar::Number(number) => line.number(row.text, number),
+    })
 }

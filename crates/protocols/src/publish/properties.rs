@@ -1,7 +1,8 @@
-//! Converts the properties of a published message for the broker, for every protocol.
+//! Converts between the properties of `courant_wire::property` and those of the broker.
 
 use courant::{Header, Properties, Value};
-use courant_wire::binary::{self, Property};
+use courant_wire::binary::{self, Property, Tag};
+use courant_wire::property::{Carrier, Row, Scalar, TABLE};
 
 /// The properties of a message as an adapter has read them.
 pub(crate) trait Describe: Sync {
@@ -38,11 +39,15 @@ pub(crate) struct Draft<'a, 'h> {
 }
 
 impl<'a, 'h> Draft<'a, 'h> {
+    fn new(headers: &'h mut Vec<Header<'a>>) -> Self {
+        let (timing, first_header) = (Timing::default(), headers.len());
+        Self { properties: Properties::NONE, timing, headers, first_header }
+    }
+
     /// Collects the properties of a message, and appends its headers to `headers`.
     #[inline]
     pub(super) fn of(described: &'a impl Describe, headers: &'h mut Vec<Header<'a>>) -> Self {
-        let (timing, first_header) = (Timing::default(), headers.len());
-        let mut draft = Self { properties: Properties::NONE, timing, headers, first_header };
+        let mut draft = Self::new(headers);
         described.describe(&mut draft);
         draft
     }
@@ -84,6 +89,20 @@ impl<'a, 'h> Draft<'a, 'h> {
         self.headers.push(Header { name, value });
     }
 
+    /// Sets the properties that a protocol carries in headers, from those that have been added. A
+    /// value of the wrong form is only a header.
+    pub(crate) fn set_from_headers(&mut self, carrier: impl Fn(&Row) -> Carrier) {
+        if self.headers.len() == self.first_header {
+            return;
+        }
+        for row in TABLE {
+            if let Carrier::Header(name) = carrier(row) {
+                let property = self.text_header(name).and_then(|text| row.parse(text.as_bytes()));
+                self.set_some(property, |property| property);
+            }
+        }
+    }
+
     /// Returns the value of this message's first header with a name, if that is text.
     pub(crate) fn text_header(&self, name: &str) -> Option<&'a str> {
         match self.headers[self.first_header..].iter().find(|it| it.name == name)?.value {
@@ -113,6 +132,40 @@ pub(crate) fn properties_of<'s>(
     let Some(described) = described else { return Properties::NONE };
     let Draft { properties, timing, headers, .. } = Draft::of(described, headers);
     Properties { headers, ..timing.apply(properties, now_ms) }
+}
+
+/// Converts properties other than headers.
+pub(crate) fn convert<'a>(all: impl Iterator<Item = Property<'a>>, now_ms: u64) -> Properties<'a> {
+    let mut headers = Vec::new();
+    let mut draft = Draft::new(&mut headers);
+    all.for_each(|property| draft.set(property));
+    draft.timing.apply(draft.properties, now_ms)
+}
+
+/// Returns a property that consumers receive. They do not receive a message's times.
+#[inline]
+pub(crate) fn delivered<'a>(all: &Properties<'a>, tag: Tag) -> Option<Property<'a>> {
+    match tag {
+        Tag::Header | Tag::TimeToLive | Tag::Delay | Tag::DeliverAt => None,
+        Tag::ContentType => all.content_type.map(Property::ContentType),
+        Tag::ContentEncoding => all.content_encoding.map(Property::ContentEncoding),
+        Tag::CorrelationId => all.correlation_id.map(Property::CorrelationId),
+        Tag::ReplyTo => all.reply_to.map(Property::ReplyTo),
+        Tag::Timestamp => all.timestamp_ms.map(Property::Timestamp),
+        Tag::AppId => all.app_id.map(Property::AppId),
+        Tag::UserId => all.user_id.map(Property::UserId),
+        Tag::Priority => all.priority.map(Property::Priority),
+        Tag::OrderingKey => all.ordering_key.map(Property::OrderingKey),
+        Tag::DedupKey => all.dedup_key.map(Property::DedupKey),
+    }
+}
+
+/// Returns the rows and the values of all properties that consumers receive.
+#[inline]
+pub(crate) fn delivered_rows<'a>(
+    all: &Properties<'a>,
+) -> impl Iterator<Item = (&'static Row, Scalar<'a>)> {
+    TABLE.iter().filter_map(|row| Some((row, Scalar::of(delivered(all, row.tag)?)?)))
 }
 
 /// Returns the trace context that an embedding program has set, as the header that clients expect.

@@ -9,6 +9,8 @@ use base64::engine::general_purpose::STANDARD;
 use courant::push::{MessageHeaders, PushDefinition};
 use courant::span::{TRACEPARENT, TRACESTATE};
 use courant::{Header, Message, Properties, Value};
+use courant_wire::binary::Tag;
+use courant_wire::property::Scalar;
 use std::fmt::Write as _;
 use std::io::Write as _;
 
@@ -93,24 +95,18 @@ fn write_properties(out: &mut Vec<u8>, properties: &Properties<'_>, push: &PushD
     let is_coding = |name: &str| CODINGS.split(' ').any(|it| it.eq_ignore_ascii_case(name.trim()));
     let is_coded = properties.content_encoding.is_some_and(|it| it.split(',').all(is_coding));
     let encoding = if is_coded { "content-encoding" } else { "courant-content-encoding" };
-    let texts = [
-        ("content-type", Some(content_type.unwrap_or(CONTENT_TYPE_DEFAULT).as_bytes())),
-        (encoding, properties.content_encoding.map(str::as_bytes)),
-        ("courant-correlation-id", properties.correlation_id),
-        ("courant-reply-to", properties.reply_to.map(str::as_bytes)),
-        ("courant-app-id", properties.app_id.map(str::as_bytes)),
-        ("courant-ordering-key", properties.ordering_key),
-    ];
-    for (name, value) in texts {
-        if let Some(value) = value {
-            line(out, name, value);
+    line(out, "content-type", content_type.unwrap_or(CONTENT_TYPE_DEFAULT).as_bytes());
+    for (row, value) in crate::publish::delivered_rows(properties) {
+        let name = match (row.tag, row.header) {
+            // An endpoint recognizes a repeated request by `webhook-id`.
+            (Tag::ContentType | Tag::DedupKey, _) | (_, None) => continue,
+            (Tag::ContentEncoding, _) => encoding,
+            (_, Some(name)) => name,
+        };
+        match value {
+            Scalar::Bytes(bytes) => line(out, name, bytes),
+            Scalar::Number(_) => line(out, name, value.to_text().as_bytes()),
         }
-    }
-    if let Some(timestamp_ms) = properties.timestamp_ms {
-        let _ = write!(out, "courant-timestamp: {timestamp_ms}\r\n");
-    }
-    if let Some(priority) = properties.priority {
-        let _ = write!(out, "courant-priority: {priority}\r\n");
     }
     let trace = crate::publish::trace_header(properties);
     let mut unsent = [Some(TRACEPARENT), Some(TRACESTATE)];
@@ -190,7 +186,7 @@ fn write_value(out: &mut Vec<u8>, value: Value<'_>) {
 }
 
 fn line(out: &mut Vec<u8>, name: &str, value: &[u8]) {
-    out.extend_from_slice(name.as_bytes());
+    out.extend(name.bytes().map(|byte| byte.to_ascii_lowercase()));
     out.extend_from_slice(b": ");
     write_text(out, value);
     out.extend_from_slice(b"\r\n");

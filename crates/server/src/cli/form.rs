@@ -3,6 +3,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use courant_client::{Confirm, Header, Message, Property, Returned, Value};
+use courant_wire::property::{Scalar, TABLE};
 use courant_wire::text::{DestinationKind, HeaderForm};
 
 use crate::cli::destination::Destination;
@@ -139,7 +140,7 @@ pub(crate) fn json_peeked(out: &mut Vec<u8>, from: &Destination, item: &Item) {
         json_number(out, item.get(key).and_then(|count| count.parse().ok()).unwrap_or(0));
     }
     let is_direct = item.get("exchange").is_none() && item.get("key") == Some(&from.name);
-    let names = ORDER.into_iter().filter(|name| !is_direct || *name != "key");
+    let names = field_names().filter(|name| !is_direct || *name != "key");
     write_properties(out, names.filter_map(|name| Some((name, item.get(name)?.to_owned()))));
     let headers = item.iter().filter_map(|(key, header)| {
         let (name, value) = header.split_once('=')?;
@@ -176,7 +177,7 @@ fn json_properties(out: &mut Vec<u8>, from: &Destination, seen: &Seen<'_>) {
     let mut fields: Vec<(&str, String)> = redelivered.into_iter().chain(place).collect();
     fields.extend(seen.properties.iter().filter_map(shown));
     // In the order of the text protocol.
-    fields.sort_by_key(|(name, _)| ORDER.iter().position(|known| known == name));
+    fields.sort_by_key(|(name, _)| field_names().position(|known| known == *name));
     write_properties(out, fields);
 }
 
@@ -195,40 +196,15 @@ fn write_properties<'a>(out: &mut Vec<u8>, fields: impl IntoIterator<Item = (&'a
     }
 }
 
-const ORDER: [&str; 13] = [
-    "redelivered",
-    "exchange",
-    "key",
-    "content_type",
-    "content_encoding",
-    "correlation_id",
-    "reply_to",
-    "app_id",
-    "user_id",
-    "ordering",
-    "dedup",
-    "priority",
-    "timestamp",
-];
+/// Returns the names of a message's fields, in the order of the text protocol.
+fn field_names() -> impl Iterator<Item = &'static str> {
+    ["redelivered", "exchange", "key"].into_iter().chain(TABLE.iter().map(|row| row.text))
+}
 
 /// Returns a property other than a header, with its name in the text protocol.
 fn shown(property: &Property<'_>) -> Option<(&'static str, String)> {
-    Some(match property {
-        Property::ContentType(text) => ("content_type", (*text).to_owned()),
-        Property::ContentEncoding(text) => ("content_encoding", (*text).to_owned()),
-        Property::CorrelationId(bytes) => ("correlation_id", lossy(bytes)),
-        Property::ReplyTo(text) => ("reply_to", (*text).to_owned()),
-        Property::AppId(text) => ("app_id", (*text).to_owned()),
-        Property::UserId(text) => ("user_id", (*text).to_owned()),
-        Property::Timestamp(milliseconds) => ("timestamp", milliseconds.to_string()),
-        Property::Priority(priority) => ("priority", priority.to_string()),
-        Property::OrderingKey(bytes) => ("ordering", lossy(bytes)),
-        Property::DedupKey(bytes) => ("dedup", lossy(bytes)),
-        Property::Header(_)
-        | Property::TimeToLive(_)
-        | Property::Delay(_)
-        | Property::DeliverAt(_) => return None,
-    })
+    let row = TABLE.iter().find(|row| row.tag == property.tag())?;
+    Some((row.text, Scalar::of(*property)?.to_text().into_owned()))
 }
 
 /// A header that is given once is a string, one that is repeated is an array of them.

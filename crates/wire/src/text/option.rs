@@ -208,7 +208,8 @@ keys! {
         "milliseconds from 1 to 4398046511104 (139 years)",
     );
     Priority: row(
-        K::Priority, "priority", PUB | SUB, Form::Number(0, 255), "a number from 0 to 255",
+        K::Priority, "priority", PUB | SUB, Form::Number(0, ANY),
+        "a number, which is reduced to at most 255",
     );
     DelayMs: row(K::DelayMs, "delay", PUB | NACK, Form::Number(0, MS_MAX), MS);
     DeliverAt: row(

@@ -319,7 +319,7 @@ fn refused_publishes_are_skipped_with_their_bodies() {
         ("PUB queue:x key:k 5\nhello\n", conflict(Verb::Pub, Key::RoutingKey, "a queue")),
         ("PUB topic:x key:a key:b 5\nhello\n", WireError::RepeatedOption { key: Key::RoutingKey }),
         ("PUB queue:x 5 5\nhello\n", unexpected(Verb::Pub, "5")),
-        ("PUB queue:x priority:256 5\nhello\n", bad(Key::Priority, "256")),
+        ("PUB queue:x priority:-1 5\nhello\n", bad(Key::Priority, "-1")),
         ("PUB queue:x ttl:0 5\nhello\n", bad(Key::Ttl, "0")),
         ("PUB queue:x ttl:-1 5\nhello\n", bad(Key::Ttl, "-1")),
         ("PUB queue:x confirm:synced 5\nhello\n", bad(Key::Confirm, "synced")),

@@ -11,6 +11,7 @@ mod frames;
 mod ids;
 mod mqtt;
 mod properties;
+mod property_table;
 mod random_frames;
 mod seed;
 mod specification;

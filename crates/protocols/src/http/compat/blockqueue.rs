@@ -7,8 +7,9 @@
 use crate::http::caller::Caller;
 use crate::http::erased::erased;
 use crate::http::input::{GoJson, Path, Query, duration};
-use crate::http::message::{Id, PublishProperties};
+use crate::http::message::Id;
 use crate::http::problem::Problem;
+use crate::http::properties::PublishProperties;
 use crate::http::request_headers::RequestHeaders;
 use crate::http::v1::claim::{Wanted, claim, list, settle, write};
 use crate::http::v1::publish::publish;

@@ -5,8 +5,9 @@ use crate::http::caller::Caller;
 use crate::http::erased::erased;
 use crate::http::input::{self, GoJson};
 use crate::http::mailbox::{Format, LiveFrames, Mailbox};
-use crate::http::message::{PublishProperties, payload};
+use crate::http::message::payload;
 use crate::http::problem::Problem;
+use crate::http::properties::PublishProperties;
 use crate::http::request_headers::RequestHeaders;
 use crate::http::socket::Upgrade;
 use crate::http::v1::claim::write;
@@ -111,10 +112,8 @@ async fn publish_one(
     GoJson(new): GoJson<NewMessage>,
 ) -> Result<StatusCode, Problem> {
     let is_text = new.payload.as_ref().is_some_and(|payload| payload.get().starts_with('"'));
-    let mut said = PublishProperties {
-        content_type: (!is_text).then(|| JSON.to_owned()),
-        ..PublishProperties::default()
-    };
+    let mut said = PublishProperties::default();
+    said.named.content_type = (!is_text).then(|| JSON.to_owned());
     let payload = match new.payload.as_deref() {
         Some(given) => payload(Some(given), None)?,
         None => b"null".to_vec(),

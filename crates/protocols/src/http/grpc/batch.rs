@@ -8,7 +8,7 @@ use crate::publish::Timing;
 use axum::http::HeaderMap;
 use courant::span::{TRACEPARENT, TRACESTATE};
 use courant::{ConfirmLevel, DestinationId, Header, Outgoing, Properties, Refusal, Session, Value};
-use courant_wire::Limits;
+use courant_wire::{Limits, property};
 use pb::header_value::Kind;
 use pb::new_message::Schedule;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
@@ -247,7 +247,7 @@ fn properties<'a>(
         all.reply_to = text(&given.reply_to);
         all.app_id = text(&given.app_id);
         all.timestamp_ms = given.timestamp_ms;
-        all.priority = given.priority.map(|priority| u8::try_from(priority).unwrap_or(u8::MAX));
+        all.priority = given.priority.map(|it| property::priority(it.into()));
         all.ordering_key = text(&given.ordering_key).map(str::as_bytes);
     }
     Timing { ttl_ms: message.ttl_ms, delay_ms }.apply(all, now_ms)

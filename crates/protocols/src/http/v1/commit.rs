@@ -63,7 +63,7 @@ pub(crate) async fn commit(
     }
     head.check(messages.len())?;
     for (index, message) in messages.iter_mut().enumerate() {
-        head.give_to(&mut message.properties.0, index);
+        head.give_to(&mut message.properties, index);
     }
     let mut session = caller.kept_session()?;
     let all = messages.iter().map(|message| Prepared::new(&mut session, message));

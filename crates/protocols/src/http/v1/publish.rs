@@ -1,9 +1,10 @@
 //! Routes that publish one message as the request body, or a batch of messages as JSON.
 
 use crate::http::caller::Caller;
-use crate::http::input::{self, Json, Object, Path, Query};
-use crate::http::message::{self, Id, PublishProperties};
+use crate::http::input::{self, Json, Path, Query};
+use crate::http::message::{self, Id};
 use crate::http::problem::Problem;
+use crate::http::properties::PublishProperties;
 use crate::http::request_headers::RequestHeaders;
 use crate::http::schema;
 use axum::Json as Answer;
@@ -154,8 +155,8 @@ pub(crate) struct NewMessage {
     pub(crate) payload_base64: Option<String>,
     /// The properties and headers of the message.
     #[serde(default)]
-    #[schema(value_type = PublishProperties, required = false)]
-    pub(crate) properties: Object<PublishProperties>,
+    #[schema(required = false)]
+    pub(crate) properties: PublishProperties,
 }
 
 /// The results of a batch.
@@ -380,7 +381,7 @@ impl<'a> Prepared<'a> {
         let to = session.destination(destination(&new.to, &new.key)?);
         let payload = message::payload(new.payload.as_deref(), new.payload_base64.as_deref())?;
         check_payload(&payload)?;
-        Ok(Self { to, said: &new.properties.0, headers: new.properties.0.headers()?, payload })
+        Ok(Self { to, said: &new.properties, headers: new.properties.headers()?, payload })
     }
 
     pub(crate) fn properties(&'a self, now_ms: u64) -> Properties<'a> {
@@ -417,7 +418,7 @@ pub(crate) async fn many(
 ) -> Result<(StatusCode, Answer<Outcomes>), Problem> {
     head.check(messages.len())?;
     for (index, message) in messages.iter_mut().enumerate() {
-        head.give_to(&mut message.properties.0, index);
+        head.give_to(&mut message.properties, index);
     }
     let mut session = caller.kept_session()?;
     let mut all = Vec::with_capacity(messages.len());

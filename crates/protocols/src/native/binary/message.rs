@@ -1,10 +1,10 @@
 //! Encodes deliveries and their properties for the binary protocol.
 
-use crate::publish::{trace_header, value_out};
+use crate::publish::{delivered, trace_header, value_out};
 use courant::limits::NAME_BYTES_MAX;
 use courant::persistent::short_key;
 use courant::{Header, Lease, Message, Properties, Value};
-use courant_wire::binary::{self, DeliveryHead, Property, reply};
+use courant_wire::binary::{self, DeliveryHead, Property, Tag, reply};
 use courant_wire::{Handle, MessageId};
 
 /// Writes one delivery into an open DELIVER.
@@ -46,19 +46,7 @@ pub(super) fn write_properties(out: &mut Vec<u8>, properties: &Properties<'_>) {
         let value = value_out(*value);
         Property::Header(binary::Header { name, value }).write(out);
     }
-    let said = [
-        properties.content_type.map(Property::ContentType),
-        properties.content_encoding.map(Property::ContentEncoding),
-        properties.correlation_id.map(Property::CorrelationId),
-        properties.reply_to.map(Property::ReplyTo),
-        properties.timestamp_ms.map(Property::Timestamp),
-        properties.app_id.map(Property::AppId),
-        properties.user_id.map(Property::UserId),
-        properties.priority.map(Property::Priority),
-        properties.ordering_key.map(Property::OrderingKey),
-        properties.dedup_key.map(Property::DedupKey),
-    ];
-    for property in said.iter().flatten() {
+    for property in Tag::ALL.into_iter().filter_map(|tag| delivered(properties, tag)) {
         property.write(out);
     }
 }

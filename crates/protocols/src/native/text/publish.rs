@@ -8,7 +8,7 @@ use crate::net::protocol::Stop;
 use crate::publish::{Batch, Describe, Draft, Reports, Single};
 use crate::refusal::Refused;
 use courant::{ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Published, Session};
-use courant_wire::binary::Property;
+use courant_wire::property::{Row, TABLE};
 use courant_wire::text::reply::{self, Returned};
 use courant_wire::text::{Confirm, DestinationKind, Key, Options, Publish, Verb};
 use std::convert::Infallible;
@@ -173,22 +173,11 @@ fn write_published(out: &mut Vec<u8>, req: Option<&[u8]>, published: &Published)
     }
 }
 
-/// The options that travel with a message, unescaped.
-#[derive(Debug, Default)]
+/// The properties among the options of a PUB, unescaped.
+#[derive(Debug)]
 pub(crate) struct OwnedProperties {
     headers: Vec<OwnedHeader>,
-    content_type: Option<String>,
-    content_encoding: Option<String>,
-    correlation_id: Option<Vec<u8>>,
-    reply_to: Option<String>,
-    app_id: Option<String>,
-    timestamp_ms: Option<u64>,
-    ttl_ms: Option<u64>,
-    delay_ms: Option<u64>,
-    deliver_at_ms: Option<u64>,
-    priority: Option<u8>,
-    ordering_key: Option<String>,
-    dedup_key: Option<String>,
+    others: Vec<(&'static Row, Vec<u8>)>,
 }
 
 impl OwnedProperties {
@@ -196,32 +185,17 @@ impl OwnedProperties {
         if options.get(Key::DelayMs).is_some() && options.get(Key::DeliverAt).is_some() {
             return Err(Refused::bad_option("delay: cannot be combined with deliver_at:"));
         }
-        let mut headers = Vec::new();
-        for header in options.headers() {
-            headers.push(OwnedHeader::read(&header)?);
-        }
+        let headers = options.headers().map(|header| OwnedHeader::read(&header));
+        let (headers, mut others) = (headers.collect::<Result<_, _>>()?, Vec::new());
         let mut buffer = Vec::new();
-        let correlation_id = match options.get(Key::CorrelationId) {
-            Some(value) => {
-                Some(value.bytes(&mut buffer).map_err(|_| not_text("correlation_id"))?.to_vec())
+        for (key, value) in options.iter() {
+            if let Some(row) = TABLE.iter().find(|row| row.text == key.name()) {
+                // The decoder has checked the numbers.
+                let value = value.bytes(&mut buffer).ok().filter(|it| row.parse(it).is_some());
+                others.push((row, value.ok_or_else(|| not_text("an option"))?.to_vec()));
             }
-            None => None,
-        };
-        Ok(Self {
-            headers,
-            content_type: text(options, Key::ContentType)?,
-            content_encoding: text(options, Key::ContentEncoding)?,
-            correlation_id,
-            reply_to: text(options, Key::ReplyTo)?,
-            app_id: text(options, Key::AppId)?,
-            timestamp_ms: options.number(Key::Timestamp),
-            ttl_ms: options.number(Key::Ttl),
-            delay_ms: options.number(Key::DelayMs),
-            deliver_at_ms: options.number(Key::DeliverAt),
-            priority: options.number(Key::Priority).and_then(|number| u8::try_from(number).ok()),
-            ordering_key: text(options, Key::Ordering)?,
-            dedup_key: text(options, Key::Dedup)?,
-        })
+        }
+        Ok(Self { headers, others })
     }
 }
 
@@ -230,17 +204,8 @@ impl Describe for OwnedProperties {
         for header in self.headers.iter().map(OwnedHeader::header) {
             draft.add_header(header.name, header.value);
         }
-        draft.set_some(self.content_type.as_deref(), Property::ContentType);
-        draft.set_some(self.content_encoding.as_deref(), Property::ContentEncoding);
-        draft.set_some(self.correlation_id.as_deref(), Property::CorrelationId);
-        draft.set_some(self.reply_to.as_deref(), Property::ReplyTo);
-        draft.set_some(self.app_id.as_deref(), Property::AppId);
-        draft.set_some(self.timestamp_ms, Property::Timestamp);
-        draft.set_some(self.ttl_ms, Property::TimeToLive);
-        draft.set_some(self.delay_ms, Property::Delay);
-        draft.set_some(self.deliver_at_ms, Property::DeliverAt);
-        draft.set_some(self.priority, Property::Priority);
-        draft.set_some(self.ordering_key.as_deref().map(str::as_bytes), Property::OrderingKey);
-        draft.set_some(self.dedup_key.as_deref().map(str::as_bytes), Property::DedupKey);
+        for property in self.others.iter().filter_map(|(row, value)| row.parse(value)) {
+            draft.set(property);
+        }
     }
 }

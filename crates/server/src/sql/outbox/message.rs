@@ -6,6 +6,7 @@ use courant_wire::Limits;
 use courant_wire::admin::Ordered;
 use courant_wire::envelope::HeaderValue;
 use courant_wire::limits::MS_MAX;
+use courant_wire::property;
 use jiff::tz::Offset;
 
 use super::table::{COLUMNS, Key, Row};
@@ -46,12 +47,12 @@ impl<'a> Message<'a> {
             return Err("created_at is not a valid time. Leave it to the column's default".into());
         }
         let destination = text(row, "destination")?.unwrap_or_default();
-        let ttl_ms = number(row, "ttl_ms", MS_MAX)?;
+        let ttl_ms = ttl_ms(row)?;
         let properties = Properties {
             content_type: short_text(row, "content_type")?,
             ordering_key: short_text(row, "ordering_key")?.map(str::as_bytes),
             dedup_key: short_text(row, "dedup_key")?.map(str::as_bytes),
-            priority: number(row, "priority", u8::MAX)?,
+            priority: priority(row)?,
             deliver_at_ms: text(row, "deliver_at")?.map(delivery_time).transpose()?,
             deadline_ms: ttl_ms.map(|ttl_ms| now_ms.saturating_add(ttl_ms)),
             timestamp_ms: parse_time(&key.1),
@@ -91,15 +92,20 @@ fn short_text<'a>(row: &'a Row, column: &str) -> Result<Option<&'a str>, String>
     }
 }
 
-fn number<T>(row: &Row, column: &str, max: T) -> Result<Option<T>, String>
-where
-    T: Copy + std::str::FromStr + std::fmt::Display + PartialOrd,
-{
-    let Some(text) = text(row, column)? else { return Ok(None) };
-    match text.parse() {
-        Ok(number) if max >= number => Ok(Some(number)),
-        _ => Err(format!("{column} must be an integer from 0 to {max}, not {:?}", excerpt(text))),
-    }
+fn ttl_ms(row: &Row) -> Result<Option<u64>, String> {
+    let Some(text) = text(row, "ttl_ms")? else { return Ok(None) };
+    let ms = text.parse().ok().filter(|ms| *ms <= MS_MAX);
+    ms.map(Some).ok_or_else(|| not_in_range("ttl_ms", MS_MAX, text))
+}
+
+fn priority(row: &Row) -> Result<Option<u8>, String> {
+    let Some(text) = text(row, "priority")? else { return Ok(None) };
+    let priority = text.parse().map(property::priority);
+    priority.map(Some).map_err(|_| not_in_range("priority", u8::MAX.into(), text))
+}
+
+fn not_in_range(column: &str, max: u64, text: &str) -> String {
+    format!("{column} must be an integer from 0 to {max}, not {:?}", excerpt(text))
 }
 
 fn payload(row: &Row) -> Result<&[u8], String> {

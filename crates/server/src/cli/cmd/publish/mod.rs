@@ -22,6 +22,7 @@ use courant_client::{
     Bytes, Confirm, Event, Events, NewMessage, Property, PublishError, Sent, WindowSize,
 };
 use courant_wire::Limits;
+use courant_wire::property;
 use courant_wire::text::DestinationKind;
 use tokio::io::Stdin;
 use tokio::time::sleep;
@@ -115,9 +116,9 @@ pub(crate) struct Publish {
     #[arg(long, value_name = "DURATION", value_parser = parse_ms)]
     delay: Option<u64>,
 
-    /// Priority from 0 (the default) to 31. Higher priorities are delivered first
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(0..=31))]
-    priority: Option<u8>,
+    /// Priority from 0 (the default) to 255. Higher ones are delivered first, up to max-priority
+    #[arg(long, value_name = "N")]
+    priority: Option<u64>,
 
     /// Deliver messages that have the same key one at a time, in order
     #[arg(long, value_name = "KEY", allow_hyphen_values = true)]
@@ -251,7 +252,7 @@ impl Publish {
             self.content_type.as_deref().map(Property::ContentType),
             self.correlation_id.as_deref().map(|id| Property::CorrelationId(id.as_bytes())),
             self.reply_to.as_deref().map(Property::ReplyTo),
-            self.priority.map(Property::Priority),
+            self.priority.map(property::priority).map(Property::Priority),
             self.ordering_key.as_deref().map(|key| Property::OrderingKey(key.as_bytes())),
             self.dedup_key.as_deref().map(|key| Property::DedupKey(key.as_bytes())),
         ];
