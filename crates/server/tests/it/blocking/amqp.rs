@@ -52,7 +52,7 @@ impl Speaker for Channel {
                 replies.extend(["returned message 99".to_owned(), confirm]);
             }
             Step::Ack(index) => {
-                method::write(out, 1, id::ACK, |it| it.u64(*index as u64 + 1).u8(0))
+                method::write(out, 1, id::ACK, |it| it.u64(*index as u64 + 1).u8(0));
             }
             Step::Ping => frame::heartbeat(out),
             Step::End => {

@@ -9,8 +9,8 @@ mod text;
 use std::ops::Range;
 
 use courant_e2e::broker::site::{ADMIN, Addresses, Site};
-use courant_e2e::broker::until;
-use courant_e2e::client::{Client, field};
+use courant_e2e::broker::{Broker, until};
+use courant_e2e::client::{Client, Incoming, field};
 use courant_e2e::cluster::Cluster;
 use courant_e2e::random::{Random, seed, soak_seed};
 
@@ -173,4 +173,18 @@ fn each_command_takes_effect_once_across_shards() {
         run::<amqp::Channel>(at, seed(), capacity, false);
         run::<mqtt::Device>(at, seed(), capacity, false);
     }
+}
+
+#[test]
+fn the_time_to_live_of_a_blocked_message_starts_when_it_is_stored() {
+    const START_MS: u64 = 1_800_000_000_000;
+    let broker = Broker::at(START_MS);
+    let (mut publisher, mut consumer) = (broker.client(), broker.client());
+    publisher.line("DECLARE queue:q max_length:1 overflow:block").unwrap();
+    publisher.publish("queue:q", b"first").unwrap();
+    publisher.send(b"PUB queue:q ttl:10000 6\nsecond\nPING\n").unwrap();
+    assert!(matches!(publisher.reply().unwrap(), Incoming::Pong));
+    broker.set_clock(START_MS + 20_000);
+    consumer.line("SUB queue:q ack:auto").unwrap();
+    assert_eq!([(); 2].map(|()| consumer.message().unwrap().body), [&b"first"[..], b"second"]);
 }

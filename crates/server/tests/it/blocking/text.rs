@@ -1,7 +1,6 @@
 //! The text protocol without `verbose`, whose errors name the ordinal of their command.
 
 use courant_e2e::broker::site::PASSWORD;
-use courant_e2e::client::Incoming;
 use courant_wire::Handle;
 use courant_wire::text::Login;
 
