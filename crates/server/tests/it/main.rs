@@ -64,6 +64,7 @@ mod mqtt_state;
 mod outbox;
 mod permissions;
 mod policies;
+mod properties;
 mod proxy;
 mod push;
 mod push_admin;
