@@ -1,6 +1,6 @@
 //! The table of message properties: the form of each, and its name in every interface.
 //!
-//! An interface that uses names loops over [`TABLE`], and converts its values to and from
+//! An adapter that uses names can loop over [`TABLE`], and convert its values to and from
 //! [`Property`]. Headers have no row, because each has its own name and type.
 
 use crate::binary::{Property, Tag};
@@ -133,7 +133,7 @@ pub const TABLE: &[Row] = &[
     Row {
         tag: Tag::UserId,
         form: Form::Text,
-        title: "Publishing user",
+        title: "Publishing user (only AMQP sets it)",
         about: "The user who published the message. Only AMQP can set it.",
         text: "user_id",
         json: "user_id",
@@ -233,7 +233,7 @@ pub const TABLE: &[Row] = &[
     },
 ];
 
-/// Limits a priority to 255. Every interface that takes a larger number uses this.
+/// Limits a priority to 255.
 pub fn priority(number: u64) -> u8 {
     u8::try_from(number).unwrap_or(u8::MAX)
 }

@@ -11,7 +11,6 @@ use crate::net::protocol::{Backpressured, Next, Turn, Wait};
 use courant::Session;
 use courant_wire::amqp::method::id;
 use courant_wire::amqp::{FrameKind, Method, Read, frame};
-use futures_util::FutureExt as _;
 
 impl Backpressured for Handler {
     fn blocked(&self) -> Option<(&Session, Wait)> {
@@ -20,13 +19,9 @@ impl Backpressured for Handler {
     }
 
     async fn resume(&mut self) -> Next {
-        let mut is_first = true;
         for number in std::mem::take(&mut self.blocked) {
             let Some(channel) = self.channel(number) else { continue };
-            // The read loop has waited only for the first channel.
-            let is_due =
-                std::mem::take(&mut is_first) || channel.session.room().now_or_never().is_some();
-            match if is_due { channel.publish(None) } else { Ok(()) } {
+            match channel.publish(None) {
                 Ok(()) if channel.publisher.is_blocked() => self.blocked.push(number),
                 Ok(()) => {}
                 Err(problem) => {

@@ -45,7 +45,8 @@ impl RequestHeaders {
     /// Completes the properties of the message at `index` in the request.
     pub(crate) fn give_to(&self, message: &mut PublishProperties, index: usize) {
         let Self(head) = self;
-        let has_time = message.has(Tag::Delay) || message.has(Tag::DeliverAt);
+        // Both times are copied if the head has both, which the message then reports as an error.
+        let has_time = message.named.delay.or(message.named.deliver_at).is_some();
         for property in head.named.properties().filter(|it| is_copied(it.tag())) {
             match property {
                 _ if message.has(property.tag()) => {}

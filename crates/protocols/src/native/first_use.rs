@@ -86,8 +86,10 @@ impl FirstUse {
             }
             State::Idle | State::Missing(_) | State::Tried => {}
         }
-        self.last_kind = Some(kind);
-        name.clone_into(&mut self.last_name);
+        if !is_repeated {
+            self.last_kind = Some(kind);
+            name.clone_into(&mut self.last_name);
+        }
         Ok(())
     }
 

@@ -142,7 +142,7 @@ pub(crate) fn convert<'a>(all: impl Iterator<Item = Property<'a>>, now_ms: u64) 
     draft.timing.apply(draft.properties, now_ms)
 }
 
-/// Returns a property that consumers receive. They do not receive a message's times.
+/// Returns a property that consumers receive. They get neither a time to live nor a delay.
 #[inline]
 pub(crate) fn delivered<'a>(all: &Properties<'a>, tag: Tag) -> Option<Property<'a>> {
     match tag {

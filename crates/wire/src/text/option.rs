@@ -209,7 +209,7 @@ keys! {
     );
     Priority: row(
         K::Priority, "priority", PUB | SUB, Form::Number(0, ANY),
-        "a number, which is reduced to at most 255",
+        "a number, which PUB reduces to at most 255",
     );
     DelayMs: row(K::DelayMs, "delay", PUB | NACK, Form::Number(0, MS_MAX), MS);
     DeliverAt: row(

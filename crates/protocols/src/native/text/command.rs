@@ -20,7 +20,6 @@ use courant::{
     ConfirmLevel, Lease, Operation, Refusal, Selector, Session, Settling, SubscribeOptions,
     Subscribed, Ticket, Verdict,
 };
-use courant_wire::property;
 use courant_wire::text::{
     AckMode, Command, Destination, DestinationKind, Key, Line, Options, Settle, SubMode, Verb,
     reply,
@@ -270,7 +269,7 @@ impl Handler {
             (_, None) => Subscribed::Topic(name, key.as_bytes()),
         };
         let (session, options_of) = (&mut self.session, subscribe_options(options));
-        let priority = options.number(Key::Priority).map(|it| property::priority(it).into());
+        let priority = options.number(Key::Priority).map(|it| i32::try_from(it).unwrap_or(i32::MAX));
         let options_of = (options_of, priority.unwrap_or_default());
         let subscribed = self.consumer.subscribe(session, subscription, to, options_of).await;
         if let Err(refusal) = subscribed {

@@ -8,7 +8,9 @@ use crate::net::protocol::Stop;
 use crate::publish::{Batch, Describe, Draft, Reports, Single};
 use crate::refusal::Refused;
 use courant::{ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Published, Session};
-use courant_wire::property::{Row, TABLE};
+use courant_wire::binary::Tag;
+use courant_wire::envelope::Envelope;
+use courant_wire::property::TABLE;
 use courant_wire::text::reply::{self, Returned};
 use courant_wire::text::{Confirm, DestinationKind, Key, Options, Publish, Verb};
 use std::convert::Infallible;
@@ -177,7 +179,7 @@ fn write_published(out: &mut Vec<u8>, req: Option<&[u8]>, published: &Published)
 #[derive(Debug)]
 pub(crate) struct OwnedProperties {
     headers: Vec<OwnedHeader>,
-    others: Vec<(&'static Row, Vec<u8>)>,
+    others: Envelope,
 }
 
 impl OwnedProperties {
@@ -186,13 +188,15 @@ impl OwnedProperties {
             return Err(Refused::bad_option("delay: cannot be combined with deliver_at:"));
         }
         let headers = options.headers().map(|header| OwnedHeader::read(&header));
-        let (headers, mut others) = (headers.collect::<Result<_, _>>()?, Vec::new());
+        let (headers, mut others) = (headers.collect::<Result<_, _>>()?, Envelope::default());
         let mut buffer = Vec::new();
         for (key, value) in options.iter() {
             if let Some(row) = TABLE.iter().find(|row| row.text == key.name()) {
-                // The decoder has checked the numbers.
-                let value = value.bytes(&mut buffer).ok().filter(|it| row.parse(it).is_some());
-                others.push((row, value.ok_or_else(|| not_text("an option"))?.to_vec()));
+                // Keys must be text, so that none equals one that HTTP derives for a batch.
+                let is_valid =
+                    |bytes: &&[u8]| row.tag == Tag::CorrelationId || str::from_utf8(bytes).is_ok();
+                let bytes = value.bytes(&mut buffer).ok().filter(is_valid);
+                others.set(bytes.and_then(|it| row.parse(it)).ok_or_else(|| not_text("an option"))?);
             }
         }
         Ok(Self { headers, others })
@@ -204,8 +208,6 @@ impl Describe for OwnedProperties {
         for header in self.headers.iter().map(OwnedHeader::header) {
             draft.add_header(header.name, header.value);
         }
-        for property in self.others.iter().filter_map(|(row, value)| row.parse(value)) {
-            draft.set(property);
-        }
+        self.others.properties().for_each(|property| draft.set(property));
     }
 }

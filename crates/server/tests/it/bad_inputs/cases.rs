@@ -241,6 +241,7 @@ fn options() -> Vec<Case> {
             b"SUB queue:bad\x07 credit:\x01\n".as_slice(),
             "ERR 103 |ERR 200 |ERR 116 ",
         ),
+        refused("a key that is not text", "PUB queue:bad dedup:k%FF1 1\nx\n", "ERR 116 "),
         refused("a negative priority", "PUB queue:bad priority:-1 1\nx\n", "ERR 103 "),
         refused("a dedup key for another verb", "GET queue:bad dedup:k\n", BAD_OPTION),
     ]
