@@ -8,6 +8,7 @@
 mod access;
 mod access_mqtt;
 mod accounting;
+mod admin;
 mod alarms;
 mod amqp;
 mod amqp_refusals;
