@@ -45,6 +45,8 @@ pub use admin::browse::BrowsedMessage;
 pub use admin::connections::{
     ChannelReport, Listening, SessionReport, SubscriptionPlace, SubscriptionReport,
 };
+#[doc(hidden)]
+pub use admin::convert;
 pub use admin::explain::Finding;
 pub use admin::merged::{Details, Entry, EntryPage, Merged, QueueActivity, StoredTotals};
 pub use admin::metrics::{Metrics, QueueMetrics};

@@ -5,7 +5,6 @@
 //! [`otlp`] exports spans and metrics to an OpenTelemetry collector. [`udp`] publishes datagrams,
 //! and [`push`] sends messages to webhooks.
 
-mod admin;
 pub mod amqp;
 mod clock;
 #[doc(hidden)]

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde::Deserialize as _;
+
 const NS_PER_SECOND: u128 = 1_000_000_000;
 
 /// The units of a duration, in nanoseconds.
@@ -30,6 +32,25 @@ pub const SIZE_UNITS: &[(&str, u64)] = &[
     ("kB", 1000),
     ("B", 1),
 ];
+
+/// Reads a non-negative integer of up to 63 bits, which most languages can represent. JSON does not
+/// distinguish `5.0` from `5`, so both are accepted.
+pub fn whole(number: &serde_json::Number) -> Option<u64> {
+    let float = || number.as_f64().filter(|float| float.fract() == 0.0 && *float >= 0.0);
+    // Above 2⁵³, a fraction cannot be distinguished from an integer.
+    let whole = number.as_u64().or_else(|| format!("{:.0}", float()?).parse().ok());
+    whole.filter(|whole| i64::try_from(*whole).is_ok())
+}
+
+/// Like [`whole`], for an optional field.
+pub fn some_whole<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<u64>, D::Error> {
+    let number = Option::<serde_json::Number>::deserialize(from)?;
+    let read = |number: serde_json::Number| {
+        let invalid = || format!("expected a non-negative 63-bit integer, but found {number}");
+        whole(&number).ok_or_else(|| serde::de::Error::custom(invalid()))
+    };
+    number.map(read).transpose()
+}
 
 /// Parses a duration such as `250ms`, `10 s`, `1.5h`, `1h30m` or `30d`.
 ///

@@ -253,6 +253,20 @@ impl Session {
         written.await.map(drop)
     }
 
+    /// Names the quota or the permission that an error is about. This also reports a denial.
+    pub(super) fn with_details(&self, refused: Refused) -> Refused {
+        match refused.refusal {
+            Refusal::NamespaceQuota => {
+                let used_up = self.used_up();
+                Refused::about(refused.refusal, used_up.as_deref().unwrap_or("names"))
+            }
+            Refusal::NotAllowed => {
+                Refused { sentence: self.reporter.denial().unwrap_or(refused.sentence), ..refused }
+            }
+            _ => refused,
+        }
+    }
+
     pub(super) fn explained(&self, refusal: Refusal, name: &str) -> Refused {
         self.with_details(Refused::about(refusal, name))
     }

@@ -140,6 +140,21 @@ crate::delivery::link::calls! {
 }
 
 impl Session {
+    /// Waits until the moves are on disk, and reports the messages that were not moved.
+    pub(super) async fn moved(
+        &mut self,
+        queue: &str,
+        messages: &[MessageId],
+        results: Result<Vec<Result<(), Refusal>>, Refusal>,
+    ) -> Result<AdminAnswer, Refused> {
+        let results = results.map_err(|refusal| Refused::about(refusal, queue))?;
+        let synced = self.sync_settles().await;
+        synced.map_err(|refusal| Refused::about(refusal, queue))?;
+        let failed = messages.iter().zip(&results).filter_map(|(id, it)| Some((*id, it.err()?)));
+        let failed: Vec<_> = failed.collect();
+        Ok(AdminAnswer::Moved((results.len() - failed.len()) as u64, failed))
+    }
+
     pub(super) async fn run_redrive(
         &mut self,
         wanted: &RedriveRequest<'_>,

@@ -30,7 +30,10 @@ pub enum Resource<'a> {
     Subscriber(&'a str, &'a str),
 }
 
-/// An administrative request. More variants may be added in later releases.
+/// An administrative request that borrows its fields, and whose keys need not be UTF-8.
+///
+/// This type is frozen. New operations are added only to the model that
+/// [`Session::execute`](crate::Session::execute) runs.
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum AdminRequest<'a> {
@@ -161,21 +164,6 @@ pub enum AdminAnswer {
     PushResponse(PushResponse),
 }
 
-impl<'a> AdminRequest<'a> {
-    /// Returns the name whose shard applies its quotas to this request, unless that is the home.
-    pub(super) fn quota_subject(&self) -> Option<&'a str> {
-        match *self {
-            Self::DeclareQueue("", _) => None,
-            Self::DeclareExchange(name, _)
-            | Self::DeclareQueue(name, _)
-            | Self::DeclareSubscriber(name, ..)
-            | Self::SetSchedule(name, _) => Some(name),
-            Self::Bind(_, what, _) | Self::Fork(what, ..) => Some(what.name()),
-            _ => None,
-        }
-    }
-}
-
 impl Refused {
     /// Returns an error about a resource. The broker stores a topic as an exchange, but the message
     /// uses the client's term.
@@ -189,6 +177,26 @@ impl Refused {
             }
             _ => Self::about(refusal, what.name()),
         }
+    }
+
+    /// Returns the error for an exchange whose alternate would involve another shard.
+    pub(super) fn distant_alternate(name: &str, alternate: Option<&str>) -> Self {
+        let subject = match alternate {
+            Some(alternate) => format!("exchange {name} and its alternate {alternate}"),
+            None => format!("exchange {name}"),
+        };
+        Self::about(Refusal::CrossShard, &subject)
+    }
+
+    /// Returns the error for a resource that exists with a different option.
+    pub(super) fn declared_otherwise(name: &str, option: Option<&str>) -> Self {
+        let refused = Self::about(Refusal::DeclaredOtherwise, name);
+        let Some(option) = option else { return refused };
+        let sentence = format!(
+            "{name} already exists with a different value for {option}; declare it with the same \
+             value, or change a queue's setting with courant set"
+        );
+        Self { sentence, ..refused }
     }
 }
 

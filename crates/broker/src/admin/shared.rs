@@ -153,7 +153,7 @@ impl Session {
         Ok(())
     }
 
-    fn namespace_name(&self) -> Result<Name, Refusal> {
+    pub(super) fn namespace_name(&self) -> Result<Name, Refusal> {
         let owner = self.shard.lock().engine.owner_of(self.id);
         owner.map(|(_, namespace)| namespace).ok_or(Refusal::Closing)
     }

@@ -2,7 +2,6 @@
 
 use super::problem::Problem;
 use super::{json, memory};
-use crate::admin::input::whole;
 use axum::body::{Body, Bytes};
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{FromRequest, FromRequestParts, Request};
@@ -11,6 +10,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode};
 use courant::Refusal;
 use courant::memory::SMALL_BYTES_MAX;
+pub(crate) use courant_wire::quantity::some_whole;
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -184,18 +184,6 @@ pub(crate) fn duration(text: &str) -> Option<Duration> {
         let is_number = text.trim().chars().all(|it| it.is_ascii_digit() || it == '.');
         Duration::try_from_secs_f64(text.trim().parse().ok().filter(|_| is_number)?).ok()
     })
-}
-
-/// Like [`whole`], for an optional field.
-pub(crate) fn some_whole<'de, D: serde::Deserializer<'de>>(
-    from: D,
-) -> Result<Option<u64>, D::Error> {
-    let number = Option::<serde_json::Number>::deserialize(from)?;
-    let read = |number: serde_json::Number| {
-        let invalid = || format!("expected a non-negative 63-bit integer, but found {number}");
-        whole(&number).ok_or_else(|| serde::de::Error::custom(invalid()))
-    };
-    number.map(read).transpose()
 }
 
 /// A duration in a query or a body, as text or as a number of seconds.

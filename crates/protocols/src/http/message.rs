@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 
 /// Converts the JSON value of a message header.
 pub(crate) fn header<'a>(name: &str, value: &'a serde_json::Value) -> Result<Value<'a>, Problem> {
-    Ok(crate::admin::input::header(name, value)?)
+    Ok(courant::convert::input::header(name, value)?)
 }
 
 /// Returns the bytes of a payload: the text of a JSON string, or the JSON of any other value.

@@ -1,8 +1,8 @@
 //! The fields that describe an object, both in the ITEM of a LIST and in the OK of a STATS.
 
-use crate::admin::object::session_id;
 use crate::native::admin::fields;
 use crate::native::{option, policy};
+use courant::convert::object::session_id;
 use courant::{
     BrowsedMessage, ExchangeKind, Finding, FoundQueue, HeaderFilter, Item, ListedBinding,
     ListedExchange, ListedQueue, Listening, MessageState, Overview, QueueCounts, QueuePolicies,

@@ -118,7 +118,10 @@ pub(super) async fn delete(
     options: &Options<'_>,
 ) -> Result<AdminAnswer, Refused> {
     let is_operator = options.yes_no(Key::Operator) == Some(true);
-    crate::admin::delete_policy(session, name, is_operator).await?;
+    let name = name.to_owned();
+    session
+        .execute(&courant_wire::admin::Request::DeletePolicy { name, operator: is_operator })
+        .await?;
     Ok(AdminAnswer::Done)
 }
 

@@ -70,6 +70,8 @@ pub enum Answer {
     Pushes(Page<Push>),
     /// An endpoint's response to a test request.
     PushResponse(PushResponse),
+    /// The result of checking a queue or a durable subscriber.
+    Counts(Counts),
     /// The result of a `partial` request.
     Partial {
         /// The answer, which covers the shards that responded.
@@ -89,6 +91,22 @@ pub struct Page<T> {
     pub items: Vec<T>,
     /// The value of `after` for the next page. It is null on the last page.
     pub next: Option<String>,
+}
+
+/// The numbers of messages and consumers of a queue.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Counts {
+    /// The number of messages that are ready for delivery.
+    pub ready: u64,
+    /// The number of delayed messages.
+    pub delayed: u64,
+    /// The number of unacked messages.
+    pub open: u64,
+    /// The total size of these messages, in bytes.
+    pub bytes: u64,
+    /// The number of consumers.
+    pub subscriptions: u32,
 }
 
 /// One finding of an explanation.

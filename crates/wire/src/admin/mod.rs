@@ -19,7 +19,7 @@ mod push;
 mod request;
 
 pub use crate::ordered::Ordered;
-pub use answer::{Answer, Finding, Moved, NotMoved, Page, Redriven, RedrivenTo};
+pub use answer::{Answer, Counts, Finding, Moved, NotMoved, Page, Redriven, RedrivenTo};
 pub use message::Message;
 pub use object::{
     Applied, Binding, Channel, Consumer, Exchange, Namespace, Policy, Queue, Rates, Rule, Schedule,
@@ -28,7 +28,8 @@ pub use object::{
 pub use overview::{Disk, Memory, Oldest, Overview, QueueSample, Stuck};
 pub use push::{NewPush, Push, PushResponse};
 pub use request::{
-    Collection, ExchangeKind, List, NewExchange, NewPolicy, NewSchedule, Redrive, Request,
+    Check, CloseConnection, Collection, ExchangeKind, ExchangeWith, List, NewExchange, NewPolicy,
+    NewSchedule, Redrive, Request,
 };
 
 /// Queue settings by name. Durations are in milliseconds and sizes are in bytes.

@@ -115,6 +115,9 @@ pub struct Push {
     /// The signing secret. Only the request that creates a webhook or rotates its secret gets it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub secret: Option<String>,
+    /// Whether this request has created the subscription.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub created: bool,
 }
 
 impl fmt::Debug for Push {

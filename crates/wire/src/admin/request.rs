@@ -228,6 +228,12 @@ pub enum Request {
         /// The name of the subscription.
         name: String,
     },
+    /// Like `declare_exchange`, with the options that only some exchanges have.
+    DeclareExchangeWith(Box<ExchangeWith>),
+    /// Verifies that an object exists. Any permission for it is enough.
+    Check(Check),
+    /// Closes a client's connection.
+    CloseConnection(CloseConnection),
     /// Runs a `list`, `stats` or `overview` request even if some shards of a cluster do not
     /// respond. On its own, such a request fails in that case.
     Partial {
@@ -271,6 +277,75 @@ pub struct NewExchange {
     /// The exchange that receives the messages that match no binding.
     #[serde(default, skip_serializing_if = "is_default")]
     pub alternate: Option<String>,
+}
+
+/// The definition of an exchange, with the options that come from AMQP.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct ExchangeWith {
+    /// The name and the basic options.
+    pub exchange: NewExchange,
+    /// If true, a delayed message is routed only when it is due.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub delayed: bool,
+    /// The header that a hash exchange uses instead of the routing key.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hash_header: Option<String>,
+    /// The property that it uses instead: `message_id`, `correlation_id` or `timestamp`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hash_property: Option<String>,
+    /// An alternate exchange that need not exist yet.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub alternate_name: Option<String>,
+    /// The `durable` flag that AMQP declarations of the exchange must have.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub amqp_durable: Option<bool>,
+    /// AMQP arguments, which are stored and have no effect.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub arguments: Option<serde_json::Map<String, serde_json::Value>>,
+}
+
+impl ExchangeWith {
+    /// Returns a definition that has only the basic options.
+    pub fn new(exchange: NewExchange) -> Self {
+        Self { exchange, ..Self::default() }
+    }
+}
+
+/// The object whose existence is verified.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Check {
+    /// `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+    pub target: String,
+    /// With a topic, the name of one of its durable subscribers.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub subscriber: Option<String>,
+}
+
+impl Check {
+    /// Selects a queue, topic or exchange, written as in `queue:NAME`.
+    pub fn new(target: impl Into<String>) -> Self {
+        Self { target: target.into(), subscriber: None }
+    }
+}
+
+/// The connection to close.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct CloseConnection {
+    /// The connection's ID, from the list of sessions.
+    pub session: String,
+}
+
+impl CloseConnection {
+    /// Selects a connection by its ID.
+    pub fn new(session: impl Into<String>) -> Self {
+        Self { session: session.into() }
+    }
 }
 
 /// Selects the dead letters to redrive, and the rate.

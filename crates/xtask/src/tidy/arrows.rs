@@ -11,7 +11,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("storage", &[]),
     ("wire", &[]),
     ("sql", &["storage"]),
-    ("broker", &["engine", "storage", "sql"]),
+    ("broker", &["engine", "storage", "sql", "wire"]),
     ("protocols", &["broker", "wire"]),
     ("doors", &["protocols"]),
     ("cluster", &["broker", "storage"]),

@@ -5,7 +5,6 @@ use super::calls::request;
 use crate::admin::overview::{
     Find, FoundQueue, History, Memory, Overview, PROBLEMS, STUCK_MAX, SortBy, Stuck, Volume,
 };
-use crate::admin::request::AdminAnswer;
 use crate::error::Refused;
 use crate::options::partition::Boxed;
 use crate::session::Session;
@@ -57,12 +56,6 @@ impl Session {
         stats.map_err(|refusal| self.with_details(Refused::about(refusal, "STATS")))
     }
 
-    /// Like [`Self::merged_stats`], but fails if a shard does not respond.
-    pub(in crate::admin) async fn stats_all(&self) -> Result<StatsSnapshot, Refused> {
-        let stats = self.stats_of_shards().await;
-        stats.map_err(|refusal| Refused::about(refusal, "STATS"))?.complete()
-    }
-
     fn stats_of_shards(&self) -> Boxed<'_, Result<Merged<StatsSnapshot>, Refusal>> {
         Box::pin(async move {
             if !self.is_sharded() {
@@ -112,16 +105,6 @@ impl Session {
             merged.value.0.problems.push(INCOMPLETE);
         }
         Ok(merged)
-    }
-
-    /// Like [`Self::merged_overview`], but fails if a shard does not respond.
-    pub(in crate::admin) async fn overview_with_queues(
-        &mut self,
-        sort: SortBy,
-        count: usize,
-    ) -> Result<AdminAnswer, Refused> {
-        let (overview, top) = Box::pin(self.merged_overview(sort, count)).await?.complete()?;
-        Ok(AdminAnswer::Overview(Box::new(overview), top))
     }
 
     pub(super) async fn own_overview(

@@ -2,7 +2,6 @@
 
 use super::claim::check_queue;
 use super::pb;
-use crate::admin;
 use crate::http::caller::Caller;
 use crate::http::problem::Problem;
 use courant::Refusal;
@@ -15,7 +14,7 @@ use prost_types::{ListValue, Struct};
 use serde_json::Value as Json;
 
 async fn run(caller: &Caller, request: Request) -> Result<Answer, Problem> {
-    Ok(admin::run(&mut caller.session()?, &request).await?)
+    Ok(caller.session()?.execute(&request).await?)
 }
 
 /// Protobuf does not distinguish an empty string from a missing one.
@@ -52,7 +51,7 @@ pub(super) async fn declare(
 
 fn settings(fields: Option<Struct>) -> Result<Settings, Problem> {
     let settings = fields.map(to_object).unwrap_or_default();
-    if admin::settings::read(&settings)?.exclusive {
+    if courant::convert::settings::read(&settings)?.exclusive {
         let detail = "cannot create an exclusive queue over gRPC, because it would end with this \
                       call; remove the exclusive setting";
         return Err(Problem::new(Refusal::NotSupported, detail.to_owned()));

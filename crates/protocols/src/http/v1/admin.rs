@@ -1,12 +1,12 @@
 //! The route that carries the requests of the JSON admin model, as the ADMIN frame does.
 
-use crate::admin;
 use crate::http::caller::Caller;
 use crate::http::input;
 use crate::http::problem::{Problem, Refusals};
 use crate::http::v1::view::reject_exclusive;
 use axum::Json;
 use axum::extract::Request as HttpRequest;
+use courant::convert;
 use courant_wire::admin::{Answer, Request};
 use utoipa::openapi::schema::{AdditionalProperties, ObjectBuilder, Type};
 use utoipa::openapi::{RefOr, Schema};
@@ -15,7 +15,8 @@ use utoipa::{PartialSchema, ToSchema};
 const OPERATIONS: &str = "declare_queue change_queue declare_topic declare_exchange \
     declare_subscriber declare_namespace delete bind unbind purge remove move redrive show stats \
     overview list explain rewind fork set_schedule run_schedule delete_schedule set_policy \
-    delete_policy set_push show_push list_pushes test_push rotate_push delete_push partial";
+    delete_policy set_push show_push list_pushes test_push rotate_push delete_push partial \
+    declare_exchange_with check close_connection";
 
 /// The schema of a request.
 pub(crate) struct AdminRequest;
@@ -64,11 +65,11 @@ impl ToSchema for AdminAnswer {}
 )]
 pub(crate) async fn run_admin(caller: Caller, body: HttpRequest) -> Result<Json<Answer>, Problem> {
     let body = input::json_body(body).await?;
-    let request = admin::parse(body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&body))?;
+    let request = convert::input::request(body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&body))?;
     if let Request::DeclareQueue { settings, .. } | Request::DeclareSubscriber { settings, .. } =
         &request
     {
-        reject_exclusive(&admin::settings::read(settings)?)?;
+        reject_exclusive(&convert::settings::read(settings)?)?;
     }
-    Ok(Json(admin::run(&mut caller.session()?, &request).await?))
+    Ok(Json(caller.session()?.execute(&request).await?))
 }

@@ -1,6 +1,5 @@
 //! Routes that browse and move the messages of a queue, and explain why they are not delivered.
 
-use crate::admin::input::original_queue;
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query};
 use crate::http::message::{Id, Waiting, header};
@@ -11,6 +10,7 @@ use crate::http::v1::publish::destination;
 use crate::http::v1::resources::{Page, Place, ask, list_of};
 use crate::http::v1::view::{self, Binding, Listed};
 use axum::Json as Answer;
+use courant::convert::input::original_queue;
 use courant::{
     AdminAnswer, AdminRequest, BrowsedMessage, Collection, Died, Finding, Header, Item, Refusal,
 };

@@ -133,7 +133,7 @@ pub(crate) async fn redrive(
     let ids = ids.map(|ids| ids.iter().map(ToString::to_string).collect());
     let wanted =
         model::Redrive { queue, cause, error, from, ids, rate, dry_run, wait: false, to: None };
-    match crate::admin::run(&mut caller.session()?, &model::Request::Redrive(wanted)).await? {
+    match caller.session()?.execute(&model::Request::Redrive(wanted)).await? {
         model::Answer::Redriven(redriven) => Ok(Answer(redriven)),
         _ => Err(Refusal::Closing.into()),
     }

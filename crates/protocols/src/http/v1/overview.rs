@@ -1,12 +1,12 @@
 //! The data of the dashboard's overview: the current user, the broker's status, and the last hour.
 
-use crate::admin::object::{self, permissions, tenths};
 use crate::http::caller::Caller;
 use crate::http::input::{Path, Query};
 use crate::http::problem::{Problem, Refusals};
 use crate::http::v1::browse::Found;
 use crate::http::v1::view::Rates;
 use axum::Json as Answer;
+use courant::convert::object::{self, permissions, tenths};
 use courant::{Operation, Point, Session, SortBy, UserReport};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};

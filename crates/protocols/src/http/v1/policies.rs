@@ -130,7 +130,7 @@ pub(crate) async fn set_policy(
 
 /// Reads the objects that a policy applies to.
 pub(crate) fn apply_to(word: Option<&str>) -> Result<ApplyTo, Problem> {
-    Ok(crate::admin::input::apply_to(word)?)
+    Ok(courant::convert::input::apply_to(word)?)
 }
 
 /// Delete a policy

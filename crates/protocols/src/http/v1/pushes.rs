@@ -1,17 +1,16 @@
 //! Routes for push subscriptions, which deliver messages to webhooks or dial consumers.
 
-use crate::admin::push::{self, object};
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query, Time};
 use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
-use crate::http::v1::resources::{Page, ask};
+use crate::http::v1::resources::Page;
 use axum::Json as Answer;
 use axum::http::StatusCode;
 use axum::http::header::CACHE_CONTROL;
 use axum::response::{IntoResponse as _, Response};
-use courant::{AdminAnswer, AdminRequest, Refusal};
-use courant_wire::admin as model;
+use courant::Refusal;
+use courant_wire::admin::{self as model, Request};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
@@ -126,18 +125,18 @@ pub(crate) struct After {
 }
 
 /// Runs a request that returns a subscription. The response may contain its secret.
-async fn one(caller: &Caller, request: AdminRequest<'_>) -> Result<Response, Problem> {
-    let AdminAnswer::Push(report, is_new) = ask(caller, request).await? else {
+async fn one(caller: &Caller, request: Request) -> Result<Response, Problem> {
+    let model::Answer::Push(push) = caller.session()?.execute(&request).await? else {
         return Err(Refusal::Closing.into());
     };
-    let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok((status, [(CACHE_CONTROL, "no-store")], Answer(object(*report))).into_response())
+    let status = if push.created { StatusCode::CREATED } else { StatusCode::OK };
+    Ok((status, [(CACHE_CONTROL, "no-store")], Answer(push)).into_response())
 }
 
 async fn set_paused(caller: &Caller, name: String, is_paused: bool) -> Result<Response, Problem> {
     let mut new = model::NewPush::new(name);
     new.paused = Some(is_paused);
-    one(caller, push::set(&new)?).await
+    one(caller, Request::SetPush(new.into())).await
 }
 
 /// List push subscriptions
@@ -150,11 +149,11 @@ pub(crate) async fn list_pushes(
     caller: Caller,
     Query(After { after, count }): Query<After>,
 ) -> Result<Answer<Page<model::Push>>, Problem> {
-    let request = push::list(after.as_deref(), count)?;
-    let AdminAnswer::Pushes(reports, next) = ask(&caller, request).await? else {
+    let request = Request::ListPushes { after, count };
+    let model::Answer::Pushes(page) = caller.session()?.execute(&request).await? else {
         return Err(Refusal::Closing.into());
     };
-    Ok(Answer(Page::new(reports.into_iter().map(object).collect(), next)))
+    Ok(Answer(Page::new(page.items, page.next)))
 }
 
 /// Get a push subscription
@@ -167,7 +166,7 @@ pub(crate) async fn show_push(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<Response, Problem> {
-    one(&caller, AdminRequest::ShowPush(&name)).await
+    one(&caller, Request::ShowPush { name }).await
 }
 
 /// Create or update a push subscription
@@ -196,7 +195,7 @@ pub(crate) async fn set_push(
     (new.concurrency, new.rate, new.paused) = (body.concurrency, body.rate, body.paused);
     (new.content_type, new.message_headers) = (body.content_type, body.message_headers);
     new.timeout_ms = body.timeout.map(Time::ms).or(body.timeout_ms);
-    one(&caller, push::set(&new)?).await
+    one(&caller, Request::SetPush(new.into())).await
 }
 
 /// Delete a push subscription
@@ -211,7 +210,7 @@ pub(crate) async fn delete_push(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<StatusCode, Problem> {
-    ask(&caller, AdminRequest::DeletePush(&name)).await?;
+    caller.session()?.execute(&Request::DeletePush { name }).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -228,8 +227,8 @@ pub(crate) async fn test_push(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<Answer<model::PushResponse>, Problem> {
-    match ask(&caller, AdminRequest::TestPush(&name)).await? {
-        AdminAnswer::PushResponse(response) => Ok(Answer(push::response(response))),
+    match caller.session()?.execute(&Request::TestPush { name }).await? {
+        model::Answer::PushResponse(response) => Ok(Answer(response)),
         _ => Err(Refusal::Closing.into()),
     }
 }
@@ -247,7 +246,7 @@ pub(crate) async fn rotate_push(
     caller: Caller,
     Path(name): Path<String>,
 ) -> Result<Response, Problem> {
-    one(&caller, AdminRequest::RotatePush(&name)).await
+    one(&caller, Request::RotatePush { name }).await
 }
 
 /// Pause a push subscription

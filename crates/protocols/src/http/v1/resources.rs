@@ -1,18 +1,17 @@
 //! Routes that create, get, list and delete queues, exchanges, topics, subscribers, bindings and
 //! namespaces.
 
-use crate::admin::{input, object};
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query};
 use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
 use crate::http::v1::publish::destination;
-use crate::http::v1::view;
 use crate::http::v1::view::{
     Binding, Consumer, Exchange, Kind, Listed, Namespace, Policies, Queue, Rule, Session, Worker,
 };
 use axum::Json as Answer;
 use axum::http::StatusCode;
+use courant::convert::input;
 use courant::{
     AdminAnswer, AdminRequest, Collection, Destination, Died, ExchangeKind, ExchangeOptions, Item,
     ListRequest, Refusal, Resource, subscriber_queue,
@@ -503,10 +502,7 @@ pub(crate) async fn topic(
     caller: Caller,
     Path(topic): Path<String>,
 ) -> Result<Answer<model::Exchange>, Problem> {
-    match item(&mut caller.session()?, Resource::Topic(&topic)).await? {
-        Item::Exchange(name, exchange) => Ok(Answer(object::exchange(name, &exchange))),
-        _ => Err(Refusal::Closing.into()),
-    }
+    show(&caller, Resource::Topic(&topic)).await
 }
 
 /// Delete a topic
@@ -561,10 +557,7 @@ pub(crate) async fn subscriber(
     caller: Caller,
     Path((topic, subscriber)): Path<(String, String)>,
 ) -> Result<Answer<model::Queue>, Problem> {
-    match item(&mut caller.session()?, Resource::Subscriber(&topic, &subscriber)).await? {
-        Item::Queue(name, queue) => Ok(Answer(view::queue(name, &queue))),
-        _ => Err(Refusal::Closing.into()),
-    }
+    show(&caller, Resource::Subscriber(&topic, &subscriber)).await
 }
 
 /// Delete a durable subscriber

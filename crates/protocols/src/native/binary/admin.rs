@@ -1,6 +1,5 @@
 //! ADMIN, which runs a request of the JSON admin model.
 
-use crate::admin;
 use crate::native::binary::handler::Handler;
 use crate::refusal::Refused;
 use courant_wire::admin::Request;
@@ -12,9 +11,9 @@ const ANSWER_BYTES_MAX: usize = 16 << 20;
 impl Handler {
     /// Runs a request and adds its reply.
     pub(super) async fn admin(&mut self, req: u32, json: &[u8]) -> Result<(), Refused> {
-        let mut request = admin::parse(json)?;
+        let mut request = courant::convert::input::request(json)?;
         let answer = loop {
-            let answer = admin::run(&mut self.session, &request).await?;
+            let answer = self.session.execute(&request).await?;
             let answer = serde_json::to_vec(&answer).unwrap_or_default();
             match &mut request {
                 _ if answer.len() <= ANSWER_BYTES_MAX => break answer,

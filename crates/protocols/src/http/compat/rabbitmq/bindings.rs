@@ -20,11 +20,11 @@ use super::fields::Fields;
 use super::listing::{Listing, Scope, all};
 use super::translate::{Encoded, SHORT_BYTES_MAX};
 use super::{Answer, Reply, Status, queues};
-use crate::admin::object::header_value;
 use crate::amqp::{self, STAND_IN};
 use crate::http::caller::Caller;
 use crate::http::input::Path;
 use crate::http::problem::Problem;
+use courant::convert::object::header_value;
 
 /// A binding in the terms of AMQP.
 #[derive(Debug, Clone, Default)]

@@ -10,9 +10,9 @@ mod queue;
 mod routing;
 mod settings;
 
-use crate::admin::object;
 pub(crate) use activity::{Consumer, Session, Worker};
-use courant::{Details, Entry, Item, View};
+use courant::convert::object;
+use courant::{Entry, Item, View};
 use courant_wire::admin as model;
 pub(crate) use queue::Queue;
 pub(crate) use routing::{Binding, Exchange, Kind, Rule};
@@ -58,12 +58,8 @@ macro_rules! listed {
 }
 
 listed! {
-    Queue: Item::Queue(name, listed), details, view => {
-        let mut queue = queue(name, &listed);
-        object::complete_queue(&mut queue, details, view);
-        queue
-    };
-    Exchange: Item::Exchange(name, listed), details, view => exchange(name, &listed, details, view);
+    Queue: Item::Queue(name, listed), details, view => object::queue(name, &listed, details, view);
+    Exchange: Item::Exchange(name, listed), details, view => object::exchange(name, &listed, details, view);
     Binding: Item::Binding(listed), _, _ => binding(&listed);
     Session: Item::Session(report), details, _ => {
         Self { open_bytes: None, ..object::session(&report, &details.channels) }
@@ -74,25 +70,6 @@ listed! {
     Worker: Item::Worker(report), _, _ => object::worker(report);
     Namespace: Item::Namespace(name), _, _ => Self { name };
     Schedule: Item::Schedule(report), _, _ => object::schedule(*report);
-}
-
-/// Converts a queue, without the fields that [`object::complete_queue`] adds.
-pub(crate) fn queue(name: String, listed: &courant::ListedQueue) -> model::Queue {
-    let mut queue = object::queue(name, listed);
-    queue.left.sort();
-    queue
-}
-
-/// Converts an exchange, with its policy and the user's permissions.
-fn exchange(
-    name: String,
-    listed: &courant::ListedExchange,
-    details: Details,
-    view: &View,
-) -> model::Exchange {
-    let mut exchange = object::exchange(name, listed);
-    object::complete_exchange(&mut exchange, details, view);
-    model::Exchange { delayed: false, hash_header: None, hash_property: None, ..exchange }
 }
 
 pub(crate) fn binding(listed: &courant::ListedBinding) -> model::Binding {

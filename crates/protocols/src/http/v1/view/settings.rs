@@ -1,8 +1,8 @@
 //! Queue settings in a request body, and their schema.
 
-use crate::admin::settings::{self, Change};
 use crate::http::problem::Problem;
 use crate::http::schema;
+use courant::convert::settings::{self, Change};
 use courant::{POLICIES, PolicyForm, QueuePolicies};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value as Json};

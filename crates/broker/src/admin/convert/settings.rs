@@ -1,20 +1,20 @@
 //! Converts queue settings to and from JSON.
 
-use super::input::whole;
-use crate::refusal::Refused;
-use courant::{BadValue, POLICIES, Policy, PolicyForm, PolicyValue, QueuePolicies, Refusal};
+use crate::error::Refused;
+use courant_engine::{BadValue, POLICIES, Policy, PolicyForm, PolicyValue, QueuePolicies, Refusal};
 use courant_wire::admin::Settings;
+use courant_wire::quantity::whole;
 use serde_json::{Value as Json, json};
 
 /// A setting and its new value, or `None` for the default.
-pub(crate) type Change = (&'static Policy, Option<PolicyValue>);
+pub type Change = (&'static Policy, Option<PolicyValue>);
 
 /// Returns all settings of a queue that have a value.
-pub(super) fn of(settings: &QueuePolicies) -> Settings {
+pub(crate) fn of(settings: &QueuePolicies) -> Settings {
     POLICIES.iter().filter_map(|setting| Some(entry(setting, &setting.get(settings)?))).collect()
 }
 
-pub(super) fn entry(setting: &Policy, value: &PolicyValue) -> (String, Json) {
+pub(crate) fn entry(setting: &Policy, value: &PolicyValue) -> (String, Json) {
     let value = match (setting.form, value) {
         (PolicyForm::YesNo, value) => Json::Bool(*value == PolicyValue::Number(1)),
         (PolicyForm::Word(_), value) => Json::String(setting.text(value)),
@@ -25,7 +25,7 @@ pub(super) fn entry(setting: &Policy, value: &PolicyValue) -> (String, Json) {
 }
 
 /// Validates the settings and fills in the defaults.
-pub(crate) fn read(settings: &Settings) -> Result<QueuePolicies, Refused> {
+pub fn read(settings: &Settings) -> Result<QueuePolicies, Refused> {
     let mut all = QueuePolicies::default();
     // The ranges of some settings depend on the type.
     for (name, value) in settings.get_key_value("queue_type").into_iter().chain(settings) {
@@ -38,7 +38,7 @@ pub(crate) fn read(settings: &Settings) -> Result<QueuePolicies, Refused> {
 }
 
 /// Returns each setting with its value. `None` stands for null, which selects the default.
-pub(crate) fn changes(settings: &Settings) -> Result<Vec<Change>, Refused> {
+pub fn changes(settings: &Settings) -> Result<Vec<Change>, Refused> {
     settings.iter().map(|(name, value)| change(name, value, &QueuePolicies::default())).collect()
 }
 
@@ -46,7 +46,7 @@ pub(crate) fn changes(settings: &Settings) -> Result<Vec<Change>, Refused> {
 fn change(name: &str, value: &Json, others: &QueuePolicies) -> Result<Change, Refused> {
     let setting = Policy::find(name).ok_or_else(|| {
         let names = POLICIES.iter().map(|setting| setting.name).collect::<Vec<_>>().join(", ");
-        Refused::bad_option(&format!("unknown queue setting {name:?}; the settings are {names}"))
+        Refused::bad_option(format!("unknown queue setting {name:?}; the settings are {names}"))
     })?;
     let read = match (setting.form, value) {
         (_, Json::Null) => return Ok((setting, None)),
@@ -77,7 +77,7 @@ fn change(name: &str, value: &Json, others: &QueuePolicies) -> Result<Change, Re
         };
         let with_unit = if refusal == Refusal::BadOption { with_unit } else { "" };
         let sentence = format!("invalid value {value} for {name}: expected {accepted}{with_unit}");
-        Refused::with_text(refusal, &sentence)
+        Refused { refusal, sentence }
     })
 }
 

@@ -1,8 +1,11 @@
 //! Returns one page of a list.
 
-use super::{input, object};
-use crate::refusal::Refused;
-use courant::{Entry, EntryPage, Item, ListRequest, Merged, Session, View};
+use crate::admin::convert::{input, object};
+use crate::admin::list::{self, Item, ListRequest};
+use crate::admin::merged::{Entry, EntryPage, Merged};
+use crate::admin::overview::View;
+use crate::error::Refused;
+use crate::session::Session;
 use courant_wire::admin::{Answer, Collection, List, Message, Namespace, Page};
 use std::ops::Range;
 
@@ -13,14 +16,8 @@ const PREVIEW_BYTES_MAX: usize = 1024;
 /// The most bytes of a payload that a list with `offset` shows.
 const PART_BYTES_MAX: usize = 1 << 20;
 
-/// Returns a page, or fails if a shard does not respond.
-pub(super) async fn page(session: &mut Session, list: &List) -> Result<Answer, Refused> {
-    let page = fetch(session, list).await?.complete()?;
-    convert(session, list, page).await
-}
-
 /// Returns a page with the items of the shards that respond.
-pub(super) async fn partial(session: &mut Session, list: &List) -> Result<Merged<Answer>, Refused> {
+pub(super) async fn page(session: &mut Session, list: &List) -> Result<Merged<Answer>, Refused> {
     let mut merged = fetch(session, list).await?;
     let answer = convert(session, list, std::mem::take(&mut merged.value)).await?;
     Ok(merged.map(|_| answer))
@@ -46,14 +43,10 @@ async fn convert(session: &mut Session, list: &List, page: EntryPage) -> Result<
     let view = view(session)?;
     Ok(match list.what {
         Collection::Queues => page!(Queues, Item::Queue(name, queue), details => {
-            let mut queue = object::queue(name, &queue);
-            object::complete_queue(&mut queue, details, &view);
-            queue
+            object::queue(name, &queue, details, &view)
         }),
         Collection::Exchanges => page!(Exchanges, Item::Exchange(name, exchange), details => {
-            let mut exchange = object::exchange(name, &exchange);
-            object::complete_exchange(&mut exchange, details, &view);
-            exchange
+            object::exchange(name, &exchange, details, &view)
         }),
         Collection::Bindings => page!(Bindings, Item::Binding(it), _ => object::binding(&it)),
         Collection::Subscriptions => {
@@ -85,15 +78,15 @@ async fn fetch(session: &mut Session, list: &List) -> Result<Merged<EntryPage>, 
         }
     };
     let mut wanted = ListRequest::new(match list.what {
-        Collection::Queues => courant::Collection::Queues,
-        Collection::Exchanges => courant::Collection::Exchanges,
-        Collection::Bindings => courant::Collection::Bindings,
-        Collection::Subscriptions => courant::Collection::Subscriptions,
-        Collection::Sessions => courant::Collection::Sessions,
-        Collection::Workers => courant::Collection::Workers,
-        Collection::Namespaces => courant::Collection::Namespaces,
-        Collection::Schedules => courant::Collection::Schedules,
-        Collection::Messages => courant::Collection::Messages,
+        Collection::Queues => list::Collection::Queues,
+        Collection::Exchanges => list::Collection::Exchanges,
+        Collection::Bindings => list::Collection::Bindings,
+        Collection::Subscriptions => list::Collection::Subscriptions,
+        Collection::Sessions => list::Collection::Sessions,
+        Collection::Workers => list::Collection::Workers,
+        Collection::Namespaces => list::Collection::Namespaces,
+        Collection::Schedules => list::Collection::Schedules,
+        Collection::Messages => list::Collection::Messages,
         Collection::Policies => {
             return Ok(Merged::whole(session.policy_page(list.after.as_deref(), count).into()));
         }
@@ -101,10 +94,10 @@ async fn fetch(session: &mut Session, list: &List) -> Result<Merged<EntryPage>, 
     wanted.of = list.of.as_deref().map(|of| input::resource(of, None)).transpose()?;
     (wanted.after, wanted.count) = (list.after.as_deref(), count);
     (wanted.is_slow, wanted.with_internal) = (list.slow, list.internal);
-    Ok(session.merged_list(&wanted).await?)
+    session.merged_list(&wanted).await
 }
 
-async fn messages_with_times(session: &Session, page: courant::Page) -> Answer {
+async fn messages_with_times(session: &Session, page: list::Page) -> Answer {
     let mut messages = Vec::with_capacity(page.items.len());
     for item in page.items {
         let Item::Message(message) = item else { continue };
@@ -120,7 +113,7 @@ async fn messages_with_times(session: &Session, page: courant::Page) -> Answer {
 
 async fn schedules_with_messages(
     session: &mut Session,
-    page: courant::Page,
+    page: list::Page,
     part: Range<usize>,
 ) -> Result<Answer, Refused> {
     let mut items = Vec::new();

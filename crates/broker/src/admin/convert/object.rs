@@ -1,23 +1,31 @@
 //! Converts the broker's objects to those of [`courant_wire::admin`].
 
 use super::settings;
-use crate::publish::{trace_header, value_out};
-use courant::{
-    AppliedPolicies, BrowsedMessage, ChannelReport, Details, ExchangeKind, FoundQueue, Header,
-    HeaderFilter, ListedBinding, ListedExchange, ListedQueue, Listening, MessageId, MessageState,
-    Operation, Operations, PolicyRule, Properties, ScheduleReport, SessionId, SessionReport,
-    Settling, SubscriptionReport, Target, Value, View, WorkerReport,
+use crate::admin::browse::BrowsedMessage;
+use crate::admin::connections::{ChannelReport, Listening, SessionReport, SubscriptionReport};
+use crate::admin::merged::Details;
+use crate::admin::overview::{FoundQueue, Overview, Stuck, View};
+use crate::jobs::report::WorkerReport;
+use crate::jobs::sample::Rates;
+use crate::schedule::ScheduleReport;
+use crate::span::TRACEPARENT;
+use courant_engine::exchange::Target;
+use courant_engine::{
+    AppliedPolicies, ExchangeKind, Header, HeaderFilter, ListedBinding, ListedExchange,
+    ListedQueue, MessageId, MessageState, Operation, Operations, PolicyRule, Properties,
+    QueueCounts, SessionId, Settling, Value,
 };
 use courant_wire::Handle;
 use courant_wire::admin as model;
-use courant_wire::envelope::Envelope;
+use courant_wire::envelope::{Envelope, HeaderValue};
 use serde_json::{Value as Json, json};
 use std::ops::Range;
 
-/// Converts a queue, without the fields that [`complete_queue`] adds.
-pub(crate) fn queue(name: String, queue: &ListedQueue) -> model::Queue {
-    let counts = &queue.counts;
+/// Converts a queue. `view` has the user's permissions.
+pub fn queue(name: String, queue: &ListedQueue, details: Details, view: &View) -> model::Queue {
+    let (counts, activity) = (&queue.counts, details.activity.unwrap_or_default());
     model::Queue {
+        may: permissions(view.operations(&name)),
         name,
         ready: counts.ready,
         delayed: counts.delayed,
@@ -28,18 +36,18 @@ pub(crate) fn queue(name: String, queue: &ListedQueue) -> model::Queue {
         subscriptions: counts.subscriptions,
         owner: queue.owner.map(session_id),
         policies: settings::of(&queue.policies),
+        applied: details.applied.and_then(|it| applied(*it)),
         left: counts.left.iter().map(|(cause, count)| (cause.as_str().to_owned(), count)).collect(),
-        ..model::Queue::default()
+        oldest: activity.oldest_ms,
+        rates: rates(activity.rates),
     }
 }
 
-/// Adds the policies, the sampled figures and the user's permissions.
-pub(crate) fn complete_queue(queue: &mut model::Queue, details: Details, view: &View) {
-    queue.applied = details.applied.and_then(|it| applied(*it));
-    if let Some(activity) = details.activity {
-        (queue.oldest, queue.rates) = (activity.oldest_ms, rates(activity.rates));
-    }
-    queue.may = permissions(view.operations(&queue.name));
+pub(crate) fn counts(of: &QueueCounts) -> model::Counts {
+    let mut counts = model::Counts::default();
+    (counts.ready, counts.delayed, counts.open) = (of.ready, of.delayed, of.leased);
+    (counts.bytes, counts.subscriptions) = (of.bytes, of.subscriptions);
+    counts
 }
 
 fn applied(applied: AppliedPolicies) -> Option<model::Applied> {
@@ -57,30 +65,31 @@ fn applied(applied: AppliedPolicies) -> Option<model::Applied> {
     })
 }
 
-/// Converts an exchange, without the fields that [`complete_exchange`] adds.
-pub(crate) fn exchange(name: String, exchange: &ListedExchange) -> model::Exchange {
+/// Converts an exchange. `view` has the user's permissions.
+pub fn exchange(
+    name: String,
+    exchange: &ListedExchange,
+    Details { extras, policy, .. }: Details,
+    view: &View,
+) -> model::Exchange {
     model::Exchange {
+        may: permissions(view.operations(&name)),
         name,
         kind: exchange.spec.kind.as_str().to_owned(),
         internal: exchange.spec.is_internal,
         auto_delete: exchange.spec.auto_delete,
         alternate: exchange.alternate.as_ref().map(ToString::to_string),
         bindings: exchange.bindings,
-        ..model::Exchange::default()
+        policy: policy.as_ref().map(|rule| rule.name.clone()),
+        policy_alternate: policy.and_then(|rule| rule.alternate.clone()),
+        delayed: extras.is_delayed,
+        hash_header: extras.hash_header,
+        hash_property: extras.hash_property,
     }
 }
 
-/// Adds the matching policy, the AMQP options and the user's permissions.
-pub(crate) fn complete_exchange(exchange: &mut model::Exchange, details: Details, view: &View) {
-    exchange.may = permissions(view.operations(&exchange.name));
-    let (extras, rule) = (details.extras, details.policy);
-    exchange.delayed = extras.is_delayed;
-    (exchange.hash_header, exchange.hash_property) = (extras.hash_header, extras.hash_property);
-    exchange.policy = rule.as_ref().map(|rule| rule.name.clone());
-    exchange.policy_alternate = rule.and_then(|rule| rule.alternate.clone());
-}
-
-pub(crate) fn binding(binding: &ListedBinding) -> model::Binding {
+/// Converts a binding.
+pub fn binding(binding: &ListedBinding) -> model::Binding {
     let kind = match binding.target {
         Target::Queue(_) => "queue",
         Target::Exchange(_) => "exchange",
@@ -101,7 +110,8 @@ pub(crate) fn binding(binding: &ListedBinding) -> model::Binding {
     model::Binding { from, to, rule }
 }
 
-pub(crate) fn header_value(value: &Value<'_>) -> Json {
+/// Converts the value of a header to plain JSON.
+pub fn header_value(value: &Value<'_>) -> Json {
     match value {
         Value::Null => Json::Null,
         Value::Bool(is_so) => json!(is_so),
@@ -113,7 +123,8 @@ pub(crate) fn header_value(value: &Value<'_>) -> Json {
     }
 }
 
-pub(crate) fn session(report: &SessionReport, channels: &[ChannelReport]) -> model::Session {
+/// Converts a connection.
+pub fn session(report: &SessionReport, channels: &[ChannelReport]) -> model::Session {
     let SessionReport { listed, client, .. } = report;
     let channel = |report: &ChannelReport| {
         let ChannelReport { number, consumers, unacked, published, settled, .. } = *report;
@@ -138,7 +149,8 @@ pub(crate) fn session(report: &SessionReport, channels: &[ChannelReport]) -> mod
     }
 }
 
-pub(crate) fn consumer(report: &SubscriptionReport) -> model::Consumer {
+/// Converts a subscription.
+pub fn consumer(report: &SubscriptionReport) -> model::Consumer {
     let common = model::Consumer {
         session: session_id(report.session),
         stalled: report.is_stalled,
@@ -173,12 +185,14 @@ pub(crate) fn consumer(report: &SubscriptionReport) -> model::Consumer {
     }
 }
 
-pub(crate) fn worker(report: WorkerReport) -> model::Worker {
+/// Converts a background job.
+pub fn worker(report: WorkerReport) -> model::Worker {
     let WorkerReport { id, kind, queue, done, ready, .. } = report;
     model::Worker { id: u64::from(id), kind: kind.to_owned(), queue, done, ready }
 }
 
-pub(crate) fn schedule(report: ScheduleReport) -> model::Schedule {
+/// Converts a schedule, without its message.
+pub fn schedule(report: ScheduleReport) -> model::Schedule {
     model::Schedule {
         missed: report.missed.as_str().to_owned(),
         name: report.name,
@@ -198,7 +212,8 @@ pub(crate) fn schedule(report: ScheduleReport) -> model::Schedule {
     }
 }
 
-pub(crate) fn policy(rule: &PolicyRule) -> model::Policy {
+/// Converts a policy.
+pub fn policy(rule: &PolicyRule) -> model::Policy {
     model::Policy {
         name: rule.name.clone(),
         operator: rule.is_operator,
@@ -212,7 +227,7 @@ pub(crate) fn policy(rule: &PolicyRule) -> model::Policy {
 }
 
 /// Converts a queued message, with a part of its payload.
-pub(super) fn message(message: &BrowsedMessage, part: Range<usize>) -> model::Message {
+pub(crate) fn message(message: &BrowsedMessage, part: Range<usize>) -> model::Message {
     let (until, session) = match message.state {
         MessageState::Delayed(until_ms) => (Some(until_ms), None),
         MessageState::Delivered(session) => (None, Some(session_id(session))),
@@ -237,12 +252,13 @@ pub(super) fn message(message: &BrowsedMessage, part: Range<usize>) -> model::Me
     }
 }
 
-pub(super) fn envelope(
+pub(crate) fn envelope(
     properties: &Properties<'_>,
     payload: &[u8],
     part: Range<usize>,
 ) -> Envelope {
-    let headers = properties.headers.iter().copied().chain(trace_header(properties));
+    let trace = properties.trace.map(|it| Header { name: TRACEPARENT, value: Value::Text(it) });
+    let headers = properties.headers.iter().copied().chain(trace);
     Envelope {
         content_type: properties.content_type.map(str::to_owned),
         content_encoding: properties.content_encoding.map(str::to_owned),
@@ -254,14 +270,27 @@ pub(super) fn envelope(
         priority: properties.priority,
         ordering_key: properties.ordering_key.map(<[u8]>::to_vec),
         dedup_key: properties.dedup_key.map(<[u8]>::to_vec),
-        headers: headers.map(|it| (it.name.to_owned(), value_out(it.value).into())).collect(),
+        headers: headers.map(|it| (it.name.to_owned(), owned_value(it.value))).collect(),
         payload: payload.get(part.start..part.end.min(payload.len())).unwrap_or_default().to_vec(),
         ..Envelope::default()
     }
 }
 
-pub(crate) fn overview(it: courant::Overview, top: &[FoundQueue]) -> model::Overview {
-    let stuck = |courant::Stuck { queue, finding }| model::Stuck {
+pub(crate) fn owned_value(value: Value<'_>) -> HeaderValue {
+    match value {
+        Value::Null => HeaderValue::Null,
+        Value::Bool(flag) => HeaderValue::Bool(flag),
+        Value::Int(number) => HeaderValue::Int(number),
+        Value::Float(number) => HeaderValue::Float(number),
+        Value::Text(text) => HeaderValue::Text(text.to_owned()),
+        Value::Bytes(bytes) => HeaderValue::Bytes(bytes.to_vec()),
+        Value::Time(ms) => HeaderValue::Time(ms),
+    }
+}
+
+/// Converts an overview and its top queues.
+pub fn overview(it: Overview, top: &[FoundQueue]) -> model::Overview {
+    let stuck = |Stuck { queue, finding }| model::Stuck {
         queue,
         sentence: finding.sentence,
         command: finding.command,
@@ -306,28 +335,28 @@ fn sample(queue: &FoundQueue) -> model::QueueSample {
     }
 }
 
-fn rates(courant::Rates { published, delivered, settled }: courant::Rates) -> model::Rates {
+fn rates(Rates { published, delivered, settled }: Rates) -> model::Rates {
     let [published, delivered, settled] = [published, delivered, settled].map(tenths);
     model::Rates { published, delivered, settled }
 }
 
 /// Rounds a rate to one decimal place.
-pub(crate) fn tenths(rate: f64) -> f64 {
+pub fn tenths(rate: f64) -> f64 {
     (rate * 10.0).round() / 10.0
 }
 
 /// Returns the names of the operations in a set.
-pub(crate) fn permissions(operations: Operations) -> Vec<String> {
+pub fn permissions(operations: Operations) -> Vec<String> {
     let permitted = Operation::ALL.into_iter().filter(|one| operations.has(*one));
     permitted.map(|one| one.as_str().to_owned()).collect()
 }
 
 /// Returns the ID of a session, which consists of its slot and the slot's generation.
-pub(crate) fn session_id(id: SessionId) -> String {
+pub fn session_id(id: SessionId) -> String {
     format!("{}.{}", id.0.index, id.0.generation)
 }
 
-pub(super) fn message_id(MessageId { shard, seq }: MessageId) -> String {
+pub(crate) fn message_id(MessageId { shard, seq }: MessageId) -> String {
     Handle { id: courant_wire::MessageId { shard, seq }, lease: None }.to_string()
 }
 

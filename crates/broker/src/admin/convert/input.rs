@@ -1,27 +1,59 @@
 //! Validates the fields of administrative requests, and converts them for the broker.
 
-use crate::publish::{place, value_in};
-use crate::refusal::Refused;
-use courant::{
-    ApplyTo, BindingRule, Destination, Header, HeaderFilter, HeaderMode, MessageId, Properties,
-    Refusal, Resource, Since, Value,
+use crate::admin::request::{BindingRule, Resource};
+use crate::error::Refused;
+use crate::message::destination::Destination;
+use courant_engine::limits::ARGUMENTS_BYTES_MAX;
+use courant_engine::{
+    ApplyTo, Header, HeaderFilter, HeaderMode, MessageId, Properties, Refusal, Since, Value,
 };
 use courant_wire::Handle;
-use courant_wire::admin::Rule;
-use courant_wire::envelope::Envelope;
-use serde_json::Value as Json;
+use courant_wire::admin::{REQUEST_BYTES_MAX, Request, Rule};
+use courant_wire::envelope::{Envelope, HeaderValue};
+use serde_json::{Map, Value as Json};
 
-pub(super) fn destination<'a>(to: &'a str, key: &'a str) -> Result<Destination<'a>, Refused> {
-    place(to, key.as_bytes()).map_err(|sentence| Refused::bad_option(&sentence))
+/// Parses the JSON of a request.
+pub fn request(json: &[u8]) -> Result<Request, Refused> {
+    if json.len() > REQUEST_BYTES_MAX {
+        return Err(Refused::bad_option(format!(
+            "the admin request has {} bytes, but the limit is 1 MiB. Send several smaller ones",
+            json.len()
+        )));
+    }
+    serde_json::from_slice(json)
+        .map_err(|error| Refused::bad_option(format!("invalid admin request: {error}")))
+}
+
+/// Parses `queue:NAME`, `topic:NAME` or `exchange:NAME`. A topic with a key is its exchange.
+pub fn destination<'a>(to: &'a str, key: &'a [u8]) -> Result<Destination<'a>, Refused> {
+    match to.split_once(':').filter(|(_, name)| !name.is_empty()) {
+        Some(("queue", name)) if key.is_empty() => Ok(Destination::Queue(name)),
+        Some(("topic", name)) if key.is_empty() => Ok(Destination::Topic(name)),
+        Some(("queue", _)) => Err(Refused::bad_option("a routing key cannot be used with a queue")),
+        Some(("exchange" | "topic", name)) => Ok(Destination::Exchange(name, key)),
+        _ => Err(Refused::bad_option(format!(
+            "{to:?} is not a valid destination. Use queue:NAME, topic:NAME or exchange:NAME"
+        ))),
+    }
+}
+
+/// Returns AMQP arguments in the form that the broker stores.
+pub(crate) fn arguments(object: &Map<String, Json>) -> Result<String, Refused> {
+    let text = serde_json::to_string(object).ok().filter(|it| it.len() <= ARGUMENTS_BYTES_MAX);
+    text.ok_or_else(|| {
+        Refused::bad_option(format!(
+            "the arguments can have at most {ARGUMENTS_BYTES_MAX} bytes as JSON"
+        ))
+    })
 }
 
 /// Parses `queue:NAME`, `topic:NAME` or `exchange:NAME`. A topic with a subscriber name means that
 /// subscriber.
-pub(super) fn resource<'a>(
+pub(crate) fn resource<'a>(
     target: &'a str,
     subscriber: Option<&'a str>,
 ) -> Result<Resource<'a>, Refused> {
-    match (destination(target, "")?, subscriber) {
+    match (destination(target, b"")?, subscriber) {
         (Destination::Queue(name), None) => Ok(Resource::Queue(name)),
         (Destination::Topic(name), None) => Ok(Resource::Topic(name)),
         (Destination::Topic(name), Some(subscriber)) => Ok(Resource::Subscriber(name, subscriber)),
@@ -31,18 +63,18 @@ pub(super) fn resource<'a>(
 }
 
 /// Parses a message ID. The lease of a handle is ignored.
-pub(super) fn id(text: &str) -> Result<MessageId, Refused> {
+pub(crate) fn id(text: &str) -> Result<MessageId, Refused> {
     let handle = Handle::parse(text.as_bytes());
     let Handle { id, .. } = handle.map_err(|_| Refused::about(Refusal::BadHandle, text))?;
     Ok(MessageId { shard: id.shard, seq: id.seq })
 }
 
-pub(super) fn ids(texts: &[String]) -> Result<Vec<MessageId>, Refused> {
+pub(crate) fn ids(texts: &[String]) -> Result<Vec<MessageId>, Refused> {
     texts.iter().map(|text| id(text)).collect()
 }
 
 /// Returns the starting point of a rewind or fork.
-pub(super) fn since(time_ms: Option<u64>, message: Option<&str>) -> Result<Since, Refused> {
+pub(crate) fn since(time_ms: Option<u64>, message: Option<&str>) -> Result<Since, Refused> {
     match (time_ms, message) {
         (None, None) => Ok(Since::Beginning),
         (Some(time_ms), None) => Ok(Since::Time(time_ms)),
@@ -52,32 +84,33 @@ pub(super) fn since(time_ms: Option<u64>, message: Option<&str>) -> Result<Since
 }
 
 /// Parses the original queue of a dead letter, which has the form `queue:NAME`.
-pub(crate) fn original_queue(from: Option<&str>) -> Result<Option<&str>, Refused> {
+pub fn original_queue(from: Option<&str>) -> Result<Option<&str>, Refused> {
     let Some(from) = from else { return Ok(None) };
     from.strip_prefix("queue:").map(Some).ok_or_else(|| {
-        Refused::bad_option(&format!("from must have the form queue:NAME, not {from:?}"))
+        Refused::bad_option(format!("from must have the form queue:NAME, not {from:?}"))
     })
 }
 
 /// Parses the objects that a policy applies to.
-pub(crate) fn apply_to(word: Option<&str>) -> Result<ApplyTo, Refused> {
+pub fn apply_to(word: Option<&str>) -> Result<ApplyTo, Refused> {
     word.map_or(Some(ApplyTo::All), ApplyTo::from_word).ok_or_else(|| {
         let words = ApplyTo::ALL.map(ApplyTo::as_str).join(", ");
-        Refused::bad_option(&format!("a policy can apply to one of: {words}"))
+        Refused::bad_option(format!("a policy can apply to one of: {words}"))
     })
 }
 
 /// Validates the `count` of a list.
-pub(crate) fn count(wanted: Option<usize>) -> Result<Option<usize>, Refused> {
+pub fn count(wanted: Option<usize>) -> Result<Option<usize>, Refused> {
     match wanted {
         Some(count) if !(1..=1000).contains(&count) => {
-            Err(Refused::bad_option(&format!("count must be from 1 to 1000, not {count}")))
+            Err(Refused::bad_option(format!("count must be from 1 to 1000, not {count}")))
         }
         wanted => Ok(wanted),
     }
 }
 
-pub(crate) fn rule(rule: &Rule) -> Result<BindingRule<'_>, Refused> {
+/// Validates the rule of a binding.
+pub fn rule(rule: &Rule) -> Result<BindingRule<'_>, Refused> {
     match (&rule.key, rule.weight, &rule.headers) {
         (key, None, None) if rule.mode.is_none() => {
             Ok(BindingRule::Key(key.as_deref().unwrap_or_default().as_bytes()))
@@ -86,7 +119,7 @@ pub(crate) fn rule(rule: &Rule) -> Result<BindingRule<'_>, Refused> {
         (None, None, Some(headers)) => {
             let word = rule.mode.as_deref().unwrap_or("all");
             let mode = HeaderMode::from_word(word).ok_or_else(|| {
-                Refused::bad_option(&format!("match must be all or any, not {word:?}"))
+                Refused::bad_option(format!("match must be all or any, not {word:?}"))
             })?;
             let headers = headers
                 .iter()
@@ -101,7 +134,7 @@ pub(crate) fn rule(rule: &Rule) -> Result<BindingRule<'_>, Refused> {
 }
 
 /// Converts the JSON value of a header.
-pub(crate) fn header<'a>(name: &str, value: &'a Json) -> Result<Value<'a>, Refused> {
+pub fn header<'a>(name: &str, value: &'a Json) -> Result<Value<'a>, Refused> {
     Ok(match value {
         Json::Null => Value::Null,
         Json::Bool(is_so) => Value::Bool(*is_so),
@@ -113,17 +146,28 @@ pub(crate) fn header<'a>(name: &str, value: &'a Json) -> Result<Value<'a>, Refus
         },
         _ => {
             let sentence = format!("header {name:?} must be a string, a number, a boolean or null");
-            return Err(Refused::bad_option(&sentence));
+            return Err(Refused::bad_option(sentence));
         }
     })
 }
 
-pub(super) fn headers(message: &Envelope) -> impl Iterator<Item = Header<'_>> {
-    message.headers.iter().map(|(name, value)| Header { name, value: value_in(value.as_value()) })
+pub(crate) fn headers(message: &Envelope) -> impl Iterator<Item = Header<'_>> {
+    message.headers.iter().map(|(name, value)| {
+        let value = match value {
+            HeaderValue::Null => Value::Null,
+            HeaderValue::Bool(flag) => Value::Bool(*flag),
+            HeaderValue::Int(number) => Value::Int(*number),
+            HeaderValue::Float(number) => Value::Float(*number),
+            HeaderValue::Text(text) => Value::Text(text),
+            HeaderValue::Bytes(bytes) => Value::Bytes(bytes),
+            HeaderValue::Time(ms) => Value::Time(*ms),
+        };
+        Header { name, value }
+    })
 }
 
 /// Converts the properties of a schedule's message.
-pub(super) fn properties<'a>(
+pub(crate) fn properties<'a>(
     message: &'a Envelope,
     headers: &'a [Header<'a>],
 ) -> Result<Properties<'a>, Refused> {
@@ -146,13 +190,4 @@ pub(super) fn properties<'a>(
         ordering_key: message.ordering_key.as_deref(),
         ..Properties::default()
     })
-}
-
-/// Reads a non-negative integer of up to 63 bits, which most languages can represent. JSON does not
-/// distinguish `5.0` from `5`, so both are accepted.
-pub(crate) fn whole(number: &serde_json::Number) -> Option<u64> {
-    let float = || number.as_f64().filter(|float| float.fract() == 0.0 && *float >= 0.0);
-    // Above 2⁵³, a fraction cannot be distinguished from an integer.
-    let whole = number.as_u64().or_else(|| format!("{:.0}", float()?).parse().ok());
-    whole.filter(|whole| i64::try_from(*whole).is_ok())
 }

@@ -1,0 +1,7 @@
+//! Converts between the broker's types and the admin model of [`courant_wire::admin`].
+//!
+//! Courant's own adapters and its CLI share these functions. They are not a stable API.
+
+pub mod input;
+pub mod object;
+pub mod settings;
