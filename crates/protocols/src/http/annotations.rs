@@ -128,11 +128,23 @@ pub(crate) fn add(document: &mut Value) {
             field["description"] = json!(description);
         }
     }
+    refine_model(schemas);
     add_aliases(schemas);
     add_exclusions(schemas);
     for (name, example) in examples() {
         schemas[name]["examples"] = json!([example]);
     }
+}
+
+/// Adds what the types of the admin model do not express.
+fn refine_model(schemas: &mut Value) {
+    schemas["Rule"] = json!(super::schema::rule());
+    let missed = json!(["once", "all", "skip"]);
+    let listed = &mut schemas["Page_Schedule"]["properties"]["items"]["items"];
+    listed["properties"]["missed"]["enum"] = missed.clone();
+    schemas["Schedule"]["properties"]["missed"]["enum"] = missed;
+    let missing_shards = schemas["History"]["properties"]["missing_shards"].clone();
+    schemas["Overview"]["properties"]["missing_shards"] = missing_shards;
 }
 
 /// Adds each alias as a field of its own. A request can use either name, but not both.

@@ -134,7 +134,7 @@ fn monitoring_routes() -> OpenApiRouter {
         .routes(routes!(overview::users))
         .routes(routes!(overview::me))
         .routes(routes!(overview::overview))
-        .routes(routes!(resources::stats))
+        .routes(routes!(overview::stats))
         .routes(routes!(admin::run_admin))
         .routes(routes!(overview::history))
         .routes(routes!(overview::history_of_queue))
@@ -166,35 +166,31 @@ fn push_routes() -> OpenApiRouter {
 pub(crate) fn routes() -> Router {
     let (router, mut api) = OpenApiRouter::with_openapi(Api::openapi())
         .routes(routes!(publish::many))
-        .routes(routes!(publish::to_queue, resources::purge, browse::browse))
+        .routes(routes!(publish::to_queue, queues::purge, browse::browse))
         .routes(routes!(publish::to_topic))
         .routes(routes!(publish::to_exchange))
         .routes(routes!(claim::claim_some))
         .routes(routes!(claim::settle_some))
         .routes(routes!(claim::acknowledge))
-        .routes(routes!(search::list_queues, resources::make_some_queue))
+        .routes(routes!(search::list_queues, queues::make_some_queue))
         .routes(routes!(
-            resources::queue,
-            resources::make_queue,
-            resources::change_queue,
-            resources::delete_queue
+            queues::queue,
+            queues::make_queue,
+            queues::change_queue,
+            queues::delete_queue
         ))
-        .routes(routes!(resources::list_exchanges))
-        .routes(routes!(resources::exchange, resources::make_exchange, resources::delete_exchange))
-        .routes(routes!(resources::topic, resources::make_topic, resources::delete_topic))
-        .routes(routes!(
-            resources::subscriber,
-            resources::make_subscriber,
-            resources::delete_subscriber
-        ))
-        .routes(routes!(resources::list_bindings))
-        .routes(routes!(resources::make_binding))
-        .routes(routes!(resources::end_binding))
-        .routes(routes!(resources::list_sessions))
-        .routes(routes!(resources::list_subscriptions))
-        .routes(routes!(resources::list_workers))
-        .routes(routes!(resources::list_namespaces))
-        .routes(routes!(resources::make_namespace))
+        .routes(routes!(exchanges::list_exchanges))
+        .routes(routes!(exchanges::exchange, exchanges::make_exchange, exchanges::delete_exchange))
+        .routes(routes!(topics::topic, topics::make_topic, topics::delete_topic))
+        .routes(routes!(topics::subscriber, topics::make_subscriber, topics::delete_subscriber))
+        .routes(routes!(exchanges::list_bindings))
+        .routes(routes!(exchanges::make_binding))
+        .routes(routes!(exchanges::end_binding))
+        .routes(routes!(connections::list_sessions))
+        .routes(routes!(connections::list_subscriptions))
+        .routes(routes!(connections::list_workers))
+        .routes(routes!(namespaces::list_namespaces))
+        .routes(routes!(namespaces::make_namespace))
         .routes(routes!(policies::list_policies))
         .routes(routes!(policies::policy, policies::set_policy, policies::delete_policy))
         .routes(routes!(sse::of_topic))

@@ -111,6 +111,7 @@ pub struct Counts {
 
 /// One finding of an explanation.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = Found))]
 pub struct Finding {
     /// A human-readable description.
     pub sentence: String,
@@ -140,18 +141,22 @@ pub struct NotMoved {
 
 /// The start or the preview of a redrive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Redriven {
     /// The number of selected dead letters.
+    #[cfg_attr(feature = "openapi", schema(value_type = usize))]
     pub messages: u64,
     /// The destinations of the messages.
     pub to: Vec<RedrivenTo>,
-    /// The ID of the background job. It is absent if no messages are moved.
+    /// The ID of the background job, which is listed among the workers until it finishes. It is
+    /// absent if no messages are moved.
     #[serde(default, skip_serializing_if = "is_default")]
     pub worker: Option<u32>,
 }
 
 /// One destination of a redrive.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = Going))]
 pub struct RedrivenTo {
     /// The destination, as `queue:NAME`.
     pub to: String,

@@ -1,15 +1,20 @@
-//! Queues, exchanges and the other objects of a broker. Times are in Unix milliseconds.
+//! Queues, exchanges and the other objects of a broker.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+// Under this name, a value is a reference to the released schema `Value`.
+#[cfg(feature = "openapi")]
+use serde_json::Value as Json;
 
 use super::{Ordered, Settings, is_default};
 use crate::envelope::Envelope;
+use crate::quantity::some_whole;
 
 /// A namespace.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Namespace {
     /// The name of the namespace.
     pub name: String,
@@ -17,6 +22,7 @@ pub struct Namespace {
 
 /// Message rates, per second.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Rates {
     /// The publish rate.
     pub published: f64,
@@ -28,6 +34,7 @@ pub struct Rates {
 
 /// A queue.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Queue {
     /// The name of the queue.
     pub name: String,
@@ -37,11 +44,11 @@ pub struct Queue {
     pub delayed: u64,
     /// The number of unacked messages.
     pub open: u64,
-    /// The total size of the ready, delayed and unacked messages.
+    /// The total size of the ready, delayed and unacked messages, in bytes.
     pub bytes: u64,
     /// The number of acknowledged messages that are retained for replay.
     pub retained: u64,
-    /// The size of the retained messages.
+    /// The size of the retained messages, in bytes.
     pub retained_bytes: u64,
     /// The number of consumers.
     pub subscriptions: u32,
@@ -49,28 +56,32 @@ pub struct Queue {
     #[serde(default, skip_serializing_if = "is_default")]
     pub owner: Option<String>,
     /// The queue's own settings, without the effect of policies.
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, Json>))]
     pub policies: Settings,
     /// The effect of matching policies, if there are any.
     #[serde(default, skip_serializing_if = "is_default")]
     pub applied: Option<Applied>,
     /// The number of messages that were removed without an ack, by cause.
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, u64>))]
     pub left: Ordered<u64>,
-    /// The time since which the oldest ready message has been queued.
+    /// The time since which the oldest ready message has been queued, in Unix milliseconds.
     pub oldest: Option<u64>,
     /// The current message rates.
     pub rates: Rates,
-    /// The user's permissions on the queue.
+    /// The user's permissions on the queue: `publish`, `consume`, `configure` and `inspect`.
     pub may: Vec<String>,
 }
 
 /// The effect of policies on a queue.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Applied {
     /// The name of the matching policy.
     pub policy: Option<String>,
     /// The name of the matching operator policy.
     pub operator_policy: Option<String>,
     /// All settings that are in effect.
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, Json>))]
     pub settings: Settings,
     /// The source of each setting that is not the queue's own: `policy` or `operator_policy`.
     pub sources: BTreeMap<String, String>,
@@ -78,6 +89,7 @@ pub struct Applied {
 
 /// An exchange or topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Exchange {
     /// The name of the exchange.
     pub name: String,
@@ -98,7 +110,7 @@ pub struct Exchange {
     /// The alternate exchange of that policy. It applies if `alternate` is absent.
     #[serde(default, skip_serializing_if = "is_default")]
     pub policy_alternate: Option<String>,
-    /// The user's permissions on the exchange.
+    /// The user's permissions on the exchange: `publish`, `consume`, `configure` and `inspect`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub may: Vec<String>,
     /// Whether delayed messages are routed only when they are due.
@@ -115,15 +127,17 @@ pub struct Exchange {
 /// Selects the messages that a binding routes: by key, by weight or by headers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Rule {
     /// The binding key or pattern.
     #[serde(default, skip_serializing_if = "is_default")]
     pub key: Option<String>,
     /// The binding's share of the messages of a hash exchange.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "some_whole")]
     pub weight: Option<u64>,
     /// The headers that a message must have.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<BTreeMap<String, Value>>))]
     pub headers: Option<Ordered<Value>>,
     /// Whether `all` headers have to match (the default), or `any`.
     #[serde(rename = "match", default, skip_serializing_if = "is_default")]
@@ -132,6 +146,7 @@ pub struct Rule {
 
 /// A binding.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Binding {
     /// The name of the source exchange or topic.
     pub from: String,
@@ -143,6 +158,7 @@ pub struct Binding {
 
 /// A client's connection.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Session {
     /// The session ID, which is valid until the session ends.
     #[serde(rename = "session")]
@@ -155,7 +171,7 @@ pub struct Session {
     pub source: Option<String>,
     /// The client ID, which the client chooses.
     pub client_id: String,
-    /// The time at which the session started.
+    /// The time at which the session started, in Unix milliseconds.
     pub since: u64,
     /// The number of subscriptions.
     pub subscriptions: u64,
@@ -173,13 +189,14 @@ pub struct Session {
     pub settled: u64,
     /// The open channels of an AMQP connection. The figures above include all of them.
     pub channels: Vec<Channel>,
-    /// The size of the unacked messages.
+    /// The size of the unacked messages, in bytes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub open_bytes: Option<u64>,
 }
 
 /// An AMQP channel.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Channel {
     /// The channel number.
     pub number: u16,
@@ -195,6 +212,7 @@ pub struct Channel {
 
 /// A consumer of a queue, or a subscription to an exchange or topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Consumer {
     /// The ID of the consumer's session.
     pub session: String,
@@ -220,12 +238,12 @@ pub struct Consumer {
     /// The number of messages that were acked, nacked or rejected. It is null for a live
     /// subscription.
     pub settled: Option<u64>,
-    /// The delivery time of the oldest unacked message.
+    /// The delivery time of the oldest unacked message, in Unix milliseconds.
     pub oldest: Option<u64>,
     /// The client's name for the subscription.
     #[serde(default, skip_serializing_if = "is_default")]
     pub sub_id: Option<String>,
-    /// The size of the unacked messages.
+    /// The size of the unacked messages, in bytes.
     #[serde(default, skip_serializing_if = "is_default")]
     pub open_bytes: Option<u64>,
     /// The prefetch limit in bytes.
@@ -235,6 +253,7 @@ pub struct Consumer {
 
 /// A background job.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Worker {
     /// The job ID.
     #[serde(rename = "worker")]
@@ -251,6 +270,7 @@ pub struct Worker {
 
 /// A schedule, which publishes a message at recurring times.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Schedule {
     /// The name of the schedule.
     pub name: String,
@@ -272,9 +292,9 @@ pub struct Schedule {
     /// The time to live of each message, in milliseconds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ttl_ms: Option<u64>,
-    /// The next run times.
+    /// The next run times, in Unix milliseconds.
     pub next: Vec<u64>,
-    /// The time of the last run.
+    /// The time of the last run, in Unix milliseconds.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ran: Option<u64>,
     /// The reason why the latest run has not been published yet.
@@ -283,16 +303,18 @@ pub struct Schedule {
     /// The user whose permissions it runs with. It is absent if the schedule runs unrestricted.
     #[serde(default, skip_serializing_if = "is_default")]
     pub owner: Option<String>,
-    /// The size of the whole payload. Only a list with `offset` returns it.
+    /// The size of the whole payload. Only an admin list with `offset` returns it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub bytes: Option<u64>,
-    /// The properties and a part of the payload. Only a list with `offset` returns them.
+    /// The properties and a part of the payload. Only an admin list with `offset` returns them.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "openapi", schema(value_type = Option<Object>))]
     pub message: Option<Envelope>,
 }
 
 /// A policy, which applies settings to the queues and exchanges whose names match a pattern.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Policy {
     /// The name of the policy.
     pub name: String,
@@ -305,6 +327,7 @@ pub struct Policy {
     /// If several policies match, the one with the highest priority applies.
     pub priority: i32,
     /// The settings for queues.
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, Value>))]
     pub settings: Ordered<Value>,
     /// The alternate exchange for exchanges that have none.
     #[serde(default, skip_serializing_if = "is_default")]

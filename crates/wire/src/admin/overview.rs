@@ -1,4 +1,4 @@
-//! A summary of a broker. Times are in Unix milliseconds, and sizes are in bytes.
+//! A summary of a broker.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,12 +6,13 @@ use super::Rates;
 
 /// The broker's status. Queue figures cover only the queues that the user may inspect.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Overview {
     /// The broker's version.
     pub version: String,
-    /// The time at which the broker started.
+    /// The time at which the broker started, in Unix milliseconds.
     pub started: u64,
-    /// The broker's current time.
+    /// The broker's current time, in Unix milliseconds.
     pub now: u64,
     /// `ok`, or `failing` if there are problems.
     pub status: String,
@@ -29,7 +30,7 @@ pub struct Overview {
     pub delayed: u64,
     /// The number of unacked messages.
     pub open: u64,
-    /// The total size of all messages.
+    /// The total size of all messages, in bytes.
     pub bytes: u64,
     /// The oldest ready message.
     pub oldest: Option<Oldest>,
@@ -41,24 +42,27 @@ pub struct Overview {
     pub disk: Option<Disk>,
     /// The memory usage. It requires the inspect permission for the whole namespace.
     pub memory: Option<Memory>,
-    /// Up to ten queues that make no progress, the longest first.
+    /// Up to ten queues that make no progress, the longest first. If ten are listed, there may be
+    /// more.
     pub stuck: Vec<Stuck>,
-    /// The queues that rank highest by the requested sort key.
+    /// The queues that rank highest by `sort`. Only the admin request `overview` returns them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub top: Vec<QueueSample>,
 }
 
 /// The oldest ready message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Oldest {
     /// The name of its queue.
     pub queue: String,
-    /// The time at which it arrived.
+    /// The time at which it arrived, in Unix milliseconds.
     pub since: u64,
 }
 
-/// Disk usage.
+/// Disk usage, in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Disk {
     /// The size of the write-ahead log.
     pub log: u64,
@@ -68,8 +72,9 @@ pub struct Disk {
     pub capacity: u64,
 }
 
-/// Memory usage.
+/// Memory usage, in bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Memory {
     /// The memory that the broker uses.
     pub used: u64,
@@ -79,6 +84,7 @@ pub struct Memory {
 
 /// A queue that makes no progress.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Stuck {
     /// The name of the queue.
     pub queue: String,
@@ -90,6 +96,7 @@ pub struct Stuck {
 
 /// The figures of a queue, which are up to ten seconds old.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct QueueSample {
     /// The name of the queue.
     pub name: String,
@@ -99,11 +106,11 @@ pub struct QueueSample {
     pub delayed: u64,
     /// The number of unacked messages.
     pub open: u64,
-    /// The total size of all messages.
+    /// The total size of all messages, in bytes.
     pub bytes: u64,
     /// The number of consumers.
     pub subscriptions: u32,
-    /// The time since which the oldest ready message has been queued.
+    /// The time since which the oldest ready message has been queued, in Unix milliseconds.
     pub oldest: Option<u64>,
     /// The message rates.
     pub rates: Rates,

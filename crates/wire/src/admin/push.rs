@@ -64,6 +64,7 @@ impl fmt::Debug for NewPush {
 /// A push subscription, with its state.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Push {
     /// The name of the subscription.
     pub name: String,
@@ -103,8 +104,9 @@ pub struct Push {
     /// The current adaptive limit on the requests in flight.
     pub current_concurrency: u32,
     /// The number of requests by outcome, since the broker started.
+    #[cfg_attr(feature = "openapi", schema(value_type = BTreeMap<String, u64>))]
     pub counts: Ordered<u64>,
-    /// The latest responses, newest first.
+    /// The latest 10 responses, newest first.
     pub responses: Vec<PushResponse>,
     /// The latest response that was not a success.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -136,6 +138,7 @@ impl fmt::Debug for Push {
 /// A response of an endpoint, or the failure to get one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct PushResponse {
     /// The time of the response, in Unix milliseconds.
     pub at: u64,
@@ -146,6 +149,7 @@ pub struct PushResponse {
     pub status: Option<u16>,
     /// The duration of the request, in milliseconds.
     pub duration_ms: u64,
-    /// The start of the body, or a description of the failure. This is untrusted text.
+    /// The start of the body, or a description of the failure. This is untrusted text. It is empty
+    /// unless the user may consume the queue.
     pub text: String,
 }

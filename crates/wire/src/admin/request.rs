@@ -1,5 +1,8 @@
 //! Administrative requests. Names are not escaped, and message IDs are in their text form.
 
+use std::fmt;
+
+use serde::de::value::MapDeserializer;
 use serde::{Deserialize, Serialize};
 
 use super::{NewPush, Rule, Settings, is_default};
@@ -242,9 +245,34 @@ pub enum Request {
     },
 }
 
+impl Request {
+    /// Returns every value of `op`.
+    pub fn operations() -> &'static [&'static str] {
+        // Serde names the variants only when it rejects an unknown one.
+        let unknown = MapDeserializer::<_, Variants>::new([("op", "")].into_iter());
+        Self::deserialize(unknown).err().unwrap_or_default().0
+    }
+}
+
+/// A deserialization error that keeps the names of the expected variants.
+#[derive(Debug, Default, thiserror::Error)]
+#[error("expected one of {0:?}")]
+struct Variants(&'static [&'static str]);
+
+impl serde::de::Error for Variants {
+    fn custom<T: fmt::Display>(_: T) -> Self {
+        Self::default()
+    }
+
+    fn unknown_variant(_: &str, expected: &'static [&'static str]) -> Self {
+        Self(expected)
+    }
+}
+
 /// The type of an exchange.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = Kind))]
 pub enum ExchangeKind {
     /// Routes to the bindings whose key equals the routing key.
     #[default]

@@ -276,7 +276,8 @@ pub(crate) fn envelope(
     }
 }
 
-pub(crate) fn owned_value(value: Value<'_>) -> HeaderValue {
+/// Copies the value of a header.
+pub fn owned_value(value: Value<'_>) -> HeaderValue {
     match value {
         Value::Null => HeaderValue::Null,
         Value::Bool(flag) => HeaderValue::Bool(flag),

@@ -3,7 +3,7 @@
 use crate::http::caller::Caller;
 use crate::http::input;
 use crate::http::problem::{Problem, Refusals};
-use crate::http::v1::view::reject_exclusive;
+use crate::http::v1::settings::reject_exclusive;
 use axum::Json;
 use axum::extract::Request as HttpRequest;
 use courant::convert;
@@ -11,12 +11,6 @@ use courant_wire::admin::{Answer, Request};
 use utoipa::openapi::schema::{AdditionalProperties, ObjectBuilder, Type};
 use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
-
-const OPERATIONS: &str = "declare_queue change_queue declare_topic declare_exchange \
-    declare_subscriber declare_namespace delete bind unbind purge remove move redrive show stats \
-    overview list explain rewind fork set_schedule run_schedule delete_schedule set_policy \
-    delete_policy set_push show_push list_pushes test_push rotate_push delete_push partial \
-    declare_exchange_with check close_connection";
 
 /// The schema of a request.
 pub(crate) struct AdminRequest;
@@ -37,7 +31,7 @@ fn tagged(name: &str, tag: ObjectBuilder, description: &str) -> RefOr<Schema> {
 
 impl PartialSchema for AdminRequest {
     fn schema() -> RefOr<Schema> {
-        let op = ObjectBuilder::new().enum_values(Some(OPERATIONS.split_whitespace()));
+        let op = ObjectBuilder::new().enum_values(Some(Request::operations().iter().copied()));
         let about = "An administrative request. Its other fields depend on `op`.";
         tagged("op", op.description(Some("The operation.")), about)
     }
@@ -69,7 +63,7 @@ pub(crate) async fn run_admin(caller: Caller, body: HttpRequest) -> Result<Json<
     if let Request::DeclareQueue { settings, .. } | Request::DeclareSubscriber { settings, .. } =
         &request
     {
-        reject_exclusive(&convert::settings::read(settings)?)?;
+        reject_exclusive(settings)?;
     }
     Ok(Json(caller.session()?.execute(&request).await?))
 }

@@ -7,13 +7,13 @@ use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
 use crate::http::v1::claim::NotSettled;
 use crate::http::v1::publish::destination;
-use crate::http::v1::resources::{Page, Place, ask, list_of};
-use crate::http::v1::view::{self, Binding, Listed};
+use crate::http::v1::reply::{Explained, Page, Reply, of_page, run};
 use axum::Json as Answer;
-use courant::convert::input::original_queue;
+use courant::convert::{input, object};
 use courant::{
-    AdminAnswer, AdminRequest, BrowsedMessage, Collection, Died, Finding, Header, Item, Refusal,
+    AdminAnswer, AdminRequest, Collection, Died, Header, Item, ListRequest, Refusal, Resource,
 };
+use courant_wire::admin::{Binding, Request};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
@@ -39,15 +39,6 @@ pub(crate) struct Part {
     from: Option<String>,
 }
 
-impl Listed for BrowsedMessage {
-    fn new(entry: courant::Entry, _: &courant::View) -> Option<Self> {
-        match entry.item {
-            Item::Message(message) => Some(*message),
-            _ => None,
-        }
-    }
-}
-
 /// Browse the messages of a queue
 ///
 /// Returns the oldest messages first. Browsing neither removes nor locks them.
@@ -61,21 +52,26 @@ pub(crate) async fn browse(
     Path(queue): Path<String>,
     Query(part): Query<Part>,
 ) -> Result<Answer<Page<Waiting>>, Problem> {
-    let of = Some(format!("queue:{queue}"));
-    let place = Place { after: part.after, count: part.count, of, internal: false };
     let (cause, error) = (part.cause.as_deref(), part.error.as_deref());
-    let died = Died { queue: original_queue(part.from.as_deref())?, cause, error };
-    let has_any = died.queue.or(cause).or(error).is_some();
-    let listed = list_of(&caller, Collection::Messages, &place, has_any.then_some(died));
-    let Answer(Page::<BrowsedMessage> { items, next, .. }) = listed.await?;
-    let session = caller.session()?;
+    let died = Died { queue: input::original_queue(part.from.as_deref())?, cause, error };
+    let mut wanted = ListRequest::new(Collection::Messages);
+    (wanted.of, wanted.after) = (Some(Resource::Queue(&queue)), part.after.as_deref());
+    wanted.count = input::count(part.count)?.unwrap_or(wanted.count);
+    wanted.died = died.queue.or(cause).or(error).map(|_| died);
+    let mut session = caller.session()?;
+    let page = session.merged_list(&wanted).await.map_err(|it| of_page(it.into()))?.value;
+    let items = page.entries.into_iter().filter_map(|entry| match entry.item {
+        Item::Message(message) => Some(*message),
+        _ => None,
+    });
+    let items: Vec<_> = items.collect();
     let times = session.arrival_times(&items).await;
     let items = items.iter().zip(times).map(|(message, time)| {
         let mut shown = Waiting::new(message);
         shown.enqueued = time;
         shown
     });
-    Ok(Answer(Page::new(items.collect(), next)))
+    Ok(Answer(Page::new(items.collect(), page.next)))
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -84,28 +80,6 @@ pub(crate) struct Which {
     /// The ID of a message to explain. By default, the whole queue is explained.
     #[param(schema_with = schema::id, required = false)]
     message: Option<String>,
-}
-
-/// An explanation of a queue or a message.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Explained {
-    /// The findings, the most important first.
-    findings: Vec<Found>,
-}
-
-/// One finding of an explanation.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Found {
-    /// A human-readable description.
-    sentence: String,
-    /// A command that fixes the problem or shows more detail, or empty if there is none.
-    command: String,
-}
-
-impl From<Finding> for Found {
-    fn from(Finding { sentence, command }: Finding) -> Self {
-        Self { sentence, command }
-    }
 }
 
 /// Explain why a queue or a message is stuck
@@ -118,18 +92,10 @@ pub(crate) async fn explain(
     caller: Caller,
     Path(queue): Path<String>,
     Query(which): Query<Which>,
-) -> Result<Answer<Explained>, Problem> {
-    let message = which.message.as_deref().map(Id::parse).transpose()?.map(|id| id.parts().0);
-    let found = match ask(&caller, AdminRequest::Explain(&queue, message)).await {
-        Ok(AdminAnswer::Explained(found)) => found,
-        Err(problem) if problem.number == Refusal::NoSuchMessage.number() => {
-            let message = which.message.unwrap_or_default();
-            return Err(Problem::about(Refusal::NoSuchMessage, &message));
-        }
-        Err(problem) => return Err(problem),
-        Ok(_) => return Err(Refusal::Closing.into()),
-    };
-    Ok(Answer(Explained { findings: found.into_iter().map(Found::from).collect() }))
+) -> Reply {
+    let message = which.message.as_deref().map(Id::parse).transpose()?.map(|id| id.to_string());
+    let target = format!("queue:{queue}");
+    run(&caller, Request::Explain { target, message, key: String::new() }).await
 }
 
 /// A message whose routing is tested. It is not published.
@@ -154,8 +120,7 @@ pub(crate) struct Probe {
 pub(crate) struct Way {
     /// The matching bindings in order, at most 1,000. A step with an empty rule can also be an
     /// alternate exchange.
-    #[schema(value_type = Vec<Binding>)]
-    steps: Vec<courant_wire::admin::Binding>,
+    steps: Vec<Binding>,
     /// The queues that would receive the message.
     queues: Vec<String>,
     /// The number of live subscribers that would receive it.
@@ -182,7 +147,7 @@ pub(crate) async fn route(
     let name = probe.to.split_once(':').map_or("", |(_, name)| name);
     let traced = traced.map_err(|refusal| Problem::about(refusal, name))?;
     Ok(Answer(Way {
-        steps: traced.steps.iter().map(view::binding).collect(),
+        steps: traced.steps.iter().map(object::binding).collect(),
         queues: traced.queues.iter().map(ToString::to_string).collect(),
         live: traced.lives,
     }))
@@ -227,7 +192,7 @@ pub(crate) async fn move_messages(
     let to = moves.to.as_deref().map(|to| destination(to, "")).transpose()?;
     let ids = moves.messages.iter().map(|id| id.parts().0).collect();
     let AdminAnswer::Moved(moved, refused) =
-        ask(&caller, AdminRequest::Move(&queue, ids, to)).await?
+        caller.session()?.admin(AdminRequest::Move(&queue, ids, to)).await?
     else {
         return Err(Refusal::Closing.into());
     };

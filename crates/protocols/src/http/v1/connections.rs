@@ -1,27 +1,45 @@
-//! The channels of a connection, and the route that closes a connection.
+//! Routes that list connections, consumers and background jobs, and close a connection.
 
 use crate::http::caller::Caller;
-use crate::http::input::Path;
-use crate::http::problem::{Problem, Refusals};
+use crate::http::input::{Path, Query};
+use crate::http::problem::Refusals;
+use crate::http::v1::reply::{Page, Place, Reply, list, run};
 use axum::http::StatusCode;
 use courant::Refusal;
-use serde::Serialize;
-use utoipa::ToSchema;
+use courant_wire::admin::{CloseConnection, Collection, Consumer, Request, Session, Worker};
 
-/// An AMQP channel.
-#[derive(Debug, Serialize, ToSchema)]
-#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
-pub(crate) struct Channel {
-    /// The channel number.
-    number: u16,
-    /// The number of consumers.
-    consumers: u32,
-    /// The number of unacked deliveries.
-    unacked: u64,
-    /// The number of messages that were published on the channel.
-    published: u64,
-    /// The number of messages that were acked, nacked or rejected on the channel.
-    settled: u64,
+/// List sessions
+///
+/// The list is empty without the inspect permission for the whole namespace.
+#[utoipa::path(
+    get, path = "/v1/sessions", tag = "overview",
+    params(Place),
+    responses((status = 200, body = Page<Session>), (status = "default", response = Refusals))
+)]
+pub(crate) async fn list_sessions(caller: Caller, Query(place): Query<Place>) -> Reply {
+    list(&caller, Collection::Sessions, place).await
+}
+
+/// List consumers
+#[utoipa::path(
+    get, path = "/v1/subscriptions", tag = "overview",
+    params(Place),
+    responses((status = 200, body = Page<Consumer>), (status = "default", response = Refusals))
+)]
+pub(crate) async fn list_subscriptions(caller: Caller, Query(place): Query<Place>) -> Reply {
+    list(&caller, Collection::Subscriptions, place).await
+}
+
+/// List background jobs
+///
+/// Returns the jobs that are running, which are purges and redrives, with their progress.
+#[utoipa::path(
+    get, path = "/v1/workers", tag = "overview",
+    params(Place),
+    responses((status = 200, body = Page<Worker>), (status = "default", response = Refusals))
+)]
+pub(crate) async fn list_workers(caller: Caller, Query(place): Query<Place>) -> Reply {
+    list(&caller, Collection::Workers, place).await
 }
 
 /// Close a connection
@@ -36,16 +54,8 @@ pub(crate) struct Channel {
     )),
     responses((status = 204), (status = "default", response = Refusals))
 )]
-pub(crate) async fn close_connection(
-    caller: Caller,
-    Path(session): Path<String>,
-) -> Result<StatusCode, Problem> {
-    if caller.session()?.close_any_connection(&session).await? {
-        return Ok(StatusCode::NO_CONTENT);
-    }
-    let detail = format!(
-        "connection {session:?} does not exist in namespace {:?}. It may have closed already.",
-        caller.namespace()
-    );
-    Err(Problem::new(Refusal::BadName, detail).with(StatusCode::NOT_FOUND))
+pub(crate) async fn close_connection(caller: Caller, Path(session): Path<String>) -> Reply {
+    run(&caller, Request::CloseConnection(CloseConnection::new(session))).await.map_err(|it| {
+        if it.number == Refusal::BadName.number() { it.with(StatusCode::NOT_FOUND) } else { it }
+    })
 }

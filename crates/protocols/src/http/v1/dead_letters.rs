@@ -5,9 +5,9 @@ use crate::http::input::Json;
 use crate::http::message::Id;
 use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
+use crate::http::v1::reply::{Reply, run};
 use axum::Json as Answer;
-use courant::Refusal;
-use courant_wire::admin as model;
+use courant_wire::admin::{self as model, Redriven, Request};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -91,30 +91,6 @@ pub(crate) struct Redrive {
     dry_run: bool,
 }
 
-/// One destination of a redrive.
-#[derive(Debug, Serialize, ToSchema)]
-#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
-pub(crate) struct Going {
-    /// The destination, as `queue:NAME`.
-    to: String,
-    /// The number of messages for this destination.
-    messages: u64,
-}
-
-/// The result or the preview of a redrive.
-#[derive(Debug, Serialize, ToSchema)]
-#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
-pub(crate) struct Redriven {
-    /// The number of selected dead letters.
-    messages: usize,
-    /// The destinations of the messages.
-    to: Vec<Going>,
-    /// The ID of the background job, which `/v1/workers` lists until it finishes. It is absent if
-    /// no messages are moved.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    worker: Option<u32>,
-}
-
 /// Redrive dead letters
 ///
 /// Moves dead letters back to their original queues. The redrive continues in the background after
@@ -125,16 +101,10 @@ pub(crate) struct Redriven {
     request_body = Redrive,
     responses((status = 200, body = Redriven), (status = "default", response = Refusals))
 )]
-pub(crate) async fn redrive(
-    caller: Caller,
-    Json(wanted): Json<Redrive>,
-) -> Result<Answer<model::Redriven>, Problem> {
+pub(crate) async fn redrive(caller: Caller, Json(wanted): Json<Redrive>) -> Reply {
     let Redrive { queue, cause, error, from, ids, rate, dry_run } = wanted;
     let ids = ids.map(|ids| ids.iter().map(ToString::to_string).collect());
     let wanted =
         model::Redrive { queue, cause, error, from, ids, rate, dry_run, wait: false, to: None };
-    match caller.session()?.execute(&model::Request::Redrive(wanted)).await? {
-        model::Answer::Redriven(redriven) => Ok(Answer(redriven)),
-        _ => Err(Refusal::Closing.into()),
-    }
+    run(&caller, Request::Redrive(wanted)).await
 }

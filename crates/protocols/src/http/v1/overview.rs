@@ -3,11 +3,11 @@
 use crate::http::caller::Caller;
 use crate::http::input::{Path, Query};
 use crate::http::problem::{Problem, Refusals};
-use crate::http::v1::browse::Found;
-use crate::http::v1::view::Rates;
+use crate::http::v1::reply::{Reply, run};
 use axum::Json as Answer;
-use courant::convert::object::{self, permissions, tenths};
-use courant::{Operation, Point, Session, SortBy, UserReport};
+use courant::convert::object::{permissions, tenths};
+use courant::{Operation, Point, Session, UserReport};
+use courant_wire::admin::{Overview, Request};
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
@@ -119,105 +119,6 @@ pub(crate) async fn users(caller: Caller) -> Result<Answer<Users>, Problem> {
     }))
 }
 
-/// The oldest ready message.
-#[derive(Debug, Serialize, ToSchema)]
-#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
-pub(crate) struct Oldest {
-    /// The name of its queue.
-    queue: String,
-    /// When it arrived, in milliseconds since 1970.
-    since: u64,
-}
-
-/// Disk usage, in bytes.
-#[derive(Debug, Serialize, ToSchema)]
-#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
-pub(crate) struct Disk {
-    /// The size of the write-ahead log.
-    log: u64,
-    /// The free space.
-    free: u64,
-    /// The total capacity.
-    capacity: u64,
-}
-
-/// Memory usage, in bytes.
-#[derive(Debug, Serialize, ToSchema)]
-#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
-pub(crate) struct Memory {
-    /// The memory that the broker uses.
-    used: u64,
-    /// The usage above which publishers are blocked.
-    limit: u64,
-}
-
-/// A queue that makes no progress.
-#[derive(Debug, Serialize, ToSchema)]
-#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
-pub(crate) struct Stuck {
-    /// The queue's name.
-    queue: String,
-    #[serde(flatten)]
-    found: Found,
-}
-
-/// The broker's status. Queue figures cover only the queues that the user may inspect.
-#[derive(Debug, Serialize, ToSchema)]
-#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
-pub(crate) struct Overview {
-    /// The broker's version.
-    version: &'static str,
-    /// When the broker started, in milliseconds since 1970.
-    started: u64,
-    /// The broker's current time, in milliseconds since 1970.
-    now: u64,
-    /// `ok`, or `failing` if there are problems.
-    status: &'static str,
-    /// The current problems, each with a suggested fix.
-    problems: Vec<&'static str>,
-    /// The number of queues.
-    queues: u64,
-    /// The number of connections, or null without the inspect permission for the whole namespace.
-    connections: Option<u64>,
-    /// The number of queue consumers.
-    consumers: u64,
-    /// The number of ready messages.
-    ready: u64,
-    /// The number of delayed messages.
-    delayed: u64,
-    /// The number of unacked messages.
-    open: u64,
-    /// The total size of all messages, in bytes.
-    bytes: u64,
-    /// The oldest ready message.
-    oldest: Option<Oldest>,
-    /// The message rates.
-    rates: Rates,
-    /// The number of messages in dead-letter queues.
-    dead_letters: u64,
-    /// Disk usage, or null without the inspect permission for the whole namespace.
-    disk: Option<Disk>,
-    /// Memory usage, or null without the inspect permission for the whole namespace.
-    memory: Option<Memory>,
-    /// Up to ten queues that make no progress, the longest first. If ten are listed, there may be
-    /// more.
-    stuck: Vec<Stuck>,
-    /// The shards of a cluster that did not respond, so that the figures leave them out. It is
-    /// absent if all responded.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
-    missing_shards: Vec<u16>,
-}
-
-/// The response that [`Overview`] describes.
-#[derive(Debug, Serialize)]
-pub(crate) struct MergedOverview {
-    #[serde(flatten)]
-    overview: courant_wire::admin::Overview,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    missing_shards: Vec<u16>,
-}
-
 /// Get the broker's status
 ///
 /// Queue figures are up to ten seconds old.
@@ -225,10 +126,24 @@ pub(crate) struct MergedOverview {
     get, path = "/v1/overview", tag = "overview",
     responses((status = 200, body = Overview), (status = "default", response = Refusals))
 )]
-pub(crate) async fn overview(caller: Caller) -> Result<Answer<MergedOverview>, Problem> {
-    let merged = caller.session()?.merged_overview(SortBy::Name, 0).await?;
-    let missing_shards = merged.missing_shards();
-    Ok(Answer(MergedOverview { overview: object::overview(merged.value.0, &[]), missing_shards }))
+pub(crate) async fn overview(caller: Caller) -> Reply {
+    let request = Request::Overview { sort: Some("name".to_owned()), count: Some(0) };
+    run(&caller, Request::Partial { request: Box::new(request) }).await
+}
+
+/// Get the broker's counters
+///
+/// Returns the counters by name. They start at zero when the broker starts. In a cluster with
+/// several shards, they are the sums of all shards, and the request fails if one does not respond.
+#[utoipa::path(
+    get, path = "/v1/stats", tag = "overview",
+    responses(
+        (status = 200, body = BTreeMap<String, u64>),
+        (status = "default", response = Refusals)
+    )
+)]
+pub(crate) async fn stats(caller: Caller) -> Reply {
+    run(&caller, Request::Stats).await
 }
 
 /// Samples of the last hour, oldest first. All lists have the same length, and contain null where

@@ -4,14 +4,9 @@ use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query, Time};
 use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
-use crate::http::v1::resources::Page;
-use axum::Json as Answer;
-use axum::http::StatusCode;
-use axum::http::header::CACHE_CONTROL;
-use axum::response::{IntoResponse as _, Response};
-use courant::Refusal;
-use courant_wire::admin::{self as model, Request};
-use serde::{Deserialize, Serialize};
+use crate::http::v1::reply::{Page, Reply, run};
+use courant_wire::admin::{self as model, Push, PushResponse, Request};
+use serde::Deserialize;
 use std::collections::BTreeMap;
 use utoipa::{IntoParams, ToSchema};
 
@@ -48,70 +43,6 @@ pub(crate) struct NewPush {
     paused: Option<bool>,
 }
 
-/// A push subscription, with its state.
-#[derive(Serialize, ToSchema)]
-#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
-pub(crate) struct Push {
-    /// The name of the subscription.
-    name: String,
-    /// The queue that it consumes, as `queue:NAME`. It is absent for dial-back.
-    from: Option<String>,
-    /// The URL of the endpoint. Its path and query are hidden unless the user may change it.
-    url: String,
-    /// The maximum number of concurrent requests.
-    concurrency: u32,
-    /// The timeout of a request, in milliseconds.
-    timeout_ms: u64,
-    /// The maximum number of requests per second.
-    rate: Option<u32>,
-    /// The names of the custom headers, in lowercase. Their values are never returned.
-    headers: Vec<String>,
-    /// The content type of messages that have none.
-    content_type: Option<String>,
-    /// `json` or `none`. It is absent if the headers of a message are sent separately.
-    message_headers: Option<String>,
-    /// Whether the subscription is paused.
-    paused: bool,
-    /// The user whose permissions it runs with. It is absent if the subscription runs unrestricted.
-    owner: Option<String>,
-    /// `starting`, `active`, `paused`, `throttled`, `unreachable`, `denied`, `unauthorized`,
-    /// `no_queue` or `stopped`.
-    state: String,
-    /// The cause of that state, and its fix.
-    problem: Option<String>,
-    /// The number of requests that are waiting for a response.
-    in_flight: u32,
-    /// The current adaptive limit on the requests in flight.
-    current_concurrency: u32,
-    /// The number of requests by outcome, since the broker started.
-    counts: BTreeMap<String, u64>,
-    /// The latest 10 responses, newest first.
-    responses: Vec<PushResponse>,
-    /// The latest response that was not a success.
-    last_failure: Option<PushResponse>,
-    /// The time at which the secret was last rotated, in Unix milliseconds.
-    rotated: Option<u64>,
-    /// The signing secret. Only the request that creates a webhook or rotates its secret gets it.
-    secret: Option<String>,
-}
-
-/// A response of an endpoint, or the failure to get one.
-#[derive(Serialize, ToSchema)]
-#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
-pub(crate) struct PushResponse {
-    /// The time of the response, in Unix milliseconds.
-    at: u64,
-    /// `delivered`, `failed`, `rejected`, `throttled`, `gone` or `unreachable`.
-    outcome: String,
-    /// The HTTP status, if a response arrived.
-    status: Option<u16>,
-    /// The duration of the request, in milliseconds.
-    duration_ms: u64,
-    /// The start of the body, or a description of the failure. This is untrusted text. It is empty
-    /// unless the user may consume the queue.
-    text: String,
-}
-
 /// The pagination parameters of the list.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -124,19 +55,10 @@ pub(crate) struct After {
     count: Option<usize>,
 }
 
-/// Runs a request that returns a subscription. The response may contain its secret.
-async fn one(caller: &Caller, request: Request) -> Result<Response, Problem> {
-    let model::Answer::Push(push) = caller.session()?.execute(&request).await? else {
-        return Err(Refusal::Closing.into());
-    };
-    let status = if push.created { StatusCode::CREATED } else { StatusCode::OK };
-    Ok((status, [(CACHE_CONTROL, "no-store")], Answer(push)).into_response())
-}
-
-async fn set_paused(caller: &Caller, name: String, is_paused: bool) -> Result<Response, Problem> {
+fn set_paused(name: String, is_paused: bool) -> Request {
     let mut new = model::NewPush::new(name);
     new.paused = Some(is_paused);
-    one(caller, Request::SetPush(new.into())).await
+    Request::SetPush(new.into())
 }
 
 /// List push subscriptions
@@ -148,12 +70,8 @@ async fn set_paused(caller: &Caller, name: String, is_paused: bool) -> Result<Re
 pub(crate) async fn list_pushes(
     caller: Caller,
     Query(After { after, count }): Query<After>,
-) -> Result<Answer<Page<model::Push>>, Problem> {
-    let request = Request::ListPushes { after, count };
-    let model::Answer::Pushes(page) = caller.session()?.execute(&request).await? else {
-        return Err(Refusal::Closing.into());
-    };
-    Ok(Answer(Page::new(page.items, page.next)))
+) -> Reply {
+    run(&caller, Request::ListPushes { after, count }).await
 }
 
 /// Get a push subscription
@@ -162,11 +80,8 @@ pub(crate) async fn list_pushes(
     params(("push" = String, Path, description = "Name of the push subscription")),
     responses((status = 200, body = Push), (status = "default", response = Refusals))
 )]
-pub(crate) async fn show_push(
-    caller: Caller,
-    Path(name): Path<String>,
-) -> Result<Response, Problem> {
-    one(&caller, Request::ShowPush { name }).await
+pub(crate) async fn show_push(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, Request::ShowPush { name }).await
 }
 
 /// Create or update a push subscription
@@ -186,7 +101,7 @@ pub(crate) async fn set_push(
     caller: Caller,
     Path(name): Path<String>,
     Json(body): Json<NewPush>,
-) -> Result<Response, Problem> {
+) -> Reply {
     if body.timeout.is_some() && body.timeout_ms.is_some() {
         return Err(Problem::bad("cannot set both timeout and timeout_ms; remove one of them"));
     }
@@ -195,7 +110,7 @@ pub(crate) async fn set_push(
     (new.concurrency, new.rate, new.paused) = (body.concurrency, body.rate, body.paused);
     (new.content_type, new.message_headers) = (body.content_type, body.message_headers);
     new.timeout_ms = body.timeout.map(Time::ms).or(body.timeout_ms);
-    one(&caller, Request::SetPush(new.into())).await
+    run(&caller, Request::SetPush(new.into())).await
 }
 
 /// Delete a push subscription
@@ -206,12 +121,8 @@ pub(crate) async fn set_push(
     params(("push" = String, Path, description = "Name of the push subscription")),
     responses((status = 204), (status = "default", response = Refusals))
 )]
-pub(crate) async fn delete_push(
-    caller: Caller,
-    Path(name): Path<String>,
-) -> Result<StatusCode, Problem> {
-    caller.session()?.execute(&Request::DeletePush { name }).await?;
-    Ok(StatusCode::NO_CONTENT)
+pub(crate) async fn delete_push(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, Request::DeletePush { name }).await
 }
 
 /// Test a push subscription
@@ -223,14 +134,8 @@ pub(crate) async fn delete_push(
     params(("push" = String, Path, description = "Name of the push subscription")),
     responses((status = 200, body = PushResponse), (status = "default", response = Refusals))
 )]
-pub(crate) async fn test_push(
-    caller: Caller,
-    Path(name): Path<String>,
-) -> Result<Answer<model::PushResponse>, Problem> {
-    match caller.session()?.execute(&Request::TestPush { name }).await? {
-        model::Answer::PushResponse(response) => Ok(Answer(response)),
-        _ => Err(Refusal::Closing.into()),
-    }
+pub(crate) async fn test_push(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, Request::TestPush { name }).await
 }
 
 /// Rotate the secret of a push subscription
@@ -242,11 +147,8 @@ pub(crate) async fn test_push(
     params(("push" = String, Path, description = "Name of the push subscription")),
     responses((status = 200, body = Push), (status = "default", response = Refusals))
 )]
-pub(crate) async fn rotate_push(
-    caller: Caller,
-    Path(name): Path<String>,
-) -> Result<Response, Problem> {
-    one(&caller, Request::RotatePush { name }).await
+pub(crate) async fn rotate_push(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, Request::RotatePush { name }).await
 }
 
 /// Pause a push subscription
@@ -255,11 +157,8 @@ pub(crate) async fn rotate_push(
     params(("push" = String, Path, description = "Name of the push subscription")),
     responses((status = 200, body = Push), (status = "default", response = Refusals))
 )]
-pub(crate) async fn pause_push(
-    caller: Caller,
-    Path(name): Path<String>,
-) -> Result<Response, Problem> {
-    set_paused(&caller, name, true).await
+pub(crate) async fn pause_push(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, set_paused(name, true)).await
 }
 
 /// Resume a push subscription
@@ -268,9 +167,6 @@ pub(crate) async fn pause_push(
     params(("push" = String, Path, description = "Name of the push subscription")),
     responses((status = 200, body = Push), (status = "default", response = Refusals))
 )]
-pub(crate) async fn resume_push(
-    caller: Caller,
-    Path(name): Path<String>,
-) -> Result<Response, Problem> {
-    set_paused(&caller, name, false).await
+pub(crate) async fn resume_push(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, set_paused(name, false)).await
 }

@@ -1,15 +1,14 @@
 //! Routes that rewind or fork a queue to redeliver its retained messages.
 
 use crate::http::caller::Caller;
-use crate::http::input::{Json, Path, some_whole};
+use crate::http::input::{Json, Path};
 use crate::http::message::Id;
-use crate::http::problem::{Problem, Refusals};
+use crate::http::problem::Refusals;
 use crate::http::schema;
-use crate::http::v1::resources::ask;
-use axum::Json as Answer;
-use axum::http::StatusCode;
-use courant::{AdminAnswer, AdminRequest, Refusal, Resource, Since};
-use serde::{Deserialize, Serialize};
+use crate::http::v1::reply::{Counted, Reply, create, run};
+use courant_wire::admin::Request;
+use courant_wire::quantity::some_whole;
+use serde::Deserialize;
 use utoipa::ToSchema;
 
 /// The point to rewind to. The default is the oldest retained message.
@@ -37,29 +36,6 @@ pub(crate) struct NewFork {
     message: Option<Id>,
 }
 
-/// The result of a rewind or a fork.
-#[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Counted {
-    /// The number of messages that were rewound or copied.
-    messages: u64,
-}
-
-fn since(time_ms: Option<u64>, message: Option<Id>) -> Result<Since, Problem> {
-    match (time_ms, message) {
-        (None, None) => Ok(Since::Beginning),
-        (Some(time_ms), None) => Ok(Since::Time(time_ms)),
-        (None, Some(id)) => Ok(Since::Message(id.parts().0.seq)),
-        _ => Err(Problem::bad("cannot set both since and message; remove one of them")),
-    }
-}
-
-async fn count(caller: &Caller, request: AdminRequest<'_>) -> Result<Answer<Counted>, Problem> {
-    match ask(caller, request).await? {
-        AdminAnswer::Messages(messages) => Ok(Answer(Counted { messages })),
-        _ => Err(Refusal::Closing.into()),
-    }
-}
-
 /// Rewind a queue
 ///
 /// Redelivers acknowledged messages that the queue has retained. The `retain` and `retain_bytes`
@@ -73,10 +49,10 @@ async fn count(caller: &Caller, request: AdminRequest<'_>) -> Result<Answer<Coun
 pub(crate) async fn rewind(
     caller: Caller,
     Path(queue): Path<String>,
-    Json(Start { since: time_ms, message }): Json<Start>,
-) -> Result<Answer<Counted>, Problem> {
-    let since = since(time_ms, message)?;
-    count(&caller, AdminRequest::Rewind(Resource::Queue(&queue), since)).await
+    Json(Start { since, message }): Json<Start>,
+) -> Reply {
+    let (target, message) = (format!("queue:{queue}"), message.map(|id| id.to_string()));
+    run(&caller, Request::Rewind { target, subscriber: None, since, message, dry_run: false }).await
 }
 
 /// Fork a queue
@@ -92,9 +68,8 @@ pub(crate) async fn rewind(
 pub(crate) async fn fork(
     caller: Caller,
     Path(queue): Path<String>,
-    Json(NewFork { name, since: time_ms, message }): Json<NewFork>,
-) -> Result<(StatusCode, Answer<Counted>), Problem> {
-    let since = since(time_ms, message)?;
-    let counted = count(&caller, AdminRequest::Fork(Resource::Queue(&queue), since, &name)).await?;
-    Ok((StatusCode::CREATED, counted))
+    Json(NewFork { name, since, message }): Json<NewFork>,
+) -> Reply {
+    let (target, message) = (format!("queue:{queue}"), message.map(|id| id.to_string()));
+    create(&caller, Request::Fork { target, subscriber: None, name, since, message }).await
 }

@@ -5,13 +5,12 @@ use crate::http::input::{Json, Path, Query, Time};
 use crate::http::message::{header, payload};
 use crate::http::problem::{Problem, Refusals};
 use crate::http::schema;
-use crate::http::v1::publish::destination;
-use crate::http::v1::resources::{Page, Place, ask, list};
+use crate::http::v1::reply::{Page, Place, Reply, list, run};
 use axum::Json as Answer;
-use axum::http::StatusCode;
-use courant::{
-    AdminRequest, Calendar, Collection, Header, Missed, Properties, Refusal, ScheduleChange,
-};
+use courant::convert::{input, object};
+use courant::{Calendar, Missed, Refusal};
+use courant_wire::admin::{self as model, Collection, Request, Schedule};
+use courant_wire::envelope::Envelope;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
@@ -73,57 +72,14 @@ pub(crate) struct NewSchedule {
     headers: BTreeMap<String, serde_json::Value>,
 }
 
-/// A schedule, which publishes a message at recurring times.
-#[derive(Debug, Serialize, ToSchema)]
-#[allow(dead_code, reason = "it only describes the admin model's type for OpenAPI")]
-pub(crate) struct Schedule {
-    /// The name of the schedule.
-    name: String,
-    /// The cron expression.
-    cron: String,
-    /// The cron expression in plain English.
-    about: String,
-    /// The IANA time zone of the cron expression.
-    zone: String,
-    /// How the schedule handles runs that were missed while the broker was down: `once` publishes
-    /// one message, `all` publishes one per run (up to the last 1,000), and `skip` publishes none.
-    #[schema(inline)]
-    missed: MissedRuns,
-    /// Whether the schedule is paused.
-    paused: bool,
-    /// The destination: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
-    to: String,
-    /// The routing key.
-    #[serde(skip_serializing_if = "String::is_empty")]
-    #[schema(required = false)]
-    key: String,
-    /// The time to live of each message, in milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ttl_ms: Option<u64>,
-    /// The next run times, in Unix milliseconds.
-    next: Vec<u64>,
-    /// The time of the last run, in Unix milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ran: Option<u64>,
-    /// The reason why the latest run has not been published yet.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    problem: Option<String>,
-    /// The user whose permissions it runs with. It is absent if the schedule runs unrestricted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    owner: Option<String>,
-}
-
 /// List schedules
 #[utoipa::path(
     get, path = "/v1/schedules", tag = "schedules",
     params(Place),
     responses((status = 200, body = Page<Schedule>), (status = "default", response = Refusals))
 )]
-pub(crate) async fn list_schedules(
-    caller: Caller,
-    Query(place): Query<Place>,
-) -> Result<Answer<Page<courant_wire::admin::Schedule>>, Problem> {
-    list(&caller, Collection::Schedules, &place).await
+pub(crate) async fn list_schedules(caller: Caller, Query(place): Query<Place>) -> Reply {
+    list(&caller, Collection::Schedules, place).await
 }
 
 /// Create or update a schedule
@@ -135,31 +91,30 @@ pub(crate) async fn list_schedules(
 )]
 pub(crate) async fn set_schedule(
     caller: Caller,
-    Path(schedule): Path<String>,
-    Json(new): Json<NewSchedule>,
-) -> Result<StatusCode, Problem> {
-    let has_payload = new.payload.is_some() || new.payload_base64.is_some();
-    if !has_payload && (new.content_type.is_some() || !new.headers.is_empty()) {
+    Path(name): Path<String>,
+    Json(body): Json<NewSchedule>,
+) -> Reply {
+    let has_payload = body.payload.is_some() || body.payload_base64.is_some();
+    if !has_payload && (body.content_type.is_some() || !body.headers.is_empty()) {
         return Err(Problem::bad("content_type and headers require a payload in the same request"));
     }
-    let body = payload(new.payload.as_deref(), new.payload_base64.as_deref())?;
-    let mut headers = Vec::with_capacity(new.headers.len());
-    for (name, value) in &new.headers {
-        headers.push(Header { name, value: header(name, value)? });
+    let payload = payload(body.payload.as_deref(), body.payload_base64.as_deref())?;
+    let mut message = Envelope { payload, content_type: body.content_type, ..Envelope::default() };
+    for (name, value) in &body.headers {
+        message.headers.0.push((name.clone(), object::owned_value(header(name, value)?)));
     }
-    let properties = Properties {
-        headers: &headers,
-        content_type: new.content_type.as_deref(),
-        ..Properties::default()
+    let new = model::NewSchedule {
+        name,
+        cron: body.cron,
+        zone: body.zone,
+        missed: body.missed.map(|it| it.read().as_str().to_owned()),
+        paused: body.paused,
+        to: body.to,
+        key: body.key,
+        ttl_ms: body.ttl.map(Time::ms),
+        message: has_payload.then_some(message),
     };
-    let mut change = ScheduleChange::default();
-    (change.cron, change.zone) = (new.cron.as_deref(), new.zone.as_deref());
-    (change.missed, change.paused) = (new.missed.map(MissedRuns::read), new.paused);
-    change.to = new.to.as_deref().map(|to| destination(to, &new.key)).transpose()?;
-    change.ttl_ms = new.ttl.map(Time::ms);
-    change.message = has_payload.then_some((&properties, &body[..]));
-    ask(&caller, AdminRequest::SetSchedule(&schedule, change)).await?;
-    Ok(StatusCode::NO_CONTENT)
+    run(&caller, Request::SetSchedule(new.into())).await
 }
 
 /// Delete a schedule
@@ -168,12 +123,8 @@ pub(crate) async fn set_schedule(
     params(("schedule" = String, Path, description = "Name of the schedule")),
     responses((status = 204), (status = "default", response = Refusals))
 )]
-pub(crate) async fn end_schedule(
-    caller: Caller,
-    Path(schedule): Path<String>,
-) -> Result<StatusCode, Problem> {
-    ask(&caller, AdminRequest::EndSchedule(&schedule)).await?;
-    Ok(StatusCode::NO_CONTENT)
+pub(crate) async fn end_schedule(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, Request::DeleteSchedule { name }).await
 }
 
 /// Run a schedule now
@@ -184,12 +135,8 @@ pub(crate) async fn end_schedule(
     params(("schedule" = String, Path, description = "Name of the schedule")),
     responses((status = 204), (status = "default", response = Refusals))
 )]
-pub(crate) async fn run_schedule(
-    caller: Caller,
-    Path(schedule): Path<String>,
-) -> Result<StatusCode, Problem> {
-    ask(&caller, AdminRequest::RunSchedule(&schedule)).await?;
-    Ok(StatusCode::NO_CONTENT)
+pub(crate) async fn run_schedule(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, Request::RunSchedule { name }).await
 }
 
 /// A cron expression and its time zone.
@@ -238,7 +185,7 @@ pub(crate) async fn upcoming(
     caller: Caller,
     Query(Line { cron, zone, from, count }): Query<Line>,
 ) -> Result<Answer<Due>, Problem> {
-    let count = crate::http::v1::resources::count(count)?.unwrap_or(5);
+    let count = input::count(count)?.unwrap_or(5);
     let calendar =
         Calendar::new(&cron, &zone).map_err(|why| Problem::about(Refusal::BadSchedule, &why))?;
     let from_ms = from.map_or_else(|| caller.session().map(|session| session.now_ms()), Ok)?;

@@ -3,11 +3,12 @@
 use crate::http::caller::Caller;
 use crate::http::input::Query;
 use crate::http::problem::{Problem, Refusals};
-use crate::http::v1::resources::{Page, Place, count, list, no_page};
-use crate::http::v1::view::{Listed as _, Queue};
-use axum::Json as Answer;
-use courant::{Collection, Find, Item, SortBy};
-use courant_wire::admin as model;
+use crate::http::v1::reply::{Page, Reply, list_page, no_page};
+use axum::Json;
+use axum::response::IntoResponse as _;
+use courant::convert::{input, object};
+use courant::{Find, Item, SortBy};
+use courant_wire::admin::{Collection, List, Queue};
 use serde::Deserialize;
 use std::collections::HashMap;
 use utoipa::{IntoParams, ToSchema};
@@ -83,23 +84,16 @@ impl From<Sort> for SortBy {
     params(Listing),
     responses((status = 200, body = Page<Queue>), (status = "default", response = Refusals))
 )]
-pub(crate) async fn list_queues(
-    caller: Caller,
-    Query(search): Query<Listing>,
-) -> Result<Answer<Page<model::Queue>>, Problem> {
+pub(crate) async fn list_queues(caller: Caller, Query(search): Query<Listing>) -> Reply {
     if search.search.is_some() || search.sort.is_some() || search.descending {
-        return find_queues(&caller, &search).await;
+        return Ok(Json(find_queues(&caller, &search).await?).into_response());
     }
-    let place =
-        Place { after: search.after, count: search.count, of: None, internal: search.internal };
-    list(&caller, Collection::Queues, &place).await
+    let (what, Listing { after, count, internal, .. }) = (Collection::Queues, search);
+    list_page(&caller, List { what, after, count, internal, ..List::default() }).await
 }
 
-async fn find_queues(
-    caller: &Caller,
-    wanted: &Listing,
-) -> Result<Answer<Page<model::Queue>>, Problem> {
-    let count = count(wanted.count)?.unwrap_or(100);
+async fn find_queues(caller: &Caller, wanted: &Listing) -> Result<Page<Queue>, Problem> {
+    let count = input::count(wanted.count)?.unwrap_or(100);
     let skip = wanted.after.as_deref().map(str::parse).transpose();
     let skip: usize = skip.map_err(|_| no_page())?.unwrap_or(0);
     let session = caller.session()?;
@@ -118,13 +112,13 @@ async fn find_queues(
         session.merged_queues(found.iter().map(|it| it.name.to_string()).collect()).await?;
     let missing_shards = ranked.missing.union(queues.missing).iter().collect();
     let view = session.view()?;
-    let items = queues.value.into_iter().filter_map(|mut entry| {
+    let items = queues.value.into_iter().filter_map(|entry| {
         // Report the counts that were used for sorting.
-        let Item::Queue(name, queue) = &mut entry.item else { return None };
+        let Item::Queue(name, mut queue) = entry.item else { return None };
         queue.counts = *counts.get(name.as_str())?;
-        model::Queue::new(entry, &view)
+        Some(object::queue(name, &queue, entry.details, &view))
     });
     let after = skip.saturating_add(found.len());
     let next = (after < *total).then(|| after.to_string());
-    Ok(Answer(Page { items: items.collect(), next, total: Some(*total), missing_shards }))
+    Ok(Page { items: items.collect(), next, total: Some(*total), missing_shards })
 }

@@ -16,7 +16,7 @@ use crate::http::caller::Caller;
 use crate::http::erased::erased;
 use crate::http::input::Path;
 use crate::http::problem::Problem;
-use crate::http::v1::policies::{apply_to, no_such_policy};
+use crate::http::v1::policies::no_such_policy;
 
 /// The component of the parameter that holds an operator policy in a definitions file.
 pub(super) const OPERATOR_POLICY: &str = "operator_policy";
@@ -118,7 +118,9 @@ pub(super) async fn set(
     let mut rule = PolicyRule::new(name, fields.required("pattern")?);
     rule.is_operator = is_operator;
     rule.priority = fields.integer("priority")?.unwrap_or(0);
-    rule.apply_to = apply_to(fields.text("apply-to")?.filter(|word| !word.is_empty()))?;
+    rule.apply_to = courant::convert::input::apply_to(
+        fields.text("apply-to")?.filter(|word| !word.is_empty()),
+    )?;
     let ignored = translate::define_policy(&mut rule, &fields.object("definition")?)?;
     session.set_policy(rule).await?;
     if !ignored.is_empty() {

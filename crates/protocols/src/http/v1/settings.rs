@@ -2,17 +2,17 @@
 
 use crate::http::problem::Problem;
 use crate::http::schema;
-use courant::convert::settings::{self, Change};
-use courant::{POLICIES, PolicyForm, QueuePolicies};
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value as Json};
+use courant::convert::settings;
+use courant::{POLICIES, PolicyForm};
+use courant_wire::admin::Settings;
+use serde::Deserialize;
 use utoipa::openapi::schema::{AdditionalProperties, ObjectBuilder, SchemaType, Type};
 use utoipa::openapi::{RefOr, Schema};
 use utoipa::{PartialSchema, ToSchema};
 
 /// Queue settings by name. Omitted settings have their default values.
-#[derive(Debug, Default, Deserialize, Serialize)]
-pub(crate) struct Policies(Map<String, Json>);
+#[derive(Debug, Default, Deserialize)]
+pub(crate) struct Policies(Settings);
 
 /// An exclusive queue belongs to a connection, so it cannot be declared over HTTP.
 const EXCLUSIVE: &str = "exclusive";
@@ -55,24 +55,23 @@ impl PartialSchema for Policies {
 impl ToSchema for Policies {}
 
 impl Policies {
-    /// Validates the settings and fills in the defaults.
-    pub(crate) fn read(&self) -> Result<QueuePolicies, Problem> {
-        // The schema has the ranges of a native queue, whatever the type.
-        self.changes()?;
-        let policies = settings::read(&self.0)?;
-        reject_exclusive(&policies)?;
-        Ok(policies)
+    /// Validates each setting by the ranges in the schema, which are those of a native queue.
+    pub(crate) fn checked(self) -> Result<Settings, Problem> {
+        settings::changes(&self.0)?;
+        Ok(self.0)
     }
 
-    /// Returns each setting with its value. `None` stands for null, which selects the default.
-    pub(crate) fn changes(&self) -> Result<Vec<Change>, Problem> {
-        Ok(settings::changes(&self.0)?)
+    /// Like [`Self::checked`], for a new queue.
+    pub(crate) fn declared(self) -> Result<Settings, Problem> {
+        let settings = self.checked()?;
+        reject_exclusive(&settings)?;
+        Ok(settings)
     }
 }
 
 /// Fails for the settings of an exclusive queue.
-pub(crate) fn reject_exclusive(policies: &QueuePolicies) -> Result<(), Problem> {
-    if policies.exclusive {
+pub(crate) fn reject_exclusive(settings: &Settings) -> Result<(), Problem> {
+    if settings::read(settings)?.exclusive {
         let detail = "cannot create an exclusive queue over HTTP, because it needs a lasting \
                       connection; remove the exclusive setting, or use another protocol";
         return Err(Problem::new(courant::Refusal::NotSupported, detail.to_owned()));

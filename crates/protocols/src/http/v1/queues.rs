@@ -1,0 +1,127 @@
+//! Routes that create, get, change, purge and delete queues.
+
+use crate::http::caller::Caller;
+use crate::http::input::{Json, Path, Query};
+use crate::http::problem::Refusals;
+use crate::http::v1::reply::{Named, Reply, create, run, run_quietly};
+use crate::http::v1::settings::Policies;
+use axum::response::IntoResponse as _;
+use courant::Refusal;
+use courant_wire::admin::{Answer, Queue, Request};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+
+/// The conditions of a deletion.
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(default)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct Conditions {
+    /// Deletes a queue only if it has no messages.
+    #[param(required = false)]
+    if_empty: bool,
+    /// Deletes a queue only if it has no consumers, or an exchange only if it has no bindings.
+    #[param(required = false)]
+    if_unused: bool,
+}
+
+impl Conditions {
+    pub(crate) fn delete(self, target: String, subscriber: Option<String>) -> Request {
+        Request::Delete { target, subscriber, if_empty: self.if_empty, if_unused: self.if_unused }
+    }
+}
+
+/// The result of a purge.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Purged {
+    /// The number of messages that were removed.
+    messages: u64,
+}
+
+/// Create a queue with a generated name
+#[utoipa::path(
+    post, path = "/v1/queues", tag = "queues",
+    request_body = Policies,
+    responses((status = 201, body = Named), (status = "default", response = Refusals))
+)]
+pub(crate) async fn make_some_queue(caller: Caller, Json(body): Json<Policies>) -> Reply {
+    create(&caller, Request::DeclareQueue { name: String::new(), settings: body.declared()? }).await
+}
+
+/// Create a queue
+///
+/// The request also succeeds if the queue already exists with the same settings. If its settings
+/// differ, the request fails with status 409.
+#[utoipa::path(
+    put, path = "/v1/queues/{queue}", tag = "queues",
+    params(("queue" = String, Path, description = "Name of the queue")),
+    request_body = Policies,
+    responses((status = 204), (status = "default", response = Refusals))
+)]
+pub(crate) async fn make_queue(
+    caller: Caller,
+    Path(name): Path<String>,
+    Json(body): Json<Policies>,
+) -> Reply {
+    run_quietly(&caller, Request::DeclareQueue { name, settings: body.declared()? }).await
+}
+
+/// Change the settings of a queue
+///
+/// Omitted settings keep their values. Null resets a setting to its default. The queue keeps its
+/// messages and consumers.
+#[utoipa::path(
+    patch, path = "/v1/queues/{queue}", tag = "queues",
+    params(("queue" = String, Path, description = "Name of the queue")),
+    request_body = Policies,
+    responses((status = 204), (status = "default", response = Refusals))
+)]
+pub(crate) async fn change_queue(
+    caller: Caller,
+    Path(name): Path<String>,
+    Json(body): Json<Policies>,
+) -> Reply {
+    run(&caller, Request::ChangeQueue { name, settings: body.checked()? }).await
+}
+
+/// Get a queue
+///
+/// Returns the queue's message counts, rates and settings.
+#[utoipa::path(
+    get, path = "/v1/queues/{queue}", tag = "queues",
+    params(("queue" = String, Path, description = "Name of the queue")),
+    responses((status = 200, body = Queue), (status = "default", response = Refusals))
+)]
+pub(crate) async fn queue(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, Request::Show { target: format!("queue:{name}"), subscriber: None }).await
+}
+
+/// Delete a queue
+///
+/// The queue's messages are deleted with it.
+#[utoipa::path(
+    delete, path = "/v1/queues/{queue}", tag = "queues",
+    params(("queue" = String, Path, description = "Name of the queue"), Conditions),
+    responses((status = 204), (status = "default", response = Refusals))
+)]
+pub(crate) async fn delete_queue(
+    caller: Caller,
+    Path(name): Path<String>,
+    Query(conditions): Query<Conditions>,
+) -> Reply {
+    run(&caller, conditions.delete(format!("queue:{name}"), None)).await
+}
+
+/// Purge a queue
+///
+/// Deletes all ready messages. Unacked messages are not affected.
+#[utoipa::path(
+    delete, path = "/v1/queues/{queue}/messages", tag = "queues",
+    params(("queue" = String, Path, description = "Name of the queue")),
+    responses((status = 200, body = Purged), (status = "default", response = Refusals))
+)]
+pub(crate) async fn purge(caller: Caller, Path(queue): Path<String>) -> Reply {
+    match caller.session()?.execute(&Request::Purge { queue }).await? {
+        Answer::Count { messages } => Ok(axum::Json(Purged { messages }).into_response()),
+        _ => Err(Refusal::Closing.into()),
+    }
+}

@@ -1,0 +1,104 @@
+//! Routes for topics and their durable subscribers.
+
+use crate::http::caller::Caller;
+use crate::http::input::{Json, Path, Query};
+use crate::http::problem::Refusals;
+use crate::http::v1::queues::Conditions;
+use crate::http::v1::reply::{Named, Reply, run};
+use crate::http::v1::settings::Policies;
+use courant_wire::admin::{Exchange, Queue, Request};
+
+/// Create a topic
+///
+/// The request also succeeds if the topic already exists.
+#[utoipa::path(
+    put, path = "/v1/topics/{topic}", tag = "topics",
+    params(("topic" = String, Path, description = "Name of the topic")),
+    responses((status = 204), (status = "default", response = Refusals))
+)]
+pub(crate) async fn make_topic(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, Request::DeclareTopic { name }).await
+}
+
+/// Get a topic
+#[utoipa::path(
+    get, path = "/v1/topics/{topic}", tag = "topics",
+    params(("topic" = String, Path, description = "Name of the topic")),
+    responses((status = 200, body = Exchange), (status = "default", response = Refusals))
+)]
+pub(crate) async fn topic(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, Request::Show { target: format!("topic:{name}"), subscriber: None }).await
+}
+
+/// Delete a topic
+///
+/// Its durable subscribers keep the messages that they have already received.
+#[utoipa::path(
+    delete, path = "/v1/topics/{topic}", tag = "topics",
+    params(("topic" = String, Path, description = "Name of the topic"), Conditions),
+    responses((status = 204), (status = "default", response = Refusals))
+)]
+pub(crate) async fn delete_topic(
+    caller: Caller,
+    Path(name): Path<String>,
+    Query(conditions): Query<Conditions>,
+) -> Reply {
+    run(&caller, conditions.delete(format!("topic:{name}"), None)).await
+}
+
+/// Create a durable subscriber
+///
+/// A durable subscriber has its own queue, which collects the topic's messages even while no client
+/// is connected. The body has the settings of that queue, and the response has its name.
+#[utoipa::path(
+    put, path = "/v1/topics/{topic}/subscribers/{subscriber}", tag = "topics",
+    params(
+        ("topic" = String, Path, description = "Name of the topic"),
+        ("subscriber" = String, Path, description = "Name of the subscriber")
+    ),
+    request_body = Policies,
+    responses((status = 200, body = Named), (status = "default", response = Refusals))
+)]
+pub(crate) async fn make_subscriber(
+    caller: Caller,
+    Path((topic, name)): Path<(String, String)>,
+    Json(body): Json<Policies>,
+) -> Reply {
+    run(&caller, Request::DeclareSubscriber { topic, name, settings: body.declared()? }).await
+}
+
+/// Get the queue of a durable subscriber
+#[utoipa::path(
+    get, path = "/v1/topics/{topic}/subscribers/{subscriber}", tag = "topics",
+    params(
+        ("topic" = String, Path, description = "Name of the topic"),
+        ("subscriber" = String, Path, description = "Name of the subscriber")
+    ),
+    responses((status = 200, body = Queue), (status = "default", response = Refusals))
+)]
+pub(crate) async fn subscriber(
+    caller: Caller,
+    Path((topic, name)): Path<(String, String)>,
+) -> Reply {
+    run(&caller, Request::Show { target: format!("topic:{topic}"), subscriber: Some(name) }).await
+}
+
+/// Delete a durable subscriber
+///
+/// The subscriber's queued messages are deleted with it.
+#[utoipa::path(
+    delete, path = "/v1/topics/{topic}/subscribers/{subscriber}", tag = "topics",
+    params(
+        ("topic" = String, Path, description = "Name of the topic"),
+        ("subscriber" = String, Path, description = "Name of the subscriber"),
+        Conditions
+    ),
+    responses((status = 204), (status = "default", response = Refusals))
+)]
+pub(crate) async fn delete_subscriber(
+    caller: Caller,
+    Path((topic, name)): Path<(String, String)>,
+    Query(conditions): Query<Conditions>,
+) -> Reply {
+    run(&caller, conditions.delete(format!("topic:{topic}"), Some(name))).await
+}
