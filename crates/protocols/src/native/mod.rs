@@ -5,13 +5,13 @@
 //! `command.rs` run them, and `outlet.rs` encodes deliveries.
 
 pub(crate) mod admin;
+mod amqp_options;
 pub(crate) mod binary;
 mod first_use;
 pub(crate) mod handshake;
-pub(crate) mod item;
 pub(crate) mod option;
-mod policy;
-pub(crate) mod schedule;
+mod request;
+mod schedule;
 pub(crate) mod text;
 pub(crate) mod transaction;
 mod untaken;

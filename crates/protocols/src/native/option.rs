@@ -76,6 +76,16 @@ pub(crate) fn text(options: &Options<'_>, key: Key) -> Result<Option<String>, Re
     options.get(key).map(|value| unescape(&value)).transpose()
 }
 
+/// Returns the options of a DECLARE that the decoder does not know, unescaped.
+pub(crate) fn words<'a>(options: &Options<'a>) -> Result<Vec<(&'a str, String)>, Refused> {
+    let unescaped = options.policies().map(|(name, value)| {
+        let mut buffer = Vec::new();
+        let value = std::str::from_utf8(value.bytes(&mut buffer).unwrap_or(value.raw()));
+        Ok((name, value.map_err(|_| not_text("an option"))?.to_owned()))
+    });
+    unescaped.collect()
+}
+
 fn unescape(value: &Text<'_>) -> Result<String, Refused> {
     let mut buffer = Vec::new();
     let bytes = value.bytes(&mut buffer).map_err(|_| not_text("an option"))?;

@@ -4,7 +4,7 @@ use courant::{Policy, PolicyForm};
 use courant_wire::text::{DestinationKind, Fields};
 
 use crate::cli::destination::Destination;
-use crate::cli::item::{Item, shown};
+use crate::cli::item::{Item, setting_kind, shown};
 use crate::cli::refused::Refused;
 use crate::cli::session::Session;
 use crate::shell;
@@ -38,7 +38,7 @@ async fn describe(session: &Session, declare: &[u8], option: &str) -> Option<Str
     let default = policy.and_then(|policy| Some(policy.text(&policy.usual()?)));
     let [has, wants] = [&current, &wanted].map(|item| {
         let value = item.get(option).or(default.as_deref());
-        value.map_or_else(|| "not set".to_owned(), |value| shown(option, value))
+        value.map_or_else(|| "not set".to_owned(), |value| shown(setting_kind(option), value))
     });
     if has == wants {
         return None;

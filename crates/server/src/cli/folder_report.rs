@@ -176,7 +176,8 @@ pub(crate) fn json(report: &Contents) -> Value {
     });
     let queues = report.each_queue().map(|(queue, details)| {
         let policies = policies(&queue.policies).into_iter();
-        let policies = policies.map(|(key, value)| (key.to_owned(), item::json(key, &value)));
+        let policies = policies
+            .map(|(key, value)| (key.to_owned(), item::json(item::setting_kind(key), &value)));
         json!({"name": queue.name, "namespace": details.namespace,
             "messages": messages(queue, details), "delayed": details.delayed, "bytes": queue.bytes,
             "policies": policies.collect::<Value>(),

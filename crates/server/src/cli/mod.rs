@@ -13,7 +13,6 @@ pub(crate) mod input;
 pub(crate) mod item;
 pub(crate) mod moment;
 pub(crate) mod progress;
-mod record;
 pub(crate) mod refused;
 pub(crate) mod session;
 pub(crate) mod similar;

@@ -16,7 +16,6 @@ use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::warn;
 use crate::cli::item::Item;
-use crate::cli::record;
 use crate::cli::refused::Refused;
 use crate::cli::similar;
 use crate::cli::url::{PORT_DEFAULT, port_advice};
@@ -149,13 +148,13 @@ impl Session {
 
     /// Returns the fields of the object that a request asks for.
     pub(crate) async fn object(&self, request: Request) -> anyhow::Result<Item> {
-        Ok(record::object(&self.admin(request).await?).ok_or(RequestError::UnexpectedAnswer)?)
+        Ok(Item::single(&self.admin(request).await?).ok_or(RequestError::UnexpectedAnswer)?)
     }
 
     /// Returns one page of a list.
     pub(crate) async fn page(&self, list: List) -> anyhow::Result<Page<Item>> {
         let answer = self.admin(Request::List(list)).await?;
-        Ok(record::page(answer).ok_or(RequestError::UnexpectedAnswer)?)
+        Ok(Item::page(answer).ok_or(RequestError::UnexpectedAnswer)?)
     }
 
     /// Returns the broker's status, and `count` queues that rank highest by `sort`.
@@ -180,7 +179,7 @@ impl Session {
     /// Returns the first page of a list, or `None` if the request fails.
     pub(crate) async fn first_page(&self, what: Collection) -> Option<Vec<Item>> {
         let list = List { what, count: Some(1000), ..List::default() };
-        Some(record::page(self.client.admin(Request::List(list)).await.ok()?)?.items)
+        Some(Item::page(self.client.admin(Request::List(list)).await.ok()?)?.items)
     }
 
     /// Warns if the broker's lists omit objects because of the user's permissions.

@@ -209,6 +209,13 @@ pub enum Command<'a> {
         /// `req` only.
         options: Options<'a>,
     },
+    /// `ADMIN [options] json`
+    Admin {
+        /// The JSON of an [admin request](crate::admin::Request), not yet parsed.
+        json: &'a [u8],
+        /// `req` only.
+        options: Options<'a>,
+    },
     /// `QUIT`
     Quit {
         /// `req` only.
@@ -247,6 +254,7 @@ impl<'a> Command<'a> {
             Self::Begin { .. } => Verb::Begin,
             Self::Commit { .. } => Verb::Commit,
             Self::Rollback { .. } => Verb::Rollback,
+            Self::Admin { .. } => Verb::Admin,
             Self::Quit { .. } => Verb::Quit,
         }
     }
@@ -281,6 +289,7 @@ impl<'a> Command<'a> {
             | Self::Begin { options }
             | Self::Commit { options }
             | Self::Rollback { options }
+            | Self::Admin { options, .. }
             | Self::Quit { options } => *options,
         }
     }

@@ -242,15 +242,18 @@ pub(crate) fn decode_rest<'a>(
             let options = Options::check(rest, verb, limits)?;
             Ok(Command::Stats { destination, options })
         }
-        Verb::Connect => {
-            let (options, json) = split_json(words);
-            let options = Options::check(options, verb, limits).map_err(|error| match error {
-                WireError::UnexpectedWord { .. } => WireError::ConnectNotJson,
-                error => error,
-            })?;
-            Ok(Command::Connect { json, options })
-        }
+        Verb::Connect | Verb::Admin => with_json(verb, words, limits),
         _ => without_destination(verb, Options::check(rest, verb, limits)?),
+    }
+}
+
+/// Decodes a command whose options are followed by a JSON object.
+fn with_json<'a>(verb: Verb, words: &'a [u8], limits: &Limits) -> Result<Command<'a>, WireError> {
+    let (options, json) = split_json(words);
+    match (verb, Options::check(options, verb, limits)) {
+        (Verb::Admin, options) => Ok(Command::Admin { json, options: options? }),
+        (_, Err(WireError::UnexpectedWord { .. })) => Err(WireError::ConnectNotJson),
+        (_, options) => Ok(Command::Connect { json, options: options? }),
     }
 }
 

@@ -32,11 +32,12 @@ pub enum Verb {
     Commit,
     Rollback,
     Quit,
+    Admin,
 }
 
 impl Verb {
     /// Every verb, the most frequent first.
-    pub const ALL: [Self; 28] = [
+    pub const ALL: [Self; 29] = [
         Self::Pub,
         Self::Ack,
         Self::Nack,
@@ -65,6 +66,7 @@ impl Verb {
         Self::Commit,
         Self::Rollback,
         Self::Quit,
+        Self::Admin,
     ];
 
     /// The verb in upper case.
@@ -98,6 +100,7 @@ impl Verb {
             Self::Commit => "COMMIT",
             Self::Rollback => "ROLLBACK",
             Self::Quit => "QUIT",
+            Self::Admin => "ADMIN",
         }
     }
 

@@ -251,6 +251,7 @@ fn every_verb_is_read_in_any_case() {
         "COMMIT req:2",
         "ROLLBACK",
         "QUIT",
+        "ADMIN req:1 {\"op\": \"stats\"}",
         "DECLARE queue:q passive:yes visibility:1000",
     ];
     for line in lines {

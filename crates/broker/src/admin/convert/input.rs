@@ -49,10 +49,7 @@ pub(crate) fn arguments(object: &Map<String, Json>) -> Result<String, Refused> {
 
 /// Parses `queue:NAME`, `topic:NAME` or `exchange:NAME`. A topic with a subscriber name means that
 /// subscriber.
-pub(crate) fn resource<'a>(
-    target: &'a str,
-    subscriber: Option<&'a str>,
-) -> Result<Resource<'a>, Refused> {
+pub fn resource<'a>(target: &'a str, subscriber: Option<&'a str>) -> Result<Resource<'a>, Refused> {
     match (destination(target, b"")?, subscriber) {
         (Destination::Queue(name), None) => Ok(Resource::Queue(name)),
         (Destination::Topic(name), None) => Ok(Resource::Topic(name)),
@@ -110,7 +107,7 @@ pub fn count(wanted: Option<usize>) -> Result<Option<usize>, Refused> {
 }
 
 /// Validates the rule of a binding.
-pub fn rule(rule: &Rule) -> Result<BindingRule<'_>, Refused> {
+pub(crate) fn rule(rule: &Rule) -> Result<BindingRule<'_>, Refused> {
     match (&rule.key, rule.weight, &rule.headers) {
         (key, None, None) if rule.mode.is_none() => {
             Ok(BindingRule::Key(key.as_deref().unwrap_or_default().as_bytes()))

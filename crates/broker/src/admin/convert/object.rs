@@ -7,7 +7,7 @@ use crate::admin::merged::Details;
 use crate::admin::overview::{FoundQueue, Overview, Stuck, View};
 use crate::jobs::report::WorkerReport;
 use crate::jobs::sample::Rates;
-use crate::schedule::ScheduleReport;
+use crate::schedule::{ScheduleMessage, ScheduleReport};
 use crate::span::TRACEPARENT;
 use courant_engine::exchange::Target;
 use courant_engine::{
@@ -66,7 +66,7 @@ fn applied(applied: AppliedPolicies) -> Option<model::Applied> {
 }
 
 /// Converts an exchange. `view` has the user's permissions.
-pub fn exchange(
+pub(crate) fn exchange(
     name: String,
     exchange: &ListedExchange,
     Details { extras, policy, .. }: Details,
@@ -124,7 +124,7 @@ pub fn header_value(value: &Value<'_>) -> Json {
 }
 
 /// Converts a connection.
-pub fn session(report: &SessionReport, channels: &[ChannelReport]) -> model::Session {
+pub(crate) fn session(report: &SessionReport, channels: &[ChannelReport]) -> model::Session {
     let SessionReport { listed, client, .. } = report;
     let channel = |report: &ChannelReport| {
         let ChannelReport { number, consumers, unacked, published, settled, .. } = *report;
@@ -150,7 +150,7 @@ pub fn session(report: &SessionReport, channels: &[ChannelReport]) -> model::Ses
 }
 
 /// Converts a subscription.
-pub fn consumer(report: &SubscriptionReport) -> model::Consumer {
+pub(crate) fn consumer(report: &SubscriptionReport) -> model::Consumer {
     let common = model::Consumer {
         session: session_id(report.session),
         stalled: report.is_stalled,
@@ -186,13 +186,13 @@ pub fn consumer(report: &SubscriptionReport) -> model::Consumer {
 }
 
 /// Converts a background job.
-pub fn worker(report: WorkerReport) -> model::Worker {
+pub(crate) fn worker(report: WorkerReport) -> model::Worker {
     let WorkerReport { id, kind, queue, done, ready, .. } = report;
     model::Worker { id: u64::from(id), kind: kind.to_owned(), queue, done, ready }
 }
 
 /// Converts a schedule, without its message.
-pub fn schedule(report: ScheduleReport) -> model::Schedule {
+pub(crate) fn schedule(report: ScheduleReport) -> model::Schedule {
     model::Schedule {
         missed: report.missed.as_str().to_owned(),
         name: report.name,
@@ -209,6 +209,19 @@ pub fn schedule(report: ScheduleReport) -> model::Schedule {
         owner: report.owner,
         bytes: None,
         message: None,
+    }
+}
+
+/// Converts a schedule and its message, with a part of the payload.
+pub(crate) fn schedule_with(
+    report: ScheduleReport,
+    message: &ScheduleMessage,
+    part: Range<usize>,
+) -> model::Schedule {
+    model::Schedule {
+        bytes: Some(message.payload().len() as u64),
+        message: Some(envelope(&message.properties(&mut Vec::new()), message.payload(), part)),
+        ..schedule(report)
     }
 }
 
@@ -252,11 +265,7 @@ pub(crate) fn message(message: &BrowsedMessage, part: Range<usize>) -> model::Me
     }
 }
 
-pub(crate) fn envelope(
-    properties: &Properties<'_>,
-    payload: &[u8],
-    part: Range<usize>,
-) -> Envelope {
+fn envelope(properties: &Properties<'_>, payload: &[u8], part: Range<usize>) -> Envelope {
     let trace = properties.trace.map(|it| Header { name: TRACEPARENT, value: Value::Text(it) });
     let headers = properties.headers.iter().copied().chain(trace);
     Envelope {
@@ -290,7 +299,7 @@ pub fn owned_value(value: Value<'_>) -> HeaderValue {
 }
 
 /// Converts an overview and its top queues.
-pub fn overview(it: Overview, top: &[FoundQueue]) -> model::Overview {
+pub(crate) fn overview(it: Overview, top: &[FoundQueue]) -> model::Overview {
     let stuck = |Stuck { queue, finding }| model::Stuck {
         queue,
         sentence: finding.sentence,
@@ -353,7 +362,7 @@ pub fn permissions(operations: Operations) -> Vec<String> {
 }
 
 /// Returns the ID of a session, which consists of its slot and the slot's generation.
-pub fn session_id(id: SessionId) -> String {
+pub(crate) fn session_id(id: SessionId) -> String {
     format!("{}.{}", id.0.index, id.0.generation)
 }
 

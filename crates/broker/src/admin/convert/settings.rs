@@ -1,5 +1,6 @@
 //! Converts queue settings to and from JSON.
 
+use super::input;
 use crate::error::Refused;
 use courant_engine::{BadValue, POLICIES, Policy, PolicyForm, PolicyValue, QueuePolicies, Refusal};
 use courant_wire::admin::Settings;
@@ -7,7 +8,7 @@ use courant_wire::quantity::whole;
 use serde_json::{Value as Json, json};
 
 /// A setting and its new value, or `None` for the default.
-pub type Change = (&'static Policy, Option<PolicyValue>);
+pub(crate) type Change = (&'static Policy, Option<PolicyValue>);
 
 /// Returns all settings of a queue that have a value.
 pub(crate) fn of(settings: &QueuePolicies) -> Settings {
@@ -24,26 +25,40 @@ pub(crate) fn entry(setting: &Policy, value: &PolicyValue) -> (String, Json) {
     (setting.name.to_owned(), value)
 }
 
-/// Validates the settings and fills in the defaults.
+/// Validates the settings of a new queue, and fills in the defaults. They may include `arguments`,
+/// an object of AMQP arguments that have no effect.
 pub fn read(settings: &Settings) -> Result<QueuePolicies, Refused> {
     let mut all = QueuePolicies::default();
-    // The ranges of some settings depend on the type.
-    for (name, value) in settings.get_key_value("queue_type").into_iter().chain(settings) {
-        if let (setting, Some(value)) = change(name, value, &all)? {
-            // `change` has validated the value.
-            let _ = setting.set(&mut all, value);
+    for (name, value) in type_first(settings) {
+        if let ("arguments", Json::Object(arguments)) = (name.as_str(), value) {
+            all.arguments = Some(input::arguments(arguments)?.into());
+        } else {
+            change(name, value, &mut all)?;
         }
     }
     Ok(all)
 }
 
 /// Returns each setting with its value. `None` stands for null, which selects the default.
-pub fn changes(settings: &Settings) -> Result<Vec<Change>, Refused> {
-    settings.iter().map(|(name, value)| change(name, value, &QueuePolicies::default())).collect()
+pub(crate) fn changes(settings: &Settings) -> Result<Vec<Change>, Refused> {
+    let mut all = QueuePolicies::default();
+    type_first(settings).map(|(name, value)| change(name, value, &mut all)).collect()
 }
 
-/// Validates a value for a queue that has the settings `others`.
-fn change(name: &str, value: &Json, others: &QueuePolicies) -> Result<Change, Refused> {
+/// Validates each setting for a native queue, whatever `queue_type` is.
+pub fn check_as_native(settings: &Settings) -> Result<(), Refused> {
+    let check = |(name, value): (&String, _)| change(name, value, &mut QueuePolicies::default());
+    settings.iter().try_for_each(|entry| check(entry).map(drop))
+}
+
+/// The ranges of some settings depend on the type of the queue.
+fn type_first(settings: &Settings) -> impl Iterator<Item = (&String, &Json)> {
+    let others = settings.iter().filter(|(name, _)| *name != "queue_type");
+    settings.get_key_value("queue_type").into_iter().chain(others)
+}
+
+/// Validates a value, and sets it in `all`.
+fn change(name: &str, value: &Json, all: &mut QueuePolicies) -> Result<Change, Refused> {
     let setting = Policy::find(name).ok_or_else(|| {
         let names = POLICIES.iter().map(|setting| setting.name).collect::<Vec<_>>().join(", ");
         Refused::bad_option(format!("unknown queue setting {name:?}; the settings are {names}"))
@@ -61,7 +76,7 @@ fn change(name: &str, value: &Json, others: &QueuePolicies) -> Result<Change, Re
         _ => Err(BadValue::Form),
     };
     let read = read.and_then(|value| {
-        setting.set(&mut others.clone(), value.clone())?;
+        setting.set(all, value.clone())?;
         Ok((setting, Some(value)))
     });
     read.map_err(|why| {
@@ -69,7 +84,7 @@ fn change(name: &str, value: &Json, others: &QueuePolicies) -> Result<Change, Re
             BadValue::Form => Refusal::BadOption,
             BadValue::Range => Refusal::BadPolicy,
         };
-        let accepted = setting.accepted(others);
+        let accepted = setting.accepted(all);
         let with_unit = match setting.form {
             PolicyForm::Milliseconds => r#", or a duration such as "10s""#,
             PolicyForm::Bytes => r#", or a size such as "64 MiB""#,

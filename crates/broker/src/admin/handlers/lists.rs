@@ -121,11 +121,7 @@ async fn schedules_with_messages(
         let Item::Schedule(report) = item else { continue };
         let message = session.schedule_message(&report.name).await;
         let message = message.map_err(|refusal| Refused::about(refusal, &report.name))?;
-        let (mut schedule, mut headers) = (object::schedule(*report), Vec::new());
-        let (properties, payload) = (message.properties(&mut headers), message.payload());
-        schedule.bytes = Some(payload.len() as u64);
-        schedule.message = Some(object::envelope(&properties, payload, part.clone()));
-        items.push(schedule);
+        items.push(object::schedule_with(*report, &message, part.clone()));
     }
     Ok(Answer::Schedules(Page { items, next: page.next }))
 }

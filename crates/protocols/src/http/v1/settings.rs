@@ -57,7 +57,7 @@ impl ToSchema for Policies {}
 impl Policies {
     /// Validates each setting by the ranges in the schema, which are those of a native queue.
     pub(crate) fn checked(self) -> Result<Settings, Problem> {
-        settings::changes(&self.0)?;
+        settings::check_as_native(&self.0)?;
         Ok(self.0)
     }
 

@@ -9,8 +9,7 @@ use courant_wire::text::Command;
 impl Handler {
     /// Carries out a line and adds its replies.
     pub(super) async fn line(&mut self, req: u32, command: &Command<'_>) -> Result<(), Refused> {
-        let answer = admin::ask(&mut self.session, command).await?;
-        let words = admin::words(&self.session, &answer);
+        let words = admin::run(&mut self.session, command).await?;
         if req != 0 {
             for fields in &words.items {
                 reply::item(&mut self.replies, req, fields.trim_ascii_start());

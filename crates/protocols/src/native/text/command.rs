@@ -209,8 +209,7 @@ impl Handler {
             Command::Connect { .. } => Err(Refused::about(Refusal::AlreadyConnected, "")),
             // Settles and PING are the reader's; PONG has no reply.
             _ => {
-                let answer = admin::ask(&mut self.session, command).await?;
-                let words = admin::words(&self.session, &answer);
+                let words = admin::run(&mut self.session, command).await?;
                 for fields in &words.items {
                     self.replies.extend_from_slice(b"ITEM");
                     self.replies.extend_from_slice(fields);

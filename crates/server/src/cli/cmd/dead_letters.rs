@@ -312,7 +312,7 @@ fn row(item: &Item) -> [String; 6] {
     let said = |name| header(item, name).unwrap_or_default().to_owned();
     let payload = item.get("payload").unwrap_or_default();
     let line = payload.chars().take(60);
-    let time = item::shown("since", &said("time"));
+    let time = item::shown(item::Kind::Time, &said("time"));
     let id = item.get("msg_id").unwrap_or_default().to_owned();
     [id, said("cause"), said("attempts"), time, said("error"), line.collect()]
 }
@@ -330,7 +330,7 @@ impl Show {
                     return print(&format!("{}\n", item.json()));
                 }
                 let mut text = String::new();
-                let rows = item.iter().map(|(key, value)| field_row(key, value));
+                let rows = item.fields().map(field_row);
                 Table::plain(&[Align::Left; 2]).write(&mut text, &rows.collect::<Vec<_>>());
                 return print(&text);
             }

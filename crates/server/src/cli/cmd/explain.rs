@@ -9,7 +9,7 @@ use crate::cli::cmd::move_messages::parse_id;
 use crate::cli::destination::{DEST_HELP, Destination};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
-use crate::cli::record;
+use crate::cli::item::Item;
 use crate::cli::session::Session;
 use crate::cli::suggested::Suggestions;
 use crate::visible::one_line;
@@ -62,7 +62,7 @@ impl Explain {
         };
         let suggestions = Suggestions::of(&self.endpoint);
         let mut text = String::new();
-        for item in findings.iter().map(record::finding) {
+        for item in findings.iter().map(courant::convert::fields::finding).map(Item::from) {
             if self.json {
                 text.push_str(&item.json());
             } else {

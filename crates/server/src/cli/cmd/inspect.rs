@@ -194,7 +194,8 @@ fn queues(text: &mut String, report: &Contents) {
     let row = |(queue, details): (&QueueSeen, &QueueDetails)| {
         let oldest = queue.oldest.map_or(String::new(), id);
         let policies = folder_report::policies(&queue.policies).into_iter();
-        let policies = policies.map(|(key, value)| format!("{key}:{}", item::shown(key, &value)));
+        let policies = policies
+            .map(|(key, value)| format!("{key}:{}", item::shown(item::setting_kind(key), &value)));
         let policies: Vec<String> = policies.collect();
         let messages = folder_report::messages(queue, details).to_string();
         let (name, namespace) = (queue.name.clone(), details.namespace.clone());

@@ -12,8 +12,7 @@ use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
 use crate::cli::heading::{heading, message_heading};
-use crate::cli::item::{Item, align, shown};
-use crate::cli::record;
+use crate::cli::item::{Item, Kind, align, column_kind};
 use crate::cli::session::Session;
 use crate::cli::table::{self, Align, Table, terminal_width};
 
@@ -274,7 +273,7 @@ impl<'a> Pages<'a> {
             return Ok(None);
         }
         let (answer, missing) = session.read(admin::Request::List(self.request(None))).await?;
-        let Page { items, next } = record::page(answer).ok_or(RequestError::UnexpectedAnswer)?;
+        let Page { items, next } = Item::page(answer).ok_or(RequestError::UnexpectedAnswer)?;
         self.missing_shards.extend(missing);
         self.missing_shards.sort_unstable();
         self.missing_shards.dedup();
@@ -371,6 +370,8 @@ fn first_columns(what: &str) -> &'static [&'static str] {
 #[derive(Debug)]
 pub(crate) struct Columns {
     keys: Vec<String>,
+    /// The type of each key.
+    kinds: Vec<Kind>,
     table: Table,
     /// The headings of the fields that first appeared after the columns were chosen. It is `None`
     /// if the width is unlimited, because those fields then follow the columns.
@@ -393,8 +394,10 @@ impl Columns {
         keys.sort_by_key(|key| first.iter().position(|first| first == key).unwrap_or(first.len()));
         let rest = width.is_none().then(|| (String::new(), Align::Left));
         let label = if what == "messages" { message_heading } else { heading };
-        let table = Table::new(keys.iter().map(|key| (label(key), align(key))).chain(rest));
-        Self { keys, table: table.fitted(width), late: width.map(|_| Vec::new()), width }
+        let kinds: Vec<_> = keys.iter().map(|key| column_kind(items, key)).collect();
+        let titles = keys.iter().zip(&kinds).map(|(key, kind)| (label(key), align(*kind)));
+        let table = Table::new(titles.chain(rest)).fitted(width);
+        Self { keys, kinds, table, late: width.map(|_| Vec::new()), width }
     }
 
     /// Appends the rows of items.
@@ -412,11 +415,13 @@ impl Columns {
     }
 
     fn row(&mut self, item: &Item) -> Vec<String> {
-        let mut row: Vec<String> = self.keys.iter().map(|key| item.cell(key)).collect();
+        let cells = self.keys.iter().zip(&self.kinds).map(|(key, kind)| item.cell(key, *kind));
+        let mut row: Vec<String> = cells.collect();
         let mut rest = Vec::new();
-        for (key, value) in item.iter().filter(|(key, _)| !self.keys.iter().any(|it| it == key)) {
+        for field in item.fields().filter(|field| !self.keys.contains(&field.key)) {
+            let key = &field.key;
             match &mut self.late {
-                None => rest.push(format!("{key}:{}", shown(key, value))),
+                None => rest.push(format!("{key}:{}", field.shown())),
                 Some(late) if late.contains(&heading(key)) => {}
                 Some(late) => late.push(heading(key)),
             }
@@ -428,13 +433,21 @@ impl Columns {
 
 #[cfg(test)]
 mod tests {
-    use courant_wire::text::Fields;
+    use courant::convert::fields::Record;
 
     use super::*;
 
+    fn item(text: &str) -> Item {
+        let fields = text.split(' ').filter_map(|field| field.split_once(':'));
+        let record = fields.fold(Record::default(), |record, (key, value)| {
+            let kind = if value.parse::<u64>().is_ok() { Kind::Count } else { Kind::Text };
+            record.with(key, kind, value)
+        });
+        record.into()
+    }
+
     fn table(what: &str, items: &[&str], width: Option<usize>) -> (String, String) {
-        let items = items.iter().map(|item| Item::of(Fields::new(item.as_bytes())));
-        let items: Vec<Item> = items.collect();
+        let items: Vec<Item> = items.iter().copied().map(item).collect();
         let mut columns = Columns::of(what, &items, width);
         let mut text = String::new();
         columns.write(&mut text, &items);
@@ -464,7 +477,6 @@ mod tests {
 
     #[test]
     fn what_comes_later_stands_behind() {
-        let item = |text: &str| Item::of(Fields::new(text.as_bytes()));
         let mut columns = Columns::of("workers", &[item("queue:a ready:1")], None);
         let mut text = String::new();
         columns.write(&mut text, &[item("queue:b ready:2 max_length:5")]);

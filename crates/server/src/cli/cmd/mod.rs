@@ -225,7 +225,8 @@ impl Command {
 /// Prints the result of a command, such as `declared queue:orders`, as text or JSON.
 fn print_done(json: bool, words: &[(&str, &str)]) -> anyhow::Result<()> {
     if json {
-        let members = words.iter().map(|(key, value)| (*key, item::json(key, value)));
+        let kind = |key| if key == "messages" { item::Kind::Count } else { item::Kind::Text };
+        let members = words.iter().map(|(key, value)| (*key, item::json(kind(*key), value)));
         return print(&format!("{}\n", item::object(members)));
     }
     let words: Vec<String> = words.iter().map(|(key, value)| format!("{key} {value}")).collect();

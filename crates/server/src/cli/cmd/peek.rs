@@ -16,7 +16,7 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::unless_left;
 use crate::cli::form::json_peeked;
 use crate::cli::heading::message_heading;
-use crate::cli::item::{Item, shown};
+use crate::cli::item::{Field, Item, Kind, shown};
 use crate::cli::session::Session;
 use crate::cli::table::{Align, Table};
 use crate::visible;
@@ -105,19 +105,20 @@ impl Peek {
 
 /// Formats all fields of a message except its body.
 fn details(item: &Item) -> String {
-    let fields = item.iter().filter(|(key, _)| *key != "payload");
-    let rows: Vec<_> = fields.map(|(key, value)| field_row(key, value)).collect();
+    let fields = item.fields().filter(|field| field.key != "payload");
+    let rows: Vec<_> = fields.map(field_row).collect();
     let mut text = String::new();
     Table::plain(&[Align::Left; 2]).write(&mut text, &rows);
     text
 }
 
 /// Returns the label and the value of a message's field. A header is labeled with its name.
-pub(super) fn field_row(key: &str, value: &str) -> [String; 2] {
+pub(super) fn field_row(field: &Field) -> [String; 2] {
+    let Field { key, value, .. } = field;
     let is_header = HeaderForm::ALL.iter().any(|form| form.key() == key);
     match value.split_once('=').filter(|_| is_header) {
-        Some((name @ "dead-letter-time", ms)) => [format!("Header {name}"), shown("since", ms)],
+        Some((name @ "dead-letter-time", ms)) => [format!("Header {name}"), shown(Kind::Time, ms)],
         Some((name, value)) => [format!("Header {name}"), value.to_owned()],
-        None => [message_heading(key), shown(key, value)],
+        None => [message_heading(key), field.shown()],
     }
 }

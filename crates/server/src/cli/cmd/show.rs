@@ -13,7 +13,7 @@ use crate::cli::destination::{DEST_HELP, Destination};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
 use crate::cli::heading::heading;
-use crate::cli::item::{self, Item, shown};
+use crate::cli::item::{self, Field, Item};
 use crate::cli::session::Session;
 use crate::cli::table::{Align, Table, terminal_width};
 
@@ -133,8 +133,8 @@ impl Shown {
         let item = &self.item;
         let has_policy = SOURCES.iter().any(|source| item.get(source).is_some());
         let is_replaced = |key| SOURCES.iter().any(|it| item.get(&format!("{it}.{key}")).is_some());
-        let row = |(key, value)| {
-            let (text, key): (_, &str) = (shown(key, value), key);
+        let row = |field: &Field| {
+            let (text, key) = (field.shown(), field.key.as_str());
             let Some((source, setting)) = key.split_once('.') else {
                 let is_setting = has_policy && Policy::find(key).is_some();
                 return [
@@ -150,7 +150,7 @@ impl Shown {
                 format!("{text} (from {} {name}{declared})", source.replace('_', " ")),
             ]
         };
-        item.iter().filter(|(key, _)| !is_replaced(*key)).map(row).collect()
+        item.fields().filter(|field| !is_replaced(&field.key)).map(row).collect()
     }
 
     /// Writes one field per line, followed by a table for each type of related object.

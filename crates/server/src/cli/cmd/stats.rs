@@ -9,15 +9,13 @@ use std::time::Duration;
 use clap::Args;
 use courant_client::RequestError;
 use courant_wire::admin::Request;
-use serde_json::Value;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::list::Pages;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{print, print_verbatim, size, warn};
 use crate::cli::heading::heading;
-use crate::cli::item::{self, Item, align};
-use crate::cli::record;
+use crate::cli::item::{Item, align, column_kind};
 use crate::cli::session::Session;
 use crate::cli::table::{Align, Table, terminal_width};
 use crate::clock;
@@ -68,7 +66,7 @@ impl Stats {
         let mut before: Option<Item> = None;
         loop {
             let (answer, missing_shards) = session.read(Request::Stats).await?;
-            let counters = record::object(&answer).ok_or(RequestError::UnexpectedAnswer)?;
+            let counters = Item::single(&answer).ok_or(RequestError::UnexpectedAnswer)?;
             let mut text = self.page(before.as_ref(), &counters);
             if !self.json {
                 let slow = slow_sessions(&session).await?;
@@ -100,7 +98,7 @@ impl Stats {
     /// Formats the counters, with their increase since `before`.
     fn page(&self, before: Option<&Item>, counters: &Item) -> String {
         if self.json {
-            return json(counters);
+            return counters.json() + "\n";
         }
         let before = before.map(|before| (before, self.watch.unwrap_or(1)));
         table(counters, before)
@@ -128,7 +126,8 @@ fn slow_clients(sessions: &[Item], flags: &str, width: Option<usize>, text: &mut
         return;
     }
     let _ = writeln!(text, "\nSlow clients");
-    let mut table = Table::new(columns.map(|key| (heading(key), align(key)))).fitted(width);
+    let titles = columns.map(|key| (heading(key), align(column_kind(sessions, key))));
+    let mut table = Table::new(titles).fitted(width);
     table.write(text, &rows);
     text.push_str(&table.footer());
     if sessions.len() > rows.len() {
@@ -138,14 +137,6 @@ fn slow_clients(sessions: &[Item], flags: &str, width: Option<usize>, text: &mut
             "and {more} more. To list all, run: courant ls connections --slow{flags}"
         );
     }
-}
-
-/// Every counter is a number, whatever its name.
-fn json(counters: &Item) -> String {
-    let fields = counters.iter().map(|(key, value)| {
-        (key, value.parse::<u64>().map_or_else(|_| Value::from(value), Value::from))
-    });
-    item::object(fields) + "\n"
 }
 
 /// Formats the counters, with their rates since an earlier reading and its age in seconds.
@@ -204,16 +195,18 @@ fn rate(added: u64, seconds: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use courant_wire::Limits;
-    use courant_wire::text::{DecodedReply, Reply, decode_reply};
+    use courant::convert::fields::{Kind, Record};
 
     use super::*;
 
     fn item(line: &str) -> Item {
-        match decode_reply(line.as_bytes(), &Limits::DEFAULT) {
-            DecodedReply::Reply { reply: Reply::Ok { fields }, .. } => Item::of(fields),
-            other => panic!("{other:?}"),
-        }
+        let fields = line.split_whitespace().filter_map(|field| field.split_once(':'));
+        let record = fields.fold(Record::default(), |record, (key, value)| match key {
+            "held_bytes" => record.with(key, Kind::Bytes, value),
+            "dropped" => record.with(key, Kind::Count, value),
+            _ => record.with(key, Kind::Text, value),
+        });
+        record.into()
     }
 
     #[test]
@@ -229,7 +222,6 @@ mod tests {
             "Counter        Value  Per second\npublished          8        +1.5\n\
              chunk_bytes  2.0 KiB\n"
         );
-        assert_eq!(json(&second), "{\"published\":8,\"chunk_bytes\":2048}\n");
         assert_eq!(rate(20_000, 2), "+10000");
         let (first, second) = (item("OK cpu_us:1500000\n"), item("OK cpu_us:3500000\n"));
         assert!(table(&second, Some((&first, 2))).ends_with("cpu_us   3.50 s     +1.00 s\n"));

@@ -16,6 +16,7 @@ const TEXT: &[(Rule, &str)] = &[
     (Needs("publish"), "RUN schedule:secret-s"),
     (Needs("publish"), "MOVE queue:own queue:secret msg_id:OWN"),
     (Needs("publish"), "DECLARE schedule:own-s cron:0%200%201%201%20* to:queue:secret"),
+    (Needs("publish"), r#"ADMIN {"op":"run_schedule","name":"secret-s"}"#),
     (Needs("consume"), "SUB queue:secret"),
     (Needs("consume"), "SUB topic:secret-t"),
     (Needs("consume"), "SUB topic:secret-t mode:live"),

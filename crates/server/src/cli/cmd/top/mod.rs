@@ -7,6 +7,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use courant::convert::fields;
 use courant_client::RequestError;
 use courant_wire::admin::{Answer, Request};
 use serde_json::{Value, json};
@@ -16,7 +17,6 @@ use crate::cli::cmd::top::screen::Screen;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{print, size};
 use crate::cli::item::Item;
-use crate::cli::record;
 use crate::cli::session::Session;
 use crate::cli::suggested::Suggestions;
 use crate::cli::table::{Align, Table, terminal_width};
@@ -121,7 +121,11 @@ impl Overview {
             return Err(RequestError::UnexpectedAnswer.into());
         };
         let suggestions = Suggestions::of(endpoint);
-        Ok(Self { suggestions, missing_shards, ..Self::of(record::overview(&overview)) })
+        Ok(Self {
+            suggestions,
+            missing_shards,
+            ..Self::of(fields::overview(&overview).into_iter().map(Item::from).collect())
+        })
     }
 
     fn of(items: Vec<Item>) -> Self {
