@@ -2,7 +2,7 @@ import { defineConfig } from "eslint/config";
 import { configs } from "typescript-eslint";
 
 export default defineConfig(
-  { ignores: ["built/", "node_modules", "built-tests", "*.js"] },
+  { ignores: ["built/", "node_modules", "built-tests", "*.js", "src/openapi.ts"] },
   configs.strictTypeChecked,
   configs.stylisticTypeChecked,
   {

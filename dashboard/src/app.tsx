@@ -167,7 +167,7 @@ function Frame({ me, signOut, isReachable }: FrameProps): JSX.Element {
           Menu
         </button>
         <nav id="menu" aria-label="Pages">
-          {PAGES.filter((page) => !page.needsAll || me.sees_all !== false).map(({ path, name }) => (
+          {PAGES.filter((page) => !page.needsAll || me.sees_all).map(({ path, name }) => (
             <a
               key={path}
               href={link(path ? [path] : [])}

@@ -1,12 +1,10 @@
 /** Rewrites the broker's errors for the dashboard, because their advice is for API clients. */
 import { sentence } from "./format.ts";
 import { SETTINGS } from "./settings.ts";
+import type { Problem } from "./types.ts";
 
 /** The fields of an error response that the dashboard uses. */
-export interface Failure {
-  name?: string;
-  detail: string;
-}
+export type Failure = Pick<Problem, "detail"> & Partial<Pick<Problem, "name">>;
 
 /** The dashboard's advice, by error name. */
 const ADVICE: Record<string, string> = {

@@ -1,4 +1,5 @@
 /** The labels of queue settings, and conversions between their values and text. */
+import { settings as TABLE } from "../../sdk/queue-settings.json";
 import type { Queue, Settings, SettingValue } from "./types.ts";
 import { ApiError } from "./api.ts";
 
@@ -13,94 +14,117 @@ export interface Setting {
   isDeclaredOnly?: true;
 }
 
-export const GROUPS: { title: string; settings: Setting[] }[] = [
+/** How the settings are grouped and labeled. Their types come from the broker's table. */
+const LAYOUT: { title: string; settings: Omit<Setting, "form">[] }[] = [
   {
     title: "Deliveries",
     settings: [
-      { name: "visibility", label: "Visibility timeout", form: "time",
+      { name: "visibility", label: "Visibility timeout",
         about: "A message that is unacked for this long is redelivered." },
-      { name: "single_active", label: "Single active consumer", form: "yes",
+      { name: "single_active", label: "Single active consumer",
         about: "The next consumer takes over when it leaves." },
-      { name: "max_priority", label: "Maximum priority", form: "count", isDeclaredOnly: true,
+      { name: "max_priority", label: "Maximum priority", isDeclaredOnly: true,
         about: "0 delivers messages in the order of arrival." },
-      { name: "paused", label: "Paused", form: "yes",
+      { name: "paused", label: "Paused",
         about: "The queue accepts messages but delivers none." },
     ],
   },
   {
     title: "Retries and dead letters",
     settings: [
-      { name: "max_attempts", label: "Maximum attempts", form: "count",
+      { name: "max_attempts", label: "Maximum attempts",
         about: "After the last one, the message is dead-lettered." },
-      { name: "retry_delay", label: "Retry delay", form: "time", about: "" },
-      { name: "retry_backoff", label: "Retry backoff", form: ["fixed", "exponential"],
+      { name: "retry_delay", label: "Retry delay", about: "" },
+      { name: "retry_backoff", label: "Retry backoff",
         about: "Exponential doubles the delay after each failure." },
-      { name: "retry_delay_max", label: "Maximum retry delay", form: "time", about: "" },
-      { name: "retry_jitter", label: "Retry jitter", form: "yes", about: "" },
-      { name: "dead_letter", label: "Dead-letter destination", form: "text",
+      { name: "retry_delay_max", label: "Maximum retry delay", about: "" },
+      { name: "retry_jitter", label: "Retry jitter", about: "" },
+      { name: "dead_letter", label: "Dead-letter destination",
         about: "For example, queue:NAME. With maximum attempts, the default is NAME/dead." },
-      { name: "dead_letter_key", label: "Dead-letter routing key", form: "text", about: "" },
+      { name: "dead_letter_key", label: "Dead-letter routing key", about: "" },
     ],
   },
   {
     title: "Limits",
     settings: [
-      { name: "max_length", label: "Maximum length", form: "count",
+      { name: "max_length", label: "Maximum length",
         about: "The number of messages." },
-      { name: "max_bytes", label: "Maximum queue size", form: "bytes",
+      { name: "max_bytes", label: "Maximum queue size",
         about: "For example, 64 MiB." },
-      { name: "max_message_bytes", label: "Maximum message size", form: "bytes", about: "" },
-      { name: "overflow", label: "Overflow behavior", form: ["reject", "block", "drop-oldest"],
+      { name: "max_message_bytes", label: "Maximum message size", about: "" },
+      { name: "overflow", label: "Overflow behavior",
         about: "Applies when the queue is full." },
-      { name: "message_ttl", label: "Message TTL", form: "time", about: "For example, 24 h." },
+      { name: "message_ttl", label: "Message TTL", about: "For example, 24 h." },
     ],
   },
   {
     title: "Retention and deduplication",
     settings: [
-      { name: "retain", label: "Retention time", form: "time",
+      { name: "retain", label: "Retention time",
         about: "Keeps acknowledged messages for replay, counted from their arrival." },
-      { name: "retain_bytes", label: "Retention size", form: "bytes",
+      { name: "retain_bytes", label: "Retention size",
         about: "For example, 1 GiB. The oldest messages are removed first." },
-      { name: "dedup_window", label: "Deduplication window", form: "time",
+      { name: "dedup_window", label: "Deduplication window",
         about: "At most 7 d. 0 s turns deduplication off." },
     ],
   },
   {
     title: "Fair share",
     settings: [
-      { name: "fair_share", label: "Share turns between keys", form: "yes",
+      { name: "fair_share", label: "Share turns between keys",
         about: "A busy ordering key does not hold up the others." },
-      { name: "key_concurrency", label: "Unacked messages per key", form: "count", about: "" },
-      { name: "key_rate", label: "Messages per second per key", form: "count", about: "" },
-      { name: "key_weights", label: "Key weights", form: "text",
+      { name: "key_concurrency", label: "Unacked messages per key", about: "" },
+      { name: "key_rate", label: "Messages per second per key", about: "" },
+      { name: "key_weights", label: "Key weights",
         about: "For example, gold=5,silver=2. Other keys have the weight 1." },
     ],
   },
   {
     title: "Lifetime",
     settings: [
-      { name: "durable", label: "Durable", form: "yes", isDeclaredOnly: true,
+      { name: "durable", label: "Durable", isDeclaredOnly: true,
         about: "The queue survives a restart." },
-      { name: "auto_delete", label: "Auto-delete", form: "yes", isDeclaredOnly: true,
+      { name: "auto_delete", label: "Auto-delete", isDeclaredOnly: true,
         about: "The queue is deleted when its last consumer leaves." },
-      { name: "expires", label: "Queue expiry", form: "time",
+      { name: "expires", label: "Queue expiry",
         about: "The queue is deleted when it is unused for this long." },
     ],
   },
   {
     title: "AMQP",
     settings: [
-      { name: "queue_type", label: "Queue type", form: ["native", "classic", "quorum"],
+      { name: "queue_type", label: "Queue type",
         about: "Classic and quorum queues follow the rules of RabbitMQ.", isDeclaredOnly: true },
       { name: "amqp_overflow", label: "Overflow argument",
-        form: ["unset", "drop-head", "reject-publish", "reject-publish-dlx"],
+       
         about: "The x-overflow argument of the declaration." },
-      { name: "consumer_timeout", label: "Consumer timeout", form: "time",
+      { name: "consumer_timeout", label: "Consumer timeout",
         about: "The visibility timeout for AMQP consumers." },
     ],
   },
 ];
+
+const FORMS: Record<string, Form> =
+  { boolean: "yes", count: "count", bytes: "bytes", duration: "time" };
+
+/** An exclusive queue belongs to a connection, so the dashboard cannot create one. */
+const OFFERED = TABLE.filter(({ name }) => name !== "exclusive").map((row): Setting => {
+  const form = row.values ?? FORMS[row.type] ?? "text";
+  return { name: row.name, label: row.name, about: row.description, form };
+});
+
+const isLaidOut = ({ name }: Setting) =>
+  LAYOUT.some((group) => group.settings.some((one) => one.name === name));
+
+/** A setting that has no place in the layout appears in the last group, under its own name. */
+export const GROUPS: { title: string; settings: Setting[] }[] = [
+  ...LAYOUT.map(({ title, settings }) => ({
+    title,
+    settings: settings.flatMap((one) =>
+      OFFERED.filter(({ name }) => name === one.name).map(({ form }) => ({ ...one, form }))),
+  })),
+  { title: "Other", settings: OFFERED.filter((one) => !isLaidOut(one)) },
+].filter((group) => group.settings.length > 0);
 
 export const SETTINGS = GROUPS.flatMap((group) => group.settings);
 

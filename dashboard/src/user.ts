@@ -10,6 +10,7 @@ export const CurrentUser = createContext<Me>({
   namespaces: ["/"],
   may: [],
   may_all: [],
+  sees_all: false,
 });
 
 /** Checks permissions on a resource or, without one, on at least one name in the namespace. */

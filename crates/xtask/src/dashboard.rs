@@ -62,6 +62,7 @@ fn copy(root: &Path) -> Result<PathBuf> {
     }
     let mut list = Command::new("git");
     list.args(["ls-files", "--cached", "--others", "--exclude-standard", "dashboard"]);
+    list.arg("sdk/queue-settings.json");
     for path in process::output(list.current_dir(root))?.lines() {
         let to = root.join("target").join(path);
         std::fs::create_dir_all(to.parent().context("a folder")?)?;

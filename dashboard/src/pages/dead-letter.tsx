@@ -1,27 +1,23 @@
 /** Redrives one dead letter, either unchanged or with an edited body and headers. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { QueuedMessage } from "../types.ts";
+import type { MovedMessages, NewMessage, QueuedMessage, Settled } from "../types.ts";
 import { at, change, ApiError } from "../api.ts";
 import { attempt, Dialog, notify } from "../dialog.tsx";
-import { describe, type Failure } from "../errors.ts";
+import { describe } from "../errors.ts";
 import { readHeaders, writeHeaders } from "../headers.ts";
 import { death, ownHeaders, pretty } from "../message.ts";
 import { Field } from "../components.tsx";
 import { nameOf } from "../format.ts";
-import { publish, type NewMessage } from "./publish.tsx";
+import { publish } from "./publish.tsx";
 
 interface DeadLetterProps {
   queue: string;
   message: QueuedMessage;
 }
 
-interface Failures {
-  refused: { problem: Failure & { status: number } }[];
-}
-
 /** Throws the first error of a request that reports a result for each message. */
-function check({ refused: [first] }: Failures): void {
+function check({ refused: [first] }: MovedMessages | Settled): void {
   if (first) throw new ApiError(first.problem.status, describe(first.problem));
 }
 
@@ -34,7 +30,8 @@ function isExact({ message }: QueuedMessage): boolean {
 export function DeadLetterActions({ queue, message }: DeadLetterProps): JSX.Element {
   const [isOpen, setOpen] = useState(false);
   const redrive = () => attempt(async () => {
-    check(await change<Failures>("POST", at`queues/${queue}/move`, { messages: [message.id] }));
+    check(await change<MovedMessages>("POST", at`queues/${queue}/move`,
+      { messages: [message.id] }));
     return "Redrove the message to its original queue.";
   });
   return (
@@ -68,7 +65,7 @@ function Editor(props: DeadLetterProps & { close: () => void }): JSX.Element {
       : { payload: body === shown ? (message.payload ?? "") : body };
     // Publish first. If the ack then fails, the message is duplicated rather than lost.
     await publish({ to, ...payload, properties });
-    check(await change<Failures>("POST", at`queues/${queue}/settle`, { ack: [id] }));
+    check(await change<Settled>("POST", at`queues/${queue}/settle`, { ack: [id] }));
     notify(`Published the edited message to ${nameOf(to)}.`);
   };
   return (

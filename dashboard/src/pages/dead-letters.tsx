@@ -1,7 +1,7 @@
 /** Dead letters, grouped by cause and error, and the messages of one group. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { DeadGroup, Overview, Page as PageOf } from "../types.ts";
+import type { DeadGroup, Groups, Overview, Page as PageOf } from "../types.ts";
 import { at, withQuery } from "../api.ts";
 import { useLive } from "../live.ts";
 import { useMay, useMayAll } from "../user.ts";
@@ -11,11 +11,6 @@ import { cause, nameOf, plural, sentence } from "../format.ts";
 import { Messages } from "./messages.tsx";
 import { RedriveDialog, type Selection } from "./redrive.tsx";
 import { Workers } from "./workers.tsx";
-
-interface Groups {
-  groups: DeadGroup[];
-  is_complete: boolean;
-}
 
 export function DeadLettersPage({ route }: { route: Route }): JSX.Element {
   const queue = route.query.get("queue");

@@ -7,7 +7,7 @@ import { Dialog, notify } from "../dialog.tsx";
 import { bytes, cause, exact, moment, plural } from "../format.ts";
 import { useLive, usePolled } from "../live.ts";
 import { attemptsOf, death, matches, preview, sizeOf, type Filter } from "../message.ts";
-import type { Finding, Page, QueuedMessage } from "../types.ts";
+import type { Explained, Page, QueuedMessage } from "../types.ts";
 import { Content, Pairs } from "./content.tsx";
 import { DeadLetterActions } from "./dead-letter.tsx";
 import { Findings } from "./findings.tsx";
@@ -208,7 +208,7 @@ function Details({ queue, one }: { queue: string; one: QueuedMessage }): JSX.Ele
   // For a ready message, the explanation would only repeat that of the queue.
   const isHeld = one.state !== "ready" && one.state !== "leaving";
   const path = withQuery(at`queues/${queue}/explain`, { message: one.id });
-  const { data } = useLive<{ findings: Finding[] }>(isHeld ? path : null, 0);
+  const { data } = useLive<Explained>(isHeld ? path : null, 0);
   const remove = async () => {
     await change("DELETE", at`queues/${queue}/messages/${one.id}`);
     notify("Deleted the message.");

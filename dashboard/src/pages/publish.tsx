@@ -7,21 +7,10 @@ import { describe } from "../errors.ts";
 import { nameOf, plural } from "../format.ts";
 import { readHeaders } from "../headers.ts";
 import { Field } from "../components.tsx";
+import type { Confirmed, NewMessage, Problem } from "../types.ts";
 
-export interface NewMessage {
-  to: string;
-  key?: string;
-  payload?: string;
-  payload_base64?: string;
-  properties: Record<string, unknown>;
-}
-
-interface Outcome {
-  queues?: number;
-  name?: string;
-  detail?: string;
-  status?: number;
-}
+/** The fields of a confirm or of an error. */
+type Outcome = Partial<Confirmed & Problem>;
 
 /** Publishes one message and returns the number of queues that received it. Throws on an error. */
 export async function publish(message: NewMessage): Promise<number> {

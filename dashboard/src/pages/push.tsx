@@ -113,7 +113,9 @@ function Figures({ push }: { push: Push }): JSX.Element {
         <Count of={push.in_flight} />
       </Figure>
       {outcomes.map((outcome) => (
-        <Figure key={outcome} label={sentence(outcome)}><Count of={push.counts[outcome]} /></Figure>
+        <Figure key={outcome} label={sentence(outcome)}>
+          <Count of={push.counts[outcome] ?? 0} />
+        </Figure>
       ))}
     </dl>
   );

@@ -10,7 +10,7 @@ import { useList, useLive } from "../live.ts";
 import { isPadded } from "../names.ts";
 import { link, type Route } from "../route.ts";
 import { inEffect } from "../settings.ts";
-import type { Consumer, Finding, History, Queue } from "../types.ts";
+import type { Consumer, Explained, History, Purged, Queue } from "../types.ts";
 import { useMay, useMayAll } from "../user.ts";
 import { Bindings, useBindings } from "./bindings.tsx";
 import { Consumers } from "./consumers.tsx";
@@ -118,7 +118,7 @@ interface DialogProps {
 
 function Purge({ queue, close }: DialogProps): JSX.Element {
   const act = async () => {
-    const done = await change<{ messages: number }>("DELETE", at`queues/${queue.name}/messages`);
+    const done = await change<Purged>("DELETE", at`queues/${queue.name}/messages`);
     notify(`Purged ${plural(done.messages, "message")}.`);
   };
   return (
@@ -168,7 +168,7 @@ const CHARTS = [
 
 function Summary({ queue }: { queue: Queue }): JSX.Element {
   const { name } = queue;
-  const explained = useLive<{ findings: Finding[] }>(at`queues/${name}/explain`, 10_000);
+  const explained = useLive<Explained>(at`queues/${name}/explain`, 10_000);
   // The history of an exclusive queue is available only to its owner.
   const history = useLive<History>(queue.owner ? null : at`queues/${name}/history`, 30_000).data;
   const consumers = useList<Consumer>(withQuery("subscriptions", { of: `queue:${name}` }), 3000);
@@ -211,8 +211,8 @@ function Figures({ queue }: { queue: Queue }): JSX.Element {
       <Figure label="Ready"><Count of={queue.ready} /></Figure>
       <Figure label="Unacked"><Count of={queue.open} /></Figure>
       <Figure label="Delayed"><Count of={queue.delayed} /></Figure>
-      <Figure label="Publish rate"><Rate of={rates?.published} /></Figure>
-      <Figure label="Deliver rate"><Rate of={rates?.delivered} /></Figure>
+      <Figure label="Publish rate"><Rate of={rates.published} /></Figure>
+      <Figure label="Deliver rate"><Rate of={rates.delivered} /></Figure>
       <Figure label="Oldest message">{queue.oldest ? <Ago since={queue.oldest} /> : "–"}</Figure>
       <Figure label="Size">{bytes(queue.bytes)}</Figure>
       {retains(queue) && (

@@ -111,8 +111,8 @@ function Row({ queue }: { queue: Queue }): JSX.Element {
       <td class="number"><Count of={queue.open} /></td>
       <td class="number wide"><Count of={queue.delayed} /></td>
       <td class={`number wide ${isIdle ? "warn-text" : ""}`}>{queue.subscriptions}</td>
-      <td class="number wide"><Rate of={queue.rates?.published} /></td>
-      <td class="number wide"><Rate of={queue.rates?.delivered} /></td>
+      <td class="number wide"><Rate of={queue.rates.published} /></td>
+      <td class="number wide"><Rate of={queue.rates.delivered} /></td>
       <td class="number wide">{queue.oldest ? <Ago since={queue.oldest} /> : "–"}</td>
       <td class="number wide">{bytes(queue.bytes)}</td>
     </tr>

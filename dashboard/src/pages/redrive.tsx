@@ -29,7 +29,7 @@ export function RedriveDialog({ selection, close }: RedriveDialogProps): JSX.Ele
     });
   }, []);
   const act = async () => {
-    const begun = await change<{ messages: number }>("POST", "dead-letters/redrive", fields);
+    const begun = await change<DryRun>("POST", "dead-letters/redrive", fields);
     notify(`Redriving ${plural(begun.messages, "message")}.`);
     // A small redrive finishes before it appears as a background task.
     setTimeout(refresh, 1000);

@@ -1,7 +1,7 @@
 /** Replays a queue's retained messages, in the same queue or in a new one. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
-import type { Queue } from "../types.ts";
+import type { Counted, Queue } from "../types.ts";
 import { at, change } from "../api.ts";
 import { Dialog, notify } from "../dialog.tsx";
 import { Field } from "../components.tsx";
@@ -33,7 +33,7 @@ function Replay({ queue, close }: RewindProps): JSX.Element {
   const act = async () => {
     const path = isFork ? at`queues/${name}/fork` : at`queues/${name}/rewind`;
     const fields = { since: from, ...(isFork && { name: to }) };
-    const { messages } = await change<{ messages: number }>("POST", path, fields);
+    const { messages } = await change<Counted>("POST", path, fields);
     if (isFork) {
       notify(`Created queue ${to} with ${plural(messages, "message")}.`);
       location.hash = link(["queues", to]);

@@ -145,6 +145,13 @@ fn refine_model(schemas: &mut Value) {
     schemas["Schedule"]["properties"]["missed"]["enum"] = missed;
     let missing_shards = schemas["History"]["properties"]["missing_shards"].clone();
     schemas["Overview"]["properties"]["missing_shards"] = missing_shards;
+    // These types have defaults only so that a node can read the status of an older one.
+    for name in ["ClusterStatus", "ShardStatus", "ReplicaStatus", "PlacementStatus", "NodeStatus"] {
+        let fields =
+            schemas[name]["properties"].as_object().into_iter().flat_map(serde_json::Map::keys);
+        let required = fields.filter(|it| !["shards", "placement"].contains(&it.as_str()));
+        schemas[name]["required"] = required.cloned().collect();
+    }
 }
 
 /// Adds each alias as a field of its own. A request can use either name, but not both.

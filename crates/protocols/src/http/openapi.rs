@@ -50,7 +50,7 @@ macro_rules! routes {
         (name = "namespaces", description = "Isolate applications, like AMQP virtual hosts."),
         (name = "overview", description = "Monitor the broker, its clients and its users."),
     ),
-    components(schemas(Problem), responses(Refusals)),
+    components(schemas(Problem, courant::cluster::ClusterStatus), responses(Refusals)),
     modifiers(&Common)
 )]
 struct Api;

@@ -56,7 +56,9 @@ pub(crate) fn fix() -> Result<()> {
         "--allow-staged",
     ]))?;
     // Generated pages are written by the tests that check them.
-    for tests in [&["--lib"][..], &["--test", "it", "--", "references::", "property_table::"]] {
+    let generators =
+        ["--test", "it", "--", "references::", "property_table::", "admin::typescript"];
+    for tests in [&["--lib"][..], &generators] {
         let mut pages = process::cargo(&root);
         pages.args(["test", "-q", "--workspace"]).args(tests).env("COURANT_WRITE", "1");
         process::run(&mut pages)?;

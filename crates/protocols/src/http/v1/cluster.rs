@@ -44,8 +44,8 @@ fn standalone(caller: &Caller) -> Result<axum::Json<ClusterStatus>, Problem> {
 ///
 /// Every node responds with its own view, also while there is no leader. The `state` is
 /// `standalone`, `forming`, `healthy`, `degraded`, `no-leader` or `no-majority`. A cluster with
-/// several shards also reports `shards` and `placement`. Requires the inspect permission for the
-/// whole namespace.
+/// several shards also reports `shards` and `placement`. The schema `ClusterStatus` has all fields.
+/// Requires the inspect permission for the whole namespace.
 #[utoipa::path(
     get, path = "/v1/cluster", tag = "overview",
     responses((status = 200, body = Object), (status = "default", response = Refusals))

@@ -2,6 +2,7 @@
 
 mod openapi;
 mod recorded;
+mod typescript;
 
 use std::path::PathBuf;
 
