@@ -1,6 +1,7 @@
 //! Administrative operations across all interfaces.
 
 mod openapi;
+mod parity;
 mod recorded;
 mod typescript;
 
