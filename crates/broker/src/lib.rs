@@ -106,9 +106,9 @@ pub use schedule::{Missed, ScheduleChange, ScheduleMessage, ScheduleReport};
 pub use session::Session;
 pub use session::claim::Claimed;
 pub use session::embedded::{Delivered, EmbeddedSession, Subscription};
-#[doc(hidden)]
-pub use session::publish::mode;
 pub use session::publish::{Backpressure, DestinationId, Outgoing, Published};
+#[doc(hidden)]
+pub use session::publish_mode as mode;
 pub use session::subscribe::Subscribed;
 pub use session::subscriber::subscriber_queue;
 pub use session::transaction::{Targets, TransactionError};

@@ -5,7 +5,7 @@ use courant_engine::{Engine, NoRoom, PartialRoute, Publish, QueueId, Refusal, Ro
 
 use crate::session::Session;
 use crate::session::publish::DestinationId;
-use crate::session::publish::mode::PartialDelivery;
+use crate::session::publish_mode::PartialDelivery;
 use crate::session::route_cache::CachedRoute;
 use crate::shard::state::State;
 

@@ -18,7 +18,7 @@ use crate::options::partition::Tunnel;
 use crate::session::Session;
 use crate::session::linked::batch::{Received, put_outcomes};
 use crate::session::links::{Outcome, Wait};
-use crate::session::publish::mode::PublishMode;
+use crate::session::publish_mode::PublishMode;
 use bytes::Bytes;
 use courant_storage::Ticket;
 use outlet::{LinkOutlet, Window, put_closed};

@@ -2,8 +2,8 @@
 
 use crate::session::Session;
 use crate::session::links::{Outcome, Share, Wait};
-use crate::session::publish::mode::PartialDelivery;
 use crate::session::publish::{DestinationId, Outgoing, Published, REFUSED_PAUSE};
+use crate::session::publish_mode::PartialDelivery;
 use courant_engine::Refusal;
 
 impl Outcome {

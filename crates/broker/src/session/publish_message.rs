@@ -1,13 +1,13 @@
 //! Admits one message of a batch: checks its limits, and writes it for its queues.
 
-use super::batch::{Admission, Transient};
-use super::{Outgoing, PublishBuffers, Published};
 use crate::log::codec::{self, Form};
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::confirm::ConfirmLevel;
 use crate::message::envelope;
 use crate::session::Session;
 use crate::session::dedup::{self, Sent};
+use crate::session::publish::{Outgoing, PublishBuffers, Published};
+use crate::session::publish_batch::{Admission, Transient};
 use crate::session::route_cache::CachedRoute;
 use crate::shard::Shard;
 use crate::shard::state::State;

@@ -1,18 +1,14 @@
 //! Publishing. Each batch of messages takes the shard's lock once and makes one WAL append.
 
-mod batch;
-mod message;
-pub mod mode;
-
 use crate::clock;
 use crate::delivery::outbox::Outbox;
 use crate::message::confirm::ConfirmLevel;
 use crate::session::Session;
+use crate::session::publish_mode::OnAlarm;
 use crate::session::transaction::Transaction;
 use crate::stats::Stats;
 use courant_engine::{MessageId, Properties, Refusal, Route};
 use courant_storage::Ticket;
-use mode::OnAlarm;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -78,7 +74,7 @@ pub(crate) struct PublishBuffers {
     /// The routes of the messages that are routed by their headers, in order.
     pub(crate) routes: Vec<Result<Route, Refusal>>,
     /// The envelope of a message with properties.
-    envelope: Vec<u8>,
+    pub(super) envelope: Vec<u8>,
     pub(crate) transaction: Transaction,
     /// Whether any destination's messages also go to other shards.
     pub(crate) has_shares: bool,
@@ -87,7 +83,11 @@ pub(crate) struct PublishBuffers {
 impl PublishBuffers {
     /// Gives every message of the batch the same error, which ends the batch.
     #[expect(clippy::unnecessary_wraps, reason = "callers return this as the batch's result")]
-    fn reject_all(&mut self, batch: &[Outgoing<'_>], refusal: Refusal) -> Result<(), Backpressure> {
+    pub(super) fn reject_all(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        refusal: Refusal,
+    ) -> Result<(), Backpressure> {
         self.outcomes.extend(batch.iter().map(|_| Err(refusal)));
         Ok(())
     }
@@ -246,7 +246,7 @@ impl Session {
 }
 
 impl Published {
-    fn new(level: ConfirmLevel) -> Self {
+    pub(super) fn new(level: ConfirmLevel) -> Self {
         let (is_unroutable, is_duplicate) = (false, false);
         Self { id: None, level, queues: 0, is_unroutable, after: None, is_duplicate }
     }

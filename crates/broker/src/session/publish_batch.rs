@@ -1,13 +1,13 @@
 //! Admits a batch under the shard's lock, and appends it to the WAL.
 
-use super::message::Routed;
-use super::mode::OnBlockingQueue;
-use super::{Backpressure, Outgoing, PublishBuffers, Published};
 use crate::clock::Stopwatch;
 use crate::message::admission::size_of_message;
 use crate::message::confirm::ConfirmLevel;
 use crate::session::Session;
 use crate::session::backpressure::Hold;
+use crate::session::publish::{Backpressure, Outgoing, PublishBuffers, Published};
+use crate::session::publish_message::Routed;
+use crate::session::publish_mode::OnBlockingQueue;
 use crate::shard::state::State;
 use courant_engine::{Engine, NoRoom, Refusal, Route};
 use courant_storage::{OpenBatch, Purpose, Ticket, Urgency};
