@@ -1,8 +1,8 @@
 //! The frames that follow a blocked publish.
 //!
 //! Acks overtake it, and everything else stays in order, with one exception. A batch for another
-//! shard waits for a round trip, and a batch ends when the channel changes. A client that alternates
-//! between channels would therefore pay one round trip per message. So the other messages of the
+//! shard waits for a round trip, and a batch ends when the channel changes. A client that
+//! alternates between channels would pay one round trip per message. So the other messages of the
 //! same read go to the publishers of their channels, which all wait at the same time. AMQP orders
 //! messages only within a channel.
 

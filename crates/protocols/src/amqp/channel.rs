@@ -93,6 +93,16 @@ impl Channel {
         })
     }
 
+    /// Requeues the deliveries of this shard, and then sends `last_frame`. Pending confirms are
+    /// dropped, because the client would apply them to the next channel with this number.
+    pub(super) fn close(&mut self, last_frame: &[u8]) {
+        self.session.close();
+        let outbox = self.session.outbox();
+        outbox.discard_replies();
+        outbox.notice(last_frame);
+        outbox.flush();
+    }
+
     /// Sends the buffered replies.
     pub(super) fn reply(&mut self) {
         self.session.outbox().reply(&self.replies, None);

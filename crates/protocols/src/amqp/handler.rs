@@ -313,7 +313,7 @@ impl Handler {
         }
     }
 
-    /// Runs the batched frames. Fails if a message of this input is blocked, or the connection ends.
+    /// Runs the batched frames. Fails if a message of this input is blocked or the connection ends.
     pub(super) fn finish(&mut self, batches: &mut Batches<'_>) -> Result<(), Stop> {
         let number = batches.channel;
         if let Some(channel) = self.channel(number) {
@@ -352,11 +352,8 @@ impl Handler {
         {
             let arrived = channel.arriving.as_ref().map_or(0, |arriving| arriving.body.len());
             self.arriving_bytes = self.arriving_bytes.saturating_sub(arrived);
-            // The deliveries of this shard are requeued before the client receives the error.
-            channel.session.close();
             write_close(&mut close, number, problem, cause);
-            channel.session.outbox().notice(&close);
-            channel.session.outbox().flush();
+            channel.close(&close);
         }
         None
     }

@@ -82,10 +82,8 @@ impl Handler {
                 if channel.session.is_sharded() {
                     Box::pin(channel.session.close_and_wait()).await;
                 }
-                channel.session.close();
                 method::plain(&mut reply, number, id::CHANNEL_CLOSE_OK);
-                channel.session.outbox().notice(&reply);
-                channel.session.outbox().flush();
+                channel.close(&reply);
                 self.channels[usize::from(number)] = None;
                 return Ok(());
             }

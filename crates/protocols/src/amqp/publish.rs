@@ -31,7 +31,7 @@ pub(super) struct Incoming<'a> {
     pub(super) body: &'a [u8],
 }
 
-/// Messages of one channel. The echo of each is its routing key and the payload of its header frame.
+/// Messages of one channel. The echo of each is its routing key and its header frame's payload.
 pub(super) type PublishBatch<'a, T = Receipt> = Batch<'a, T, PublishProperties<'a>>;
 
 /// What the replies to a message depend on.

@@ -153,6 +153,37 @@ fn confirms_come_in_order_and_hold_after_a_kill() {
 }
 
 #[test]
+fn no_confirm_follows_the_end_of_its_channel() {
+    let broker = start();
+    let mut amqp = client(&broker);
+    amqp.declare("q", 2, |_| {}).expect("declared");
+    let durable = Basic { delivery_mode: Some(2), ..Basic::default() };
+    for round in 0..20 {
+        amqp.call(1, MethodId(85, 10), |it| it.u8(0)).expect("confirms");
+        let mut frames = Vec::new();
+        method::write(&mut frames, 1, id::PUBLISH, |it| it.u16(0).short(b"").short(b"q").u8(0));
+        ContentHeader { body_size: 0, basic: durable }.write(&mut frames, 1);
+        let is_error = round % 2 == 0;
+        if is_error {
+            method::write(&mut frames, 1, ACK, |it| it.u64(9).u8(0));
+        } else {
+            method::write(&mut frames, 1, id::CHANNEL_CLOSE, |it| {
+                it.u16(200).short(b"").u16(0).u16(0)
+            });
+        }
+        amqp.send(&frames).expect("sent");
+        while amqp.hear().expect("a method").id == ACK {}
+        if is_error {
+            amqp.say(1, id::CHANNEL_CLOSE_OK, |it| it).expect("sent");
+        }
+        // This confirm shows that the earlier message has been committed too.
+        broker.client().publish("queue:q", b"later").expect("published");
+        let next = amqp.call(1, MethodId(20, 10), |it| it.short(b"")).expect("a method");
+        assert_eq!(next.id, id::CHANNEL_OPEN_OK, "round {round}");
+    }
+}
+
+#[test]
 fn retries_through_a_dead_letter_exchange_are_counted() {
     let mut broker = start();
     let mut amqp = client(&broker);

@@ -29,6 +29,15 @@ impl Outbox {
         }
     }
 
+    /// Drops the replies that still wait for a ticket, so that nothing follows a closing notice.
+    #[doc(hidden)]
+    pub fn discard_replies(&self) {
+        let mut inbox = lock(&self.inbox);
+        self.queued.fetch_sub(inbox.span_bytes.len(), Ordering::Relaxed);
+        inbox.spans.clear();
+        inbox.span_bytes.clear();
+    }
+
     pub(crate) fn note(&self, ticket: Ticket, level: ConfirmLevel) {
         let mut inbox = lock(&self.inbox);
         match level {
