@@ -34,6 +34,8 @@ impl Backpressured for Handler {
         };
         self.settle();
         self.session.outbox().flush_news();
+        // The bell may have rung for work that had to wait for these messages.
+        self.deliveries.ring();
         done.map_or_else(|problem| Next::Close(self.tell(problem)), |()| Next::Go)
     }
 

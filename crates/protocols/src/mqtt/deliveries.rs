@@ -134,7 +134,8 @@ impl Deliveries {
     /// Wakes the handler and the recorder if they have work.
     pub(super) fn ring(&self) {
         let state = self.lock();
-        if !state.done.is_empty() || state.cancelled.is_some() || state.is_prefetch_low() {
+        let must_settle = !state.done.is_empty() || state.is_prefetch_low();
+        if must_settle || state.cancelled.is_some() || state.is_retry_due {
             self.bell.notify_one();
         }
         if !state.unrecorded.is_empty() {

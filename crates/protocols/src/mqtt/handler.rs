@@ -133,6 +133,9 @@ impl Protocol for Handler {
 
     fn answer_bell(&mut self) -> Stop {
         self.settle();
+        if self.blocked().is_some() {
+            return Stop::Blocked;
+        }
         let cancelled = self.deliveries.lock().cancelled;
         if let Some((tag, cause)) = cancelled {
             return Stop::Close(self.tell(self.explain_cancellation(tag, cause)));
@@ -189,7 +192,7 @@ impl Handler {
         packet::read_as(input, PACKET_BYTES_MAX, self.agreed.version)
     }
 
-    /// Handles a packet, or adds it to the batch. Returns the reason for stopping before it instead.
+    /// Handles a packet, or adds it to the batch. Otherwise returns the reason for stopping.
     fn take_packet<'a>(
         &mut self,
         packet: &Packet<'a>,

@@ -261,11 +261,7 @@ async fn open(
     );
     let session = door.door.gate.broker.attach(NAMESPACE, &principal, Box::new(outlet));
     let mut session = session.map_err(|refusal| not_admitted(refusal, &principal.name))?;
-    *session.publish_mode_mut() = PublishMode {
-        on_alarm: OnAlarm::Wait,
-        skips_offline_sessions: true,
-        ..PublishMode::default()
-    };
+    *session.publish_mode_mut() = publish_mode();
     let _ = deliveries.reporter.set(session.reporter().clone());
     let lifetime = (expiry_s, limits.max_length);
     let state = ClientState::open(&mut session, &client_id, connect.is_clean, lifetime)
@@ -303,6 +299,10 @@ async fn open(
     };
     welcome(&mut handler, connect, out).await?;
     Ok(handler)
+}
+
+fn publish_mode() -> PublishMode {
+    PublishMode { on_alarm: OnAlarm::Wait, skips_offline_sessions: true, ..PublishMode::default() }
 }
 
 /// Returns the number of unacked messages that the client accepts.

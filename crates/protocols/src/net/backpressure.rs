@@ -2,7 +2,7 @@
 //!
 //! A publish may wait for a full queue that the same connection consumes from. The read loop
 //! therefore continues, up to [`AHEAD_BYTES_MAX`] past the blocked messages, and runs the commands
-//! that the adapter lets overtake them. A batch for other shards waits here too, for one round trip.
+//! that the adapter lets overtake them. A batch for other shards also waits here for its reply.
 //!
 //! The keepalive check continues meanwhile. After the end of the stream, the remaining commands
 //! still run, unless they stay blocked and [`Backpressured::is_awaited`] is true.
@@ -11,7 +11,7 @@ use crate::clock::ahead;
 use crate::net::input::Input;
 use crate::net::keepalive::Timer;
 use crate::net::log::End;
-use crate::net::protocol::{Backpressured, Keepalive, Next, Wait};
+use crate::net::protocol::{Backpressured, Keepalive, Next, Wait, ring};
 use crate::net::read_buffer::read_more;
 use courant::{Outbox, Session};
 use std::sync::Arc;
@@ -65,7 +65,7 @@ pub(super) async fn wait<P: Backpressured + Keepalive>(
             () = tokio::time::sleep(READ_AFTER) => {}
         }
     }
-    let pause_end = (wait == Wait::Pause).then(|| ahead(PAUSE));
+    let (pause_end, bell) = ((wait == Wait::Pause).then(|| ahead(PAUSE)), protocol.bell());
     loop {
         if let close @ Next::Close(_) = input.overtake(protocol).await {
             return close;
@@ -86,6 +86,9 @@ pub(super) async fn wait<P: Backpressured + Keepalive>(
                 Ok(1..) => timer.has_read = true,
                 _ => *remaining = Some(Remaining { bytes, until: ahead(LOST_AFTER) }),
             },
+            () = ring(bell.as_deref()) => {
+                protocol.answer_bell();
+            }
             // Another shard may only be electing a leader, so the keepalive rule decides then.
             Some(()) = expiry(lost_at), if !waits_for_shards => {
                 return lost(&outbox, bytes, End::Disconnected);

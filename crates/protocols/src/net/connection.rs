@@ -11,12 +11,11 @@ use crate::net::door::Door;
 use crate::net::input::Input;
 use crate::net::keepalive::{self, Timer};
 use crate::net::log::End;
-use crate::net::protocol::{Backpressured, Keepalive, Next, Protocol, Stop};
+use crate::net::protocol::{Backpressured, Keepalive, Next, Protocol, Stop, ring};
 use crate::net::read_buffer::READ_BYTES;
 use courant::{Outbox, Refusal};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
 
 /// How long the last replies may take to reach a client that is being closed.
 const LINGER: Duration = Duration::from_secs(2);
@@ -132,13 +131,6 @@ fn enforce_memory_limit(
             protocol.congested().filter(|outbox| !outbox.accepts_commands())
         }
         Stop::Blocked | Stop::Close(_) => None,
-    }
-}
-
-async fn ring(bell: Option<&Notify>) {
-    match bell {
-        Some(bell) => bell.notified().await,
-        None => std::future::pending().await,
     }
 }
 

@@ -60,7 +60,8 @@ pub(crate) trait Protocol {
         None
     }
 
-    /// Does that work. If a part of it has to wait, this stops for an empty command.
+    /// Does that work. If a part of it has to wait, this stops for an empty command. While a
+    /// publish is blocked, it does only what may overtake it, and returns [`Stop::Blocked`].
     fn answer_bell(&mut self) -> Stop {
         Stop::Incomplete(0)
     }
@@ -77,6 +78,14 @@ pub(crate) trait Protocol {
         } else {
             self.session().close();
         }
+    }
+}
+
+/// Waits for a [`Protocol::bell`], or forever if there is none.
+pub(crate) async fn ring(bell: Option<&Notify>) {
+    match bell {
+        Some(bell) => bell.notified().await,
+        None => std::future::pending().await,
     }
 }
 

@@ -47,6 +47,19 @@ fn a_ping_behind_it_is_answered_once() {
 }
 
 #[test]
+fn its_own_qos_0_deliveries_make_room() {
+    let site = Site::start("");
+    site.declare("DECLARE queue:q max_length:3 overflow:block");
+    let mut client = site.mqtt(ADMIN, "p", 0);
+    client.subscribe("$queue/q", 1).unwrap();
+    let publish = |number| packet(0x30, &[&text("$queue/q"), &[0, number]]);
+    client.send(&(0..20).flat_map(publish).collect::<Vec<_>>()).unwrap();
+    for number in 0..20 {
+        assert_eq!(client.expect(PacketKind::Publish).unwrap().body.last(), Some(&number));
+    }
+}
+
+#[test]
 fn qos_2_handshakes_continue_in_both_directions() {
     for (expiry_s, retain) in EXPIRIES_S.into_iter().flat_map(|it| [(it, 0), (it, 1)]) {
         let site = start();
