@@ -200,7 +200,7 @@ export type NewBinding = {
 export type NewExchange = {
   alternate?: string | null;
   auto_delete?: boolean;
-  delayed?: boolean;
+  delayed?: boolean | null;
   internal?: boolean;
   kind?: Kind;
   type?: Kind;

@@ -96,7 +96,6 @@ const LAYOUT: { title: string; settings: Omit<Setting, "form">[] }[] = [
       { name: "queue_type", label: "Queue type",
         about: "Classic and quorum queues follow the rules of RabbitMQ.", isDeclaredOnly: true },
       { name: "amqp_overflow", label: "Overflow argument",
-       
         about: "The x-overflow argument of the declaration." },
       { name: "consumer_timeout", label: "Consumer timeout",
         about: "The visibility timeout for AMQP consumers." },

@@ -15,6 +15,8 @@ use courant_wire::text::{Command, Destination, Key, Line, Listed, Options};
 const PREVIEW_BYTES_MAX: usize = 1024;
 /// The most bytes of a payload, or of JSON, in one ITEM. Escaping can triple them.
 const PART_BYTES_MAX: usize = 32 * 1024;
+/// The size limit of a JSON answer, which keeps it within the limit of a binary frame.
+const ANSWER_BYTES_MAX: usize = 16 << 20;
 
 /// An encoded response: the fields of each ITEM and of the OK, with a space before each field.
 #[derive(Debug, Clone, Default)]
@@ -100,10 +102,26 @@ fn encode(answer: Answer) -> Words {
     }
 }
 
+/// Runs a request of the admin model, and returns the JSON of its answer.
+pub(crate) async fn execute_json(session: &mut Session, json: &[u8]) -> Result<String, Refused> {
+    let mut request = input::request(json)?;
+    loop {
+        let answer = session.execute(&request).await?;
+        let answer = serde_json::to_string(&answer).unwrap_or_default();
+        match &mut request {
+            _ if answer.len() <= ANSWER_BYTES_MAX => return Ok(answer),
+            // A page may always be shorter than requested.
+            Request::List(list) if list.count != Some(1) => {
+                list.count = Some(list.count.unwrap_or(100) / 2);
+            }
+            _ => return Err(Refused::bad_option("the answer exceeds 16 MiB. Request less")),
+        }
+    }
+}
+
 /// Runs ADMIN. The JSON of the answer is split into items, because a line has a size limit.
 async fn run_json(session: &mut Session, json: &[u8]) -> Result<Words, Refused> {
-    let answer = session.execute(&input::request(json)?).await?;
-    let answer = serde_json::to_string(&answer).unwrap_or_default();
+    let answer = execute_json(session, json).await?;
     let (mut rest, mut parts) = (answer.as_str(), Vec::new());
     while !rest.is_empty() {
         let (part, after) = rest.split_at(rest.floor_char_boundary(PART_BYTES_MAX));

@@ -1,6 +1,5 @@
-//! Runs the commands whose options only the AMQP adapter can translate, so that the admin model
-//! has no request for them: bindings with arguments, virtual hosts with metadata, and policies,
-//! which can have a `RabbitMQ` definition.
+//! Runs the commands whose options the AMQP adapter translates: bindings with arguments, virtual
+//! hosts with metadata, and policies, which can have a `RabbitMQ` definition.
 
 use courant::convert::input;
 use courant::{ApplyTo, Policy, PolicyRule, QueuePolicies, QueueType, Refusal, Resource, Session};
@@ -36,7 +35,7 @@ pub(super) async fn run(session: &mut Session, command: &Command<'_>) -> Result<
             let fields = Map::from_iter([("metadata".to_owned(), metadata.into())]);
             amqp::vhost::declare(session, &name, &fields).await?;
         }
-        Command::Bind { source, target, options } | Command::Unbind { source, target, options } => {
+        Command::Bind { source, target, options } => {
             let Some(arguments) = object(options, ARGUMENTS)? else { return Ok(false) };
             bind(session, source, target, options, &arguments).await?;
         }

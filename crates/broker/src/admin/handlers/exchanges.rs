@@ -24,10 +24,19 @@ pub(super) async fn declare(
     name: &str,
     options: ExchangeOptions<'_>,
 ) -> Result<(), Refused> {
-    let Err(refusal) = session.change(Topology::DeclareExchange(name, options)).await else {
-        return Ok(());
-    };
-    Err(match refusal {
+    match session.change(Topology::DeclareExchange(name, options)).await {
+        Ok(()) => Ok(()),
+        Err(refusal) => Err(explain(session, name, options, refusal).await),
+    }
+}
+
+async fn explain(
+    session: &mut Session,
+    name: &str,
+    options: ExchangeOptions<'_>,
+    refusal: Refusal,
+) -> Refused {
+    match refusal {
         Refusal::DeclaredOtherwise => {
             let option = session.routed().exchange_difference(name, options).await;
             Refused::declared_otherwise(name, option)
@@ -36,18 +45,28 @@ pub(super) async fn declare(
         Refusal::NoSuchExchange => Refused::about(refusal, options.alternate.unwrap_or_default()),
         Refusal::CrossShard => Refused::distant_alternate(name, options.alternate),
         refusal => Refused::about(refusal, name),
-    })
+    }
 }
 
 /// Creates an exchange with AMQP options, or verifies that it exists and routes in the same way.
 pub(super) async fn declare_with(session: &mut Session, new: &ExchangeWith) -> Result<(), Refused> {
-    let (name, extras) = (&new.exchange.name, extras(new)?);
-    if session.declare_exchange_with(name, options(&new.exchange), &extras).await? {
-        return Ok(());
+    let (name, options, extras) = (&new.exchange.name, options(&new.exchange), extras(new)?);
+    match session.declare_exchange_with(name, options, &extras).await {
+        Ok(true) => return Ok(()),
+        Ok(false) => {}
+        Err(Refused {
+            refusal: refusal @ (Refusal::DeclaredOtherwise | Refusal::NoSuchExchange),
+            ..
+        }) => return Err(explain(session, name, options, refusal).await),
+        Err(refused) => return Err(refused),
     }
     let found = session.routed().probe_exchange(name).await;
     let (mut existing, _) = found.map_err(|refusal| Refused::about(refusal, name))?;
     (existing.durable, existing.arguments) = (extras.durable, extras.arguments.clone());
+    // An existing exchange reports its alternate by name, however that was declared.
+    existing
+        .alternate
+        .take_if(|it| extras.alternate.is_none() && options.alternate == Some(it.as_str()));
     if existing == extras { Ok(()) } else { Err(Refused::declared_otherwise(name, None)) }
 }
 

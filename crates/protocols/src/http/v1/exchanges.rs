@@ -31,7 +31,7 @@ pub(crate) struct NewExchange {
     alternate: Option<String>,
     /// If true, a delayed message is routed only when it is due.
     #[schema(required = false)]
-    delayed: bool,
+    delayed: Option<bool>,
 }
 
 /// A binding to create or delete.
@@ -81,11 +81,9 @@ pub(crate) async fn make_exchange(
 ) -> Reply {
     let NewExchange { kind, internal, auto_delete, alternate, delayed } = body;
     let new = model::NewExchange { name, kind, internal, auto_delete, alternate };
-    if !delayed {
-        return run(&caller, Request::DeclareExchange(new)).await;
-    }
+    let Some(delayed) = delayed else { return run(&caller, Request::DeclareExchange(new)).await };
     let mut new = ExchangeWith::new(new);
-    new.delayed = true;
+    new.delayed = delayed;
     run(&caller, Request::DeclareExchangeWith(new.into())).await
 }
 

@@ -268,7 +268,8 @@ impl Handler {
             (_, None) => Subscribed::Topic(name, key.as_bytes()),
         };
         let (session, options_of) = (&mut self.session, subscribe_options(options));
-        let priority = options.number(Key::Priority).map(|it| i32::try_from(it).unwrap_or(i32::MAX));
+        let priority =
+            options.number(Key::Priority).map(|it| i32::try_from(it).unwrap_or(i32::MAX));
         let options_of = (options_of, priority.unwrap_or_default());
         let subscribed = self.consumer.subscribe(session, subscription, to, options_of).await;
         if let Err(refusal) = subscribed {

@@ -196,7 +196,8 @@ impl OwnedProperties {
                 let is_valid =
                     |bytes: &&[u8]| row.tag == Tag::CorrelationId || str::from_utf8(bytes).is_ok();
                 let bytes = value.bytes(&mut buffer).ok().filter(is_valid);
-                others.set(bytes.and_then(|it| row.parse(it)).ok_or_else(|| not_text("an option"))?);
+                others
+                    .set(bytes.and_then(|it| row.parse(it)).ok_or_else(|| not_text("an option"))?);
             }
         }
         Ok(Self { headers, others })

@@ -48,7 +48,11 @@ impl Site {
     fn start(webhook: &Endpoint) -> Self {
         let webhook = webhook.url();
         let allowed = webhook.replace("http://", "");
-        let broker = Broker::launched(|it| it.http().with("COURANT_PUSH_ALLOW", &allowed));
+        let broker = Broker::launched(|it| {
+            it.http()
+                .with("COURANT_PUSH_ALLOW", &allowed)
+                .with("COURANT_NATIVE_PING_INTERVAL", &"1h")
+        });
         let (http, mut victim) = (broker.server().http_address().unwrap(), broker.client());
         victim.line("DECLARE queue:work retain:3600000 max_attempts:9").unwrap();
         let ids = [(); 7].map(|()| victim.publish("queue:work", b"job").unwrap().to_string());
@@ -107,6 +111,7 @@ fn compare(mut send: impl FnMut(&mut Site, &Row) -> Option<String>) {
             if Instant::now() > deadline {
                 assert_eq!(site.state(), reference.state(), "after {request}");
             }
+            std::thread::sleep(Duration::from_millis(20));
         }
     }
     site.victim.rest(Duration::from_secs(30)).unwrap();

@@ -33,7 +33,11 @@ struct Player {
 impl Player {
     fn start() -> Self {
         let webhook = Endpoint::start().url().replace("http://", "");
-        let broker = Broker::launched(|it| it.http().with("COURANT_PUSH_ALLOW", &webhook));
+        let broker = Broker::launched(|it| {
+            it.http()
+                .with("COURANT_PUSH_ALLOW", &webhook)
+                .with("COURANT_NATIVE_PING_INTERVAL", &"1h")
+        });
         let http = Http::connect(broker.server().http_address().unwrap()).unwrap();
         Self { text: broker.client(), http, broker, webhook, ids: Vec::new() }
     }

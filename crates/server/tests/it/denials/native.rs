@@ -39,6 +39,7 @@ const TEXT: &[(Rule, &str)] = &[
     (Needs("inspect"), "EXPLAIN queue:secret"),
     (Needs("inspect"), "LIST bindings queue:secret"),
     (Needs("inspect"), "LIST subscriptions queue:secret"),
+    (Needs("inspect"), r#"ADMIN {"op":"check","target":"queue:secret"}"#),
     (Needs("inspect"), "STATS"),
     (Needs("inspect"), "STATS queue:secret"),
     (Needs("configure"), "DECLARE queue:secret-new"),
