@@ -1,7 +1,7 @@
 //! The error catalog: every reason why Courant rejects a request.
 //!
-//! An error number never changes its meaning and is never reused. Each protocol adapter maps all
-//! errors in one exhaustive match. `docs/reference/errors.md` is generated from this table.
+//! An error number never changes its meaning and is never reused. `docs/reference/errors.md` is
+//! generated from this table.
 
 use std::fmt::{self, Write as _};
 

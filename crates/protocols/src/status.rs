@@ -1,5 +1,5 @@
-//! The status of every error in HTTP, gRPC, AMQP and MQTT. A new error does not compile until it has
-//! a row here. The native protocols send its number and name.
+//! The status of every error in HTTP, gRPC, AMQP and MQTT. A new error does not compile until it
+//! has a row here. The native protocols send its number and name.
 
 use courant::Refusal;
 use courant_wire::mqtt::reason::{
@@ -47,8 +47,8 @@ macro_rules! statuses {
     };
 }
 
-// The columns are the error, HTTP, gRPC, AMQP, what AMQP closes, and MQTT. An error that cannot occur
-// over AMQP, or that closes the connection anyway, has 320 (CONNECTION_FORCED).
+// The columns are the error, HTTP, gRPC, AMQP, what AMQP closes, and MQTT. An error that cannot
+// occur over AMQP, or that closes the connection anyway, has 320 (CONNECTION_FORCED).
 statuses! {
     LineTooLong             400 InvalidArgument    320 Connection UNSPECIFIED;
     UnknownVerb             404 Unimplemented      320 Connection UNSPECIFIED;

@@ -11,7 +11,7 @@ mod properties;
 pub(crate) use batch::{Batch, Report, Reports, Scratch, Single};
 pub(crate) use properties::{
     Describe, Draft, Timing, convert, delivered, delivered_rows, properties_of, trace_header,
-    value_in, value_out,
+    value_out,
 };
 
 use blocked::Blocked;

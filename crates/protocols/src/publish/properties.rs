@@ -175,7 +175,7 @@ pub(crate) fn trace_header<'a>(properties: &Properties<'a>) -> Option<Header<'a>
 
 /// Converts the value of a header for the broker.
 #[inline]
-pub(crate) fn value_in(value: binary::Value<'_>) -> Value<'_> {
+fn value_in(value: binary::Value<'_>) -> Value<'_> {
     match value {
         binary::Value::Null => Value::Null,
         binary::Value::Bool(value) => Value::Bool(value),

@@ -159,7 +159,7 @@ fn check(site: &Site, queue: &str, row: &Row) {
     match row.tag {
         Tag::TimeToLive => until(&format!("{queue} has expired"), || count("left_expired") == "1"),
         Tag::Delay | Tag::DeliverAt => {
-            until(&format!("{queue} is delayed"), || count("delayed") == "1")
+            until(&format!("{queue} is delayed"), || count("delayed") == "1");
         }
         _ => {
             until(&format!("{queue} is ready"), || count("ready") == "1");

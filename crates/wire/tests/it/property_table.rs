@@ -30,7 +30,8 @@ fn a_priority_above_255_counts_as_255() {
 
 #[test]
 fn the_property_rows_of_the_manual_are_current() {
-    const HEAD: &str = "| Property | Text | JSON | HTTP header | AMQP 0-9-1 | MQTT 5 | Outbox column |\n\
+    const HEAD: &str = "| Property | Text | JSON | HTTP header | AMQP 0-9-1 | MQTT 5 | \
+                        Outbox column |\n\
                         | --- | --- | --- | --- | --- | --- | --- |\n";
     let code = |name: Option<&str>| name.map_or_else(String::new, |name| format!("`{name}`"));
     let place = |carrier, header: &str| match carrier {

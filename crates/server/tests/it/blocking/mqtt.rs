@@ -1,5 +1,5 @@
-//! An MQTT 5 client. A plain message uses a topic alias, a described one has `QoS` 2 with its PUBREL
-//! right behind it, and an unusual one is retained.
+//! An MQTT 5 client. A plain message uses a topic alias, a described one has `QoS` 2 with its
+//! PUBREL right behind it, and an unusual one is retained.
 
 use courant_e2e::mqtt::{Hello, Mqtt, packet, text};
 use courant_wire::mqtt::{PacketKind, Version, reason};
