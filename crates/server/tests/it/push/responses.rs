@@ -39,7 +39,7 @@ fn a_request_has_the_properties_and_a_message_cannot_add_to_it() {
         "host: {}|authorization: Bearer configured|courant-message-id: {id}|courant-attempt: 1|\
          courant-exchange: x|courant-routing-key: k|content-type: text/plain|\
          content-encoding: identity|courant-correlation-id: {value}|courant-reply-to: queue:r|\
-         courant-app-id: shop|courant-ordering-key: k1|courant-timestamp: 5|courant-priority: 3|\
+         courant-app-id: shop|courant-ordering-key: k1|courant-priority: 3|courant-timestamp: 5|\
          traceparent: 00-ab|courant-header-n: -5|courant-header-host: other|\
          courant-header-authorization: own|courant-header-webhook-signature: v1|\
          courant-header-a%0d%0ax-added%3a%201%0d%0a%0d%0apost%20%2fsecond%20http%2f1.1%0a: {value}|\
