@@ -35,6 +35,23 @@ export function openBrowser(): Promise<Browser> {
   return chromium.launch({ executablePath: found, args: ["--no-sandbox"] });
 }
 
+/** Loads a page, and again if Chromium has aborted a request because it saw a network change. */
+async function load(page: Page, url: string): Promise<void> {
+  const aborted: string[] = [];
+  page.on("requestfailed", (request) => {
+    if (request.failure()?.errorText.includes("ERR_NETWORK_CHANGED")) aborted.push(request.url());
+  });
+  await page.goto(url).catch((error: unknown) => {
+    if (!String(error).includes("ERR_NETWORK_CHANGED")) throw error;
+    aborted.push(url);
+  });
+  if (aborted.length === 0) return;
+  // Chromium shows its error page first, which would interrupt the next navigation.
+  await page.waitForTimeout(1000);
+  await page.goto("about:blank");
+  await page.goto(url);
+}
+
 /** Serves the files of a directory instead of those that are built into the binary. */
 async function serve(context: BrowserContext, url: string, directory: string): Promise<void> {
   for (const name of ["index.html", "app.js", "app.css", "icon.svg"]) {
@@ -77,7 +94,7 @@ export class Reader {
     });
     page.on("pageerror", (error) => reader.errors.push(String(error)));
     if (process.env.PAGE_DIR) await serve(context, url, process.env.PAGE_DIR);
-    await page.goto(url);
+    await load(page, url);
     return reader;
   }
 
