@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use courant::Broker;
 use courant::persistent::Receipts;
-use courant_sql::{Connection, Value};
+use courant_sql::{Connection, Dialect, Value};
 
 use super::settings::Settings;
 use crate::sql::schema;
@@ -181,6 +181,24 @@ impl Fence {
     pub(super) fn condition(&self) -> (String, Vec<Value>) {
         let holder = format!("SELECT r.run_id FROM {} r WHERE r.table_name = ?", self.relays);
         (format!(" AND ({holder}) = ?"), self.identity().into())
+    }
+
+    /// Waits until the commits that this connection has seen are on disk. Without a binary log,
+    /// MariaDB and MySQL show a commit before they have synced it. A later commit syncs all earlier
+    /// ones, so this changes the relay's row and changes it back, in one round trip.
+    pub(super) async fn sync_commits(&self, db: &mut Connection) -> Result<()> {
+        if db.dialect() != Dialect::MySql {
+            return Ok(());
+        }
+        let Self { relays, run_id, .. } = self;
+        let [up, down] = ['+', '-'].map(|sign| {
+            format!(
+                "UPDATE {relays} SET epoch = epoch {sign} 1 \
+                 WHERE run_id = '{run_id}' AND @@log_bin = 0"
+            )
+        });
+        let synced = db.script(&format!("BEGIN; {up}; {down}; COMMIT")).await;
+        synced.with_context(|| format!("cannot write to {}", schema::RELAYS))
     }
 
     /// Lets a broker with another store take the table. No published row may remain in it.

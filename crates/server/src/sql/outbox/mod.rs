@@ -185,6 +185,9 @@ impl Relay {
         if page.rows.is_empty() && receipts.has_rows() {
             self.fence.verify(&mut table.db).await?;
         }
+        if !page.rows.is_empty() {
+            self.fence.sync_commits(&mut table.db).await?;
+        }
         let (namespace, undeleted) = (&self.settings.namespace, &table.undeleted);
         let publish = batch::publish(
             session.session(),
