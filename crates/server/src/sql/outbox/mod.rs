@@ -185,9 +185,6 @@ impl Relay {
         if page.rows.is_empty() && receipts.has_rows() {
             self.fence.verify(&mut table.db).await?;
         }
-        if !page.rows.is_empty() {
-            self.fence.sync_commits(&mut table.db).await?;
-        }
         let (namespace, undeleted) = (&self.settings.namespace, &table.undeleted);
         let publish = batch::publish(
             session.session(),
@@ -255,6 +252,9 @@ impl Relay {
             table.unmark(&due).await?;
             skipped = [blocked, self.unavailable.paused()].concat();
             page = table.read(&skipped).await?;
+        }
+        if !page.rows.is_empty() {
+            self.fence.sync_commits(&mut table.db).await?;
         }
         let has_all_rows = skipped.is_empty() && !page.is_full && table.row_problem().is_none();
         Ok((page, has_all_rows))
