@@ -203,8 +203,14 @@ impl Mqtt {
 
     /// Waits for a message.
     pub fn message(&mut self) -> Result<Heard> {
-        let Said { kind, flags, body } = self.expect(PacketKind::Publish)?;
-        let packet = packet::Packet { kind, flags, body: &body, size: 0 };
+        let said = self.expect(PacketKind::Publish)?;
+        self.decode(&said)
+    }
+
+    /// Decodes a PUBLISH.
+    pub fn decode(&self, Said { kind, flags, body }: &Said) -> Result<Heard> {
+        ensure!(*kind == PacketKind::Publish, "{kind:?} instead of PUBLISH");
+        let packet = packet::Packet { kind: *kind, flags: *flags, body, size: 0 };
         let publish = Publish::read(&packet, self.version)?;
         Ok(Heard {
             topic: publish.topic.to_owned(),

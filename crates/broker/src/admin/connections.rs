@@ -223,10 +223,15 @@ impl Session {
     pub fn close_connection(&self, id: &str) -> Result<bool, Refusal> {
         let mut state = self.shard.lock_intact()?;
         state.engine.allow_all(self.id, Operation::Configure)?;
-        let found = parse_id(id).filter(|(home, found)| {
-            *home == self.here() && state.engine.has_connection(self.id, *found)
-        });
-        let Some((_, connection)) = found else { return Ok(false) };
+        let Some(named) = parse_id(id).filter(|it| it.0 == self.here()) else { return Ok(false) };
+        // The connection of a node's home can be listed under the ID that it has there.
+        let linked = state.outboxes().into_iter().find(|it| it.origin() == Some(named));
+        let connection =
+            linked.and_then(|it| it.session()).map(|it| state.engine.connection_of(it));
+        let connection = connection.unwrap_or(named.1);
+        if !state.engine.has_connection(self.id, connection) {
+            return Ok(false);
+        }
         let Some(first) = state.outbox_of(connection) else { return Ok(false) };
         let ids: Vec<_> = state.engine.channels_of(connection).collect();
         let channels: Vec<_> = ids.iter().filter_map(|id| state.outbox_of(*id)).collect();

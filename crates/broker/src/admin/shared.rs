@@ -57,7 +57,7 @@ impl Session {
         self.change(Topology::DeclareNamespace(name))
             .await
             .map_err(|it| self.explained(it, name))?;
-        let shard = if self.is_at_home() { 0 } else { self.here() };
+        let shard = self.local_shard();
         let now = self.namespace_at(shard, name).await?.unwrap_or_default();
         let state = NamespaceState { metadata: update(now.metadata.as_deref()), is_deleted: false };
         if state == now { Ok(()) } else { self.set_namespace(name, state).await }

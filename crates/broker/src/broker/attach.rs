@@ -81,6 +81,9 @@ impl Broker {
             carrier.add(session.outbox());
         }
         session.enable_links(None);
+        if presence != Presence::Internal {
+            session.open_client_link(None);
+        }
         Ok(session)
     }
 
@@ -106,7 +109,7 @@ impl Broker {
                 );
                 return Err(Refusal::NotAllowed);
             }
-            match self.inner.shard.home_stream.get() {
+            match self.inner.shard.home_streams.get() {
                 Some(_) => engine.attach_at_home(namespace, principal),
                 None => engine.attach_as(namespace, principal, presence),
             }
@@ -127,6 +130,7 @@ impl Broker {
             carrier.add(session.outbox());
         }
         session.enable_links(Some(first));
+        session.open_client_link(Some(first));
         Ok(session)
     }
 

@@ -10,6 +10,12 @@ use courant_storage::{Purpose, Urgency};
 use std::pin::pin;
 use std::sync::Arc;
 
+/// Returns true if a session cannot continue at the next leader.
+fn ends_with_term(engine: &Engine, outbox: &Outbox) -> bool {
+    !outbox.linked.get().is_some_and(|linked| linked.is_resumable)
+        || outbox.session().is_some_and(|id| engine.uses_memory_queue(id))
+}
+
 impl Broker {
     /// Stops deliveries from queues and waits up to `patience` for consumers to ack, nack or reject
     /// their messages. Exclusive queues stop last, because a job may be waiting for a reply.
@@ -46,11 +52,17 @@ impl Broker {
     #[doc(hidden)]
     pub fn drain_step_of_leader(&self, own: u64, pauses_all: bool) -> u64 {
         let is_drained = |engine: &Engine, it: &Outbox| {
-            !it.linked.get().is_some_and(|linked| linked.is_resumable)
-                || it.carriers().contains(&own)
-                || it.session().is_some_and(|id| engine.uses_memory_queue(id))
+            ends_with_term(engine, it) || it.carriers().contains(&own)
         };
         self.drain_sessions(&is_drained, true, pauses_all)
+    }
+
+    /// Pauses the consumers whose connections a leader change closes. Returns true if the cluster
+    /// has homes, and that change would repeat no job.
+    #[doc(hidden)]
+    pub fn prepare_hand_over(&self) -> bool {
+        let has_homes = !self.inner.shard.lock().engine.homes().is_empty();
+        has_homes && self.drain_sessions(&ends_with_term, true, true) == 0
     }
 
     fn drain_sessions(

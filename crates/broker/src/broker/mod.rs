@@ -60,7 +60,7 @@ struct Inner {
     jobs: Arc<Jobs>,
     budget: Arc<Budget>,
     authenticator: Authenticator,
-    persistent: Persistent,
+    persistent: Arc<Persistent>,
     connections: shards::Connections,
     /// In seconds since 1970, or 0 without a certificate.
     certificate_expiry_s: std::sync::atomic::AtomicU64,
@@ -86,6 +86,10 @@ impl std::fmt::Debug for Broker {
 impl Broker {
     pub(crate) fn shard(&self) -> &Arc<Shard> {
         &self.inner.shard
+    }
+
+    pub(crate) fn shared_persistent(&self) -> Arc<Persistent> {
+        Arc::clone(&self.inner.persistent)
     }
 
     pub(crate) fn authenticator(&self) -> &Authenticator {

@@ -250,7 +250,7 @@ impl Broker {
                 jobs,
                 budget,
                 authenticator,
-                persistent,
+                persistent: Arc::new(persistent),
                 connections: super::shards::Connections::default(),
                 certificate_expiry_s: 0.into(),
                 limits,

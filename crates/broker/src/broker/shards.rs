@@ -50,8 +50,7 @@ impl Broker {
         Ok((session, Some(first)))
     }
 
-    /// Starts the session for a home's link. It is listed and limited like a connection to this
-    /// broker. `first` is the first session of its connection, if it is a further one.
+    /// Starts the session for a home's link. `first` is the first session of its connection, if it is a further one.
     pub(crate) fn attach_for_home(
         &self,
         hello: &Hello,
@@ -62,8 +61,8 @@ impl Broker {
             self.let_in(outlet, |engine| engine.attach_beside(first))?
         } else {
             let principal = self.principal_of_link(hello).ok_or(Refusal::AccessRevoked)?;
-            // A channel that has outlived its connection only has to send its last acks.
-            let presence = hello.beside.map_or(Presence::Connection, |_| Presence::Internal);
+            let presence =
+                if hello.is_connection { Presence::Connection } else { Presence::Internal };
             self.attach_here(&hello.namespace, &principal, outlet, presence)?
         };
         self.inner.shard.lock().engine.skip_drain(session.id);

@@ -2,42 +2,52 @@
 //! clients while leaders come and go.
 
 use crate::broker::Broker;
-use crate::delivery::link::stream::{Status, Stream, TransientQueues};
+use crate::delivery::link::stream::{Reports, Status, Stream, TransientQueues};
 use crate::error::{OpenError, Refused};
 use crate::options::Options;
 use crate::options::partition::{Partition, Shards};
+use courant_engine::Refusal;
+use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// How long a new client waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stopping node waits for its last replies, and then for the end of its sessions.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// A stopping node closes its connections in steps, so that they do not all log in again at once.
+const CLOSE_STEPS_MAX: usize = 50;
+const CLOSE_STEP: Duration = Duration::from_millis(30);
+const CLOSE_STEP_CONNECTIONS_MIN: usize = 20;
 
-/// The home of a node whose cluster has one shard.
+/// The home of a node.
 #[derive(Clone)]
 pub struct Home {
     broker: Broker,
-    stream: Arc<Stream>,
+    /// One for each shard.
+    streams: Arc<[Arc<Stream>]>,
     shards: Arc<dyn Shards>,
 }
 
 impl Home {
-    /// Starts a home, which joins the cluster as soon as it can. Requires a tokio runtime.
+    /// Starts a home, which joins the `count` shards as soon as it can. Requires a tokio runtime.
     pub fn start(
         options: Options,
         transient_queues: TransientQueues,
+        count: u16,
         shards: Arc<dyn Shards>,
     ) -> Result<Self, OpenError> {
-        let partition = Partition::of_home(Arc::clone(&shards));
+        let partition = Partition::of_home(count, Arc::clone(&shards));
         let broker = Broker::shard_in_memory(options, Some(partition.clone()))?;
         let shard = Arc::downgrade(broker.shard());
-        let adopt_time = move |ms| shard.upgrade().map_or((), |it| it.clock.set(ms));
-        let losses = Arc::clone(&broker.shard().losses);
-        let stream = Stream::start(partition, transient_queues, losses, Box::new(adopt_time));
-        let _ = broker.shard().home_stream.set(Arc::clone(&stream));
-        Ok(Self { broker, stream, shards })
+        let adopt_time = Box::new(move |ms| shard.upgrade().map_or((), |it| it.clock.set(ms)));
+        let mut reports = Some(Reports { losses: Arc::clone(&broker.shard().losses), adopt_time });
+        let start =
+            |shard| Stream::start(partition.clone(), shard, transient_queues, reports.take());
+        let streams: Arc<[_]> = (0..count.max(1)).map(start).collect();
+        let _ = broker.shard().home_streams.set(Arc::clone(&streams));
+        Ok(Self { broker, streams, shards })
     }
 
     /// Returns the broker for the adapters.
@@ -45,27 +55,42 @@ impl Home {
         &self.broker
     }
 
-    /// Returns true if a leader serves the home at the moment.
+    /// Returns true if the home can take a new client at the moment.
     pub fn is_connected(&self) -> bool {
-        *self.stream.status.borrow() == Status::Connected
+        *self.streams[0].status.borrow() == Status::Connected
+            && self.streams.iter().all(|it| *it.status.borrow() != Status::Unsupported)
     }
 
-    /// Waits a few seconds for a leader. Returns false if the cluster cannot use homes, because a
-    /// node runs an earlier release.
+    /// Waits a few seconds for the leader of shard 0. Returns false if the cluster cannot use homes,
+    /// because a node runs an earlier release.
     pub async fn is_usable(&self) -> Result<bool, Refused> {
-        let mut status = self.stream.status.subscribe();
-        match timeout(LEADER_TIMEOUT, status.wait_for(|it| *it != Status::Waiting)).await {
-            Ok(Ok(status)) => Ok(*status == Status::Connected),
-            _ => Err(self.shards.no_leader()),
-        }
+        let mut status = self.streams[0].status.subscribe();
+        let found = timeout(LEADER_TIMEOUT, status.wait_for(|it| *it != Status::Waiting)).await;
+        let is_connected =
+            |_| self.streams.iter().all(|it| *it.status.borrow() != Status::Unsupported);
+        found.map(drop).map(is_connected).map_err(|_| self.shards.no_leader(0))
     }
 
-    /// Rejects new messages, waits for the confirms of the others, and closes all connections. Then
-    /// it leaves the cluster, so that no leader waits for this home.
+    /// Closes the connections, each after the confirms of the messages that it has sent to a leader.
+    /// Then it leaves the cluster, so that no leader waits for this home.
     pub async fn close(&self) {
-        self.broker.drain(CLOSE_TIMEOUT).await;
-        let _ = timeout(CLOSE_TIMEOUT, self.stream.answered()).await;
+        let outboxes = self.broker.shard().lock().outboxes();
+        let all: Vec<_> = outboxes.iter().filter(|it| it.channel == 0).collect();
+        let count = all.len().div_ceil(CLOSE_STEPS_MAX).max(CLOSE_STEP_CONNECTIONS_MIN);
+        let mut deadline = Instant::now() + CLOSE_TIMEOUT;
+        for part in all.chunks(count) {
+            part.iter().for_each(|it| it.set_leaving());
+            deadline += CLOSE_STEP;
+            let answered = join_all(self.streams.iter().map(|it| it.answered()));
+            let _ = timeout_at(deadline, answered).await;
+            // The sessions still have to pass those replies on.
+            sleep(CLOSE_STEP).await;
+            for outbox in outboxes.iter().filter(|it| it.is_leaving() && !it.is_closed()) {
+                outbox.close(Refusal::Closing);
+                outbox.flush();
+            }
+        }
         self.broker.end_sessions();
-        let _ = timeout(CLOSE_TIMEOUT, self.stream.close()).await;
+        let _ = timeout(CLOSE_TIMEOUT, join_all(self.streams.iter().map(|it| it.close()))).await;
     }
 }

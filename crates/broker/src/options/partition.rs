@@ -31,12 +31,12 @@ pub trait Shards: Send + Sync {
 
     /// Like [`Self::connect`], for the stream of a home. Fails with `NotSupported` if the leader
     /// runs an earlier release.
-    fn connect_home(&self) -> Boxed<'_, Result<Tunnel, Refused>> {
+    fn connect_home(&self, _shard: u16) -> Boxed<'_, Result<Tunnel, Refused>> {
         Box::pin(async { Err(Refusal::NotSupported.into()) })
     }
 
     /// Returns the error for a client that has waited for the leader in vain.
-    fn no_leader(&self) -> Refused {
+    fn no_leader(&self, _shard: u16) -> Refused {
         Refusal::NoLeader.into()
     }
 
@@ -63,8 +63,8 @@ impl Partition {
     }
 
     /// Describes a home. Its number follows the last shard's, so it owns no name.
-    pub(crate) fn of_home(shards: Arc<dyn Shards>) -> Self {
-        Self::new(1, 1, shards)
+    pub(crate) fn of_home(count: u16, shards: Arc<dyn Shards>) -> Self {
+        Self::new(count, count, shards)
     }
 
     pub(crate) fn is_home(&self) -> bool {

@@ -1,6 +1,7 @@
 //! Gives each MQTT client ID to one connection at a time. A new connection takes the ID over.
 
 use crate::delivery::client_info::Client;
+use crate::delivery::link::frame::{event, put};
 use crate::shard::Shard;
 use crate::stats::losses::Loss;
 use std::collections::HashMap;
@@ -69,8 +70,7 @@ impl ClientIds {
         let entry = {
             let mut entries = lock(&self.entries);
             let entry = entries.entry(client_id.into()).or_default();
-            if lock(&entry.holder).as_ref().is_some_and(|it| !it.user.is_empty() && it.user != user)
-            {
+            if entry.is_foreign(user) {
                 return Err(Refusal::NotAllowed);
             }
             Arc::clone(entry)
@@ -89,6 +89,17 @@ impl ClientIds {
             return Err(Refusal::TakenOver);
         }
         Ok(guard)
+    }
+
+    /// Returns true if a connection uses a client ID.
+    pub fn is_held(&self, client_id: &str) -> bool {
+        lock(&self.entries).get(client_id).is_some_and(|entry| lock(&entry.holder).is_some())
+    }
+
+    /// Closes the connection that uses a client ID, unless it belongs to another user.
+    pub(crate) fn close(&self, client_id: &str, user: &str) {
+        let entry = lock(&self.entries).get(client_id).cloned();
+        entry.filter(|it| !it.is_foreign(user)).inspect(|it| it.close_holder());
     }
 
     /// Returns the number of connected clients, and how many of them have a persistent session.
@@ -125,9 +136,20 @@ impl Drop for Waiting<'_> {
 }
 
 impl Entry {
+    fn is_foreign(&self, user: &str) -> bool {
+        lock(&self.holder).as_ref().is_some_and(|it| !it.user.is_empty() && it.user != user)
+    }
+
     fn close_holder(&self) {
         if let Some(Holder { outbox, .. }) = &*lock(&self.holder) {
-            outbox.close(Refusal::TakenOver);
+            if outbox.linked.get().is_some() {
+                // The client's node still needs the link, to store the session.
+                let mut frame = Vec::new();
+                put(&mut frame, event::TAKEN_OVER, |_| {});
+                outbox.notice(&frame);
+            } else {
+                outbox.close(Refusal::TakenOver);
+            }
             outbox.flush();
         }
     }

@@ -14,9 +14,10 @@ use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Message;
 use crate::limits::SHARD;
 use crate::message::envelope;
-use crate::persistent::records::{Appender, NewRecord};
+use crate::persistent::records::Appender;
 use crate::persistent::session::SessionRecord;
 use crate::session::Session;
+use crate::session::linked::consume::request::configure_at;
 
 /// Describes how a message was sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -39,7 +40,7 @@ pub struct SentDelivery {
 }
 
 /// The next step of a stored delivery.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub enum Progress {
     /// The message is still in its queue, which delivers it again.
     Queued,
@@ -50,7 +51,7 @@ pub enum Progress {
 }
 
 /// A delivery that an earlier connection has started.
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct StoredDelivery {
     /// How it was sent.
     pub sent: SentDelivery,
@@ -61,8 +62,8 @@ pub struct StoredDelivery {
 }
 
 /// A message that a session has taken out of a shared queue.
-#[derive(Debug)]
-pub struct MessageCopy(pub(super) Vec<u8>);
+#[derive(Debug, Serialize, Deserialize)]
+pub struct MessageCopy(#[serde(with = "serde_bytes")] pub(super) Vec<u8>);
 
 impl MessageCopy {
     /// Copies a message that is being delivered.
@@ -127,17 +128,26 @@ impl DeliveryLog {
         sent: SentDelivery,
         moved: Option<(Handle, &MessageCopy)>,
     ) -> Result<MessageId, Refusal> {
-        let mut body = self.head.clone();
-        body.extend(serde_json::to_vec(&SessionRecord::Sent(sent)).unwrap_or_default());
-        if let Some((_, copy)) = moved {
-            body.push(b'\n');
-            body.extend_from_slice(&copy.0);
-        }
-        let ack = moved.map(|(handle, _)| handle);
-        let record = NewRecord { queue: &self.queue, body: &body, deadline_ms: None, ack };
-        let (id, ticket) = self.appender.store(record).await?;
-        self.last_ticket = ticket;
-        Ok(id)
+        self.append_all(vec![(sent, moved)]).await?.pop().ok_or(Refusal::NotSupported)?
+    }
+
+    /// Like [`Self::append`], with one result for each of several deliveries.
+    pub async fn append_all(
+        &mut self,
+        all: Vec<(SentDelivery, Option<(Handle, &MessageCopy)>)>,
+    ) -> Result<Vec<Result<MessageId, Refusal>>, Refusal> {
+        let records = all.into_iter().map(|(sent, moved)| {
+            let mut body = self.head.clone();
+            body.extend(serde_json::to_vec(&SessionRecord::Sent(sent)).unwrap_or_default());
+            if let Some((_, copy)) = moved {
+                body.push(b'\n');
+                body.extend_from_slice(&copy.0);
+            }
+            (body.into(), moved.map(|(handle, _)| handle))
+        });
+        let results = self.appender.store_all(&self.queue, records.collect()).await?;
+        self.last_ticket = results.iter().flatten().last().map_or(self.last_ticket, |it| it.1);
+        Ok(results.into_iter().map(|it| it.map(|(id, _)| id)).collect())
     }
 
     /// Waits until all appended records are on disk.
@@ -147,7 +157,8 @@ impl DeliveryLog {
 
     /// Sets the session's prefetch, as [`Session::set_credit`] does.
     pub fn set_prefetch(&self, messages: u32) {
-        let Appender { shard, session, .. } = &self.appender;
+        let Appender { shard, session, link, .. } = &self.appender;
+        link.as_ref().inspect(|it| it.notify(&configure_at((Some(messages), None), false)));
         let _ = shard.update(|state| state.engine.set_credit(*session, Some(messages), None));
     }
 

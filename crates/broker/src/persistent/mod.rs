@@ -6,16 +6,20 @@
 //! Session records and wills are written even during an alarm, so that consumers can connect and
 //! drain the broker.
 //!
+//! A node's home has none of this state, and calls its leader (`linked.rs`).
+//!
 //! The [`Receipts`] of outbox relays are stored in the same way.
 
 mod client_ids;
 mod deliveries;
 mod extension;
 mod groups;
+pub(crate) mod linked;
 mod offline;
 mod permitted;
 mod receipts;
-mod records;
+pub(crate) mod records;
+mod replay;
 mod retained;
 mod session;
 pub(crate) mod shard_receipts;
@@ -23,10 +27,11 @@ mod wills;
 
 use crate::delivery::client_info::Client;
 use client_ids::report_foreign_id;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 
 use courant_engine::{Operation, Refusal, Topology, internal};
-use tokio::sync::OnceCell;
+use tokio::sync::{OnceCell, watch};
 
 use crate::session::embedded::EmbeddedSession;
 use crate::shard::Shard;
@@ -37,7 +42,9 @@ pub use courant_engine::internal::{RECEIPTS, is_internal};
 pub use deliveries::{DeliveryLog, MessageCopy, Progress, SentDelivery, StoredDelivery};
 pub use extension::MqttExtension;
 pub use groups::{Groups, group_queue, group_settings};
+pub use linked::{Adapter, ClientCounts, LeftWill};
 pub use receipts::Receipts;
+pub use replay::{Replay, ReplayStart};
 pub use retained::{Retain, Retained, RetainedMessage};
 pub use session::{ClientState, FOREVER, FilterOptions, SessionLimits};
 pub use shard_receipts::ShardReceipts;
@@ -58,6 +65,10 @@ pub struct Persistent {
     wills: OnceCell<Wills>,
     groups: OnceCell<Arc<Groups>>,
     limits: OnceLock<SessionLimits>,
+    /// Set once the adapter has recovered the wills.
+    adapter: watch::Sender<Option<Weak<dyn Adapter>>>,
+    /// The engine time at which the `$SYS` topics are due.
+    sys_due_ms: AtomicU64,
 }
 
 impl std::fmt::Debug for Persistent {
@@ -78,7 +89,7 @@ impl DeadlineClock {
 }
 
 /// The size of all sessions together.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct SessionTotals {
     /// The number of persistent sessions.
@@ -100,6 +111,8 @@ impl Persistent {
             wills: OnceCell::new(),
             groups: OnceCell::new(),
             limits: OnceLock::new(),
+            adapter: watch::Sender::new(None),
+            sys_due_ms: AtomicU64::new(0),
         }
     }
 

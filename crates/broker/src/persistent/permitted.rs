@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use courant_engine::exchange::ALL_TOPICS;
-use courant_engine::{Operation, Principal};
+use courant_engine::{Operation, Principal, Refusal};
 
 use crate::session::Session;
 
@@ -26,6 +26,11 @@ impl Session {
         &mut self,
         notify: impl Fn(Arc<Principal>) + Send + Sync + 'static,
     ) {
+        if let Some(link) =
+            self.link_of_home().filter(|_| self.outbox.on_permissions.get().is_none())
+        {
+            link.notify(&super::linked::request::check_topics_at());
+        }
         let engine = &mut self.shard.lock().engine;
         let Some((user, ..)) = engine.principal_of(self.id) else { return };
         self.outbox.on_permissions.get_or_init(|| {
@@ -33,6 +38,12 @@ impl Session {
             Box::new(notify)
         });
         engine.check_topics_on_delivery(self.id);
+    }
+
+    /// Like [`Self::topic_keys`], and also works on a node's home.
+    #[doc(hidden)]
+    pub async fn bound_topics(&mut self, queue: &str) -> Result<BTreeSet<String>, Refusal> {
+        self.topic_keys_at(self.local_shard(), queue).await
     }
 
     /// Returns the keys with which a queue of this shard is bound to `amq.topic`.

@@ -2,6 +2,7 @@
 //!
 //! A record is a message, but it bypasses the alarms and is not counted as published or purged.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +11,10 @@ use courant_engine::{
     Verdict,
 };
 use courant_storage::{OpenBatch, Purpose, Ticket, Urgency};
+use serde_bytes::ByteBuf;
 
 use crate::admin::browse::BrowsedMessage;
+use crate::delivery::link::{Link, calls};
 use crate::delivery::outbox::Outbox;
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
@@ -31,12 +34,12 @@ const RETRY_AFTER: Duration = Duration::from_millis(20);
 
 /// A record that is about to be appended.
 #[derive(Clone, Copy)]
-pub(super) struct NewRecord<'a> {
-    pub(super) queue: &'a str,
-    pub(super) body: &'a [u8],
-    pub(super) deadline_ms: Option<u64>,
+struct NewRecord<'a> {
+    queue: &'a str,
+    body: &'a [u8],
+    deadline_ms: Option<u64>,
     /// A delivery that is acked atomically with the record.
-    pub(super) ack: Option<Handle>,
+    ack: Option<Handle>,
 }
 
 /// Appends records for a session, without borrowing it.
@@ -44,14 +47,68 @@ pub(super) struct Appender {
     pub(super) shard: Arc<Shard>,
     pub(super) session: SessionId,
     pub(super) outbox: Arc<Outbox>,
+    /// Set on a node's home, whose leader has the queues.
+    pub(super) link: Option<Arc<Link>>,
+}
+
+/// The body of a record, and the delivery that is acked with it.
+pub(super) type Body = (ByteBuf, Option<Handle>);
+
+calls! {
+    /// Appends records, and waits for their commit.
+    async fn store_records_at(session, queue: &str, records: Vec<Body>)
+        -> Result<Vec<Result<MessageId, Refusal>>, Refusal>
+    {
+        let mut earlier = HashMap::new();
+        if session.may_be_repeated() {
+            earlier.extend(session.read_records(queue).await?.into_iter().map(|it| (it.body, it.id)));
+        }
+        let (appender, mut results) = (session.appender(), Vec::new());
+        for (body, ack) in records {
+            let ack = ack.map(|it| Handle { lease: session.current_lease(it.lease), ..it });
+            let record = NewRecord { queue, body: &body, deadline_ms: None, ack };
+            results.push(match earlier.remove(&body[..]) {
+                Some(id) => Ok(id),
+                None => appender.store(record).await.map(|(id, ticket)| {
+                    session.last_ticket = ticket;
+                    id
+                }),
+            });
+        }
+        session.published().await.map(|()| results)
+    }
+
+    async fn remove_record_at(session, queue: &str, id: MessageId) -> () {
+        // A record that remains is removed or ignored when the session is loaded again.
+        let _ = session.remove_record(queue, id).await;
+    }
 }
 
 impl Appender {
-    /// Appends a record, and waits for capacity in the write-ahead log if necessary.
-    pub(super) async fn store(
+    /// Appends records that do not expire. On a home, this also waits for their commit.
+    pub(super) async fn store_all(
         &self,
-        record: NewRecord<'_>,
-    ) -> Result<(MessageId, Ticket), Refusal> {
+        queue: &str,
+        records: Vec<Body>,
+    ) -> Result<Vec<Result<(MessageId, Ticket), Refusal>>, Refusal> {
+        let Some(link) = &self.link else {
+            let mut results = Vec::new();
+            for (body, ack) in records {
+                results.push(
+                    self.store(NewRecord { queue, body: &body, deadline_ms: None, ack }).await,
+                );
+            }
+            return Ok(results);
+        };
+        let acks: Vec<_> = records.iter().map(|(_, ack)| ack.map(Selector::One)).collect();
+        let results = link.call(request::store_records_at(queue, records)).await??;
+        let ended = results.iter().zip(acks).filter_map(|(it, ack)| ack.filter(|_| it.is_ok()));
+        link.forget(&ended.collect::<Vec<_>>());
+        Ok(results.into_iter().map(|it| Ok((it?, Ticket::default()))).collect())
+    }
+
+    /// Appends a record, and waits for capacity in the write-ahead log if necessary.
+    async fn store(&self, record: NewRecord<'_>) -> Result<(MessageId, Ticket), Refusal> {
         let mut purpose = Purpose::Messages { bytes: record.body.len() };
         loop {
             match self.append(record, purpose) {
@@ -131,7 +188,7 @@ impl Session {
     /// Returns an object that appends records on behalf of this session.
     pub(super) fn appender(&self) -> Appender {
         let (shard, outbox) = (Arc::clone(&self.shard), Arc::clone(&self.outbox));
-        Appender { shard, session: self.id, outbox }
+        Appender { shard, session: self.id, outbox, link: self.link_of_home().cloned() }
     }
 
     /// Appends a record. It is on disk once [`Session::published`] returns. This fails with
@@ -142,6 +199,11 @@ impl Session {
         body: &[u8],
         deadline_ms: Option<u64>,
     ) -> Result<MessageId, Refusal> {
+        if self.is_at_home() {
+            let mut stored =
+                self.store_records_at(0, queue, vec![(ByteBuf::from(body), None)]).await??;
+            return stored.pop().ok_or(Refusal::NotSupported)?;
+        }
         let (id, ticket) =
             self.appender().store(NewRecord { queue, body, deadline_ms, ack: None }).await?;
         self.last_ticket = ticket;
@@ -155,6 +217,10 @@ impl Session {
         queue: &str,
         id: MessageId,
     ) -> Result<bool, Refusal> {
+        if self.is_at_home() {
+            self.notify_until_committed(&request::remove_record_at(queue, id));
+            return Ok(true);
+        }
         let leaving = match self.take_to_move(queue, id).await {
             Ok(leaving) => Leaving { cause: Cause::Acked, ..leaving },
             Err(Refusal::NoSuchMessage | Refusal::NoSuchQueue | Refusal::BodyUnreadable) => {

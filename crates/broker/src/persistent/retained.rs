@@ -16,7 +16,7 @@ use crate::message::envelope;
 use crate::persistent::extension::MqttExtension;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
-use crate::session::publish::{Backpressure, Outgoing};
+use crate::session::publish::{Backpressure, Outgoing, Published};
 
 /// The most memory that retained messages take, unless the broker has little memory.
 const BYTES_MAX: u64 = 256 << 20;
@@ -171,6 +171,17 @@ impl Retained {
         message: Outgoing<'_>,
         retain: Retain<'_>,
     ) -> Result<Result<(), Backpressure>, Refusal> {
+        self.publish_unless(session, message, retain, None).await
+    }
+
+    /// Like [`Self::publish`]. A message that has an outcome from an earlier leader is only retained.
+    pub(super) async fn publish_unless(
+        &self,
+        session: &mut Session,
+        message: Outgoing<'_>,
+        retain: Retain<'_>,
+        earlier: Option<Result<Published, Refusal>>,
+    ) -> Result<Result<(), Backpressure>, Refusal> {
         let Writer { session: writer, replaced } = &mut *self.writer.lock().await;
         let (writer, is_deletion) = (writer.session(), message.payload.is_empty());
         let body = writer.record_body(RETAINED, retain.properties, message.payload);
@@ -178,7 +189,9 @@ impl Retained {
             self.check_capacity(writer, retain.topic, &body)?;
             writer.have_internal_queue(RETAINED).await?;
         }
-        if let Err(backpressure) = session.publish_mqtt(message) {
+        if let Some(outcome) = earlier {
+            session.buffers.outcomes = vec![outcome];
+        } else if let Err(backpressure) = session.publish_mqtt(message) {
             return Ok(Err(backpressure));
         }
         let is_accepted = match session.outcomes().first() {

@@ -15,8 +15,7 @@ use std::collections::{BTreeMap, HashMap};
 use courant_engine::internal::{SESSION, STATE};
 use courant_engine::limits::{TTL_MS_MAX, VISIBILITY_MS_MAX};
 use courant_engine::{
-    MessageId, Operation, Overflow, Properties, QueueOptions, QueuePolicies, Refusal, Topology,
-    Verdict,
+    MessageId, Overflow, Properties, QueueOptions, QueuePolicies, Refusal, Topology, Verdict,
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -116,7 +115,7 @@ fn unreleased_id(record: &BrowsedMessage) -> u16 {
 }
 
 /// The stored state of one client. For a clean session, it stores nothing.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct ClientState {
     queue: String,
     state_queue: String,
@@ -217,7 +216,12 @@ impl ClientState {
         }
     }
 
-    fn queues(&self) -> [&str; 2] {
+    /// Reports an empty session as new, because an interrupted [`Self::open`] may have created it.
+    pub(super) fn doubt_resumption(&mut self) {
+        self.is_resumed &= !self.filters.is_empty() || !self.unreleased.is_empty();
+    }
+
+    pub(super) fn queues(&self) -> [&str; 2] {
         [&self.queue, &self.state_queue]
     }
 
@@ -562,15 +566,7 @@ impl ClientState {
 
     /// Changes how long the session outlives its connection. Other queue settings stay as they are.
     pub async fn set_expiry(&self, session: &mut Session, expiry_s: u32) -> Result<(), Refusal> {
-        let expires_ms = expires_ms(expiry_s);
-        for queue in self.queues() {
-            let mut settings = session.queue_policies(queue, Operation::Inspect)?;
-            if settings.expires_ms != expires_ms {
-                settings.options.expires_ms = expires_ms;
-                session.change(Topology::ChangeQueue(queue, &settings)).await?;
-            }
-        }
-        Ok(())
+        session.set_session_expiry(self.queues(), expiry_s).await
     }
 
     /// Deletes the session with its messages.

@@ -3,7 +3,8 @@
 
 use courant_engine::internal::WILLS;
 use courant_engine::{Header, MessageId, Properties, Refusal, Value};
-use std::sync::atomic::{AtomicBool, Ordering};
+use serde::{Deserialize, Serialize};
+use std::collections::HashSet;
 use tokio::sync::Mutex;
 
 use crate::admin::browse::BrowsedMessage;
@@ -15,7 +16,7 @@ const USER: &str = "user";
 const DELAY: &str = "delay_s";
 
 /// A will and its owner.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct StoredWill {
     /// The ID of the client that set the will.
     pub client_id: String,
@@ -24,23 +25,38 @@ pub struct StoredWill {
     /// The seconds between the loss of the connection and the publish.
     pub delay_s: u32,
     /// The message, as an MQTT 5 PUBLISH packet.
+    #[serde(with = "serde_bytes")]
     pub packet: Vec<u8>,
 }
 
 /// Identifies a stored will.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct WillId(Option<MessageId>);
 
 /// The stored wills.
 #[derive(Debug)]
 pub struct Wills {
     writer: Mutex<EmbeddedSession>,
-    is_recovered: AtomicBool,
+    /// The seqs of the wills whose clients are still connected. `None` after [`Self::recover`].
+    kept: Mutex<Option<HashSet<u64>>>,
 }
 
 impl Wills {
     pub(super) fn new(writer: EmbeddedSession) -> Self {
-        Self { writer: Mutex::new(writer), is_recovered: AtomicBool::new(false) }
+        Self { writer: Mutex::new(writer), kept: Mutex::new(Some(HashSet::new())) }
+    }
+
+    /// Excludes a will from [`Self::recover`], because its connection has survived a leader change.
+    pub(super) async fn keep(&self, WillId(id): WillId) {
+        self.kept.lock().await.iter_mut().for_each(|kept| kept.extend(id.map(|id| id.seq)));
+    }
+
+    /// Reads a will, unless it has been removed.
+    pub(super) async fn read(&self, WillId(id): WillId) -> Option<StoredWill> {
+        let (id, mut writer) = (id?, self.writer.lock().await);
+        let before = MessageId { seq: id.seq.saturating_sub(1), ..id };
+        let (found, _) = writer.session().browse(WILLS, Some(before), 1).await.ok()?;
+        read(found.first().filter(|it| it.id == id)?)
     }
 
     /// Stores a will. It is on disk after the caller's next `sync_settles`. If even the disk's
@@ -82,12 +98,13 @@ impl Wills {
     /// Returns the wills that the last run left behind, on the first call only. Records that are
     /// not wills are reported and removed.
     pub async fn recover(&self) -> Result<Vec<(WillId, StoredWill)>, Refusal> {
-        if self.is_recovered.swap(true, Ordering::SeqCst) {
-            return Ok(Vec::new());
-        }
+        let Some(kept) = self.kept.lock().await.take() else { return Ok(Vec::new()) };
         let mut writer = self.writer.lock().await;
         let (session, mut all) = (writer.session(), Vec::new());
         for record in session.read_records(WILLS).await? {
+            if kept.contains(&record.id.seq) {
+                continue;
+            }
             if let Some(will) = read(&record) {
                 all.push((WillId(Some(record.id)), will));
             } else {

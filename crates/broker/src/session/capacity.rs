@@ -46,6 +46,9 @@ impl Session {
     /// Queues that depend on a message's headers do not count.
     #[doc(hidden)]
     pub fn consumes_from(&self, to: DestinationId) -> bool {
+        if self.is_at_home() {
+            return self.links.as_ref().is_some_and(|links| links.spread.waits_for_own_queue);
+        }
         let engine = &self.shard.lock().engine;
         let route =
             self.known.get(to.0 as usize).and_then(|it| it.resolve(engine, self.id, None).ok());

@@ -11,6 +11,7 @@ use crate::session::publish_mode::{PartialDelivery, PublishMode};
 use crate::session::transaction::With;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Header, Properties, Refusal, Route};
+use std::hash::{BuildHasher as _, RandomState};
 
 /// The shards that have accepted a message in the attempts so far.
 #[derive(Debug, Clone, Copy, Default)]
@@ -71,6 +72,10 @@ impl Session {
         if !self.is_sharded() {
             return Ok(false);
         }
+        // A home repeats its calls at the next leader.
+        let random = self.is_at_home().then(|| RandomState::new().hash_one(0).to_le_bytes());
+        let key =
+            random.as_ref().filter(|_| key.is_empty() && message.is_durable).map_or(key, |it| it);
         let mut sent = Sent::default();
         let published = loop {
             match Box::pin(self.publish_beyond(message, key, &mut sent)).await {
@@ -104,7 +109,7 @@ impl Session {
         sent: &mut Sent,
     ) -> Result<(), Refusal> {
         sent.missing = None;
-        let shards = self.shards_for(message.to).await?.without(self.here());
+        let shards = self.shards_for(message.to).await?.without(self.local_shard());
         let mut rejection = None;
         for shard in ShardSet(shards.0 & !sent.shards.0).iter() {
             let parcel = self.parcel_of(&message, key)?;

@@ -2,6 +2,7 @@
 
 use super::publish::Published;
 use crate::delivery::joint::Part;
+use crate::delivery::link::stream::Stream;
 use crate::delivery::link::{Hello, Link, Pending};
 use crate::delivery::outbox::Outbox;
 use crate::options::partition::Partition;
@@ -16,7 +17,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 pub(crate) struct Links {
     pub(super) partition: Partition,
     pub(super) hello: Hello,
-    pub(super) open: BTreeMap<u16, Link>,
+    /// Set on a node's home.
+    pub(super) streams: Option<Arc<[Arc<Stream>]>>,
+    pub(super) open: BTreeMap<u16, Arc<Link>>,
     /// Set for the sessions of a connection that has several.
     pub(super) connection: OnceLock<Arc<Connection>>,
     /// The last joint ticket of a publish.
@@ -58,6 +61,8 @@ pub(super) struct Spread {
     pub(super) parts: Vec<Part>,
     /// Set while this shard has not taken all of its part.
     pub(super) wait: Option<Wait>,
+    /// Whether the last offer found that a leader waits for a queue that the session consumes.
+    pub(super) waits_for_own_queue: bool,
     /// Whether the last offer ended early only because its batch on the links had.
     pub(super) has_rest: bool,
 }

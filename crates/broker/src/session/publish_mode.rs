@@ -84,6 +84,7 @@ mod bit {
     pub(super) const SKIPS_QUEUES: u8 = 1 << 3;
     pub(super) const IS_RESENT: u8 = 1 << 4;
     pub(super) const STOPS_AT_BAD_EXCHANGE: u8 = 1 << 5;
+    pub(super) const SKIPS_OFFLINE_SESSIONS: u8 = 1 << 6;
 }
 
 impl PublishMode {
@@ -121,6 +122,7 @@ impl PublishMode {
             (bit::SKIPS_QUEUES, partial.tolerates(Refusal::MessageTooLargeForQueue)),
             (bit::IS_RESENT, partial.is_resent()),
             (bit::STOPS_AT_BAD_EXCHANGE, self.stops_at_bad_exchange),
+            (bit::SKIPS_OFFLINE_SESSIONS, self.skips_offline_sessions),
         ];
         bits.into_iter().filter(|(_, is_set)| *is_set).map(|(bit, _)| bit).sum()
     }
@@ -142,6 +144,7 @@ impl PublishMode {
                 (true, false) => PartialDelivery::IfTooLargeOrFull,
             },
             stops_at_bad_exchange: has(bit::STOPS_AT_BAD_EXCHANGE),
+            skips_offline_sessions: has(bit::SKIPS_OFFLINE_SESSIONS),
             ..Self::default()
         };
         (mode, has(bit::WANTS_IDS))
@@ -198,7 +201,7 @@ mod tests {
             ..PublishMode::default()
         };
         assert_eq!(amqp.encode(true), 0b01101);
-        for bits in 0..1 << 5 {
+        for bits in 0..1 << 7 {
             let (mode, wants_ids) = PublishMode::decode(bits);
             assert_eq!(mode.encode(wants_ids), bits);
         }

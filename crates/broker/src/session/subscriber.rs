@@ -199,6 +199,8 @@ impl Session {
             return Err(Refusal::ReservedName);
         }
         if let Some(shard) = self.other_shard(&queue) {
+            // The subscription passes this permission on, so that the next leader has it too.
+            self.shard.lock().engine.join_group(self.id, &queue, pattern);
             let sent = self.join_group_at(shard, pattern, &queue, policies.clone());
             return sent.await?;
         }

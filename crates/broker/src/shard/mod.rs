@@ -65,7 +65,7 @@ pub(crate) struct Shard {
     /// Set before the first record of a term, if the broker is one of several shards.
     pub(crate) partition: OnceLock<Partition>,
     /// Set if the broker is the home of a cluster node.
-    pub(crate) home_stream: OnceLock<Arc<Stream>>,
+    pub(crate) home_streams: OnceLock<Arc<[Arc<Stream>]>>,
     /// Each task that serves a home holds a receiver, so a handover can wait for all of them.
     pub(crate) phase: watch::Sender<Phase>,
     state: Mutex<State>,
@@ -140,7 +140,7 @@ impl Shard {
         Self {
             number,
             partition: OnceLock::new(),
-            home_stream: OnceLock::new(),
+            home_streams: OnceLock::new(),
             phase: watch::Sender::new(Phase::Serving),
             confirm_floor,
             state: Mutex::new(state),

@@ -175,8 +175,12 @@ fn condition(view: &View, shard: u16, seat: &Seat) -> Condition {
 
 /// Returns the voter that should take over from this member because its node is stopping.
 pub(super) fn successor(core: &Core, member: &Member) -> Option<u64> {
-    let is_needed = core.options.is_sharded() && core.is_stopping();
-    is_needed.then(|| survey(core, &View::of(core)).leader_of(member.shard)).flatten()
+    if !(core.options.is_sharded() && core.is_leaving()) {
+        return None;
+    }
+    let mut layout = survey(core, &View::of(core));
+    layout.nodes.iter_mut().for_each(|it| it.is_stopping |= it.address == core.options.address);
+    layout.leader_of(member.shard)
 }
 
 /// Describes the placement, which any node can do.

@@ -167,6 +167,11 @@ impl Core {
         *self.stopping.borrow()
     }
 
+    /// Returns true if the node is draining its consumers or stopping.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.is_stopping() || self.condition.is_draining.load(std::sync::atomic::Ordering::Relaxed)
+    }
+
     /// Starts a task whose error or panic stops the node.
     pub(super) fn spawn(
         self: &Arc<Self>,

@@ -1,11 +1,15 @@
 //! Lets consumers finish their jobs before the node stops.
 //!
-//! This concerns its own clients, and the consumers of the shards that it leads whose connections
-//! do not survive a leader change. While slow consumers finish, the others continue.
+//! The node first hands over its shards, and then drains only its own clients. It keeps a shard
+//! while a consumer whose connection would close holds a job there, and drains such consumers too.
+//! While slow consumers finish, the others continue.
 
 use super::core::Core;
+use super::member::Member;
+use super::{leader, status};
 use crate::net::messages::{Drain, Method, Number};
 use futures_util::future::join_all;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -13,24 +17,37 @@ use tokio::time::{sleep, timeout};
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 const POLL: Duration = Duration::from_millis(25);
 
-/// Returns once all of those consumers are paused and hold no job. `unacked` has the latest count.
-pub(super) async fn run(core: &Core, unacked: &mut u64) {
+/// Lets another node lead the shard of a member, unless that would repeat a job.
+pub(super) async fn hand_over(core: &Core, member: Arc<Member>) {
+    let Some(broker) = member.role.serving.borrow().clone() else { return };
+    let successor = leader::best_successor(core, &member).await;
+    if successor.is_some() && broker.prepare_hand_over() {
+        member.role.successor.send_replace(successor);
+        while status::serving_leader(core, member.shard).is_none_or(|id| id == member.id) {
+            sleep(POLL).await;
+            super::watch::greet_members(core, &member).await;
+        }
+    }
+}
+
+/// Returns once the consumers are paused and hold no job. `unacked` has the latest count of each
+/// shard, which stays while the shard has no leader.
+pub(super) async fn run(core: &Core, unacked: &mut [u64]) {
     while timeout(PAUSE_MAX, finish(core, true, unacked)).await.is_err() {
         finish(core, false, unacked).await;
     }
 }
 
-async fn finish(core: &Core, pauses_all: bool, unacked: &mut u64) {
+async fn finish(core: &Core, pauses_all: bool, unacked: &mut [u64]) {
     loop {
         let counts = join_all(core.shards().map(|shard| step(core, shard, pauses_all))).await;
-        *unacked = counts.into_iter().flatten().sum();
-        if *unacked == 0 {
+        unacked.iter_mut().zip(counts).for_each(|(last, count)| *last = count.unwrap_or(*last));
+        if unacked.iter().all(|count| *count == 0) {
             return;
         }
         sleep(POLL).await;
     }
 }
-
 async fn step(core: &Core, shard: u16, pauses_all: bool) -> Option<u64> {
     if let Some(broker) = core.member(shard).and_then(|it| it.role.serving.borrow().clone()) {
         return Some(broker.drain_step_of_leader(core.run, pauses_all));

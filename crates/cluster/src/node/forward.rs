@@ -76,12 +76,12 @@ impl Shards for Links {
         Box::pin(self.open(shard, Seeker::Link))
     }
 
-    fn connect_home(&self) -> Boxed<'_, Result<Tunnel, Refused>> {
-        Box::pin(self.open(0, Seeker::Home))
+    fn connect_home(&self, shard: u16) -> Boxed<'_, Result<Tunnel, Refused>> {
+        Box::pin(self.open(shard, Seeker::Home))
     }
 
-    fn no_leader(&self) -> Refused {
-        self.0.upgrade().map_or(Refusal::NoLeader.into(), |core| status::no_leader(&core, 0))
+    fn no_leader(&self, shard: u16) -> Refused {
+        self.0.upgrade().map_or(Refusal::NoLeader.into(), |core| status::no_leader(&core, shard))
     }
 }
 

@@ -55,6 +55,13 @@ pub(super) async fn run(
     }
 }
 
+/// Returns a healthy voter. The shards of a node that is stopping spread over the other nodes.
+pub(super) async fn best_successor(core: &Core, member: &Member) -> Option<u64> {
+    watch::greet_members(core, member).await;
+    balance::successor(core, member)
+        .or_else(|| members::successors(core, member, member.id).first().copied())
+}
+
 /// One leadership term.
 struct Term {
     core: Arc<Core>,
@@ -77,8 +84,8 @@ impl Term {
         let (core, member) = (&*self.core, &*self.member);
         let (requested, is_held) =
             (member.role.successor.send_replace(None), members::is_held(core));
-        let successor = if self.is_unfit() || core.is_stopping() {
-            self.best_successor().await
+        let successor = if self.is_unfit() || core.is_leaving() {
+            best_successor(core, member).await
         } else {
             requested.filter(|_| is_held)
         };
@@ -166,7 +173,7 @@ impl Term {
                     member.is_disk_low() && !member.health.is_majority_low.load(Ordering::Relaxed);
                 let is_unfit = self.is_unfit();
                 if (is_low || is_unfit)
-                    && let Some(successor) = self.best_successor().await
+                    && let Some(successor) = best_successor(core, member).await
                     && (is_unfit || core.has_space(successor))
                 {
                     return successor;
@@ -180,7 +187,7 @@ impl Term {
                 successor = self.better_relay(broker, frontend) => Some(successor),
                 successor = async { *requested.wait_for(Option::is_some).await.ok()? } => successor,
                 () = async { drop(stopping.wait_for(|it| *it).await) } => {
-                    self.best_successor().await
+                    best_successor(core, member).await
                 }
             }
         };
@@ -216,10 +223,7 @@ impl Term {
             let is_internal = broker.is_poisoned() && !self.is_deposed.load(Ordering::Relaxed);
             let _ = broker.close().await;
             let shard = self.core.label(self.member.shard);
-            tracing::warn!(
-                shard,
-                "this node is no longer the leader, so its clients were disconnected"
-            );
+            tracing::warn!(shard, "this node is no longer the leader");
             let cause = "the broker stopped after an internal error. See the log, and restart it";
             return if is_internal { Err(ClusterError::failed(cause)) } else { Ok(()) };
         }
@@ -237,14 +241,6 @@ impl Term {
             self.transfer(successor).await;
         }
         Ok(())
-    }
-
-    /// Returns a healthy voter. The shards of a node that is stopping spread over the other nodes.
-    async fn best_successor(&self) -> Option<u64> {
-        let (core, member) = (&*self.core, &*self.member);
-        watch::greet_members(core, member).await;
-        balance::successor(core, member)
-            .or_else(|| members::successors(core, member, member.id).first().copied())
     }
 
     /// Lets another voter take over, and waits until it has.

@@ -165,13 +165,15 @@ impl Node {
         *lock(&self.core.settings) = settings;
     }
 
-    /// Fails readiness, and waits up to `patience` for the consumers that a shutdown would
-    /// disconnect. Returns the number of jobs that are still unacked.
+    /// Fails readiness, hands over its shards, and waits up to `patience` for the consumers that a
+    /// shutdown would disconnect. Returns the number of jobs that are still unacked.
     pub async fn drain(&self, patience: Duration) -> usize {
         self.core.condition.is_draining.store(true, Ordering::Relaxed);
-        let mut unacked = 0;
+        let transfers = self.core.members().map(|member| drain::hand_over(&self.core, member));
+        let _ = timeout(HANDOVER_TIME_MAX, join_all(transfers)).await;
+        let mut unacked = vec![0; self.core.options.shards.into()];
         let _ = timeout(patience, drain::run(&self.core, &mut unacked)).await;
-        usize::try_from(unacked).unwrap_or(usize::MAX)
+        usize::try_from(unacked.iter().sum::<u64>()).unwrap_or(usize::MAX)
     }
 
     /// Returns true if the node has been removed from its cluster.

@@ -86,7 +86,7 @@ impl Joined {
             }),
             Method::Drain => call.unary(move |Drain { run, pauses_all }| async move {
                 let broker = self.member.role.serving.borrow().clone();
-                Ok(Number { value: broker.map_or(0, |it| it.drain_step(Some(run), pauses_all)) })
+                Ok(Number { value: broker.ok_or_else(not_it)?.drain_step(Some(run), pauses_all) })
             }),
             Method::ProbeOutboxes => call.unary(move |(): ()| async move {
                 let frontend = self.core.frontend.get().ok_or_else(not_it)?;

@@ -164,6 +164,12 @@ impl Engine {
         }
     }
 
+    /// Returns the key with which a session has joined the group of a queue.
+    pub fn group_key(&self, session: SessionId, queue: &str) -> Option<&str> {
+        let groups = &self.volatile.sessions.get(session.0)?.groups;
+        groups.iter().find(|(name, _)| **name == *queue).map(|(_, key)| &**key)
+    }
+
     pub(crate) fn delete_exchange(
         &mut self,
         namespace: NamespaceId,

@@ -31,7 +31,7 @@ impl Handler {
         let parts = self.permitted_parts(filter);
         if parts.as_ref().is_some_and(BTreeSet::is_empty) {
             // The failed check leaves the details for the error text.
-            self.session.allow_hearing(ALL_TOPICS, key_of(filter).as_bytes())?;
+            self.session.routed().allow_hearing(ALL_TOPICS, key_of(filter).as_bytes()).await?;
             return Err(Refusal::NotAllowed);
         } else if parts.is_some() {
             let namespace = Name::new(NAMESPACE.as_bytes()).map_err(|_| Refusal::BadName)?;
@@ -56,7 +56,7 @@ impl Handler {
         let (mut keys, others) = match filter {
             Some(it) => (self.keys_of(it), self.deliveries.lock().filters.overlapping(it)),
             None => (
-                self.session.topic_keys(self.state.queue()),
+                self.session.bound_topics(self.state.queue()).await?,
                 self.subscriptions.keys().cloned().collect(),
             ),
         };

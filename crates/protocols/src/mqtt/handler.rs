@@ -300,11 +300,9 @@ impl Handler {
 
     async fn disconnect(&mut self, said: Disconnect) -> Result<(), Problem> {
         if said.reason == reason::SUCCESS
-            && let Some(will) = self.will.take()
+            && let Some(mut will) = self.will.take()
         {
-            self.door.state().wills().await?.remove(will.id).await?;
-            // Before the client sees its connection closed.
-            self.session.sync_settles().await?;
+            self.door.state().set_will(&mut self.session, &mut will.id, None).await?;
         }
         if let Some(expiry_s) = said.session_expiry_s.filter(|wanted| *wanted != self.expiry_s) {
             if self.expiry_s == 0 {
@@ -312,6 +310,7 @@ impl Handler {
                 return Err(WireError { reason: reason::PROTOCOL, text }.into());
             }
             self.expiry_s = expiry_s;
+            self.store_will().await?;
             if expiry_s > 0 {
                 let expiry_s = expiry_s.min(self.door.state().session_limits().expiry_max_s);
                 self.state.set_expiry(&mut self.session, expiry_s).await?;

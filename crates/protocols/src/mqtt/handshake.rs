@@ -19,7 +19,7 @@ use crate::publish::Publisher;
 use courant::access::ListenerKind;
 use courant::limits::CREDIT_MAX;
 use courant::mode::{OnAlarm, PublishMode};
-use courant::persistent::{ClientState, FOREVER, Reconnect};
+use courant::persistent::FOREVER;
 use courant::{Client, Credentials, Principal, Refusal, Refused};
 use courant_wire::mqtt::packet::{self, Read};
 use courant_wire::mqtt::property::{self, id};
@@ -192,6 +192,7 @@ fn agree(door: &MqttDoor, connect: &Connect<'_>, is_bridge: bool) -> Agreed {
         aliases_max: aliases_max.unwrap_or(0).min(ALIAS_MAX),
         wants_reasons: connect.version == Version::V5 && number(id::PROBLEM_INFORMATION) != Some(0),
         is_bridge,
+        is_in_cluster: door.is_at_home,
         clock: door.state().clock(),
     }
 }
@@ -258,17 +259,14 @@ async fn open(
         (client, &principal),
         agreed.clone(),
     );
-    let session = door.door.gate.broker.attach(NAMESPACE, &principal, Box::new(outlet));
+    let session = door.door.gate.broker.admit(NAMESPACE, &principal, Box::new(outlet)).await;
     let mut session = session.map_err(|refusal| not_admitted(refusal, &principal.name))?;
     *session.publish_mode_mut() = publish_mode();
     let _ = deliveries.reporter.set(session.reporter().clone());
     let lifetime = (expiry_s, limits.max_length);
-    let state = ClientState::open(&mut session, &client_id, connect.is_clean, lifetime)
-        .await
-        .map_err(foreign_id)?;
+    let state = door.state().open_client(&mut session, &id_guard, connect.is_clean, lifetime);
+    let state = state.await.map_err(foreign_id)?;
     let out = acceptance((connect, &agreed), (&client_id, expiry_s), state.is_resumed())?;
-    id_guard.hold(session.outbox(), &principal.name, expiry_s > 0);
-    id_guard.tell_will(if state.is_resumed() { Reconnect::Resumed } else { Reconnect::Clean });
     let mut handler = Handler {
         door: Arc::clone(door),
         session,
@@ -398,13 +396,8 @@ async fn welcome(
         handler.resume(&mut out).await?;
     }
     if let Some(will) = &connect.will {
-        handler.will = Some(
-            Will::store(&handler.door, (&handler.client_id, &handler.principal.name), will).await?,
-        );
-        match handler.session.sync_settles().await {
-            Ok(()) | Err(Refusal::DiskFull) => {}
-            Err(refusal) => return Err(refusal.into()),
-        }
+        handler.will = Some(Will::new((&handler.client_id, &handler.principal.name), will));
+        handler.store_will().await?;
     }
     handler.deliveries.lock().connack = Some(out);
     handler.session.outbox().notice(&[]);

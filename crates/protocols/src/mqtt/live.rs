@@ -14,7 +14,7 @@ use super::sys;
 use super::topic::{Wanted, topic_of};
 
 /// The number of MQTT among the live formats.
-const PROTOCOL: u8 = 4;
+pub(super) const PROTOCOL: u8 = 4;
 
 thread_local! {
     /// Buffers for the topic and the properties.

@@ -37,11 +37,13 @@ use crate::net::input::Input;
 use crate::net::options::NativeOptions;
 use crate::net::socket::Stream;
 use crate::net::source::CountedConnection;
+use courant::persistent::{Adapter, LeftWill};
 use courant::{Broker, Refused};
+use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 use sys::Sys;
 
 /// Options of the MQTT door.
@@ -67,8 +69,21 @@ struct MqttDoor {
     /// Limits how many wills are published at a time, because a network failure causes very many.
     will_turns: tokio::sync::Semaphore,
     sys: Sys,
-    /// The last client id that was given, since the start.
+    /// The number in the last generated client ID. It starts at random, to differ between nodes.
     last_id: AtomicU64,
+    is_sharded: bool,
+    /// Whether the broker is the home of a cluster node.
+    is_at_home: bool,
+}
+
+impl Adapter for MqttDoor {
+    fn group_queues(&self) -> fn(&str) -> Option<String> {
+        share::group_queues(self.is_sharded)
+    }
+
+    fn leave_will(self: Arc<Self>, left: LeftWill) {
+        will::Will::leave(&self, left);
+    }
 }
 
 impl MqttDoor {
@@ -141,15 +156,20 @@ pub async fn listen(broker: Broker, options: MqttOptions) -> io::Result<Listenin
 /// must run once per broker.
 pub(crate) async fn adapter(door: Door) -> Arc<dyn Serve> {
     let will_turns = tokio::sync::Semaphore::new(16);
-    let last_id = AtomicU64::new(1);
-    let sys = Sys::default();
-    let door = Arc::new(MqttDoor { door, will_turns, sys, last_id });
+    let last_id = AtomicU64::new(RandomState::new().hash_one(0) % 1_000_000);
+    let (shard, count) = door.gate.broker.partition().unwrap_or((0, 1));
+    let (sys, is_sharded, is_at_home) = (Sys::default(), count > 1, shard == count);
+    let door = Arc::new(MqttDoor { door, will_turns, sys, last_id, is_sharded, is_at_home });
+    if is_at_home {
+        return door;
+    }
     if let Err(refusal) = will::recover(&door).await {
         tracing::warn!(
             error = %refusal,
             "cannot recover stored wills, so they are not published until the next start"
         );
     }
+    door.state().set_adapter(Arc::downgrade(&door) as Weak<MqttDoor>);
     let background = Arc::clone(&door);
     crate::task::spawn(async move {
         let state = background.state();

@@ -148,7 +148,7 @@ impl Handler {
             return Err(Refusal::MessageTooLarge.into());
         }
         if publish.is_retained
-            || self.keeps_copy(publish) && self.session.is_sharded()
+            || self.keeps_copy(publish) && self.door.is_sharded
             || qos == 2 && (self.unreleased.contains_key(&id) || self.expires(publish))
         {
             return Ok(Some(Stop::Command(bytes)));
@@ -198,7 +198,7 @@ impl Handler {
         // A message for a queue is not retained, and the session keeps no copy of it.
         let is_stored =
             (publish.is_retained || self.keeps_copy(&publish)) && !topic.starts_with(QUEUE);
-        let published = if is_stored && self.session.is_sharded() {
+        let published = if is_stored && self.door.is_sharded {
             Box::pin(self.publish_local_last(publish, topic)).await?
         } else {
             self.publish_one(publish, topic, false).await?
@@ -247,6 +247,9 @@ impl Handler {
                 }
                 Err(refusal) => return Err(Problem::about(refusal, topic)),
             };
+            if outcome.is_none() && self.session.is_at_home() {
+                return Ok(Err(Wait::Pause));
+            }
             if publish.qos > 0 && outcome.is_some() {
                 stored = Some(self.session.settles_logged().await?);
             }

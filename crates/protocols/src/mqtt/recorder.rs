@@ -62,24 +62,26 @@ async fn record(log: &mut DeliveryLog, deliveries: &Deliveries) -> Result<(), Re
     if count == 0 {
         return Ok(());
     }
-    for Unrecorded { sent, moved } in all {
-        let packet_id = sent.packet_id;
-        if moved.is_some() {
-            // The ack in the shared queue must not make room for another delivery.
-            deliveries.lock().update(packet_id, |open| open.handle = None);
-            let prefetch = deliveries.lock().take_prefetch();
-            if let Some(messages) = prefetch {
-                log.set_prefetch(messages);
-            }
-        }
-        let moved = moved.as_ref().map(|(handle, copy)| (*handle, copy));
-        let (record, handle) = match log.append(sent, moved).await {
+    // The acks in shared queues must not make room for other deliveries.
+    let prefetch = {
+        let (mut state, mut moved) =
+            (deliveries.lock(), all.iter().filter(|it| it.moved.is_some()));
+        moved.clone().for_each(|it| state.update(it.sent.packet_id, |open| open.handle = None));
+        moved.next().and_then(|_| state.take_prefetch())
+    };
+    if let Some(messages) = prefetch {
+        log.set_prefetch(messages);
+    }
+    let records = all.iter().map(|it| (it.sent.clone(), it.moved.as_ref().map(|it| (it.0, &it.1))));
+    let results = log.append_all(records.collect()).await?;
+    for (Unrecorded { sent, moved }, result) in all.into_iter().zip(results) {
+        let (record, handle) = match result {
             Ok(record) => (Some(record), None),
             // A consumer has to be able to drain a full disk, so the delivery continues.
             Err(Refusal::DiskFull | Refusal::MessageTooLarge) => (None, moved.map(|it| it.0)),
             Err(refusal) => return Err(refusal),
         };
-        deliveries.lock().update(packet_id, |open| {
+        deliveries.lock().update(sent.packet_id, |open| {
             (open.record, open.handle) = (record, open.handle.or(handle));
         });
     }

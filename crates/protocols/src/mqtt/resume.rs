@@ -3,7 +3,7 @@
 //! A stored subscription that cannot be resumed, mostly for lack of a permission, is suspended. It
 //! keeps its binding and its messages, and is tried again every second.
 
-use courant::persistent::Progress;
+use courant::persistent::{Adapter as _, Progress};
 use courant::{ALL_TOPICS, Cause, Operation, Refusal, Tag};
 use courant_wire::mqtt::{PacketKind, reason, reply};
 

@@ -1,7 +1,7 @@
 //! The parts of a connection that differ in a cluster with several shards.
 //!
-//! All MQTT state is on shard 0, which is the home of every connection. Topics, and the queues
-//! behind `$queue/`, can belong to any shard.
+//! All MQTT state is on shard 0, which counts as the local one, also for a node's home. Topics,
+//! and the queues behind `$queue/`, can belong to any shard.
 
 use std::ops::Bound;
 
@@ -17,6 +17,8 @@ use super::subscribe::uses_queue;
 use super::topic::{QUEUE, Wanted};
 use crate::net::protocol::Wait;
 use courant::convert::properties::properties_of;
+
+const STATE_SHARD: u16 = 0;
 
 /// Sends a message to the other shards that it goes to, and waits until they have accepted it. They
 /// skip a message whose `key` they have seen, unless that is empty. Returns true if any routed it.
@@ -98,7 +100,7 @@ impl Handler {
             return publish_elsewhere(&mut self.session, (to, publish), b"").await;
         }
         let shards = self.session.shards_for(to).await?;
-        if shards.without(self.session.here()).is_empty() {
+        if shards.without(STATE_SHARD).is_empty() {
             return Ok(false);
         }
         let message = (topic, publish.payload);
@@ -110,7 +112,7 @@ impl Handler {
     pub(super) fn check_window(&self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
         let shard = match text.strip_prefix(QUEUE) {
             Some(queue) => self.session.owner(queue),
-            None if text.starts_with(SHARE) || uses_queue(text, wanted) => self.session.here(),
+            None if text.starts_with(SHARE) || uses_queue(text, wanted) => STATE_SHARD,
             None => return Ok(()),
         };
         let fits = self.delivering_shards().with(shard).len() <= self.deliveries.lock().window();
@@ -134,7 +136,7 @@ impl Handler {
             from.map_while(move |(text, _)| text.strip_prefix(prefix))
         };
         let has_local = self.has_queue || with_prefix(SHARE).next().is_some();
-        let local = if has_local { ShardSet::of(self.session.here()) } else { ShardSet::NONE };
+        let local = if has_local { ShardSet::of(STATE_SHARD) } else { ShardSet::NONE };
         with_prefix(QUEUE).fold(local, |all, queue| all.with(self.session.owner(queue)))
     }
 }

@@ -1,10 +1,9 @@
 //! Shared subscriptions: `$share/GROUP/FILTER` and `$queue/NAME`.
 
-use courant::persistent::{MessageCopy, group_queue, group_settings, is_internal};
+use courant::persistent::{Adapter as _, MessageCopy, group_queue, group_settings, is_internal};
 use courant::{Name, Refusal, Subscribed, Tag};
 use courant_wire::mqtt::request::SHARE;
 
-use super::MqttDoor;
 use super::handler::Handler;
 use super::subscribe::listening;
 use super::topic::{QUEUE, key_of, matches, pattern};
@@ -41,11 +40,9 @@ fn sharded_queue_of(text: &str) -> Option<String> {
     Some(format!("mqtt/{}", group_queue(filter, group, Some(filter))))
 }
 
-impl MqttDoor {
-    /// Returns the function that names the queue of a `$share` subscription.
-    pub(super) fn group_queues(&self) -> fn(&str) -> Option<String> {
-        if self.door.gate.broker.partition().is_some() { sharded_queue_of } else { queue_of }
-    }
+/// Returns the function that names the queue of a `$share` subscription.
+pub(super) fn group_queues(is_sharded: bool) -> fn(&str) -> Option<String> {
+    if is_sharded { sharded_queue_of } else { queue_of }
 }
 
 /// Returns true if a group must not deliver a topic that its binding matches. As in Mosquitto, a
@@ -87,15 +84,11 @@ impl Handler {
                 break;
             }
         }
-        if self.state.is_persistent() {
-            let kept = match self.door.state().groups(queue_of).await {
-                Ok(groups) => groups.join(&queue, self.state.state_queue()).await,
-                Err(refusal) => Err(refusal),
-            };
-            if let Err(refusal) = kept {
-                self.session.unsubscribe(tag)?;
-                return Err(refusal);
-            }
+        if self.state.is_persistent()
+            && let Err(refusal) = self.set_membership(&queue, true).await
+        {
+            self.session.unsubscribe(tag)?;
+            return Err(refusal);
         }
         Ok(tag)
     }
@@ -135,8 +128,12 @@ impl Handler {
 
     /// Ends a persistent session's membership in a group. Other filters are ignored.
     pub(super) async fn leave_group(&mut self, text: &str) -> Result<(), Refusal> {
-        let queue_of = self.door.group_queues();
-        let Some(queue) = queue_of(text) else { return Ok(()) };
-        self.door.state().groups(queue_of).await?.leave(&queue, self.state.state_queue()).await
+        let Some(queue) = self.door.group_queues()(text) else { return Ok(()) };
+        self.set_membership(&queue, false).await
+    }
+
+    async fn set_membership(&mut self, group: &str, is_member: bool) -> Result<(), Refusal> {
+        let (queues, queue_of) = ((group, self.state.state_queue()), self.door.group_queues());
+        self.door.state().set_membership(&mut self.session, queue_of, queues, is_member).await
     }
 }

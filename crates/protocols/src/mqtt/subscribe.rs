@@ -2,11 +2,10 @@
 //! own queue or a shared one.
 
 use super::deliveries::OWN;
-use super::filters::{Options, Path};
+use super::filters::Path;
 use super::handler::Handler;
 use super::live::LivePublishes;
 use super::problem::Problem;
-use super::retained::Start;
 use super::sys;
 use super::topic::{BRIDGE_STATE, QUEUE, Wanted, matches, overlap, pattern};
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
@@ -87,13 +86,9 @@ impl Handler {
             });
         }
         self.session.published().await?;
-        // No value is retained between the SUBACK and the first delivery.
-        let retained = Arc::clone(self.door.state().retained().await?);
-        let frozen = retained.freeze().await;
-        let start = Start { version: retained.version(), dropped: self.session.live_dropped() };
+        let start = self.door.state().replay_start(&mut self.session).await?;
         self.answer_filters((PacketKind::SubAck, subscribe.id), &reasons, error.as_deref())?;
         self.session.begin_deliveries();
-        drop(frozen);
         for (filter, wanted) in early {
             if filter.starts_with(sys::PREFIX) {
                 self.send_sys(filter, wanted).await?;
@@ -154,7 +149,7 @@ impl Handler {
     /// Starts or changes a subscription and stores it. A new one that cannot be stored is undone.
     async fn add_subscription(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
         let before = self.subscriptions.get(text).map(|(_, wanted)| *wanted);
-        if self.session.is_sharded() {
+        if self.door.is_sharded {
             self.check_window(text, wanted)?;
         }
         self.want(text, wanted).await?;
@@ -175,7 +170,7 @@ impl Handler {
         if self.state.is_persistent() {
             self.leave_group(text).await?;
         }
-        if self.session.is_sharded() {
+        if self.door.is_sharded {
             self.divide_window();
         }
         Ok(())
@@ -211,7 +206,7 @@ impl Handler {
         if matches!(way, Way::Queue | Way::Merged(_)) {
             self.merge_overlapping(text).await;
         }
-        if self.session.is_sharded() {
+        if self.door.is_sharded {
             self.divide_window();
         }
         Ok(())
@@ -311,11 +306,11 @@ impl Handler {
 
     /// Sends the current `$SYS` values.
     async fn send_sys(&mut self, filter: &str, wanted: Wanted) -> Result<(), Refusal> {
-        let options = Options::retained(0, wanted.id);
+        let format = self.retained_format(wanted);
         for (topic, value) in sys::values(&self.door).await? {
             let topic = format!("{}{topic}", sys::PREFIX);
             if matches(filter, &topic) {
-                self.write_direct((&topic, &Properties::NONE, value.as_bytes()), &options);
+                format.write(&mut self.replies, (&topic, &Properties::NONE, value.as_bytes()));
             }
         }
         self.reply();

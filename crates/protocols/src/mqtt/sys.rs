@@ -7,6 +7,7 @@ use super::MqttDoor;
 use crate::clock::wall_ms;
 use crate::mqtt::handshake::NAMESPACE;
 use courant::Client;
+use courant::persistent::ClientCounts;
 use courant::{
     ConfirmLevel, Destination, EmbeddedSession, ExchangeKind, ExchangeOptions, Merged, Outgoing,
     Principal, Properties, Refusal, Session, Topology,
@@ -63,19 +64,27 @@ pub(super) async fn listen(door: &Arc<MqttDoor>) -> Result<Arc<Listener>, Refusa
 }
 
 async fn publish(door: &MqttDoor, session: &mut Session) -> Result<(), Refusal> {
+    if !door.state().take_sys_turn(session, EVERY.as_secs() * 1000).await? {
+        return Ok(());
+    }
     let values = values(door).await?;
     for (topic, value) in &values {
         let key = topic.replace('/', ".");
         let to = Destination::Exchange(EXCHANGE, key.as_bytes());
         // A value that nobody has subscribed to would be reported as unroutable.
-        if session.trace(to, &[]).is_ok_and(|it| it.lives == 0 && it.queues.is_empty()) {
+        if session
+            .routed()
+            .trace(to, &[])
+            .await
+            .is_ok_and(|it| it.lives == 0 && it.queues.is_empty())
+        {
             continue;
         }
         let to = session.destination(to);
         let (properties, payload) = (&Properties::NONE, value.as_bytes());
         let outgoing =
             Outgoing { to, properties, payload, level: ConfirmLevel::Memory, is_durable: false };
-        crate::publish::try_send(session, outgoing, false);
+        let _ = session.send(outgoing).await;
     }
     session.outbox().flush_news();
     Ok(())
@@ -83,12 +92,11 @@ async fn publish(door: &MqttDoor, session: &mut Session) -> Result<(), Refusal> 
 
 /// The topics below `$SYS/` and their values, by the names that Mosquitto made usual.
 pub(super) async fn values(door: &MqttDoor) -> Result<Vec<(&'static str, String)>, Refusal> {
-    let (retained, sessions) =
-        (door.state().retained().await?.count(), door.state().session_totals());
-    let (connected, persistent) = door.state().client_ids().connected();
+    let mut session = internal_session(door)?;
+    let ClientCounts { retained, sessions, connected: (connected, persistent) } =
+        door.state().client_counts(session.session()).await?;
     let away = sessions.persistent.saturating_sub(persistent);
     let uptime_s = wall_ms().saturating_sub(door.sys.started_ms) / 1000;
-    let mut session = internal_session(door)?;
     let session = &*session.session();
     let (stats, stored) = tokio::join!(session.merged_stats(), session.merged_totals());
     // A sum is left out while a shard does not respond.

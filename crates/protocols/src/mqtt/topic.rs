@@ -12,6 +12,7 @@ pub(super) const QUEUE: &str = "$queue/";
 pub(super) const BRIDGE_STATE: &str = "$SYS/broker/connection/+/state";
 
 pub(super) use courant::persistent::FilterOptions as Wanted;
+pub(super) use courant_wire::mqtt::request::{matches, swap};
 
 /// Returns the destination of a topic. `key` is the storage for its routing key.
 pub(super) fn destination<'a>(topic: &'a str, key: &'a mut Vec<u8>) -> Destination<'a> {
@@ -24,16 +25,6 @@ pub(super) fn destination<'a>(topic: &'a str, key: &'a mut Vec<u8>) -> Destinati
             Destination::Exchange(ALL_TOPICS, key)
         }
     }
-}
-
-/// Writes a name in the other world's signs.
-pub(super) fn swap(name: &[u8], out: &mut Vec<u8>) {
-    out.clear();
-    out.extend(name.iter().map(|byte| match byte {
-        b'/' => b'.',
-        b'.' => b'/',
-        other => *other,
-    }));
 }
 
 /// The pattern by which the broker finds what a filter wants, and whether it finds more: a level
@@ -68,22 +59,6 @@ pub(super) fn key_of(filter: &str) -> String {
 pub(super) fn filter_of(key: &str) -> String {
     let level = |it: &str| if it == "*" { "+".to_owned() } else { it.replace('/', ".") };
     key.split('.').map(level).collect::<Vec<_>>().join("/")
-}
-
-/// Returns true if a topic is one that a filter wants.
-pub(super) fn matches(filter: &str, topic: &str) -> bool {
-    if topic.starts_with('$') && filter.starts_with(['+', '#']) {
-        return false;
-    }
-    let (mut wanted, mut given) = (filter.split('/'), topic.split('/'));
-    loop {
-        match (wanted.next(), given.next()) {
-            (Some("#"), _) | (None, None) => return true,
-            (Some("+"), Some(_)) => {}
-            (Some(level), Some(there)) if level == there => {}
-            _ => return false,
-        }
-    }
 }
 
 /// Returns true if a level of a filter is a wildcard in the filter's binding.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use courant::mode::{PartialDelivery, PublishMode};
-use courant::persistent::{ClientIdGuard, Reconnect, StoredWill, WillId};
+use courant::persistent::{LeftWill, Reconnect, StoredWill, WillId};
 use courant::{
     Client, ConfirmLevel, DestinationId, EmbeddedSession, Outgoing, Principal, Published, Refusal,
     Retry, Session,
@@ -29,10 +29,14 @@ use courant::convert::properties::properties_of;
 const PAUSE: Duration = Duration::from_secs(1);
 const TRIES_MAX: u32 = 3600;
 
-/// A will that has been stored.
+/// The shortest delay of a will whose connection a cluster has ended. Any reconnect cancels it.
+const OUTAGE_DELAY_S: u32 = 15;
+
+/// The will of a connection.
 #[derive(Debug)]
 pub(super) struct Will {
-    pub(super) id: WillId,
+    /// `None` until it has been stored.
+    pub(super) id: Option<WillId>,
     stored: StoredWill,
 }
 
@@ -58,12 +62,8 @@ impl Will {
         allowed.map_err(|_| Problem::denied(session.reporter()))
     }
 
-    /// Stores the will of a CONNECT packet.
-    pub(super) async fn store(
-        door: &MqttDoor,
-        (client_id, user): (&str, &str),
-        will: &mqtt::Will<'_>,
-    ) -> Result<Self, Refusal> {
+    /// Converts the will of a CONNECT packet.
+    pub(super) fn new((client_id, user): (&str, &str), will: &mqtt::Will<'_>) -> Self {
         let Publish { qos, is_retained, topic, payload, .. } = will.message;
         let (mut properties, mut packet) = (Vec::new(), Vec::new());
         for (it, value) in
@@ -80,7 +80,7 @@ impl Will {
             delay_s: will.delay_s,
             packet,
         };
-        Ok(Self { id: door.state().wills().await?.add(&stored).await?, stored })
+        Self { id: None, stored }
     }
 
     /// Starts a session of the will's user. If that user is gone, this reports the drop instead.
@@ -172,30 +172,29 @@ impl Will {
     /// Publishes the will in the background. Without a delay, the client ID stays locked until the
     /// first attempt has ended, so that the will cannot overwrite what the next connection
     /// publishes.
-    fn leave(
-        self,
-        door: &Arc<MqttDoor>,
-        principal: Option<Arc<Principal>>,
-        id_guard: ClientIdGuard,
-    ) {
-        let door = Arc::clone(door);
-        let reconnect = (self.stored.delay_s > 0).then(|| id_guard.leave_will());
+    pub(super) fn leave(door: &Arc<MqttDoor>, left: LeftWill) {
+        let LeftWill { id, stored, principal, id_guard, is_outage } = left;
+        let delay_s = stored.delay_s.max(if is_outage { OUTAGE_DELAY_S } else { 0 });
+        let (door, will) = (Arc::clone(door), Self { id: Some(id), stored });
+        let reconnect = (delay_s > 0).then(|| id_guard.leave_will());
         let mut id_guard = reconnect.is_none().then_some(id_guard);
         crate::task::spawn(async move {
             let mut tries = TRIES_MAX;
             if let Some(reconnect) = reconnect {
                 tokio::select! {
-                    reconnect = reconnect => if reconnect == Ok(Reconnect::Resumed) { tries = 0; },
-                    () = tokio::time::sleep(Duration::from_secs(self.stored.delay_s.into())) => {
-                        door.state().client_ids().forget_will(&self.stored.client_id);
+                    how = reconnect => if is_outage || how == Ok(Reconnect::Resumed) { tries = 0; },
+                    () = tokio::time::sleep(Duration::from_secs(delay_s.into())) => {
+                        door.state().client_ids().forget_will(&will.stored.client_id);
                     }
+                    // The next leader or start recovers the will.
+                    () = door.door.gate.stopped() => return,
                 }
             }
-            let client_id = &*self.stored.client_id;
+            let client_id = &*will.stored.client_id;
             // The shards that have accepted one attempt skip the later ones.
             let key = RandomState::new().hash_one(client_id).to_le_bytes();
             while tries > 0 {
-                let published = self.publish(&door, principal.as_ref(), &key).await;
+                let published = will.publish(&door, principal.as_ref(), &key).await;
                 drop(id_guard.take());
                 tries -= 1;
                 match published {
@@ -215,7 +214,7 @@ impl Will {
                 }
             }
             if let Ok(wills) = door.state().wills().await
-                && let Err(refusal) = wills.remove(self.id).await
+                && let Err(refusal) = wills.remove(id).await
                 && !refusal.is_shutdown()
             {
                 tracing::warn!(
@@ -258,21 +257,36 @@ async fn publish_retained(
 }
 
 impl Handler {
+    /// Stores the will, if there is one. Its delay ends with the session at the latest.
+    pub(super) async fn store_will(&mut self) -> Result<(), Refusal> {
+        let Some(Will { id, stored }) = &mut self.will else { return Ok(()) };
+        let stored = StoredWill { delay_s: stored.delay_s.min(self.expiry_s), ..stored.clone() };
+        self.door.state().set_will(&mut self.session, id, Some(&stored)).await
+    }
+
     /// Publishes the will of this connection, whose session has been closed.
-    pub(super) fn leave_will(&mut self, mut will: Will) {
-        will.stored.delay_s = will.stored.delay_s.min(self.expiry_s);
-        if let Some(id_guard) = self.id_guard.take() {
-            will.leave(&self.door, Some(Arc::clone(&self.principal)), id_guard);
+    pub(super) fn leave_will(&mut self, Will { id, mut stored }: Will) {
+        stored.delay_s = stored.delay_s.min(self.expiry_s);
+        let (principal, is_outage) =
+            (Some(Arc::clone(&self.principal)), self.session.outbox().is_cut_off());
+        if let Some((id, id_guard)) = id.zip(self.id_guard.take()) {
+            Will::leave(&self.door, LeftWill { id, stored, principal, id_guard, is_outage });
         }
     }
 }
 
-/// Publishes the wills of the clients that were connected when the broker stopped.
+/// Publishes the wills of the clients that were connected when the broker stopped, and are not now.
 pub(super) async fn recover(door: &Arc<MqttDoor>) -> Result<(), Refusal> {
-    for (id, stored) in door.state().wills().await?.recover().await? {
-        let id_guard = door.state().client_ids().take(&stored.client_id, &stored.user).await?;
+    let (wills, client_ids) = (door.state().wills().await?, door.state().client_ids());
+    for (id, stored) in wills.recover().await? {
+        if client_ids.is_held(&stored.client_id) {
+            wills.remove(id).await?;
+            continue;
+        }
+        let id_guard = client_ids.take(&stored.client_id, &stored.user).await?;
         let principal = door.door.gate.broker.principal(&stored.user);
-        Will { id, stored }.leave(door, principal, id_guard);
+        let is_outage = door.state().is_replicated();
+        Will::leave(door, LeftWill { id, stored, principal, id_guard, is_outage });
     }
     Ok(())
 }

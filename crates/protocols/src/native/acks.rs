@@ -52,7 +52,7 @@ impl<D: Dialect> Handler<D> {
     /// Returns true if an ack with a reply overtakes the blocked publish. Otherwise it waits, so
     /// the job is redelivered if the client dies while its result is blocked.
     pub(super) fn may_ack_early(&self, handles: impl Iterator<Item = Handle>) -> bool {
-        !self.is_elsewhere(handles)
+        (self.session.is_at_home() || !self.is_elsewhere(handles))
             && self.publisher.blocked_destination().is_some_and(|to| self.session.consumes_from(to))
     }
 

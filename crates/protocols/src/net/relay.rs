@@ -1,26 +1,16 @@
 //! Copies bytes between a connection and the tunnel that forwards it to the leader of a cluster.
 
-use crate::net::acceptor::Port;
-use crate::net::linger;
-use crate::net::log::End;
 use crate::net::pipe::FORWARDED_CHUNK_BYTES;
-use crate::net::read_buffer::poll_take;
-use crate::net::socket::{Reader, Writer};
 use axum::body::Bytes;
-use courant::Refusal;
-use courant::cluster::Tunnel;
 use std::collections::BTreeMap;
-use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::mpsc::{Receiver, Sender};
 
-/// How long the leader may take to close a connection after the listener has stopped.
-const STOP_GRACE: Duration = Duration::from_secs(1);
 /// How long one direction may continue after the other one has ended.
-const HALF_CLOSED_MAX: Duration = Duration::from_secs(10);
+pub(crate) const HALF_CLOSED_MAX: Duration = Duration::from_secs(10);
 
 /// Holds an adapter for the current term of each shard that this node leads.
 #[derive(Debug)]
@@ -63,43 +53,6 @@ impl<T: ?Sized> Current<T> {
             None => adapters.remove(&shard),
         };
     }
-}
-
-/// Relays a client's connection until the leader closes it or the listener stops.
-pub(crate) async fn socket(mut reader: Reader, writer: Writer, tunnel: Tunnel, port: &Port) {
-    let Tunnel { requests, mut responses } = tunnel;
-    let inbound = async {
-        let copy = |input: &[u8]| (input.len(), Bytes::copy_from_slice(input));
-        let pass = async {
-            while let Some((_, bytes)) =
-                poll_fn(|it| poll_take(&mut reader, it, &mut Vec::new(), copy)).await
-                && requests.send(bytes).await.is_ok()
-            {}
-        };
-        tokio::select! {
-            biased;
-            () = pass => {}
-            () = requests.closed() => {}
-        }
-        drop(requests);
-        tokio::time::sleep(HALF_CLOSED_MAX).await;
-    };
-    let outbound = async {
-        while let Some(bytes) = responses.recv().await {
-            writer.send(&bytes).await;
-        }
-    };
-    let stopped = async {
-        port.stopped().await;
-        tokio::time::sleep(STOP_GRACE).await;
-    };
-    let reason = tokio::select! {
-        () = inbound => Refusal::NoLeader,
-        () = outbound => Refusal::NoLeader,
-        () = stopped => Refusal::Closing,
-    };
-    drop(responses);
-    linger::close(&mut reader, &writer, End::Refused(reason)).await;
 }
 
 /// Returns a stream that writes to `outgoing` and reads from `incoming`, and the future that moves

@@ -12,7 +12,7 @@ pub(crate) use batch::{Batch, Report, Reports, Scratch, Single};
 use blocked::Blocked;
 use courant::convert::properties::Describe;
 use courant::memory::Reservation;
-use courant::persistent::{Retain, Retained};
+use courant::persistent::{Persistent, Retain};
 use courant::{DestinationId, Outgoing, Published, Refusal, Session};
 
 /// The number of blocked messages that are offered first.
@@ -199,12 +199,12 @@ pub(crate) fn try_send(
 
 /// Like [`try_send`], and retains the message if it is accepted.
 pub(crate) async fn try_retain(
-    retained: &Retained,
+    state: &Persistent,
     session: &mut Session,
     message: Outgoing<'_>,
     retain: Retain<'_>,
 ) -> Result<Option<Outcome>, Refusal> {
-    let _ = retained.publish(session, message, retain).await?;
+    let _ = state.retain(session, message, retain).await?;
     Ok(final_outcomes(session).first().copied())
 }
 

@@ -278,7 +278,7 @@ impl Default for Failover {
     fn default() -> Self {
         Self {
             election_timeout: Duration::from_secs(1),
-            keep_connections: false,
+            keep_connections: true,
             transient_queues: TransientQueues::default(),
         }
     }

@@ -78,10 +78,7 @@ impl Backend {
         if cluster.shards > 1 {
             crate::platform::disable_huge_pages();
         }
-        let keeps_connections = settings.failover.keep_connections && cluster.shards == 1;
-        if settings.failover.keep_connections && !keeps_connections {
-            tracing::warn!("cluster.keep_connections has no effect with several shards");
-        }
+        let count = cluster.shards;
         let node = Node::start(cluster, &settings.data, options.clone()).await;
         let node = node.context("cannot start the cluster node")?;
         node.set_users(&describe_users(settings), settings.access.users.is_empty());
@@ -89,11 +86,13 @@ impl Backend {
         let logins = Arc::new(Logins::new()?);
         logins.set_access(access);
         let mut listeners = Listeners::new(node.cluster(), Arc::clone(&logins));
-        let start_home = || Home::start(options, settings.failover.transient_queues, node.shards());
-        let home = keeps_connections.then(start_home).transpose()?;
+        let transient_queues = settings.failover.transient_queues;
+        let start_home = || Home::start(options, transient_queues, count, node.shards());
+        let home = settings.failover.keep_connections.then(start_home).transpose()?;
         if let Some(home) = &home {
             configure(home.broker(), settings);
             set_users(home.broker(), settings);
+            logins.lend_to(home.broker());
             listeners.set_home(home.clone());
         }
         let state = Mutex::new(TermState { settings: settings.clone(), brokers: BTreeMap::new() });
@@ -306,7 +305,7 @@ impl Frontend for Terms {
         let mut state = self.state();
         configure(broker, &state.settings);
         set_users(broker, &state.settings);
-        if state.settings.cluster_shards > 1 {
+        if state.settings.cluster_shards > 1 || self.home.is_some() {
             self.logins.lend_to(broker);
         }
         state.brokers.insert(shard, broker.clone());

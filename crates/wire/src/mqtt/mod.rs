@@ -61,6 +61,8 @@ pub mod reason {
     pub const BANNED: u8 = 0x8A;
     /// The broker ends.
     pub const SHUTTING_DOWN: u8 = 0x8B;
+    /// The client should connect to another server.
+    pub const USE_ANOTHER_SERVER: u8 = 0x9C;
     /// There is no such way to log in.
     pub const AUTH_METHOD: u8 = 0x8C;
     /// Nothing was heard for too long.

@@ -375,6 +375,33 @@ pub fn is_topic(text: &str) -> bool {
         && (text.bytes().all(is_plain) || !text.contains(['+', '#']) && !has_forbidden(text))
 }
 
+/// Returns true if a filter matches a topic.
+pub fn matches(filter: &str, topic: &str) -> bool {
+    if topic.starts_with('$') && filter.starts_with(['+', '#']) {
+        return false;
+    }
+    let (mut wanted, mut given) = (filter.split('/'), topic.split('/'));
+    loop {
+        match (wanted.next(), given.next()) {
+            (Some("#"), _) | (None, None) => return true,
+            (Some("+"), Some(_)) => {}
+            (Some(level), Some(there)) if level == there => {}
+            _ => return false,
+        }
+    }
+}
+
+/// Converts a topic to a routing key, or back, by swapping `/` and `.`.
+#[inline]
+pub fn swap(name: &[u8], out: &mut Vec<u8>) {
+    out.clear();
+    out.extend(name.iter().map(|byte| match byte {
+        b'/' => b'.',
+        b'.' => b'/',
+        other => *other,
+    }));
+}
+
 /// Returns true if a text has a control character or a Unicode noncharacter. Many clients close
 /// the connection when they receive one.
 #[cold]

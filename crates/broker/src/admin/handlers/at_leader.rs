@@ -1,4 +1,4 @@
-//! Runs the admin requests of a home's session on the leader, which has all the data.
+//! Runs the admin requests of a home's session on the leader of shard 0.
 
 use super::lists::{list_fields, object_fields};
 use crate::admin::convert;
@@ -15,7 +15,9 @@ crate::delivery::link::calls! {
     /// Runs a request. It and its answer are JSON.
     async fn execute_at(session, request: &str) -> Result<String, Refused> {
         let request = from_json(request)?;
-        let answer = if session.may_be_repeated() {
+        let (is_repeated, mut twin) = (session.may_be_repeated(), twin_with_links(session)?);
+        let session = twin.as_mut().unwrap_or(session);
+        let answer = if is_repeated {
             execute_again(session, &request).await
         } else {
             session.execute(&request).await
@@ -26,12 +28,38 @@ crate::delivery::link::calls! {
     async fn list_fields_at(session, list: &str, part_bytes: usize)
         -> Result<Page<Record>, Refused>
     {
-        Ok(list_fields(session, &from_json(list)?, part_bytes).await?.value)
+        let mut twin = twin_with_links(session)?;
+        list_fields(twin.as_mut().unwrap_or(session), &from_json(list)?, part_bytes).await?.complete()
     }
 
     async fn object_fields_at(session, target: &str) -> Result<Record, Refused> {
-        object_fields(session, target).await
+        object_fields(twin_with_links(session)?.as_mut().unwrap_or(session), target).await
     }
+}
+
+/// Returns true if the home runs a request by itself, and calls the owners of its names. Only those
+/// links can use the connection's exclusive queues, and they also survive a leader change.
+pub(super) fn is_routed_by_home(session: &Session, request: &Request) -> bool {
+    use Request as R;
+    session.shards().len() > 1
+        && matches!(
+            request,
+            R::DeclareQueue { .. }
+                | R::ChangeQueue { .. }
+                | R::DeclareTopic { .. }
+                | R::DeclareExchange(_)
+                | R::DeclareSubscriber { .. }
+                | R::Delete { .. }
+                | R::Bind { .. }
+                | R::Unbind { .. }
+                | R::Check(_)
+                | R::Purge { .. }
+        )
+}
+
+/// Returns a session of the same user that can reach the other shards, if there are any.
+fn twin_with_links(session: &Session) -> Result<Option<Session>, Refusal> {
+    session.is_sharded().then(|| session.detached()).transpose()
 }
 
 /// Runs a request that the previous leader may have run, unless a second run could do harm.

@@ -77,7 +77,7 @@ impl Session {
 /// Hides the type of the future, so that other crates do not compile all handlers again.
 fn run<'a>(session: &'a mut Session, request: &'a Request) -> Boxed<'a, Result<Answer, Refused>> {
     Box::pin(async move {
-        if session.is_at_home() {
+        if session.is_at_home() && !at_leader::is_routed_by_home(session, request) {
             return at_leader::execute(session, request).await;
         }
         match run_topology(session, request).await {

@@ -105,7 +105,7 @@ impl Session {
     /// Describes the links that these connections have to this shard.
     pub(super) fn link_usage(&self, connections: &HashSet<SessionId>) -> Vec<LinkUsage> {
         let mut outboxes = self.shard.lock().outboxes();
-        outboxes.retain(|outbox| outbox.origin().is_some());
+        outboxes.retain(|outbox| outbox.origin().is_some_and(|(shard, _)| shard != self.here()));
         let usage = outboxes.iter().filter_map(|outbox| {
             let (id, state) = (outbox.session()?, self.shard.lock());
             let connection = self.connection_id(&state, id);

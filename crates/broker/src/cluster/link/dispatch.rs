@@ -23,6 +23,8 @@ const FILES: &[Serve] = &[
     crate::admin::route_preview::serve,
     crate::admin::routed::serve,
     crate::admin::shared::serve,
+    crate::persistent::linked::serve,
+    crate::persistent::records::serve,
     crate::persistent::shard_receipts::serve,
     crate::schedule::shards::serve,
     crate::session::change::listeners::serve,

@@ -57,6 +57,9 @@ impl Server {
             ending = self.run() => ending,
         };
         outbox.flush();
+        let principal =
+            self.session.shard.lock().engine.principal_of(self.session.id).map(|it| it.0);
+        let is_outage = ending.map_or(outbox.refusal().is_none(), |it| it == Ending::Interrupted);
         match ending {
             Some(Ending::CloseLost) => self.session.close_lost(),
             Some(Ending::Leave) => self.session.leave_deliveries(),
@@ -69,6 +72,7 @@ impl Server {
             Some(Ending::Interrupted) | None => self.session.close_interrupted(),
         }
         self.unlink().await;
+        self.session.end_mqtt_client(principal, is_outage).await;
         outbox.release();
     }
 
@@ -175,11 +179,19 @@ impl Server {
         session.buffers.outcome_log = outcome_log;
         let published = session.publish_rest(&batch, wants_ids, &mut outcomes);
         let outcome_log = session.buffers.outcome_log.take();
+        // The home learns when a batch starts to wait, and when it stops.
+        let report = match (is_first_attempt, published) {
+            (true, Err(_)) => Some((id, session.consumes_from(batch.get(outcomes.len())?.to))),
+            (false, Ok(())) => Some((0, false)),
+            _ => None,
+        };
         session.forget_destinations();
-        if session.resumable.is_some() && is_first_attempt == published.is_err() {
+        if let Some((id, is_own_queue)) = report.filter(|_| session.resumable.is_some()) {
             self.out.clear();
-            let blocked = if is_first_attempt { id } else { 0 };
-            put(&mut self.out, event::BLOCKED, |out| out.extend(blocked.to_le_bytes()));
+            put(&mut self.out, event::BLOCKED, |out| {
+                out.extend(id.to_le_bytes());
+                out.push(is_own_queue.into());
+            });
             session.outbox().notice(&self.out);
         }
         if let Err(wait) = published {

@@ -8,11 +8,12 @@ use crate::delivery::link::frame::{self, Fields, Reader, Writer, request, stream
 use crate::delivery::link::journal::LinkState;
 use crate::delivery::link::stream::{Open, TransientQueues};
 use crate::delivery::link::{Hello, decode};
+use crate::persistent::linked::LinkedClient;
 use crate::session::Session;
 use crate::session::resumable::Resumable;
 use crate::shard::phase::Phase;
 use bytes::Bytes;
-use courant_engine::{Handled, QueueId, SessionId};
+use courant_engine::{Handled, QueueId, Refusal, SessionId};
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,6 +72,10 @@ impl Links {
         let mut session = match LinkOutlet::attach(&window, hello, attach) {
             Ok(session) => session,
             Err(refusal) => {
+                if refusal == Refusal::TooManySessions && hello.protocol == "mqtt" {
+                    // The client's next attempt then takes the place of its earlier connection.
+                    self.broker.persistent().client_ids().close(&hello.client_id, &hello.user);
+                }
                 let mut closed = Vec::new();
                 put_closed(&mut closed, refusal, false);
                 window.send(closed);
@@ -81,7 +86,14 @@ impl Links {
         if self.transient_queues == TransientQueues::Replicated {
             session.shard.lock().engine.log_transient_queues(session.id);
         }
-        let resumable = Resumable { home: self.home, link: id, first_link, ..Resumable::default() };
+        let mqtt_client = Some(LinkedClient::boxed(self.broker.shared_persistent()));
+        let resumable = Resumable {
+            home: self.home,
+            link: id,
+            first_link,
+            mqtt_client,
+            ..Resumable::default()
+        };
         session.resumable = Some(Box::new(resumable));
         self.sessions.insert(id, session.id);
         Some(Attached { id, session, window })
@@ -96,6 +108,7 @@ impl Links {
         owned: Vec<QueueId>,
     ) -> Option<Attached> {
         let mut link = self.attach(state.id, &state.hello)?;
+        link.session.restore_mqtt_client(&state).await;
         for queue in owned {
             let _ = link.session.shard.lock().engine.adopt_queue(link.session.id, queue);
         }

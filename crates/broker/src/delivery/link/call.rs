@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The longest wait for one shard's part of a merged result.
@@ -70,7 +71,7 @@ impl Partition {
     pub(crate) async fn gather_encoded(
         &self,
         shards: ShardSet,
-        (hello, open): (Hello, &BTreeMap<u16, Link>),
+        (hello, open): (Hello, &BTreeMap<u16, Arc<Link>>),
         name: &str,
         arguments: Option<&[u8]>,
     ) -> Vec<(u16, Result<bytes::Bytes, Refusal>)> {
@@ -78,7 +79,7 @@ impl Partition {
             let mut temporary = None;
             let link = open.get(&shard).filter(|link| !link.is_broken());
             let link = match link {
-                Some(link) => link,
+                Some(link) => &**link,
                 None => temporary.insert(Link::open(self, shard, hello.clone())),
             };
             let reply = link.call_encoded(name, arguments);

@@ -77,6 +77,7 @@ fn handle_all(link: &Shared, frames: &Bytes) -> Option<()> {
             }
             _ => {
                 note(link, kind, fields)?;
+                has_replies |= kind == event::BLOCKED;
                 outbox.map_or(Some(()), |outbox| notify(outbox, link.shard, kind, fields))?;
             }
         }
@@ -123,6 +124,7 @@ fn notify(outbox: &Outbox, shard: u16, kind: u8, mut fields: Fields<'_>) -> Opti
             outbox.complete(Part { shard, is_publish, id: fields.u64()? });
         }
         event::CANCELLED => outbox.cancel(fields.u32()?, decode(fields.0)?),
+        event::TAKEN_OVER => _ = outbox.close(Refusal::TakenOver),
         event::ALARM => {
             let index = usize::from(fields.u8()?).checked_sub(1);
             outbox.set_alarm_of(shard, index.and_then(|index| Alarm::ALL.get(index).copied()));

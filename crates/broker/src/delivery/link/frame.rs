@@ -100,8 +100,13 @@ pub(crate) mod event {
     pub(crate) const MEMORY_QUEUE: u8 = 12;
     /// The term ends, and the leader has not started any request that it has not answered.
     pub(crate) const PAUSED: u8 = 13;
-    /// The ID of a publish that waits for capacity, or 0 once it no longer does.
+    /// The ID of a publish that waits for capacity, or 0 once it no longer does, and whether the
+    /// publisher consumes from a queue that it goes to (u8).
     pub(crate) const BLOCKED: u8 = 14;
+    /// Another connection waits for the MQTT client ID, which is free once the link has ended.
+    pub(crate) const TAKEN_OVER: u8 = 15;
+    /// What the session holds for an MQTT client.
+    pub(crate) const MQTT_CLIENT: u8 = 16;
 }
 
 /// Appends a frame.

@@ -26,6 +26,8 @@ pub(crate) struct Hello {
     pub(crate) carriers: Vec<u64>,
     /// On the stream of a node's home, the link of the connection's first session.
     pub(crate) beside: Option<u64>,
+    /// Whether the leader lists and limits the session as a connection.
+    pub(crate) is_connection: bool,
 }
 
 /// The source of a linked session's permissions.

@@ -26,6 +26,7 @@ pub(crate) struct LinkState {
     pub(crate) id: u64,
     pub(crate) hello: Hello,
     pub(crate) settings: ByteBuf,
+    pub(crate) mqtt_client: ByteBuf,
     /// The tag, the number and the description of each subscription.
     pub(crate) subscriptions: Vec<(Tag, u64, ByteBuf)>,
     /// Whether the client has ended the session.
@@ -107,6 +108,7 @@ pub(super) struct Journal {
     /// The stream to the leader, while the link is open on it.
     stream: Option<Arc<Writer>>,
     settings: ByteBuf,
+    mqtt_client: ByteBuf,
     subscriptions: HashMap<Tag, Subscription>,
     ended: VecDeque<Tag>,
     last_holder: u64,
@@ -117,8 +119,8 @@ pub(super) struct Journal {
     seen_up_to: u64,
     /// Whether the leader has answered every request that it has started, and has stopped.
     is_paused: bool,
-    /// The publish that waits for capacity at the current leader, or 0.
-    pub(super) blocked: u64,
+    /// The contents of the current leader's last [`event::BLOCKED`].
+    pub(super) blocked: (u64, bool),
     /// Whether the connection uses a queue that the next leader does not have.
     pub(super) uses_memory_queue: bool,
     /// The deliveries that the home has yet to ack.
@@ -257,6 +259,7 @@ impl Journal {
     pub(super) fn note(&mut self, kind: u8, mut fields: Fields<'_>) -> Option<()> {
         match kind {
             event::SETTINGS => self.settings = fields.0.to_vec().into(),
+            event::MQTT_CLIENT => self.mqtt_client = fields.0.to_vec().into(),
             event::SUBSCRIPTION => {
                 let tag = fields.u32()?;
                 let known = self.subscriptions.get(&tag).filter(|it| !it.description.is_empty());
@@ -273,7 +276,7 @@ impl Journal {
                 self.hold(holder, handle, fields.u16()?);
             }
             event::MEMORY_QUEUE => self.uses_memory_queue = true,
-            event::BLOCKED => self.blocked = fields.u64()?,
+            event::BLOCKED => self.blocked = (fields.u64()?, fields.u8()? != 0),
             event::PAUSED => self.is_paused = true,
             _ => {}
         }
@@ -302,6 +305,7 @@ impl Journal {
             id: self.id,
             hello: self.hello.clone(),
             settings: self.settings.clone(),
+            mqtt_client: self.mqtt_client.clone(),
             subscriptions: subscriptions.collect(),
             is_closing: self.requests.iter().any(|it| it.frame[0] == request::END),
             unacked: unacked.into_iter().map(|(_, it)| *it).collect(),
@@ -323,7 +327,7 @@ impl Journal {
 
     /// Notes that the stream has ended after the request `last_id`.
     pub(super) fn detach(&mut self, last_id: u64) {
-        self.blocked = 0;
+        self.blocked = (0, false);
         if self.stream.take().is_some() && !std::mem::take(&mut self.is_paused) {
             self.seen_up_to = last_id;
         }

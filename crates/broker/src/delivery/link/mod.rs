@@ -373,7 +373,7 @@ impl Shared {
         let refusal = match refusal {
             Refusal::Closing => Refusal::LeaderChanged,
             // The home has the namespace, so its creation is waiting for an unavailable shard.
-            Refusal::NoSuchNamespace if self.outbox.is_some() && state.journal.is_none() => {
+            Refusal::NoSuchNamespace if self.outbox.is_some() && !state.is_quiet => {
                 sentence = Some(format!(
                     "the namespace does not exist on shard {} yet; check courant cluster status, \
                      and declare the namespace again",
@@ -422,14 +422,28 @@ impl Pending {
         self.id
     }
 
-    /// Returns true if the leader has reported that this publish waits for capacity.
-    pub(crate) fn is_blocked(&self) -> bool {
-        self.shared.with_journal(|journal| journal.blocked) == Some(self.id)
+    /// Returns `Some` if the leader has reported that this publish waits for capacity. The value is
+    /// true if the publisher consumes from a queue that the message goes to.
+    pub(crate) fn blocked(&self) -> Option<bool> {
+        self.blocked_in(&self.shared.lock())
+    }
+
+    fn blocked_in(&self, state: &State) -> Option<bool> {
+        let (id, is_own_queue) = state.journal.as_ref()?.blocked;
+        (id == self.id).then_some(is_own_queue)
     }
 
     /// Waits until [`Self::take`] has a result.
     pub(crate) async fn ready(&self) {
-        let is_open = |state: &State| state.replies.iter().any(|it| *it == (self.id, None));
+        self.ready_or_blocked(false).await;
+    }
+
+    /// With `watches`, this also returns once [`Self::blocked`] is `Some(true)`.
+    pub(crate) async fn ready_or_blocked(&self, watches: bool) {
+        let is_open = |state: &State| {
+            state.replies.iter().any(|it| *it == (self.id, None))
+                && !(watches && self.blocked_in(state) == Some(true))
+        };
         self.shared.wait_until(|state| state.failure.is_some() || !is_open(state)).await;
     }
 

@@ -1,4 +1,4 @@
-//! The stream from a home to the leader, which carries the links of all its sessions.
+//! The stream from a home to the leader of a shard, which carries the links of all its sessions.
 //!
 //! When the stream ends, the home opens one to the next leader, and sends it the state of every
 //! link and the unanswered requests. A home resumes completely or ends. The stored outcomes of an
@@ -33,7 +33,7 @@ const UNSUPPORTED_RETRY: Duration = Duration::from_secs(1);
 /// Where the transient queues of a home's clients are kept.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TransientQueues {
-    /// In the log, so they survive a leader change. They are as slow as durable queues.
+    /// In the log, so they survive a leader change, and are confirmed like durable queues.
     #[default]
     Replicated,
     /// In the leader's memory. A leader change ends them, and the connections that use them.
@@ -61,13 +61,20 @@ pub(crate) enum Status {
     Closed,
 }
 
+/// The reports that a home and the leader of shard 0 send to each other.
+pub(crate) struct Reports {
+    /// The denials and drops of the home's clients, which only a leader's metrics show.
+    pub(crate) losses: Arc<Losses>,
+    /// Receives the leader's engine time.
+    pub(crate) adopt_time: Box<dyn Fn(u64) + Send + Sync>,
+}
+
 pub(crate) struct Stream {
     partition: Partition,
+    shard: u16,
     transient_queues: TransientQueues,
-    /// The denials and drops of the home's clients.
-    losses: Arc<Losses>,
-    /// Receives the leader's engine time.
-    adopt_time: Box<dyn Fn(u64) + Send + Sync>,
+    /// Set for shard 0.
+    reports: Option<Reports>,
     state: Mutex<State>,
     pub(crate) status: watch::Sender<Status>,
 }
@@ -98,19 +105,12 @@ impl Stream {
     /// Starts to look for the leader.
     pub(crate) fn start(
         partition: Partition,
+        shard: u16,
         transient_queues: TransientQueues,
-        losses: Arc<Losses>,
-        adopt_time: Box<dyn Fn(u64) + Send + Sync>,
+        reports: Option<Reports>,
     ) -> Arc<Self> {
-        let status = watch::Sender::new(Status::Waiting);
-        let this = Arc::new(Self {
-            partition,
-            transient_queues,
-            losses,
-            adopt_time,
-            state: Mutex::default(),
-            status,
-        });
+        let (state, status) = (Mutex::default(), watch::Sender::new(Status::Waiting));
+        let this = Arc::new(Self { partition, shard, transient_queues, reports, state, status });
         this.partition.runtime.spawn(Arc::clone(&this).run());
         this
     }
@@ -130,11 +130,11 @@ impl Stream {
         let state = &mut *self.lock();
         state.last_link += 1;
         let id = state.last_link;
-        let link = Shared::new(0, Some(outbox));
+        let link = Shared::new(self.shard, Some(outbox));
         {
             let mut own = link.lock();
+            own.is_quiet = hello.is_connection;
             own.journal = Some(Box::new(Journal::new(id, Hello { beside, ..hello })));
-            own.is_quiet = beside.is_none();
         }
         let mut entry = Entry { link: Arc::clone(&link), events: None };
         if let Some(connection) = &state.connection {
@@ -144,17 +144,16 @@ impl Stream {
         Link(link)
     }
 
-    /// Waits until the sessions have the replies to all requests so far.
+    /// Waits until the connections that are about to be closed have the replies to their requests.
     pub(crate) async fn answered(&self) {
         let links: Vec<_> = self.lock().links.values().map(|it| Arc::clone(&it.link)).collect();
-        let last_ids: Vec<_> = links.iter().map(|link| link.lock().last_id).collect();
-        for (link, last_id) in links.iter().zip(last_ids) {
+        let leaving =
+            links.iter().filter(|it| it.outbox.as_ref().is_some_and(|it| it.is_leaving()));
+        for (link, last_id) in leaving.map(|it| (it, it.lock().last_id)).collect::<Vec<_>>() {
             while link.lock().is_waiting(last_id) {
                 sleep(RETRY).await;
             }
         }
-        // The sessions still have to pass those replies on.
-        sleep(RETRY).await;
     }
 
     /// Ends the home once all its links have ended.
@@ -172,14 +171,14 @@ impl Stream {
         let (mut home, mut deadline) = (None, Instant::now() + PATIENCE);
         while home.is_some() || !self.lock().is_closing {
             let shards = &self.partition.shards;
-            let last = match timeout_at(deadline, shards.connect_home()).await {
+            let last = match timeout_at(deadline, shards.connect_home(self.shard)).await {
                 Ok(Ok(tunnel)) => self.converse(tunnel, &mut home).await,
                 Ok(Err(refused)) if refused.refusal == Refusal::NotSupported => {
                     Some(stream::UNSUPPORTED)
                 }
                 Ok(Err(_)) => None,
                 Err(_) => {
-                    self.end(&mut home, &shards.no_leader().sentence);
+                    self.end(&mut home, &shards.no_leader(self.shard).sentence);
                     deadline = Instant::now() + PATIENCE;
                     continue;
                 }
@@ -202,7 +201,7 @@ impl Stream {
         self.status.send_replace(Status::Closed);
     }
 
-    /// Closes all connections.
+    /// Closes the connections that use the shard.
     fn end(&self, home: &mut Option<u64>, sentence: &str) {
         *home = None;
         let links = std::mem::take(&mut self.lock().links);
@@ -229,7 +228,13 @@ impl Stream {
                 while let Some((kind, contents)) = frame::take(&mut frames) {
                     match kind {
                         stream::LINK | stream::UNLINKED => self.pass_on(kind, &contents),
-                        stream::CLOCK => Fields(&contents).u64().map_or((), &self.adopt_time),
+                        stream::CLOCK => {
+                            if let Some((it, ms)) =
+                                self.reports.as_ref().zip(Fields(&contents).u64())
+                            {
+                                (it.adopt_time)(ms);
+                            }
+                        }
                         stream::ACCEPTED => {
                             (*home, verdict) = (Some(id), Some(kind));
                             self.attach_all(&mut self.lock(), &connection, false);
@@ -261,11 +266,14 @@ impl Stream {
         verdict
     }
 
-    /// Keeps sending the counts of denials and drops, which only the leader's metrics show.
+    /// Keeps sending the counts of denials and drops.
     async fn report(&self, writer: &Writer) {
+        let Some(Reports { losses, .. }) = &self.reports else {
+            return std::future::pending().await;
+        };
         drop(self.status.subscribe().wait_for(|it| *it == Status::Connected).await);
         loop {
-            let totals = encode(&self.losses.take_totals().await).unwrap_or_default();
+            let totals = encode(&losses.take_totals().await).unwrap_or_default();
             writer.frame(stream::LOSSES, |out| out.extend(totals));
             sleep(REPORT_INTERVAL).await;
         }

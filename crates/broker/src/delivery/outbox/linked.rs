@@ -10,6 +10,7 @@ use crate::stats::alarm::Alarm;
 use courant_engine::SessionId;
 use courant_storage::Ticket;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 /// Describes the client of a session that serves a link.
 pub(crate) struct Linked {
@@ -23,6 +24,15 @@ impl Outbox {
     /// Returns the home shard and the connection there, if the session serves a client's link.
     pub(crate) fn origin(&self) -> Option<(u16, SessionId)> {
         self.linked.get()?.home
+    }
+
+    /// Makes the later publishes of this connection wait until it is closed.
+    pub(crate) fn set_leaving(&self) {
+        self.is_leaving.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.connection().is_leaving.load(Ordering::SeqCst)
     }
 
     /// Sets or removes the name that the client of a link has given to a subscription.

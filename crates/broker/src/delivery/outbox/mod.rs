@@ -82,6 +82,8 @@ pub struct Outbox {
     is_resuming: AtomicBool,
     is_closed: AtomicBool,
     is_closed_by_admin: AtomicBool,
+    /// Whether the node is about to close the connection, which therefore publishes nothing more.
+    is_leaving: AtomicBool,
     /// Whether nothing more can be written to the client.
     is_gone: AtomicBool,
     /// Whether the session outlives a failed write.
@@ -158,6 +160,7 @@ impl Outbox {
             is_resuming: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
             is_closed_by_admin: AtomicBool::new(false),
+            is_leaving: AtomicBool::new(false),
             is_gone: AtomicBool::new(false),
             stays_open: AtomicBool::new(false),
             is_publisher: AtomicBool::new(false),

@@ -70,7 +70,7 @@ impl Shard {
 
 impl Session {
     /// Calls a method on another shard with all permissions. A link's session can do that too.
-    fn ask_shard<R: DeserializeOwned + 'static>(
+    fn ask_shard<R: DeserializeOwned + Send + 'static>(
         &self,
         shard: u16,
         request: Request<R>,
@@ -78,12 +78,17 @@ impl Session {
         let partition = self.shard.partition.get().cloned();
         let namespace = self.reporter.party.namespace.clone();
         Box::pin(async move {
-            partition.ok_or(Refusal::NotSupported)?.call(shard, &namespace, request).await
+            let partition = partition.ok_or(Refusal::NotSupported)?;
+            match partition.call(shard, &namespace, request.clone()).await {
+                // All these methods can be repeated.
+                Err(Refusal::LeaderChanged) => partition.call(shard, &namespace, request).await,
+                reply => reply,
+            }
         })
     }
 
     /// Like [`Self::ask_shard`], on the owner of a name.
-    pub(super) fn ask_owner<R: DeserializeOwned + 'static>(
+    pub(super) fn ask_owner<R: DeserializeOwned + Send + 'static>(
         &self,
         name: &str,
         request: Request<R>,

@@ -12,10 +12,19 @@ crate::delivery::link::calls! {
     /// Makes a change on the shard that owns its name.
     pub(crate) async fn change_at(session, change: SentTopology<'_>) -> Result<(), Refusal> {
         let change = change.get();
-        if session.is_sharded() {
-            return session.change_here(change).await;
+        let is_removal = matches!(
+            change,
+            Topology::DeleteQueue { .. } | Topology::DeleteExchange { .. } | Topology::Unbind { .. }
+        );
+        match session.change(change).await {
+            // The previous leader may have removed it for this very request.
+            Err(Refusal::NoSuchQueue | Refusal::NoSuchExchange | Refusal::NoSuchBinding)
+                if is_removal && session.may_be_repeated() =>
+            {
+                Ok(())
+            }
+            done => done,
         }
-        session.change(change).await
     }
 }
 

@@ -37,7 +37,7 @@ fn flag(is_set: bool, flag: u8) -> u8 {
 }
 
 /// Appends messages. `has_queue` tells whether the receiver owns a destination's further queue.
-pub(super) fn put_messages<'a>(
+pub(crate) fn put_messages<'a>(
     out: &mut Vec<u8>,
     known: &[CachedRoute],
     has_queue: impl Fn(&str) -> bool,
@@ -167,7 +167,7 @@ pub(crate) fn put_outcomes(out: &mut Vec<u8>, outcomes: &[Outcome]) {
 }
 
 /// Reads the next outcome. If its confirm has to wait, it gets a placeholder for the ticket.
-pub(super) fn read_outcome(fields: &mut Fields<'_>) -> Option<Outcome> {
+pub(crate) fn read_outcome(fields: &mut Fields<'_>) -> Option<Outcome> {
     let flags = fields.u8()?;
     if flags & IS_ERROR != 0 {
         return Some(Outcome { result: Err(decode(fields.field()?)?), is_partial: false });

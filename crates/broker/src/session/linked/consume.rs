@@ -49,8 +49,8 @@ calls! {
         session.describe_again(Some(tag), |it| !replace(&mut it.is_worker, true));
     }
 
-    /// Prepares a subscription. `names` are its source, its key and its durable name, and
-    /// `tag` has the name that the client gave it.
+    /// Prepares a subscription. `names` are its source, its key and its durable name, and `tag` has
+    /// the name that the client gave it. The key of a queue is the pattern of its group, if any.
     async fn subscribe_at(
         session,
         source: Source,
@@ -153,7 +153,7 @@ impl Taken {
 }
 
 /// Encodes live messages for the home, which has the client's format.
-struct LinkFormat([u8; size_of::<Tag>()]);
+pub(crate) struct LinkFormat(pub(crate) [u8; size_of::<Tag>()]);
 
 impl LiveFormat for LinkFormat {
     fn door(&self) -> u8 {
@@ -196,6 +196,9 @@ impl Session {
         mut it: Description,
     ) -> Result<(), Refusal> {
         let ((name, key, durable), format) = (&it.names, Arc::new(LinkFormat(tag.to_le_bytes())));
+        if matches!(it.source, Source::Queue) && !key.is_empty() {
+            self.shard.lock().engine.join_group(self.id, name, &String::from_utf8_lossy(key));
+        }
         let to = match it.source {
             Source::Queue => Subscribed::Queue(name),
             Source::Claim => Subscribed::Claim(name),
@@ -234,8 +237,10 @@ impl Session {
         (tag, options): (Tag, SubscribeOptions),
     ) -> Result<(), Refusal> {
         let name = to.name();
+        let group =
+            self.shard.lock().engine.group_key(self.id, name).unwrap_or_default().to_owned();
         let (source, key, durable, format) = match to {
-            Subscribed::Queue(_) => (Source::Queue, &[][..], "", None),
+            Subscribed::Queue(_) => (Source::Queue, group.as_bytes(), "", None),
             Subscribed::Claim(_) => (Source::Claim, &[][..], "", None),
             Subscribed::Topic(_, key) => (Source::Topic, key, "", None),
             Subscribed::Durable(_, key, durable) => (Source::Durable, key, durable, None),

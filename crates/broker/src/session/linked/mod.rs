@@ -39,18 +39,20 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Links {
     /// Returns the link to a shard, which is opened if necessary.
-    fn to(&mut self, shard: u16, outbox: &Arc<Outbox>) -> &Link {
-        let Self { partition, hello, open, connection, credit, counts_every_return, .. } = self;
-        open.entry(shard).or_insert_with(|| {
+    fn to(&mut self, shard: u16, outbox: &Arc<Outbox>) -> &Arc<Link> {
+        let Self { partition, hello, streams, connection, credit, counts_every_return, .. } = self;
+        self.open.entry(shard).or_insert_with(|| {
             let hello = Hello { connection: connection.get().map(|it| it.id), ..hello.clone() };
-            if let Some(connection) = connection.get()
-                && let Some(anchors) = &mut *lock(&connection.anchors)
-            {
-                let outbox = Some(Arc::clone(&connection.outbox));
-                let open = || Link::open_for(partition, shard, hello.clone(), outbox);
-                anchors.entry(shard).or_insert_with(open);
-            }
-            let link = Link::open_for(partition, shard, hello, Some(Arc::clone(outbox)));
+            let partition = &*partition;
+            let open = |first: Option<&Link>, outbox: &Arc<Outbox>| match &*streams {
+                Some(all) => all[usize::from(shard)].open(hello.clone(), first, outbox.clone()),
+                None => Link::open_for(partition, shard, hello.clone(), Some(outbox.clone())),
+            };
+            let mut anchors = connection.get().map(|it| (lock(&it.anchors), &it.outbox));
+            let anchor = anchors.as_mut().and_then(|(anchors, outbox)| {
+                Some(&*anchors.as_mut()?.entry(shard).or_insert_with(|| open(None, outbox)))
+            });
+            let link = Arc::new(open(anchor, outbox));
             if *credit != (None, None) || *counts_every_return {
                 link.notify(&consume::request::configure_at(*credit, *counts_every_return));
             }
@@ -73,13 +75,8 @@ impl Session {
         let Some(mut hello) = self.hello() else { return };
         hello.channel = self.outbox.channel;
         hello.carriers = [self.outbox.carriers(), &[partition.shards.node()]].concat();
-        let mut open = BTreeMap::new();
-        if let Some(stream) = self.shard.home_stream.get() {
-            let first = first.and_then(|first| first.links.as_ref()?.open.get(&0));
-            let hello = Hello { home: None, ..hello.clone() };
-            open.insert(0, stream.open(hello, first, Arc::clone(&self.outbox)));
-        }
-        let shared = first.filter(|_| open.is_empty()).and_then(|first| {
+        let streams = self.shard.home_streams.get().cloned();
+        let shared = first.filter(|_| partition.count > 1).and_then(|first| {
             let start = || {
                 let random = RandomState::new();
                 let (id, outbox) = ((random.hash_one(0), random.hash_one(1)), first.outbox.clone());
@@ -90,7 +87,8 @@ impl Session {
         self.links = Some(Box::new(Links {
             partition,
             hello,
-            open,
+            streams,
+            open: BTreeMap::new(),
             connection: shared.map_or_else(OnceLock::new, OnceLock::from),
             published: Ticket::default(),
             unsynced: ShardSet::NONE,
@@ -104,11 +102,26 @@ impl Session {
         }));
     }
 
+    /// Opens the link of a home's client to shard 0, which lists and limits the connections.
+    pub(crate) fn open_client_link(&mut self, first: Option<&Self>) {
+        let Some(links) = &mut self.links else { return };
+        let Some(stream) = links.streams.as_ref().and_then(|all| all.first()) else { return };
+        let hello = Hello { is_connection: first.is_none(), ..links.hello.clone() };
+        let first = first.and_then(Self::link_of_home).map(|it| &**it);
+        links.open.insert(0, Arc::new(stream.open(hello, first, Arc::clone(&self.outbox))));
+    }
+
     fn hello(&self) -> Option<Hello> {
         let engine = &self.shard.lock().engine;
         let (principal, _, namespace) = engine.principal_of(self.id)?;
         let mut hello = Hello::of(namespace.as_str(), &principal, self.outbox.client());
-        hello.home = Some((self.here(), engine.connection_of(self.id)));
+        let (mut connection, partition) =
+            (engine.connection_of(self.id), self.shard.partition.get()?);
+        if partition.is_home() {
+            // The lists of several shards need an ID that no other node uses.
+            connection.0.generation ^= u32::try_from(partition.shards.node() >> 32).unwrap_or(0);
+        }
+        hello.home = (partition.count > 1).then(|| (self.local_shard(), connection));
         Some(hello)
     }
 
@@ -117,14 +130,25 @@ impl Session {
         self.shard.partition.get().is_some()
     }
 
-    /// Returns true if the session is on the home of a node, so that the leader has all its data.
-    pub(crate) fn is_at_home(&self) -> bool {
-        self.shard.home_stream.get().is_some()
+    /// Returns true if the session is on the home of a node, so that the leaders have all its data.
+    #[doc(hidden)]
+    pub fn is_at_home(&self) -> bool {
+        self.shard.home_streams.get().is_some()
+    }
+
+    /// Returns the link to shard 0, if this is the session of a home's client.
+    pub(crate) fn link_of_home(&self) -> Option<&Arc<Link>> {
+        self.links.as_ref().filter(|it| it.streams.is_some())?.open.get(&0)
+    }
+
+    /// Returns the shard that lists the session's connection.
+    pub(crate) fn local_shard(&self) -> u16 {
+        if self.is_at_home() { 0 } else { self.here() }
     }
 
     /// Waits until the leader has started its session for one on a home.
     pub(crate) fn admitted(&self) -> impl Future<Output = Result<(), Refusal>> + Send {
-        let link = self.links.as_ref().and_then(|links| links.open.get(&0));
+        let link = self.link_of_home();
         async move {
             let Some(link) = link else { return Err(Refusal::Closing) };
             link.call(consume::request::begin_deliveries_at()).await?;
@@ -143,7 +167,8 @@ impl Session {
     }
 
     /// Returns all shards.
-    pub(crate) fn shards(&self) -> ShardSet {
+    #[doc(hidden)]
+    pub fn shards(&self) -> ShardSet {
         ShardSet::all(self.shard.partition.get().map_or(1, |it| it.count))
     }
 
@@ -174,9 +199,15 @@ impl Session {
     }
 
     /// Returns the link to another shard, or `None` if the session cannot use that shard.
-    fn link(&mut self, shard: u16) -> Option<&Link> {
+    pub(crate) fn link(&mut self, shard: u16) -> Option<&Arc<Link>> {
         let links = self.links.as_mut().filter(|_| self.is_open)?;
         links.partition.others().has(shard).then(|| links.to(shard, &self.outbox))
+    }
+
+    /// Calls a method on shard 0 without waiting. It is repeated until its effect is committed.
+    pub(crate) fn notify_until_committed<R>(&mut self, request: &Request<R>) {
+        self.links.iter_mut().for_each(|links| links.unsynced = links.unsynced.with(0));
+        self.link(0).map(|link| link.settle(request, Vec::new(), false));
     }
 
     /// Runs a remote method on a shard. `serve` finds its handler if that is this shard.
@@ -236,7 +267,7 @@ impl Session {
     /// that came before. It returns early if the session ends.
     pub async fn sync_links(&mut self) {
         let Some(links) = &self.links else { return };
-        let barrier = |(&shard, link): (&u16, &Link)| Part {
+        let barrier = |(&shard, link): (&u16, &Arc<Link>)| Part {
             shard,
             is_publish: false,
             id: link.barrier(false),
@@ -281,7 +312,7 @@ impl Session {
         for link in anchors.values() {
             link.end(Ending::Close);
         }
-        let all: Vec<_> = links.open.values().chain(anchors.values()).collect();
+        let all: Vec<_> = links.open.values().map(|it| &**it).chain(anchors.values()).collect();
         for link in all {
             Box::pin(link.ended()).await;
         }

@@ -5,7 +5,7 @@
 
 use crate::delivery::link::{calls, decode};
 use crate::session::Session;
-use crate::session::links::{Owners, Question};
+use crate::session::links::{Links, Owners, Question};
 use crate::session::publish::DestinationId;
 use crate::session::route_cache::CachedRoute;
 use courant_engine::exchange::ALL_TOPICS;
@@ -83,10 +83,11 @@ impl Session {
     /// Returns the shards of each destination as far as this shard knows them, and the questions
     /// that complete them.
     pub(super) fn ask_owners(&mut self, all: &[DestinationId]) -> (Vec<ShardSet>, Vec<Question>) {
-        let mut shards: Vec<_> = all.iter().map(|to| self.owners(*to).all).collect();
-        if self.is_at_home() {
-            return (shards, Vec::new());
+        let is_local = |it: &Links| it.partition.count == 1 || it.publishes_locally;
+        if self.is_at_home() && self.links.as_deref().is_some_and(is_local) {
+            return (vec![ShardSet::of(0); all.len()], Vec::new());
         }
+        let mut shards: Vec<_> = all.iter().map(|to| self.owners(*to).all).collect();
         let mut asked = BTreeMap::<u16, (Vec<_>, Vec<_>)>::new();
         let mut state = None;
         for (index, to) in all.iter().enumerate() {
@@ -149,7 +150,8 @@ impl Session {
         links.publishes_locally || parts(known).iter().all(is_here)
     }
 
-    /// While this is set, messages and transactions go to this shard only.
+    /// While this is set, messages and transactions go to this shard only. On a node's home, messages
+    /// go to shard 0.
     pub fn publish_locally(&mut self, is_local: bool) {
         if let Some(links) = &mut self.links {
             links.publishes_locally = is_local;

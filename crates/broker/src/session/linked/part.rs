@@ -80,7 +80,11 @@ impl Session {
         wants_ids: bool,
         outcomes: &mut Vec<Outcome>,
     ) -> Result<(), Wait> {
-        let _ = self.publish_here(batch, wants_ids);
+        // A session that serves a link has no other part, and `publish` applies all its modes.
+        let _ = match self.links {
+            Some(_) => self.publish_here(batch, wants_ids),
+            None => self.publish(batch, wants_ids),
+        };
         let found = &self.buffers.outcomes;
         let count = self.final_count(found);
         let outcome = |(index, result): (usize, &Result<Published, Refusal>)| Outcome {

@@ -10,10 +10,9 @@ use super::batch::{put_messages, read_outcome};
 use crate::delivery::joint::Part;
 use crate::delivery::link::frame::{Fields, request};
 use crate::session::Session;
-use crate::session::links::{Entry, Outcome, Share, Spread};
+use crate::session::links::{Entry, Links, Outcome, Share, Spread};
 use crate::session::publish::{Backpressure, DestinationId, Outgoing, Published};
 use crate::session::publish_mode::PartialDelivery;
-use crate::shard::phase::Phase;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Denial, Refusal};
 use courant_storage::{Ticket, crc32c_seeded};
@@ -48,8 +47,8 @@ impl Session {
         batch: &[Outgoing<'_>],
         wants_ids: bool,
     ) -> Result<(), Backpressure> {
-        let Some(links) = self.links.as_mut().filter(|it| !it.publishes_locally && self.is_open)
-        else {
+        let is_sent = |it: &&mut Box<Links>| it.partition.is_home() || !it.publishes_locally;
+        let Some(links) = self.links.as_mut().filter(|_| self.is_open).filter(is_sent) else {
             return self.publish_whole(batch, wants_ids);
         };
         let mut spread = std::mem::take(&mut links.spread);
@@ -105,8 +104,17 @@ impl Session {
     ) -> Result<Result<(), Backpressure>, Refusal> {
         spread.has_rest = false;
         self.collect(spread)?;
+        spread.waits_for_own_queue = spread.sent.iter().any(|it| it.1.blocked() == Some(true));
         if spread.questions.is_empty() && spread.sent.is_empty() {
             self.check_offer(spread, batch);
+            if spread.entries.is_empty() && self.outbox.is_leaving() {
+                self.finish(spread, &[]);
+                return if self.outbox.is_closed() {
+                    Err(Refusal::Closing)
+                } else {
+                    Ok(Err(Backpressure))
+                };
+            }
             if spread.entries.is_empty() && !self.begin(spread, batch) {
                 return Ok(self.publish_whole(batch, wants_ids));
             }
@@ -121,7 +129,8 @@ impl Session {
         self.finish(spread, &batch[..count]);
         let rest = &batch[count..];
         // Starting on the rest at once saves the adapter an offer.
-        if !rest.is_empty() && spread.entries.is_empty() && self.begin(spread, rest) {
+        let may_begin = !rest.is_empty() && spread.entries.is_empty() && !self.outbox.is_leaving();
+        if may_begin && self.begin(spread, rest) {
             self.send_parts(spread, rest, wants_ids);
         }
         spread.has_rest = !rest.is_empty();
@@ -145,12 +154,8 @@ impl Session {
         }
     }
 
-    /// Starts a batch. Returns false, having done nothing, if it concerns no other shard, or if a
-    /// closing home rejects it.
+    /// Starts a batch. Returns false, having done nothing, if it concerns no other shard.
     fn begin(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>]) -> bool {
-        if self.is_at_home() && self.shard.phase() == Phase::Ended {
-            return false;
-        }
         let (runs, questions) = self.ask_owners(&destinations(batch));
         let here = ShardSet::of(self.here());
         if questions.is_empty() && runs.iter().all(|shards| *shards == here) {
@@ -271,7 +276,7 @@ impl Session {
 
     /// Finds the permission that another shard has missed, and has already reported.
     #[cold]
-    pub(super) fn recall_denial(&mut self, to: DestinationId) {
+    pub(crate) fn recall_denial(&mut self, to: DestinationId) {
         let Some(known) = self.known.get_mut(to.0 as usize) else { return };
         known.refresh(&self.shard.lock().engine, self.id);
         if let Some(denial) = known.denial.as_deref() {
@@ -290,14 +295,16 @@ impl Session {
     #[doc(hidden)]
     pub fn waits_for_leader(&self) -> bool {
         let mut sent = self.links.iter().flat_map(|links| &links.spread.sent);
-        self.waits_for_shards() && !sent.any(|(_, pending)| pending.is_blocked())
+        self.waits_for_shards() && !sent.any(|(_, pending)| pending.blocked().is_some())
     }
 
     /// Does the work of [`Self::room`] for a session that can open links.
     pub(crate) async fn room_linked(&self) {
         let Some(spread) = self.links.as_ref().map(|links| &links.spread) else { return };
         if spread.entries.is_empty() {
-            if !spread.has_rest {
+            if self.outbox.is_leaving() {
+                self.outbox.closed().await;
+            } else if !spread.has_rest {
                 self.room_here().await;
             }
             return;
@@ -306,7 +313,7 @@ impl Session {
             question.ready().await;
         }
         for (_, pending) in &spread.sent {
-            pending.ready().await;
+            pending.ready_or_blocked(!spread.waits_for_own_queue).await;
         }
         if let Some(wait) = spread.wait {
             self.wait_here(wait).await;

@@ -126,7 +126,7 @@ impl Shards for Node {
         unreachable!("a home uses only its stream")
     }
 
-    fn connect_home(&self) -> Boxed<'_, Result<Tunnel, Refused>> {
+    fn connect_home(&self, _: u16) -> Boxed<'_, Result<Tunnel, Refused>> {
         Box::pin(async {
             // The second node is slower, so that the leader has to wait for it.
             tokio::time::sleep(Duration::from_millis(5 * self.1)).await;
@@ -155,7 +155,7 @@ impl Cluster {
         let this = Arc::<Self>::default();
         *this.supervisor.lock().unwrap() = Some(tokio::spawn(Arc::clone(&this).lead()));
         let node = |id| Arc::new(Node(Arc::clone(&this), id));
-        let home = |id| Home::start(Options::default(), TransientQueues::Replicated, node(id));
+        let home = |id| Home::start(Options::default(), TransientQueues::Replicated, 1, node(id));
         let homes = [0, 1].map(|id| home(id).unwrap());
         for home in &homes {
             assert_eq!(home.is_usable().await, Ok(true));

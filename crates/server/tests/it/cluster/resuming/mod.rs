@@ -1,5 +1,8 @@
-//! With `cluster.keep_connections`, the clients of a surviving node see a leader change as a pause.
+//! The clients of a surviving node see a leader change as a pause.
 
+mod mqtt;
+
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
@@ -15,8 +18,7 @@ use rustix::process::Signal;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-fn keep_connections(node: &mut Node) {
-    node.set("COURANT_CLUSTER_KEEP_CONNECTIONS", "true");
+fn long_drain(node: &mut Node) {
     node.set("COURANT_DRAIN", "60s");
 }
 
@@ -41,6 +43,32 @@ fn counts(client: &mut Client, queue: &str) -> [String; 2] {
     ["ready", "open"].map(|key| field(&stats, key).unwrap().to_owned())
 }
 
+fn cluster_with(shards: u16) -> Cluster {
+    if shards > 1 { Cluster::sharded(3, shards) } else { Cluster::start(3) }
+}
+
+/// Changes the leaders while node 0 keeps running. After each change, `observe` gets its type.
+fn change_leaders(cluster: &mut Cluster, soak_rounds: usize, mut observe: impl FnMut(&str)) {
+    for round in 0..if soak_seed().is_some() { soak_rounds } else { 1 } {
+        let other = 1 + round % 2;
+        // Node 0 also takes turns as the leader.
+        for next in [0, other] {
+            observe("start");
+            if cluster.leader() != next {
+                cluster.lead(next);
+            }
+            observe("transfer");
+        }
+        cluster[other].kill();
+        observe("kill");
+        cluster.restart(other);
+        if cluster.shards() > 1 {
+            cluster.wait_balanced();
+            observe("rebalancing");
+        }
+    }
+}
+
 /// Publishes numbers with confirms, 20 at a time, and then an empty message.
 fn publish(mut client: Amqp, is_over: &AtomicBool) {
     client.call(1, MethodId(85, 10), |it| it.u8(0)).unwrap();
@@ -48,19 +76,19 @@ fn publish(mut client: Amqp, is_over: &AtomicBool) {
     while !is_over.load(SeqCst) {
         for _ in 0..20 {
             sent += 1;
-            client.publish(("", "numbers"), basic, sent.to_string().as_bytes()).unwrap();
+            client.publish(("amq.fanout", ""), basic, sent.to_string().as_bytes()).unwrap();
         }
         while client.expect(id::ACK).unwrap().tag() < sent {}
     }
-    client.publish(("", "numbers"), basic, b"").unwrap();
+    client.publish(("amq.fanout", ""), basic, b"").unwrap();
     client.expect(id::ACK).unwrap();
 }
 
 /// Acks each number once, in order. `longest_ms` gets the longest pause.
-fn consume(client: &mut Amqp, received: &AtomicU64, longest_ms: &AtomicU64) {
+fn consume(client: &mut Amqp, queue: &str, received: &AtomicU64, longest_ms: &AtomicU64) {
     client.call(1, MethodId(60, 10), |it| it.u32(0).u16(50).u8(0)).unwrap();
-    let consume = MethodId(60, 20);
-    client.call(1, consume, |it| it.u16(0).short(b"numbers").short(b"").u8(0).u32(0)).unwrap();
+    let (consume, queue) = (MethodId(60, 20), queue.as_bytes());
+    client.call(1, consume, |it| it.u16(0).short(queue).short(b"").u8(0).u32(0)).unwrap();
     for tag in 1_u64.. {
         let start = Instant::now();
         let body = client.expect(id::DELIVER).unwrap().body();
@@ -74,6 +102,14 @@ fn consume(client: &mut Amqp, received: &AtomicU64, longest_ms: &AtomicU64) {
     }
 }
 
+/// Waits until each counter has grown.
+fn all_grow(counters: &[AtomicU64], by: u64) {
+    for counter in counters {
+        let before = counter.load(SeqCst);
+        until("messages flow", || counter.load(SeqCst) > before + by);
+    }
+}
+
 /// Sets a flag when it is dropped, so that a failed test still ends.
 struct SetOnDrop<'a>(&'a AtomicBool);
 
@@ -83,45 +119,54 @@ impl Drop for SetOnDrop<'_> {
     }
 }
 
-#[test]
-fn amqp_clients_see_no_close_gap_or_second_delivery() {
-    let mut cluster = Cluster::launched(3, keep_connections);
+/// Sends numbers to a queue on each shard. Those on the odd shards are exclusive.
+fn see_no_close_gap_or_second_delivery(shards: u16) {
+    let mut cluster = cluster_with(shards);
     let (mut slow, ack) = worker(&cluster, 0, "slow");
-    slow.line("DECLARE queue:numbers").unwrap();
-    let (publisher, mut consumer) = (amqp(&cluster[0]), amqp(&cluster[0]));
-    let (is_over, received, longest_ms): (AtomicBool, AtomicU64, AtomicU64) = Default::default();
-    let (mut transfers, mut kills) = (Vec::new(), Vec::new());
+    let queues: Vec<_> = (0..shards).map(|shard| cluster.name_on("numbers", shard)).collect();
+    let mut consumers: Vec<_> = queues.iter().map(|_| amqp(&cluster[0])).collect();
+    for ((queue, consumer), flags) in queues.iter().zip(&mut consumers).zip([2, 4].repeat(8)) {
+        consumer.declare(queue, flags, |_| {}).unwrap();
+        let bound = consumer.call(1, MethodId(50, 20), |it| {
+            it.u16(0).short(queue.as_bytes()).short(b"amq.fanout").short(b"").u8(0).u32(0)
+        });
+        assert_eq!(bound.unwrap().id, id::QUEUE_BIND_OK);
+    }
+    let received: Vec<_> = queues.iter().map(|_| AtomicU64::new(0)).collect();
+    let (publisher, is_over, longest_ms) =
+        (amqp(&cluster[0]), AtomicBool::new(false), &AtomicU64::new(0));
+    let mut pauses = BTreeMap::<_, Vec<_>>::new();
     std::thread::scope(|scope| {
         let _end = SetOnDrop(&is_over);
         scope.spawn(|| publish(publisher, &is_over));
-        scope.spawn(|| consume(&mut consumer, &received, &longest_ms));
-        let mut pause_ms = || {
-            let before = received.load(SeqCst);
-            until("messages flow", || received.load(SeqCst) > before + 100);
-            assert_eq!(counts(&mut slow, "slow"), ["0", "1"]);
-            longest_ms.swap(0, SeqCst)
-        };
-        for round in 0..if soak_seed().is_some() { 100 } else { 2 } {
-            // The clients' own node also takes turns as the leader.
-            for next in [0, 1 + round % 2] {
-                if cluster.leader() != next {
-                    pause_ms();
-                    cluster.lead(next);
-                    transfers.push(pause_ms());
-                }
-            }
-            let killed = cluster.kill_leader();
-            kills.push(pause_ms());
-            cluster.restart(killed);
+        for ((consumer, queue), received) in consumers.iter_mut().zip(&queues).zip(&received) {
+            scope.spawn(move || consume(consumer, queue, received, longest_ms));
         }
+        change_leaders(&mut cluster, 100, |change| {
+            all_grow(&received, 100);
+            assert_eq!(counts(&mut slow, "slow"), ["0", "1"]);
+            pauses.entry(change.to_owned()).or_default().push(longest_ms.swap(0, SeqCst));
+        });
     });
     slow.line(&ack).unwrap();
     assert_eq!(counts(&mut slow, "slow"), ["0", "0"]);
-    until("all numbers are acked", || counts(&mut slow, "numbers") == ["0", "0"]);
-    for (name, pauses) in [("transfers", &mut transfers), ("kills", &mut kills)] {
-        pauses.sort_unstable();
-        println!("pauses of {name} in ms: {pauses:?}");
+    for queue in &queues {
+        until("all numbers are acked", || counts(&mut slow, queue) == ["0", "0"]);
     }
+    for (change, mut pauses) in pauses {
+        pauses.sort_unstable();
+        println!("pauses after a {change}, in ms: {pauses:?}");
+    }
+}
+
+#[test]
+fn amqp_clients_see_no_close_gap_or_second_delivery() {
+    see_no_close_gap_or_second_delivery(1);
+}
+
+#[test]
+fn amqp_clients_of_six_shards_see_no_close_gap_or_second_delivery() {
+    see_no_close_gap_or_second_delivery(6);
 }
 
 /// Starts an auto-ack consumer.
@@ -164,7 +209,7 @@ fn call(mut client: Amqp, reply_to: &str, replies: &AtomicU64, is_over: &AtomicB
 
 #[test]
 fn rpc_clients_get_every_reply_once() {
-    let mut cluster = Cluster::launched(3, keep_connections);
+    let mut cluster = Cluster::start(3);
     let [mut server, mut exclusive, direct] = [0; 3].map(|node| amqp(&cluster[node]));
     server.declare("requests", 8, |_| {}).unwrap();
     listen(&mut server, "requests");
@@ -175,22 +220,7 @@ fn rpc_clients_get_every_reply_once() {
         scope.spawn(|| echo(server));
         scope.spawn(|| call(exclusive, "replies", &replies[0], &is_over));
         scope.spawn(|| call(direct, "amq.rabbitmq.reply-to", &replies[1], &is_over));
-        let calls_continue = || {
-            for count in &replies {
-                let before = count.load(SeqCst);
-                until("replies arrive", || count.load(SeqCst) > before + 10);
-            }
-        };
-        for round in 0..if soak_seed().is_some() { 10 } else { 1 } {
-            for next in [0, 1 + round % 2] {
-                calls_continue();
-                cluster.lead(next);
-            }
-            calls_continue();
-            let killed = cluster.kill_leader();
-            calls_continue();
-            cluster.restart(killed);
-        }
+        change_leaders(&mut cluster, 10, |_| all_grow(&replies, 10));
     });
     let names = || cluster[0].call("GET /api/queues", "").unwrap().json();
     until("the queues end with their clients", || names() == serde_json::json!([]));
@@ -198,7 +228,7 @@ fn rpc_clients_get_every_reply_once() {
 
 #[test]
 fn transient_queues_end_with_the_whole_cluster() {
-    let mut cluster = Cluster::launched(3, keep_connections);
+    let mut cluster = Cluster::start(3);
     cluster.client(0).lines("DECLARE queue:transient durable:no\nDECLARE queue:durable").unwrap();
     (0..3).for_each(|node| cluster[node].stop().unwrap());
     cluster.start_all();
@@ -214,7 +244,6 @@ fn a_permission_that_is_revoked_during_a_leader_change_ends_its_deliveries() {
         format!("{ann}{}", user(ADMIN, &all_on("'#'")))
     };
     let mut cluster = Cluster::launched(3, |node| {
-        keep_connections(node);
         (node.configuration, node.user) = (users("'jobs', 'amq.fanout'"), Some(ADMIN.to_owned()));
     });
     let node = cluster.follower();
@@ -249,7 +278,6 @@ fn a_permission_that_is_revoked_during_a_leader_change_ends_its_deliveries() {
 #[test]
 fn the_metrics_count_a_denial_at_a_follower() {
     let mut cluster = Cluster::launched(3, |node| {
-        keep_connections(node);
         node.configuration = user("ann", "publish = ['q']") + &user(ADMIN, &all_on("'#'"));
         node.user = Some(ADMIN.to_owned());
     });
@@ -265,7 +293,7 @@ fn the_metrics_count_a_denial_at_a_follower() {
 
 #[test]
 fn a_dead_client_with_a_blocked_publish_releases_its_jobs() {
-    let mut cluster = Cluster::launched(3, keep_connections);
+    let mut cluster = Cluster::start(3);
     let node = cluster.follower();
     let (mut dying, _) = worker(&cluster, node, "jobs");
     dying.line("DECLARE queue:full max_length:1 overflow:block").unwrap();
@@ -279,13 +307,14 @@ fn a_dead_client_with_a_blocked_publish_releases_its_jobs() {
 }
 
 #[test]
-fn a_stopping_leader_waits_only_for_its_own_clients() {
-    let mut cluster = Cluster::launched(3, keep_connections);
+fn a_stopping_leader_hands_over_first_and_waits_only_for_its_own_clients() {
+    let mut cluster = Cluster::launched(3, long_drain);
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let (mut own, own_ack) = worker(&cluster, leader, "own");
     let (mut other, other_ack) = worker(&cluster, follower, "other");
     cluster[leader].signal(Signal::TERM).unwrap();
     until("the node fails readiness", || !cluster[leader].is_ready());
+    until("another node leads", || cluster.leader() != leader);
     own.line(&own_ack).unwrap();
     assert!(cluster[leader].wait_exit().unwrap().success());
     other.line(&other_ack).unwrap();
@@ -296,7 +325,7 @@ fn a_stopping_leader_waits_only_for_its_own_clients() {
 
 #[test]
 fn the_jobs_of_a_lost_node_go_to_other_consumers() {
-    let mut cluster = Cluster::launched(3, keep_connections);
+    let mut cluster = Cluster::start(3);
     for kills_leader in [false, true] {
         let (leader, follower) = (cluster.leader(), cluster.follower());
         let (lost, queue) =
@@ -313,7 +342,6 @@ fn the_jobs_of_a_lost_node_go_to_other_consumers() {
 #[test]
 fn only_the_connections_that_use_a_queue_in_memory_close() {
     let mut cluster = Cluster::launched(3, |node| {
-        keep_connections(node);
         node.set("COURANT_CLUSTER_TRANSIENT_QUEUES", "memory");
     });
     for is_killed in [false, true] {
@@ -334,7 +362,7 @@ fn only_the_connections_that_use_a_queue_in_memory_close() {
 
 #[test]
 fn without_a_majority_clients_learn_why_they_are_closed() {
-    let mut cluster = Cluster::launched(3, keep_connections);
+    let mut cluster = Cluster::start(3);
     let node = cluster.follower();
     let mut client = amqp(&cluster[node]);
     (0..3).filter(|it| *it != node).for_each(|it| cluster[it].kill());
@@ -346,7 +374,7 @@ fn without_a_majority_clients_learn_why_they_are_closed() {
 
 #[test]
 fn a_resumed_connection_is_listed_and_can_be_closed() {
-    let mut cluster = Cluster::launched(3, keep_connections);
+    let mut cluster = Cluster::start(3);
     let (leader, node) = (cluster.leader(), cluster.follower());
     let mut client = amqp(&cluster[node]);
     cluster.lead(3 - leader - node);

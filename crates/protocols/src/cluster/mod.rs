@@ -1,14 +1,12 @@
 //! The listeners of a cluster node. They outlive its brokers, each of which runs for one term.
 //!
-//! A node has a broker for each shard that it leads. A connection goes straight to the adapter of
-//! one of them, which becomes its home. If the node leads no suitable shard, it terminates TLS and
-//! relays the bytes to a leader, which serves them like its own connection. The home of MQTT is
-//! shard 0, which has all of its state. HTTP is forwarded per request (`http/node.rs`).
-//!
-//! A node with a [`Home`] serves its native and AMQP connections there instead, so that they
-//! survive a leader change.
+//! Native, AMQP and MQTT connections are served on the node's [`Home`], so that they survive a
+//! leader change. `legacy/` serves them until the cluster can use homes. HTTP is forwarded per
+//! request (`http/node.rs`), and its WebSockets use the adapters of a leader's term.
 //!
 //! This module is a part of the `courant` binary, and may change in any release.
+
+mod legacy;
 
 use crate::amqp::AmqpOptions;
 use crate::clock::ahead;
@@ -22,15 +20,13 @@ use crate::net::handshake::{Insecure, secure, within};
 use crate::net::linger;
 use crate::net::log::{End, Stranger};
 use crate::net::options::NativeOptions;
-use crate::net::pipe::Pipe;
-use crate::net::relay::{self, Current};
+use crate::net::relay::Current;
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
-use crate::refusal::about_source;
 use crate::udp::{self, UdpListener, UdpOptions};
 use crate::{amqp, mqtt, native};
-use courant::cluster::{Carrier, Cluster, Home, Logins, Origin, Route, Tunnel};
-use courant::{Broker, Refusal, Refused};
+use courant::cluster::{Cluster, Home, Logins, Origin, Tunnel};
+use courant::{Broker, Refused};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
@@ -107,7 +103,7 @@ impl Listeners {
         let (address, cluster, current) =
             (options.address, Arc::clone(&self.cluster), Current::default());
         let mut home = None;
-        if let Some(it) = self.home.as_ref().filter(|_| protocol != Protocol::Mqtt) {
+        if let Some(it) = &self.home {
             let adapter = protocol.adapter(port.clone(), it.broker().clone(), &options).await;
             home = Some((it.clone(), adapter));
         }
@@ -155,24 +151,7 @@ impl Listeners {
         if origin.protocol == udp::PROTOCOL {
             return self.udp.get()?.accept();
         }
-        let is_it = |(it, _): &&(Arc<StreamListener>, u16)| it.protocol.name() == origin.protocol;
-        let adapter = lock(&self.streams).iter().find(is_it)?.0.current.get(shard)?;
-        let (source, (pipe, tunnel)) = (origin.source, Pipe::forwarded(origin));
-        match adapter.port().sources.admit_forwarded(source.into()) {
-            Ok(counted) => {
-                let work = adapter.serve(Stream::Pipe(Box::new(pipe)), source, counted);
-                crate::task::spawn(Carrier::scope(Carrier::current(), work));
-            }
-            Err(refusal) => {
-                adapter
-                    .port()
-                    .log
-                    .refused(Stranger { source, user: None, client_id: None }, refusal);
-                let _ =
-                    pipe.writer.try_write(&adapter.refusal(&about_source(refusal, source.into())));
-            }
-        }
-        Some(tunnel)
+        self.accept_forwarded(shard, origin)
     }
 }
 
@@ -211,7 +190,7 @@ impl Protocol {
     }
 }
 
-/// The listener of a protocol whose connections are forwarded as a whole.
+/// The listener of a protocol other than HTTP and UDP.
 struct StreamListener {
     protocol: Protocol,
     port: Port,
@@ -238,7 +217,7 @@ impl Serve for StreamListener {
         };
         match adapter {
             Some(adapter) => adapter.serve(stream, source, counted),
-            None => Box::pin(async move { self.forward(stream, source, counted).await }),
+            None => Box::pin(async move { self.await_leader(stream, source, counted).await }),
         }
     }
 
@@ -267,15 +246,10 @@ impl StreamListener {
         {
             return Ok(Way::Adapter(Arc::clone(adapter)));
         }
-        match self.cluster.connect(self.protocol.fixed_shard(), origin).await? {
-            Route::Remote(tunnel) => Ok(Way::Leader(tunnel)),
-            Route::Local(shard) => {
-                self.current.get(shard).map(Way::Adapter).ok_or_else(|| Refusal::NoLeader.into())
-            }
-        }
+        self.find_leader(origin).await
     }
 
-    async fn forward(&self, stream: Stream, source: IpAddr, mut counted: CountedConnection) {
+    async fn await_leader(&self, stream: Stream, source: IpAddr, mut counted: CountedConnection) {
         let Some((mut reader, writer)) = self.secure(stream, source).await else { return };
         let (is_tls, certified) = (matches!(writer, Writer::Tls(_)), writer.certified());
         let origin =
@@ -288,7 +262,7 @@ impl StreamListener {
             Ok(Way::Leader(tunnel)) => {
                 // The leader limits the connections that have not logged in.
                 counted.set_logged_in();
-                return relay::socket(reader, writer, tunnel, &self.port).await;
+                return legacy::relay(reader, writer, tunnel, &self.port).await;
             }
             Ok(Way::Adapter(adapter)) => {
                 let stream = Stream::Secured(Box::new((reader, writer)));

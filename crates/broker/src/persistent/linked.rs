@@ -1,0 +1,409 @@
+//! The operations of an MQTT connection that work both on a broker and on a node's home. A home
+//! calls the leader of shard 0, where the same method then runs on the session of its link.
+//!
+//! That session holds the client ID and the will. It describes both to the home, so that the next
+//! leader can take them over, and it passes the will to the leader's adapter when the link ends.
+
+use super::{
+    ClientIdGuard, ClientState, Persistent, Reconnect, Replay, ReplayStart, Retain, SessionTotals,
+    StoredWill, WillId,
+};
+use crate::delivery::link::frame::{Fields, event};
+use crate::delivery::link::journal::LinkState;
+use crate::delivery::link::{Hello, calls, decode, encode};
+use crate::delivery::outlet::Tag;
+use crate::message::envelope;
+use crate::session::Session;
+use crate::session::linked::batch::{Received, put_messages, put_outcomes, read_outcome};
+use crate::session::linked::consume::LinkFormat;
+use crate::session::links::{Outcome, Share};
+use crate::session::publish::{Backpressure, Outgoing, Published};
+use crate::session::publish_mode::PublishMode;
+use crate::shard::phase::Phase;
+use courant_engine::{Operation, Principal, Refusal, Topology};
+use serde::{Deserialize, Serialize};
+use serde_bytes::{ByteBuf, Bytes};
+use std::any::Any;
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use super::session::expires_ms;
+
+/// How long a call waits for the MQTT adapter of a new leader.
+const ADAPTER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The part of the MQTT adapter that the clients of all nodes need on the leader.
+#[doc(hidden)]
+pub trait Adapter: Send + Sync {
+    /// Returns the function that names the queue of a shared subscription.
+    fn group_queues(&self) -> fn(&str) -> Option<String>;
+
+    /// Publishes a will in the background.
+    fn leave_will(self: Arc<Self>, will: LeftWill);
+}
+
+/// The will of a connection that has ended.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct LeftWill {
+    pub id: WillId,
+    pub stored: StoredWill,
+    /// `None` if its user no longer exists.
+    pub principal: Option<Arc<Principal>>,
+    pub id_guard: ClientIdGuard,
+    /// Whether the cluster has ended the connection, so that the client will probably be back.
+    pub is_outage: bool,
+}
+
+/// The figures of all MQTT clients.
+#[doc(hidden)]
+#[derive(Debug, Serialize, Deserialize)]
+pub struct ClientCounts {
+    pub retained: usize,
+    pub sessions: SessionTotals,
+    /// The result of [`ClientIds::connected`](super::ClientIds::connected).
+    pub connected: (u64, u64),
+}
+
+/// The leader's state for the client of a link.
+pub(crate) struct LinkedClient {
+    persistent: Arc<Persistent>,
+    id_guard: Option<ClientIdGuard>,
+    claims: Claims,
+}
+
+/// The part of that state that the home keeps for the next leader.
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Claims {
+    queues: [String; 2],
+    is_persistent: bool,
+    checks_topics: bool,
+    will: Option<WillId>,
+}
+
+impl LinkedClient {
+    pub(crate) fn boxed(persistent: Arc<Persistent>) -> Box<dyn Any + Send + Sync> {
+        Box::new(Self { persistent, id_guard: None, claims: Claims::default() })
+    }
+}
+
+calls! {
+    async fn open_client_at(session, is_clean: bool, lifetime: (u32, u64))
+        -> Result<ClientState, Refusal>
+    {
+        let (persistent, _) = session.leader_state().await?;
+        let user = session.reporter.party.user.clone();
+        let id_guard = persistent.take_client_id(&session.outbox.client, &user).await?;
+        let mut state = persistent.open_client(session, &id_guard, is_clean, lifetime).await?;
+        if session.may_be_repeated() {
+            state.doubt_resumption();
+        }
+        session.claim_for_client(|it| {
+            it.id_guard = Some(id_guard);
+            it.claims.queues = state.queues().map(str::to_owned);
+            it.claims.is_persistent = lifetime.0 > 0;
+        });
+        Ok(state)
+    }
+
+    async fn set_will_at(session, will: Option<StoredWill>) -> Result<Option<WillId>, Refusal> {
+        let (persistent, _) = session.leader_state().await?;
+        let mut id = session.linked_client().and_then(|it| it.claims.will);
+        let done = persistent.set_will(session, &mut id, will.as_ref()).await;
+        session.claim_for_client(|it| it.claims.will = id);
+        done.map(|()| id)
+    }
+
+    /// Publishes and retains a message. Returns its encoded outcome, or `None` under backpressure.
+    async fn retain_at(session, message: &Bytes, mode: u8, retain: (&str, &Bytes))
+        -> Result<Option<ByteBuf>, Refusal>
+    {
+        let (persistent, _) = session.leader_state().await?;
+        session.mode = PublishMode::decode(mode).0;
+        let received = Received::read(session, message).ok_or(Refusal::NotSupported)?;
+        let (mut headers, mut stored_headers) = (received.header_buffers(), Vec::new());
+        let properties = received.properties(&mut headers);
+        let message = received.messages(&properties).pop().ok_or(Refusal::NotSupported)?;
+        let properties = &envelope::decode_properties(retain.1, &mut stored_headers);
+        let (retain, retained) = (Retain { topic: retain.0, properties }, persistent.retained().await?);
+        let earlier;
+        (session.buffers.outcome_log, earlier) = session.begin_outcome_log(1);
+        let earlier = earlier.and_then(|it| Some(it.first()?.result));
+        let done = retained.publish_unless(session, message, retain, earlier).await;
+        session.forget_destinations();
+        // The home finds the text of a denied message by itself.
+        session.reporter.last.take();
+        let Some(&result) = done?.ok().and(session.outcomes().first()) else { return Ok(None) };
+        if message.is_durable && result.is_ok() {
+            session.sync_settles().await?;
+        }
+        let (result, mut out) = (result.map(|it| Published { after: None, ..it }), Vec::new());
+        put_outcomes(&mut out, &[Outcome { result, is_partial: false }]);
+        Ok(Some(out.into()))
+    }
+
+    pub(super) async fn replay_start_at(session) -> Result<ReplayStart, Refusal> {
+        session.leader_state().await?.0.replay_start(session).await
+    }
+
+    pub(super) async fn replay_at(session, replay: Replay<'_>, tag: Tag) -> Result<(), Refusal> {
+        let (persistent, _) = session.leader_state().await?;
+        persistent.replay(session, replay, tag, Arc::new(LinkFormat(tag.to_le_bytes()))).await?;
+        session.published().await
+    }
+
+    async fn set_membership_at(session, group: &str, state_queue: &str, is_member: bool)
+        -> Result<(), Refusal>
+    {
+        let (persistent, adapter) = session.leader_state().await?;
+        persistent.set_membership(session, adapter.group_queues(), (group, state_queue), is_member).await
+    }
+
+    async fn set_session_expiry_at(session, queues: [&str; 2], expiry_s: u32) -> Result<(), Refusal> {
+        session.set_session_expiry(queues, expiry_s).await
+    }
+
+    pub(super) async fn topic_keys_at(session, queue: &str) -> BTreeSet<String> {
+        session.topic_keys(queue)
+    }
+
+    pub(super) async fn check_topics_at(session) -> () {
+        session.check_topics_on_delivery(drop);
+        session.claim_for_client(|it| it.claims.checks_topics = true);
+    }
+
+    async fn client_counts_at(session) -> Result<ClientCounts, Refusal> {
+        session.leader_state().await?.0.client_counts(session).await
+    }
+
+    async fn take_sys_turn_at(session, interval_ms: u64) -> Result<bool, Refusal> {
+        session.leader_state().await?.0.take_sys_turn(session, interval_ms).await
+    }
+}
+
+#[doc(hidden)]
+impl Persistent {
+    /// Lets the clients of homes in. Call it after [`Wills::recover`](super::Wills::recover).
+    pub fn set_adapter(&self, adapter: Weak<dyn Adapter>) {
+        self.adapter.send_replace(Some(adapter));
+    }
+
+    /// Returns true if the broker is the leader of a cluster.
+    pub fn is_replicated(&self) -> bool {
+        self.shard.is_replicated()
+    }
+
+    /// Runs [`ClientState::open`], and makes the session the holder of its client ID. A home first
+    /// takes the ID from the connections of other nodes.
+    pub async fn open_client(
+        &self,
+        session: &mut Session,
+        id_guard: &ClientIdGuard,
+        is_clean: bool,
+        lifetime: (u32, u64),
+    ) -> Result<ClientState, Refusal> {
+        let state = if session.is_at_home() {
+            let state = session.open_client_at(0, is_clean, lifetime).await??;
+            session.grant_queues(&state.queues());
+            state
+        } else {
+            let client_id = session.outbox.client.id.clone();
+            ClientState::open(session, &client_id, is_clean, lifetime).await?
+        };
+        id_guard.hold(&session.outbox, &session.reporter.party.user, lifetime.0 > 0);
+        id_guard.tell_will(if state.is_resumed() { Reconnect::Resumed } else { Reconnect::Clean });
+        Ok(state)
+    }
+
+    /// Stores, replaces or removes the will of a connection, and waits until that is on disk.
+    pub async fn set_will(
+        &self,
+        session: &mut Session,
+        id: &mut Option<WillId>,
+        will: Option<&StoredWill>,
+    ) -> Result<(), Refusal> {
+        if session.is_at_home() {
+            *id = session.set_will_at(0, will.cloned()).await??;
+            return Ok(());
+        }
+        if let Some(id) = id.take() {
+            self.wills().await?.remove(id).await?;
+        }
+        if let Some(will) = will {
+            *id = Some(self.wills().await?.add(will).await?);
+        }
+        match session.sync_settles().await {
+            Err(Refusal::DiskFull) if will.is_some() => Ok(()),
+            synced => synced,
+        }
+    }
+
+    /// Runs [`Retained::publish`](super::Retained::publish).
+    pub async fn retain(
+        &self,
+        session: &mut Session,
+        message: Outgoing<'_>,
+        retain: Retain<'_>,
+    ) -> Result<Result<(), Backpressure>, Refusal> {
+        if !session.is_at_home() {
+            return self.retained().await?.publish(session, message, retain).await;
+        }
+        let (mut encoded, mut stored, mode) = (Vec::new(), Vec::new(), session.mode.encode(true));
+        put_messages(
+            &mut encoded,
+            &session.known,
+            |_| true,
+            [(&message, Share::Whole)].into_iter(),
+        );
+        envelope::encode_properties(&mut stored, retain.properties);
+        let retain = (retain.topic, Bytes::new(&stored));
+        let reply = session.retain_at(0, Bytes::new(&encoded), mode, retain).await??;
+        let outcome = reply.and_then(|it| Some(read_outcome(&mut Fields(&it))?.result));
+        if outcome == Some(Err(Refusal::NotAllowed)) {
+            session.recall_denial(message.to);
+        }
+        session.buffers.outcomes = outcome.into_iter().collect();
+        Ok(outcome.map(drop).ok_or(Backpressure))
+    }
+
+    /// Runs [`Groups::join`](super::Groups::join) or [`Groups::leave`](super::Groups::leave).
+    pub async fn set_membership(
+        &self,
+        session: &mut Session,
+        queue_of: fn(&str) -> Option<String>,
+        (group, state_queue): (&str, &str),
+        is_member: bool,
+    ) -> Result<(), Refusal> {
+        if session.is_at_home() {
+            return session.set_membership_at(0, group, state_queue, is_member).await?;
+        }
+        let groups = self.groups(queue_of).await?;
+        if is_member {
+            groups.join(group, state_queue).await
+        } else {
+            groups.leave(group, state_queue).await
+        }
+    }
+
+    /// Counts the clients of all nodes.
+    pub async fn client_counts(&self, session: &mut Session) -> Result<ClientCounts, Refusal> {
+        if session.is_at_home() {
+            return session.client_counts_at(0).await?;
+        }
+        let (retained, sessions) = (self.retained().await?.count(), self.session_totals());
+        Ok(ClientCounts { retained, sessions, connected: self.client_ids.connected() })
+    }
+
+    /// Returns true for one caller in each interval, so that only one node publishes `$SYS`.
+    pub async fn take_sys_turn(
+        &self,
+        session: &mut Session,
+        interval_ms: u64,
+    ) -> Result<bool, Refusal> {
+        if session.is_at_home() {
+            return session.take_sys_turn_at(0, interval_ms).await?;
+        }
+        let now_ms = session.now_ms();
+        let next = |due_ms| (due_ms <= now_ms).then_some(now_ms + interval_ms - interval_ms / 20);
+        Ok(self.sys_due_ms.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next).is_ok())
+    }
+}
+
+impl Session {
+    fn linked_client(&mut self) -> Option<&mut LinkedClient> {
+        self.resumable.as_mut()?.mqtt_client.as_mut()?.downcast_mut()
+    }
+
+    /// Waits until the leader's adapter has started. Fails if the leader has no MQTT listener.
+    async fn leader_state(&mut self) -> Result<(Arc<Persistent>, Arc<dyn Adapter>), Refusal> {
+        let persistent = Arc::clone(&self.linked_client().ok_or(Refusal::NotSupported)?.persistent);
+        let mut adapter = persistent.adapter.subscribe();
+        let _ = tokio::time::timeout(ADAPTER_TIMEOUT, adapter.wait_for(Option::is_some)).await;
+        let adapter = adapter.borrow().as_ref().map(Weak::upgrade);
+        match adapter {
+            Some(Some(adapter)) => Ok((persistent, adapter)),
+            // The term is ending, and the home will repeat the call at the next leader.
+            Some(None) => std::future::pending().await,
+            None => Err(Refusal::NoLeader),
+        }
+    }
+
+    /// Changes the state of the link's client, and tells the home.
+    fn claim_for_client(&mut self, change: impl FnOnce(&mut LinkedClient)) {
+        let Some(client) = self.linked_client() else { return };
+        change(client);
+        let claims = encode(&client.claims).unwrap_or_default();
+        self.tell_home(event::MQTT_CLIENT, |out| out.extend(claims));
+    }
+
+    /// Takes over the client ID and the will that a link had at an earlier leader. Those of a link
+    /// that is ending may already belong to another connection.
+    pub(crate) async fn restore_mqtt_client(&mut self, state: &LinkState) {
+        let claims = Some(&state.mqtt_client).filter(|it| !it.is_empty());
+        let Some(claims) = claims.and_then(|it| decode::<Claims>(it)) else { return };
+        self.grant_queues(&claims.queues.each_ref().map(String::as_str));
+        if claims.checks_topics {
+            self.check_topics_on_delivery(drop);
+        }
+        let (outbox, Hello { client_id, user, .. }) = (Arc::clone(&self.outbox), &state.hello);
+        let Some(client) = self.linked_client().filter(|_| !state.is_closing) else { return };
+        let client_ids = &client.persistent.client_ids;
+        if client_ids.is_held(client_id) {
+            outbox.close(Refusal::TakenOver);
+            return;
+        }
+        client.id_guard = client_ids.take(client_id, user).await.ok();
+        client.id_guard.as_ref().inspect(|it| it.hold(&outbox, user, claims.is_persistent));
+        if let (Some(id), Ok(wills)) = (claims.will, client.persistent.wills().await) {
+            wills.keep(id).await;
+        }
+        client.claims = claims;
+    }
+
+    /// Releases the client ID of a link whose session has been closed, and publishes its will.
+    pub(crate) async fn end_mqtt_client(
+        &mut self,
+        principal: Option<Arc<Principal>>,
+        is_outage: bool,
+    ) {
+        let Some(client) = self.linked_client() else { return };
+        let (Some(id_guard), Some(id)) = (client.id_guard.take(), client.claims.will) else {
+            return;
+        };
+        let mut phase = self.shard.phase.subscribe();
+        let state = tokio::select! {
+            biased;
+            // The next leader recovers the will.
+            () = async { drop(phase.wait_for(|it| *it > Phase::Serving).await) } => return,
+            state = self.leader_state() => state,
+        };
+        if let Ok((persistent, adapter)) = state
+            && let Ok(wills) = persistent.wills().await
+            && let Some(stored) = wills.read(id).await
+        {
+            adapter.leave_will(LeftWill { id, stored, principal, id_guard, is_outage });
+        }
+    }
+
+    /// Does the work of [`ClientState::set_expiry`].
+    pub(super) async fn set_session_expiry(
+        &mut self,
+        queues: [&str; 2],
+        expiry_s: u32,
+    ) -> Result<(), Refusal> {
+        if self.is_at_home() {
+            return self.set_session_expiry_at(0, queues, expiry_s).await?;
+        }
+        let expires_ms = expires_ms(expiry_s);
+        for queue in queues {
+            let mut settings = self.queue_policies(queue, Operation::Inspect)?;
+            if settings.expires_ms != expires_ms {
+                settings.options.expires_ms = expires_ms;
+                self.change(Topology::ChangeQueue(queue, &settings)).await?;
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,174 @@
+//! MQTT sessions, wills and client IDs through a leader change.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
+use std::time::Duration;
+
+use courant_e2e::cluster::{Cluster, Node};
+use courant_e2e::mqtt::{Hello, Mqtt, packet, text};
+use courant_e2e::random::soak_seed;
+use courant_wire::mqtt::{PacketKind, Version, reason};
+use rustix::process::Signal;
+
+use super::{PATIENCE, SetOnDrop, all_grow, change_leaders, cluster_with};
+
+/// Connects a client. Returns true if its session was present.
+fn connect(node: &Node, id: &str, is_clean: bool, has_will: bool) -> (Mqtt, bool) {
+    let (will, expiry_s) = (has_will.then_some(("wills", id)), if is_clean { 0 } else { 3600 });
+    let hello = Hello { id, is_clean, will, expiry_s };
+    let opened = Mqtt::open(node.addresses.mqtt, Version::V5, &hello).unwrap();
+    opened.0.set_timeout(PATIENCE).unwrap();
+    opened
+}
+
+fn subscriber(node: &Node, (id, is_clean): (&str, bool), filter: &str, qos: u8) -> Mqtt {
+    let mut client = connect(node, id, is_clean, false).0;
+    assert_eq!(client.subscribe(filter, qos).unwrap(), qos);
+    client
+}
+
+/// Publishes numbers at `QoS` 2, five at a time. One of each five is retained.
+fn publish(mut client: Mqtt, is_over: &AtomicBool) {
+    let (mut sent, mut is_last) = (0, false);
+    while !is_last {
+        is_last = is_over.load(SeqCst);
+        for id in 1..=5 {
+            sent += 1;
+            let body = if is_last && id == 5 { "end".to_owned() } else { sent.to_string() };
+            let parts = [&text("numbers")[..], &[0, id, 0], body.as_bytes()];
+            client.send(&packet(0x34 | u8::from(id == 5), &parts)).unwrap();
+        }
+        for id in 1..=5 {
+            assert_eq!(client.expect(PacketKind::PubRec).unwrap().body, [0, id]);
+        }
+        for id in 1..=5 {
+            client.answer(PacketKind::PubRel, id).unwrap();
+            assert_eq!(client.number(PacketKind::PubComp).unwrap(), id);
+        }
+    }
+}
+
+/// Expects each number once and in order, without the DUP flag.
+fn consume(mut client: Mqtt, received: &AtomicU64) {
+    loop {
+        let said = client.hear().unwrap();
+        if said.kind == PacketKind::PubRel {
+            let id = u16::from_be_bytes([said.body[0], said.body[1]]);
+            client.answer(PacketKind::PubComp, id).unwrap();
+            continue;
+        }
+        let message = client.decode(&said).unwrap();
+        let (qos, is_again, _) = message.flags;
+        client
+            .answer(if qos == 1 { PacketKind::PubAck } else { PacketKind::PubRec }, message.id)
+            .unwrap();
+        if message.payload == "end" {
+            return;
+        }
+        let expected = received.fetch_add(1, SeqCst) + 1;
+        assert_eq!((message.payload, is_again), (expected.to_string(), false));
+    }
+}
+
+fn messages_arrive_once(shards: u16) {
+    let mut cluster = cluster_with(shards);
+    let subscribers = [
+        subscriber(&cluster[0], ("persistent", false), "numbers", 2),
+        subscriber(&cluster[0], ("clean", true), "numbers", 1),
+        subscriber(&cluster[0], ("member", false), "$share/group/numbers", 2),
+    ];
+    let mut watcher = subscriber(&cluster[0], ("watcher", true), "wills", 1);
+    let publisher = connect(&cluster[0], "publisher", false, true).0;
+    let (is_over, received): (AtomicBool, [AtomicU64; 3]) = Default::default();
+    std::thread::scope(|scope| {
+        let _end = SetOnDrop(&is_over);
+        scope.spawn(|| publish(publisher, &is_over));
+        for (client, received) in subscribers.into_iter().zip(&received) {
+            scope.spawn(move || consume(client, received));
+        }
+        change_leaders(&mut cluster, 50, |_| {
+            all_grow(&received, 10);
+            watcher.send(&[0xc0, 0]).unwrap();
+            watcher.expect(PacketKind::PingResp).unwrap();
+        });
+    });
+    // The publisher has left without a DISCONNECT.
+    assert_eq!(watcher.message().unwrap().payload, "publisher");
+    let retained = subscriber(&cluster[1], ("late", true), "numbers", 0).message().unwrap();
+    assert_eq!((&*retained.payload, retained.flags.2), ("end", true));
+}
+
+#[test]
+fn messages_arrive_once_and_in_order() {
+    messages_arrive_once(1);
+}
+
+#[test]
+fn messages_on_six_shards_arrive_once_and_in_order() {
+    messages_arrive_once(6);
+}
+
+#[test]
+fn only_the_devices_of_a_lost_node_that_stay_away_have_their_wills_published() {
+    let mut cluster = Cluster::start(3);
+    let count = if soak_seed().is_some() { 10_000 } else { 90 };
+    let device = |number: usize| {
+        connect(&cluster[number % 3], &number.to_string(), number.is_multiple_of(2), true).0
+    };
+    let mut devices: Vec<_> = (0..count).map(device).collect();
+    let lost = cluster.follower();
+    cluster.lead(lost);
+    for device in &mut devices {
+        device.send(&[0xc0, 0]).unwrap();
+        device.expect(PacketKind::PingResp).unwrap();
+    }
+    let other = (lost + 1) % 3;
+    let mut watcher = subscriber(&cluster[other], ("watcher", true), "wills", 1);
+    cluster.kill_leader();
+    let back = connect(&cluster[other], &lost.to_string(), true, true).0;
+    let mut expected: BTreeSet<_> = (lost + 3..count).step_by(3).map(|it| it.to_string()).collect();
+    while !expected.is_empty() {
+        let will = watcher.message().unwrap();
+        assert!(expected.remove(&will.payload), "{will:?}");
+        watcher.answer(PacketKind::PubAck, will.id).unwrap();
+    }
+    assert!(watcher.is_quiet().unwrap());
+    drop(back);
+    assert_eq!(watcher.message().unwrap().payload, lost.to_string());
+}
+
+#[test]
+fn a_client_takes_its_session_over_from_another_node() {
+    let mut cluster = Cluster::start(3);
+    let mut watcher = subscriber(&cluster[0], ("watcher", true), "wills", 1);
+    let mut first = connect(&cluster[1], "device", false, true).0;
+    first.subscribe("t", 1).unwrap();
+    watcher.publish_acked(("t", "unacked"), false, &[]).unwrap();
+    let sent = first.message().unwrap();
+    let next = cluster.follower();
+    cluster.lead(next);
+
+    let (mut second, is_present) = connect(&cluster[2], "device", false, false);
+    assert!(is_present);
+    assert_eq!(first.expect(PacketKind::Disconnect).unwrap().body[0], reason::TAKEN_OVER);
+    let again = second.message().unwrap();
+    assert_eq!((again.id, &*again.payload, again.flags.1), (sent.id, "unacked", true));
+    assert_eq!(watcher.message().unwrap().payload, "device");
+}
+
+#[test]
+fn a_stopping_node_sends_its_devices_elsewhere_and_holds_their_wills() {
+    let mut cluster = Cluster::start(3);
+    let (stopping, other) = (cluster.leader(), cluster.follower());
+    let mut watcher = subscriber(&cluster[other], ("watcher", true), "wills", 1);
+    let mut devices = ["back", "away"].map(|id| connect(&cluster[stopping], id, true, true).0);
+    cluster[stopping].signal(Signal::TERM).unwrap();
+    for device in &mut devices {
+        assert_eq!(device.expect(PacketKind::Disconnect).unwrap().body[0], 0x9C);
+    }
+    assert!(watcher.hear_within(Duration::from_secs(1)).unwrap().is_none());
+    let _back = connect(&cluster[other], "back", true, true);
+    watcher.set_timeout(PATIENCE).unwrap();
+    assert_eq!(watcher.message().unwrap().payload, "away");
+    assert!(watcher.is_quiet().unwrap());
+}
