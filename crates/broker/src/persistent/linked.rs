@@ -326,7 +326,7 @@ impl Session {
             Some(Some(adapter)) => Ok((persistent, adapter)),
             // The term is ending, and the home will repeat the call at the next leader.
             Some(None) => std::future::pending().await,
-            None => Err(Refusal::NoLeader),
+            None => Err(Refusal::NotSupported),
         }
     }
 

@@ -95,12 +95,16 @@ impl PublishMode {
     }
 
     /// Returns true if a batch ends at a message with this error, because the message will come
-    /// again. For a full queue, that applies to an adapter that can only close its connection.
+    /// again.
     pub(crate) fn ends_batch(&self, refusal: Refusal) -> bool {
-        self.waits_after(refusal)
-            || refusal == Refusal::QueueFull
-                && self.on_alarm == OnAlarm::Wait
-                && self.partial_delivery == PartialDelivery::IfTooLarge
+        self.waits_after(refusal) || self.closes_at(refusal)
+    }
+
+    /// Returns true for a full queue, if the adapter can report it only by closing its connection.
+    pub(crate) fn closes_at(&self, refusal: Refusal) -> bool {
+        refusal == Refusal::QueueFull
+            && self.on_alarm == OnAlarm::Wait
+            && self.partial_delivery == PartialDelivery::IfTooLarge
     }
 
     /// Returns true if this error closes the publisher's channel, so later messages are void.

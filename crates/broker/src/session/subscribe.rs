@@ -204,7 +204,10 @@ impl Session {
 
     /// Returns true if the session has a subscription, a claim or an exclusive queue.
     pub fn is_consumer(&self) -> bool {
-        !self.held.is_empty() || self.shard.lock().engine.is_consumer(self.id)
+        let mut links = self.links.iter().flat_map(|links| links.open.values());
+        !self.held.is_empty()
+            || links.any(|it| it.has_unacked())
+            || self.shard.lock().engine.is_consumer(self.id)
     }
 
     /// Cancels a subscription.

@@ -93,6 +93,11 @@ impl Node {
         self.environment.retain(|(other, _)| other != name);
     }
 
+    /// Makes the node forward its connections, as it does during an upgrade.
+    pub fn forward_connections(&mut self) {
+        self.set("COURANT_CLUSTER_KEEP_CONNECTIONS", "false");
+    }
+
     /// Like [`Node::set`], for a variable that only a testing build reads.
     pub fn set_testing(&mut self, name: &str, value: &(impl ToString + ?Sized)) -> Result<()> {
         self.binary = binary::testing()?;

@@ -252,7 +252,7 @@ async fn open(
     }
     let deliveries = Arc::new(Deliveries::new(receive_maximum(connect, agreed.version)));
     let id_guard =
-        door.state().take_client_id(&client, &principal.name).await.map_err(foreign_id)?;
+        door.state().take_client_id(&client, &principal.name).await.map_err(no_session)?;
     let outlet = MqttOutlet::new(
         Arc::clone(writer),
         Arc::clone(&deliveries),
@@ -265,7 +265,7 @@ async fn open(
     let _ = deliveries.reporter.set(session.reporter().clone());
     let lifetime = (expiry_s, limits.max_length);
     let state = door.state().open_client(&mut session, &id_guard, connect.is_clean, lifetime);
-    let state = state.await.map_err(foreign_id)?;
+    let state = state.await.map_err(no_session)?;
     let out = acceptance((connect, &agreed), (&client_id, expiry_s), state.is_resumed())?;
     let mut handler = Handler {
         door: Arc::clone(door),
@@ -373,14 +373,17 @@ fn not_admitted(refusal: Refusal, user: &str) -> Problem {
     problem
 }
 
-/// Explains a denial of the client ID.
-fn foreign_id(refusal: Refusal) -> Problem {
-    let problem = Problem::from(refusal);
-    if refusal == Refusal::NotAllowed {
-        Problem { text: "this client ID belongs to another user".to_owned(), ..problem }
-    } else {
-        problem
-    }
+/// Explains why a client cannot have its ID or its session.
+fn no_session(refusal: Refusal) -> Problem {
+    let (refusal, text) = match refusal {
+        Refusal::NotAllowed => (refusal, "this client ID belongs to another user"),
+        Refusal::NotSupported => (
+            Refusal::NoLeader,
+            "the cluster's leader has no mqtt listener. Enable the same listeners on all nodes",
+        ),
+        _ => return refusal.into(),
+    };
+    Problem { text: text.to_owned(), ..refusal.into() }
 }
 
 /// Resumes the session and stores the will. Then it sends `out`, which has the CONNACK.

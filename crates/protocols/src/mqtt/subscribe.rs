@@ -10,7 +10,8 @@ use super::sys;
 use super::topic::{BRIDGE_STATE, QUEUE, Wanted, matches, overlap, pattern};
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
 use courant::{
-    ALL_TOPICS, Properties, QueueOptions, QueuePolicies, Refusal, SubscribeOptions, Subscribed, Tag,
+    ALL_TOPICS, Overflow, Properties, QueueOptions, QueuePolicies, Refusal, SubscribeOptions,
+    Subscribed, Tag,
 };
 use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::reply;
@@ -291,6 +292,11 @@ impl Handler {
                 QueueOptions { durable: false, exclusive: true, ..QueueOptions::default() };
             let mut policies = QueuePolicies::from(options);
             policies.max_priority = 0;
+            if self.door.is_at_home {
+                // The queue is on disk, where no share of memory limits a stalled client.
+                policies.options.max_length = Some(self.door.state().session_limits().max_length);
+                policies.options.overflow = Overflow::DropOldest;
+            }
             self.session.declare_queue_with(self.state.queue(), &policies).await?;
         }
         let to = Subscribed::Queue(self.state.queue());

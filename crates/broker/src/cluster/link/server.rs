@@ -146,6 +146,7 @@ impl Server {
                 request::ACKS => self.session.acknowledge_all(Fields(&frame)),
                 request::CALL => self.call(Fields(&frame)).await?,
                 request::BARRIER => self.barrier(Fields(&frame)).await?,
+                request::GONE => self.session.set_credit(Some(0), None),
                 request::END => {
                     let endings =
                         [Ending::Close, Ending::CloseLost, Ending::Leave, Ending::Interrupted];

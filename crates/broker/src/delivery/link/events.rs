@@ -45,9 +45,10 @@ pub(super) async fn run(link: &Shared, mut reader: Reader) {
 fn handle_all(link: &Shared, frames: &Bytes) -> Option<()> {
     let (mut rest, mut has_replies) = (Fields(frames), false);
     let (mut runs, mut live) = (Runs::default(), Vec::new());
-    let outbox = link.outbox.as_deref();
+    let (outbox, mut has_deliveries) = (link.outbox.as_deref(), false);
     while let Some((kind, contents)) = rest.frame() {
         let mut fields = Fields(contents);
+        has_deliveries |= kind == event::DELIVERY;
         if kind != event::DELIVERY {
             runs.deliver(link);
         }
@@ -88,7 +89,12 @@ fn handle_all(link: &Shared, frames: &Bytes) -> Option<()> {
     if has_replies {
         link.news.notify_waiters();
     }
-    link.outbox.as_ref().inspect(|outbox| outbox.flush_news());
+    if let Some(outbox) = &link.outbox {
+        outbox.flush_news();
+        if has_deliveries && outbox.is_gone() {
+            link.signal(request::GONE, 0);
+        }
+    }
     Some(())
 }
 
@@ -110,7 +116,8 @@ fn note(link: &Shared, kind: u8, mut fields: Fields<'_>) -> Option<()> {
 fn send_auto_acks(link: &Shared) {
     let state = &mut *link.lock();
     let handles = state.journal.as_mut().map(|it| std::mem::take(&mut it.auto_acks));
-    let is_open = !state.is_ended && link.outbox.as_ref().is_some_and(|it| !it.is_closed());
+    let is_open =
+        !state.is_ended && link.outbox.as_ref().is_some_and(|it| !it.is_closed() && !it.is_gone());
     if let Some(handles) = handles.filter(|it| is_open && !it.is_empty()) {
         link.acknowledge(state, handles.into_iter());
     }

@@ -31,6 +31,8 @@ pub(crate) mod request {
     pub(crate) const WINDOW: u8 = 7;
     /// How the session ends (u8).
     pub(crate) const END: u8 = 8;
+    /// Nothing more can be written to the client, so it should get no more deliveries.
+    pub(crate) const GONE: u8 = 9;
 }
 
 /// The points at which a barrier completes.

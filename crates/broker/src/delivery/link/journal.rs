@@ -180,6 +180,10 @@ impl Journal {
             && kinds.any(|it| matches!(it, Retire::Committed(_)))
     }
 
+    pub(super) fn has_unacked(&self) -> bool {
+        !self.unacked.is_empty()
+    }
+
     fn of_message(&self, seq: u64) -> impl Iterator<Item = &(u64, Unacked)> {
         self.unacked.range((seq, QueueId(0))..=(seq, QueueId(u32::MAX))).map(|(_, it)| it)
     }

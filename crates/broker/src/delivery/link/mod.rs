@@ -125,6 +125,11 @@ impl Link {
         self.0.lock().failure.is_some()
     }
 
+    /// Returns true if the link of a node's home has a delivery whose end is not committed.
+    pub(crate) fn has_unacked(&self) -> bool {
+        self.0.with_journal(|journal| journal.has_unacked()) == Some(true)
+    }
+
     /// Calls a method. The request is sent at once, and dropping the future cancels it.
     pub(crate) fn call<R: DeserializeOwned>(
         &self,

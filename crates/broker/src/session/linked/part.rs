@@ -100,7 +100,7 @@ impl Session {
     }
 
     /// Like [`Self::publish_part`], for the messages of a link's batch that have no outcome yet.
-    /// Those after an error that closes the publisher's channel get the same error.
+    /// Those after an error that closes the publisher's channel or connection get the same error.
     pub(crate) fn publish_rest(
         &mut self,
         batch: &[Outgoing<'_>],
@@ -109,7 +109,9 @@ impl Session {
     ) -> Result<(), Wait> {
         let mode = self.mode;
         let stop = |all: &[Outcome]| {
-            all.last().copied().filter(|it| it.result.is_err_and(|it| mode.stops_at(it)))
+            all.last()
+                .copied()
+                .filter(|it| it.result.is_err_and(|it| mode.stops_at(it) || mode.closes_at(it)))
         };
         let mut published = Ok(());
         if outcomes.len() < batch.len() && stop(outcomes).is_none() {

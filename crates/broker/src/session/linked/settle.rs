@@ -146,6 +146,10 @@ impl Session {
             }
         }
         self.outbox.note_progress();
+        if self.is_at_home() {
+            // The lists have the leaders' counts, and only the adapter reads this one.
+            self.outbox.note_done(0, (verdicts.len() - own.len()) as u64);
+        }
         if !own.is_empty() {
             self.settle_each(own.into_iter(), &mut own_results);
         }

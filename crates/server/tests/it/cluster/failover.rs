@@ -3,7 +3,7 @@
 use courant_e2e::amqp::Amqp;
 use courant_e2e::broker::{bodies, until};
 use courant_e2e::client::{Client, ClientError, Message, field};
-use courant_e2e::cluster::{Cluster, WITHIN};
+use courant_e2e::cluster::{Cluster, Node, WITHIN};
 use courant_e2e::mqtt::{Hello, Mqtt, packet, text};
 use courant_wire::amqp::method::id;
 use courant_wire::amqp::{GREETING, MethodId};
@@ -101,13 +101,14 @@ pub(super) fn check_ticks(client: &mut Client) -> u64 {
 }
 
 #[test]
-fn durable_state_survives_the_leader_and_session_state_ends() {
+fn durable_state_survives_the_leader_and_the_state_of_its_clients_ends() {
     let mut cluster = Cluster::start(3);
     let follower = cluster.follower();
     let mut client = cluster.client(follower);
     prepare_durable_state(&mut client);
     start_ticks(&mut client);
-    let mut session = cluster.client(follower);
+    let leader = cluster.leader();
+    let mut session = cluster.client(leader);
     let declarations = "DECLARE queue:transient durable:no
         DECLARE queue:exclusive durable:no exclusive:yes
         DECLARE queue:auto auto_delete:yes
@@ -129,11 +130,8 @@ fn durable_state_survives_the_leader_and_session_state_ends() {
     let mut client = cluster.client(follower);
     check_durable_state(&mut client);
     check_ticks(&mut client);
-    for queue in ["transient", "exclusive"] {
-        let error = client.refused(&format!("STATS queue:{queue}")).unwrap();
-        assert_eq!(error.name, "no-such-queue");
-    }
-    client.line("STATS queue:auto").unwrap();
+    assert_eq!(client.refused("STATS queue:exclusive").unwrap().name, "no-such-queue");
+    client.lines("STATS queue:auto\nSTATS queue:transient").unwrap();
     let work = client.drain("work").unwrap();
     assert_eq!(bodies(&work), ["unacked", "backlog"]);
     assert!(work.iter().all(|message| message.redelivered.is_some()), "{work:?}");
@@ -155,8 +153,8 @@ fn mqtt_sessions_survive_the_leader_and_wills_are_published_once() {
     let mut client = cluster.client(follower);
     client.lines("DECLARE queue:wills\nBIND exchange:amq.topic queue:wills key:gone").unwrap();
     let hello = Hello { id: "device", is_clean: true, will: Some(("gone", "device")), expiry_s: 0 };
-    let (mut device, _) =
-        Mqtt::open(cluster[follower].addresses.mqtt, Version::V5, &hello).unwrap();
+    let leader = cluster.leader();
+    let (mut device, _) = Mqtt::open(cluster[leader].addresses.mqtt, Version::V5, &hello).unwrap();
     assert!(device.publish_acked(("state", "retained"), true, &[]).unwrap() < 0x80);
     let (mut subscriber, _) = resume(&cluster, follower, "subscriber");
     subscriber.subscribe("data", 1).unwrap();
@@ -165,7 +163,6 @@ fn mqtt_sessions_survive_the_leader_and_wills_are_published_once() {
     publisher.publish(("data", "exactly once"), 2, 7).unwrap();
     assert_eq!(publisher.number(PubRec).unwrap(), 7);
     // A follower that starts must not publish the wills that it finds.
-    let leader = cluster.leader();
     cluster.restart(3 - leader - follower);
     assert_eq!(ready(&mut client, "wills"), 0);
 
@@ -195,7 +192,7 @@ fn mqtt_sessions_survive_the_leader_and_wills_are_published_once() {
 
 #[test]
 fn a_clean_transfer_marks_only_unacked_messages_as_redelivered() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::launched(3, Node::forward_connections);
     for (queue, is_sigterm) in [("transferred", false), ("stopped", true)] {
         let (leader, follower) = (cluster.leader(), cluster.follower());
         let mut consumer = cluster.client(follower);

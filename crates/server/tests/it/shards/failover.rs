@@ -137,10 +137,10 @@ fn messages_on_all_shards_survive_the_loss_of_a_node() {
     }
     assert_eq!(client.refused("COMMIT").unwrap().name, "cross-shard");
 
-    // The client loses its link to the queue, which must release the unacked message.
+    // The client leaves while the shard has no leader, which must release the unacked message.
     client.line(&format!("GET queue:{}", shop.queues[1])).unwrap();
     cluster[victim].kill();
-    client.rest(courant_e2e::cluster::WITHIN).unwrap();
+    drop(client);
 
     cluster.restart(victim);
     cluster.wait_balanced();
