@@ -61,8 +61,15 @@ impl Broker {
     /// has homes, and that change would repeat no job.
     #[doc(hidden)]
     pub fn prepare_hand_over(&self) -> bool {
-        let has_homes = !self.inner.shard.lock().engine.homes().is_empty();
-        has_homes && self.drain_sessions(&ends_with_term, true, true) == 0
+        let shard = &self.inner.shard;
+        let (has_homes, outboxes) = {
+            let state = shard.lock();
+            (!state.engine.homes().is_empty(), state.outboxes())
+        };
+        // The clients of this broker may hold jobs on other shards, which it cannot count.
+        let is_client = |it: &Arc<Outbox>| it.linked.get().is_none() && it.client.source.is_some();
+        let has_unknown_jobs = shard.partition.get().is_some() && outboxes.iter().any(is_client);
+        has_homes && !has_unknown_jobs && self.drain_sessions(&ends_with_term, true, true) == 0
     }
 
     fn drain_sessions(

@@ -19,6 +19,12 @@ impl Broker {
         self.inner.shard.partition.get().map(|it| (it.shard, it.count))
     }
 
+    /// Returns true if this is the home of a cluster node.
+    #[doc(hidden)]
+    pub fn is_home(&self) -> bool {
+        self.inner.shard.home_streams.get().is_some()
+    }
+
     pub(crate) fn runtime(&self) -> &tokio::runtime::Handle {
         &self.inner.runtime
     }

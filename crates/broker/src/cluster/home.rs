@@ -10,7 +10,7 @@ use courant_engine::Refusal;
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How long a new client waits for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -57,8 +57,11 @@ impl Home {
 
     /// Returns true if the home can take a new client at the moment.
     pub fn is_connected(&self) -> bool {
-        *self.streams[0].status.borrow() == Status::Connected
-            && self.streams.iter().all(|it| *it.status.borrow() != Status::Unsupported)
+        *self.streams[0].status.borrow() == Status::Connected && self.is_supported()
+    }
+
+    fn is_supported(&self) -> bool {
+        self.streams.iter().all(|it| *it.status.borrow() != Status::Unsupported)
     }
 
     /// Waits a few seconds for the leader of shard 0. Returns false if the cluster cannot use homes,
@@ -66,12 +69,10 @@ impl Home {
     pub async fn is_usable(&self) -> Result<bool, Refused> {
         let mut status = self.streams[0].status.subscribe();
         let found = timeout(LEADER_TIMEOUT, status.wait_for(|it| *it != Status::Waiting)).await;
-        let is_connected =
-            |_| self.streams.iter().all(|it| *it.status.borrow() != Status::Unsupported);
-        found.map(drop).map(is_connected).map_err(|_| self.shards.no_leader(0))
+        found.map(drop).map(|()| self.is_supported()).map_err(|_| self.shards.no_leader(0))
     }
 
-    /// Closes the connections, each after the confirms of the messages that it has sent to a leader.
+    /// Closes the connections, each after the replies to the commands that it has read.
     /// Then it leaves the cluster, so that no leader waits for this home.
     pub async fn close(&self) {
         let outboxes = self.broker.shard().lock().outboxes();
@@ -79,12 +80,17 @@ impl Home {
         let count = all.len().div_ceil(CLOSE_STEPS_MAX).max(CLOSE_STEP_CONNECTIONS_MIN);
         let mut deadline = Instant::now() + CLOSE_TIMEOUT;
         for part in all.chunks(count) {
-            part.iter().for_each(|it| it.set_leaving());
+            for outbox in part {
+                outbox.set_leaving();
+            }
             deadline += CLOSE_STEP;
-            let answered = join_all(self.streams.iter().map(|it| it.answered()));
-            let _ = timeout_at(deadline, answered).await;
-            // The sessions still have to pass those replies on.
-            sleep(CLOSE_STEP).await;
+            // A session is briefly idle between two batches, so that has to be seen twice.
+            let mut idle_count = 0;
+            while idle_count < 2 && Instant::now() < deadline {
+                sleep(CLOSE_STEP / 2).await;
+                let is_idle = !self.streams.iter().any(|it| it.is_leaver_waiting());
+                idle_count = if is_idle { idle_count + 1 } else { 0 };
+            }
             for outbox in outboxes.iter().filter(|it| it.is_leaving() && !it.is_closed()) {
                 outbox.close(Refusal::Closing);
                 outbox.flush();

@@ -4,8 +4,10 @@
 //! That session holds the client ID and the will. It describes both to the home, so that the next
 //! leader can take them over, and it passes the will to the leader's adapter when the link ends.
 
+use super::replay::{Cursor, Step};
+use super::session::expires_ms;
 use super::{
-    ClientIdGuard, ClientState, Persistent, Reconnect, Replay, ReplayStart, Retain, SessionTotals,
+    ClientIdGuard, ClientState, Persistent, Reconnect, ReplayStart, Retain, SessionTotals,
     StoredWill, WillId,
 };
 use crate::delivery::link::frame::{Fields, event};
@@ -28,8 +30,6 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-
-use super::session::expires_ms;
 
 /// How long a call waits for the MQTT adapter of a new leader.
 const ADAPTER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -71,12 +71,14 @@ pub struct ClientCounts {
 pub(crate) struct LinkedClient {
     persistent: Arc<Persistent>,
     id_guard: Option<ClientIdGuard>,
-    claims: Claims,
+    /// `None` if an earlier leader has stored the will.
+    will: Option<StoredWill>,
+    description: ClientDescription,
 }
 
 /// The part of that state that the home keeps for the next leader.
 #[derive(Debug, Default, Serialize, Deserialize)]
-struct Claims {
+struct ClientDescription {
     queues: [String; 2],
     is_persistent: bool,
     checks_topics: bool,
@@ -85,7 +87,12 @@ struct Claims {
 
 impl LinkedClient {
     pub(crate) fn boxed(persistent: Arc<Persistent>) -> Box<dyn Any + Send + Sync> {
-        Box::new(Self { persistent, id_guard: None, claims: Claims::default() })
+        Box::new(Self {
+            persistent,
+            id_guard: None,
+            will: None,
+            description: ClientDescription::default(),
+        })
     }
 }
 
@@ -98,21 +105,21 @@ calls! {
         let id_guard = persistent.take_client_id(&session.outbox.client, &user).await?;
         let mut state = persistent.open_client(session, &id_guard, is_clean, lifetime).await?;
         if session.may_be_repeated() {
-            state.doubt_resumption();
+            state.treat_as_new_if_empty();
         }
-        session.claim_for_client(|it| {
+        session.update_client(|it| {
             it.id_guard = Some(id_guard);
-            it.claims.queues = state.queues().map(str::to_owned);
-            it.claims.is_persistent = lifetime.0 > 0;
+            it.description.queues = state.queues().map(str::to_owned);
+            it.description.is_persistent = lifetime.0 > 0;
         });
         Ok(state)
     }
 
     async fn set_will_at(session, will: Option<StoredWill>) -> Result<Option<WillId>, Refusal> {
         let (persistent, _) = session.leader_state().await?;
-        let mut id = session.linked_client().and_then(|it| it.claims.will);
+        let mut id = session.linked_client().and_then(|it| it.description.will);
         let done = persistent.set_will(session, &mut id, will.as_ref()).await;
-        session.claim_for_client(|it| it.claims.will = id);
+        session.update_client(|it| (it.description.will, it.will) = (id, will));
         done.map(|()| id)
     }
 
@@ -131,7 +138,7 @@ calls! {
         let earlier;
         (session.buffers.outcome_log, earlier) = session.begin_outcome_log(1);
         let earlier = earlier.and_then(|it| Some(it.first()?.result));
-        let done = retained.publish_unless(session, message, retain, earlier).await;
+        let done = retained.publish_or_complete(session, message, retain, earlier).await;
         session.forget_destinations();
         // The home finds the text of a denied message by itself.
         session.reporter.last.take();
@@ -148,10 +155,12 @@ calls! {
         session.leader_state().await?.0.replay_start(session).await
     }
 
-    pub(super) async fn replay_at(session, replay: Replay<'_>, tag: Tag) -> Result<(), Refusal> {
+    pub(super) async fn replay_step_at(session, step: Step<'_>, tag: Tag)
+        -> Result<Option<Cursor>, Refusal>
+    {
         let (persistent, _) = session.leader_state().await?;
-        persistent.replay(session, replay, tag, Arc::new(LinkFormat(tag.to_le_bytes()))).await?;
-        session.published().await
+        let next = step.run(persistent.retained().await?, session, &LinkFormat(tag.to_le_bytes())).await?;
+        session.published().await.map(|()| next)
     }
 
     async fn set_membership_at(session, group: &str, state_queue: &str, is_member: bool)
@@ -171,7 +180,7 @@ calls! {
 
     pub(super) async fn check_topics_at(session) -> () {
         session.check_topics_on_delivery(drop);
-        session.claim_for_client(|it| it.claims.checks_topics = true);
+        session.update_client(|it| it.description.checks_topics = true);
     }
 
     async fn client_counts_at(session) -> Result<ClientCounts, Refusal> {
@@ -331,20 +340,22 @@ impl Session {
     }
 
     /// Changes the state of the link's client, and tells the home.
-    fn claim_for_client(&mut self, change: impl FnOnce(&mut LinkedClient)) {
+    fn update_client(&mut self, change: impl FnOnce(&mut LinkedClient)) {
         let Some(client) = self.linked_client() else { return };
         change(client);
-        let claims = encode(&client.claims).unwrap_or_default();
-        self.tell_home(event::MQTT_CLIENT, |out| out.extend(claims));
+        let description = encode(&client.description).unwrap_or_default();
+        self.tell_home(event::MQTT_CLIENT, |out| out.extend(description));
     }
 
     /// Takes over the client ID and the will that a link had at an earlier leader. Those of a link
     /// that is ending may already belong to another connection.
     pub(crate) async fn restore_mqtt_client(&mut self, state: &LinkState) {
-        let claims = Some(&state.mqtt_client).filter(|it| !it.is_empty());
-        let Some(claims) = claims.and_then(|it| decode::<Claims>(it)) else { return };
-        self.grant_queues(&claims.queues.each_ref().map(String::as_str));
-        if claims.checks_topics {
+        let description = Some(&state.mqtt_client).filter(|it| !it.is_empty());
+        let Some(description) = description.and_then(|it| decode::<ClientDescription>(it)) else {
+            return;
+        };
+        self.grant_queues(&description.queues.each_ref().map(String::as_str));
+        if description.checks_topics {
             self.check_topics_on_delivery(drop);
         }
         let (outbox, Hello { client_id, user, .. }) = (Arc::clone(&self.outbox), &state.hello);
@@ -355,11 +366,11 @@ impl Session {
             return;
         }
         client.id_guard = client_ids.take(client_id, user).await.ok();
-        client.id_guard.as_ref().inspect(|it| it.hold(&outbox, user, claims.is_persistent));
-        if let (Some(id), Ok(wills)) = (claims.will, client.persistent.wills().await) {
+        client.id_guard.as_ref().inspect(|it| it.hold(&outbox, user, description.is_persistent));
+        if let (Some(id), Ok(wills)) = (description.will, client.persistent.wills().await) {
             wills.keep(id).await;
         }
-        client.claims = claims;
+        client.description = description;
     }
 
     /// Releases the client ID of a link whose session has been closed, and publishes its will.
@@ -369,10 +380,10 @@ impl Session {
         is_outage: bool,
     ) {
         let Some(client) = self.linked_client() else { return };
-        let (Some(id_guard), Some(id)) = (client.id_guard.take(), client.claims.will) else {
+        let (Some(id_guard), Some(id)) = (client.id_guard.take(), client.description.will) else {
             return;
         };
-        let mut phase = self.shard.phase.subscribe();
+        let (will, mut phase) = (client.will.take(), self.shard.phase.subscribe());
         let state = tokio::select! {
             biased;
             // The next leader recovers the will.
@@ -381,7 +392,7 @@ impl Session {
         };
         if let Ok((persistent, adapter)) = state
             && let Ok(wills) = persistent.wills().await
-            && let Some(stored) = wills.read(id).await
+            && let Some(stored) = if will.is_some() { will } else { wills.read(id).await }
         {
             adapter.leave_will(LeftWill { id, stored, principal, id_guard, is_outage });
         }

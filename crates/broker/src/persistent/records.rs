@@ -78,9 +78,11 @@ calls! {
         session.published().await.map(|()| results)
     }
 
+    /// The home does not wait for this, so an error ends the connection.
     async fn remove_record_at(session, queue: &str, id: MessageId) -> () {
-        // A record that remains is removed or ignored when the session is loaded again.
-        let _ = session.remove_record(queue, id).await;
+        if let Err(refusal) = session.remove_record(queue, id).await {
+            session.outbox.close(refusal);
+        }
     }
 }
 

@@ -1,4 +1,7 @@
 //! Sends the retained messages that match a new subscription.
+//!
+//! A home makes one call for each step, because a call delays the later requests of its link. The
+//! client may be unable to read on until those have run.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,87 +70,102 @@ impl Persistent {
         tag: Tag,
         format: Arc<dyn LiveFormat>,
     ) -> Result<(), Refusal> {
-        if let Some(link) = session.link_of_home().cloned() {
-            link.set_format(tag, Some(format));
-            let done = session.replay_at(0, replay, tag).await;
-            link.set_format(tag, None);
-            return done?;
-        }
-        let (retained, mut start, mut newer_than) = (self.retained().await?, replay.start, 0);
+        let link = session.link_of_home().cloned();
+        link.as_ref().inspect(|it| it.set_format(tag, Some(Arc::clone(&format))));
+        let mut step = Step { replay, newer_than: 0, after: None };
         for _ in 0..PASSES_MAX {
-            let pass =
-                Pass { retained, replay: Replay { start, ..replay }, newer_than, format: &*format };
-            pass.run(session).await?;
-            // A client that was slow has missed changes of the topics that it already had.
-            if session.live_dropped() <= start.dropped {
-                break;
-            }
-            newer_than = start.version;
-            start = self.replay_start(session).await?;
-        }
-        Ok(())
-    }
-}
-
-/// Sends the matching messages that are newer than one version, up to that of the start.
-struct Pass<'a> {
-    retained: &'a Retained,
-    replay: Replay<'a>,
-    newer_than: u64,
-    format: &'a dyn LiveFormat,
-}
-
-impl Pass<'_> {
-    async fn run(&self, session: &mut Session) -> Result<(), Refusal> {
-        let (retained, filter) = (self.retained, self.replay.filter);
-        // `a/#` also matches `a`.
-        let prefix =
-            filter.split_once(['+', '#']).map(|(it, _)| it.strip_suffix('/').unwrap_or(it));
-        let mut topics = prefix.map_or_else(|| vec![filter.into()], |it| retained.topics(it, None));
-        while !topics.is_empty() {
-            let last = topics.last().cloned();
-            topics.retain(|topic| matches(filter, topic) && is_topic(topic));
-            let mut left = &topics[..];
-            while !left.is_empty() {
-                self.step(session, &mut left).await?;
+            loop {
+                let next = match link {
+                    Some(_) => session.replay_step_at(0, step.clone(), tag).await??,
+                    None => step.run(self.retained().await?, session, &*format).await?,
+                };
+                let Some(after) = next else { break };
+                step.after = after;
                 await_reader(session).await?;
             }
-            let Some(prefix) = prefix else { break };
-            topics = retained.topics(prefix, last.as_deref());
-            // There may be very many, and other clients need the thread too.
-            tokio::task::yield_now().await;
+            // A client that was slow has missed changes of the topics that it already had.
+            let (before, start) = (step.replay.start, self.replay_start(session).await?);
+            if start.dropped <= before.dropped {
+                break;
+            }
+            step = Step {
+                replay: Replay { start, ..replay },
+                newer_than: before.version,
+                after: None,
+            };
         }
+        link.inspect(|it| it.set_format(tag, None));
         Ok(())
     }
+}
 
-    /// Sends the first of the topics, and removes them from the list.
-    async fn step(&self, session: &mut Session, left: &mut &[Arc<str>]) -> Result<(), Refusal> {
-        let first = left.first().and_then(|it| self.retained.get(it, session.now_ms()));
+/// Sends the next matching messages that are newer than one version, up to that of the start.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Step<'a> {
+    #[serde(borrow)]
+    replay: Replay<'a>,
+    newer_than: u64,
+    after: Cursor,
+}
+
+/// The last topic that has been looked at, if any.
+pub(super) type Cursor = Option<String>;
+
+impl Step<'_> {
+    /// Returns the cursor of the next step, or `None` at the end.
+    pub(super) async fn run(
+        &self,
+        retained: &Retained,
+        session: &mut Session,
+        format: &dyn LiveFormat,
+    ) -> Result<Option<Cursor>, Refusal> {
+        let filter = self.replay.filter;
+        let mut topics = match filter.split_once(['+', '#']) {
+            // `a/#` also matches `a`.
+            Some((it, _)) => {
+                retained.topics(it.strip_suffix('/').unwrap_or(it), self.after.as_deref())
+            }
+            None => self.after.is_none().then(|| filter.into()).into_iter().collect(),
+        };
+        let Some(last) = topics.last().cloned() else { return Ok(None) };
+        topics.retain(|topic| matches(filter, topic) && is_topic(topic));
+        let count = self.send(retained, session, format, &topics).await?;
+        let done = if count == topics.len() { Some(&last) } else { topics[..count].last() };
+        Ok(Some(done.map(ToString::to_string).or_else(|| self.after.clone())))
+    }
+
+    /// Sends the first of the topics, and returns their number.
+    async fn send(
+        &self,
+        retained: &Retained,
+        session: &mut Session,
+        format: &dyn LiveFormat,
+        topics: &[Arc<str>],
+    ) -> Result<usize, Refusal> {
+        let Some(first) = topics.first() else { return Ok(0) };
+        let first = retained.get(first, session.now_ms());
         let reserved = first.map_or(0, |it| it.payload().len()).max(SMALL_BYTES_MAX);
         let memory = session.outbox.reserve(reserved).await?;
-        let frozen = self.retained.freeze().await;
-        let (now_ms, mut bytes, mut is_blocked) = (session.now_ms(), 0, false);
+        let frozen = retained.freeze().await;
+        let (now_ms, mut bytes, mut count, mut is_blocked) = (session.now_ms(), 0, 0, false);
         let (mut out, mut key) = (Vec::new(), Vec::new());
         let user = session.shard.lock().engine.principal_of(session.id);
         let checked = user.filter(|_| session.outbox.on_permissions.get().is_some());
-        while let Some((topic, rest)) = left.split_first().filter(|_| bytes < STEP_BYTES) {
+        while let Some(topic) = topics.get(count).filter(|_| bytes < STEP_BYTES && !is_blocked) {
             let is_permitted = checked.as_ref().is_none_or(|(user, _, namespace)| {
                 swap(topic.as_bytes(), &mut key);
                 user.may_receive(namespace, &String::from_utf8_lossy(&key))
             });
             let versions = self.newer_than + 1..=self.replay.start.version;
-            let message = self.retained.get(topic, now_ms).filter(|_| is_permitted);
+            let message = retained.get(topic, now_ms).filter(|_| is_permitted);
             if let Some(message) = message.filter(|it| versions.contains(&it.version())) {
                 if message.payload().len() > reserved {
                     break;
                 }
-                is_blocked = self.send_one(session, &message, &mut out)?.is_err();
+                is_blocked = self.send_one(session, &message, format, &mut out)?.is_err();
                 bytes += message.payload().len() + topic.len() + PACKET_BYTES;
             }
-            if is_blocked {
-                break;
-            }
-            *left = rest;
+            count += usize::from(!is_blocked);
         }
         session.outbox.notice(&out);
         drop((out, frozen));
@@ -156,7 +174,7 @@ impl Pass<'_> {
         if is_blocked {
             session.room().await;
         }
-        Ok(())
+        Ok(count)
     }
 
     /// Sends a retained message through the client's queue, or directly at `QoS` 0. It also goes
@@ -165,6 +183,7 @@ impl Pass<'_> {
         &self,
         session: &mut Session,
         message: &RetainedMessage,
+        format: &dyn LiveFormat,
         out: &mut Vec<u8>,
     ) -> Result<Result<(), Backpressure>, Refusal> {
         let (mut headers, Replay { options, queue, .. }) = (Vec::new(), self.replay);
@@ -195,14 +214,15 @@ impl Pass<'_> {
                 _ => {}
             }
         }
-        self.format
-            .encode(out, &LiveMessage { exchange: b"", key: b"", properties: &stored, payload });
+        format.encode(out, &LiveMessage { exchange: b"", key: b"", properties: &stored, payload });
         Ok(Ok(()))
     }
 }
 
 /// Waits until the outbox has capacity for both retained and new messages.
 async fn await_reader(session: &Session) -> Result<(), Refusal> {
+    // There may be very many steps, and other clients need the thread too.
+    tokio::task::yield_now().await;
     let outbox = &session.outbox;
     if outbox.pressure() > STEP_BYTES {
         // Under constant traffic, the outbox may never be empty.

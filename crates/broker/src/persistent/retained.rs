@@ -171,11 +171,12 @@ impl Retained {
         message: Outgoing<'_>,
         retain: Retain<'_>,
     ) -> Result<Result<(), Backpressure>, Refusal> {
-        self.publish_unless(session, message, retain, None).await
+        self.publish_or_complete(session, message, retain, None).await
     }
 
-    /// Like [`Self::publish`]. A message that has an outcome from an earlier leader is only retained.
-    pub(super) async fn publish_unless(
+    /// Like [`Self::publish`]. A message that has an outcome from an earlier leader is only
+    /// retained, unless its topic has a later one.
+    pub(super) async fn publish_or_complete(
         &self,
         session: &mut Session,
         message: Outgoing<'_>,
@@ -191,6 +192,10 @@ impl Retained {
         }
         if let Some(outcome) = earlier {
             session.buffers.outcomes = vec![outcome];
+            let version = self.read().all.get(retain.topic).map(|it| it.version());
+            if outcome.ok().and_then(|it| it.id).is_some_and(|id| version > Some(id.seq)) {
+                return Ok(Ok(()));
+            }
         } else if let Err(backpressure) = session.publish_mqtt(message) {
             return Ok(Err(backpressure));
         }

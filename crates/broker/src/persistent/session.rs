@@ -217,7 +217,7 @@ impl ClientState {
     }
 
     /// Reports an empty session as new, because an interrupted [`Self::open`] may have created it.
-    pub(super) fn doubt_resumption(&mut self) {
+    pub(super) fn treat_as_new_if_empty(&mut self) {
         self.is_resumed &= !self.filters.is_empty() || !self.unreleased.is_empty();
     }
 

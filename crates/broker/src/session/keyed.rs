@@ -86,10 +86,13 @@ impl Session {
                 published => break published,
             }
         };
+        // A home cannot tell whether shard 0 has a recipient.
+        let has_recipient =
+            |it: &Self| it.is_at_home() || matches!(it.local_route(&message), Ok(Some(_)));
         match published {
             Err(full)
                 if self.mode.partial_delivery.tolerates(full)
-                    && (sent.is_routed || matches!(self.local_route(&message), Ok(Some(_)))) =>
+                    && (sent.is_routed || has_recipient(self)) =>
             {
                 self.drop_rejected(message.to, full);
             }

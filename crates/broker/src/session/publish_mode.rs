@@ -16,6 +16,9 @@ pub struct PublishMode {
     pub skips_offline_sessions: bool,
     /// Whether a batch ends at a missing, internal or denied exchange.
     pub stops_at_bad_exchange: bool,
+    /// Whether the adapter always offers the messages again that have no outcome yet, so that the
+    /// session need not check it.
+    pub repeats_offers: bool,
     /// The size of the request that the batches are parts of, or 0.
     pub request_bytes: usize,
 }

@@ -115,9 +115,9 @@ impl Channel {
             auto_delete: true,
             ..QueueOptions::default()
         };
-        // A queue on the home shard needs no link.
+        // A queue on the session's own shard needs no link.
         let mut addresses = std::iter::repeat_with(new_reply_address).take(ADDRESS_TRIES_MAX);
-        let address = addresses.find(|it| self.session.is_own(it));
+        let address = addresses.find(|it| self.session.is_at_home() || self.session.is_own(it));
         let address = address.unwrap_or_else(new_reply_address);
         let declared = self.session.declare_queue(&address, options).await;
         declared.map_err(|refusal| Problem::about(refusal, REPLY_TO))

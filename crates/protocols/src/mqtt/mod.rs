@@ -157,8 +157,8 @@ pub async fn listen(broker: Broker, options: MqttOptions) -> io::Result<Listenin
 pub(crate) async fn adapter(door: Door) -> Arc<dyn Serve> {
     let will_turns = tokio::sync::Semaphore::new(16);
     let last_id = AtomicU64::new(RandomState::new().hash_one(0) % 1_000_000);
-    let (shard, count) = door.gate.broker.partition().unwrap_or((0, 1));
-    let (sys, is_sharded, is_at_home) = (Sys::default(), count > 1, shard == count);
+    let is_sharded = door.gate.broker.partition().is_some_and(|(_, count)| count > 1);
+    let (sys, is_at_home) = (Sys::default(), door.gate.broker.is_home());
     let door = Arc::new(MqttDoor { door, will_turns, sys, last_id, is_sharded, is_at_home });
     if is_at_home {
         return door;

@@ -36,7 +36,7 @@ pub(super) struct Agreed {
     /// Whether it is a Mosquitto bridge.
     pub(super) is_bridge: bool,
     /// Whether other nodes can take the client when this one stops.
-    pub(super) is_in_cluster: bool,
+    pub(super) is_at_home: bool,
     pub(super) clock: DeadlineClock,
 }
 
@@ -92,7 +92,7 @@ impl Agreed {
     /// Writes DISCONNECT for an MQTT 5 client. The text is left out if it is too long.
     pub(super) fn disconnect(&self, out: &mut Vec<u8>, reason: u8, text: &str) {
         if self.version == Version::V5 {
-            let is_redirected = self.is_in_cluster && reason == reason::SHUTTING_DOWN;
+            let is_redirected = self.is_at_home && reason == reason::SHUTTING_DOWN;
             let reason = if is_redirected { reason::USE_ANOTHER_SERVER } else { reason };
             let start = out.len();
             reply::disconnect(out, reason, Problem::excerpt(text));

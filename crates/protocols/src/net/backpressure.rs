@@ -86,7 +86,7 @@ pub(super) async fn wait<P: Backpressured + Keepalive>(
         let lost_at = awaited.map(|it| it.lost_at(has_acked));
         // The keepalive rule would end the connection before that time.
         let checks_keepalive = !is_ended || lost_at.is_some() && (waits_for_shards || !has_acked);
-        let may_read = !is_ended && input.carry.len() < AHEAD_BYTES_MAX;
+        let may_read = !is_ended && input.carry.len() < AHEAD_BYTES_MAX && !outbox.is_leaving();
         tokio::select! {
             biased;
             () = retry_due(protocol.blocked(), pause_end) => return Next::Go,

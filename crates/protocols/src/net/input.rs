@@ -44,7 +44,12 @@ impl<'a> Input<'a> {
     pub(super) async fn read_and_take(&mut self, protocol: &mut impl Protocol) -> Option<Stop> {
         self.acks_before = protocol.ack_count();
         let Self { reader, carry, .. } = self;
-        let read = poll_fn(|context| poll_take(reader, context, carry, |it| protocol.take(it)));
+        // A command that starts now could be cut off, after an ack that follows it has passed.
+        let mut take = |input: &[u8]| {
+            let is_leaving = protocol.session().outbox().is_leaving();
+            if is_leaving { (input.len(), Stop::Incomplete(0)) } else { protocol.take(input) }
+        };
+        let read = poll_fn(|context| poll_take(reader, context, carry, &mut take));
         let (consumed, stop) = read.await?;
         Some(self.note_stop(consumed, stop))
     }

@@ -122,7 +122,9 @@ impl<'a, T: Copy, D: Describe> Batch<'a, T, D> {
     ) -> Result<usize, E> {
         let mut scratch = Scratch::default();
         let messages = self.messages(session, &mut scratch);
+        session.publish_mode_mut().repeats_offers = true;
         let _ = session.publish(messages, self.wants_ids);
+        session.publish_mode_mut().repeats_offers = false;
         let outcomes = final_outcomes(session);
         let commands = &self.commands[..];
         reply(session, Reports { commands, messages, outcomes, reported: self.reported })?;

@@ -630,16 +630,16 @@ pub(crate) const OPTIONS: &[Row] = &[
         alias: None,
         field: Field::Switch(|settings| &mut settings.failover.keep_connections),
         change: Change::Restart,
-        about: "Keep this node's AMQP and native connections open through a leader change. It \
-                needs one shard, and raises the storage format",
+        about: "Keep this node's connections open through a leader change. If it is off, the \
+                node forwards them to the leader, and does not raise the storage format",
     },
     Row {
         key: "cluster.transient_queues",
         alias: None,
         field: Field::TransientQueues(|settings| &mut settings.failover.transient_queues),
         change: Change::Restart,
-        about: "Where those connections keep their transient queues: `replicated` survives a \
-                leader change, and `memory` is faster but closes the connections that use them",
+        about: "Where this node's clients keep transient queues: `replicated` survives a leader \
+                change, and `memory` is faster but closes the connections that use them",
     },
     Row {
         key: "otel.endpoint",

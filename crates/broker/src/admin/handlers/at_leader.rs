@@ -7,7 +7,7 @@ use crate::admin::merged::Merged;
 use crate::error::Refused;
 use crate::session::Session;
 use courant_engine::Refusal;
-use courant_wire::admin::{Answer, List, Page, Request};
+use courant_wire::admin::{Answer, Collection, List, Page, Request};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -26,10 +26,10 @@ crate::delivery::link::calls! {
     }
 
     async fn list_fields_at(session, list: &str, part_bytes: usize)
-        -> Result<Page<Record>, Refused>
+        -> Result<Merged<Page<Record>>, Refused>
     {
         let mut twin = twin_with_links(session)?;
-        list_fields(twin.as_mut().unwrap_or(session), &from_json(list)?, part_bytes).await?.complete()
+        list_fields(twin.as_mut().unwrap_or(session), &from_json(list)?, part_bytes).await
     }
 
     async fn object_fields_at(session, target: &str) -> Result<Record, Refused> {
@@ -54,6 +54,10 @@ pub(super) fn is_routed_by_home(session: &Session, request: &Request) -> bool {
                 | R::Unbind { .. }
                 | R::Check(_)
                 | R::Purge { .. }
+                | R::Remove { .. }
+                | R::Move { .. }
+                | R::Explain { .. }
+                | R::List(List { what: Collection::Messages, .. })
         )
 }
 
@@ -119,7 +123,7 @@ pub(super) async fn list(
     list: &List,
     part_bytes: usize,
 ) -> Result<Merged<Page<Record>>, Refused> {
-    session.list_fields_at(0, &to_json(list)?, part_bytes).await?.map(Merged::whole)
+    session.list_fields_at(0, &to_json(list)?, part_bytes).await?
 }
 
 pub(super) async fn object(session: &mut Session, target: &str) -> Result<Record, Refused> {

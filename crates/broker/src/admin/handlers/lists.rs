@@ -8,7 +8,7 @@ use crate::admin::merged::{Entry, EntryPage, Merged};
 use crate::error::Refused;
 use crate::schedule::ScheduleReport;
 use crate::session::Session;
-use courant_wire::admin::{Answer, Collection, List, Message, Namespace, Page, Schedule};
+use courant_wire::admin::{Answer, Collection, List, Message, Namespace, Page, Request, Schedule};
 use std::ops::Range;
 
 /// The default number of items on a page.
@@ -81,7 +81,8 @@ pub async fn list_fields(
     list: &List,
     part_bytes: usize,
 ) -> Result<Merged<Page<Record>>, Refused> {
-    if session.is_at_home() {
+    if session.is_at_home() && !at_leader::is_routed_by_home(session, &Request::List(list.clone()))
+    {
         return at_leader::list(session, list, part_bytes).await;
     }
     let mut merged = fetch(session, list).await?;

@@ -24,7 +24,7 @@ use courant_engine::partition::ShardSet;
 type Response<T> = Result<Result<T, Refusal>, Refusal>;
 
 /// A result that covers the shards that responded.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, serde::Serialize, serde::Deserialize)]
 #[non_exhaustive]
 pub struct Merged<T> {
     /// The combined results.

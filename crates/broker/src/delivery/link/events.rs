@@ -9,11 +9,12 @@ use super::{Shared, decode};
 use crate::delivery::body::{Bodies, Placed, Source, encode_stored};
 use crate::delivery::joint::Part;
 use crate::delivery::outbox::Outbox;
-use crate::delivery::outlet::Tag;
+use crate::delivery::outlet::{LiveFormat, Tag};
 use crate::limits::SHARD;
 use crate::stats::alarm::Alarm;
 use bytes::Bytes;
 use courant_engine::{Delivery, Lease, MessageId, Refusal};
+use std::sync::Arc;
 
 /// Handles events until the other end closes.
 pub(super) async fn run(link: &Shared, mut reader: Reader) {
@@ -44,7 +45,7 @@ pub(super) async fn run(link: &Shared, mut reader: Reader) {
 
 fn handle_all(link: &Shared, frames: &Bytes) -> Option<()> {
     let (mut rest, mut has_replies) = (Fields(frames), false);
-    let (mut runs, mut live) = (Runs::default(), Vec::new());
+    let (mut runs, mut live, mut format) = (Runs::default(), Vec::new(), None);
     let (outbox, mut has_deliveries) = (link.outbox.as_deref(), false);
     while let Some((kind, contents)) = rest.frame() {
         let mut fields = Fields(contents);
@@ -57,7 +58,7 @@ fn handle_all(link: &Shared, frames: &Bytes) -> Option<()> {
         }
         match kind {
             event::DELIVERY => runs.add(fields, rest.0.len())?,
-            event::LIVE => encode_live(link, fields, &mut live)?,
+            event::LIVE => encode_live(link, fields, &mut format, &mut live)?,
             event::REPLY => {
                 let (id, denial) = (fields.u64()?, fields.field()?);
                 let reporter = outbox.and_then(|outbox| outbox.reporter.get());
@@ -141,10 +142,20 @@ fn notify(outbox: &Outbox, shard: u16, kind: u8, mut fields: Fields<'_>) -> Opti
     Some(())
 }
 
-fn encode_live(link: &Shared, mut fields: Fields<'_>, out: &mut Vec<u8>) -> Option<()> {
+/// The tag of the last live message, and its format unless the subscription has ended.
+type LastFormat = Option<(Tag, Option<Arc<dyn LiveFormat>>)>;
+
+fn encode_live(
+    link: &Shared,
+    mut fields: Fields<'_>,
+    last: &mut LastFormat,
+    out: &mut Vec<u8>,
+) -> Option<()> {
     let (tag, seq) = (fields.u32()?, fields.u64()?);
-    // The subscription may have ended while the message was on its way.
-    if let Some(format) = link.lock().formats.get(&tag) {
+    last.take_if(|(other, _)| *other != tag);
+    if let (_, Some(format)) =
+        last.get_or_insert_with(|| (tag, link.lock().formats.get(&tag).cloned()))
+    {
         let id = (seq > 0).then_some(MessageId { shard: SHARD, seq });
         encode_stored(&**format, out, fields.0, id)?;
     }

@@ -168,9 +168,8 @@ impl Journal {
         self.requests = requests;
     }
 
-    /// Returns the ID of the oldest request that it keeps.
-    pub(super) fn first_request(&self) -> Option<u64> {
-        self.requests.front().map(|it| it.id)
+    pub(super) fn has_requests(&self) -> bool {
+        !self.requests.is_empty()
     }
 
     /// Returns true if acks wait for their commit, and no barrier will report any.

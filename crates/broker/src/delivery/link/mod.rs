@@ -78,11 +78,10 @@ struct State {
 }
 
 impl State {
-    /// Returns true if a request up to this one is still on its way.
-    fn is_waiting(&self, last_id: u64) -> bool {
-        let first = self.journal.as_ref().and_then(|it| it.first_request());
-        let mut open = first.into_iter().chain(self.replies.iter().map(|(id, _)| *id));
-        self.failure.is_none() && !self.is_ended && open.any(|id| id <= last_id)
+    /// Returns true if a request is still on its way, or its reply has not been taken.
+    fn is_waiting(&self) -> bool {
+        let has_requests = self.journal.as_ref().is_some_and(|it| it.has_requests());
+        self.failure.is_none() && !self.is_ended && (has_requests || !self.replies.is_empty())
     }
 }
 

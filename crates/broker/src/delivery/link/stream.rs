@@ -144,16 +144,10 @@ impl Stream {
         Link(link)
     }
 
-    /// Waits until the connections that are about to be closed have the replies to their requests.
-    pub(crate) async fn answered(&self) {
-        let links: Vec<_> = self.lock().links.values().map(|it| Arc::clone(&it.link)).collect();
-        let leaving =
-            links.iter().filter(|it| it.outbox.as_ref().is_some_and(|it| it.is_leaving()));
-        for (link, last_id) in leaving.map(|it| (it, it.lock().last_id)).collect::<Vec<_>>() {
-            while link.lock().is_waiting(last_id) {
-                sleep(RETRY).await;
-            }
-        }
+    /// Returns true if a connection that is about to be closed still waits for a reply.
+    pub(crate) fn is_leaver_waiting(&self) -> bool {
+        let is_leaving = |link: &Shared| link.outbox.as_ref().is_some_and(|it| it.is_leaving());
+        self.lock().links.values().any(|it| is_leaving(&it.link) && it.link.lock().is_waiting())
     }
 
     /// Ends the home once all its links have ended.

@@ -26,12 +26,15 @@ impl Outbox {
         self.linked.get()?.home
     }
 
-    /// Makes the later publishes of this connection wait until it is closed.
+    /// Tells the adapter that the node is about to close this connection.
     pub(crate) fn set_leaving(&self) {
         self.is_leaving.store(true, Ordering::SeqCst);
     }
 
-    pub(crate) fn is_leaving(&self) -> bool {
+    /// Returns true if the adapter should finish the commands that it has read, and take no others.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_leaving(&self) -> bool {
         self.connection().is_leaving.load(Ordering::SeqCst)
     }
 

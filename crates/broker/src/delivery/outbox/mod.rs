@@ -82,7 +82,7 @@ pub struct Outbox {
     is_resuming: AtomicBool,
     is_closed: AtomicBool,
     is_closed_by_admin: AtomicBool,
-    /// Whether the node is about to close the connection, which therefore publishes nothing more.
+    /// Whether the node is about to close the connection.
     is_leaving: AtomicBool,
     /// Whether nothing more can be written to the client.
     is_gone: AtomicBool,
@@ -213,6 +213,7 @@ impl Outbox {
     }
 
     /// Returns the outbox of the session's connection, which is this one unless it is a channel.
+    #[inline]
     fn connection(&self) -> &Self {
         self.connection.get().map_or(self, |it| it)
     }

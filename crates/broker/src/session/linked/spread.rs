@@ -107,14 +107,6 @@ impl Session {
         spread.waits_for_own_queue = spread.sent.iter().any(|it| it.1.blocked() == Some(true));
         if spread.questions.is_empty() && spread.sent.is_empty() {
             self.check_offer(spread, batch);
-            if spread.entries.is_empty() && self.outbox.is_leaving() {
-                self.finish(spread, &[]);
-                return if self.outbox.is_closed() {
-                    Err(Refusal::Closing)
-                } else {
-                    Ok(Err(Backpressure))
-                };
-            }
             if spread.entries.is_empty() && !self.begin(spread, batch) {
                 return Ok(self.publish_whole(batch, wants_ids));
             }
@@ -129,8 +121,7 @@ impl Session {
         self.finish(spread, &batch[..count]);
         let rest = &batch[count..];
         // Starting on the rest at once saves the adapter an offer.
-        let may_begin = !rest.is_empty() && spread.entries.is_empty() && !self.outbox.is_leaving();
-        if may_begin && self.begin(spread, rest) {
+        if !rest.is_empty() && spread.entries.is_empty() && self.begin(spread, rest) {
             self.send_parts(spread, rest, wants_ids);
         }
         spread.has_rest = !rest.is_empty();
@@ -138,6 +129,9 @@ impl Session {
     }
 
     fn checksum(&self, message: &Outgoing<'_>) -> u32 {
+        if self.mode.repeats_offers {
+            return 0;
+        }
         let name = self.known.get(message.to.0 as usize).map(|known| known.text.name());
         crc32c_seeded(crc32c_seeded(0, name.unwrap_or_default()), message.payload)
     }
@@ -302,9 +296,7 @@ impl Session {
     pub(crate) async fn room_linked(&self) {
         let Some(spread) = self.links.as_ref().map(|links| &links.spread) else { return };
         if spread.entries.is_empty() {
-            if self.outbox.is_leaving() {
-                self.outbox.closed().await;
-            } else if !spread.has_rest {
+            if !spread.has_rest {
                 self.room_here().await;
             }
             return;

@@ -324,6 +324,57 @@ fn a_stopping_leader_hands_over_first_and_waits_only_for_its_own_clients() {
 }
 
 #[test]
+fn a_stopping_node_passes_on_no_ack_without_the_publish_before_it() {
+    let mut cluster = Cluster::launched(3, |node| node.set("COURANT_DRAIN", "0s"));
+    let (leader, node) = (cluster.leader(), cluster.follower());
+    let (mut admin, mut worker) = (cluster.client(leader), amqp(&cluster[node]));
+    admin.lines("DECLARE queue:jobs\nDECLARE queue:results").unwrap();
+    admin.send("PUB queue:jobs 1\r\nx\r\n".repeat(300).as_bytes()).unwrap();
+    let mut admin = cluster.client(leader);
+    until("the jobs are stored", || counts(&mut admin, "jobs")[0] == "300");
+    worker
+        .call(1, MethodId(60, 20), |it| it.u16(0).short(b"jobs").short(b"").u8(0).u32(0))
+        .unwrap();
+    (0..300).for_each(|_| drop(worker.expect(id::DELIVER).unwrap()));
+    for tag in 1..=300 {
+        if tag == 10 {
+            cluster[node].signal(Signal::TERM).unwrap();
+        }
+        let _ = worker.publish(("", "results"), Basic::default(), b"result");
+        let _ = worker.say(1, id::ACK, |it| it.u64(tag).u8(0));
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    cluster[node].wait_exit().unwrap();
+    until("the jobs are requeued", || counts(&mut admin, "jobs")[1] == "0");
+    let [jobs, results] =
+        ["jobs", "results"].map(|it| counts(&mut admin, it)[0].parse::<u32>().unwrap());
+    assert!(results > 0 && jobs + results >= 300, "{jobs} jobs and {results} results");
+}
+
+#[test]
+fn a_connection_administers_its_exclusive_queues_on_every_shard() {
+    let mut cluster = Cluster::sharded(3, 3);
+    let mut client = cluster.client(0);
+    let queues = [0, 1, 2].map(|shard| cluster.name_on("own", shard));
+    for queue in &queues {
+        client.line(&format!("DECLARE queue:{queue} durable:no exclusive:yes")).unwrap();
+        client.publish(&format!("queue:{queue}"), b"x").unwrap();
+    }
+    let listed = cluster[0].call("GET /api/connections", "").unwrap().json();
+    cluster[1].kill();
+    for queue in &queues {
+        client.line(&format!("LIST messages queue:{queue}")).unwrap();
+        assert_eq!(client.told().len(), 1);
+        client.lines(&format!("EXPLAIN queue:{queue}\nPURGE queue:{queue}")).unwrap();
+    }
+    let name = listed[0]["name"].as_str().unwrap().replace(' ', "%20").replace('>', "%3E");
+    cluster[0].call(&format!("DELETE /api/connections/{name}"), "").unwrap().is(204);
+    client.rest(PATIENCE).unwrap();
+    let names = || cluster[0].call("GET /api/queues", "").unwrap().json();
+    until("the queues end with their client", || names() == serde_json::json!([]));
+}
+
+#[test]
 fn the_jobs_of_a_lost_node_go_to_other_consumers() {
     let mut cluster = Cluster::start(3);
     for kills_leader in [false, true] {

@@ -172,3 +172,19 @@ fn a_stopping_node_sends_its_devices_elsewhere_and_holds_their_wills() {
     assert_eq!(watcher.message().unwrap().payload, "away");
     assert!(watcher.is_quiet().unwrap());
 }
+
+#[test]
+fn a_persistent_session_gets_many_retained_messages_at_qos_2() {
+    let mut cluster = Cluster::start(3);
+    let (node, payload) = (cluster.follower(), "x".repeat(50_000));
+    let mut publisher = connect(&cluster[node], "publisher", true, false).0;
+    for id in 1..=100 {
+        let parts = [&text(&format!("state/{id}"))[..], &[0, id, 0], payload.as_bytes()];
+        publisher.send(&packet(0x35, &parts)).unwrap();
+        publisher.expect(PacketKind::PubRec).unwrap();
+    }
+    let mut client = subscriber(&cluster[node], ("subscriber", false), "state/#", 2);
+    let topics: BTreeSet<_> = (0..100).map(|_| client.message().unwrap().topic).collect();
+    assert_eq!(topics.len(), 100);
+    assert!(client.is_quiet().unwrap());
+}
