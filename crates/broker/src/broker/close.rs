@@ -47,14 +47,14 @@ impl Broker {
         self.drain_sessions(&is_drained, node.is_none(), pauses_all)
     }
 
-    /// Like [`Self::drain_step`], for the leader on the stopping node `own`. It skips the clients
-    /// of other nodes whose connections survive the leader change.
+    /// Like [`Self::drain_step`], for the leader on the stopping node `own`. The consumers of that
+    /// node stay paused. It skips those of other nodes whose connections survive a leader change.
     #[doc(hidden)]
     pub fn drain_step_of_leader(&self, own: u64, pauses_all: bool) -> u64 {
-        let is_drained = |engine: &Engine, it: &Outbox| {
-            ends_with_term(engine, it) || it.carriers().contains(&own)
+        let is_other = |engine: &Engine, it: &Outbox| {
+            ends_with_term(engine, it) && !it.carriers().contains(&own)
         };
-        self.drain_sessions(&is_drained, true, pauses_all)
+        self.drain_sessions(&is_other, true, pauses_all) + self.drain_step(Some(own), true)
     }
 
     /// Pauses the consumers whose connections a leader change closes. Returns true if the cluster

@@ -56,7 +56,8 @@ impl Broker {
         Ok((session, Some(first)))
     }
 
-    /// Starts the session for a home's link. `first` is the first session of its connection, if it is a further one.
+    /// Starts the session for a home's link. `first` is the first session of its connection, if
+    /// it is a further one.
     pub(crate) fn attach_for_home(
         &self,
         hello: &Hello,

@@ -64,8 +64,8 @@ impl Home {
         self.streams.iter().all(|it| *it.status.borrow() != Status::Unsupported)
     }
 
-    /// Waits a few seconds for the leader of shard 0. Returns false if the cluster cannot use homes,
-    /// because a node runs an earlier release.
+    /// Waits a few seconds for the leader of shard 0. Returns false if the cluster cannot use
+    /// homes, because a node runs an earlier release.
     pub async fn is_usable(&self) -> Result<bool, Refused> {
         let mut status = self.streams[0].status.subscribe();
         let found = timeout(LEADER_TIMEOUT, status.wait_for(|it| *it != Status::Waiting)).await;

@@ -134,7 +134,8 @@ calls! {
         let properties = received.properties(&mut headers);
         let message = received.messages(&properties).pop().ok_or(Refusal::NotSupported)?;
         let properties = &envelope::decode_properties(retain.1, &mut stored_headers);
-        let (retain, retained) = (Retain { topic: retain.0, properties }, persistent.retained().await?);
+        let retain = Retain { topic: retain.0, properties };
+        let retained = persistent.retained().await?;
         let earlier;
         (session.buffers.outcome_log, earlier) = session.begin_outcome_log(1);
         let earlier = earlier.and_then(|it| Some(it.first()?.result));
@@ -158,19 +159,21 @@ calls! {
     pub(super) async fn replay_step_at(session, step: Step<'_>, tag: Tag)
         -> Result<Option<Cursor>, Refusal>
     {
-        let (persistent, _) = session.leader_state().await?;
-        let next = step.run(persistent.retained().await?, session, &LinkFormat(tag.to_le_bytes())).await?;
+        let (persistent, format) = (session.leader_state().await?.0, LinkFormat(tag.to_le_bytes()));
+        let next = step.run(persistent.retained().await?, session, &format).await?;
         session.published().await.map(|()| next)
     }
 
-    async fn set_membership_at(session, group: &str, state_queue: &str, is_member: bool)
+    async fn set_membership_at(session, queues: (&str, &str), is_member: bool)
         -> Result<(), Refusal>
     {
         let (persistent, adapter) = session.leader_state().await?;
-        persistent.set_membership(session, adapter.group_queues(), (group, state_queue), is_member).await
+        persistent.set_membership(session, adapter.group_queues(), queues, is_member).await
     }
 
-    async fn set_session_expiry_at(session, queues: [&str; 2], expiry_s: u32) -> Result<(), Refusal> {
+    async fn set_session_expiry_at(session, queues: [&str; 2], expiry_s: u32)
+        -> Result<(), Refusal>
+    {
         session.set_session_expiry(queues, expiry_s).await
     }
 
@@ -286,7 +289,7 @@ impl Persistent {
         is_member: bool,
     ) -> Result<(), Refusal> {
         if session.is_at_home() {
-            return session.set_membership_at(0, group, state_queue, is_member).await?;
+            return session.set_membership_at(0, (group, state_queue), is_member).await?;
         }
         let groups = self.groups(queue_of).await?;
         if is_member {

@@ -48,7 +48,7 @@ pub use replay::{Replay, ReplayStart};
 pub use retained::{Retain, Retained, RetainedMessage};
 pub use session::{ClientState, FOREVER, FilterOptions, SessionLimits};
 pub use shard_receipts::ShardReceipts;
-pub use wills::{StoredWill, WillId, Wills};
+pub use wills::{StoredWill, WillDue, WillId, Wills};
 
 /// The user name of the sessions that write retained messages and wills.
 const WRITER: &str = "mqtt";

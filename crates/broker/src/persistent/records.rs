@@ -61,7 +61,8 @@ calls! {
     {
         let mut earlier = HashMap::new();
         if session.may_be_repeated() {
-            earlier.extend(session.read_records(queue).await?.into_iter().map(|it| (it.body, it.id)));
+            let stored = session.read_records(queue).await?;
+            earlier.extend(stored.into_iter().map(|it| (it.body, it.id)));
         }
         let (appender, mut results) = (session.appender(), Vec::new());
         for (body, ack) in records {

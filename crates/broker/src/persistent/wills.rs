@@ -14,6 +14,8 @@ use crate::session::embedded::EmbeddedSession;
 const CLIENT_ID: &str = "client_id";
 const USER: &str = "user";
 const DELAY: &str = "delay_s";
+const DUE: &str = "due_ms";
+const OUTAGE_DUE: &str = "outage_due_ms";
 
 /// A will and its owner.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -31,7 +33,25 @@ pub struct StoredWill {
 
 /// Identifies a stored will.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
-pub struct WillId(Option<MessageId>);
+pub struct WillId(Option<MessageId>, Option<WillDue>);
+
+/// The end of the delay of a will whose connection has ended.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct WillDue {
+    /// In engine time.
+    pub at_ms: u64,
+    /// Whether a cluster has ended the connection, so that any reconnect cancels the will.
+    pub is_outage: bool,
+}
+
+impl WillId {
+    /// Returns the time that [`Wills::add_due`] has stored.
+    #[doc(hidden)]
+    pub fn due(self) -> Option<WillDue> {
+        self.1
+    }
+}
 
 /// The stored wills.
 #[derive(Debug)]
@@ -47,28 +67,43 @@ impl Wills {
     }
 
     /// Excludes a will from [`Self::recover`], because its connection has survived a leader change.
-    pub(super) async fn keep(&self, WillId(id): WillId) {
+    pub(super) async fn keep(&self, WillId(id, _): WillId) {
         self.kept.lock().await.iter_mut().for_each(|kept| kept.extend(id.map(|id| id.seq)));
     }
 
     /// Reads a will, unless it has been removed.
-    pub(super) async fn read(&self, WillId(id): WillId) -> Option<StoredWill> {
+    pub(super) async fn read(&self, WillId(id, _): WillId) -> Option<StoredWill> {
         let (id, mut writer) = (id?, self.writer.lock().await);
         let before = MessageId { seq: id.seq.saturating_sub(1), ..id };
         let (found, _) = writer.session().browse(WILLS, Some(before), 1).await.ok()?;
-        read(found.first().filter(|it| it.id == id)?)
+        read(found.first().filter(|it| it.id == id)?).map(|(_, will)| will)
     }
 
     /// Stores a will. It is on disk after the caller's next `sync_settles`. If even the disk's
     /// reserve is used up, the will is not stored, so it works unless the broker crashes.
     pub async fn add(&self, will: &StoredWill) -> Result<WillId, Refusal> {
+        self.add_due(will, None).await
+    }
+
+    /// Like [`Self::add`], so that the next leader does not start the delay again.
+    #[doc(hidden)]
+    pub async fn add_due(
+        &self,
+        will: &StoredWill,
+        due: Option<WillDue>,
+    ) -> Result<WillId, Refusal> {
         let mut writer = self.writer.lock().await;
         let session = writer.session();
-        let headers = &[
+        let mut headers = vec![
             Header { name: CLIENT_ID, value: Value::Text(&will.client_id) },
             Header { name: USER, value: Value::Text(&will.user) },
             Header { name: DELAY, value: Value::Int(will.delay_s.into()) },
         ];
+        headers.extend(due.map(|WillDue { at_ms, is_outage }| Header {
+            name: if is_outage { OUTAGE_DUE } else { DUE },
+            value: Value::Int(at_ms.cast_signed()),
+        }));
+        let headers = &headers;
         let body =
             session.record_body(WILLS, &Properties { headers, ..Properties::NONE }, &will.packet);
         let stored = match session.have_internal_queue(WILLS).await {
@@ -78,14 +113,14 @@ impl Wills {
         match stored {
             Err(Refusal::DiskFull) => {
                 session.reporter().dropped("disk-full", WILLS, 1);
-                Ok(WillId(None))
+                Ok(WillId(None, due))
             }
-            stored => Ok(WillId(Some(stored?))),
+            stored => Ok(WillId(Some(stored?), due)),
         }
     }
 
     /// Removes a will that has been published or canceled.
-    pub async fn remove(&self, WillId(id): WillId) -> Result<(), Refusal> {
+    pub async fn remove(&self, WillId(id, _): WillId) -> Result<(), Refusal> {
         let Some(id) = id else { return Ok(()) };
         let mut writer = self.writer.lock().await;
         if !writer.session().remove_record(WILLS, id).await? {
@@ -106,7 +141,7 @@ impl Wills {
                 continue;
             }
             if let Some(will) = read(&record) {
-                all.push((WillId(Some(record.id)), will));
+                all.push(will);
             } else {
                 session.reporter().dropped("invalid-will", WILLS, 1);
                 session.remove_record(WILLS, record.id).await?;
@@ -116,25 +151,24 @@ impl Wills {
     }
 }
 
-fn read(record: &BrowsedMessage) -> Option<StoredWill> {
+fn read(record: &BrowsedMessage) -> Option<(WillId, StoredWill)> {
     // Before format 7, clients could publish to the queue of wills.
     if record.publisher() != (WRITER, "") {
         return None;
     }
     let mut headers = Vec::new();
-    let (mut client_id, mut user, mut delay_s) = (None, None, 0);
+    let (mut client_id, mut user, mut delay_s, mut due) = (None, None, 0, None);
     for Header { name, value } in record.properties(&mut headers).headers {
         match (*name, value) {
             (CLIENT_ID, Value::Text(text)) => client_id = Some((*text).to_owned()),
             (USER, Value::Text(text)) => user = Some((*text).to_owned()),
             (DELAY, Value::Int(seconds)) => delay_s = u32::try_from(*seconds).ok()?,
+            (DUE | OUTAGE_DUE, Value::Int(ms)) => {
+                due = Some(WillDue { at_ms: ms.cast_unsigned(), is_outage: *name == OUTAGE_DUE });
+            }
             _ => {}
         }
     }
-    Some(StoredWill {
-        client_id: client_id?,
-        user: user?,
-        delay_s,
-        packet: record.payload().to_vec(),
-    })
+    let (client_id, user, packet) = (client_id?, user?, record.payload().to_vec());
+    Some((WillId(Some(record.id), due), StoredWill { client_id, user, delay_s, packet }))
 }

@@ -125,7 +125,7 @@ impl Session {
     /// Returns the number of first outcomes that are final. The other messages are resent.
     pub(super) fn final_count(&self, outcomes: &[Result<Published, Refusal>]) -> usize {
         let is_final = |outcome: &Result<Published, Refusal>| {
-            !outcome.is_err_and(|refusal| self.mode.waits_after(refusal))
+            !outcome.is_err_and(|it| self.mode.ends_batch(it) && !self.voids_rest(it))
         };
         outcomes.iter().rposition(is_final).map_or(0, |last| last + 1)
     }

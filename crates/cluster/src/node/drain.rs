@@ -1,8 +1,8 @@
 //! Lets consumers finish their jobs before the node stops.
 //!
-//! The node first hands over its shards, and then drains only its own clients. It keeps a shard
-//! while a consumer whose connection would close holds a job there, and drains such consumers too.
-//! While slow consumers finish, the others continue.
+//! The node first hands over its shards, and then drains only its own clients. They get no new job,
+//! which might not finish in time. The node keeps a shard while any other consumer whose connection
+//! would close holds a job there. Such consumers take turns, so that the slow ones stop no others.
 
 use super::core::Core;
 use super::member::Member;
@@ -54,6 +54,6 @@ async fn step(core: &Core, shard: u16, pauses_all: bool) -> Option<u64> {
     }
     let leader = core.client(core.peers.member(core.leader(shard)?)?.node)?;
     let count: Number =
-        leader.call(Method::Drain, Drain { run: core.run, pauses_all }).await.ok()?;
+        leader.call(Method::Drain, Drain { run: core.run, pauses_all: true }).await.ok()?;
     Some(count.value)
 }

@@ -27,6 +27,7 @@ use crate::udp::{self, UdpListener, UdpOptions};
 use crate::{amqp, mqtt, native};
 use courant::cluster::{Cluster, Home, Logins, Origin, Tunnel};
 use courant::{Broker, Refused};
+use legacy::Way;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
@@ -151,7 +152,9 @@ impl Listeners {
         if origin.protocol == udp::PROTOCOL {
             return self.udp.get()?.accept();
         }
-        self.accept_forwarded(shard, origin)
+        let is_it = |(it, _): &&(Arc<StreamListener>, u16)| it.protocol.name() == origin.protocol;
+        let adapter = lock(&self.streams).iter().find(is_it)?.0.current.get(shard)?;
+        Some(legacy::accept(adapter, origin))
     }
 }
 
@@ -230,14 +233,6 @@ impl Serve for StreamListener {
     }
 }
 
-/// The place where a connection is served.
-enum Way {
-    /// An adapter on this node.
-    Adapter(Arc<dyn Serve>),
-    /// A leader on another node.
-    Leader(Tunnel),
-}
-
 impl StreamListener {
     /// Finds the place for a client. Waits a few seconds if there is no leader.
     async fn route(&self, origin: &Origin) -> Result<Way, Refused> {
@@ -246,7 +241,7 @@ impl StreamListener {
         {
             return Ok(Way::Adapter(Arc::clone(adapter)));
         }
-        self.find_leader(origin).await
+        Way::of(self.cluster.connect(self.protocol.fixed_shard(), origin).await?, &self.current)
     }
 
     async fn await_leader(&self, stream: Stream, source: IpAddr, mut counted: CountedConnection) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use courant::mode::{PartialDelivery, PublishMode};
-use courant::persistent::{LeftWill, Reconnect, StoredWill, WillId};
+use courant::persistent::{LeftWill, Reconnect, StoredWill, WillDue, WillId};
 use courant::{
     Client, ConfirmLevel, DestinationId, EmbeddedSession, Outgoing, Principal, Published, Refusal,
     Retry, Session,
@@ -169,21 +169,43 @@ impl Will {
         }
     }
 
+    /// Replaces the record of a delayed will in a cluster, so that a leader change keeps its time.
+    async fn store_due(
+        &self,
+        door: &MqttDoor,
+        id: WillId,
+        due: WillDue,
+    ) -> Result<WillId, Refusal> {
+        if id.due().is_some() || !door.state().is_replicated() {
+            return Ok(id);
+        }
+        let wills = door.state().wills().await?;
+        let new = wills.add_due(&self.stored, Some(due)).await?;
+        wills.remove(id).await.map(|()| new)
+    }
+
     /// Publishes the will in the background. Without a delay, the client ID stays locked until the
     /// first attempt has ended, so that the will cannot overwrite what the next connection
     /// publishes.
     pub(super) fn leave(door: &Arc<MqttDoor>, left: LeftWill) {
-        let LeftWill { id, stored, principal, id_guard, is_outage } = left;
+        let LeftWill { mut id, stored, principal, id_guard, is_outage } = left;
         let delay_s = stored.delay_s.max(if is_outage { OUTAGE_DELAY_S } else { 0 });
-        let (door, will) = (Arc::clone(door), Self { id: Some(id), stored });
-        let reconnect = (delay_s > 0).then(|| id_guard.leave_will());
+        let now_ms = door.state().clock().now_ms();
+        let due = WillDue { at_ms: now_ms + u64::from(delay_s) * 1000, is_outage };
+        let (due, door, will) =
+            (id.due().unwrap_or(due), Arc::clone(door), Self { id: None, stored });
+        let reconnect = (due.at_ms > now_ms).then(|| id_guard.leave_will());
         let mut id_guard = reconnect.is_none().then_some(id_guard);
         crate::task::spawn(async move {
             let mut tries = TRIES_MAX;
             if let Some(reconnect) = reconnect {
+                let delay = tokio::time::sleep(Duration::from_millis(due.at_ms - now_ms));
+                id = will.store_due(&door, id, due).await.unwrap_or(id);
                 tokio::select! {
-                    how = reconnect => if is_outage || how == Ok(Reconnect::Resumed) { tries = 0; },
-                    () = tokio::time::sleep(Duration::from_secs(delay_s.into())) => {
+                    how = reconnect => if due.is_outage || how == Ok(Reconnect::Resumed) {
+                        tries = 0;
+                    },
+                    () = delay => {
                         door.state().client_ids().forget_will(&will.stored.client_id);
                     }
                     // The next leader or start recovers the will.

@@ -16,7 +16,7 @@ crate::delivery::link::calls! {
     async fn execute_at(session, request: &str) -> Result<String, Refused> {
         let request = from_json(request)?;
         let (is_repeated, mut twin) = (session.may_be_repeated(), twin_with_links(session)?);
-        let session = twin.as_mut().unwrap_or(session);
+        let session = twin.as_mut().filter(|_| !is_nameless(&request)).unwrap_or(session);
         let answer = if is_repeated {
             execute_again(session, &request).await
         } else {
@@ -42,6 +42,7 @@ crate::delivery::link::calls! {
 pub(super) fn is_routed_by_home(session: &Session, request: &Request) -> bool {
     use Request as R;
     session.shards().len() > 1
+        && !is_nameless(request)
         && matches!(
             request,
             R::DeclareQueue { .. }
@@ -59,6 +60,11 @@ pub(super) fn is_routed_by_home(session: &Session, request: &Request) -> bool {
                 | R::Explain { .. }
                 | R::List(List { what: Collection::Messages, .. })
         )
+}
+
+/// Returns true for the declaration of a queue that shard 0 has to name, and then owns.
+fn is_nameless(request: &Request) -> bool {
+    matches!(request, Request::DeclareQueue { name, .. } if name.is_empty())
 }
 
 /// Returns a session of the same user that can reach the other shards, if there are any.

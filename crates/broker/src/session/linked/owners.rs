@@ -150,8 +150,8 @@ impl Session {
         links.publishes_locally || parts(known).iter().all(is_here)
     }
 
-    /// While this is set, messages and transactions go to this shard only. On a node's home, messages
-    /// go to shard 0.
+    /// While this is set, messages and transactions go to this shard only. On a node's home,
+    /// messages go to shard 0.
     pub fn publish_locally(&mut self, is_local: bool) {
         if let Some(links) = &mut self.links {
             links.publishes_locally = is_local;

@@ -99,6 +99,12 @@ impl Session {
         }
     }
 
+    /// Returns true if an error closes the publisher's channel or connection. With several shards,
+    /// an MQTT 3 client waits instead, because the other shards would get its messages again.
+    pub(crate) fn voids_rest(&self, refusal: Refusal) -> bool {
+        self.mode.stops_at(refusal) || self.mode.closes_at(refusal) && !self.is_sharded()
+    }
+
     /// Like [`Self::publish_part`], for the messages of a link's batch that have no outcome yet.
     /// Those after an error that closes the publisher's channel or connection get the same error.
     pub(crate) fn publish_rest(
@@ -107,17 +113,14 @@ impl Session {
         wants_ids: bool,
         outcomes: &mut Vec<Outcome>,
     ) -> Result<(), Wait> {
-        let mode = self.mode;
-        let stop = |all: &[Outcome]| {
-            all.last()
-                .copied()
-                .filter(|it| it.result.is_err_and(|it| mode.stops_at(it) || mode.closes_at(it)))
+        let stop = |session: &Self, all: &[Outcome]| {
+            all.last().copied().filter(|it| it.result.is_err_and(|it| session.voids_rest(it)))
         };
         let mut published = Ok(());
-        if outcomes.len() < batch.len() && stop(outcomes).is_none() {
+        if outcomes.len() < batch.len() && stop(self, outcomes).is_none() {
             published = self.publish_part(&batch[outcomes.len()..], wants_ids, outcomes);
         }
-        let Some(error) = stop(outcomes) else { return published };
+        let Some(error) = stop(self, outcomes) else { return published };
         outcomes.resize(batch.len(), error);
         Ok(())
     }

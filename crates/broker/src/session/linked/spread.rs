@@ -193,11 +193,24 @@ impl Session {
         if !spread.questions.is_empty() {
             return;
         }
-        let (here, modes, mut all) = (self.here(), self.mode.encode(wants_ids), ShardSet::NONE);
+        let (here, modes) = (self.here(), self.mode.encode(wants_ids));
         let runs = std::mem::take(&mut spread.runs);
         for entry in spread.entries.iter_mut().filter(|_| !runs.is_empty()) {
             (entry.shards, entry.left) = (runs[entry.run], runs[entry.run]);
-            all = all.union(entry.shards);
+        }
+        let left = |all: &[Entry]| all.iter().fold(ShardSet::NONE, |all, it| all.union(it.left));
+        let mut all = left(&spread.entries);
+        // The subscribers of the local shard must not get a copy of every failed attempt.
+        if self.mode.partial_delivery.is_resent() {
+            let local = self.local_shard();
+            for entry in &mut spread.entries {
+                if entry.outcome.is_some_and(|it| it.result == Err(Refusal::QueueFull)) {
+                    entry.left = entry.left.without(local);
+                }
+            }
+            all = Some(all.without(local))
+                .filter(|it| !it.is_empty())
+                .unwrap_or_else(|| left(&spread.entries));
         }
         let entries = &spread.entries;
         let part_of = |shard| {
@@ -219,14 +232,6 @@ impl Session {
     /// Publishes this shard's part. It comes last, in the offer that returns its outcomes.
     fn publish_own_part(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>], wants_ids: bool) {
         let (here, mut own, mut outcomes) = (self.here(), Vec::new(), Vec::new());
-        if self.mode.partial_delivery.is_resent() {
-            // The subscribers here would otherwise get a copy of every failed attempt.
-            for entry in &mut spread.entries {
-                if entry.outcome.is_some_and(|it| it.result == Err(Refusal::QueueFull)) {
-                    entry.left = entry.left.without(here);
-                }
-            }
-        }
         for (message, entry) in batch.iter().zip(&spread.entries).filter(|it| it.1.left.has(here)) {
             self.set_share(message.to, entry.share(here));
             own.push(*message);

@@ -1,15 +1,14 @@
 //! Forwards the bytes of native, AMQP and MQTT connections to a leader, as release 0.3.0 does.
 //!
 //! A node uses this while any member runs that release, or if `cluster.keep_connections` is off.
-//! [`StreamListener::route`] makes that choice. A leader change closes these connections.
+//! `StreamListener::route` makes that choice. A leader change closes these connections.
 
-use super::{Listeners, StreamListener, Way, lock};
-use crate::net::acceptor::Port;
+use crate::net::acceptor::{Port, Serve};
 use crate::net::linger;
 use crate::net::log::{End, Stranger};
 use crate::net::pipe::Pipe;
 use crate::net::read_buffer::poll_take;
-use crate::net::relay::HALF_CLOSED_MAX;
+use crate::net::relay::{Current, HALF_CLOSED_MAX};
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::refusal::about_source;
 use axum::body::Bytes;
@@ -22,40 +21,38 @@ use std::time::Duration;
 /// How long the leader may take to close a connection after the listener has stopped.
 const STOP_GRACE: Duration = Duration::from_secs(1);
 
-impl Listeners {
-    /// Serves a connection that another node has forwarded.
-    pub(super) fn accept_forwarded(&self, shard: u16, origin: Origin) -> Option<Tunnel> {
-        let is_it = |(it, _): &&(Arc<StreamListener>, u16)| it.protocol.name() == origin.protocol;
-        let adapter = lock(&self.streams).iter().find(is_it)?.0.current.get(shard)?;
-        let (source, (pipe, tunnel)) = (origin.source, Pipe::forwarded(origin));
-        match adapter.port().sources.admit_forwarded(source.into()) {
-            Ok(counted) => {
-                let work = adapter.serve(Stream::Pipe(Box::new(pipe)), source, counted);
-                crate::task::spawn(Carrier::scope(Carrier::current(), work));
-            }
-            Err(refusal) => {
-                adapter
-                    .port()
-                    .log
-                    .refused(Stranger { source, user: None, client_id: None }, refusal);
-                let _ =
-                    pipe.writer.try_write(&adapter.refusal(&about_source(refusal, source.into())));
-            }
-        }
-        Some(tunnel)
+/// The place where a connection is served.
+pub(super) enum Way {
+    /// An adapter on this node.
+    Adapter(Arc<dyn Serve>),
+    /// A leader on another node.
+    Leader(Tunnel),
+}
+
+impl Way {
+    /// Finds the place for a route. `current` has the adapters of the shards that this node leads.
+    pub(super) fn of(route: Route, current: &Current<dyn Serve>) -> Result<Self, Refused> {
+        Ok(match route {
+            Route::Remote(tunnel) => Self::Leader(tunnel),
+            Route::Local(shard) => Self::Adapter(current.get(shard).ok_or(Refusal::NoLeader)?),
+        })
     }
 }
 
-impl StreamListener {
-    /// Finds a leader that serves a connection as its own.
-    pub(super) async fn find_leader(&self, origin: &Origin) -> Result<Way, Refused> {
-        match self.cluster.connect(self.protocol.fixed_shard(), origin).await? {
-            Route::Remote(tunnel) => Ok(Way::Leader(tunnel)),
-            Route::Local(shard) => {
-                self.current.get(shard).map(Way::Adapter).ok_or_else(|| Refusal::NoLeader.into())
-            }
+/// Serves a connection that another node has forwarded.
+pub(super) fn accept(adapter: Arc<dyn Serve>, origin: Origin) -> Tunnel {
+    let (source, (pipe, tunnel)) = (origin.source, Pipe::forwarded(origin));
+    match adapter.port().sources.admit_forwarded(source.into()) {
+        Ok(counted) => {
+            let work = adapter.serve(Stream::Pipe(Box::new(pipe)), source, counted);
+            crate::task::spawn(Carrier::scope(Carrier::current(), work));
+        }
+        Err(refusal) => {
+            adapter.port().log.refused(Stranger { source, user: None, client_id: None }, refusal);
+            let _ = pipe.writer.try_write(&adapter.refusal(&about_source(refusal, source.into())));
         }
     }
+    tunnel
 }
 
 /// Relays a client's connection until the leader closes it or the listener stops.

@@ -86,7 +86,10 @@ fn a_durable_auto_delete_queue_outlives_the_node_of_its_consumer() {
 
 #[test]
 fn a_draining_leader_keeps_other_queues_flowing() {
-    let mut cluster = Cluster::launched(3, |node| node.set("COURANT_DRAIN", "60s"));
+    let mut cluster = Cluster::launched(3, |node| {
+        node.forward_connections();
+        node.set("COURANT_DRAIN", "60s");
+    });
     let (leader, follower) = (cluster.leader(), cluster.follower());
     let (mut slow, last) = worker(&cluster, follower, "slow");
     let (mut busy, first) = worker(&cluster, follower, "busy");

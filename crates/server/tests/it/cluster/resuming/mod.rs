@@ -324,6 +324,23 @@ fn a_stopping_leader_hands_over_first_and_waits_only_for_its_own_clients() {
 }
 
 #[test]
+fn the_consumers_of_a_stopping_node_get_no_new_job() {
+    let mut cluster = Cluster::launched(3, long_drain);
+    let (leader, node) = (cluster.leader(), cluster.follower());
+    let ((mut slow, last), (mut idle, ack)) =
+        (worker(&cluster, node, "slow"), worker(&cluster, node, "idle"));
+    cluster[node].signal(Signal::TERM).unwrap();
+    until("the node fails readiness", || !cluster[node].is_ready());
+    idle.line(&ack).unwrap();
+    // The pause begins within milliseconds.
+    std::thread::sleep(Duration::from_secs(1));
+    cluster.client(leader).publish("queue:idle", b"next").unwrap();
+    assert!(idle.message_within(Duration::from_secs(3)).is_err());
+    slow.line(&last).unwrap();
+    assert!(cluster[node].wait_exit().unwrap().success());
+}
+
+#[test]
 fn a_stopping_node_passes_on_no_ack_without_the_publish_before_it() {
     let mut cluster = Cluster::launched(3, |node| node.set("COURANT_DRAIN", "0s"));
     let (leader, node) = (cluster.leader(), cluster.follower());
@@ -360,6 +377,7 @@ fn a_connection_administers_its_exclusive_queues_on_every_shard() {
         client.line(&format!("DECLARE queue:{queue} durable:no exclusive:yes")).unwrap();
         client.publish(&format!("queue:{queue}"), b"x").unwrap();
     }
+    client.line("DECLARE queue: durable:no exclusive:yes").unwrap();
     let listed = cluster[0].call("GET /api/connections", "").unwrap().json();
     cluster[1].kill();
     for queue in &queues {

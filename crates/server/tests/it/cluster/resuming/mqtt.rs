@@ -167,9 +167,15 @@ fn a_stopping_node_sends_its_devices_elsewhere_and_holds_their_wills() {
         assert_eq!(device.expect(PacketKind::Disconnect).unwrap().body[0], 0x9C);
     }
     assert!(watcher.hear_within(Duration::from_secs(1)).unwrap().is_none());
+    cluster[stopping].wait_exit().unwrap();
     let _back = connect(&cluster[other], "back", true, true);
-    watcher.set_timeout(PATIENCE).unwrap();
-    assert_eq!(watcher.message().unwrap().payload, "away");
+    // Later leader changes do not prolong the delay.
+    let will = (0..30).find_map(|_| {
+        let next = cluster.follower();
+        cluster.lead(next);
+        watcher.hear_within(Duration::from_secs(3)).unwrap()
+    });
+    assert_eq!(watcher.decode(&will.unwrap()).unwrap().payload, "away");
     assert!(watcher.is_quiet().unwrap());
 }
 
@@ -187,4 +193,20 @@ fn a_persistent_session_gets_many_retained_messages_at_qos_2() {
     let topics: BTreeSet<_> = (0..100).map(|_| client.message().unwrap().topic).collect();
     assert_eq!(topics.len(), 100);
     assert!(client.is_quiet().unwrap());
+}
+
+#[test]
+fn subscribers_do_not_get_a_message_that_another_shard_rejects() {
+    let cluster = Cluster::sharded(3, 3);
+    let (mut admin, queue) = (cluster.client(0), cluster.name_on("full", 2));
+    let commands =
+        format!("DECLARE queue:{queue} max_length:1\nBIND exchange:amq.topic queue:{queue} key:t");
+    admin.lines(&commands).unwrap();
+    admin.publish(&format!("queue:{queue}"), b"first").unwrap();
+    let mut client = subscriber(&cluster[0], ("subscriber", true), "t", 1);
+    let mut publisher = connect(&cluster[1], "publisher", true, false).0;
+    assert_eq!(publisher.publish_acked(("t", "rejected"), false, &[]).unwrap(), reason::QUOTA);
+    admin.line(&format!("PURGE queue:{queue}")).unwrap();
+    assert_eq!(publisher.publish_acked(("t", "resent"), false, &[]).unwrap(), 0);
+    assert_eq!(client.message().unwrap().payload, "resent");
 }
