@@ -4,7 +4,7 @@
 //! That session holds the client ID and the will. It describes both to the home, so that the next
 //! leader can take them over, and it passes the will to the leader's adapter when the link ends.
 
-use super::replay::{Cursor, Step};
+use super::replay::Step;
 use super::session::expires_ms;
 use super::{
     ClientIdGuard, ClientState, Persistent, Reconnect, ReplayStart, Retain, SessionTotals,
@@ -157,7 +157,7 @@ calls! {
     }
 
     pub(super) async fn replay_step_at(session, step: Step<'_>, tag: Tag)
-        -> Result<Option<Cursor>, Refusal>
+        -> Result<Option<String>, Refusal>
     {
         let (persistent, format) = (session.leader_state().await?.0, LinkFormat(tag.to_le_bytes()));
         let next = step.run(persistent.retained().await?, session, &format).await?;

@@ -72,7 +72,7 @@ impl Persistent {
     ) -> Result<(), Refusal> {
         let link = session.link_of_home().cloned();
         link.as_ref().inspect(|it| it.set_format(tag, Some(Arc::clone(&format))));
-        let mut step = Step { replay, newer_than: 0, after: None };
+        let mut step = Step { replay, newer_than: 0, after: String::new() };
         for _ in 0..PASSES_MAX {
             loop {
                 let next = match link {
@@ -91,7 +91,7 @@ impl Persistent {
             step = Step {
                 replay: Replay { start, ..replay },
                 newer_than: before.version,
-                after: None,
+                after: String::new(),
             };
         }
         link.inspect(|it| it.set_format(tag, None));
@@ -105,33 +105,29 @@ pub(crate) struct Step<'a> {
     #[serde(borrow)]
     replay: Replay<'a>,
     newer_than: u64,
-    after: Cursor,
+    /// The last topic that has been looked at. It is empty at the start.
+    after: String,
 }
 
-/// The last topic that has been looked at, if any.
-pub(super) type Cursor = Option<String>;
-
 impl Step<'_> {
-    /// Returns the cursor of the next step, or `None` at the end.
+    /// Returns the `after` of the next step, or `None` at the end.
     pub(super) async fn run(
         &self,
         retained: &Retained,
         session: &mut Session,
         format: &dyn LiveFormat,
-    ) -> Result<Option<Cursor>, Refusal> {
-        let filter = self.replay.filter;
+    ) -> Result<Option<String>, Refusal> {
+        let (filter, after) = (self.replay.filter, Some(&*self.after).filter(|it| !it.is_empty()));
         let mut topics = match filter.split_once(['+', '#']) {
             // `a/#` also matches `a`.
-            Some((it, _)) => {
-                retained.topics(it.strip_suffix('/').unwrap_or(it), self.after.as_deref())
-            }
-            None => self.after.is_none().then(|| filter.into()).into_iter().collect(),
+            Some((it, _)) => retained.topics(it.strip_suffix('/').unwrap_or(it), after),
+            None => after.is_none().then(|| filter.into()).into_iter().collect(),
         };
         let Some(last) = topics.last().cloned() else { return Ok(None) };
         topics.retain(|topic| matches(filter, topic) && is_topic(topic));
         let count = self.send(retained, session, format, &topics).await?;
         let done = if count == topics.len() { Some(&last) } else { topics[..count].last() };
-        Ok(Some(done.map(ToString::to_string).or_else(|| self.after.clone())))
+        Ok(Some(done.map_or_else(|| self.after.clone(), ToString::to_string)))
     }
 
     /// Sends the first of the topics, and returns their number.

@@ -37,7 +37,7 @@ pub struct WillId(Option<MessageId>, Option<WillDue>);
 
 /// The end of the delay of a will whose connection has ended.
 #[doc(hidden)]
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WillDue {
     /// In engine time.
     pub at_ms: u64,
@@ -85,7 +85,8 @@ impl Wills {
         self.add_due(will, None).await
     }
 
-    /// Like [`Self::add`], so that the next leader does not start the delay again.
+    /// Like [`Self::add`], so that the next leader does not start the delay again. With a time,
+    /// it fails on a full disk.
     #[doc(hidden)]
     pub async fn add_due(
         &self,
@@ -111,7 +112,7 @@ impl Wills {
             Err(refusal) => Err(refusal),
         };
         match stored {
-            Err(Refusal::DiskFull) => {
+            Err(Refusal::DiskFull) if due.is_none() => {
                 session.reporter().dropped("disk-full", WILLS, 1);
                 Ok(WillId(None, due))
             }

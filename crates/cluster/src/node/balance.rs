@@ -175,7 +175,7 @@ fn condition(view: &View, shard: u16, seat: &Seat) -> Condition {
 
 /// Returns the voter that should take over from this member because its node is stopping.
 pub(super) fn successor(core: &Core, member: &Member) -> Option<u64> {
-    if !(core.options.is_sharded() && core.is_leaving()) {
+    if !(core.options.is_sharded() && core.is_shutting_down()) {
         return None;
     }
     let mut layout = survey(core, &View::of(core));

@@ -168,7 +168,7 @@ impl Core {
     }
 
     /// Returns true if the node is draining its consumers or stopping.
-    pub(super) fn is_leaving(&self) -> bool {
+    pub(super) fn is_shutting_down(&self) -> bool {
         self.is_stopping() || self.condition.is_draining.load(std::sync::atomic::Ordering::Relaxed)
     }
 

@@ -77,7 +77,7 @@ pub(super) fn lacks_users(core: &Core) -> bool {
 
 /// Returns why the node cannot do its work, as a sentence without its subject.
 pub(super) fn impairment(core: &Core) -> Option<&'static str> {
-    if core.is_leaving() {
+    if core.is_shutting_down() {
         Some("is shutting down")
     } else if is_stalled(core) {
         Some(STALLED)

@@ -84,7 +84,7 @@ impl Term {
         let (core, member) = (&*self.core, &*self.member);
         let (requested, is_held) =
             (member.role.successor.send_replace(None), members::is_held(core));
-        let successor = if self.is_unfit() || core.is_leaving() {
+        let successor = if self.is_unfit() || core.is_shutting_down() {
             best_successor(core, member).await
         } else {
             requested.filter(|_| is_held)

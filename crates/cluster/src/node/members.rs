@@ -93,7 +93,7 @@ pub(super) fn is_forming(core: &Core, member: &Member) -> bool {
 }
 
 /// Returns true while a new cluster places its shards. Shard 0 forms last, and no shard serves
-/// before that, so that the first clients are not disconnected by those moves.
+/// before that, so that the first clients are not interrupted by those moves.
 pub(super) fn is_held(core: &Core) -> bool {
     let is_reported = || {
         let leader = core.peers.leader(0);

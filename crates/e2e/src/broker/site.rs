@@ -13,6 +13,7 @@ use rustix::process::Signal;
 use crate::amqp::Amqp;
 use crate::broker::{Broker, until};
 use crate::client::Client;
+use crate::cluster::Cluster;
 use crate::http::Http;
 use crate::mqtt::{Hello, Mqtt};
 
@@ -47,6 +48,8 @@ pub fn all_on(patterns: &str) -> String {
 pub struct Site {
     broker: Broker,
     directory: tempfile::TempDir,
+    /// If the broker is a follower, the first node of this cluster is its leader.
+    cluster: Option<Cluster>,
 }
 
 impl Deref for Site {
@@ -82,7 +85,29 @@ impl Site {
         let arguments = ["--config", file.to_str().expect("a path")];
         let broker =
             Broker::launched(|launch| change(launch).http().amqp().mqtt().arguments(&arguments));
-        Self { broker, directory }
+        Self { broker, directory, cluster: None }
+    }
+
+    /// Like [`Self::start`], as the follower in a cluster of two nodes. It cannot reload.
+    #[must_use]
+    pub fn at_follower(configuration: &str) -> Self {
+        let mut cluster = Cluster::new(2);
+        let [leader, own] = [0, 1].map(|node| cluster[node].cluster_address);
+        cluster[0].configuration = format!("{configuration}\n{}", user(ADMIN, &all_on("'#'")));
+        cluster[0].user = Some(ADMIN.to_owned());
+        cluster[0].spawn().expect("the leader starts");
+        let site = Self::launched(configuration, |launch| {
+            launch
+                .with("COURANT_CLUSTER_PEERS", &format!("{leader},{own}"))
+                .with("COURANT_CLUSTER_ADDRESS", &own)
+                .with(
+                    "COURANT_CLUSTER_SECRET_FILE",
+                    &cluster[0].data.with_file_name("secret").display(),
+                )
+        });
+        cluster[0].wait_ready().expect("the cluster forms");
+        cluster.lead(0);
+        Self { cluster: Some(cluster), ..site }
     }
 
     /// Replaces the configuration, and waits until the broker has applied that.
@@ -140,7 +165,10 @@ impl Site {
     /// Returns the sum of the samples in `/metrics` whose line begins like this.
     #[must_use]
     pub fn metric(&self, prefix: &str) -> f64 {
-        let page = self.http(ADMIN).call("GET /metrics", "").expect("the metrics").body;
+        let addresses =
+            self.cluster.as_ref().map_or_else(|| self.addresses(), |it| it[0].addresses);
+        let page = addresses.http(ADMIN).and_then(|mut it| it.call("GET /metrics", ""));
+        let page = page.expect("the metrics").body;
         let samples = page.lines().filter(|line| line.starts_with(prefix));
         samples.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
     }
@@ -155,7 +183,9 @@ impl Site {
     /// Waits for a log line that contains all of these.
     pub fn await_log(&self, parts: &[&str]) {
         let has_all = |line: &str| parts.iter().all(|part| line.contains(part));
-        until(&format!("a log line has {parts:?}"), || self.server().stderr().lines().any(has_all));
+        let of_leader = || self.cluster.as_ref().map(|it| it[0].log()).unwrap_or_default();
+        let log = || self.server().stderr() + &of_leader();
+        until(&format!("a log line has {parts:?}"), || log().lines().any(has_all));
     }
 }
 

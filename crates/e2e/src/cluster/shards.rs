@@ -172,7 +172,7 @@ impl Cluster {
     }
 
     /// Waits until the cluster is healthy and nothing remains to be moved. A leader that moves
-    /// disconnects clients, so call this after starting a node and before connecting.
+    /// interrupts requests, so call this after starting a node and before connecting.
     pub fn wait_balanced(&mut self) {
         let leader = self.leader();
         self.wait_status(leader, "balanced shards", is_balanced);

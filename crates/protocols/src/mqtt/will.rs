@@ -1,5 +1,6 @@
 //! Publishes the will of a client whose connection is lost, at once or after its delay.
 
+use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
@@ -176,7 +177,7 @@ impl Will {
         id: WillId,
         due: WillDue,
     ) -> Result<WillId, Refusal> {
-        if id.due().is_some() || !door.state().is_replicated() {
+        if id.due() == Some(due) || !door.state().is_replicated() {
             return Ok(id);
         }
         let wills = door.state().wills().await?;
@@ -192,8 +193,9 @@ impl Will {
         let delay_s = stored.delay_s.max(if is_outage { OUTAGE_DELAY_S } else { 0 });
         let now_ms = door.state().clock().now_ms();
         let due = WillDue { at_ms: now_ms + u64::from(delay_s) * 1000, is_outage };
-        let (due, door, will) =
-            (id.due().unwrap_or(due), Arc::clone(door), Self { id: None, stored });
+        // If an outage has outlasted the delay, the device has had no chance to reconnect.
+        let due = id.due().filter(|it| !it.is_outage || it.at_ms > now_ms).unwrap_or(due);
+        let (door, will) = (Arc::clone(door), Self { id: None, stored });
         let reconnect = (due.at_ms > now_ms).then(|| id_guard.leave_will());
         let mut id_guard = reconnect.is_none().then_some(id_guard);
         crate::task::spawn(async move {
@@ -300,8 +302,12 @@ impl Handler {
 /// Publishes the wills of the clients that were connected when the broker stopped, and are not now.
 pub(super) async fn recover(door: &Arc<MqttDoor>) -> Result<(), Refusal> {
     let (wills, client_ids) = (door.state().wills().await?, door.state().client_ids());
-    for (id, stored) in wills.recover().await? {
-        if client_ids.is_held(&stored.client_id) {
+    let all = wills.recover().await?;
+    // A crash can interrupt the replacement of a record.
+    let dated = all.iter().enumerate().filter(|(_, (id, _))| id.due().is_some());
+    let last: HashMap<_, _> = dated.map(|(at, (_, it))| (it.client_id.clone(), at)).collect();
+    for (at, (id, stored)) in all.into_iter().enumerate() {
+        if client_ids.is_held(&stored.client_id) || last.get(&stored.client_id) > Some(&at) {
             wills.remove(id).await?;
             continue;
         }

@@ -30,7 +30,7 @@ pub(crate) async fn converse<P: Backpressured + Keepalive>(
     let outbox = Arc::clone(protocol.session().outbox());
     let start = clock::now();
     door.gate.log.logged_in(user, outbox.client());
-    let end = run_all(protocol, input, door).await;
+    let end = run_all(protocol, input, (door, &outbox)).await;
     door.gate.log.ended(user, outbox.client(), (end, protocol.error()), clock::since(start));
     outbox.flush();
     let is_silent = matches!(end, End::Refused(Refusal::IdleTimeout | Refusal::CommandTimeout));
@@ -49,17 +49,18 @@ pub(crate) async fn converse<P: Backpressured + Keepalive>(
 async fn run_all<P: Backpressured + Keepalive>(
     protocol: &mut P,
     mut input: Input<'_>,
-    door: &Door,
+    (door, outbox): (&Door, &Arc<Outbox>),
 ) -> End {
-    let ping_every = protocol.ping_every(door);
+    let (ping_every, bell) = (protocol.ping_every(door), protocol.bell());
     let sleep = std::pin::pin!(tokio::time::sleep(ping_every));
     let mut timer = Timer::new(sleep, ping_every);
-    let outbox = Arc::clone(protocol.session().outbox());
     // One future serves all reads, because each new one would take two locks.
-    let mut closed = std::pin::pin!(outbox.closed());
-    let (bell, mut remaining) = (protocol.bell(), None);
-    let mut stop = input.take(protocol);
+    let mut closed = std::pin::pin!(closed(outbox));
+    let (mut stop, mut remaining) = (input.take(protocol), None);
     loop {
+        if matches!(stop, Stop::Incomplete(_)) && outbox.is_leaving() {
+            return closed.await;
+        }
         if let Some(full) = enforce_memory_limit(protocol, stop, input.carry.len()) {
             match Box::pin(keepalive::wait_drained(protocol, &mut input, &full, &mut timer)).await {
                 Err(refusal) => return End::Refused(refusal),
@@ -71,23 +72,22 @@ async fn run_all<P: Backpressured + Keepalive>(
             }
         }
         if outbox.is_closed() {
-            return End::of_closed(&outbox);
+            return End::of_closed(outbox);
         }
         let next = match stop {
             Stop::Close(end) => return end,
             Stop::Command(bytes) => {
-                let command = input.split_command(bytes);
-                run(protocol, Some(&command), &mut input, &outbox).await
+                run(protocol, Some(&input.split_command(bytes)), &mut input, outbox).await
             }
             Stop::Blocked => {
                 match backpressure::wait(protocol, &mut input, &mut timer, &mut remaining).await {
-                    Next::Go => run(protocol, None, &mut input, &outbox).await,
+                    Next::Go => run(protocol, None, &mut input, outbox).await,
                     close @ Next::Close(_) => close,
                 }
             }
             Stop::Incomplete(wanted) if input.needs_reservation(wanted) => tokio::select! {
-                () = input.reserve(&outbox, wanted) => continue,
-                () = closed.as_mut() => return End::of_closed(&outbox),
+                () = input.reserve(outbox, wanted) => continue,
+                end = closed.as_mut() => return end,
             },
             Stop::Incomplete(_) => {
                 stop = tokio::select! {
@@ -105,16 +105,22 @@ async fn run_all<P: Backpressured + Keepalive>(
                         Stop::Close(end) => return end,
                         stop => stop,
                     },
-                    () = closed.as_mut() => return End::of_closed(&outbox),
+                    end = closed.as_mut() => return end,
                 };
                 continue;
             }
         };
-        if let Next::Close(end) = next {
-            return end;
+        match next {
+            Next::Close(end) => return end,
+            Next::Go => stop = input.take(protocol),
         }
-        stop = input.take(protocol);
     }
+}
+
+/// Waits until the session has been closed.
+async fn closed(outbox: &Outbox) -> End {
+    outbox.closed().await;
+    End::of_closed(outbox)
 }
 
 /// Enforces the connection's memory limit. Returns a congested outbox to wait for.

@@ -47,7 +47,7 @@ impl<'a> Input<'a> {
         // A command that starts now could be cut off, after an ack that follows it has passed.
         let mut take = |input: &[u8]| {
             let is_leaving = protocol.session().outbox().is_leaving();
-            if is_leaving { (input.len(), Stop::Incomplete(0)) } else { protocol.take(input) }
+            if is_leaving { (0, Stop::Incomplete(0)) } else { protocol.take(input) }
         };
         let read = poll_fn(|context| poll_take(reader, context, carry, &mut take));
         let (consumed, stop) = read.await?;

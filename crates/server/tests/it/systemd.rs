@@ -20,5 +20,5 @@ fn systemd_is_told_when_the_broker_is_ready_and_when_it_stops() {
     broker.client();
     broker.terminate(Duration::from_secs(30));
     assert_eq!(hear(), "STOPPING=1");
-    assert_eq!(hear(), "EXTEND_TIMEOUT_USEC=10000000");
+    assert_eq!(hear(), "EXTEND_TIMEOUT_USEC=15000000");
 }

@@ -78,10 +78,12 @@ struct State {
 }
 
 impl State {
-    /// Returns true if a request is still on its way, or its reply has not been taken.
+    /// Returns true if a request is still on its way, or its reply has not been taken. A link that
+    /// waits for a full queue does not count, because that can take long.
     fn is_waiting(&self) -> bool {
-        let has_requests = self.journal.as_ref().is_some_and(|it| it.has_requests());
-        self.failure.is_none() && !self.is_ended && (has_requests || !self.replies.is_empty())
+        let journal = self.journal.as_ref().filter(|it| it.blocked.0 == 0);
+        let is_open = self.failure.is_none() && !self.is_ended;
+        is_open && journal.is_some_and(|it| it.has_requests() || !self.replies.is_empty())
     }
 }
 

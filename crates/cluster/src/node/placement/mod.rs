@@ -262,7 +262,7 @@ impl Layout {
                 if is_short { !is_copying } else { is_idle && may_balance && is_complete };
             steps.extend(may_add.then_some(step));
         }
-        // Each change of a leader disconnects clients, so these run together, and last if they can.
+        // Each change of a leader interrupts clients, so these run together, and last if they can.
         let is_placed = self.is_placed(&goals);
         let may_lead = may_balance && (is_placed || !is_complete && steps.is_empty());
         let mut is_balanced = is_led && is_placed && !is_growing;

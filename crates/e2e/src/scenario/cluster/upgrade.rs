@@ -22,6 +22,9 @@ pub struct Plan {
     /// The `courant` binary of the earlier release
     #[arg(long)]
     pub from: PathBuf,
+    /// The number of shards
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=16))]
+    pub shards: u16,
 }
 
 /// Runs the campaign.
@@ -32,10 +35,12 @@ pub fn run(plan: &Plan) -> Result<Figures> {
 fn upgrade(plan: &Plan, cluster: &mut Cluster) -> Result<Figures> {
     for node in &mut cluster.nodes {
         node.binary.clone_from(&plan.from);
+        node.set_shards(plan.shards);
         node.spawn()?;
     }
     cluster.nodes.iter_mut().try_for_each(Node::wait_ready)?;
-    let mut load = Load::new(cluster.nodes.iter().map(|node| node.addresses).collect(), 1);
+    let mut load =
+        Load::new(cluster.nodes.iter().map(|node| node.addresses).collect(), plan.shards);
     load.declare()?;
     let since = Instant::now();
     load.start(1);
@@ -50,6 +55,10 @@ fn upgrade(plan: &Plan, cluster: &mut Cluster) -> Result<Figures> {
             wait_confirms(&load, 50)?;
         }
     }
+    // A connection that is opened after the upgrade survives a leader change.
+    let mut client = cluster.client(0);
+    lead(&cluster[1])?;
+    client.line("STATS").context("the upgraded cluster did not keep a connection")?;
     let mut figures = Figures::default();
     figures.count("nodes upgraded", NODES as u64, None);
     figures.time("longest pause of a publisher", loopback::longest_pause(&load, since), None);

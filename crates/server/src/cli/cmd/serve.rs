@@ -134,7 +134,7 @@ impl Serve {
 /// Waits up to `patience` for consumers to acknowledge their messages.
 async fn drain(backend: &Backend, patience: Duration) {
     // systemd would kill a broker whose drain is longer than its unit allows.
-    let needed_us = (patience + Duration::from_secs(10)).as_micros();
+    let needed_us = (patience + Duration::from_secs(15)).as_micros();
     let needed_us = u32::try_from(needed_us).unwrap_or(u32::MAX);
     let _ = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(needed_us)]);
     let count = match backend {

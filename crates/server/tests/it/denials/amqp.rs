@@ -6,7 +6,7 @@ use courant_wire::amqp::method::{MethodId, id};
 use courant_wire::amqp::properties::Basic;
 use courant_wire::amqp::table::TableWriter;
 
-use super::{Needs, Reaches, Rule, assert_complete, check, site, variants};
+use super::{Needs, Reaches, Rule, assert_complete, check, sites, variants};
 
 /// A row has the method, and its arguments separated by spaces. `-` stands for an empty one.
 const ROWS: &[(Rule, &str)] = &[
@@ -107,19 +107,20 @@ fn methods() {
                Recover, ConfirmSelect, TxSelect, TxRollback";
     let names = ROWS.iter().map(|(_, row)| row.split(' ').next().unwrap().to_owned());
     assert_complete(&variants("wire/src/amqp/method.rs", "Method<"), names, own);
-    let site = site();
-    check(&site, ROWS, |user, row| {
-        let words: Vec<_> =
-            row.split(' ').map(|word| if word == "-" { "" } else { word }).collect();
-        let mut client = site.amqp(user);
-        let reply = send(&mut client, words[0], &words[1..]).unwrap();
-        // The reply to the close of the connection comes after its queues are gone.
-        client.say(0, MethodId(10, 50), |it| it.u16(200).short(b"").u16(0).u16(0)).unwrap();
-        assert!(client.is_closed());
-        if reply.id == id::CHANNEL_CLOSE && reply.code() == 403 {
-            Err(reply.text())
-        } else {
-            Ok(String::new())
-        }
-    });
+    for site in sites() {
+        check(&site, ROWS, |user, row| {
+            let words: Vec<_> =
+                row.split(' ').map(|word| if word == "-" { "" } else { word }).collect();
+            let mut client = site.amqp(user);
+            let reply = send(&mut client, words[0], &words[1..]).unwrap();
+            // The reply to the close of the connection comes after its queues are gone.
+            client.say(0, MethodId(10, 50), |it| it.u16(200).short(b"").u16(0).u16(0)).unwrap();
+            assert!(client.is_closed());
+            if reply.id == id::CHANNEL_CLOSE && reply.code() == 403 {
+                Err(reply.text())
+            } else {
+                Ok(String::new())
+            }
+        });
+    }
 }

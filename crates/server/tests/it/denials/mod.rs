@@ -16,6 +16,7 @@ use std::collections::BTreeSet;
 
 use courant_e2e::binary;
 use courant_e2e::broker::site::{ADMIN, PERMISSIONS, Site, all_on, user};
+use courant_e2e::cluster::{WITHIN, poll};
 
 /// A message ID that no queue has.
 const ID: &str = "zzzz";
@@ -41,15 +42,24 @@ fn site() -> Site {
     site_with("")
 }
 
+/// Returns a standalone broker, and then a follower.
+fn sites() -> impl Iterator<Item = Site> {
+    [Site::start, Site::at_follower].into_iter().map(|start| prepare(start, ""))
+}
+
 /// Like [`site`], with more tables in the configuration.
 fn site_with(configuration: &str) -> Site {
+    prepare(Site::start, configuration)
+}
+
+fn prepare(start: fn(&str) -> Site, configuration: &str) -> Site {
     let lacking = PERMISSIONS.map(|missing| {
         let others =
             PERMISSIONS.iter().filter(|it| **it != missing).map(|it| format!("{it} = ['#']\n"));
         user(&format!("no-{missing}"), &others.collect::<Vec<_>>().concat())
     });
     let tenant = user("tenant", &all_on("'own*', 'own*.#'"));
-    let site = Site::start(&format!("{configuration}{}{tenant}", lacking.concat()));
+    let site = start(&format!("{configuration}{}{tenant}", lacking.concat()));
     site.declare(
         "DECLARE queue:secret retain:60000\nDECLARE queue:own retain:60000
          DECLARE exchange:secret-x\nDECLARE exchange:own-x\n\
@@ -79,6 +89,8 @@ fn state(site: &Site) -> String {
 fn check<R: std::fmt::Debug>(site: &Site, rows: &[(Rule, R)], run: impl Fn(&str, &R) -> Outcome) {
     let before = state(site);
     let mut faults = Vec::new();
+    // A follower reports its denials a moment later.
+    let is_counted = |before| Some(site.count("courant_denials_total")).filter(|it| *it > before);
     for (rule, request) in rows {
         let (users, permission) = match *rule {
             Needs(permission) => {
@@ -101,7 +113,7 @@ fn check<R: std::fmt::Debug>(site: &Site, rows: &[(Rule, R)], run: impl Fn(&str,
                 format!("user \"{user}\" lacks the {}", if index == 0 { permission } else { "" });
             if !outcome.as_ref().is_err_and(|text| text.is_empty() || text.contains(&expected)) {
                 faults.push(format!("{request:?} as {user}: {outcome:?}"));
-            } else if site.count("courant_denials_total") != denials + 1 {
+            } else if poll(WITHIN, || is_counted(denials)) != Some(denials + 1) {
                 faults.push(format!("{request:?} as {user} is not counted once"));
             }
         }

@@ -4,7 +4,7 @@ use courant_client::{Destination, Login, Mode, Options, Subscribe, Transaction};
 use courant_e2e::broker::site::{PASSWORD, Site};
 use courant_e2e::client::ClientError;
 
-use super::{Filtered, ID, Needs, Outcome, Reaches, Rule, assert_complete, check, site, variants};
+use super::{Filtered, ID, Needs, Outcome, Reaches, Rule, assert_complete, check, sites, variants};
 
 /// The commands of a row are separated by `;`.
 const TEXT: &[(Rule, &str)] = &[
@@ -104,23 +104,25 @@ fn text_commands() {
         words(1).map(str::to_owned),
         "",
     );
-    let site = site();
-    let own_id = own_message(&site);
-    check(&site, TEXT, |user, row| {
-        let mut client = site.text(user);
-        for command in row.replace(":ID", &format!(":{ID}")).replace("OWN", &own_id).split(';') {
-            match client.line(command) {
-                Err(ClientError::Refused(it)) if it.number == 300 => return Err(it.sentence),
-                Err(ClientError::Refused(it)) if it.number >= 200 => return Ok(it.sentence),
-                // `MOVE` reports the result of each message in a successful reply.
-                Ok(reply) if format!("{reply:?}").contains(",not-allowed") => {
-                    return Err(String::new());
-                }
-                reply => reply.unwrap_or_else(|error| panic!("{command}: {error}")),
-            };
-        }
-        Ok(format!("{:?}", client.told()))
-    });
+    for site in sites() {
+        let own_id = own_message(&site);
+        check(&site, TEXT, |user, row| {
+            let mut client = site.text(user);
+            for command in row.replace(":ID", &format!(":{ID}")).replace("OWN", &own_id).split(';')
+            {
+                match client.line(command) {
+                    Err(ClientError::Refused(it)) if it.number == 300 => return Err(it.sentence),
+                    Err(ClientError::Refused(it)) if it.number >= 200 => return Ok(it.sentence),
+                    // `MOVE` reports the result of each message in a successful reply.
+                    Ok(reply) if format!("{reply:?}").contains(",not-allowed") => {
+                        return Err(String::new());
+                    }
+                    reply => reply.unwrap_or_else(|error| panic!("{command}: {error}")),
+                };
+            }
+            Ok(format!("{:?}", client.told()))
+        });
+    }
 }
 
 /// `Line` carries a text command, which the other table covers.
@@ -179,6 +181,8 @@ fn binary_frames() {
         BINARY.iter().map(|(_, it)| it.0.to_owned()),
         own,
     );
-    let (site, runtime) = (site(), tokio::runtime::Runtime::new().unwrap());
-    check(&site, BINARY, |user, row| runtime.block_on(send(&site, user, *row)));
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    for site in sites() {
+        check(&site, BINARY, |user, row| runtime.block_on(send(&site, user, *row)));
+    }
 }

@@ -332,9 +332,12 @@ fn the_consumers_of_a_stopping_node_get_no_new_job() {
     cluster[node].signal(Signal::TERM).unwrap();
     until("the node fails readiness", || !cluster[node].is_ready());
     idle.line(&ack).unwrap();
-    // The pause begins within milliseconds.
-    std::thread::sleep(Duration::from_secs(1));
-    cluster.client(leader).publish("queue:idle", b"next").unwrap();
+    let mut admin = cluster.client(leader);
+    until("the consumer is paused", || {
+        admin.publish("queue:idle", b"next").unwrap();
+        let Ok(job) = idle.message_within(Duration::from_secs(1)) else { return true };
+        idle.line(&format!("ACK msg_id:{}", job.handle.unwrap())).is_err()
+    });
     assert!(idle.message_within(Duration::from_secs(3)).is_err());
     slow.line(&last).unwrap();
     assert!(cluster[node].wait_exit().unwrap().success());
