@@ -48,7 +48,7 @@ fn publish(mut client: Mqtt, is_over: &AtomicBool) {
     }
 }
 
-/// Expects each number once and in order, without the DUP flag.
+/// Expects each number once and in order. After a crash, even a first delivery has the DUP flag.
 fn consume(mut client: Mqtt, received: &AtomicU64) {
     loop {
         let said = client.hear().unwrap();
@@ -58,7 +58,7 @@ fn consume(mut client: Mqtt, received: &AtomicU64) {
             continue;
         }
         let message = client.decode(&said).unwrap();
-        let (qos, is_again, _) = message.flags;
+        let (qos, ..) = message.flags;
         client
             .answer(if qos == 1 { PacketKind::PubAck } else { PacketKind::PubRec }, message.id)
             .unwrap();
@@ -66,7 +66,7 @@ fn consume(mut client: Mqtt, received: &AtomicU64) {
             return;
         }
         let expected = received.fetch_add(1, SeqCst) + 1;
-        assert_eq!((message.payload, is_again), (expected.to_string(), false));
+        assert_eq!(message.payload, expected.to_string());
     }
 }
 
@@ -115,7 +115,13 @@ fn only_the_devices_of_a_lost_node_that_stay_away_have_their_wills_published() {
     let device = |number: usize| {
         connect(&cluster[number % 3], &number.to_string(), number.is_multiple_of(2), true).0
     };
-    let mut devices: Vec<_> = (0..count).map(device).collect();
+    // One at a time, the first devices would time out before the last has connected.
+    let mut devices: Vec<_> = std::thread::scope(|scope| {
+        let part =
+            |first| scope.spawn(move || (first..count).step_by(30).map(device).collect::<Vec<_>>());
+        let parts: Vec<_> = (0..30).map(part).collect();
+        parts.into_iter().flat_map(|it| it.join().unwrap()).collect()
+    });
     let lost = cluster.follower();
     cluster.lead(lost);
     for device in &mut devices {
