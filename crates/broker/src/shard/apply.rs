@@ -42,7 +42,9 @@ impl Shard {
             let state = &mut *guard;
             state.recent = Some(Arc::clone(batch));
             let mut left = APPLY_STEP;
-            while !is_done && left > 0 && state.engine.dirty() < DIRTY_STEP {
+            // No dispatch runs while homes resume, so it would not lower this count.
+            let dirty_max = if state.is_resuming { usize::MAX } else { DIRTY_STEP };
+            while !is_done && left > 0 && state.engine.dirty() < dirty_max {
                 let next: [_; AHEAD] = std::array::from_fn(|_| frames.next());
                 let records =
                     next.iter().flatten().map(|frame| 1 + frame.head.len() / RECORD_BYTES);

@@ -396,6 +396,22 @@ fn a_connection_administers_its_exclusive_queues_on_every_shard() {
 }
 
 #[test]
+fn hundreds_of_busy_queues_resume_after_a_crash() {
+    let mut cluster = Cluster::start(3);
+    let node = cluster.follower();
+    let mut workers: Vec<_> =
+        (0..200).map(|it| worker(&cluster, node, &format!("q{it}"))).collect();
+    for (number, (client, _)) in workers.iter_mut().enumerate() {
+        client.publish(&format!("queue:q{number}"), b"next").unwrap();
+    }
+    cluster.kill_leader();
+    for (client, ack) in &mut workers {
+        client.line(ack).unwrap();
+        assert_eq!(client.message().unwrap().body, b"next");
+    }
+}
+
+#[test]
 fn the_jobs_of_a_lost_node_go_to_other_consumers() {
     let mut cluster = Cluster::start(3);
     for kills_leader in [false, true] {
