@@ -17,7 +17,7 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   mem_limit: 1g
-  # A shutdown takes up to `drain` plus 10 seconds.
+  # A shutdown takes up to `drain` plus 15 seconds.
   stop_grace_period: 30s
 
 x-cluster: &cluster

@@ -32,17 +32,19 @@ pub(super) async fn hand_over(core: &Core, member: Arc<Member>) {
 
 /// Returns once the consumers are paused and hold no job. `unacked` has the latest count of each
 /// shard, which stays while the shard has no leader.
-pub(super) async fn run(core: &Core, unacked: &mut [u64]) {
+pub(super) async fn run(core: &Core, unacked: &mut [Option<u64>]) {
     while timeout(PAUSE_MAX, finish(core, true, unacked)).await.is_err() {
         finish(core, false, unacked).await;
     }
 }
 
-async fn finish(core: &Core, pauses_all: bool, unacked: &mut [u64]) {
+async fn finish(core: &Core, pauses_all: bool, unacked: &mut [Option<u64>]) {
     loop {
         let counts = join_all(core.shards().map(|shard| step(core, shard, pauses_all))).await;
-        unacked.iter_mut().zip(counts).for_each(|(last, count)| *last = count.unwrap_or(*last));
-        if unacked.iter().all(|count| *count == 0) {
+        unacked.iter_mut().zip(counts).for_each(|(last, count)| *last = count.or(*last));
+        // A shard that has not responded yet will get a leader, unless all nodes are stopping.
+        let is_alone = core.peers.online().iter().all(|it| it.impairment.is_some());
+        if unacked.iter().all(|count| count.map_or(is_alone, |it| it == 0)) {
             return;
         }
         sleep(POLL).await;

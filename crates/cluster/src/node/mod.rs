@@ -171,9 +171,9 @@ impl Node {
         self.core.condition.is_draining.store(true, Ordering::Relaxed);
         let transfers = self.core.members().map(|member| drain::hand_over(&self.core, member));
         let _ = timeout(HANDOVER_TIME_MAX, join_all(transfers)).await;
-        let mut unacked = vec![0; self.core.options.shards.into()];
+        let mut unacked = vec![None; self.core.options.shards.into()];
         let _ = timeout(patience, drain::run(&self.core, &mut unacked)).await;
-        usize::try_from(unacked.iter().sum::<u64>()).unwrap_or(usize::MAX)
+        usize::try_from(unacked.iter().flatten().sum::<u64>()).unwrap_or(usize::MAX)
     }
 
     /// Returns true if the node has been removed from its cluster.

@@ -190,7 +190,8 @@ impl Will {
     /// publishes.
     pub(super) fn leave(door: &Arc<MqttDoor>, left: LeftWill) {
         let LeftWill { mut id, stored, principal, id_guard, is_outage } = left;
-        let delay_s = stored.delay_s.max(if is_outage { OUTAGE_DELAY_S } else { 0 });
+        let own_s = if id.due().is_some() { 0 } else { stored.delay_s };
+        let delay_s = own_s.max(if is_outage { OUTAGE_DELAY_S } else { 0 });
         let now_ms = door.state().clock().now_ms();
         let due = WillDue { at_ms: now_ms + u64::from(delay_s) * 1000, is_outage };
         // If an outage has outlasted the delay, the device has had no chance to reconnect.

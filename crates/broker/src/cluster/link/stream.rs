@@ -114,7 +114,7 @@ impl Links {
         }
         let resumable = link.session.resumable.as_mut()?;
         (resumable.seen_up_to, resumable.stored) = (state.seen_up_to, stored);
-        self.lacks_deliveries |= !link.session.restore(&state).await;
+        self.lacks_deliveries |= !link.session.restore(&state, !self.lacks_deliveries).await;
         Some(link)
     }
 

@@ -18,8 +18,9 @@ const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 impl Session {
     /// Restores the settings, subscriptions and unacked deliveries. The shard must not dispatch
     /// meanwhile. A subscription that is no longer possible is canceled. Returns false if a part of
-    /// a queue could not be loaded, so that deliveries are missing.
-    pub(crate) async fn restore(&mut self, state: &LinkState) -> bool {
+    /// a queue could not be loaded, so that deliveries are missing. It waits for such parts only
+    /// with `is_patient`.
+    pub(crate) async fn restore(&mut self, state: &LinkState, is_patient: bool) -> bool {
         if !state.settings.is_empty()
             && let Some((credit, counts_every_return)) = decode(&state.settings)
         {
@@ -48,7 +49,7 @@ impl Session {
             }
         }
         self.resumable.iter_mut().for_each(|it| it.events.clear());
-        self.restore_leases(&state.unacked, holders).await
+        self.restore_leases(&state.unacked, holders, is_patient).await
     }
 
     async fn subscribe_again(&mut self, tag: Tag, it: Description) -> Result<(), Refusal> {
@@ -82,9 +83,9 @@ impl Session {
         &mut self,
         mut unacked: &[Unacked],
         mut holders: HashMap<u64, SubscriptionId>,
+        mut is_patient: bool,
     ) -> bool {
         let Self { shard, id, resumable: Some(resumable), .. } = self else { return true };
-        let mut is_patient = true;
         while !unacked.is_empty() {
             let (loaded, now_ms) = (shard.loaded.notified(), shard.clock.now_ms());
             let restored = shard.update(|State { engine, effects, .. }| {

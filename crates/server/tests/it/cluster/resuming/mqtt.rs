@@ -175,14 +175,17 @@ fn a_stopping_node_sends_its_devices_elsewhere_and_holds_their_wills() {
     assert!(watcher.hear_within(Duration::from_secs(1)).unwrap().is_none());
     cluster[stopping].wait_exit().unwrap();
     let _back = connect(&cluster[other], "back", true, true);
-    // Later leader changes do not prolong the delay.
+    // A leader change restarts the delay only if it ends during that change.
     let will = (0..30).find_map(|_| {
         let next = cluster.follower();
         cluster.lead(next);
-        watcher.hear_within(Duration::from_secs(3)).unwrap()
+        watcher.send(&[0xc0, 0]).unwrap();
+        let mut said = std::iter::from_fn(|| watcher.hear_within(Duration::from_secs(3)).unwrap());
+        said.find(|it| it.kind != PacketKind::PingResp)
     });
     assert_eq!(watcher.decode(&will.unwrap()).unwrap().payload, "away");
-    assert!(watcher.is_quiet().unwrap());
+    let mut rest = std::iter::from_fn(|| watcher.hear_within(Duration::from_millis(300)).unwrap());
+    assert!(rest.all(|it| it.kind == PacketKind::PingResp));
 }
 
 #[test]
