@@ -95,6 +95,12 @@ struct Arguments {
     /// Compare the CPU time of Courant's nodes with 1 and 12 shards, and measure links
     #[arg(long, conflicts_with_all = ["workloads", "cluster", "peers", "grpc", "json"])]
     shards: bool,
+    /// Compare the CPU time per message with that of this binary, on three nodes with one shard
+    #[arg(long, requires = "shards", value_name = "BINARY")]
+    baseline: Option<PathBuf>,
+    /// The numbers of shards to compare with the baseline
+    #[arg(long, requires = "baseline", value_delimiter = ',', default_value = "1,3,6")]
+    shard_counts: Vec<u16>,
     /// Where data folders are made: its file system is measured too
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     folder: PathBuf,
@@ -116,7 +122,11 @@ fn main() -> Result<()> {
     if arguments.shards {
         let (time, rounds) = (Duration::from_secs_f64(arguments.seconds), arguments.rounds);
         let plan = cluster::shards::Plan { time, rounds, directory: &arguments.folder };
-        return cluster::shards::run(&plan, &mut std::io::stdout());
+        let (counts, out) = (&arguments.shard_counts, &mut std::io::stdout());
+        return match &arguments.baseline {
+            Some(baseline) => cluster::shards::baseline::run(&plan, baseline, counts, out),
+            None => cluster::shards::run(&plan, out),
+        };
     }
     if arguments.grpc {
         let time = Duration::from_secs_f64(arguments.seconds);

@@ -37,14 +37,19 @@ pub(super) struct Own {
 impl Own {
     /// Starts the nodes. Returns when all of them are voters and there is a leader.
     pub(super) fn start(parent: &Path) -> Result<Own> {
-        Self::start_with(parent, NODES, 1)
+        Self::start_with(&binary()?, parent, NODES, 1)
     }
 
     /// Like [`Own::start`], for any cluster. It also waits until the shards are balanced.
-    pub(super) fn start_with(parent: &Path, size: usize, shards: u16) -> Result<Own> {
+    pub(super) fn start_with(
+        binary: &Path,
+        parent: &Path,
+        size: usize,
+        shards: u16,
+    ) -> Result<Own> {
         let free_addresses = || free_addresses_for(size);
-        let (binary, mut nodes) = (binary()?, Nodes::new(parent)?);
-        let secret = Command::new(&binary).args(["cluster", "secret"]).output()?;
+        let mut nodes = Nodes::new(parent)?;
+        let secret = Command::new(binary).args(["cluster", "secret"]).output()?;
         let error = String::from_utf8_lossy(&secret.stderr);
         ensure!(secret.status.success(), "`courant cluster secret` failed: {}", error.trim());
         let secret_file = nodes.directory().join("secret");
@@ -54,7 +59,7 @@ impl Own {
         let peers: Vec<String> = free_addresses()?.iter().map(ToString::to_string).collect();
         let (native, amqp, http) = (free_addresses()?, free_addresses()?, free_addresses()?);
         for (node, address) in peers.iter().enumerate() {
-            let mut command = Command::new(&binary);
+            let mut command = Command::new(binary);
             command.args(["serve", "--mqtt", "off", "--log", "error"]);
             for (flag, listeners) in [("--native", &native), ("--amqp", &amqp), ("--http", &http)] {
                 command.arg(flag).arg(listeners[node].to_string());

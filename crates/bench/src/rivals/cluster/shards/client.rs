@@ -1,7 +1,7 @@
 //! An AMQP publisher and consumer with any number of channels, each on its own connection.
 //!
-//! A body starts with its number. The last message has the number [`END`] and the count of the
-//! others, and is sent once they are all confirmed.
+//! A body starts with its number. A publisher's last message has the number [`END`] and the count
+//! of its others, and is sent once they are all confirmed.
 
 use std::collections::VecDeque;
 use std::io::{Read as _, Write as _};
@@ -117,11 +117,12 @@ impl Connection {
         self.expect(id::ACK).map(|()| sent)
     }
 
-    /// Acks each message until all have arrived. With one channel, it also verifies their order.
-    pub(super) fn consume(&mut self) -> Result<()> {
-        let (mut received, mut sum, mut total, mut tag) = (0_u64, 0_u64, None, 0);
-        let is_ordered = self.channels == 1;
-        while total.is_none_or(|total| received < total) {
+    /// Acks each message until all have arrived. With one channel and one publisher, it also
+    /// verifies their order.
+    pub(super) fn consume(&mut self, publishers: usize) -> Result<()> {
+        let (mut received, mut sum, mut counts, mut tag) = (0_u64, 0_u64, Vec::new(), 0);
+        let is_ordered = self.channels == 1 && publishers == 1;
+        while counts.len() < publishers || received < counts.iter().sum() {
             self.exchange(|frame, output| {
                 match (frame.kind, frame.payload) {
                     (FrameKind::Method, [0, 60, 0, 60, 1, b'c', rest @ ..]) => tag = word(rest, 0)?,
@@ -130,7 +131,7 @@ impl Connection {
                         method::write(output, frame.channel, id::ACK, |it| it.u64(tag).u8(0));
                         let number = word(body, 0)?;
                         if number == END {
-                            total = Some(word(body, 1)?);
+                            counts.push(word(body, 1)?);
                             return Ok(());
                         }
                         ensure!(!is_ordered || number == received, "{number} is out of order");
@@ -143,7 +144,8 @@ impl Connection {
                 Ok(())
             })?;
         }
-        ensure!(sum == (0..received).sum::<u64>(), "messages were lost or repeated");
+        let expected: u64 = counts.into_iter().flat_map(|count| 0..count).sum();
+        ensure!(sum == expected, "messages were lost or repeated");
         // The response shows that the node has read the acks.
         self.call(1, MethodId(60, 10), id::QOS_OK, |it| it.u32(0).u16(1).u8(0))
     }

@@ -4,6 +4,7 @@
 //! All nodes share one machine, so the rate of a cluster says little. The CPU time of the busiest
 //! node per message is what limits a cluster of separate machines.
 
+pub mod baseline;
 mod client;
 mod model;
 
@@ -17,6 +18,7 @@ use courant_load::figure::float;
 
 use super::Cluster as _;
 use super::own::Own;
+use crate::rivals::server::binary;
 use client::Connection;
 use model::Roles;
 
@@ -54,9 +56,35 @@ struct Flow {
 #[derive(Debug)]
 struct Load {
     flows: Vec<Flow>,
+    /// The number of publishers of each queue, which connect to consecutive nodes.
+    publishers: usize,
     channels: u16,
+    /// The unconfirmed messages of each publisher.
     window: u16,
+    prefetch: u16,
     time: Duration,
+}
+
+impl Load {
+    /// Returns a load with one publisher per queue, whose window is also the consumer's prefetch.
+    fn pairs(flows: Vec<Flow>, channels: u16, window: u16, time: Duration) -> Self {
+        Self { flows, publishers: 1, channels, window, prefetch: window, time }
+    }
+
+    /// Returns the load on 48 queues. The clients of each shard's queues are on different nodes.
+    fn bulk(nodes: u16, shards: u16, time: Duration) -> Self {
+        let flow = |queue: u16| Flow {
+            shard: (queue / (QUEUES / SHARDS)) % shards,
+            publisher: usize::from(queue % nodes),
+            consumer: usize::from((queue + 1) % nodes),
+        };
+        Self::pairs((0..QUEUES).map(flow).collect(), 1, WINDOW, time)
+    }
+
+    /// Like [`Self::bulk`], with 480 publishers that each wait for their confirm.
+    fn many(nodes: u16, shards: u16, time: Duration) -> Self {
+        Self { publishers: 10, window: 1, ..Self::bulk(nodes, shards, time) }
+    }
 }
 
 /// The result of one round.
@@ -84,7 +112,7 @@ pub fn run(plan: &Plan<'_>, out: &mut dyn Write) -> Result<()> {
     writeln!(out, "Load average at the start: {}", load.split(' ').next().unwrap_or_default())?;
     writeln!(out, "CPU time is in µs per message. Each row is the median of {}.", plan.rounds)?;
     let single = spread(plan, out)?;
-    let mut bench = Bench::start(plan, 3, 3)?;
+    let mut bench = Bench::start(plan, &binary()?, 3, 3)?;
     links(&mut bench, out)?;
     let roles = roles(&mut bench)?;
     heading(out, "Role | CPU time")?;
@@ -118,18 +146,10 @@ fn spread(plan: &Plan<'_>, out: &mut dyn Write) -> Result<f64> {
     let mut baselines = Vec::new();
     for (nodes, goal) in GOALS {
         for shards in [1, SHARDS] {
-            let mut bench = Bench::start(plan, nodes, shards)?;
+            let mut bench = Bench::start(plan, &binary()?, nodes, shards)?;
             bench.cluster.nodes().wait_until_quiet()?;
             let idle = bench.cluster.nodes().highest_cpu_use(plan.time / 2)? * 100.0;
-            // The clients of each shard's four queues are on different nodes.
-            let flow = |queue: u16| Flow {
-                shard: (queue / (QUEUES / SHARDS)) % shards,
-                publisher: usize::from(queue % nodes),
-                consumer: usize::from((queue + 1) % nodes),
-            };
-            let flows = (0..QUEUES).map(flow).collect();
-            let round =
-                bench.median(&Load { flows, channels: 1, window: WINDOW, time: plan.time })?;
+            let round = bench.median(&Load::bulk(nodes, shards, plan.time))?;
             let (rate, total, busiest) = (round.rate, round.total(), round.busiest());
             let mut share = String::new();
             if shards == 1 {
@@ -154,7 +174,7 @@ fn links(bench: &mut Bench<'_>, out: &mut dyn Write) -> Result<()> {
         for (place, node) in [("local", owner), ("remote", (owner + 1) % 3)] {
             let flows = vec![Flow { shard: 1, publisher: node, consumer: node }];
             let time = bench.plan.time / 2;
-            let round = bench.median(&Load { flows, channels, window: LINK_WINDOW, time })?;
+            let round = bench.median(&Load::pairs(flows, channels, LINK_WINDOW, time))?;
             let (rate, entry, total) = (round.rate, round.nodes[node], round.total());
             writeln!(out, "| {channels} | {place} | {rate:.0} | {entry:.2} | {total:.2} |")?;
         }
@@ -169,7 +189,7 @@ fn roles(bench: &mut Bench<'_>) -> Result<Roles> {
     let mut clients_on = |node: usize| {
         let flow = Flow { shard: 1, publisher: node, consumer: node };
         let flows = vec![flow; usize::from(QUEUES / SHARDS)];
-        bench.median(&Load { flows, channels: 1, window: WINDOW, time })
+        bench.median(&Load::pairs(flows, 1, WINDOW, time))
     };
     let (local, remote) = (clients_on(owner)?.nodes, clients_on(entry)?.nodes);
     Ok(Roles::derive(local[owner], remote[entry], remote[owner], remote[other]))
@@ -185,9 +205,9 @@ struct Bench<'a> {
 }
 
 impl<'a> Bench<'a> {
-    fn start(plan: &Plan<'a>, nodes: u16, shards: u16) -> Result<Self> {
+    fn start(plan: &Plan<'a>, binary: &Path, nodes: u16, shards: u16) -> Result<Self> {
         // A port that was free can be taken by an outgoing connection before its node starts.
-        let start = || Own::start_with(plan.directory, nodes.into(), shards);
+        let start = || Own::start_with(binary, plan.directory, nodes.into(), shards);
         let cluster = start().or_else(|_| start())?;
         Ok(Self { plan: *plan, cluster, shards, queues: 0 })
     }
@@ -214,21 +234,24 @@ impl<'a> Bench<'a> {
     }
 
     fn round(&mut self, load: &Load) -> Result<Round> {
-        let Load { channels, window, time, .. } = *load;
-        let mut pairs = Vec::new();
+        let Load { publishers: count, channels, window, prefetch, time, .. } = *load;
+        let (mut publishers, mut consumers) = (Vec::new(), Vec::new());
         for flow in &load.flows {
             let (queue, amqp) = (self.new_queue(flow.shard), self.cluster.amqp());
-            let publisher = Connection::publisher(amqp[flow.publisher], &queue, channels)?;
-            let consumer = Connection::consumer(amqp[flow.consumer], &queue, channels, window)?;
-            pairs.push((publisher, consumer));
+            for address in amqp.iter().cycle().skip(flow.publisher).take(count) {
+                publishers.push(Connection::publisher(*address, &queue, channels)?);
+            }
+            consumers.push(Connection::consumer(amqp[flow.consumer], &queue, channels, prefetch)?);
         }
         let gauge = self.cluster.nodes().gauge();
         let (before, started) = (gauge.read()?, Instant::now());
         let messages = std::thread::scope(|scope| {
             let mut threads = Vec::new();
-            for (publisher, consumer) in &mut pairs {
+            for consumer in &mut consumers {
+                threads.push(scope.spawn(move || consumer.consume(count).map(|()| 0)));
+            }
+            for publisher in &mut publishers {
                 threads.push(scope.spawn(move || publisher.publish(window, started + time)));
-                threads.push(scope.spawn(move || consumer.consume().map(|()| 0)));
             }
             let results = threads.into_iter().map(std::thread::ScopedJoinHandle::join);
             results.map(|it| it.map_err(|_| anyhow!("a client panicked"))?).sum::<Result<u64>>()
