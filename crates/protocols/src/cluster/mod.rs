@@ -2,7 +2,7 @@
 //!
 //! Native, AMQP and MQTT connections are served on the node's [`Home`], so that they survive a
 //! leader change. `legacy/` serves them until the cluster can use homes. HTTP is forwarded per
-//! request (`http/node.rs`), and its WebSockets use the adapters of a leader's term.
+//! request (`http/node.rs`), except for a WebSocket that carries one of those three protocols.
 //!
 //! This module is a part of the `courant` binary, and may change in any release.
 
@@ -85,8 +85,15 @@ impl Listeners {
     /// Opens the HTTP listener.
     pub async fn http(&self, options: HttpOptions, proxy: ProxyOptions) -> io::Result<Listening> {
         let (address, cluster) = (options.address, Arc::clone(&self.cluster));
-        let listener =
-            Arc::new(NodeListener::new(cluster, Arc::clone(&self.logins), options, proxy)?);
+        let mut listener = NodeListener::new(cluster, Arc::clone(&self.logins), options, proxy)?;
+        if let Some(home) = &self.home {
+            let on_home = |(it, port): &(Arc<StreamListener>, u16)| {
+                let listener = Listener { protocol: it.protocol.name(), port: *port };
+                Some((listener, Arc::clone(&it.home.as_ref()?.1)))
+            };
+            listener.set_home(home, lock(&self.streams).iter().filter_map(on_home).collect());
+        }
+        let listener = Arc::new(listener);
         let listening = Listening::begin(Arc::clone(&listener) as Arc<dyn Serve>, address).await?;
         let _ = self.http.set(listener);
         Ok(listening)

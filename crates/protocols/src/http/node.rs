@@ -4,7 +4,8 @@
 //! shard (`node_home.rs`), so a client's connection survives a leader change. Each client has its
 //! own HTTP/1 connections to the leaders, which therefore know the client's address. They are
 //! in-process for the shards that this node leads. gRPC needs trailers and two-way streams, so its
-//! calls share one HTTP/2 connection to any shard instead.
+//! calls share one HTTP/2 connection to any shard instead. A WebSocket that carries another protocol
+//! goes to the node's [`Home`].
 
 use super::compat::rabbitmq::{self, Listener};
 use super::guard::{self, Allowed};
@@ -25,7 +26,7 @@ use axum::body::Body;
 use axum::http::header::{EXPECT, HOST, WWW_AUTHENTICATE};
 use axum::http::{Request, Response, StatusCode, Uri, Version};
 use axum::response::IntoResponse;
-use courant::cluster::{Cluster, Logins, Origin, Route, Tunnel};
+use courant::cluster::{Cluster, Home, Logins, Origin, Route, Tunnel};
 use courant::{Broker, Refusal, Refused};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
@@ -43,6 +44,9 @@ const STOP_GRACE: Duration = Duration::from_millis(500);
 /// The leader's routes that need neither a login nor TLS.
 const WITHOUT_LOGIN: [&str; 3] = ["/docs", "/openapi.json", "/ping"];
 
+/// The routes on which a WebSocket carries another protocol.
+const TUNNELS: [&str; 3] = ["/courant", "/amqp", "/mqtt"];
+
 /// The state that all connections of the listener share.
 pub(crate) struct NodeListener {
     port: Port,
@@ -56,6 +60,8 @@ pub(crate) struct NodeListener {
     shared: Rate,
     router: Router,
     current: Current<Door>,
+    /// The node's home, and the adapter for [`TUNNELS`] on it.
+    home: Option<(Home, Arc<Door>)>,
 }
 
 impl NodeListener {
@@ -80,7 +86,19 @@ impl NodeListener {
             shared,
             router,
             current: Current::default(),
+            home: None,
         })
+    }
+
+    /// Serves [`TUNNELS`] with the adapters of their protocols on a home.
+    pub(crate) fn set_home(&mut self, home: &Home, others: Vec<(Listener, Arc<dyn Serve>)>) {
+        let gate = Gate::on(self.port.clone(), home.broker().clone());
+        self.home = Some((home.clone(), self.adapter(gate, others)));
+    }
+
+    fn adapter(&self, gate: Gate, others: Vec<(Listener, Arc<dyn Serve>)>) -> Arc<Door> {
+        let door = super::new_adapter(gate, &self.options, self.proxy.clone(), others);
+        Arc::new(door.sharing(self.shared.clone()))
     }
 
     /// Serves requests with the broker of a shard's new term, until `ended` is set.
@@ -91,9 +109,8 @@ impl NodeListener {
         ended: &watch::Sender<bool>,
         others: Vec<(Listener, Arc<dyn Serve>)>,
     ) {
-        let (gate, rate) = (Gate::on(self.port.until(ended), broker), self.shared.clone());
-        let door = super::new_adapter(gate, &self.options, self.proxy.clone(), others);
-        self.current.set(shard, Some(Arc::new(door.sharing(rate))));
+        let gate = Gate::on(self.port.until(ended), broker);
+        self.current.set(shard, Some(self.adapter(gate, others)));
     }
 
     pub(crate) fn stop(&self, shard: u16) {
@@ -187,7 +204,7 @@ impl Client {
         let forwarded = if self.lacks_tls(&request) && !WITHOUT_LOGIN.contains(&uri.path()) {
             Err(Refusal::TlsRequired.into())
         } else {
-            self.forward(node_home::of(&uri, shards), request).await
+            self.forward(node_home::of(&uri, shards), TUNNELS.contains(&uri.path()), request).await
         };
         match (forwarded, management_method) {
             (Ok(response), _) if has_more_metrics && response.status() == StatusCode::OK => {
@@ -280,16 +297,17 @@ impl Client {
     async fn forward(
         &self,
         home: Option<u16>,
+        is_tunnel: bool,
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Problem> {
         let upgrade = request.extensions_mut().remove::<OnUpgrade>();
         to_http1(&mut request);
         let (mut response, link) = loop {
-            let idle = self.idle_link(home);
+            let idle = if is_tunnel { None } else { self.idle_link(home) };
             let is_new = idle.is_none();
             let mut link = match idle {
                 Some(link) => link,
-                None => self.connect(home).await?,
+                None => self.connect(home, is_tunnel).await?,
             };
             match link.try_send_request(request).await {
                 Ok(response) => break (response, link),
@@ -300,7 +318,9 @@ impl Client {
                 }
             }
         };
-        self.links.lock().unwrap_or_else(PoisonError::into_inner).push((home, link));
+        if !is_tunnel {
+            self.links.lock().unwrap_or_else(PoisonError::into_inner).push((home, link));
+        }
         if let Some(client) =
             upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS)
         {
@@ -326,17 +346,27 @@ impl Client {
     async fn open(&self, home: Option<u16>) -> Result<DuplexStream, Problem> {
         Ok(match self.node.cluster.connect(home, &self.origin).await? {
             Route::Local(shard) => {
-                let (near, far) = tokio::io::duplex(FORWARDED_CHUNK_BYTES);
-                let door = self.node.current.get(shard).ok_or(Refusal::NoLeader)?;
-                door.serve_forwarded(far, &self.origin, Arc::clone(&self.counted));
-                near
+                self.open_here(self.node.current.get(shard).ok_or(Refusal::NoLeader)?)
             }
             Route::Remote(tunnel) => self.relay(tunnel),
         })
     }
 
-    async fn connect(&self, home: Option<u16>) -> Result<SendRequest<Incoming>, Problem> {
-        let stream = self.open(home).await?;
+    fn open_here(&self, door: Arc<Door>) -> DuplexStream {
+        let (near, far) = tokio::io::duplex(FORWARDED_CHUNK_BYTES);
+        door.serve_forwarded(far, &self.origin, Arc::clone(&self.counted));
+        near
+    }
+
+    async fn connect(
+        &self,
+        home: Option<u16>,
+        is_tunnel: bool,
+    ) -> Result<SendRequest<Incoming>, Problem> {
+        let stream = match self.node.home.as_ref().filter(|_| is_tunnel) {
+            Some((own, door)) if own.is_usable().await? => self.open_here(Arc::clone(door)),
+            _ => self.open(home).await?,
+        };
         let (link, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|_| Refusal::NoLeader)?;
         crate::task::spawn(connection.with_upgrades());

@@ -1,6 +1,7 @@
 //! MQTT sessions, wills and client IDs through a leader change.
 
 use std::collections::BTreeSet;
+use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
@@ -9,8 +10,11 @@ use courant_e2e::mqtt::{Hello, Mqtt, packet, text};
 use courant_e2e::random::soak_seed;
 use courant_wire::mqtt::{PacketKind, Version, reason};
 use rustix::process::Signal;
+use tokio_tungstenite::tungstenite;
 
 use super::{PATIENCE, SetOnDrop, all_grow, change_leaders, cluster_with};
+
+const PINGREQ: [u8; 2] = [0xc0, 0];
 
 /// Connects a client. Returns true if its session was present.
 fn connect(node: &Node, id: &str, is_clean: bool, has_will: bool) -> (Mqtt, bool) {
@@ -88,7 +92,7 @@ fn messages_arrive_once(shards: u16) {
         }
         change_leaders(&mut cluster, 50, |_| {
             all_grow(&received, 10);
-            watcher.send(&[0xc0, 0]).unwrap();
+            watcher.send(&PINGREQ).unwrap();
             watcher.expect(PacketKind::PingResp).unwrap();
         });
     });
@@ -144,6 +148,28 @@ fn only_the_devices_of_a_lost_node_that_stay_away_have_their_wills_published() {
 }
 
 #[test]
+fn a_websocket_survives_a_transfer_and_a_crash() {
+    let mut cluster = Cluster::start(3);
+    let url = format!("ws://{}/mqtt", cluster[0].addresses.http);
+    let stream = TcpStream::connect(cluster[0].addresses.http).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let mut socket = tungstenite::client(url, stream).unwrap().0;
+    let mut exchange = |request: Vec<u8>| {
+        socket.send(tungstenite::Message::binary(request)).unwrap();
+        socket.read().unwrap().into_data()
+    };
+    let hello = Hello { id: "browser", is_clean: true, will: None, expiry_s: 0 };
+    assert_eq!(exchange(hello.packet(Version::V5))[0], 0x20);
+    change_leaders(&mut cluster, 1, |_| {
+        let publish = packet(0x32, &[&text("clicks"), &[0, 7, 0], b"x"]);
+        assert_eq!(exchange(publish)[0], 0x40);
+    });
+    cluster[0].signal(Signal::TERM).unwrap();
+    let disconnect = socket.read().unwrap().into_data();
+    assert_eq!((disconnect[0], disconnect[2]), (0xe0, reason::USE_ANOTHER_SERVER));
+}
+
+#[test]
 fn a_client_takes_its_session_over_from_another_node() {
     let mut cluster = Cluster::start(3);
     let mut watcher = subscriber(&cluster[0], ("watcher", true), "wills", 1);
@@ -175,11 +201,11 @@ fn a_stopping_node_sends_its_devices_elsewhere_and_holds_their_wills() {
     assert!(watcher.hear_within(Duration::from_secs(1)).unwrap().is_none());
     cluster[stopping].wait_exit().unwrap();
     let _back = connect(&cluster[other], "back", true, true);
-    // A leader change restarts the delay only if it ends during that change.
+    // A leader change renews the will's delay only if that delay expires during the change.
     let will = (0..30).find_map(|_| {
         let next = cluster.follower();
         cluster.lead(next);
-        watcher.send(&[0xc0, 0]).unwrap();
+        watcher.send(&PINGREQ).unwrap();
         let mut said = std::iter::from_fn(|| watcher.hear_within(Duration::from_secs(3)).unwrap());
         said.find(|it| it.kind != PacketKind::PingResp)
     });
