@@ -302,6 +302,7 @@ calls! {
         queue: &str,
         messages: Vec<MessageId>,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        session.reject_repetition()?;
         let results = session.cancel_messages(queue, &messages).await?;
         session.sync_settles().await?;
         Ok(results)

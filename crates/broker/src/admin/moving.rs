@@ -46,6 +46,7 @@ crate::delivery::link::calls! {
         messages: Vec<MessageId>,
         to: Option<Destination<'_>>,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
+        session.reject_repetition()?;
         let results = session.move_local(queue, &messages, to).await?;
         session.sync_settles().await.map(|()| results)
     }

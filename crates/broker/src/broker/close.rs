@@ -27,7 +27,7 @@ impl Broker {
         let open = || shard.lock().engine.open_deliveries();
         let pause = || tokio::time::sleep(std::time::Duration::from_millis(10));
         let settled = async {
-            while self.drain_step(None, true) > 0 {
+            while self.drain_step(None) > 0 {
                 pause().await;
             }
             shard.lock().engine.drain_exclusive();
@@ -39,26 +39,27 @@ impl Broker {
         open()
     }
 
-    /// Pauses the consumers whose connections pass through a node, or all consumers. Without
-    /// `pauses_all`, those that hold no job resume. Returns the unacked jobs of the paused ones.
+    /// Pauses the consumers whose connections pass through a node, or all consumers. Returns the
+    /// number of their unacked jobs.
     #[doc(hidden)]
-    pub fn drain_step(&self, node: Option<u64>, pauses_all: bool) -> u64 {
+    pub fn drain_step(&self, node: Option<u64>) -> u64 {
         let is_drained = |_: &_, it: &Outbox| node.is_none_or(|node| it.carriers().contains(&node));
-        self.drain_sessions(&is_drained, node.is_none(), pauses_all)
+        self.drain_sessions(&is_drained, node.is_none(), true)
     }
 
     /// Like [`Self::drain_step`], for the leader on the stopping node `own`. The consumers of that
     /// node stay paused. It skips those of other nodes whose connections survive a leader change.
+    /// Without `pauses_all`, the remaining ones resume if they hold no job.
     #[doc(hidden)]
     pub fn drain_step_of_leader(&self, own: u64, pauses_all: bool) -> u64 {
         let is_other = |engine: &Engine, it: &Outbox| {
             ends_with_term(engine, it) && !it.carriers().contains(&own)
         };
-        self.drain_sessions(&is_other, true, pauses_all) + self.drain_step(Some(own), true)
+        self.drain_sessions(&is_other, true, pauses_all) + self.drain_step(Some(own))
     }
 
-    /// Pauses the consumers whose connections a leader change closes. Returns true if the cluster
-    /// has homes, and that change would repeat no job.
+    /// Pauses the consumers whose connections a leader change closes, whatever the result.
+    /// Returns true if the cluster has homes, and that change would repeat no job.
     #[doc(hidden)]
     pub fn prepare_hand_over(&self) -> bool {
         let shard = &self.inner.shard;

@@ -3,11 +3,13 @@
 
 use crate::broker::Broker;
 use crate::delivery::link::stream::{Reports, Status, Stream, TransientQueues};
+use crate::delivery::outbox::Outbox;
 use crate::error::{OpenError, Refused};
 use crate::options::Options;
 use crate::options::partition::{Partition, Shards};
 use courant_engine::Refusal;
 use futures_util::future::join_all;
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -75,23 +77,24 @@ impl Home {
     /// Closes the connections, each after the replies to the commands that it has read.
     /// Then it leaves the cluster, so that no leader waits for this home.
     pub async fn close(&self) {
-        let outboxes = self.broker.shard().lock().outboxes();
-        let all: Vec<_> = outboxes.iter().filter(|it| it.channel == 0).collect();
+        let mut open = self.broker.shard().lock().outboxes();
+        let all: Vec<_> = open.iter().filter(|it| it.channel == 0).cloned().collect();
         let count = all.len().div_ceil(CLOSE_STEPS_MAX).max(CLOSE_STEP_CONNECTIONS_MIN);
-        let mut deadline = Instant::now() + CLOSE_TIMEOUT;
-        for part in all.chunks(count) {
-            for outbox in part {
-                outbox.set_leaving();
+        let (mut parts, mut deadline) = (all.chunks(count), Instant::now());
+        while !open.is_empty() && (parts.len() > 0 || Instant::now() < deadline) {
+            if let Some(part) = parts.next() {
+                part.iter().map(Arc::as_ref).for_each(Outbox::set_leaving);
+                deadline = Instant::now() + CLOSE_TIMEOUT;
             }
-            deadline += CLOSE_STEP;
             // A session is briefly idle between two batches, so that has to be seen twice.
-            let mut idle_count = 0;
-            while idle_count < 2 && Instant::now() < deadline {
+            let mut waiting = HashSet::new();
+            for _ in 0..2 {
                 sleep(CLOSE_STEP / 2).await;
-                let is_idle = !self.streams.iter().any(|it| it.is_leaver_waiting());
-                idle_count = if is_idle { idle_count + 1 } else { 0 };
+                waiting.extend(self.streams.iter().flat_map(|it| it.waiting_connections()));
             }
-            for outbox in outboxes.iter().filter(|it| it.is_leaving() && !it.is_closed()) {
+            let is_idle =
+                |it: &mut Arc<Outbox>| it.is_leaving() && !waiting.contains(&it.connection_key());
+            for outbox in open.extract_if(.., is_idle) {
                 outbox.close(Refusal::Closing);
                 outbox.flush();
             }

@@ -144,7 +144,8 @@ calls! {
         // The home finds the text of a denied message by itself.
         session.reporter.last.take();
         let Some(&result) = done?.ok().and(session.outcomes().first()) else { return Ok(None) };
-        if message.is_durable && result.is_ok() {
+        // The publisher stays connected through a leader change, so it would not repeat a lost value.
+        if result.is_ok() {
             session.sync_settles().await?;
         }
         let (result, mut out) = (result.map(|it| Published { after: None, ..it }), Vec::new());
@@ -171,10 +172,18 @@ calls! {
         persistent.set_membership(session, adapter.group_queues(), queues, is_member).await
     }
 
-    async fn set_session_expiry_at(session, queues: [&str; 2], expiry_s: u32)
+    pub(super) async fn set_session_expiry_at(session, queues: [&str; 2], expiry_s: u32)
         -> Result<(), Refusal>
     {
-        session.set_session_expiry(queues, expiry_s).await
+        let expires_ms = expires_ms(expiry_s);
+        for queue in queues {
+            let mut settings = session.queue_policies(queue, Operation::Inspect)?;
+            if settings.expires_ms != expires_ms {
+                settings.options.expires_ms = expires_ms;
+                session.change(Topology::ChangeQueue(queue, &settings)).await?;
+            }
+        }
+        Ok(())
     }
 
     pub(super) async fn topic_keys_at(session, queue: &str) -> BTreeSet<String> {
@@ -399,25 +408,5 @@ impl Session {
         {
             adapter.leave_will(LeftWill { id, stored, principal, id_guard, is_outage });
         }
-    }
-
-    /// Does the work of [`ClientState::set_expiry`].
-    pub(super) async fn set_session_expiry(
-        &mut self,
-        queues: [&str; 2],
-        expiry_s: u32,
-    ) -> Result<(), Refusal> {
-        if self.is_at_home() {
-            return self.set_session_expiry_at(0, queues, expiry_s).await?;
-        }
-        let expires_ms = expires_ms(expiry_s);
-        for queue in queues {
-            let mut settings = self.queue_policies(queue, Operation::Inspect)?;
-            if settings.expires_ms != expires_ms {
-                settings.options.expires_ms = expires_ms;
-                self.change(Topology::ChangeQueue(queue, &settings)).await?;
-            }
-        }
-        Ok(())
     }
 }

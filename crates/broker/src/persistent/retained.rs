@@ -187,7 +187,9 @@ impl Retained {
         let (writer, is_deletion) = (writer.session(), message.payload.is_empty());
         let body = writer.record_body(RETAINED, retain.properties, message.payload);
         if !is_deletion && session.may_publish_to(message.to) {
-            self.check_capacity(writer, retain.topic, &body)?;
+            if earlier.is_none() {
+                self.check_capacity(writer, retain.topic, &body)?;
+            }
             writer.have_internal_queue(RETAINED).await?;
         }
         if let Some(outcome) = earlier {

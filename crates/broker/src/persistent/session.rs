@@ -566,7 +566,7 @@ impl ClientState {
 
     /// Changes how long the session outlives its connection. Other queue settings stay as they are.
     pub async fn set_expiry(&self, session: &mut Session, expiry_s: u32) -> Result<(), Refusal> {
-        session.set_session_expiry(self.queues(), expiry_s).await
+        session.set_session_expiry_at(session.local_shard(), self.queues(), expiry_s).await?
     }
 
     /// Deletes the session with its messages.

@@ -184,7 +184,11 @@ impl Session {
         mode: PublishMode,
     ) -> Result<bool, Refusal> {
         let mut local = self.local_twin()?;
-        local.mode = mode;
+        local.mode = PublishMode { skips_live: self.may_be_repeated(), ..mode };
+        // A message at `QoS` 0 has no key, and may be lost but not repeated.
+        if local.mode.skips_live && parcel.key.is_empty() {
+            return Ok(true);
+        }
         let published = local.publish_keyed(parcel).await;
         self.take_denial_of(&local);
         published

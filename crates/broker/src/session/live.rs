@@ -95,7 +95,8 @@ impl Session {
                 }
                 continue;
             }
-            if buffers.outcome_log.as_ref().is_some_and(|it| it.skips_live) {
+            if self.mode.skips_live || buffers.outcome_log.as_ref().is_some_and(|it| it.skips_live)
+            {
                 continue;
             }
             let (exchange, key) = (text.exchange(), text.key());

@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 /// The size of a record with one run, and its frame. A message reserves enough for a further run.
 const RECORD_BYTES: usize = 128;
+const RUN_BYTES: usize = 19;
 
 const IS_STORED: u8 = 1;
 const IS_UNROUTABLE: u8 = 1 << 1;
@@ -78,7 +79,8 @@ fn shape_of(outcome: &Outcome) -> (Shape, u64) {
 }
 
 fn encode(outcomes: impl Iterator<Item = Outcome>) -> Vec<u8> {
-    let (mut out, mut all) = (Vec::new(), outcomes.map(|it| shape_of(&it)).peekable());
+    let (mut out, mut all) =
+        (Vec::with_capacity(RUN_BYTES), outcomes.map(|it| shape_of(&it)).peekable());
     while let Some((shape @ (error, queues, flags), first)) = all.next() {
         let mut count = 1_u32;
         while all.next_if_eq(&(shape, nth_seq(first, count))).is_some() {

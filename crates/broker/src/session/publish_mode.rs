@@ -5,6 +5,7 @@ use courant_engine::Refusal;
 
 /// The rules that an adapter selects for the messages of its session.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent options")]
 pub struct PublishMode {
     /// What happens to a message that lacks memory or disk space.
     pub on_alarm: OnAlarm,
@@ -14,6 +15,8 @@ pub struct PublishMode {
     pub partial_delivery: PartialDelivery,
     /// Whether a batch that is not durable leaves out the queues of offline MQTT sessions.
     pub skips_offline_sessions: bool,
+    /// Whether live subscribers are left out, because they may have the messages already.
+    pub skips_live: bool,
     /// Whether a batch ends at a missing, internal or denied exchange.
     pub stops_at_bad_exchange: bool,
     /// Whether the adapter always offers the messages again that have no outcome yet, so that the

@@ -2,6 +2,7 @@
 //!
 //! This runs on the WAL's thread. Committed means synced locally or, in a cluster, by a majority.
 
+use crate::delivery::outbox::Outbox;
 use crate::shard::{Shard, flush};
 use courant_storage::{Batch, Listener, Poison, Ticket};
 use std::sync::atomic::Ordering;
@@ -42,6 +43,7 @@ impl Listener for LocalLog {
                 }
             }
             shard.commit(up_to, &mut touched);
+            Outbox::flush_links_together(&mut touched);
             flush(&touched);
         }
     }

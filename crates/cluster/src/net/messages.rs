@@ -64,7 +64,7 @@ methods! {
     Home on Clients;
     /// The [`Number`] of a shard that the node should get a replica of, to `()`.
     Host on Control;
-    /// [`Drain`] to the [`Number`] of unacked jobs.
+    /// The [`Hello::run`] of a node whose clients are drained, to the [`Number`] of unacked jobs.
     Drain on Clients;
     /// `()` to `()` if the node can read the tables of its outboxes.
     ProbeOutboxes on Clients;
@@ -301,16 +301,6 @@ pub(crate) struct Install {
     /// The address of the leader.
     #[prost(string, tag = "3")]
     pub(crate) source: String,
-}
-
-/// One step in draining the clients of a node.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(crate) struct Drain {
-    /// The [`Hello::run`] of that node.
-    #[prost(fixed64, tag = "1")]
-    pub(crate) run: u64,
-    #[prost(bool, tag = "2")]
-    pub(crate) pauses_all: bool,
 }
 
 /// A piece of a file, or a body.

@@ -6,8 +6,8 @@
 
 use super::core::Core;
 use super::member::Member;
-use super::{leader, status};
-use crate::net::messages::{Drain, Method, Number};
+use super::{fitness, leader, status};
+use crate::net::messages::{Hello, Method, Number};
 use futures_util::future::join_all;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,20 +42,21 @@ async fn finish(core: &Core, pauses_all: bool, unacked: &mut [Option<u64>]) {
     loop {
         let counts = join_all(core.shards().map(|shard| step(core, shard, pauses_all))).await;
         unacked.iter_mut().zip(counts).for_each(|(last, count)| *last = count.or(*last));
-        // A shard that has not responded yet will get a leader, unless all nodes are stopping.
-        let is_alone = core.peers.online().iter().all(|it| it.impairment.is_some());
-        if unacked.iter().all(|count| count.map_or(is_alone, |it| it == 0)) {
+        // A shard that has not responded yet may get a leader while another node keeps running.
+        let stays = |it: &Arc<Hello>| it.impairment.as_deref() != Some(fitness::SHUTTING_DOWN);
+        let may_elect = core.peers.online().iter().any(stays);
+        if unacked.iter().all(|count| count.map_or(!may_elect, |it| it == 0)) {
             return;
         }
         sleep(POLL).await;
     }
 }
+
 async fn step(core: &Core, shard: u16, pauses_all: bool) -> Option<u64> {
     if let Some(broker) = core.member(shard).and_then(|it| it.role.serving.borrow().clone()) {
         return Some(broker.drain_step_of_leader(core.run, pauses_all));
     }
     let leader = core.client(core.peers.member(core.leader(shard)?)?.node)?;
-    let count: Number =
-        leader.call(Method::Drain, Drain { run: core.run, pauses_all: true }).await.ok()?;
+    let count: Number = leader.call(Method::Drain, Number { value: core.run }).await.ok()?;
     Some(count.value)
 }

@@ -12,6 +12,7 @@ use std::time::Duration;
 pub(super) const SLOW_SYNC_MS: u64 = 500;
 /// How long a disk still counts as stalled, so that a very slow one does not flap.
 const RECOVERY: Duration = Duration::from_secs(4);
+pub(super) const SHUTTING_DOWN: &str = "is shutting down";
 pub(super) const STALLED: &str =
     "has a disk that takes seconds to sync or does not respond; check its volume";
 pub(super) const NO_USERS: &str = "has no users, but the other nodes do, so it cannot join or \
@@ -78,7 +79,7 @@ pub(super) fn lacks_users(core: &Core) -> bool {
 /// Returns why the node cannot do its work, as a sentence without its subject.
 pub(super) fn impairment(core: &Core) -> Option<&'static str> {
     if core.is_shutting_down() {
-        Some("is shutting down")
+        Some(SHUTTING_DOWN)
     } else if is_stalled(core) {
         Some(STALLED)
     } else {

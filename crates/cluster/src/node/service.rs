@@ -5,7 +5,7 @@ use super::member::Member;
 use super::{forward, members, repair, replicas, upkeep, view};
 use crate::clock;
 use crate::net::channel::only;
-use crate::net::messages::{Append, Appended, Ballot, Drain, Install, Method, Number, Transfer};
+use crate::net::messages::{Append, Appended, Ballot, Install, Method, Number, Transfer};
 use crate::net::server::{Call, Response, Responses, Service, reject};
 use crate::net::wire::{Target, WRONG_MEMBER};
 use crate::raft::machine::SnapshotFiles;
@@ -84,9 +84,9 @@ impl Joined {
             Method::Host => call.unary(move |shard: Number| async move {
                 replicas::host(&self.core, shard.value).await
             }),
-            Method::Drain => call.unary(move |Drain { run, pauses_all }| async move {
+            Method::Drain => call.unary(move |run: Number| async move {
                 let broker = self.member.role.serving.borrow().clone();
-                Ok(Number { value: broker.ok_or_else(not_it)?.drain_step(Some(run), pauses_all) })
+                Ok(Number { value: broker.ok_or_else(not_it)?.drain_step(Some(run.value)) })
             }),
             Method::ProbeOutboxes => call.unary(move |(): ()| async move {
                 let frontend = self.core.frontend.get().ok_or_else(not_it)?;

@@ -78,7 +78,7 @@ struct MqttDoor {
 
 impl Adapter for MqttDoor {
     fn group_queues(&self) -> fn(&str) -> Option<String> {
-        share::group_queues(self.is_sharded)
+        if self.is_sharded { share::sharded_queue_of } else { share::queue_of }
     }
 
     fn leave_will(self: Arc<Self>, left: LeftWill) {

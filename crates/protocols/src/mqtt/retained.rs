@@ -37,7 +37,8 @@ pub(super) async fn publish(
         topic: publish.topic,
         properties: &properties_of(stored.as_ref(), &mut stored_headers, now_ms),
     };
-    publish::try_retain(door.state(), session, message, retain).await
+    let _ = door.state().retain(session, message, retain).await?;
+    Ok(publish::final_outcomes(session).first().copied())
 }
 
 /// Encodes the stored values that a new subscription gets at `QoS` 0.

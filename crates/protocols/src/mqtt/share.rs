@@ -17,7 +17,7 @@ pub(super) fn split(text: &str) -> Option<(&str, &str)> {
 }
 
 /// Returns the queue of a `$share` subscription.
-fn queue_of(text: &str) -> Option<String> {
+pub(super) fn queue_of(text: &str) -> Option<String> {
     let (group, filter) = split(text)?;
     let (key, finds_more) = pattern(filter);
     Some(group_queue(&String::from_utf8_lossy(&key), group, finds_more.then_some(filter)))
@@ -25,7 +25,7 @@ fn queue_of(text: &str) -> Option<String> {
 
 /// Like [`queue_of`], with several shards. A group has to be on shard 0 with the sessions of its
 /// members, so a name that could belong to another shard gets the prefix `mqtt/`.
-fn sharded_queue_of(text: &str) -> Option<String> {
+pub(super) fn sharded_queue_of(text: &str) -> Option<String> {
     let name = queue_of(text)?;
     let first = name.split('/').next().unwrap_or_default();
     if is_internal(&name) || first.split('.').any(|level| matches!(level, "*" | "#")) {
@@ -38,11 +38,6 @@ fn sharded_queue_of(text: &str) -> Option<String> {
     }
     // The prefix has made the name too long.
     Some(format!("mqtt/{}", group_queue(filter, group, Some(filter))))
-}
-
-/// Returns the function that names the queue of a `$share` subscription.
-pub(super) fn group_queues(is_sharded: bool) -> fn(&str) -> Option<String> {
-    if is_sharded { sharded_queue_of } else { queue_of }
 }
 
 /// Returns true if a group must not deliver a topic that its binding matches. As in Mosquitto, a

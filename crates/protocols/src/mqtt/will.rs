@@ -190,12 +190,15 @@ impl Will {
     /// publishes.
     pub(super) fn leave(door: &Arc<MqttDoor>, left: LeftWill) {
         let LeftWill { mut id, stored, principal, id_guard, is_outage } = left;
-        let own_s = if id.due().is_some() { 0 } else { stored.delay_s };
-        let delay_s = own_s.max(if is_outage { OUTAGE_DELAY_S } else { 0 });
         let now_ms = door.state().clock().now_ms();
-        let due = WillDue { at_ms: now_ms + u64::from(delay_s) * 1000, is_outage };
-        // If an outage has outlasted the delay, the device has had no chance to reconnect.
-        let due = id.due().filter(|it| !it.is_outage || it.at_ms > now_ms).unwrap_or(due);
+        let outage_s = if is_outage { OUTAGE_DELAY_S } else { 0 };
+        let after = |s: u32| WillDue { at_ms: now_ms + u64::from(s) * 1000, is_outage };
+        let due = match id.due() {
+            None => after(stored.delay_s.max(outage_s)),
+            // An outage has outlasted the delay, so the device has had no chance to reconnect.
+            Some(due) if due.is_outage && due.at_ms <= now_ms => after(outage_s),
+            Some(due) => due,
+        };
         let (door, will) = (Arc::clone(door), Self { id: None, stored });
         let reconnect = (due.at_ms > now_ms).then(|| id_guard.leave_will());
         let mut id_guard = reconnect.is_none().then_some(id_guard);

@@ -12,7 +12,6 @@ pub(crate) use batch::{Batch, Report, Reports, Scratch, Single};
 use blocked::Blocked;
 use courant::convert::properties::Describe;
 use courant::memory::Reservation;
-use courant::persistent::{Persistent, Retain};
 use courant::{DestinationId, Outgoing, Published, Refusal, Session};
 
 /// The number of blocked messages that are offered first.
@@ -159,7 +158,7 @@ impl<T: Copy> Publisher<T> {
 
 /// Returns the outcomes of the first messages of the last batch. The other messages have to be
 /// offered again.
-fn final_outcomes(session: &Session) -> &[Outcome] {
+pub(crate) fn final_outcomes(session: &Session) -> &[Outcome] {
     let (all, mode) = (session.outcomes(), session.publish_mode());
     // A message can wait only if no later one was accepted, because it would change their order.
     let accepted = all.iter().rposition(Result::is_ok).map_or(0, |last| last + 1);
@@ -195,17 +194,6 @@ pub(crate) fn try_send(
 ) -> Option<Outcome> {
     let _ = session.publish(&[message], wants_id);
     final_outcomes(session).first().copied()
-}
-
-/// Like [`try_send`], and retains the message if it is accepted.
-pub(crate) async fn try_retain(
-    state: &Persistent,
-    session: &mut Session,
-    message: Outgoing<'_>,
-    retain: Retain<'_>,
-) -> Result<Option<Outcome>, Refusal> {
-    let _ = state.retain(session, message, retain).await?;
-    Ok(final_outcomes(session).first().copied())
 }
 
 /// Returns the outcomes of the messages of a transaction that has just been committed.

@@ -93,7 +93,7 @@ impl Homes {
         let Some(Waiting { mut arrivals, .. }) = lock(&self.waiting).take() else { return };
         let absent = joined.keys().filter(|home| !arrivals.contains_key(home));
         let mut records: Vec<_> = absent.map(|id| home_record(*id, HomeChange::Ended)).collect();
-        let mut lacks_deliveries = !records.is_empty();
+        let (has_absent, mut may_load) = (!records.is_empty(), true);
         drop_earlier_deliveries(&mut arrivals);
         let mut resumed = Vec::new();
         for (home, Arrival { mut links, states, done }) in arrivals {
@@ -106,14 +106,14 @@ impl Homes {
             let mut restored = Vec::new();
             for state in states {
                 let (stored, owned) = (stored.remove(&state.id), owned.remove(&state.id));
-                restored.extend(links.restore(state, stored, owned.unwrap_or_default()).await);
+                let link = links.restore(state, stored, owned.unwrap_or_default(), &mut may_load);
+                restored.extend(link.await);
             }
             records
                 .extend(stored.into_keys().map(|it| home_record(home, HomeChange::Unlinked(it))));
-            lacks_deliveries |= links.lacks_deliveries;
             resumed.push((done, (links, restored)));
         }
-        if lacks_deliveries {
+        if has_absent || !may_load {
             records.push(Record::CutShort { below: self.shard().lock().engine.next_seq() });
         }
         if !records.is_empty() {

@@ -4,6 +4,7 @@
 //! because the acks among them may be what frees it.
 
 use super::dispatch;
+use super::outlet::KEPT_BYTES;
 use super::requests::Requests;
 use crate::delivery::link::frame::{Fields, barrier, event, put, put_field, request};
 use crate::delivery::link::{Ending, encode};
@@ -143,7 +144,7 @@ impl Server {
                     self.blocked = None;
                     self.publish(Publish { frame, outcomes: Vec::new(), outcome_log: None })?;
                 }
-                request::ACKS => self.session.acknowledge_all(Fields(&frame)),
+                request::ACKS => drop(self.session.acknowledge_all(Fields(&frame))),
                 request::CALL => self.call(Fields(&frame)).await?,
                 request::BARRIER => self.barrier(Fields(&frame)).await?,
                 request::GONE => self.session.set_credit(Some(0), None),
@@ -180,9 +181,9 @@ impl Server {
         session.buffers.outcome_log = outcome_log;
         let published = session.publish_rest(&batch, wants_ids, &mut outcomes);
         let outcome_log = session.buffers.outcome_log.take();
-        // The home learns when a batch starts to wait, and when it stops.
+        // The home learns why a batch waits, and when it stops.
         let report = match (is_first_attempt, published) {
-            (true, Err(_)) => Some((id, session.consumes_from(batch.get(outcomes.len())?.to))),
+            (_, Err(_)) => Some((id, session.consumes_from(batch.get(outcomes.len())?.to))),
             (false, Ok(())) => Some((0, false)),
             _ => None,
         };
@@ -270,8 +271,11 @@ impl Server {
     /// Replaces the contents of `out` with a reply and the events that accompany it.
     fn put_reply(&mut self, id: u64, write: impl FnOnce(&mut Vec<u8>)) {
         let denial = self.session.reporter.last.take().and_then(|denial| encode(&denial));
-        let events = self.session.resumable.as_mut().map(|it| std::mem::take(&mut it.events));
-        self.out = events.unwrap_or_default();
+        self.out.clear();
+        self.out.shrink_to(KEPT_BYTES);
+        if let Some(resumable) = &mut self.session.resumable {
+            self.out.extend(std::mem::take(&mut resumable.events));
+        }
         put(&mut self.out, event::REPLY, |out| {
             out.extend_from_slice(&id.to_le_bytes());
             put_field(out, &denial.unwrap_or_default());

@@ -1,4 +1,5 @@
-//! Serves the links on the stream of one home. Each has its own task, so none delays another.
+//! Serves the links on the stream of one home. Each has its own future, so a link that waits delays
+//! no other. They share one task, so that the requests of a chunk wake no other thread.
 
 use super::outlet::{LinkOutlet, Window, put_closed};
 use super::requests::Requests;
@@ -14,11 +15,14 @@ use crate::session::resumable::Resumable;
 use crate::shard::phase::Phase;
 use bytes::Bytes;
 use courant_engine::{Handled, QueueId, Refusal, SessionId};
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, interval_at};
 
 /// How often a home gets the leader's time, so that their clocks do not drift apart.
@@ -31,12 +35,10 @@ pub(super) struct Links {
     transient_queues: TransientQueues,
     writer: Arc<Writer>,
     sessions: HashMap<u64, SessionId>,
-    /// Passes requests to the task of each link.
+    /// Passes requests to the future of each link.
     requests: HashMap<u64, mpsc::Sender<Bytes>>,
-    /// Each task returns the ID of its link.
-    tasks: JoinSet<u64>,
-    /// Whether some deliveries of an earlier leader could not be restored.
-    pub(super) lacks_deliveries: bool,
+    /// Each returns the ID of its link.
+    servers: FuturesUnordered<BoxFuture<'static, u64>>,
 }
 
 /// A link whose session exists, but runs no requests yet.
@@ -49,17 +51,8 @@ pub(super) struct Attached {
 impl Links {
     pub(super) fn new(broker: Broker, open: &Open, writer: Arc<Writer>) -> Self {
         let Open { home, transient_queues, .. } = *open;
-        let (sessions, requests, tasks) = Default::default();
-        Self {
-            broker,
-            home,
-            transient_queues,
-            writer,
-            sessions,
-            requests,
-            tasks,
-            lacks_deliveries: false,
-        }
+        let (sessions, requests, servers) = Default::default();
+        Self { broker, home, transient_queues, writer, sessions, requests, servers }
     }
 
     /// Starts the session of a link, or tells the home why it cannot.
@@ -78,7 +71,7 @@ impl Links {
                 }
                 let mut closed = Vec::new();
                 put_closed(&mut closed, refusal, false);
-                window.send(closed);
+                window.send(&closed);
                 window.end();
                 return None;
             }
@@ -100,12 +93,13 @@ impl Links {
     }
 
     /// Starts the session of a link from an earlier term. `stored` is its last logged request,
-    /// and `owned` has its exclusive queues.
+    /// and `owned` has its exclusive queues. `may_load` is as for [`Session::restore`].
     pub(super) async fn restore(
         &mut self,
         state: LinkState,
         stored: Option<Handled>,
         owned: Vec<QueueId>,
+        may_load: &mut bool,
     ) -> Option<Attached> {
         let mut link = self.attach(state.id, &state.hello)?;
         link.session.restore_mqtt_client(&state).await;
@@ -114,7 +108,7 @@ impl Links {
         }
         let resumable = link.session.resumable.as_mut()?;
         (resumable.seen_up_to, resumable.stored) = (state.seen_up_to, stored);
-        self.lacks_deliveries |= !link.session.restore(&state, !self.lacks_deliveries).await;
+        link.session.restore(&state, may_load).await;
         Some(link)
     }
 
@@ -136,7 +130,7 @@ impl Links {
                 biased;
                 () = ended.as_mut() => break,
                 _ = clock.tick() => self.send_time(),
-                Some(Ok(id)) = self.tasks.join_next() => {
+                Some(id) = self.servers.next() => {
                     self.requests.remove(&id);
                     self.sessions.remove(&id);
                 }
@@ -151,7 +145,7 @@ impl Links {
     /// Ends the sessions of all links, or leaves them to the next leader if the term is ending.
     pub(super) async fn close(mut self) {
         self.requests.clear();
-        while self.tasks.join_next().await.is_some() {}
+        while self.servers.next().await.is_some() {}
     }
 
     fn send_time(&self) {
@@ -163,11 +157,12 @@ impl Links {
         let (sender, reader) = Reader::unbounded();
         self.requests.insert(id, sender);
         let server = Server::new(session, Requests::new(reader, Arc::clone(&window)));
-        self.tasks.spawn(async move {
-            server.serve().await;
+        self.servers.push(Box::pin(async move {
+            // A panic ends only this link.
+            let _ = AssertUnwindSafe(server.serve()).catch_unwind().await;
             window.end();
             id
-        });
+        }));
     }
 
     /// Passes requests to their links. A `Hello` opens a new one.

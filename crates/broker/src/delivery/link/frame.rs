@@ -192,6 +192,8 @@ pub(crate) struct Writer {
 #[derive(Debug, Default)]
 struct Unsent {
     bytes: Vec<u8>,
+    /// The size of the previous chunk, which predicts that of the next one.
+    last_bytes: usize,
     is_closed: bool,
 }
 
@@ -209,13 +211,19 @@ impl Writer {
     pub(crate) fn append(&self, write: impl FnOnce(&mut Vec<u8>)) {
         let mut unsent = self.lock();
         if unsent.bytes.len() > UNSENT_BYTES_MAX {
-            *unsent = Unsent { bytes: Vec::new(), is_closed: true };
+            *unsent = Unsent { is_closed: true, ..Unsent::default() };
+        }
+        let is_first = unsent.bytes.is_empty();
+        if is_first {
+            unsent.bytes = Vec::with_capacity(unsent.last_bytes);
         }
         if !unsent.is_closed {
             write(&mut unsent.bytes);
         }
         drop(unsent);
-        self.ready.notify_one();
+        if is_first {
+            self.ready.notify_one();
+        }
     }
 
     /// Makes [`Self::run`] return once the frames so far have been sent.
@@ -229,10 +237,11 @@ impl Writer {
         loop {
             let (mut bytes, is_closed) = {
                 let mut unsent = self.lock();
+                unsent.last_bytes = unsent.bytes.len().min(CHUNK_BYTES_MAX);
                 (Bytes::from(std::mem::take(&mut unsent.bytes)), unsent.is_closed)
             };
             while !bytes.is_empty() {
-                let chunk = bytes.split_to(bytes.len().min(CHUNK_BYTES_MAX));
+                let chunk = bytes.split_to(chunk_bytes(&bytes));
                 if chunks.send(chunk).await.is_err() {
                     return self.close();
                 }
@@ -241,8 +250,16 @@ impl Writer {
                 return;
             }
             self.ready.notified().await;
+            // The other tasks that are ready add their frames to the same chunk.
+            tokio::task::yield_now().await;
         }
     }
+}
+
+/// Returns the size of the next chunk. The reader has to copy one that ends within a frame.
+fn chunk_bytes(unsent: &[u8]) -> usize {
+    let Some(most) = unsent.get(..CHUNK_BYTES_MAX) else { return unsent.len() };
+    Some(whole_frames_bytes(most)).filter(|it| *it > most.len() / 2).unwrap_or(most.len())
 }
 
 /// Joins chunks into whole frames.

@@ -214,7 +214,11 @@ impl Journal {
     /// Forgets deliveries that have ended. Missing one is harmless, because the next leader checks.
     pub(super) fn forget(&mut self, ended: &[Selector]) {
         for selector in ended {
-            self.visit(*selector, |_| true);
+            // An ack usually ends the oldest delivery, which needs no search.
+            match self.unacked.first_entry() {
+                Some(it) if *selector == Selector::One(it.get().1.handle) => drop(it.remove()),
+                _ => self.visit(*selector, |_| true),
+            }
         }
     }
 

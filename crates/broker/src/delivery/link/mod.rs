@@ -78,12 +78,10 @@ struct State {
 }
 
 impl State {
-    /// Returns true if a request is still on its way, or its reply has not been taken. A link that
-    /// waits for a full queue does not count, because that can take long.
+    /// Returns true if a request is still on its way, or its reply has not been taken.
     fn is_waiting(&self) -> bool {
-        let journal = self.journal.as_ref().filter(|it| it.blocked.0 == 0);
-        let is_open = self.failure.is_none() && !self.is_ended;
-        is_open && journal.is_some_and(|it| it.has_requests() || !self.replies.is_empty())
+        let journal = self.journal.as_ref().filter(|_| self.failure.is_none() && !self.is_ended);
+        journal.is_some_and(|it| it.has_requests() || !self.replies.is_empty())
     }
 }
 
@@ -261,6 +259,14 @@ impl Drop for Link {
     }
 }
 
+/// Appends the contents of a [`request::ACKS`] frame.
+pub(crate) fn put_handles(out: &mut Vec<u8>, handles: impl Iterator<Item = Handle>) {
+    for Handle { seq, lease } in handles {
+        out.extend_from_slice(&seq.to_le_bytes());
+        out.extend_from_slice(&lease.0.to_le_bytes());
+    }
+}
+
 fn put_call(out: &mut Vec<u8>, name: &str, arguments: &[u8]) {
     put_field(out, name.as_bytes());
     out.extend_from_slice(arguments);
@@ -294,7 +300,7 @@ impl Shared {
             self.writer.frame(kind, |out| write(out, id));
             return id;
         };
-        let mut frame = Vec::new();
+        let mut frame = Vec::with_capacity(64);
         put(&mut frame, kind, |out| write(out, id));
         journal.send(id, retire, frame);
         if is_settling {
@@ -330,12 +336,7 @@ impl Shared {
     fn acknowledge(&self, state: &mut State, handles: impl Iterator<Item = Handle> + Clone) {
         let ended = handles.clone().filter(|_| state.journal.is_some()).map(Selector::One);
         let retire = Retire::Committed(ended.collect());
-        self.send(state, request::ACKS, retire, |out, _| {
-            for Handle { seq, lease } in handles {
-                out.extend_from_slice(&seq.to_le_bytes());
-                out.extend_from_slice(&lease.0.to_le_bytes());
-            }
-        });
+        self.send(state, request::ACKS, retire, |out, _| put_handles(out, handles));
     }
 
     async fn wait_until(&self, is_done: impl Fn(&State) -> bool) {

@@ -144,10 +144,11 @@ impl Stream {
         Link(link)
     }
 
-    /// Returns true if a connection that is about to be closed still waits for a reply.
-    pub(crate) fn is_leaver_waiting(&self) -> bool {
-        let is_leaving = |link: &Shared| link.outbox.as_ref().is_some_and(|it| it.is_leaving());
-        self.lock().links.values().any(|it| is_leaving(&it.link) && it.link.lock().is_waiting())
+    /// Returns the connections that wait for a reply.
+    pub(crate) fn waiting_connections(&self) -> Vec<usize> {
+        let state = self.lock();
+        let waiting = state.links.values().filter(|it| it.link.lock().is_waiting());
+        waiting.filter_map(|it| Some(it.link.outbox.as_ref()?.connection_key())).collect()
     }
 
     /// Ends the home once all its links have ended.

@@ -26,6 +26,16 @@ impl Outbox {
         self.linked.get()?.home
     }
 
+    /// Removes the outboxes of homes' links, and flushes them in one task. Each home then gets one
+    /// chunk. Another thread would wake the task that sends it for each outbox.
+    pub(crate) fn flush_links_together(all: &mut Vec<Arc<Self>>) {
+        let is_link = |it: &mut Arc<Self>| it.linked.get().is_some_and(|it| it.is_resumable);
+        let links: Vec<_> = all.extract_if(.., is_link).collect();
+        if let Some(runtime) = links.first().map(|it| it.runtime.clone()) {
+            runtime.spawn(async move { links.iter().for_each(Self::flush) });
+        }
+    }
+
     /// Tells the adapter that the node is about to close this connection.
     pub(crate) fn set_leaving(&self) {
         self.is_leaving.store(true, Ordering::SeqCst);
@@ -36,6 +46,11 @@ impl Outbox {
     #[inline]
     pub fn is_leaving(&self) -> bool {
         self.connection().is_leaving.load(Ordering::SeqCst)
+    }
+
+    /// Returns a number that only the sessions of this connection have.
+    pub(crate) fn connection_key(&self) -> usize {
+        std::ptr::from_ref(self.connection()).addr()
     }
 
     /// Sets or removes the name that the client of a link has given to a subscription.

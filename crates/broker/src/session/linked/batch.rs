@@ -43,7 +43,9 @@ pub(crate) fn put_messages<'a>(
     has_queue: impl Fn(&str) -> bool,
     messages: impl Iterator<Item = (&'a Outgoing<'a>, Share)> + Clone,
 ) {
-    out.reserve(messages.clone().map(|(message, _)| message.payload.len() + 32).sum());
+    out.reserve(
+        messages.clone().map(|(message, _)| message.payload.len() + 32).sum::<usize>() + 64,
+    );
     let mut last = None;
     for (message, share) in messages {
         let is_new = last.replace(message.to) != Some(message.to);
@@ -108,17 +110,20 @@ impl<'a> Received<'a> {
     }
 
     /// Decodes the properties of the messages that have any.
-    pub(crate) fn properties<'h>(
-        &'h self,
-        buffers: &'h mut [Vec<Header<'h>>],
-    ) -> Vec<Properties<'h>> {
+    pub(crate) fn properties<'h>(&self, buffers: &'h mut [Vec<Header<'h>>]) -> Vec<Properties<'h>>
+    where
+        'a: 'h,
+    {
         let each = self.encoded.iter().zip(buffers);
         each.map(|((_, bytes), headers)| envelope::decode_properties(bytes, headers)).collect()
     }
 
     /// Returns the messages with their properties.
-    pub(crate) fn messages<'p>(&'p self, properties: &'p [Properties<'p>]) -> Vec<Outgoing<'p>> {
-        let mut messages: Vec<Outgoing<'p>> = self.messages.clone();
+    pub(crate) fn messages<'p>(self, properties: &'p [Properties<'p>]) -> Vec<Outgoing<'p>>
+    where
+        'a: 'p,
+    {
+        let mut messages: Vec<Outgoing<'p>> = self.messages;
         for ((index, _), properties) in self.encoded.iter().zip(properties) {
             messages[*index].properties = properties;
         }

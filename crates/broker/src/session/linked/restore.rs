@@ -13,14 +13,13 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 /// The longest wait for a part of a queue to be loaded.
-const PAGE_PATIENCE: Duration = Duration::from_secs(10);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Session {
     /// Restores the settings, subscriptions and unacked deliveries. The shard must not dispatch
-    /// meanwhile. A subscription that is no longer possible is canceled. Returns false if a part of
-    /// a queue could not be loaded, so that deliveries are missing. It waits for such parts only
-    /// with `is_patient`.
-    pub(crate) async fn restore(&mut self, state: &LinkState, is_patient: bool) -> bool {
+    /// meanwhile. A subscription that is no longer possible is canceled. `may_load` is cleared if a
+    /// part of a queue cannot be loaded. From then on, deliveries from such parts are skipped.
+    pub(crate) async fn restore(&mut self, state: &LinkState, may_load: &mut bool) {
         if !state.settings.is_empty()
             && let Some((credit, counts_every_return)) = decode(&state.settings)
         {
@@ -49,7 +48,7 @@ impl Session {
             }
         }
         self.resumable.iter_mut().for_each(|it| it.events.clear());
-        self.restore_leases(&state.unacked, holders, is_patient).await
+        self.restore_leases(&state.unacked, holders, may_load).await;
     }
 
     async fn subscribe_again(&mut self, tag: Tag, it: Description) -> Result<(), Refusal> {
@@ -83,9 +82,9 @@ impl Session {
         &mut self,
         mut unacked: &[Unacked],
         mut holders: HashMap<u64, SubscriptionId>,
-        mut is_patient: bool,
-    ) -> bool {
-        let Self { shard, id, resumable: Some(resumable), .. } = self else { return true };
+        may_load: &mut bool,
+    ) {
+        let Self { shard, id, resumable: Some(resumable), .. } = self else { return };
         while !unacked.is_empty() {
             let (loaded, now_ms) = (shard.loaded.notified(), shard.clock.now_ms());
             let restored = shard.update(|State { engine, effects, .. }| {
@@ -102,7 +101,7 @@ impl Session {
                             effects,
                         ) {
                             Restored::Leased(new) => _ = resumable.leases.insert(handle.lease, new),
-                            Restored::Cold if is_patient => return,
+                            Restored::Cold if *may_load => return,
                             Restored::Cold | Restored::Stale => {}
                         }
                     }
@@ -110,12 +109,11 @@ impl Session {
                 }
             });
             if restored.is_err() {
-                return false;
+                return;
             }
             if !unacked.is_empty() {
-                is_patient = tokio::time::timeout(PAGE_PATIENCE, loaded).await.is_ok();
+                *may_load = tokio::time::timeout(LOAD_TIMEOUT, loaded).await.is_ok();
             }
         }
-        is_patient
     }
 }

@@ -3,11 +3,12 @@
 use super::lock;
 use crate::delivery::joint::Part;
 use crate::delivery::link::frame::Fields;
-use crate::delivery::link::{calls, decode_reply};
+use crate::delivery::link::{calls, decode_reply, put_handles};
 use crate::session::Session;
 use courant_engine::partition::{ShardSet, shard_of_seq};
 use courant_engine::{Handle, Lease, MessageId, Refusal, Selector, Verdict};
 use courant_storage::Ticket;
+use serde_bytes::Bytes;
 
 /// The most nacks that can wait to be sent with the retry delay of their queue.
 const FALLBACKS_MAX: usize = 100_000;
@@ -21,13 +22,20 @@ calls! {
         let mut results = Vec::new();
         let verdicts = session.with_retry_delays(verdicts);
         session.settle_with_reason(&verdicts, &mut results);
-        // The previous leader may have ended these deliveries for this very request.
         for (result, (_, verdict, _)) in results.iter_mut().zip(verdicts) {
-            let is_moot = *result == Err(Refusal::NotOpen) && session.may_be_repeated();
-            if is_moot && !matches!(verdict, Verdict::Extend(_)) {
-                *result = Ok(1);
+            if !matches!(verdict, Verdict::Extend(_)) {
+                *result = session.unless_repeated(*result);
             }
         }
+        results
+    }
+
+    /// Like `settle_at`, for the contents of an `ACKS` frame. It omits the last results if they are
+    /// successful.
+    async fn acknowledge_at(session, handles: &Bytes) -> Vec<Result<u32, Refusal>> {
+        let mut results = session.acknowledge_all(Fields(handles));
+        results.iter_mut().for_each(|result| *result = session.unless_repeated(*result));
+        while results.pop_if(|it| *it == Ok(1)).is_some() {}
         results
     }
 
@@ -74,7 +82,23 @@ pub(super) fn ended_by(verdicts: &[Sent<'_>]) -> Vec<Selector> {
     verdicts.iter().filter(|it| !matches!(it.1, Verdict::Extend(_))).map(|it| it.0).collect()
 }
 
+/// Returns the handles of verdicts, if each of them acks one delivery.
+fn as_acks<'a>(
+    verdicts: impl Iterator<Item = &'a (Selector, Verdict, &'a str)> + Clone,
+) -> Option<impl Iterator<Item = Handle> + Clone> {
+    let handle = |it: &(Selector, Verdict, &str)| match *it {
+        (Selector::One(handle), Verdict::Ack, _) => Some(handle),
+        _ => None,
+    };
+    verdicts.clone().all(|it| handle(it).is_some()).then(|| verdicts.filter_map(handle))
+}
+
 impl Session {
+    /// Hides the error for a delivery that the previous leader may have ended for this request.
+    fn unless_repeated(&self, result: Result<u32, Refusal>) -> Result<u32, Refusal> {
+        if result == Err(Refusal::NotOpen) && self.may_be_repeated() { Ok(1) } else { result }
+    }
+
     /// Returns the other shard that has delivered a message to this session.
     pub(super) fn delivered_by(&self, selector: Selector) -> Option<u16> {
         let shard = shard_of_seq(seq_of(selector));
@@ -174,11 +198,8 @@ impl Session {
                 continue;
             };
             let part = verdicts.iter().filter(|it| shard_of_seq(seq_of(it.0)) == shard);
-            if part.clone().all(|it| matches!(it, (Selector::One(_), Verdict::Ack, _))) {
-                link.acknowledge(part.filter_map(|(selector, ..)| match selector {
-                    Selector::One(handle) => Some(*handle),
-                    _ => None,
-                }));
+            if let Some(handles) = as_acks(part.clone()) {
+                link.acknowledge(handles);
             } else {
                 let sent: Vec<_> = part.map(|it| self.to_send(*it)).collect();
                 let ended = ended_by(&sent);
@@ -188,11 +209,13 @@ impl Session {
     }
 
     /// Applies the acks that a link has brought.
-    pub(crate) fn acknowledge_all(&mut self, mut fields: Fields<'_>) {
+    pub(crate) fn acknowledge_all(&mut self, mut fields: Fields<'_>) -> Vec<Result<u32, Refusal>> {
         let next = || Some(Handle { seq: fields.u64()?, lease: Lease(fields.u64()?) });
         let ack = |it| (self.current_selector(Selector::One(it)), (Verdict::Ack, ""));
         let verdicts: Vec<_> = std::iter::from_fn(next).map(ack).collect();
-        self.settle_each(verdicts.into_iter(), &mut Vec::new());
+        let mut results = Vec::with_capacity(verdicts.len());
+        self.settle_each(verdicts.into_iter(), &mut results);
+        results
     }
 
     /// Like [`Self::settle_with_reason`], but waits for the results on other shards.
@@ -206,8 +229,17 @@ impl Session {
         let mut replies = Vec::new();
         for shard in others.iter() {
             let part = verdicts.iter().filter(|it| shard_of_seq(seq_of(it.0)) == shard);
-            let sent: Vec<_> = part.map(|it| self.to_send(*it)).collect();
-            let (ended, request) = (ended_by(&sent), request::settle_at(sent));
+            // The leader of a shard's link may run an earlier release, which has only `settle_at`.
+            let (ended, request) = if let Some(handles) =
+                as_acks(part.clone()).filter(|_| self.is_at_home())
+            {
+                let mut bytes = Vec::new();
+                put_handles(&mut bytes, handles.clone());
+                (handles.map(Selector::One).collect(), request::acknowledge_at(Bytes::new(&bytes)))
+            } else {
+                let sent: Vec<_> = part.map(|it| self.to_send(*it)).collect();
+                (ended_by(&sent), request::settle_at(sent))
+            };
             let link = self.links.as_ref().and_then(|links| links.open.get(&shard));
             replies
                 .extend(link.and_then(|link| Some((shard, link.settle(&request, ended, true)?))));
@@ -218,7 +250,7 @@ impl Session {
             for ((selector, ..), result) in verdicts.iter().zip(&mut results[start..]) {
                 if shard_of_seq(seq_of(*selector)) == shard {
                     let next = reply.as_mut().map_err(|refusal| *refusal).map(Iterator::next);
-                    *result = next.and_then(|it| it.unwrap_or(Err(Refusal::LeaderChanged)));
+                    *result = next.and_then(|it| it.unwrap_or(Ok(1)));
                 }
             }
         }

@@ -372,6 +372,29 @@ fn a_stopping_node_passes_on_no_ack_without_the_publish_before_it() {
 }
 
 #[test]
+fn a_stopping_node_closes_a_blocked_publisher_after_its_idle_clients() {
+    let mut cluster = Cluster::launched(3, |node| node.set("COURANT_DRAIN", "0s"));
+    let (leader, node) = (cluster.leader(), cluster.follower());
+    let (mut admin, mut worker) = (cluster.client(leader), amqp(&cluster[node]));
+    admin.line("DECLARE queue:results max_length:1 overflow:block").unwrap();
+    admin.publish("queue:results", b"first").unwrap();
+    worker.publish(("", "results"), Basic::default(), b"second").unwrap();
+    admin.line("SUB queue:results").unwrap();
+    let first = admin.message().unwrap().handle.unwrap();
+    let mut idle = cluster.client(node);
+    let start = Instant::now();
+    cluster[node].signal(Signal::TERM).unwrap();
+    idle.rest(PATIENCE).unwrap();
+    admin.line(&format!("ACK msg_id:{first} confirm:synced")).unwrap();
+    // The node waits for one second, which a busy machine can exceed.
+    let is_in_time = start.elapsed() < Duration::from_millis(700);
+    assert!(cluster[node].wait_exit().unwrap().success());
+    if is_in_time {
+        assert_eq!(admin.message().unwrap().body, b"second");
+    }
+}
+
+#[test]
 fn a_connection_administers_its_exclusive_queues_on_every_shard() {
     let mut cluster = Cluster::sharded(3, 3);
     let mut client = cluster.client(0);
