@@ -12,6 +12,7 @@ use std::time::Duration;
 pub(super) const SLOW_SYNC_MS: u64 = 500;
 /// How long a disk still counts as stalled, so that a very slow one does not flap.
 const RECOVERY: Duration = Duration::from_secs(4);
+/// Other nodes compare this text, so it must not change.
 pub(super) const SHUTTING_DOWN: &str = "is shutting down";
 pub(super) const STALLED: &str =
     "has a disk that takes seconds to sync or does not respond; check its volume";

@@ -178,7 +178,7 @@ struct Client {
     node: Arc<NodeListener>,
     origin: Origin,
     counted: Counted,
-    /// The connections to the leaders, each with the home that it was opened for. An HTTP/2 client
+    /// The connections to the leaders, each with the shard that it was opened for. An HTTP/2 client
     /// needs one for each concurrent request.
     links: Mutex<Vec<(Option<u16>, SendRequest<Incoming>)>>,
     grpc: grpc::Link,
@@ -296,18 +296,18 @@ impl Client {
 
     async fn forward(
         &self,
-        home: Option<u16>,
+        shard: Option<u16>,
         is_tunnel: bool,
         mut request: Request<Incoming>,
     ) -> Result<Response<Body>, Problem> {
         let upgrade = request.extensions_mut().remove::<OnUpgrade>();
         to_http1(&mut request);
         let (mut response, link) = loop {
-            let idle = if is_tunnel { None } else { self.idle_link(home) };
+            let idle = if is_tunnel { None } else { self.idle_link(shard) };
             let is_new = idle.is_none();
             let mut link = match idle {
                 Some(link) => link,
-                None => self.connect(home, is_tunnel).await?,
+                None => self.connect(shard, is_tunnel).await?,
             };
             match link.try_send_request(request).await {
                 Ok(response) => break (response, link),
@@ -319,11 +319,13 @@ impl Client {
             }
         };
         if !is_tunnel {
-            self.links.lock().unwrap_or_else(PoisonError::into_inner).push((home, link));
+            self.links.lock().unwrap_or_else(PoisonError::into_inner).push((shard, link));
         }
         if let Some(client) =
             upgrade.filter(|_| response.status() == StatusCode::SWITCHING_PROTOCOLS)
         {
+            // The protocol in a WebSocket limits the connections that have not logged in.
+            self.counted.lock().unwrap_or_else(PoisonError::into_inner).set_logged_in();
             let (leader, counted) = (hyper::upgrade::on(&mut response), Arc::clone(&self.counted));
             crate::task::spawn(async move {
                 if let Ok((client, leader)) = tokio::try_join!(client, leader) {
@@ -335,16 +337,16 @@ impl Client {
         Ok(response.map(Body::new))
     }
 
-    fn idle_link(&self, home: Option<u16>) -> Option<SendRequest<Incoming>> {
+    fn idle_link(&self, shard: Option<u16>) -> Option<SendRequest<Incoming>> {
         let mut links = self.links.lock().unwrap_or_else(PoisonError::into_inner);
         links.retain(|(_, link)| !link.is_closed());
-        let at = links.iter().position(|(to, link)| *to == home && link.is_ready())?;
+        let at = links.iter().position(|(to, link)| *to == shard && link.is_ready())?;
         Some(links.swap_remove(at).1)
     }
 
     /// Opens a connection to the leader of a shard, or of any shard.
-    async fn open(&self, home: Option<u16>) -> Result<DuplexStream, Problem> {
-        Ok(match self.node.cluster.connect(home, &self.origin).await? {
+    async fn open(&self, shard: Option<u16>) -> Result<DuplexStream, Problem> {
+        Ok(match self.node.cluster.connect(shard, &self.origin).await? {
             Route::Local(shard) => {
                 self.open_here(self.node.current.get(shard).ok_or(Refusal::NoLeader)?)
             }
@@ -360,12 +362,12 @@ impl Client {
 
     async fn connect(
         &self,
-        home: Option<u16>,
+        shard: Option<u16>,
         is_tunnel: bool,
     ) -> Result<SendRequest<Incoming>, Problem> {
         let stream = match self.node.home.as_ref().filter(|_| is_tunnel) {
-            Some((own, door)) if own.is_usable().await? => self.open_here(Arc::clone(door)),
-            _ => self.open(home).await?,
+            Some((home, door)) if home.is_usable().await? => self.open_here(Arc::clone(door)),
+            _ => self.open(shard).await?,
         };
         let (link, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|_| Refusal::NoLeader)?;

@@ -16,7 +16,9 @@ use crate::shard::Shard;
 use crate::shard::phase::Phase;
 use bytes::Bytes;
 use courant_engine::{HOME_FORMAT, Home, HomeChange, Record, Refusal};
+use futures_util::FutureExt as _;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::panic::AssertUnwindSafe;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
@@ -158,15 +160,15 @@ impl Homes {
             (mpsc::channel(super::CHUNKS), mpsc::channel(super::CHUNKS));
         let (this, writer) = (Arc::clone(self), Arc::<Writer>::default());
         let mut phase = self.shard().phase.subscribe();
+        let sender = Arc::clone(&writer);
+        self.broker.runtime().spawn(async move { sender.run(outgoing).await });
         self.broker.runtime().spawn(async move {
-            let work = async {
-                tokio::select! {
-                    _ = this.serve(Reader::new(incoming), &writer) => {}
-                    () = async { drop(phase.wait_for(|it| *it == Phase::Ended).await) } => {}
-                }
-                writer.close();
-            };
-            tokio::join!(work, writer.run(outgoing));
+            let serve = AssertUnwindSafe(this.serve(Reader::new(incoming), &writer));
+            tokio::select! {
+                _ = serve.catch_unwind() => {}
+                () = async { drop(phase.wait_for(|it| *it == Phase::Ended).await) } => {}
+            }
+            writer.close();
         });
         Tunnel { requests, responses }
     }
@@ -189,7 +191,7 @@ impl Homes {
         links.run(restored, frames, reader).await;
         // This precedes the deletion of its queues, so that it cannot resume without them.
         let is_ended = self.shard().phase() == Phase::Serving
-            && self.commit(&[home_record(home, HomeChange::Ended)]).await.is_ok();
+            && links.during(self.commit(&[home_record(home, HomeChange::Ended)])).await.is_ok();
         links.close().await;
         is_ended.then(|| tell(stream::ENDED))
     }

@@ -1,5 +1,6 @@
 //! Serves the links on the stream of one home. Each has its own future, so a link that waits delays
-//! no other. They share one task, so that the requests of a chunk wake no other thread.
+//! no other. They share one task, so that the requests of a chunk wake no other thread. A request
+//! that computes for long therefore delays the others of its home.
 
 use super::outlet::{LinkOutlet, Window, put_closed};
 use super::requests::Requests;
@@ -23,6 +24,7 @@ use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
+use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, interval_at};
 
 /// How often a home gets the leader's time, so that their clocks do not drift apart.
@@ -142,6 +144,15 @@ impl Links {
         }
     }
 
+    /// Runs `work` and the links, which may hold locks that other homes need.
+    pub(super) async fn during<T>(&mut self, work: impl Future<Output = T>) -> T {
+        let links = self.servers.by_ref().for_each(async |_| {});
+        tokio::select! {
+            result = work => result,
+            never = links.then(|()| std::future::pending()) => never,
+        }
+    }
+
     /// Ends the sessions of all links, or leaves them to the next leader if the term is ending.
     pub(super) async fn close(mut self) {
         self.requests.clear();
@@ -158,8 +169,9 @@ impl Links {
         self.requests.insert(id, sender);
         let server = Server::new(session, Requests::new(reader, Arc::clone(&window)));
         self.servers.push(Box::pin(async move {
-            // A panic ends only this link.
-            let _ = AssertUnwindSafe(server.serve()).catch_unwind().await;
+            // A panic ends only this link. With tokio's budget for a task, each turn would poll all
+            // ready links, but only a few could run.
+            let _ = AssertUnwindSafe(unconstrained(server.serve())).catch_unwind().await;
             window.end();
             id
         }));

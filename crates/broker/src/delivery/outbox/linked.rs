@@ -27,7 +27,7 @@ impl Outbox {
     }
 
     /// Removes the outboxes of homes' links, and flushes them in one task. Each home then gets one
-    /// chunk. Another thread would wake the task that sends it for each outbox.
+    /// chunk. Flushing on the WAL's thread would wake the stream's writer once per outbox.
     pub(crate) fn flush_links_together(all: &mut Vec<Arc<Self>>) {
         let is_link = |it: &mut Arc<Self>| it.linked.get().is_some_and(|it| it.is_resumable);
         let links: Vec<_> = all.extract_if(.., is_link).collect();

@@ -10,7 +10,7 @@ use courant_e2e::mqtt::{Hello, Mqtt, packet, text};
 use courant_e2e::random::soak_seed;
 use courant_wire::mqtt::{PacketKind, Version, reason};
 use rustix::process::Signal;
-use tokio_tungstenite::tungstenite;
+use tokio_tungstenite::tungstenite::{self, WebSocket};
 
 use super::{PATIENCE, SetOnDrop, all_grow, change_leaders, cluster_with};
 
@@ -29,6 +29,23 @@ fn subscriber(node: &Node, (id, is_clean): (&str, bool), filter: &str, qos: u8) 
     let mut client = connect(node, id, is_clean, false).0;
     assert_eq!(client.subscribe(filter, qos).unwrap(), qos);
     client
+}
+
+fn exchange(socket: &mut WebSocket<TcpStream>, request: Vec<u8>) -> Vec<u8> {
+    socket.send(tungstenite::Message::binary(request)).unwrap();
+    socket.read().unwrap().into_data().into()
+}
+
+/// Connects a client over a WebSocket.
+fn websocket(node: &Node, id: &str) -> WebSocket<TcpStream> {
+    let stream = TcpStream::connect(node.addresses.http).unwrap();
+    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    let url = format!("ws://{}/mqtt", node.addresses.http);
+    let mut socket = tungstenite::client(url, stream).unwrap().0;
+    let hello = Hello { id, is_clean: true, will: None, expiry_s: 0 };
+    let connack = exchange(&mut socket, hello.packet(Version::V5));
+    assert_eq!((connack[0], connack[3]), (0x20, reason::SUCCESS));
+    socket
 }
 
 /// Publishes numbers at `QoS` 2, five at a time. One of each five is retained.
@@ -150,23 +167,22 @@ fn only_the_devices_of_a_lost_node_that_stay_away_have_their_wills_published() {
 #[test]
 fn a_websocket_survives_a_transfer_and_a_crash() {
     let mut cluster = Cluster::start(3);
-    let url = format!("ws://{}/mqtt", cluster[0].addresses.http);
-    let stream = TcpStream::connect(cluster[0].addresses.http).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    let mut socket = tungstenite::client(url, stream).unwrap().0;
-    let mut exchange = |request: Vec<u8>| {
-        socket.send(tungstenite::Message::binary(request)).unwrap();
-        socket.read().unwrap().into_data()
-    };
-    let hello = Hello { id: "browser", is_clean: true, will: None, expiry_s: 0 };
-    assert_eq!(exchange(hello.packet(Version::V5))[0], 0x20);
+    let mut socket = websocket(&cluster[0], "browser");
     change_leaders(&mut cluster, 1, |_| {
         let publish = packet(0x32, &[&text("clicks"), &[0, 7, 0], b"x"]);
-        assert_eq!(exchange(publish)[0], 0x40);
+        assert_eq!(exchange(&mut socket, publish)[0], 0x40);
     });
     cluster[0].signal(Signal::TERM).unwrap();
     let disconnect = socket.read().unwrap().into_data();
     assert_eq!((disconnect[0], disconnect[2]), (0xe0, reason::USE_ANOTHER_SERVER));
+}
+
+#[test]
+fn a_websocket_that_has_logged_in_does_not_count_as_unauthenticated() {
+    let limit = |node: &mut Node| node.set("COURANT_NATIVE_UNAUTHENTICATED_PER_SOURCE_MAX", "8");
+    let mut cluster = Cluster::launched(3, limit);
+    let node = cluster.follower();
+    let _open: Vec<_> = (0..12).map(|id| websocket(&cluster[node], &id.to_string())).collect();
 }
 
 #[test]
