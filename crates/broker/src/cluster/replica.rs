@@ -312,7 +312,7 @@ impl Promotion {
 
 impl Broker {
     /// Ends a leadership term: confirms pending messages, ends all sessions and closes the broker.
-    /// The sessions of homes keep their deliveries.
+    /// The sessions of homes keep their deliveries, and claimed messages stay hidden.
     ///
     /// Returns true if all other deliveries have been recorded, so that the next leader need not
     /// mark the backlog as possibly redelivered.
@@ -329,7 +329,8 @@ impl Broker {
         self.end_sessions();
         let watch = Stopwatch::start();
         let is_busy = || {
-            let state = shard.lock();
+            let state = &mut *shard.lock();
+            state.engine.defer_claims(shard.clock.now_ms(), &mut state.effects);
             let is_mqtt = |outbox: &Arc<Outbox>| outbox.client().door == "mqtt";
             state.engine.open_deliveries() > 0 || state.outboxes().iter().any(is_mqtt)
         };

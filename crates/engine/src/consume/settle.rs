@@ -378,6 +378,20 @@ impl Engine {
         }
     }
 
+    /// Returns the deliveries that have outlived their sessions to their queues, delayed until
+    /// their deadlines. Unlike a lease, a delay is in the log, so the next leader honors it.
+    pub fn defer_claims(&mut self, now_ms: u64, effects: &mut Effects) {
+        self.volatile.now_ms = self.volatile.now_ms.max(now_ms);
+        let VolatileState { subscriptions, sessions, leases, .. } = &self.volatile;
+        let left = subscriptions.iter().filter(|(_, it)| sessions.get(it.session).is_none());
+        let claims: Vec<Open> = left.flat_map(|(_, it)| leases.iter(it.open)).copied().collect();
+        for Open { subscription, lease, deadline_ms, .. } in claims {
+            let (outcome, delay_ms) =
+                (Outcome::Ready(ReturnCause::Released), Some(deadline_ms.saturating_sub(now_ms)));
+            self.close((subscription, lease), &Closing { outcome, delay_ms, text: "" }, effects);
+        }
+    }
+
     /// Releases up to `max` open deliveries of a subscription; says how many of `max` are left.
     pub(crate) fn give_back(
         &mut self,

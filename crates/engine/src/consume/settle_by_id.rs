@@ -58,6 +58,11 @@ impl Engine {
                 continue;
             }
             results.push(match self.find_waiting(queue, *seq) {
+                Found::Waiting(entry)
+                    if self.move_deferred((queue, entry), *lease, verdict.0, effects) =>
+                {
+                    Some(Ok(()))
+                }
                 Found::Waiting(entry) => Some(self.settle_waiting(queue, entry, verdict, effects)),
                 Found::Cold(page) => {
                     effects.wanted.push(page);
@@ -186,6 +191,36 @@ impl Engine {
             Some(from)
         });
         acknowledged.ok_or(Refusal::NoSuchQueue)
+    }
+
+    /// Extends or ends the delay of a claim from [`Self::defer_claims`]. Returns false for other
+    /// messages and verdicts. No attempt fails, because the request may be a repeated one.
+    fn move_deferred(
+        &mut self,
+        (queue, entry): (QueueId, Entry),
+        lease: Option<Lease>,
+        verdict: Verdict,
+        effects: &mut Effects,
+    ) -> bool {
+        let is_old =
+            lease.is_some_and(|it| it != Lease::NONE && !self.volatile.leases.is_of_this_run(it));
+        let now_ms = self.volatile.now_ms;
+        let moved = self.queues.edit(queue, |there| {
+            let past =
+                Some(there.past_of(entry.seq)).filter(|it| is_old && it.not_before_ms > now_ms)?;
+            let delay_ms = match verdict {
+                Verdict::Extend(ms) => ms.unwrap_or(there.policies.visibility_ms),
+                Verdict::NackFor(ms) | Verdict::Snooze(ms) => ms,
+                Verdict::Nack => {
+                    there.policies.retry_delay(past.attempts.failed.saturating_add(1), entry.seq)
+                }
+                _ => return None,
+            };
+            let taken = there.take_again(entry, past.attempts.deliveries.saturating_add(1))?;
+            there.come_back(taken, (ReturnCause::Snoozed, Some(delay_ms), ""), now_ms, effects);
+            Some(())
+        });
+        moved.flatten().is_some()
     }
 
     fn settle_waiting(

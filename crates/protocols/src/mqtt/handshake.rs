@@ -192,7 +192,7 @@ fn agree(door: &MqttDoor, connect: &Connect<'_>, is_bridge: bool) -> Agreed {
         aliases_max: aliases_max.unwrap_or(0).min(ALIAS_MAX),
         wants_reasons: connect.version == Version::V5 && number(id::PROBLEM_INFORMATION) != Some(0),
         is_bridge,
-        is_at_home: door.is_at_home,
+        is_at_home: door.door.gate.broker.is_home(),
         clock: door.state().clock(),
     }
 }

@@ -72,8 +72,6 @@ struct MqttDoor {
     /// The number in the last generated client ID. It starts at random, to differ between nodes.
     last_id: AtomicU64,
     is_sharded: bool,
-    /// Whether the broker is the home of a cluster node.
-    is_at_home: bool,
 }
 
 impl Adapter for MqttDoor {
@@ -158,9 +156,8 @@ pub(crate) async fn adapter(door: Door) -> Arc<dyn Serve> {
     let will_turns = tokio::sync::Semaphore::new(16);
     let last_id = AtomicU64::new(RandomState::new().hash_one(0) % 1_000_000);
     let is_sharded = door.gate.broker.partition().is_some_and(|(_, count)| count > 1);
-    let (sys, is_at_home) = (Sys::default(), door.gate.broker.is_home());
-    let door = Arc::new(MqttDoor { door, will_turns, sys, last_id, is_sharded, is_at_home });
-    if is_at_home {
+    let door = Arc::new(MqttDoor { door, will_turns, sys: Sys::default(), last_id, is_sharded });
+    if door.door.gate.broker.is_home() {
         return door;
     }
     if let Err(refusal) = will::recover(&door).await {

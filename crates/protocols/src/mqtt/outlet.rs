@@ -396,6 +396,10 @@ impl Outlet for MqttOutlet {
         self.disconnect(Status::of(refusal).mqtt, refusal.summary());
     }
 
+    fn refused_because(&mut self, refused: &courant::Refused) {
+        self.disconnect(Status::of(refused.refusal).mqtt, &refused.sentence);
+    }
+
     fn closed_by_admin(&mut self) {
         self.disconnect(reason::ADMINISTRATIVE, CLOSED_BY_ADMIN);
     }

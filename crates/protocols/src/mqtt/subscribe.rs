@@ -292,7 +292,7 @@ impl Handler {
                 QueueOptions { durable: false, exclusive: true, ..QueueOptions::default() };
             let mut policies = QueuePolicies::from(options);
             policies.max_priority = 0;
-            if self.door.is_at_home {
+            if self.session.is_at_home() {
                 // The queue is normally on disk, where no share of memory limits a stalled client.
                 policies.options.max_length = Some(self.door.state().session_limits().max_length);
                 policies.options.overflow = Overflow::DropOldest;

@@ -184,7 +184,7 @@ fn probe(protocol: &mut (impl Backpressured + Keepalive), carry: &[u8]) {
 fn closed(protocol: &mut impl Backpressured, input: &Input<'_>) -> Next {
     let end = End::of_closed(protocol.session().outbox());
     // Another shard may have stored the messages already.
-    if protocol.blocked().is_some_and(|(session, _)| session.waits_for_shards()) {
+    if protocol.blocked().is_some_and(|(session, _)| session.waits_for_leader()) {
         return Next::Close(end);
     }
     discard(protocol, input, end)

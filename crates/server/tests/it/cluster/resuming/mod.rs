@@ -395,6 +395,39 @@ fn a_stopping_node_closes_a_blocked_publisher_after_its_idle_clients() {
 }
 
 #[test]
+fn http_claims_stay_hidden_through_a_transfer_and_a_stop() {
+    let mut cluster = Cluster::launched(3, long_drain);
+    cluster.lead(1);
+    let claim = |cluster: &Cluster| {
+        let claimed = cluster[0].call("POST /v1/queues/jobs/claim?lease=1h", "").unwrap().is(200);
+        claimed["messages"][0]["id"].as_str().map(str::to_owned)
+    };
+    let settle = |cluster: &Cluster, action: &str, id: &str| {
+        let body = serde_json::json!({action: [id], "lease": "1h"}).to_string();
+        let response = cluster[0].call("POST /v1/queues/jobs/settle", &body).unwrap();
+        assert_eq!(response.is(200)["settled"], 1, "{action}");
+    };
+    let mut client = cluster.client(0);
+    client.line("DECLARE queue:jobs").unwrap();
+    let [acked, nacked] = [b"a", b"b"].map(|body| {
+        client.publish("queue:jobs", body).unwrap();
+        claim(&cluster).unwrap()
+    });
+    cluster.lead(2);
+    assert_eq!(claim(&cluster), None);
+    settle(&cluster, "extend", &acked);
+    cluster[2].signal(Signal::TERM).unwrap();
+    assert!(cluster[2].wait_exit().unwrap().success());
+    assert_eq!(claim(&cluster), None);
+    settle(&cluster, "ack", &acked);
+    settle(&cluster, "nack", &nacked);
+    client.line("SUB queue:jobs").unwrap();
+    let again = client.message().unwrap();
+    assert_eq!((&again.body[..], again.redelivered.is_some()), (&b"b"[..], true));
+    assert_eq!(counts(&mut client, "jobs"), ["0", "1"]);
+}
+
+#[test]
 fn a_connection_administers_its_exclusive_queues_on_every_shard() {
     let mut cluster = Cluster::sharded(3, 3);
     let mut client = cluster.client(0);
