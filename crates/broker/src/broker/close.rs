@@ -70,7 +70,9 @@ impl Broker {
         // The clients of this broker may hold jobs on other shards, which it cannot count.
         let is_client = |it: &Arc<Outbox>| it.linked.get().is_none() && it.client.source.is_some();
         let has_unknown_jobs = shard.partition.get().is_some() && outboxes.iter().any(is_client);
-        has_homes && !has_unknown_jobs && self.drain_sessions(&ends_with_term, false, true) == 0
+        // Claims pause too, but the next leader honors those that are running.
+        let step = |counts_claims| self.drain_sessions(&ends_with_term, counts_claims, true);
+        has_homes && !has_unknown_jobs && (step(true) == 0 || step(false) == 0)
     }
 
     fn drain_sessions(

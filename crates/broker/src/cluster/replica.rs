@@ -327,10 +327,10 @@ impl Broker {
         let _ = tokio::time::timeout(HANDOVER_STEP, shard.phase.closed()).await;
         self.drain(HANDOVER_STEP).await;
         self.end_sessions();
+        let _ = shard.update(|it| it.engine.defer_claims(shard.clock.now_ms(), &mut it.effects));
         let watch = Stopwatch::start();
         let is_busy = || {
-            let state = &mut *shard.lock();
-            state.engine.defer_claims(shard.clock.now_ms(), &mut state.effects);
+            let state = shard.lock();
             let is_mqtt = |outbox: &Arc<Outbox>| outbox.client().door == "mqtt";
             state.engine.open_deliveries() > 0 || state.outboxes().iter().any(is_mqtt)
         };

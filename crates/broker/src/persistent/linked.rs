@@ -144,7 +144,7 @@ calls! {
         // The home finds the text of a denied message by itself.
         session.reporter.last.take();
         let Some(&result) = done?.ok().and(session.outcomes().first()) else { return Ok(None) };
-        // The publisher stays connected through a leader change, so it would not repeat a lost value.
+        // The publisher would not notice a leader change, and so not repeat a lost value.
         if result.is_ok() {
             session.sync_settles().await?;
         }

@@ -21,6 +21,13 @@ pub fn excerpt(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]
 }
 
+/// Rounds the end of a deferred claim up by less than a second, to a time that depends on its
+/// lease. The log has no leases, so this tells the claim's holder from earlier ones.
+pub(super) fn claim_end_ms(deadline_ms: u64, lease: Lease) -> u64 {
+    const PRIME: u64 = 997;
+    deadline_ms.saturating_add((lease.0 % PRIME + PRIME - deadline_ms % PRIME) % PRIME)
+}
+
 /// How a delivery is closed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Closing<'a> {
@@ -380,14 +387,16 @@ impl Engine {
 
     /// Returns the deliveries that have outlived their sessions to their queues, delayed until
     /// their deadlines. Unlike a lease, a delay is in the log, so the next leader honors it.
+    /// Without homes, that leader may run an earlier release, so the claims stay.
     pub fn defer_claims(&mut self, now_ms: u64, effects: &mut Effects) {
         self.volatile.now_ms = self.volatile.now_ms.max(now_ms);
         let VolatileState { subscriptions, sessions, leases, .. } = &self.volatile;
         let left = subscriptions.iter().filter(|(_, it)| sessions.get(it.session).is_none());
+        let left = left.filter(|_| self.has_home_format());
         let claims: Vec<Open> = left.flat_map(|(_, it)| leases.iter(it.open)).copied().collect();
         for Open { subscription, lease, deadline_ms, .. } in claims {
-            let (outcome, delay_ms) =
-                (Outcome::Ready(ReturnCause::Released), Some(deadline_ms.saturating_sub(now_ms)));
+            let outcome = Outcome::Ready(ReturnCause::Released);
+            let delay_ms = Some(claim_end_ms(deadline_ms.max(now_ms), lease) - now_ms);
             self.close((subscription, lease), &Closing { outcome, delay_ms, text: "" }, effects);
         }
     }

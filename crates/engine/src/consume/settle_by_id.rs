@@ -6,7 +6,7 @@
 //! delivery of its message.
 
 use crate::access::Operation;
-use crate::consume::settle::check_verdict;
+use crate::consume::settle::{check_verdict, claim_end_ms};
 use crate::delivery::{Cause, Handle, Lease, Outcome, ReturnCause, Verdict, outcome};
 use crate::effect::Effects;
 use crate::engine::Engine;
@@ -58,12 +58,12 @@ impl Engine {
                 continue;
             }
             results.push(match self.find_waiting(queue, *seq) {
-                Found::Waiting(entry)
-                    if self.move_deferred((queue, entry), *lease, verdict.0, effects) =>
-                {
-                    Some(Ok(()))
+                Found::Waiting(entry) => {
+                    let claim = self.reschedule_claim((queue, entry), *lease, verdict, effects);
+                    claim
+                        .map(Ok)
+                        .or_else(|| Some(self.settle_waiting(queue, entry, verdict, effects)))
                 }
-                Found::Waiting(entry) => Some(self.settle_waiting(queue, entry, verdict, effects)),
                 Found::Cold(page) => {
                     effects.wanted.push(page);
                     None
@@ -193,34 +193,34 @@ impl Engine {
         acknowledged.ok_or(Refusal::NoSuchQueue)
     }
 
-    /// Extends or ends the delay of a claim from [`Self::defer_claims`]. Returns false for other
-    /// messages and verdicts. No attempt fails, because the request may be a repeated one.
-    fn move_deferred(
+    /// Extends or ends the delay of a claim from [`Self::defer_claims`]. Returns `None` for other
+    /// messages and verdicts. No attempt fails.
+    fn reschedule_claim(
         &mut self,
         (queue, entry): (QueueId, Entry),
         lease: Option<Lease>,
-        verdict: Verdict,
+        (verdict, text): (Verdict, &str),
         effects: &mut Effects,
-    ) -> bool {
-        let is_old =
-            lease.is_some_and(|it| it != Lease::NONE && !self.volatile.leases.is_of_this_run(it));
-        let now_ms = self.volatile.now_ms;
-        let moved = self.queues.edit(queue, |there| {
-            let past =
-                Some(there.past_of(entry.seq)).filter(|it| is_old && it.not_before_ms > now_ms)?;
+    ) -> Option<()> {
+        let is_old = |it: &Lease| *it != Lease::NONE && !self.volatile.leases.is_of_this_run(*it);
+        let lease = lease.filter(is_old).filter(|_| self.has_home_format())?;
+        let (now_ms, past) = (self.volatile.now_ms, self.queues.get(queue)?.past_of(entry.seq));
+        let end_ms = Some(past.not_before_ms).filter(|it| *it > now_ms);
+        end_ms.filter(|it| *it == claim_end_ms(*it, lease))?;
+        self.queues.edit(queue, |there| {
             let delay_ms = match verdict {
-                Verdict::Extend(ms) => ms.unwrap_or(there.policies.visibility_ms),
-                Verdict::NackFor(ms) | Verdict::Snooze(ms) => ms,
-                Verdict::Nack => {
-                    there.policies.retry_delay(past.attempts.failed.saturating_add(1), entry.seq)
+                Verdict::Extend(ms) => {
+                    claim_end_ms(now_ms + ms.unwrap_or(there.policies.visibility_ms), lease)
+                        - now_ms
                 }
+                Verdict::NackFor(ms) | Verdict::Snooze(ms) => ms,
+                Verdict::Nack => there.policies.retry_delay(past.attempts.failed.max(1), entry.seq),
                 _ => return None,
             };
             let taken = there.take_again(entry, past.attempts.deliveries.saturating_add(1))?;
-            there.come_back(taken, (ReturnCause::Snoozed, Some(delay_ms), ""), now_ms, effects);
+            there.come_back(taken, (ReturnCause::Snoozed, Some(delay_ms), text), now_ms, effects);
             Some(())
-        });
-        moved.flatten().is_some()
+        })?
     }
 
     fn settle_waiting(

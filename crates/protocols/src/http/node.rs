@@ -4,8 +4,8 @@
 //! shard (`node_home.rs`), so a client's connection survives a leader change. Each client has its
 //! own HTTP/1 connections to the leaders, which therefore know the client's address. They are
 //! in-process for the shards that this node leads. gRPC needs trailers and two-way streams, so its
-//! calls share one HTTP/2 connection to any shard instead. A WebSocket that carries another protocol
-//! goes to the node's [`Home`].
+//! calls share one HTTP/2 connection to any shard instead. A WebSocket that carries another
+//! protocol goes to the node's [`Home`].
 
 use super::compat::rabbitmq::{self, Listener};
 use super::guard::{self, Allowed};

@@ -409,11 +409,14 @@ fn http_claims_stay_hidden_through_a_transfer_and_a_stop() {
     };
     let mut client = cluster.client(0);
     client.line("DECLARE queue:jobs").unwrap();
-    let [acked, nacked] = [b"a", b"b"].map(|body| {
+    let [earlier, nacked] = [b"a", b"b"].map(|body| {
         client.publish("queue:jobs", body).unwrap();
         claim(&cluster).unwrap()
     });
+    settle(&cluster, "snooze", &earlier);
+    let acked = claim(&cluster).unwrap();
     cluster.lead(2);
+    settle(&cluster, "nack", &earlier);
     assert_eq!(claim(&cluster), None);
     settle(&cluster, "extend", &acked);
     cluster[2].signal(Signal::TERM).unwrap();
