@@ -327,9 +327,10 @@ impl Broker {
         let _ = tokio::time::timeout(HANDOVER_STEP, shard.phase.closed()).await;
         self.drain(HANDOVER_STEP).await;
         self.end_sessions();
-        let _ = shard.update(|it| it.engine.defer_claims(shard.clock.now_ms(), &mut it.effects));
-        let watch = Stopwatch::start();
+        let (watch, clock) = (Stopwatch::start(), &shard.clock);
         let is_busy = || {
+            // A claim can be deferred only after its session has ended, which takes a moment.
+            let _ = shard.update(|it| it.engine.defer_claims(clock.now_ms(), &mut it.effects));
             let state = shard.lock();
             let is_mqtt = |outbox: &Arc<Outbox>| outbox.client().door == "mqtt";
             state.engine.open_deliveries() > 0 || state.outboxes().iter().any(is_mqtt)

@@ -59,10 +59,8 @@ impl Engine {
             }
             results.push(match self.find_waiting(queue, *seq) {
                 Found::Waiting(entry) => {
-                    let claim = self.reschedule_claim((queue, entry), *lease, verdict, effects);
-                    claim
-                        .map(Ok)
-                        .or_else(|| Some(self.settle_waiting(queue, entry, verdict, effects)))
+                    let lease = lease.unwrap_or(Lease::NONE);
+                    Some(self.settle_waiting((queue, entry, lease), verdict, effects))
                 }
                 Found::Cold(page) => {
                     effects.wanted.push(page);
@@ -108,6 +106,7 @@ impl Engine {
         let open = self.volatile.leases.get(handle.lease, handle.seq);
         let is_valid = open.is_some_and(|open| open.queue == queue)
             || !self.volatile.leases.is_of_this_run(handle.lease)
+                && self.holds_delay(queue, handle) != Some(false)
                 && matches!(self.find_waiting(queue, handle.seq), Found::Waiting(_));
         if is_valid { Ok(()) } else { Err(Refusal::NotOpen) }
     }
@@ -193,26 +192,28 @@ impl Engine {
         acknowledged.ok_or(Refusal::NoSuchQueue)
     }
 
-    /// Extends or ends the delay of a claim from [`Self::defer_claims`]. Returns `None` for other
-    /// messages and verdicts. No attempt fails.
+    /// Returns whether a message's delay is the claim of this handle, from [`Self::defer_claims`].
+    /// Returns `None` unless the message is delayed and the handle is from an earlier leader.
+    fn holds_delay(&self, queue: QueueId, Handle { seq, lease }: Handle) -> Option<bool> {
+        let is_old = lease != Lease::NONE && !self.volatile.leases.is_of_this_run(lease);
+        let end_ms = self.queues.get(queue)?.past_of(seq).not_before_ms;
+        let is_delayed = self.has_home_format() && end_ms > self.volatile.now_ms;
+        (is_old && is_delayed).then(|| end_ms == claim_end_ms(end_ms, lease))
+    }
+
+    /// Extends or ends the delay of a deferred claim. No attempt fails.
     fn reschedule_claim(
         &mut self,
-        (queue, entry): (QueueId, Entry),
-        lease: Option<Lease>,
+        (queue, entry, lease): (QueueId, Entry, Lease),
         (verdict, text): (Verdict, &str),
         effects: &mut Effects,
-    ) -> Option<()> {
-        let is_old = |it: &Lease| *it != Lease::NONE && !self.volatile.leases.is_of_this_run(*it);
-        let lease = lease.filter(is_old).filter(|_| self.has_home_format())?;
-        let (now_ms, past) = (self.volatile.now_ms, self.queues.get(queue)?.past_of(entry.seq));
-        let end_ms = Some(past.not_before_ms).filter(|it| *it > now_ms);
-        end_ms.filter(|it| *it == claim_end_ms(*it, lease))?;
-        self.queues.edit(queue, |there| {
+    ) -> Result<(), Refusal> {
+        let now_ms = self.volatile.now_ms;
+        let rounded = |ms: u64| claim_end_ms(now_ms + ms, lease) - now_ms;
+        let done = self.queues.edit(queue, |there| {
+            let past = there.past_of(entry.seq);
             let delay_ms = match verdict {
-                Verdict::Extend(ms) => {
-                    claim_end_ms(now_ms + ms.unwrap_or(there.policies.visibility_ms), lease)
-                        - now_ms
-                }
+                Verdict::Extend(ms) => rounded(ms.unwrap_or(there.policies.visibility_ms)),
                 Verdict::NackFor(ms) | Verdict::Snooze(ms) => ms,
                 Verdict::Nack => there.policies.retry_delay(past.attempts.failed.max(1), entry.seq),
                 _ => return None,
@@ -220,20 +221,22 @@ impl Engine {
             let taken = there.take_again(entry, past.attempts.deliveries.saturating_add(1))?;
             there.come_back(taken, (ReturnCause::Snoozed, Some(delay_ms), text), now_ms, effects);
             Some(())
-        })?
+        });
+        done.flatten().ok_or(Refusal::NotOpen)
     }
 
     fn settle_waiting(
         &mut self,
-        queue: QueueId,
-        entry: Entry,
+        waiting @ (queue, entry, lease): (QueueId, Entry, Lease),
         (verdict, text): (Verdict, &str),
         effects: &mut Effects,
     ) -> Result<(), Refusal> {
-        let cause = match outcome(verdict) {
-            Outcome::Gone(cause) => cause,
-            Outcome::Ready(_) => return Ok(()),
-            Outcome::Leased => return Err(Refusal::NotOpen),
+        let holds = self.holds_delay(queue, Handle { seq: entry.seq, lease });
+        let cause = match (outcome(verdict), holds) {
+            (Outcome::Gone(cause), None | Some(true)) => cause,
+            (_, Some(true)) => return self.reschedule_claim(waiting, (verdict, text), effects),
+            (Outcome::Ready(_), _) => return Ok(()),
+            _ => return Err(Refusal::NotOpen),
         };
         self.queues.edit(queue, |there| {
             let attempts = there.past_of(entry.seq).attempts;
