@@ -95,7 +95,7 @@ struct Arguments {
     /// Compare the CPU time of Courant's nodes with 1 and 12 shards, and measure links
     #[arg(long, conflicts_with_all = ["workloads", "cluster", "peers", "grpc", "json"])]
     shards: bool,
-    /// Compare the CPU time per message with that of this binary, on three nodes with one shard
+    /// Another build of Courant. Its CPU time per message on three nodes with one shard is the unit
     #[arg(long, requires = "shards", value_name = "BINARY")]
     baseline: Option<PathBuf>,
     /// The numbers of shards to compare with the baseline

@@ -58,21 +58,21 @@ impl Broker {
         self.drain_sessions(&is_other, true, pauses_all) + self.drain_step(Some(own))
     }
 
-    /// Pauses the consumers whose connections a leader change closes, whatever the result.
-    /// Returns true if the cluster has homes, and that change would repeat no job.
+    /// Returns true if the cluster has homes, and a leader change would repeat no job. Before it
+    /// counts the jobs, it pauses the consumers whose connections that change closes.
     #[doc(hidden)]
     pub fn prepare_hand_over(&self) -> bool {
         let shard = &self.inner.shard;
-        let (has_homes, outboxes) = {
-            let state = shard.lock();
-            (!state.engine.homes().is_empty(), state.outboxes())
-        };
+        let outboxes = shard.lock().outboxes();
         // The clients of this broker may hold jobs on other shards, which it cannot count.
         let is_client = |it: &Arc<Outbox>| it.linked.get().is_none() && it.client.source.is_some();
         let has_unknown_jobs = shard.partition.get().is_some() && outboxes.iter().any(is_client);
-        // Claims pause too, but the next leader honors those that are running.
-        let step = |counts_claims| self.drain_sessions(&ends_with_term, counts_claims, true);
-        has_homes && !has_unknown_jobs && (step(true) == 0 || step(false) == 0)
+        if has_unknown_jobs || shard.lock().engine.homes().is_empty() {
+            return false;
+        }
+        // Claims pause too, but they do not count, because the next leader honors them.
+        self.drain_sessions(&ends_with_term, true, true);
+        self.drain_sessions(&ends_with_term, false, true) == 0
     }
 
     fn drain_sessions(

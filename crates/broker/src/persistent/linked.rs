@@ -144,7 +144,8 @@ calls! {
         // The home finds the text of a denied message by itself.
         session.reporter.last.take();
         let Some(&result) = done?.ok().and(session.outcomes().first()) else { return Ok(None) };
-        // The publisher would not notice a leader change, and so not repeat a lost value.
+        // Commit the value before the reply. The publisher stays connected through a leader
+        // change, so it would not send a lost value again.
         if result.is_ok() {
             session.sync_settles().await?;
         }

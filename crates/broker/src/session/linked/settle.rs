@@ -250,7 +250,7 @@ impl Session {
             for ((selector, ..), result) in verdicts.iter().zip(&mut results[start..]) {
                 if shard_of_seq(seq_of(*selector)) == shard {
                     let next = reply.as_mut().map_err(|refusal| *refusal).map(Iterator::next);
-                    // `acknowledge_at` omits its last successes.
+                    // Only `acknowledge_at` omits results, and only its last successes.
                     *result = next.and_then(|it| it.unwrap_or(Ok(1)));
                 }
             }

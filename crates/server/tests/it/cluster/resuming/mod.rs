@@ -1,6 +1,7 @@
 //! The clients of a surviving node see a leader change as a pause.
 
 mod mqtt;
+mod websocket;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
@@ -373,25 +374,29 @@ fn a_stopping_node_passes_on_no_ack_without_the_publish_before_it() {
 
 #[test]
 fn a_stopping_node_closes_a_blocked_publisher_after_its_idle_clients() {
+    // The node waits for one second, which a busy machine can exceed. Such an attempt is repeated.
     let mut cluster = Cluster::launched(3, |node| node.set("COURANT_DRAIN", "0s"));
-    let (leader, node) = (cluster.leader(), cluster.follower());
-    let (mut admin, mut worker) = (cluster.client(leader), amqp(&cluster[node]));
-    admin.line("DECLARE queue:results max_length:1 overflow:block").unwrap();
-    admin.publish("queue:results", b"first").unwrap();
-    worker.publish(("", "results"), Basic::default(), b"second").unwrap();
-    admin.line("SUB queue:results").unwrap();
-    let first = admin.message().unwrap().handle.unwrap();
-    let mut idle = cluster.client(node);
-    let start = Instant::now();
-    cluster[node].signal(Signal::TERM).unwrap();
-    idle.rest(PATIENCE).unwrap();
-    admin.line(&format!("ACK msg_id:{first} confirm:synced")).unwrap();
-    // The node waits for one second, which a busy machine can exceed.
-    let is_in_time = start.elapsed() < Duration::from_millis(700);
-    assert!(cluster[node].wait_exit().unwrap().success());
-    if is_in_time {
-        assert_eq!(admin.message().unwrap().body, b"second");
+    for queue in (0..10).map(|attempt| format!("results{attempt}")) {
+        let (leader, node) = (cluster.leader(), cluster.follower());
+        let (mut admin, mut worker) = (cluster.client(leader), amqp(&cluster[node]));
+        admin.line(&format!("DECLARE queue:{queue} max_length:1 overflow:block")).unwrap();
+        admin.publish(&format!("queue:{queue}"), b"first").unwrap();
+        worker.publish(("", &queue), Basic::default(), b"second").unwrap();
+        admin.line(&format!("SUB queue:{queue}")).unwrap();
+        let first = admin.message().unwrap().handle.unwrap();
+        let mut idle = cluster.client(node);
+        let start = Instant::now();
+        cluster[node].signal(Signal::TERM).unwrap();
+        idle.rest(PATIENCE).unwrap();
+        admin.line(&format!("ACK msg_id:{first} confirm:synced")).unwrap();
+        let is_in_time = start.elapsed() < Duration::from_millis(700);
+        assert!(cluster[node].wait_exit().unwrap().success());
+        if is_in_time {
+            return assert_eq!(admin.message().unwrap().body, b"second");
+        }
+        cluster.restart(node);
     }
+    panic!("every attempt took too long");
 }
 
 #[test]
@@ -402,10 +407,12 @@ fn http_claims_stay_hidden_through_a_transfer_and_a_stop() {
         let claimed = cluster[0].call("POST /v1/queues/jobs/claim?lease=1h", "").unwrap().is(200);
         claimed["messages"][0]["id"].as_str().map(str::to_owned)
     };
-    let settle = |cluster: &Cluster, action: &str, id: &str| {
+    let try_settle = |cluster: &Cluster, action: &str, id: &str| {
         let body = serde_json::json!({action: [id], "lease": "1h"}).to_string();
-        let response = cluster[0].call("POST /v1/queues/jobs/settle", &body).unwrap();
-        assert_eq!(response.is(200)["settled"], 1, "{action}");
+        cluster[0].call("POST /v1/queues/jobs/settle", &body).unwrap().json()["settled"] == 1
+    };
+    let settle = |cluster: &Cluster, action: &str, id: &str| {
+        assert!(try_settle(cluster, action, id), "{action}");
     };
     let mut client = cluster.client(0);
     client.line("DECLARE queue:jobs").unwrap();
@@ -417,6 +424,9 @@ fn http_claims_stay_hidden_through_a_transfer_and_a_stop() {
     let acked = claim(&cluster).unwrap();
     cluster.lead(2);
     settle(&cluster, "nack", &earlier);
+    for action in ["ack", "reject", "extend"] {
+        assert!(!try_settle(&cluster, action, &earlier), "{action} by an earlier holder");
+    }
     assert_eq!(claim(&cluster), None);
     settle(&cluster, "extend", &acked);
     cluster[2].signal(Signal::TERM).unwrap();
