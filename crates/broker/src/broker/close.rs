@@ -70,7 +70,8 @@ impl Broker {
         if has_unknown_jobs || shard.lock().engine.homes().is_empty() {
             return false;
         }
-        // Claims pause too, but they do not count, because the next leader honors them.
+        // The first step also pauses HTTP claims. The second one counts the jobs without those
+        // claims, because the next leader honors them.
         self.drain_sessions(&ends_with_term, true, true);
         self.drain_sessions(&ends_with_term, false, true) == 0
     }

@@ -17,7 +17,8 @@ impl Session {
     ///
     /// This applies to ready messages and to the unacked deliveries of any session. With a lease,
     /// it fails with [`Refusal::NotOpen`] if the message is unacked under a different one. A lease
-    /// that has ended is accepted while no consumer holds the message.
+    /// that has ended is accepted while no consumer holds the message. After a leader change, it
+    /// cannot reject a delayed message, which may be another worker's claim.
     ///
     /// Returns one result per message, in order. The changes are durable once the ticket from
     /// [`Session::settles_synced`] is committed.

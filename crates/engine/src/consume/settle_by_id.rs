@@ -3,7 +3,7 @@
 //! Any session with the consume permission can do this, both to ready messages and to the unacked
 //! deliveries of any consumer. A message can therefore be acknowledged on a different connection
 //! than the one that received it, or after a restart. A lease that has ended never affects a later
-//! delivery of its message.
+//! delivery of its message, except that it can ack a claim that a leader change has deferred.
 
 use crate::access::Operation;
 use crate::consume::settle::{check_verdict, claim_end_ms};
@@ -30,9 +30,10 @@ pub(super) enum Found {
 impl Engine {
     /// Settles messages of a queue. Each is named by its number, and by a lease where one is known.
     /// A message that is unacked under a different lease fails with [`Refusal::NotOpen`].
-    /// A message that waits can be acknowledged and rejected;
-    /// to give it back changes nothing. `None` stands where a part of the queue has to be loaded
-    /// first: ask for that one again once what is in [`Effects::wanted`] was installed.
+    /// A ready or delayed message can be acked and rejected, and a nack changes nothing. After a
+    /// leader change, an earlier lease can reject a delayed message only if it holds the claim.
+    ///
+    /// A result of `None` means that a page is missing. Install [`Effects::wanted`], and ask again.
     pub fn settle_in(
         &mut self,
         (session, queue): (SessionId, QueueId),
@@ -96,7 +97,7 @@ impl Engine {
 
     /// Fails if a delivery has ended or the session may not consume from its queue. The delivery
     /// can belong to any session. One that a restart has ended is accepted while its message is in
-    /// memory and has not been delivered again.
+    /// memory and has not been delivered again. In a cluster, a delayed message must be its claim.
     pub fn may_settle_open(
         &self,
         (session, queue): (SessionId, QueueId),
@@ -106,7 +107,7 @@ impl Engine {
         let open = self.volatile.leases.get(handle.lease, handle.seq);
         let is_valid = open.is_some_and(|open| open.queue == queue)
             || !self.volatile.leases.is_of_this_run(handle.lease)
-                && self.holds_delay(queue, handle) != Some(false)
+                && self.is_claim_holder(queue, handle) != Some(false)
                 && matches!(self.find_waiting(queue, handle.seq), Found::Waiting(_));
         if is_valid { Ok(()) } else { Err(Refusal::NotOpen) }
     }
@@ -194,7 +195,7 @@ impl Engine {
 
     /// Returns whether a message's delay is the claim of this handle, from [`Self::defer_claims`].
     /// Returns `None` unless the message is delayed and the handle is from an earlier leader.
-    fn holds_delay(&self, queue: QueueId, Handle { seq, lease }: Handle) -> Option<bool> {
+    fn is_claim_holder(&self, queue: QueueId, Handle { seq, lease }: Handle) -> Option<bool> {
         let is_old = lease != Lease::NONE && !self.volatile.leases.is_of_this_run(lease);
         let end_ms = self.queues.get(queue)?.past_of(seq).not_before_ms;
         let is_delayed = self.has_home_format() && end_ms > self.volatile.now_ms;
@@ -231,8 +232,10 @@ impl Engine {
         (verdict, text): (Verdict, &str),
         effects: &mut Effects,
     ) -> Result<(), Refusal> {
-        let holds = self.holds_delay(queue, Handle { seq: entry.seq, lease });
-        let cause = match (outcome(verdict), holds) {
+        let is_holder = self.is_claim_holder(queue, Handle { seq: entry.seq, lease });
+        let cause = match (outcome(verdict), is_holder) {
+            // The job is done, whoever did it.
+            (Outcome::Gone(Cause::Acked), _) => Cause::Acked,
             (Outcome::Gone(cause), None | Some(true)) => cause,
             (_, Some(true)) => return self.reschedule_claim(waiting, (verdict, text), effects),
             (Outcome::Ready(_), _) => return Ok(()),

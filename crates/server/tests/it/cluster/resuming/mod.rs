@@ -407,32 +407,37 @@ fn http_claims_stay_hidden_through_a_transfer_and_a_stop() {
         let claimed = cluster[0].call("POST /v1/queues/jobs/claim?lease=1h", "").unwrap().is(200);
         claimed["messages"][0]["id"].as_str().map(str::to_owned)
     };
-    let try_settle = |cluster: &Cluster, action: &str, id: &str| {
-        let body = serde_json::json!({action: [id], "lease": "1h"}).to_string();
-        cluster[0].call("POST /v1/queues/jobs/settle", &body).unwrap().json()["settled"] == 1
+    let call = |cluster: &Cluster, route: &str, action: &str, id: &str| {
+        let body = serde_json::json!({action: [id]}).to_string();
+        cluster[0].call(&format!("POST /v1/queues/jobs/{route}"), &body).unwrap()
     };
     let settle = |cluster: &Cluster, action: &str, id: &str| {
-        assert!(try_settle(cluster, action, id), "{action}");
+        assert_eq!(call(cluster, "settle", action, id).is(200)["settled"], 1, "{action}");
     };
     let mut client = cluster.client(0);
-    client.line("DECLARE queue:jobs").unwrap();
-    let [earlier, nacked] = [b"a", b"b"].map(|body| {
+    client.line("DECLARE queue:jobs visibility:3600000").unwrap();
+    let [earlier, late, nacked] = [b"a", b"c", b"b"].map(|body| {
         client.publish("queue:jobs", body).unwrap();
         claim(&cluster).unwrap()
     });
     settle(&cluster, "snooze", &earlier);
-    let acked = claim(&cluster).unwrap();
+    let committed = claim(&cluster).unwrap();
+    settle(&cluster, "snooze", &late);
+    claim(&cluster).unwrap();
     cluster.lead(2);
     settle(&cluster, "nack", &earlier);
-    for action in ["ack", "reject", "extend"] {
-        assert!(!try_settle(&cluster, action, &earlier), "{action} by an earlier holder");
+    for action in ["reject", "extend"] {
+        let response = call(&cluster, "settle", action, &earlier).is(200);
+        assert_eq!(response["refused"][0]["problem"]["number"], 502, "{action}: {response}");
     }
+    call(&cluster, "commit", "ack", &earlier).is(409);
+    settle(&cluster, "ack", &late);
     assert_eq!(claim(&cluster), None);
-    settle(&cluster, "extend", &acked);
+    settle(&cluster, "extend", &committed);
     cluster[2].signal(Signal::TERM).unwrap();
     assert!(cluster[2].wait_exit().unwrap().success());
     assert_eq!(claim(&cluster), None);
-    settle(&cluster, "ack", &acked);
+    call(&cluster, "commit", "ack", &committed).is(200);
     settle(&cluster, "nack", &nacked);
     client.line("SUB queue:jobs").unwrap();
     let again = client.message().unwrap();

@@ -38,10 +38,7 @@ fn exchange(socket: &mut WebSocket<TcpStream>, request: Vec<u8>) -> Vec<u8> {
 
 /// Connects a client over a WebSocket.
 fn websocket(node: &Node, id: &str) -> WebSocket<TcpStream> {
-    let stream = TcpStream::connect(node.addresses.http).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    let url = format!("ws://{}/mqtt", node.addresses.http);
-    let mut socket = tungstenite::client(url, stream).unwrap().0;
+    let mut socket = super::websocket::open(node, "/mqtt");
     let hello = Hello { id, is_clean: true, will: None, expiry_s: 0 };
     let connack = exchange(&mut socket, hello.packet(Version::V5));
     assert_eq!((connack[0], connack[3]), (0x20, reason::SUCCESS));

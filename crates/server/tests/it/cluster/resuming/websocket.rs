@@ -14,7 +14,7 @@ use tokio_tungstenite::tungstenite::{self, Message, WebSocket};
 
 use super::{PATIENCE, change_leaders};
 
-fn open(node: &Node, path: &str) -> WebSocket<TcpStream> {
+pub(super) fn open(node: &Node, path: &str) -> WebSocket<TcpStream> {
     let stream = TcpStream::connect(node.addresses.http).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
     tungstenite::client(format!("ws://{}{path}", node.addresses.http), stream).unwrap().0
