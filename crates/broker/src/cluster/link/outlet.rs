@@ -88,6 +88,8 @@ pub(super) struct LinkOutlet {
     out: Vec<u8>,
     /// The number of bytes that have been given to the writer.
     sent: u64,
+    /// The size of the previous flush, which predicts that of the next one.
+    last_bytes: usize,
 }
 
 impl LinkOutlet {
@@ -100,7 +102,8 @@ impl LinkOutlet {
         let (names, is_resumable) = (Arc::<LinkedNames>::default(), window.shared.is_some());
         let client = (Client { names: Arc::clone(&names) as _, ..hello.client() }, hello.channel);
         let window = Arc::clone(window);
-        let session = attach(Box::new(Self { window, client, out: Vec::new(), sent: 0 }))?;
+        let outlet = Self { window, client, out: Vec::new(), sent: 0, last_bytes: 0 };
+        let session = attach(Box::new(outlet))?;
         let linked = Linked { home: hello.home, names, is_resumable };
         let _ = session.outbox().linked.set(Box::new(linked));
         Carrier::new(hello.carriers.clone()).add(session.outbox());
@@ -127,6 +130,9 @@ impl Outlet for LinkOutlet {
     }
 
     fn deliver(&mut self, tag: Tag, message: &Message<'_>) {
+        if self.out.is_empty() {
+            self.out.reserve(self.last_bytes);
+        }
         put(&mut self.out, event::DELIVERY, |out| {
             out.extend_from_slice(&tag.to_le_bytes());
             out.extend_from_slice(&message.id.seq.to_le_bytes());
@@ -178,6 +184,7 @@ impl Outlet for LinkOutlet {
         if !self.out.is_empty() {
             self.window.send(&self.out);
             self.sent += self.out.len() as u64;
+            self.last_bytes = self.out.len();
             self.out.clear();
         }
         self.out.shrink_to(KEPT_BYTES);
