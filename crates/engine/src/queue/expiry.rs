@@ -28,7 +28,7 @@ use crate::effect::Effects;
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::QueueId;
 use crate::queue::chunk::Rare;
-use crate::queue::chunks::{Entry, Place, Position, split};
+use crate::queue::chunks::{Entry, Next, Place, Position, split};
 use crate::queue::ready::{Rank, Ready};
 use crate::queue::{DeadLetters, Need, Queue};
 use std::collections::{BTreeSet, VecDeque};
@@ -175,6 +175,23 @@ impl Queue {
             self.note_chunks();
         }
         self.sort_again();
+        self.note_retries();
+    }
+
+    /// Counts the retries in memory as delayed, before any consumer has reached them. Those that
+    /// also wait for a key or a turn are left to dispatch, which decides that first.
+    fn note_retries(&mut self) {
+        for (seq, past) in self.stored.past.iter().filter(|(_, past)| past.not_before_ms > 0) {
+            let Next::Entry(entry) = self.stored.chunks.at_or_after(*seq) else { continue };
+            let has = self.conditions_of(entry.position);
+            if entry.seq == *seq && has.key == 0 && self.fair.is_none() {
+                let rank = Rank::new(has.priority, entry.position);
+                self.ready.delayed.insert((past.not_before_ms, rank), entry.size);
+            }
+        }
+        if !self.ready.delayed.is_empty() {
+            self.needs(Need::Timer);
+        }
     }
 
     /// Drops the lists that only dispatch shortens. [`Self::begin`] rebuilds them.

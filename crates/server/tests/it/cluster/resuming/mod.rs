@@ -425,6 +425,7 @@ fn http_claims_stay_hidden_through_a_transfer_and_a_stop() {
     settle(&cluster, "snooze", &late);
     claim(&cluster).unwrap();
     cluster.lead(2);
+    assert_eq!(counts(&mut client, "jobs"), ["0", "0"]);
     settle(&cluster, "nack", &earlier);
     for action in ["reject", "extend"] {
         let response = call(&cluster, "settle", action, &earlier).is(200);
