@@ -70,8 +70,8 @@ impl Broker {
         if has_unknown_jobs || shard.lock().engine.homes().is_empty() {
             return false;
         }
-        // The first step also pauses HTTP claims. The second one counts the jobs without those
-        // claims, because the next leader honors them.
+        // The first step also pauses HTTP claims. The second one omits those that have outlived
+        // their sessions, because the next leader honors them.
         self.drain_sessions(&ends_with_term, true, true);
         self.drain_sessions(&ends_with_term, false, true) == 0
     }

@@ -29,7 +29,7 @@ use crate::limits::CHUNK_ENTRIES;
 use crate::name::QueueId;
 use crate::queue::chunk::Rare;
 use crate::queue::chunks::{Entry, Next, Place, Position, split};
-use crate::queue::ready::{Rank, Ready};
+use crate::queue::ready::{Delayed, Rank, Ready};
 use crate::queue::{DeadLetters, Need, Queue};
 use std::collections::{BTreeSet, VecDeque};
 
@@ -170,6 +170,8 @@ impl Queue {
     /// Forgets what a replay left behind: nothing is handed over yet.
     pub(crate) fn begin(&mut self) {
         self.arrivals.clear();
+        // A replay also begins at every earlier start, and its records do not update this list.
+        self.ready.delayed = Delayed::default();
         if self.has_rare {
             self.ready = Ready::default();
             self.note_chunks();
@@ -181,10 +183,13 @@ impl Queue {
     /// Counts the retries in memory as delayed, before any consumer has reached them. Those that
     /// also wait for a key or a turn are left to dispatch, which decides that first.
     fn note_retries(&mut self) {
+        if self.fair.is_some() {
+            return;
+        }
         for (seq, past) in self.stored.past.iter().filter(|(_, past)| past.not_before_ms > 0) {
             let Next::Entry(entry) = self.stored.chunks.at_or_after(*seq) else { continue };
             let has = self.conditions_of(entry.position);
-            if entry.seq == *seq && has.key == 0 && self.fair.is_none() {
+            if entry.seq == *seq && has.key == 0 {
                 let rank = Rank::new(has.priority, entry.position);
                 self.ready.delayed.insert((past.not_before_ms, rank), entry.size);
             }

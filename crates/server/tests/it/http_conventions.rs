@@ -78,6 +78,29 @@ fn claim_for_commit(broker: &Broker, http: &mut Http) -> String {
 }
 
 #[test]
+fn a_waiting_retry_counts_as_delayed_after_a_restart() {
+    let (mut broker, mut http) = start(&[]);
+    let counts = |http: &mut Http| {
+        let queue = http.call("GET /v1/queues/q", "").unwrap().is(200);
+        ["ready", "delayed"].map(|it| queue[it].as_u64().expect(it))
+    };
+    http.call("PUT /v1/queues/q", "{}").unwrap().is(204);
+    http.call("POST /v1/queues/q/messages", "job").unwrap().is(200);
+    let claimed = http.call("POST /v1/queues/q/claim", "").unwrap().is(200);
+    let id = claimed["messages"][0]["id"].as_str().unwrap();
+    let nack = format!(r#"{{"nack":["{id}"],"delay":"1h"}}"#);
+    http.call("POST /v1/queues/q/settle", nack).unwrap().is(200);
+    let mut restart = || {
+        broker.kill();
+        Http::connect(broker.server().http_address().unwrap()).unwrap()
+    };
+    let mut http = restart();
+    assert_eq!(counts(&mut http), [0, 1]);
+    http.call(&format!("DELETE /v1/queues/q/messages/{id}"), "").unwrap().is(204);
+    assert_eq!(counts(&mut restart()), [0, 0]);
+}
+
+#[test]
 fn the_retry_of_a_successful_commit_returns_its_result() {
     let (mut broker, mut http) = start(&[]);
     let body = claim_for_commit(&broker, &mut http);

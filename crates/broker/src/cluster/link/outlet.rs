@@ -88,7 +88,8 @@ pub(super) struct LinkOutlet {
     out: Vec<u8>,
     /// The number of bytes that have been given to the writer.
     sent: u64,
-    /// The size of the previous flush, which predicts that of the next one.
+    /// The size of the previous flush, which predicts that of the next one. The buffer shrinks
+    /// after each flush, and would otherwise grow in many steps.
     last_bytes: usize,
 }
 
