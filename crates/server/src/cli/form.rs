@@ -5,6 +5,8 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use courant_client::{Confirm, Header, Message, Property, Returned, Value};
 use courant_wire::property::{Scalar, TABLE};
 use courant_wire::text::{DestinationKind, HeaderForm};
+use serde::ser::SerializeMap as _;
+use serde::{Serialize, Serializer};
 
 use crate::cli::destination::Destination;
 use crate::cli::item::Item;
@@ -22,6 +24,15 @@ pub(crate) enum Form {
 }
 
 impl Form {
+    /// Returns the format that `--json` and `--manual-ack` select.
+    pub(crate) fn of_flags(json: bool, manual_ack: bool) -> Self {
+        match (json, manual_ack) {
+            (true, _) => Self::Json,
+            (false, true) => Self::Handle,
+            (false, false) => Self::Body,
+        }
+    }
+
     /// Appends a message and its line end.
     pub(crate) fn message(self, out: &mut Vec<u8>, from: &Destination, message: &Message) {
         match self {
@@ -41,15 +52,10 @@ impl Form {
 
 /// Appends the confirm of one message as JSON, with its line end.
 pub(crate) fn json_confirm(out: &mut Vec<u8>, destination: &str, confirm: &Confirm) {
-    out.extend_from_slice(b"{\"destination\":");
-    json_string(out, destination);
-    out.extend_from_slice(b",\"msg_id\":");
-    json_text(out, confirm.id.map(|id| id.to_string()).as_deref());
-    out.extend_from_slice(b",\"level\":");
-    json_string(out, confirm.level.name());
-    out.extend_from_slice(b",\"queues\":");
-    json_number(out, u64::from(confirm.queues));
-    out.extend_from_slice(b"}\n");
+    let object = Object::new(out).member("destination", destination);
+    let object = object.member("msg_id", confirm.id.map(|id| id.to_string()));
+    object.member("level", confirm.level.name()).member("queues", confirm.queues).end();
+    out.push(b'\n');
 }
 
 /// What JSON shows of a message.
@@ -94,17 +100,18 @@ fn json_message(out: &mut Vec<u8>, from: &Destination, seen: &Seen<'_>) {
 }
 
 fn json_members(out: &mut Vec<u8>, from: &Destination, seen: &Seen<'_>) {
-    out.extend_from_slice(b"{\"destination\":");
-    json_string(out, &from.to_string());
-    out.extend_from_slice(b",\"msg_id\":");
-    json_text(out, seen.handle.as_deref());
-    out.extend_from_slice(b",\"attempt\":");
-    json_number(out, u64::from(seen.attempt));
-    json_properties(out, from, seen);
-    out.extend_from_slice(b",\"headers\":");
-    json_headers(out, &seen.properties);
-    json_body(out, seen.body);
-    out.push(b'}');
+    let headers = seen.properties.iter().filter_map(|property| match property {
+        Property::Header(Header { name, value }) => Some((*name, value_text(value))),
+        _ => None,
+    });
+    Object::new(out)
+        .member("destination", from.to_string())
+        .member("msg_id", &seen.handle)
+        .member("attempt", seen.attempt)
+        .properties(properties(from, seen))
+        .member("headers", Texts(headers.collect()))
+        .body(seen.body)
+        .end();
 }
 
 /// Appends a returned message as JSON, with its line end.
@@ -114,58 +121,39 @@ pub(crate) fn json_return(
     key: Option<&str>,
     returned: &Returned,
 ) {
-    out.extend_from_slice(b"{\"returned\":");
-    json_string(out, destination);
-    for (name, value) in [("key", key), ("reason", Some(returned.reason.as_str()))] {
-        if let Some(value) = value {
-            out.extend_from_slice(format!(",\"{name}\":").as_bytes());
-            json_string(out, value);
-        }
+    let mut object = Object::new(out).member("returned", destination);
+    if let Some(key) = key {
+        object = object.member("key", key);
     }
-    json_body(out, &returned.payload);
-    out.extend_from_slice(b"}\n");
+    object.member("reason", &returned.reason).body(&returned.payload).end();
+    out.push(b'\n');
 }
 
 /// Appends a message of a `LIST messages` as JSON, with its line end. The members have the same
 /// form as those of a delivered message.
 pub(crate) fn json_peeked(out: &mut Vec<u8>, from: &Destination, item: &Item) {
-    out.extend_from_slice(b"{\"destination\":");
-    json_string(out, &from.to_string());
-    for key in ["msg_id", "state"] {
-        out.extend_from_slice(format!(",\"{key}\":").as_bytes());
-        json_text(out, item.get(key));
-    }
-    for key in ["deliveries", "failed"] {
-        out.extend_from_slice(format!(",\"{key}\":").as_bytes());
-        json_number(out, item.get(key).and_then(|count| count.parse().ok()).unwrap_or(0));
-    }
+    let count = |key| item.get(key).and_then(|count| count.parse::<u64>().ok()).unwrap_or(0);
     let is_direct = item.get("exchange").is_none() && item.get("key") == Some(&from.name);
     let names = field_names().filter(|name| !is_direct || *name != "key");
-    write_properties(out, names.filter_map(|name| Some((name, item.get(name)?.to_owned()))));
     let headers = item.iter().filter_map(|(key, header)| {
         let (name, value) = header.split_once('=')?;
-        let is_header = HeaderForm::ALL.iter().any(|form| form.key() == key);
-        is_header.then_some(Property::Header(Header { name, value: Value::Text(value) }))
+        HeaderForm::ALL.iter().any(|form| form.key() == key).then(|| (name, value.to_owned()))
     });
-    out.extend_from_slice(b",\"headers\":");
-    json_headers(out, &headers.collect::<Vec<_>>());
-    json_body(out, &item.payload);
-    out.extend_from_slice(b"}\n");
+    Object::new(out)
+        .member("destination", from.to_string())
+        .member("msg_id", item.get("msg_id"))
+        .member("state", item.get("state"))
+        .member("deliveries", count("deliveries"))
+        .member("failed", count("failed"))
+        .properties(names.filter_map(|name| Some((name, item.get(name)?.to_owned()))).collect())
+        .member("headers", Texts(headers.collect()))
+        .body(&item.payload)
+        .end();
+    out.push(b'\n');
 }
 
-fn json_body(out: &mut Vec<u8>, body: &[u8]) {
-    if let Ok(body) = std::str::from_utf8(body) {
-        out.extend_from_slice(b",\"body\":");
-        json_string(out, body);
-    } else {
-        out.extend_from_slice(b",\"body_base64\":\"");
-        out.extend_from_slice(BASE64.encode(body).as_bytes());
-        out.push(b'"');
-    }
-}
-
-/// Appends the properties, and the exchange and key unless the message was published directly.
-fn json_properties(out: &mut Vec<u8>, from: &Destination, seen: &Seen<'_>) {
+/// Returns the properties, and the exchange and key unless the message was published directly.
+fn properties(from: &Destination, seen: &Seen<'_>) -> Vec<(&'static str, String)> {
     let (exchange, key) = (lossy(seen.exchange), lossy(seen.key));
     let is_plain = match from.kind {
         DestinationKind::Queue => exchange.is_empty() && key == from.name,
@@ -178,22 +166,7 @@ fn json_properties(out: &mut Vec<u8>, from: &Destination, seen: &Seen<'_>) {
     fields.extend(seen.properties.iter().filter_map(shown));
     // In the order of the text protocol.
     fields.sort_by_key(|(name, _)| field_names().position(|known| known == *name));
-    write_properties(out, fields);
-}
-
-/// Appends the `properties` member, unless there are no fields.
-fn write_properties<'a>(out: &mut Vec<u8>, fields: impl IntoIterator<Item = (&'a str, String)>) {
-    let mut separator: &[u8] = b",\"properties\":{";
-    for (name, value) in fields {
-        out.extend_from_slice(separator);
-        json_string(out, name);
-        out.push(b':');
-        json_string(out, &value);
-        separator = b",";
-    }
-    if separator == b"," {
-        out.push(b'}');
-    }
+    fields
 }
 
 /// Returns the names of a message's fields, in the order of the text protocol.
@@ -205,39 +178,6 @@ fn field_names() -> impl Iterator<Item = &'static str> {
 fn shown(property: &Property<'_>) -> Option<(&'static str, String)> {
     let row = TABLE.iter().find(|row| row.tag == property.tag())?;
     Some((row.text, Scalar::of(*property)?.to_text().into_owned()))
-}
-
-/// A header that is given once is a string, one that is repeated is an array of them.
-fn json_headers(out: &mut Vec<u8>, properties: &[Property<'_>]) {
-    let headers = properties.iter().filter_map(|property| match property {
-        Property::Header(Header { name, value }) => Some((*name, value_text(value))),
-        _ => None,
-    });
-    let headers: Vec<(&str, String)> = headers.collect();
-    out.push(b'{');
-    let mut separator: &[u8] = b"";
-    for (at, (name, value)) in headers.iter().enumerate() {
-        if headers[..at].iter().any(|(earlier, _)| earlier == name) {
-            continue;
-        }
-        out.extend_from_slice(separator);
-        separator = b",";
-        json_string(out, name);
-        out.push(b':');
-        let mut later = headers[at + 1..].iter().filter(|(other, _)| other == name).peekable();
-        if later.peek().is_none() {
-            json_string(out, value);
-            continue;
-        }
-        out.push(b'[');
-        json_string(out, value);
-        for (_, value) in later {
-            out.push(b',');
-            json_string(out, value);
-        }
-        out.push(b']');
-    }
-    out.push(b'}');
 }
 
 /// A value in the words of the text protocol.
@@ -253,27 +193,69 @@ fn value_text(value: &Value<'_>) -> String {
     }
 }
 
-fn json_text(out: &mut Vec<u8>, text: Option<&str>) {
-    match text {
-        Some(text) => json_string(out, text),
-        None => out.extend_from_slice(b"null"),
+/// Appends a JSON object, with its members in the order of the calls.
+struct Object<'o> {
+    out: &'o mut Vec<u8>,
+    start: usize,
+}
+
+impl<'o> Object<'o> {
+    fn new(out: &'o mut Vec<u8>) -> Self {
+        Self { start: out.len(), out }
+    }
+
+    /// Appends a member. The name must not need escapes.
+    fn member(self, name: &'static str, value: impl Serialize) -> Self {
+        let separator = if self.out.len() == self.start { b'{' } else { b',' };
+        self.out.extend_from_slice(&[separator, b'"']);
+        self.out.extend_from_slice(name.as_bytes());
+        self.out.extend_from_slice(b"\":");
+        // Writing strings and numbers to memory cannot fail.
+        let _ = serde_json::to_writer(&mut *self.out, &value);
+        self
+    }
+
+    /// Appends the `properties` member, unless there are no fields.
+    fn properties(self, fields: Vec<(&str, String)>) -> Self {
+        if fields.is_empty() { self } else { self.member("properties", Texts(fields)) }
+    }
+
+    fn body(self, body: &[u8]) -> Self {
+        match std::str::from_utf8(body) {
+            Ok(text) => self.member("body", text),
+            Err(_) => self.member("body_base64", BASE64.encode(body)),
+        }
+    }
+
+    /// Closes the object, and escapes the characters that could control a terminal.
+    fn end(self) {
+        self.out.push(b'}');
+        let json = &self.out[self.start..];
+        if !json.is_ascii() || json.contains(&0x7f) {
+            let json = self.out.split_off(self.start);
+            self.out.extend_from_slice(visible::lines(&String::from_utf8_lossy(&json)).as_bytes());
+        }
     }
 }
 
-fn json_string(out: &mut Vec<u8>, text: &str) {
-    if !text.is_ascii() || text.contains('\x7f') {
-        let json = serde_json::Value::from(text).to_string();
-        out.extend_from_slice(visible::lines(&json).as_bytes());
-        return;
-    }
-    // Writing a string into memory can't fail; an empty one would still be valid JSON.
-    if serde_json::to_writer(&mut *out, text).is_err() {
-        out.extend_from_slice(b"\"\"");
-    }
-}
+/// An object whose values are strings. The values of a repeated name become an array.
+struct Texts<'a>(Vec<(&'a str, String)>);
 
-fn json_number(out: &mut Vec<u8>, number: u64) {
-    out.extend_from_slice(number.to_string().as_bytes());
+impl Serialize for Texts<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        for (at, (name, value)) in self.0.iter().enumerate() {
+            if self.0[..at].iter().any(|(earlier, _)| earlier == name) {
+                continue;
+            }
+            let values = self.0[at..].iter().filter(|it| it.0 == *name).map(|it| &it.1);
+            match values.clone().count() {
+                1 => map.serialize_entry(name, value)?,
+                _ => map.serialize_entry(name, &values.collect::<Vec<_>>())?,
+            }
+        }
+        map.end()
+    }
 }
 
 /// Replaces invalid UTF-8, which JSON cannot represent, with U+FFFD.

@@ -64,11 +64,7 @@ impl Get {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant get").await?;
         let queue = self.queue.with_key("")?;
-        let form = match (self.json, self.manual_ack) {
-            (true, _) => Form::Json,
-            (false, true) => Form::Handle,
-            (false, false) => Form::Body,
-        };
+        let form = Form::of_flags(self.json, self.manual_ack);
         let mut taken = 0;
         while taken < self.count {
             let wanted = u16::try_from(self.count - taken).unwrap_or(BATCH).min(BATCH);

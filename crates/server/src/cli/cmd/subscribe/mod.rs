@@ -224,14 +224,6 @@ impl Subscribe {
             ". Messages published in the meantime were missed. Use --name to keep them"
         }
     }
-
-    fn form(&self) -> Form {
-        match (self.json, self.manual_ack) {
-            (true, _) => Form::Json,
-            (false, true) => Form::Handle,
-            (false, false) => Form::Body,
-        }
-    }
 }
 
 /// A running subscription.
@@ -363,7 +355,7 @@ impl Run {
             }
         };
         self.wanted -= messages.len() as u64;
-        let form = self.subscribe.form();
+        let form = Form::of_flags(self.subscribe.json, self.subscribe.manual_ack);
         for message in &messages {
             form.message(&mut self.page.text, &self.subscribe.destination, message);
         }
