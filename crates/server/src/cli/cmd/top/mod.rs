@@ -9,13 +9,13 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use courant::convert::fields;
 use courant_client::RequestError;
-use courant_wire::admin::{Answer, Request};
+use courant_wire::admin::{Answer, Overview, QueueSample, Rates, Request, Stuck};
 use serde_json::{Value, json};
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::top::screen::Screen;
 use crate::cli::endpoint::Endpoint;
-use crate::cli::folder_report::{print, size};
+use crate::cli::folder_report::{plural, print, size};
 use crate::cli::item::Item;
 use crate::cli::session::Session;
 use crate::cli::suggested::Suggestions;
@@ -97,58 +97,26 @@ impl Sort {
     }
 }
 
-/// The broker's response.
+/// The broker's response, and the context for displaying it.
 #[derive(Debug, Default)]
-struct Overview {
-    sums: Item,
-    problems: Vec<Item>,
-    stuck: Vec<Item>,
-    queues: Vec<Item>,
+struct View {
+    overview: Overview,
     suggestions: Suggestions,
     missing_shards: Vec<u16>,
 }
 
-impl Overview {
-    async fn ask(
-        session: &Session,
-        endpoint: &Endpoint,
-        sort: Sort,
-        count: usize,
-    ) -> anyhow::Result<Self> {
-        let request =
-            Request::Overview { sort: Some(sort.as_str().to_owned()), count: Some(count) };
-        let (Answer::Overview(overview), missing_shards) = session.read(request).await? else {
-            return Err(RequestError::UnexpectedAnswer.into());
-        };
-        let suggestions = Suggestions::of(endpoint);
-        Ok(Self {
-            suggestions,
-            missing_shards,
-            ..Self::of(fields::overview(&overview).into_iter().map(Item::from).collect())
-        })
-    }
-
-    fn of(items: Vec<Item>) -> Self {
-        let mut overview = Self::default();
-        for item in items {
-            let kind = item.iter().next().map(|(key, _)| key.to_owned()).unwrap_or_default();
-            match kind.as_str() {
-                "problem" => overview.problems.push(item),
-                "stuck" => overview.stuck.push(item),
-                "queue" => overview.queues.push(item),
-                _ => overview.sums = item,
-            }
-        }
-        overview
-    }
-
+impl View {
     fn json(&self) -> String {
-        let all = |items: &[Item]| items.iter().map(value).collect::<Vec<_>>();
-        let problems: Vec<_> = self.problems.iter().map(|item| item.get("problem")).collect();
-        let mut object = value(&self.sums);
-        object["problems"] = json!(problems);
-        object["stuck"] = json!(all(&self.stuck));
-        object["queues_shown"] = json!(all(&self.queues));
+        let items: Vec<_> = fields::overview(&self.overview).into_iter().map(Item::from).collect();
+        let starting_with = |key: &str| -> Value {
+            let items =
+                items.iter().filter(|it| it.fields().next().is_some_and(|it| it.key == key));
+            items.map(value).collect()
+        };
+        let mut object = items.first().map(value).unwrap_or_default();
+        object["problems"] = json!(self.overview.problems);
+        object["stuck"] = starting_with("stuck");
+        object["queues_shown"] = starting_with("queue");
         if !self.missing_shards.is_empty() {
             object["missing_shards"] = json!(self.missing_shards);
         }
@@ -157,25 +125,25 @@ impl Overview {
 
     /// Formats the overview for display.
     fn text(&self, sort: Sort, now: Duration, width: Option<usize>) -> String {
-        let mut text = self.head(now);
-        for problem in &self.problems {
-            let _ = writeln!(text, "! {}", one_line(problem.get("problem").unwrap_or_default()));
+        let Overview { problems, stuck, top: queues, .. } = &self.overview;
+        let mut text = head(&self.overview, now);
+        for problem in problems {
+            let _ = writeln!(text, "! {}", one_line(problem));
         }
         if !self.missing_shards.is_empty() {
             let numbers: Vec<_> = self.missing_shards.iter().map(u16::to_string).collect();
             let _ = writeln!(text, "! missing shards: {}", numbers.join(", "));
         }
-        if !self.stuck.is_empty() {
+        if !stuck.is_empty() {
             text.push_str("\nStuck queues\n");
         }
-        for stuck in &self.stuck {
-            let said = |key| one_line(stuck.get(key).unwrap_or_default());
-            let _ = writeln!(text, "  {}: {}", said("stuck"), said("sentence"));
-            if let Some(command) = stuck.get("command") {
+        for Stuck { queue, sentence, command } in stuck {
+            let _ = writeln!(text, "  {}: {}", one_line(queue), one_line(sentence));
+            if !command.is_empty() {
                 let _ = writeln!(text, "      {}", self.suggestions.command(command));
             }
         }
-        if self.queues.is_empty() {
+        if queues.is_empty() {
             let command = self.suggestions.command("courant declare queue NAME");
             text.push_str("\nNo queues to show.\n");
             let _ = writeln!(text, "To create one, run: {command}");
@@ -195,51 +163,38 @@ impl Overview {
             let align = if column == Sort::Name { Align::Left } else { Align::Right };
             (if column == sort { format!("{name}*") } else { name.to_owned() }, align)
         };
-        let rows: Vec<_> = self.queues.iter().map(|queue| row(queue, now)).collect();
+        let rows: Vec<_> = queues.iter().map(|queue| row(queue, now)).collect();
         Table::new(columns.map(title)).fitted(width).write(&mut text, &rows);
         text
     }
+}
 
-    fn head(&self, now: Duration) -> String {
-        let sums = &self.sums;
-        let said = |key| sums.get(key).unwrap_or("0");
-        let mut counts =
-            vec![plural(said("queues"), "queue"), plural(said("subscriptions"), "consumer")];
-        counts.extend(sums.get("connections").map(|count| plural(count, "connection")));
-        let mut text = counts.join(", ");
-        let _ = writeln!(text, ", up {}", age(sums.get("since"), now));
-        let _ = writeln!(
-            text,
-            "Rates:     {}/s published, {}/s delivered, {}/s acked, nacked or rejected",
-            said("published"),
-            said("delivered"),
-            said("settled")
-        );
-        let _ = writeln!(
-            text,
-            "Messages:  {} ready, {} delayed, {} unacked, {}, {}",
-            said("ready"),
-            said("delayed"),
-            said("open"),
-            plural(said("dead_letters"), "dead letter"),
-            bytes(sums, "bytes"),
-        );
-        if let Some(queue) = sums.get("oldest_queue") {
-            let since = age(sums.get("oldest"), now);
-            let _ = writeln!(text, "Oldest:    {since}, in queue {}", one_line(queue));
-        }
-        if sums.get("log_bytes").is_some() {
-            let _ = writeln!(
-                text,
-                "Disk:      {} used, {} free\nMemory:    {} of {}",
-                bytes(sums, "log_bytes"),
-                bytes(sums, "free_bytes"),
-                bytes(sums, "memory_bytes"),
-                bytes(sums, "memory_max_bytes"),
-            );
-        }
-        text
+/// Formats the totals.
+fn head(all: &Overview, now: Duration) -> String {
+    let mut counts =
+        vec![plural(all.queues, "queue", "queues"), plural(all.consumers, "consumer", "consumers")];
+    counts.extend(all.connections.map(|count| plural(count, "connection", "connections")));
+    let Overview { ready, delayed, open, rates: Rates { published, delivered, settled }, .. } = all;
+    let mut text = format!(
+        "{}, up {}\n\
+         Rates:     {published:.1}/s published, {delivered:.1}/s delivered, {settled:.1}/s acked, \
+         nacked or rejected\n\
+         Messages:  {ready} ready, {delayed} delayed, {open} unacked, {}, {}\n",
+        counts.join(", "),
+        age(all.started, now),
+        plural(all.dead_letters, "dead letter", "dead letters"),
+        size(all.bytes),
+    );
+    if let Some(oldest) = &all.oldest {
+        let since = age(oldest.since, now);
+        let _ = writeln!(text, "Oldest:    {since}, in queue {}", one_line(&oldest.queue));
     }
+    if let Some(disk) = &all.disk {
+        let memory = all.memory.clone().unwrap_or_default();
+        let _ = writeln!(text, "Disk:      {} used, {} free", size(disk.log), size(disk.free));
+        let _ = writeln!(text, "Memory:    {} of {}", size(memory.used), size(memory.limit));
+    }
+    text
 }
 
 /// Numbers are numbers, but for names.
@@ -252,30 +207,16 @@ fn value(item: &Item) -> Value {
     fields.collect()
 }
 
-fn row(queue: &Item, now: Duration) -> [String; 7] {
-    let said = |key| queue.get(key).unwrap_or_default().to_owned();
-    let oldest =
-        if queue.get("oldest").is_some() { age(queue.get("oldest"), now) } else { said("") };
-    let (published, delivered) = (said("published"), said("delivered"));
-    [
-        said("queue"),
-        said("ready"),
-        said("open"),
-        bytes(queue, "bytes"),
-        oldest,
-        published,
-        delivered,
-    ]
-}
-
-fn bytes(item: &Item, key: &str) -> String {
-    size(item.get(key).and_then(|bytes| bytes.parse().ok()).unwrap_or(0))
+fn row(queue: &QueueSample, now: Duration) -> [String; 7] {
+    let QueueSample { name, ready, open, bytes, rates, .. } = queue;
+    let oldest = queue.oldest.map(|since| age(since, now)).unwrap_or_default();
+    let [published, delivered] = [rates.published, rates.delivered].map(|it| format!("{it:.1}"));
+    [name.clone(), ready.to_string(), open.to_string(), size(*bytes), oldest, published, delivered]
 }
 
 /// How long ago a moment was, in milliseconds since 1970.
-fn age(since_ms: Option<&str>, now: Duration) -> String {
-    let since = since_ms.and_then(|ms| ms.parse().ok()).map_or(now, Duration::from_millis);
-    let seconds = now.saturating_sub(since).as_secs();
+fn age(since_ms: u64, now: Duration) -> String {
+    let seconds = now.saturating_sub(Duration::from_millis(since_ms)).as_secs();
     match seconds {
         0..=119 => format!("{seconds} s"),
         120..=7199 => format!("{} min", seconds / 60),
@@ -284,21 +225,26 @@ fn age(since_ms: Option<&str>, now: Duration) -> String {
     }
 }
 
-/// A number with its noun.
-fn plural(count: &str, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
-}
-
 impl Top {
     /// Shows the view until the user quits.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant top").await?;
         if self.json || !io::stdout().is_terminal() {
-            let overview = Overview::ask(&session, &self.endpoint, self.sort, QUEUES_SHOWN).await?;
-            let text = overview.text(self.sort, clock::now(), terminal_width());
-            return print(&if self.json { overview.json() } else { text });
+            let view = self.view(&session, self.sort, QUEUES_SHOWN).await?;
+            let text = view.text(self.sort, clock::now(), terminal_width());
+            return print(&if self.json { view.json() } else { text });
         }
         self.watch(&session).await
+    }
+
+    async fn view(&self, session: &Session, sort: Sort, count: usize) -> anyhow::Result<View> {
+        let request =
+            Request::Overview { sort: Some(sort.as_str().to_owned()), count: Some(count) };
+        let (Answer::Overview(overview), missing_shards) = session.read(request).await? else {
+            return Err(RequestError::UnexpectedAnswer.into());
+        };
+        let suggestions = Suggestions::of(&self.endpoint);
+        Ok(View { overview: *overview, suggestions, missing_shards })
     }
 
     async fn watch(&self, session: &Session) -> anyhow::Result<()> {
@@ -306,8 +252,8 @@ impl Top {
         let screen = Screen::open()?;
         let mut sort = self.sort;
         loop {
-            let overview = Overview::ask(session, &self.endpoint, sort, screen::lines()).await?;
-            let text = overview.text(sort, clock::now(), terminal_width());
+            let view = self.view(session, sort, screen::lines()).await?;
+            let text = view.text(sort, clock::now(), terminal_width());
             screen.draw(&text, "q: quit   s: sort by the next column")?;
             let looks = Duration::from_secs(self.every).as_millis() / KEYS.as_millis();
             for _ in 0..looks {
@@ -331,33 +277,42 @@ impl Top {
 
 #[cfg(test)]
 mod tests {
-    use courant_wire::Limits;
-    use courant_wire::text::{DecodedReply, Reply, decode_reply};
+    use courant_wire::admin::Oldest;
 
     use super::*;
 
-    fn item(fields: &str) -> Item {
-        match decode_reply(format!("OK {fields}\n").as_bytes(), &Limits::DEFAULT) {
-            DecodedReply::Reply { reply: Reply::Ok { fields }, .. } => Item::of(fields),
-            other => panic!("{other:?}"),
-        }
-    }
-
     #[test]
     fn people_read_a_screen_and_programs_an_object() {
-        let overview = Overview::of(vec![
-            item(
-                "since:1000 queues:1 ready:7 delayed:0 open:2 bytes:2048 subscriptions:0 \
-                  dead_letters:0 published:1.5 delivered:0.0 settled:0.0 oldest:1000 \
-                  oldest_queue:17",
-            ),
-            item("problem:the%20disk%20is%20full"),
-            item("stuck:17 sentence:Nobody%20gets%20them. command:courant%20sub%20queue:17"),
-            item(
-                "queue:17 ready:7 open:2 bytes:2048 subscriptions:0 published:1.5 \
-                  delivered:0.0 settled:0.0 oldest:1000",
-            ),
-        ]);
+        let rates = Rates { published: 1.5, delivered: 0.0, settled: 0.0 };
+        let (ready, open, bytes) = (7, 2, 2048);
+        let stuck = Stuck {
+            queue: "17".into(),
+            sentence: "Nobody gets them.".into(),
+            command: "courant sub queue:17".into(),
+        };
+        let queue = QueueSample {
+            name: "17".into(),
+            ready,
+            open,
+            bytes,
+            oldest: Some(1000),
+            rates,
+            ..QueueSample::default()
+        };
+        let overview = Overview {
+            started: 1000,
+            queues: 1,
+            ready,
+            open,
+            bytes,
+            rates,
+            oldest: Some(Oldest { queue: "17".into(), since: 1000 }),
+            problems: vec!["the disk is full".into()],
+            stuck: vec![stuck],
+            top: vec![queue],
+            ..Overview::default()
+        };
+        let overview = View { overview, ..View::default() };
         assert_eq!(
             overview.text(Sort::Ready, Duration::from_secs(181), None),
             "1 queue, 0 consumers, up 3 min\n\
