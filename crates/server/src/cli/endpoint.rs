@@ -160,6 +160,11 @@ impl Endpoint {
         &self.namespace
     }
 
+    /// Returns where the address was set, or `None` if it is the default.
+    pub(crate) fn address_source(&self) -> Option<ValueSource> {
+        self.addr_source.filter(|source| *source != ValueSource::DefaultValue)
+    }
+
     /// Names the user in a message.
     pub(crate) fn who(&self) -> String {
         match (&self.token, &self.user) {
@@ -284,30 +289,24 @@ fn url_variable() -> Option<String> {
     (!url.is_empty()).then_some(url)
 }
 
-/// Where the address of an [`Endpoint`] was set, or `None` if it is the default.
-#[derive(Debug)]
-pub(crate) struct AddressGiven(pub(crate) Option<ValueSource>);
-
-impl FromArgMatches for AddressGiven {
-    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let source = matches.value_source("addr").filter(|it| *it != ValueSource::DefaultValue);
-        Ok(Self(source.or_else(|| url_variable().map(|_| ValueSource::EnvVariable))))
-    }
-
-    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
-        *self = Self::from_arg_matches(matches)?;
-        Ok(())
-    }
+// The last options of a command that prints one result. A doc comment would become help text.
+#[derive(Debug, Args)]
+pub(crate) struct CommonFlags {
+    /// Print the result as JSON
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) endpoint: Endpoint,
 }
 
-impl Args for AddressGiven {
-    fn augment_args(command: clap::Command) -> clap::Command {
-        command
-    }
-
-    fn augment_args_for_update(command: clap::Command) -> clap::Command {
-        command
-    }
+// The last options of a command that prints a list.
+#[derive(Debug, Args)]
+pub(crate) struct ListFlags {
+    /// Print one JSON object per line
+    #[arg(long)]
+    pub(crate) json: bool,
+    #[command(flatten)]
+    pub(crate) endpoint: Endpoint,
 }
 
 /// The default address of the native listener.

@@ -6,7 +6,7 @@ use courant_wire::text::{HeaderForm, Line};
 use crate::cli::cmd::header::parse_header;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::CommonFlags;
 use crate::cli::session::Session;
 
 const HELP: &str = "\
@@ -51,12 +51,8 @@ pub(crate) struct Bind {
     #[command(flatten)]
     filter: Filter,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 /// The filter of a binding of a headers exchange.
@@ -117,20 +113,21 @@ fn parse_present(typed: &str) -> Result<Pair, String> {
 impl Bind {
     /// Creates the binding.
     pub(crate) async fn bind(self) -> anyhow::Result<()> {
-        Session::once(&self.endpoint, "courant bind", |out| self.write(out, b"BIND")).await?;
+        Session::once(&self.common.endpoint, "courant bind", |out| self.write(out, b"BIND"))
+            .await?;
         self.print("bound", "to")
     }
 
     /// Removes the binding.
     pub(crate) async fn unbind(self) -> anyhow::Result<()> {
         let write = |out: &mut Vec<u8>| self.write(out, b"UNBIND");
-        Session::once(&self.endpoint, "courant unbind", write).await?;
+        Session::once(&self.common.endpoint, "courant unbind", write).await?;
         self.print("unbound", "from")
     }
 
     fn print(&self, done: &str, link: &str) -> anyhow::Result<()> {
         let (source, target) = (self.source.to_string(), self.target.to_string());
-        print_done(self.json, &[(done, source.as_str()), (link, target.as_str())])
+        print_done(self.common.json, &[(done, source.as_str()), (link, target.as_str())])
     }
 
     fn write(&self, out: &mut Vec<u8>, verb: &[u8]) {

@@ -10,7 +10,7 @@ use crate::cli::cmd::list::Pages;
 use crate::cli::cmd::move_messages::{Done, parse_id};
 use crate::cli::cmd::peek::field_row;
 use crate::cli::destination::Destination;
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::{CommonFlags, ListFlags};
 use crate::cli::folder_report::{plural, print};
 use crate::cli::item::{self, Item};
 use crate::cli::refused::Refused;
@@ -71,12 +71,8 @@ struct List {
     #[command(flatten)]
     filter: Filter,
 
-    /// Print one JSON object per line
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    flags: ListFlags,
 }
 
 /// Show the details of one dead letter
@@ -91,12 +87,8 @@ struct Show {
     #[arg(value_name = "MSG_ID", value_parser = parse_id)]
     message: String,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 /// Move dead letters back to their original queue
@@ -137,12 +129,8 @@ struct Chosen {
     #[arg(long)]
     dry_run: bool,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 #[derive(Debug, Args)]
@@ -229,10 +217,12 @@ impl DeadLetters {
     /// Runs the subcommand.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self.what {
-            What::List(List { queue: None, json, endpoint, .. }) => queues(&endpoint, json).await,
-            What::List(List { queue: Some(queue), filter, json, endpoint }) => {
+            What::List(List { queue, filter, flags: ListFlags { json, endpoint } }) => {
                 let session = Session::open(&endpoint, "courant dlq").await?;
-                list(&session, &queue, &filter, json).await
+                match queue {
+                    Some(queue) => list(&session, &queue, &filter, json).await,
+                    None => queues(&session, json).await,
+                }
             }
             What::Show(show) => show.run().await,
             What::Redrive(Redrive { chosen, to, rate }) => {
@@ -245,12 +235,11 @@ impl DeadLetters {
     }
 }
 
-async fn queues(endpoint: &Endpoint, json: bool) -> anyhow::Result<()> {
-    let session = Session::open(endpoint, "courant dlq").await?;
+async fn queues(session: &Session, json: bool) -> anyhow::Result<()> {
     let mut pages = Pages::of(Collection::Queues, None);
     let columns = [("Queue", Align::Left), ("Messages", Align::Right)];
     let (mut rows, mut text) = (Vec::new(), String::new());
-    while let Some(items) = pages.next(&session).await? {
+    while let Some(items) = pages.next(session).await? {
         for item in items {
             let (name, ready) = (item.get("queue").unwrap_or_default(), item.get("ready"));
             if !name.ends_with(DEAD) {
@@ -319,14 +308,14 @@ fn row(item: &Item) -> [String; 6] {
 
 impl Show {
     async fn run(self) -> anyhow::Result<()> {
-        let session = Session::open(&self.endpoint, "courant dlq").await?;
+        let session = Session::open(&self.common.endpoint, "courant dlq").await?;
         let (holders, usual) = holders(&session, &self.queue).await?;
         for queue in &holders {
             let mut pages = Pages::of(Collection::Messages, Some(queue));
             while let Some(items) = pages.next(&session).await? {
                 let is_it = |item: &&Item| item.get("msg_id") == Some(self.message.as_str());
                 let Some(item) = items.iter().find(is_it) else { continue };
-                if self.json {
+                if self.common.json {
                     return print(&format!("{}\n", item.json()));
                 }
                 let mut text = String::new();
@@ -343,7 +332,7 @@ impl Chosen {
     /// Redrives the dead letters that exist when it starts, or without `redrive` deletes them.
     async fn run(self, redrive: Option<admin::Redrive>) -> anyhow::Result<()> {
         let word = if redrive.is_some() { "redriven" } else { "purged" };
-        let session = Session::open(&self.endpoint, "courant dlq").await?;
+        let session = Session::open(&self.common.endpoint, "courant dlq").await?;
         let (holders, usual) = holders(&session, &self.queue).await?;
         let mut found = Vec::new();
         for queue in holders {
@@ -356,8 +345,8 @@ impl Chosen {
             found.extend((!ids.is_empty()).then_some((queue, ids)));
         }
         let count: usize = found.iter().map(|(_, ids)| ids.len()).sum();
-        if self.dry_run && self.json {
-            return crate::cli::cmd::print_done(self.json, &[("found", &count.to_string())]);
+        if self.dry_run && self.common.json {
+            return crate::cli::cmd::print_done(self.common.json, &[("found", &count.to_string())]);
         }
         if self.dry_run {
             let queues: Vec<_> = found.iter().map(|(queue, _)| queue.to_string()).collect();
@@ -379,6 +368,6 @@ impl Chosen {
                 done.add(&session, Request::Redrive(batch)).await?;
             }
         }
-        done.print(self.json, word)
+        done.print(self.common.json, word)
     }
 }

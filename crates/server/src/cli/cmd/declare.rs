@@ -9,7 +9,7 @@ use crate::cli::cmd::policies::Policies;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::conflict;
 use crate::cli::destination::{Escaped, parse_name, parse_name_of};
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::CommonFlags;
 use crate::cli::session::Session;
 
 const HELP: &str = "\
@@ -54,7 +54,7 @@ struct Queue {
     policies: Policies,
 
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 /// Create an exchange, which routes messages to the queues and exchanges bound to it
@@ -83,7 +83,7 @@ struct Exchange {
     alternate: Option<String>,
 
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 /// Create a topic, which delivers each message to all subscribers
@@ -95,7 +95,7 @@ struct Topic {
     name: String,
 
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 /// Create a durable subscriber, which keeps a topic's messages until they are consumed
@@ -114,7 +114,7 @@ struct Subscriber {
     policies: Policies,
 
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 /// Create a namespace, which has its own queues, topics and exchanges
@@ -126,17 +126,7 @@ struct Namespace {
     name: String,
 
     #[command(flatten)]
-    common: Common,
-}
-
-#[derive(Debug, Args)]
-struct Common {
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
-    #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
@@ -194,7 +184,7 @@ impl Declare {
 }
 
 impl What {
-    fn common(&self) -> &Common {
+    fn common(&self) -> &CommonFlags {
         match self {
             Self::Queue(queue) => &queue.common,
             Self::Exchange(exchange) => &exchange.common,

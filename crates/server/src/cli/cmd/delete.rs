@@ -5,7 +5,7 @@ use courant_wire::text::{DestinationKind, request};
 
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::{DEST_HELP, Destination, parse_name};
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::CommonFlags;
 use crate::cli::session::Session;
 
 const HELP: &str = "\
@@ -38,12 +38,8 @@ pub(crate) struct Delete {
     #[arg(long)]
     if_unused: bool,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 impl Delete {
@@ -62,11 +58,13 @@ impl Delete {
 
     /// Deletes the object.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        Session::once(&self.endpoint, "courant delete", |out| self.write(out)).await?;
+        Session::once(&self.common.endpoint, "courant delete", |out| self.write(out)).await?;
         let deleted = self.destination.to_string();
         match &self.subscriber {
-            Some(name) => print_done(self.json, &[("deleted", &deleted), ("subscriber", name)]),
-            None => print_done(self.json, &[("deleted", &deleted)]),
+            Some(name) => {
+                print_done(self.common.json, &[("deleted", &deleted), ("subscriber", name)])
+            }
+            None => print_done(self.common.json, &[("deleted", &deleted)]),
         }
     }
 

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::destination::Destination;
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::CommonFlags;
 use crate::cli::folder_report::{plural, print, size};
 use crate::cli::progress::Progress;
 use crate::cli::session::Session;
@@ -53,12 +53,8 @@ pub(crate) struct Dump {
     #[arg(long, value_name = "URL")]
     to: String,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 /// Omits the URL, which may contain a password.
@@ -72,7 +68,7 @@ impl Dump {
     /// Copies the messages page by page, and then deletes the rows of earlier dumps.
     pub(crate) async fn run(self) -> Result<()> {
         let url = Url::parse(&self.to).context("invalid value for --to")?;
-        let session = Session::open(&self.endpoint, "courant dump").await?;
+        let session = Session::open(&self.common.endpoint, "courant dump").await?;
         let list = List {
             what: Collection::Messages,
             of: Some(self.queue.target()),
@@ -82,7 +78,8 @@ impl Dump {
         let total = self.total(&session).await;
         // An error about the queue comes before anything is created.
         let mut answer = session.admin(Request::List(list.clone())).await?;
-        let mut target = Target::open(&url, self.endpoint.namespace(), &self.queue.name).await?;
+        let mut target =
+            Target::open(&url, self.common.endpoint.namespace(), &self.queue.name).await?;
         let progress = Progress::new();
         loop {
             let Answer::Messages(page) = answer else {
@@ -104,7 +101,7 @@ impl Dump {
         let Target { db, namespace, queue, messages, bytes, .. } = target;
         db.close().await;
         let table = MESSAGES.name;
-        if self.json {
+        if self.common.json {
             let result = json!({"queue": queue, "namespace": namespace, "table": table,
                 "messages": messages, "bytes": bytes});
             return print(&format!("{result}\n"));

@@ -9,7 +9,7 @@ use clap::Args;
 use clap::parser::ValueSource;
 use serde::Deserialize;
 
-use crate::cli::endpoint::{AddressGiven, Endpoint};
+use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
 use crate::cli::http::{HTTP_HELP, Node, Nodes};
 use crate::cli::refused::Refused;
@@ -59,9 +59,6 @@ pub(crate) struct Health {
     http: Option<String>,
 
     #[command(flatten)]
-    address_given: AddressGiven,
-
-    #[command(flatten)]
     endpoint: Endpoint,
 }
 
@@ -74,7 +71,7 @@ impl Health {
     /// Prints `ok`, or fails with the broker's problems.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let sources = Sources::of_file(self.config.clone());
-        let is_addressed = match self.address_given.0 {
+        let is_addressed = match self.endpoint.address_source() {
             Some(ValueSource::CommandLine) => true,
             Some(_) if self.config.is_none() => {
                 !sources.load().is_ok_and(|config| self.is_address_of(&config))

@@ -8,7 +8,7 @@ use courant_wire::admin::{Answer, Moved, Request};
 
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::CommonFlags;
 use crate::cli::folder_report::plural;
 use crate::cli::session::Session;
 
@@ -38,12 +38,8 @@ pub(crate) struct Move {
     #[arg(long, value_name = "DEST", value_parser = Destination::parse_any)]
     to: Destination,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 /// The id of a message, without the lease of its delivery.
@@ -56,14 +52,14 @@ pub(crate) fn parse_id(typed: &str) -> Result<String, String> {
 impl Move {
     /// Moves the messages, and prints their number.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let session = Session::open(&self.endpoint, "courant mv").await?;
+        let session = Session::open(&self.common.endpoint, "courant mv").await?;
         let mut done = Done::default();
         for ids in self.messages.chunks(TOGETHER_MAX) {
             let (queue, to) = (self.queue.name.clone(), Some(self.to.target()));
             let request = Request::Move { queue, ids: ids.to_vec(), to, key: String::new() };
             done.add(&session, request).await?;
         }
-        done.print(self.json, "moved")
+        done.print(self.common.json, "moved")
     }
 }
 

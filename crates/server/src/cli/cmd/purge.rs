@@ -6,7 +6,7 @@ use courant_wire::admin::Request;
 use crate::cli::cmd::move_messages::{Done, parse_id};
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::CommonFlags;
 use crate::cli::folder_report::{plural, print};
 use crate::cli::session::Session;
 
@@ -31,29 +31,25 @@ pub(crate) struct Purge {
     #[arg(value_name = "MSG_ID", value_parser = parse_id)]
     messages: Vec<String>,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 impl Purge {
     /// Starts the purge, and prints the number of messages.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let session = Session::open(&self.endpoint, "courant purge").await?;
+        let session = Session::open(&self.common.endpoint, "courant purge").await?;
         if !self.messages.is_empty() {
             let mut done = Done::default();
             done.remove(&session, &self.queue, &self.messages).await?;
-            return done.print(self.json, "purged");
+            return done.print(self.common.json, "purged");
         }
         let count = session.count(Request::Purge { queue: self.queue.name.clone() }).await?;
-        if !self.json {
+        if !self.common.json {
             let messages = plural(count, "message", "messages");
             return print(&format!("purged {messages} from {}\n", self.queue));
         }
         let (queue, count) = (self.queue.to_string(), count.to_string());
-        print_done(self.json, &[("purged", &queue), ("messages", &count)])
+        print_done(self.common.json, &[("purged", &queue), ("messages", &count)])
     }
 }

@@ -7,7 +7,7 @@ use courant_wire::text::DestinationKind;
 use crate::cli::cmd::move_messages::parse_id;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::{CommonFlags, Endpoint};
 use crate::cli::folder_report::{plural, print, warn};
 use crate::cli::moment::{moment_text, parse_past};
 use crate::cli::session::Session;
@@ -51,12 +51,8 @@ pub(crate) struct Rewind {
     #[arg(long)]
     dry_run: bool,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 /// Copy a queue's messages, including retained ones, into a new queue
@@ -78,12 +74,8 @@ pub(crate) struct Fork {
     #[arg(long, value_name = "MSG_ID", value_parser = parse_id, conflicts_with = "from")]
     from_message: Option<String>,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 /// The queue or subscriber to replay.
@@ -184,9 +176,9 @@ impl Rewind {
             message: self.to_message.as_deref(),
             is_dry_run: self.dry_run,
         };
-        let messages = self.of.ask(&self.endpoint, None, start).await?;
+        let messages = self.of.ask(&self.common.endpoint, None, start).await?;
         let (name, to) = (self.of.name(), self.to.map(moment_text));
-        if !self.json {
+        if !self.common.json {
             let messages = plural(messages.parse()?, "message", "messages");
             let since = to.map(|to| format!(" published since {to}")).unwrap_or_default();
             let verb = if self.dry_run { "would redeliver" } else { "redelivering" };
@@ -196,7 +188,7 @@ impl Rewind {
             vec![(if self.dry_run { "would_rewind" } else { "rewound" }, name.as_str())];
         words.extend(to.as_deref().map(|to| ("to", to)));
         words.push(("messages", &messages));
-        print_done(self.json, &words)
+        print_done(self.common.json, &words)
     }
 }
 
@@ -210,12 +202,12 @@ impl Fork {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let start =
             Start { since_ms: self.from, message: self.from_message.as_deref(), is_dry_run: false };
-        let messages = self.of.ask(&self.endpoint, Some(&self.new), start).await?;
+        let messages = self.of.ask(&self.common.endpoint, Some(&self.new), start).await?;
         let (name, new) = (self.of.name(), self.new.to_string());
-        if !self.json {
+        if !self.common.json {
             let messages = plural(messages.parse()?, "message", "messages");
             return print(&format!("forked {name} into {new} with {messages}\n"));
         }
-        print_done(self.json, &[("forked", &name), ("into", &new), ("messages", &messages)])
+        print_done(self.common.json, &[("forked", &name), ("into", &new), ("messages", &messages)])
     }
 }

@@ -12,7 +12,7 @@ use courant_wire::text::{DestinationKind, Line, request};
 use crate::cli::cmd::list::Pages;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::{CommonFlags, ListFlags};
 use crate::cli::folder_report::print;
 use crate::cli::item::Item;
 use crate::cli::moment::parse_moment;
@@ -45,8 +45,9 @@ pub(crate) struct Schedule {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    #[command(name = "ls", visible_alias = "list")]
-    List(List),
+    /// List the schedules and their next runs
+    #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
+    List(ListFlags),
     Set(Box<Set>),
     /// Publish a schedule's message now. This does not affect its next run
     Run(Named),
@@ -58,18 +59,6 @@ enum What {
     #[command(name = "rm", visible_alias = "delete")]
     Remove(Named),
     Next(Next),
-}
-
-/// List the schedules and their next runs
-#[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
-struct List {
-    /// Print one JSON object per line
-    #[arg(long)]
-    json: bool,
-
-    #[command(flatten)]
-    endpoint: Endpoint,
 }
 
 /// Create a schedule, or change the specified options of an existing one
@@ -112,12 +101,8 @@ struct Set {
     #[arg(long, value_parser = Missed::ALL.map(Missed::as_str))]
     missed: Option<String>,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 #[derive(Debug, Args)]
@@ -127,12 +112,8 @@ struct Named {
     #[arg(value_parser = parse_name)]
     name: String,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 /// Show the next run times of a cron expression. This needs no broker
@@ -172,7 +153,7 @@ impl Schedule {
     /// Runs the subcommand.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self.what {
-            What::List(list) => list.run().await,
+            What::List(flags) => list(flags).await,
             What::Set(set) => set.run().await,
             What::Run(named) => named.ask("ran", |out, name| line(out, "RUN", name).end()).await,
             What::Pause(named) => named.set_paused(true, "paused").await,
@@ -189,25 +170,22 @@ fn line<'o>(out: &'o mut Vec<u8>, verb: &str, name: &str) -> Line<'o> {
     Line::new(out, verb.as_bytes()).destination(DestinationKind::Schedule, name.as_bytes())
 }
 
-impl List {
-    async fn run(self) -> anyhow::Result<()> {
-        let session = Session::open(&self.endpoint, "courant schedule").await?;
-        let mut pages = Pages::of(Collection::Schedules, None);
-        let titles =
-            ["Schedule", "Cron", "Time zone", "Next run", "Last run", "To", "Owner", "Description"];
-        let mut table =
-            Table::new(titles.map(|title| (title, Align::Left))).fitted(terminal_width());
-        let mut text = String::new();
-        while let Some(items) = pages.next(&session).await? {
-            if self.json {
-                text.extend(items.iter().map(|item| format!("{}\n", item.json())));
-            } else if !items.is_empty() {
-                table.write(&mut text, &items.iter().map(row).collect::<Vec<_>>());
-            }
+async fn list(ListFlags { json, endpoint }: ListFlags) -> anyhow::Result<()> {
+    let session = Session::open(&endpoint, "courant schedule").await?;
+    let mut pages = Pages::of(Collection::Schedules, None);
+    let titles =
+        ["Schedule", "Cron", "Time zone", "Next run", "Last run", "To", "Owner", "Description"];
+    let mut table = Table::new(titles.map(|title| (title, Align::Left))).fitted(terminal_width());
+    let mut text = String::new();
+    while let Some(items) = pages.next(&session).await? {
+        if json {
+            text.extend(items.iter().map(|item| format!("{}\n", item.json())));
+        } else if !items.is_empty() {
+            table.write(&mut text, &items.iter().map(row).collect::<Vec<_>>());
         }
-        text.push_str(&table.footer());
-        print(if text.is_empty() && !self.json { "no schedules\n" } else { &text })
     }
+    text.push_str(&table.footer());
+    print(if text.is_empty() && !json { "no schedules\n" } else { &text })
 }
 
 fn row(item: &Item) -> [String; 8] {
@@ -221,7 +199,7 @@ fn row(item: &Item) -> [String; 8] {
 
 impl Set {
     async fn run(self) -> anyhow::Result<()> {
-        let session = Session::open(&self.endpoint, "courant schedule").await?;
+        let session = Session::open(&self.common.endpoint, "courant schedule").await?;
         // The line escapes the name.
         let to = self.to.as_ref().map(|to| format!("{}:{}", to.kind.name(), to.name));
         let texts = [
@@ -253,15 +231,15 @@ impl Set {
         }
         let mut words = vec![("scheduled", self.name.as_str())];
         words.extend(next.as_deref().map(|next| ("next", next)));
-        print_done(self.json, &words)
+        print_done(self.common.json, &words)
     }
 }
 
 impl Named {
     async fn ask(self, done: &str, write: impl FnOnce(&mut Vec<u8>, &str)) -> anyhow::Result<()> {
         let name = &self.name;
-        Session::once(&self.endpoint, "courant schedule", |out| write(out, name)).await?;
-        print_done(self.json, &[(done, name)])
+        Session::once(&self.common.endpoint, "courant schedule", |out| write(out, name)).await?;
+        print_done(self.common.json, &[(done, name)])
     }
 
     async fn set_paused(self, is_paused: bool, done: &str) -> anyhow::Result<()> {

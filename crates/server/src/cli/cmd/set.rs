@@ -6,7 +6,7 @@ use courant_wire::text::{DestinationKind, request};
 
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::{CommonFlags, Endpoint};
 use crate::cli::session::Session;
 use crate::quantity::{bytes, parse_bytes, parse_ms, time};
 
@@ -35,12 +35,8 @@ pub(crate) struct Set {
     #[arg(value_name = "SETTING=VALUE", required = true, value_parser = parse_change)]
     changes: Vec<Change>,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 /// A setting and its new value, in the syntax of DECLARE.
@@ -102,19 +98,15 @@ pub(crate) struct Pause {
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
     queue: Destination,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 impl Set {
     /// Changes the settings.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        change(&self.endpoint, "courant set", &self.queue, &self.changes).await?;
-        print_done(self.json, &[("changed", &self.queue.to_string())])
+        change(&self.common.endpoint, "courant set", &self.queue, &self.changes).await?;
+        print_done(self.common.json, &[("changed", &self.queue.to_string())])
     }
 }
 
@@ -131,8 +123,8 @@ impl Pause {
 
     async fn set(self, command: &str, value: &str, done: &str) -> anyhow::Result<()> {
         let changes = [Change { policy: "paused", value: value.to_owned() }];
-        change(&self.endpoint, command, &self.queue, &changes).await?;
-        print_done(self.json, &[(done, &self.queue.to_string())])
+        change(&self.common.endpoint, command, &self.queue, &changes).await?;
+        print_done(self.common.json, &[(done, &self.queue.to_string())])
     }
 }
 

@@ -17,7 +17,7 @@ use courant_load::report::{Broker, FORMAT, Kind, Measured, Report, Settings};
 use courant_load::table::table;
 use courant_load::watch::Watch;
 
-use crate::cli::endpoint::{AddressGiven, Endpoint};
+use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
 use crate::clock;
 use crate::quantity::{parse_bytes, time};
@@ -127,9 +127,6 @@ pub(crate) struct Bench {
     html: Option<PathBuf>,
 
     #[command(flatten)]
-    address_given: AddressGiven,
-
-    #[command(flatten)]
     endpoint: Endpoint,
 }
 
@@ -224,7 +221,7 @@ impl Bench {
             );
             return Err(crate::cli::cmd::usage("bench", &sentence));
         }
-        if self.data.is_some() && self.address_given.0 == Some(ValueSource::CommandLine) {
+        if self.data.is_some() && self.endpoint.address_source() == Some(ValueSource::CommandLine) {
             let sentence = "--data starts a temporary broker, so it cannot be used with --addr";
             return Err(crate::cli::cmd::usage("bench", sentence));
         }
@@ -371,7 +368,7 @@ impl Bench {
         let reachable = addresses.iter().filter(|_| addresses.len() > 1).find(is_reachable);
         let address = reachable.or(addresses.first()).cloned().unwrap_or_default();
         let is_there = || std::net::TcpStream::connect(&address).is_ok();
-        if self.data.is_none() && (self.address_given.0.is_some() || is_there()) {
+        if self.data.is_none() && (self.endpoint.address_source().is_some() || is_there()) {
             return Ok((Way::of(&self.endpoint, address)?, None));
         }
         let folder = self.data.clone().unwrap_or_else(std::env::temp_dir);
@@ -402,7 +399,7 @@ impl Bench {
         add("seconds", Some(self.seconds.to_string()));
         add("rounds", number(Some(self.rounds)));
         add("data", self.data.as_ref().map(|data| shell::path(data)));
-        let is_given = self.address_given.0.is_some() && self.data.is_none();
+        let is_given = self.endpoint.address_source().is_some() && self.data.is_none();
         add("addr", is_given.then(|| shell::word(&self.endpoint.addr)));
         add("namespace", self.endpoint.namespace_argument());
         if self.text {

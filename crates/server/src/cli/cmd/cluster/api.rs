@@ -11,7 +11,7 @@ use courant::cluster::ClusterStatus;
 use serde::Deserialize;
 use serde_json::json;
 
-use crate::cli::endpoint::{AddressGiven, Endpoint};
+use crate::cli::endpoint::Endpoint;
 use crate::cli::http::{HTTP_HELP, NoResponse, Nodes, Response};
 use crate::config::{Environment, Sources};
 
@@ -28,9 +28,6 @@ pub(super) struct Target {
     /// Configuration file of the local node, which specifies its HTTP address
     #[arg(long, value_name = "FILE", conflicts_with = "http")]
     config: Option<PathBuf>,
-
-    #[command(flatten)]
-    address_given: AddressGiven,
 
     #[command(flatten)]
     endpoint: Endpoint,
@@ -68,7 +65,7 @@ impl Target {
         }
         let environment = Environment::read();
         let has_listener = environment.get("COURANT_HTTP_ADDRESS").is_some_and(|it| !it.is_empty());
-        let is_addressed = match self.address_given.0 {
+        let is_addressed = match self.endpoint.address_source() {
             Some(ValueSource::CommandLine) => true,
             Some(_) => self.config.is_none() && !has_listener,
             None => false,

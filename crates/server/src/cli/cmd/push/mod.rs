@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::cli::cmd::header::parse_header;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::{Destination, Escaped, parse_name_of};
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::{CommonFlags, Endpoint, ListFlags};
 use crate::cli::folder_report::print;
 use crate::cli::refused::Refused;
 use crate::cli::session::Session;
@@ -52,8 +52,8 @@ pub(crate) struct Push {
 enum Action {
     Set(Box<Set>),
     /// List the push subscriptions and their states
-    #[command(name = "ls", visible_alias = "list")]
-    List(Common),
+    #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
+    List(ListFlags),
     /// Show the options of a push subscription and its latest responses
     Show(Named),
     /// Send a test request. The command fails unless the status is 2xx
@@ -71,28 +71,13 @@ enum Action {
 
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
-struct Common {
-    /// Print one JSON object per line
-    #[arg(long)]
-    json: bool,
-
-    #[command(flatten)]
-    endpoint: Endpoint,
-}
-
-#[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
 struct Named {
     /// Name of the push subscription
     #[arg(value_parser = parse_name_of("push"))]
     name: String,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 /// Create a push subscription, or change the specified options of an existing one
@@ -145,12 +130,8 @@ struct Set {
     #[arg(long)]
     paused: bool,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 impl std::fmt::Debug for Set {
@@ -174,7 +155,7 @@ impl Push {
     async fn dispatch(self) -> anyhow::Result<()> {
         match self.action {
             Action::Set(set) => set.run().await,
-            Action::List(Common { json, endpoint }) => {
+            Action::List(ListFlags { json, endpoint }) => {
                 let pushes = all(&open(&endpoint).await?).await?;
                 if json {
                     pushes.iter().try_for_each(print_json)
@@ -184,19 +165,19 @@ impl Push {
             }
             Action::Show(named) => {
                 let push = object(named.ask(|name| Request::ShowPush { name }).await?)?;
-                if named.json { print_json(&push) } else { print(&text::details(&push)) }
+                if named.common.json { print_json(&push) } else { print(&text::details(&push)) }
             }
             Action::Test(named) => named.test().await,
             Action::Rotate(named) => {
                 let push = object(named.ask(|name| Request::RotatePush { name }).await?)?;
                 let note = "The previous secret also signs requests for 24 hours.";
-                report(&push, named.json, "rotated", note)
+                report(&push, named.common.json, "rotated", note)
             }
             Action::Pause(named) => named.set_paused(true, "paused").await,
             Action::Resume(named) => named.set_paused(false, "resumed").await,
             Action::Remove(named) => {
                 named.ask(|name| Request::DeletePush { name }).await?;
-                print_done(named.json, &[("deleted", &word(&named.name))])
+                print_done(named.common.json, &[("deleted", &word(&named.name))])
             }
         }
     }
@@ -212,11 +193,11 @@ impl Set {
         if self.no_headers || !self.headers.is_empty() {
             new.headers = Some(read_headers(&self.headers)?);
         }
-        let session = open(&self.endpoint).await?;
+        let session = open(&self.common.endpoint).await?;
         let push = object(session.admin(Request::SetPush(Box::new(new))).await?)?;
         let note = "The endpoint uses it to verify the signature of each request.";
-        report(&push, self.json, "set", note)?;
-        if !self.json && push.from.is_some() && push.secret.is_none() {
+        report(&push, self.common.json, "set", note)?;
+        if !self.common.json && push.from.is_some() && push.secret.is_none() {
             let rotate = format!("courant push rotate {}", shell::word(&word(&push.name)));
             let _ = writeln!(
                 std::io::stderr(),
@@ -231,7 +212,7 @@ impl Set {
 
 impl Named {
     async fn ask(&self, request: impl FnOnce(String) -> Request) -> anyhow::Result<Answer> {
-        open(&self.endpoint).await?.admin(request(self.name.clone())).await
+        open(&self.common.endpoint).await?.admin(request(self.name.clone())).await
     }
 
     async fn set_paused(self, is_paused: bool, done: &str) -> anyhow::Result<()> {
@@ -240,7 +221,7 @@ impl Named {
             new.paused = Some(is_paused);
             Request::SetPush(Box::new(new))
         };
-        report(&object(self.ask(request).await?)?, self.json, done, "")
+        report(&object(self.ask(request).await?)?, self.common.json, done, "")
     }
 
     async fn test(self) -> anyhow::Result<()> {
@@ -248,7 +229,7 @@ impl Named {
         else {
             return Err(RequestError::UnexpectedAnswer.into());
         };
-        if self.json {
+        if self.common.json {
             print_json(&response)?;
         } else {
             print(&format!("{}\n", text::response(&response)))?;

@@ -8,7 +8,7 @@ use clap::Args;
 use serde_json::json;
 
 use crate::cli::cmd::{COMMON_EXIT_CODES, push};
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::{CommonFlags, Endpoint};
 use crate::cli::failure::sentence;
 use crate::cli::folder_report::{plural, print, print_verbatim, warn};
 use crate::cli::refused::Refused;
@@ -112,12 +112,8 @@ struct Wanted {
     #[arg(long, requires = "delete")]
     allow_empty: bool,
 
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
-
     #[command(flatten)]
-    endpoint: Endpoint,
+    common: CommonFlags,
 }
 
 impl Export {
@@ -162,9 +158,9 @@ fn is_permanent(refused: &Refused) -> bool {
 impl Compare {
     /// Prints the plan and does nothing.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let session = Session::open(&self.wanted.endpoint, "courant plan").await?;
+        let session = Session::open(&self.wanted.common.endpoint, "courant plan").await?;
         let plan = self.wanted.plan(&session).await?;
-        if self.wanted.json {
+        if self.wanted.common.json {
             return print(&format!("{}\n", plan.json()));
         }
         let mut text = plan.to_string();
@@ -184,7 +180,7 @@ impl Compare {
 impl Apply {
     /// Makes the changes in order, and prints each one when it is complete.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let session = Session::open(&self.wanted.endpoint, "courant apply").await?;
+        let session = Session::open(&self.wanted.common.endpoint, "courant apply").await?;
         let plan = self.wanted.plan(&session).await?;
         if let Some(id) = self.plan.as_ref().filter(|id| **id != plan.id()) {
             bail!(
@@ -204,7 +200,7 @@ impl Apply {
                     plan.steps.len() - done
                 );
             }
-            if !self.wanted.json {
+            if !self.wanted.common.json {
                 print(&format!("{step}\n"))?;
             }
             if let Step::SetPush(change) = step
@@ -220,7 +216,7 @@ impl Apply {
                 ));
             }
         }
-        if self.wanted.json {
+        if self.wanted.common.json {
             return print(&format!("{}\n", json!({ "changes": plan.steps.len() })));
         }
         print(&format!("{} made\n", plural(plan.steps.len() as u64, "change", "changes")))
@@ -253,7 +249,7 @@ impl Wanted {
                  the file, or add --allow-empty if that is what you want"
             );
         }
-        session.warn_if_restricted(&self.endpoint).await;
+        session.warn_if_restricted(&self.common.endpoint).await;
         let mut there = There::read(session).await?;
         if wanted.schedules.is_some() {
             let read = schedules::read_all(session).await.context("cannot read the schedules")?;
