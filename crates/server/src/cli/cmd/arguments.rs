@@ -12,7 +12,7 @@ use std::ffi::{OsStr, OsString};
 
 use clap::builder::{PossibleValue, Resettable};
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use clap::{Arg, Command};
+use clap::{Arg, Command, ValueEnum};
 
 use crate::cli::destination::{Destination, KINDS};
 
@@ -85,6 +85,11 @@ pub(super) fn clarify(
     }
     error.insert(ContextKind::Usage, ContextValue::StyledStr(command.clone().render_usage()));
     error
+}
+
+/// Returns the word for a value on the command line.
+pub(super) fn value_name(value: &impl ValueEnum) -> String {
+    value.to_possible_value().map(|it| it.get_name().to_owned()).unwrap_or_default()
 }
 
 /// How far a command line has been read.

@@ -4,7 +4,10 @@ use clap::{Args, Subcommand, ValueEnum};
 use courant_client::RequestError;
 use courant_wire::admin::{Answer, Request};
 use courant_wire::text::{DestinationKind, Line, request};
+use serde::de::IntoDeserializer as _;
+use serde::{Deserialize, Deserializer, Serialize};
 
+use crate::cli::cmd::arguments::value_name;
 use crate::cli::cmd::policies::Policies;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::conflict;
@@ -35,102 +38,108 @@ pub(crate) struct Declare {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    Queue(Queue),
-    Exchange(Exchange),
-    Topic(Topic),
-    Subscriber(Subscriber),
-    Namespace(Namespace),
+    /// Create a queue, which delivers each message to one consumer
+    #[command(after_help = COMMON_EXIT_CODES)]
+    Queue {
+        /// Queue name. If you omit it, the broker generates a name, which is printed
+        #[arg(value_parser = parse_name_of("queue"))]
+        name: Option<String>,
+
+        #[command(flatten)]
+        policies: Policies,
+
+        #[command(flatten)]
+        common: CommonFlags,
+    },
+    /// Create an exchange, which routes messages to the queues and exchanges bound to it
+    #[command(after_help = COMMON_EXIT_CODES)]
+    Exchange {
+        /// Exchange name
+        #[arg(value_parser = parse_name_of("exchange"))]
+        name: String,
+
+        #[command(flatten)]
+        options: Exchange,
+
+        #[command(flatten)]
+        common: CommonFlags,
+    },
+    /// Create a topic, which delivers each message to all subscribers
+    #[command(after_help = COMMON_EXIT_CODES)]
+    Topic {
+        /// Topic name
+        #[arg(value_parser = parse_name_of("topic"))]
+        name: String,
+
+        #[command(flatten)]
+        common: CommonFlags,
+    },
+    /// Create a durable subscriber, which keeps a topic's messages until they are consumed
+    #[command(after_help = COMMON_EXIT_CODES)]
+    Subscriber {
+        /// Topic name
+        #[arg(value_parser = parse_name_of("topic"))]
+        topic: String,
+
+        /// Subscriber name
+        #[arg(value_parser = parse_name)]
+        name: String,
+
+        #[command(flatten)]
+        policies: Policies,
+
+        #[command(flatten)]
+        common: CommonFlags,
+    },
+    /// Create a namespace, which has its own queues, topics and exchanges
+    #[command(after_help = COMMON_EXIT_CODES)]
+    Namespace {
+        /// Namespace name
+        #[arg(value_parser = parse_name_of("namespace"))]
+        name: String,
+
+        #[command(flatten)]
+        common: CommonFlags,
+    },
 }
 
-/// Create a queue, which delivers each message to one consumer
-#[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
-struct Queue {
-    /// Queue name. If you omit it, the broker generates a name, which is printed
-    #[arg(value_parser = parse_name_of("queue"))]
-    name: Option<String>,
-
-    #[command(flatten)]
-    policies: Policies,
-
-    #[command(flatten)]
-    common: CommonFlags,
-}
-
-/// Create an exchange, which routes messages to the queues and exchanges bound to it
-#[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
-struct Exchange {
-    /// Exchange name
-    #[arg(value_parser = parse_name_of("exchange"))]
-    name: String,
-
+/// How an exchange routes, as flags or as a table of a topology file.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Args, Serialize, Deserialize)]
+#[group(skip)]
+#[serde(deny_unknown_fields, default)]
+pub(super) struct Exchange {
     /// Exchange type
     #[arg(long = "type", alias = "kind", value_name = "TYPE", value_enum, default_value_t)]
-    kind: ExchangeKind,
-
+    #[serde(alias = "type", deserialize_with = "kind_in_any_case")]
+    pub(super) kind: ExchangeKind,
     /// Accept messages only from other exchanges, not from clients
     #[arg(long)]
-    internal: bool,
-
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) internal: bool,
     /// Delete the exchange when its last binding is removed
     #[arg(long)]
-    auto_delete: bool,
-
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) auto_delete: bool,
     /// Existing exchange that receives the messages that match no binding
     #[arg(visible_alias = "alternate-exchange")]
     #[arg(long, value_name = "EXCHANGE", value_parser = parse_name_of("exchange"))]
-    alternate: Option<String>,
-
-    #[command(flatten)]
-    common: CommonFlags,
+    pub(super) alternate: Option<String>,
+    #[arg(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) delayed: bool,
+    #[arg(skip)]
+    pub(super) hash_header: Option<String>,
+    #[arg(skip)]
+    pub(super) hash_property: Option<String>,
 }
 
-/// Create a topic, which delivers each message to all subscribers
-#[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
-struct Topic {
-    /// Topic name
-    #[arg(value_parser = parse_name_of("topic"))]
-    name: String,
-
-    #[command(flatten)]
-    common: CommonFlags,
+fn kind_in_any_case<'de, D: Deserializer<'de>>(from: D) -> Result<ExchangeKind, D::Error> {
+    ExchangeKind::deserialize(String::deserialize(from)?.to_lowercase().into_deserializer())
 }
 
-/// Create a durable subscriber, which keeps a topic's messages until they are consumed
-#[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
-struct Subscriber {
-    /// Topic name
-    #[arg(value_parser = parse_name_of("topic"))]
-    topic: String,
-
-    /// Subscriber name
-    #[arg(value_parser = parse_name)]
-    name: String,
-
-    #[command(flatten)]
-    policies: Policies,
-
-    #[command(flatten)]
-    common: CommonFlags,
-}
-
-/// Create a namespace, which has its own queues, topics and exchanges
-#[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
-struct Namespace {
-    /// Namespace name
-    #[arg(value_parser = parse_name_of("namespace"))]
-    name: String,
-
-    #[command(flatten)]
-    common: CommonFlags,
-}
-
-#[derive(Clone, Copy, Debug, Default, ValueEnum)]
-enum ExchangeKind {
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum ExchangeKind {
     /// Route to the bindings whose key equals the routing key
     #[default]
     Direct,
@@ -147,11 +156,11 @@ enum ExchangeKind {
 impl Declare {
     /// Declares the object.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let common = self.what.common();
+        let (kind, _, common) = self.what.parts();
         let session = Session::open(&common.endpoint, "courant declare").await?;
-        let declared = format!("{}:{}", self.what.kind(), Escaped(&self.declare(&session).await?));
+        let declared = format!("{}:{}", kind.name(), Escaped(&self.declare(&session).await?));
         match &self.what {
-            What::Subscriber(Subscriber { name, .. }) => {
+            What::Subscriber { name, .. } => {
                 let name = Escaped(name).to_string();
                 print_done(common.json, &[("declared", &declared), ("subscriber", &name)])
             }
@@ -161,15 +170,14 @@ impl Declare {
 
     /// Returns the name of the object, which the broker generates for a queue without one.
     async fn declare(&self, session: &Session) -> anyhow::Result<String> {
+        let (_, name, _) = self.what.parts();
         // Invalid settings take the other path, so that the error is the same as with a name.
-        if let (What::Queue(queue), "") = (&self.what, self.what.name())
-            && queue.policies.are_valid()
+        if let (What::Queue { policies, .. }, "") = (&self.what, name)
+            && policies.are_valid()
         {
-            let settings = queue.policies.settings();
-            return match session
-                .admin(Request::DeclareQueue { name: String::new(), settings })
-                .await?
-            {
+            let request =
+                Request::DeclareQueue { name: String::new(), settings: policies.settings() };
+            return match session.admin(request).await? {
                 Answer::Named { name } => Ok(name),
                 _ => Err(RequestError::UnexpectedAnswer.into()),
             };
@@ -177,78 +185,54 @@ impl Declare {
         let mut command = Vec::new();
         self.what.write(&mut command);
         match session.ask(|out| out.extend_from_slice(&command)).await {
-            Ok(()) => Ok(self.what.name().to_owned()),
+            Ok(()) => Ok(name.to_owned()),
             Err(error) => Err(conflict::with_values(error, session, &command).await),
         }
     }
 }
 
 impl What {
-    fn common(&self) -> &CommonFlags {
+    /// Returns the type and the name that DECLARE takes, and the flags of all subcommands.
+    fn parts(&self) -> (DestinationKind, &str, &CommonFlags) {
         match self {
-            Self::Queue(queue) => &queue.common,
-            Self::Exchange(exchange) => &exchange.common,
-            Self::Topic(topic) => &topic.common,
-            Self::Subscriber(subscriber) => &subscriber.common,
-            Self::Namespace(namespace) => &namespace.common,
-        }
-    }
-
-    fn kind(&self) -> &'static str {
-        match self {
-            Self::Queue(_) => "queue",
-            Self::Exchange(_) => "exchange",
-            Self::Topic(_) | Self::Subscriber(_) => "topic",
-            Self::Namespace(_) => "namespace",
-        }
-    }
-
-    fn name(&self) -> &str {
-        match self {
-            Self::Queue(queue) => queue.name.as_deref().unwrap_or_default(),
-            Self::Exchange(Exchange { name, .. })
-            | Self::Topic(Topic { name, .. })
-            | Self::Subscriber(Subscriber { topic: name, .. })
-            | Self::Namespace(Namespace { name, .. }) => name,
+            Self::Queue { name, common, .. } => {
+                (DestinationKind::Queue, name.as_deref().unwrap_or_default(), common)
+            }
+            Self::Exchange { name, common, .. } => (DestinationKind::Exchange, name, common),
+            Self::Topic { name, common } => (DestinationKind::Topic, name, common),
+            Self::Subscriber { topic, common, .. } => (DestinationKind::Topic, topic, common),
+            Self::Namespace { name, common } => (DestinationKind::Namespace, name, common),
         }
     }
 
     fn write(&self, out: &mut Vec<u8>) {
-        let declare = |out, kind, name: &str| request::declare_line(out, kind, name.as_bytes());
+        let (kind, name, _) = self.parts();
+        let line = request::declare_line(out, kind, name.as_bytes());
         match self {
-            Self::Queue(queue) => {
-                queue.policies.write(declare(out, DestinationKind::Queue, self.name())).end();
+            Self::Queue { policies, .. } => policies.write(line).end(),
+            Self::Exchange { options, .. } => options.write(line).end(),
+            Self::Subscriber { name, policies, .. } => {
+                policies.write(line.text("name", name.as_bytes())).end();
             }
-            Self::Exchange(exchange) => exchange.write(out),
-            Self::Topic(topic) => declare(out, DestinationKind::Topic, &topic.name).end(),
-            Self::Subscriber(subscriber) => {
-                let line = declare(out, DestinationKind::Topic, &subscriber.topic);
-                subscriber.policies.write(line.text("name", subscriber.name.as_bytes())).end();
-            }
-            Self::Namespace(namespace) => {
-                Line::new(out, b"DECLARE").text("namespace", namespace.name.as_bytes()).end();
-            }
+            Self::Topic { .. } | Self::Namespace { .. } => line.end(),
         }
     }
 }
 
 impl Exchange {
-    fn write(&self, out: &mut Vec<u8>) {
-        let name = self.name.as_bytes();
-        let mut line = request::declare_line(out, DestinationKind::Exchange, name);
-        if let Some(word) = self.kind.to_possible_value() {
-            line = line.token("kind", word.get_name().as_bytes());
-        }
-        if self.internal {
-            line = line.yes_no("internal", true);
-        }
-        if self.auto_delete {
-            line = line.yes_no("auto_delete", true);
-        }
-        if let Some(alternate) = &self.alternate {
-            line = line.text("alternate", alternate.as_bytes());
-        }
-        line.end();
+    /// Adds the options to a DECLARE.
+    pub(super) fn write<'o>(&self, line: Line<'o>) -> Line<'o> {
+        let options = [
+            ("internal", self.internal.then_some("yes")),
+            ("auto_delete", self.auto_delete.then_some("yes")),
+            ("delayed", self.delayed.then_some("yes")),
+            ("alternate", self.alternate.as_deref()),
+            ("hash_header", self.hash_header.as_deref()),
+            ("hash_property", self.hash_property.as_deref()),
+        ];
+        let line = line.token("kind", value_name(&self.kind).as_bytes());
+        let given = options.into_iter().filter_map(|(key, value)| Some((key, value?)));
+        given.fold(line, |line, (key, value)| line.text(key, value.as_bytes()))
     }
 }
 

@@ -9,12 +9,14 @@ use anyhow::{Context as _, bail};
 use courant::{POLICIES, Policy, QueuePolicies};
 use courant_wire::admin::Request;
 use courant_wire::limits::LINE_BYTES_MAX;
-use courant_wire::text::{DestinationKind, Line, request};
+use courant_wire::text::{DestinationKind, request};
 use serde_json::{Value, json};
 
+use crate::cli::cmd::arguments::value_name;
+use crate::cli::cmd::declare::Exchange;
 use crate::cli::cmd::policy::{self, PolicyOptions};
 use crate::cli::cmd::push;
-use crate::cli::cmd::topology::file::{Binding, Exchange, Topology};
+use crate::cli::cmd::topology::file::{Binding, Topology};
 use crate::cli::cmd::topology::pushes;
 use crate::cli::cmd::topology::schedules::Change;
 use crate::cli::cmd::topology::there::There;
@@ -262,25 +264,7 @@ impl Step {
             }
             Self::MakeExchange(name, exchange) => {
                 let line = request::declare_line(out, DestinationKind::Exchange, name.as_bytes());
-                let kind = format!("{:?}", exchange.kind).to_lowercase();
-                let mut line = line.token("kind", kind.as_bytes());
-                if exchange.internal {
-                    line = line.yes_no("internal", true);
-                }
-                if exchange.auto_delete {
-                    line = line.yes_no("auto_delete", true);
-                }
-                if exchange.delayed {
-                    line = line.yes_no("delayed", true);
-                }
-                for (key, text) in [
-                    ("alternate", &exchange.alternate),
-                    ("hash_header", &exchange.hash_header),
-                    ("hash_property", &exchange.hash_property),
-                ] {
-                    line = text.iter().fold(line, |line, text| line.text(key, text.as_bytes()));
-                }
-                line.end();
+                exchange.write(line).end();
             }
             Self::MakeQueue(name, policies) => {
                 let mut line = request::declare_line(out, queue, name.as_bytes());
@@ -304,12 +288,9 @@ impl Step {
             Self::SetPush(_) | Self::DeletePush(_) => {}
             Self::Bind(binding) => binding.write(out, b"BIND"),
             Self::Unbind(binding) => binding.write(out, b"UNBIND"),
-            Self::DeleteQueue(name, _) => {
-                Line::new(out, b"DELETE").destination(queue, name.as_bytes()).end();
-            }
+            Self::DeleteQueue(name, _) => request::delete_line(out, queue, name.as_bytes()).end(),
             Self::DeleteExchange(name) => {
-                let line = Line::new(out, b"DELETE");
-                line.destination(DestinationKind::Exchange, name.as_bytes()).end();
+                request::delete_line(out, DestinationKind::Exchange, name.as_bytes()).end();
             }
         }
     }
@@ -319,8 +300,7 @@ impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::MakeExchange(name, exchange) => {
-                let kind = format!("{:?}", exchange.kind).to_lowercase();
-                write!(f, "+ exchange:{} kind:{kind}", Escaped(name))
+                write!(f, "+ exchange:{} kind:{}", Escaped(name), value_name(&exchange.kind))
             }
             Self::MakeQueue(name, policies) => {
                 write!(f, "+ queue:{}", Escaped(name))?;
@@ -358,12 +338,8 @@ impl fmt::Display for Step {
             Self::Bind(binding) => write!(f, "+ {binding}"),
             Self::Unbind(binding) => write!(f, "- {binding}"),
             Self::DeleteQueue(name, messages) => {
-                write!(
-                    f,
-                    "- queue:{} with {}",
-                    Escaped(name),
-                    plural(*messages, "message", "messages")
-                )
+                let messages = plural(*messages, "message", "messages");
+                write!(f, "- queue:{} with {messages}", Escaped(name))
             }
             Self::DeleteExchange(name) => write!(f, "- exchange:{}", Escaped(name)),
         }

@@ -6,10 +6,10 @@ use std::fmt;
 use anyhow::{Context, anyhow, bail};
 use courant::{POLICIES, Policy, QueuePolicies};
 use courant_wire::text::{DestinationKind, HeaderForm, Line};
-use serde::de::IntoDeserializer as _;
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use toml::Value;
 
+use crate::cli::cmd::declare::Exchange;
 use crate::cli::cmd::policy::PolicyOptions;
 use crate::cli::cmd::set::value_of;
 use crate::cli::cmd::topology::policies;
@@ -34,41 +34,6 @@ pub(super) struct Topology {
     pub(super) pushes: Option<Pushes>,
 }
 
-/// How an exchange routes.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Exchange {
-    #[serde(default, alias = "type", deserialize_with = "kind_in_any_case")]
-    pub(super) kind: Kind,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) internal: bool,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) auto_delete: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) alternate: Option<String>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) delayed: bool,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) hash_header: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) hash_property: Option<String>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Kind {
-    #[default]
-    Direct,
-    Fanout,
-    Topic,
-    Headers,
-    Hash,
-}
-
-fn kind_in_any_case<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Kind, D::Error> {
-    Kind::deserialize(String::deserialize(deserializer)?.to_lowercase().into_deserializer())
-}
-
 /// A binding, with its rule as the keys and values of BIND.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Binding {
@@ -78,7 +43,7 @@ pub(super) struct Binding {
     pub(super) rule: BTreeSet<(String, String)>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 struct File {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
@@ -91,9 +56,7 @@ struct File {
     exchanges: BTreeMap<String, Exchange>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     bindings: Vec<FiledBinding>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     schedules: Option<BTreeMap<String, FiledSchedule>>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pushes: Option<BTreeMap<String, FiledPush>>,
 }
 
@@ -102,11 +65,9 @@ struct File {
 struct FiledBinding {
     from: String,
     to: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     weight: Option<u64>,
-    #[serde(rename = "match", skip_serializing_if = "Option::is_none")]
+    #[serde(rename = "match")]
     mode: Option<String>,
     /// Headers that only have to be there.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -262,28 +223,20 @@ impl Binding {
         let mut filed = FiledBinding { from, to, ..FiledBinding::default() };
         for (key, value) in &self.rule {
             let (name, text) = value.split_once('=').unwrap_or((value, ""));
-            let header = match key.as_str() {
-                "key" => {
-                    filed.key = Some(value.clone());
-                    continue;
+            match key.as_str() {
+                "key" => filed.key = Some(value.clone()),
+                "weight" => filed.weight = value.parse().ok(),
+                "match" => filed.mode = Some(value.clone()),
+                "hn" => filed.present.push(name.to_owned()),
+                form => {
+                    let header = match form {
+                        "hi" => text.parse().map_or_else(|_| text.into(), Value::Integer),
+                        "hb" => Value::Boolean(text == "yes"),
+                        _ => text.into(),
+                    };
+                    filed.headers.insert(name.to_owned(), header);
                 }
-                "weight" => {
-                    filed.weight = value.parse().ok();
-                    continue;
-                }
-                "match" => {
-                    filed.mode = Some(value.clone());
-                    continue;
-                }
-                "hn" => {
-                    filed.present.push(name.to_owned());
-                    continue;
-                }
-                "hi" => text.parse().map_or_else(|_| text.into(), Value::Integer),
-                "hb" => Value::Boolean(text == "yes"),
-                _ => text.into(),
-            };
-            filed.headers.insert(name.to_owned(), header);
+            }
         }
         filed
     }

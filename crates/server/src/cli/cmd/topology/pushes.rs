@@ -65,12 +65,6 @@ impl fmt::Debug for Push {
     }
 }
 
-impl fmt::Debug for FiledPush {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("FiledPush").field("from", &self.from).finish_non_exhaustive()
-    }
-}
-
 impl FiledPush {
     /// Validates the subscription, and normalizes it as the broker does.
     pub(super) fn read(self) -> anyhow::Result<Push> {

@@ -7,8 +7,9 @@ use anyhow::bail;
 use courant_wire::admin::Collection;
 use courant_wire::text::DestinationKind;
 
+use crate::cli::cmd::declare::ExchangeKind;
 use crate::cli::cmd::topology::changes::{Plan, Step};
-use crate::cli::cmd::topology::file::{Kind, Topology};
+use crate::cli::cmd::topology::file::Topology;
 use crate::cli::cmd::topology::pushes::{self, Push};
 use crate::cli::cmd::topology::there::{all, is_own};
 use crate::cli::folder_report::warn;
@@ -83,7 +84,7 @@ fn warn_about_wildcards(there: &Topology, wanted: &Topology) {
     for binding in wanted.bindings.iter().filter(|it| !there.bindings.contains(it)) {
         let name = &binding.from;
         let exchange = wanted.exchanges.get(name).or(there.exchanges.get(name));
-        if exchange.is_some_and(|it| it.kind == Kind::Direct)
+        if exchange.is_some_and(|it| it.kind == ExchangeKind::Direct)
             && let Some((_, key)) = binding.rule.iter().find(|(field, _)| field == "key")
             && key.split('.').any(|word| matches!(word, "*" | "#"))
         {

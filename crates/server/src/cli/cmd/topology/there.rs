@@ -3,16 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use clap::ValueEnum as _;
 use courant::{POLICIES, QueuePolicies};
 use courant_wire::admin::Collection;
 use courant_wire::text::Fields;
-use serde::Deserialize as _;
-use serde::de::IntoDeserializer as _;
-use serde::de::value::Error as NoKind;
 
+use crate::cli::cmd::declare::{Exchange, ExchangeKind};
 use crate::cli::cmd::list::Pages;
 use crate::cli::cmd::policy::options_of;
-use crate::cli::cmd::topology::file::{Binding, Exchange, Kind, Topology};
+use crate::cli::cmd::topology::file::{Binding, Topology};
 use crate::cli::item::Item;
 use crate::cli::session::Session;
 
@@ -130,8 +129,7 @@ fn policies(item: &Item) -> QueuePolicies {
 }
 
 fn exchange(item: &Item) -> Exchange {
-    let kind: Result<Kind, NoKind> =
-        Kind::deserialize(item.get("kind").unwrap_or_default().into_deserializer());
+    let kind = ExchangeKind::from_str(item.get("kind").unwrap_or_default(), false);
     Exchange {
         kind: kind.unwrap_or_default(),
         internal: is_set(item, "internal"),
