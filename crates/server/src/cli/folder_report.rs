@@ -101,8 +101,13 @@ pub(crate) fn print(text: &str) -> anyhow::Result<()> {
 
 /// Writes to stdout without escaping. A closed pipe is not an error.
 pub(crate) fn print_verbatim(text: &str) -> anyhow::Result<()> {
+    unless_left(write_stdout(text.as_bytes()))
+}
+
+/// Writes bytes to stdout and flushes them.
+pub(crate) fn write_stdout(bytes: &[u8]) -> io::Result<()> {
     let mut out = io::stdout().lock();
-    unless_left(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
+    out.write_all(bytes).and_then(|()| out.flush())
 }
 
 /// Writes a warning to stderr. A command continues even if nobody reads its warnings.

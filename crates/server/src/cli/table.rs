@@ -121,6 +121,13 @@ impl Table {
         }
     }
 
+    /// Returns a complete table with its footer.
+    pub(crate) fn text<R: AsRef<[String]>>(mut self, rows: impl IntoIterator<Item = R>) -> String {
+        let mut text = String::new();
+        self.write(&mut text, &Vec::from_iter(rows));
+        text + &self.footer()
+    }
+
     fn write_row(&mut self, text: &mut String, row: &[String], widths: &[usize]) {
         let start = text.len();
         let cells = self.columns.iter().zip(widths).zip(row);
@@ -133,19 +140,19 @@ impl Table {
                 cell = format!("{}…", cut(&cell, max.saturating_sub(1)));
                 self.is_shortened = true;
             }
-            let pad = max.saturating_sub(cell.width());
-            if *align == Align::Right {
-                text.extend(std::iter::repeat_n(' ', pad));
-            }
-            text.push_str(&cell);
-            if *align == Align::Left {
-                text.extend(std::iter::repeat_n(' ', pad));
-            }
+            let pad = " ".repeat(max.saturating_sub(cell.width()));
+            text.extend(if *align == Align::Left { [cell, pad] } else { [pad, cell] });
         }
         let end = text.trim_end_matches(' ').len().max(start);
         text.truncate(end);
         text.push('\n');
     }
+}
+
+/// Returns one line for each label and its value.
+pub(crate) fn pairs<L: Into<String>>(rows: impl IntoIterator<Item = (L, String)>) -> String {
+    let rows = rows.into_iter().map(|(label, value)| [label.into(), value]);
+    Table::plain(&[Align::Left; 2]).text(rows)
 }
 
 /// Returns the note below a table that did not fit the terminal. It names as many of the

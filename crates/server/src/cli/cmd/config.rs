@@ -197,8 +197,7 @@ fn table(config: &Config) -> String {
         }
         [option.key.to_owned(), value, origin]
     });
-    let mut text = String::new();
-    Table::plain(&[Align::Left; 3]).write(&mut text, &rows.collect::<Vec<_>>());
+    let mut text = Table::plain(&[Align::Left; 3]).text(rows);
     let AccessOptions { users, roles } = &config.settings.access;
     for user in users {
         let password = if user.password_hash.is_some() { "a password" } else { "no password" };

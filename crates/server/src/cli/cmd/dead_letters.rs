@@ -15,7 +15,7 @@ use crate::cli::folder_report::{plural, print};
 use crate::cli::item::{self, Item};
 use crate::cli::refused::Refused;
 use crate::cli::session::Session;
-use crate::cli::table::{Align, Table, terminal_width};
+use crate::cli::table::{Align, Table, pairs, terminal_width};
 
 /// The suffix of the default dead-letter queues.
 const DEAD: &str = "/dead";
@@ -236,31 +236,21 @@ impl DeadLetters {
 }
 
 async fn queues(session: &Session, json: bool) -> anyhow::Result<()> {
-    let mut pages = Pages::of(Collection::Queues, None);
-    let columns = [("Queue", Align::Left), ("Messages", Align::Right)];
-    let (mut rows, mut text) = (Vec::new(), String::new());
-    while let Some(items) = pages.next(session).await? {
-        for item in items {
-            let (name, ready) = (item.get("queue").unwrap_or_default(), item.get("ready"));
-            if !name.ends_with(DEAD) {
-                continue;
-            }
-            if json {
-                text.push_str(&item.json());
-                text.push('\n');
-            } else {
-                rows.push([name.to_owned(), ready.unwrap_or("0").to_owned()]);
-            }
-        }
-    }
-    if !rows.is_empty() {
-        let mut table = Table::new(columns).fitted(terminal_width());
-        table.write(&mut text, &rows);
-        text.push_str(&table.footer());
+    let mut queues = Pages::of(Collection::Queues, None).all(session).await?;
+    queues.retain(|item| item.get("queue").is_some_and(|name| name.ends_with(DEAD)));
+    if json {
+        return queues.iter().try_for_each(|item| print(&format!("{}\n", item.json())));
     }
     let none = "no queue has a name that ends in /dead. For a queue with the dead-letter setting, \
                 run: courant dlq ls QUEUE\n";
-    print(if text.is_empty() && !json { none } else { &text })
+    if queues.is_empty() {
+        return print(none);
+    }
+    let rows = queues.iter().map(|item| {
+        [item.get("queue").unwrap_or_default(), item.get("ready").unwrap_or("0")].map(str::to_owned)
+    });
+    let columns = [("Queue", Align::Left), ("Messages", Align::Right)];
+    print(&Table::new(columns).fitted(terminal_width()).text(rows))
 }
 
 async fn list(
@@ -318,10 +308,7 @@ impl Show {
                 if self.common.json {
                     return print(&format!("{}\n", item.json()));
                 }
-                let mut text = String::new();
-                let rows = item.fields().map(field_row);
-                Table::plain(&[Align::Left; 2]).write(&mut text, &rows.collect::<Vec<_>>());
-                return print(&text);
+                return print(&pairs(item.fields().map(field_row)));
             }
         }
         bail!("message {} is not in {usual}", self.message)

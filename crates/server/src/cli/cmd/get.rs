@@ -3,15 +3,13 @@
 //! As with `sub`, a message is acked only after it has been written to stdout and flushed. The acks
 //! are on disk when the command exits. Unacked messages are requeued when the session ends.
 
-use std::io::{self, Write};
-
 use anyhow::{anyhow, bail};
 use clap::Args;
 use courant_client::{Message, Verdict};
 
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
-use crate::cli::folder_report::unless_left;
+use crate::cli::folder_report::{unless_left, write_stdout};
 use crate::cli::form::Form;
 use crate::cli::session::Session;
 use crate::shell;
@@ -88,12 +86,8 @@ impl Get {
             for message in &messages {
                 form.message(&mut text, &self.queue, message);
             }
-            let mut out = io::stdout().lock();
-            let written = out.write_all(&text).and_then(|()| out.flush());
-            drop(out);
-            let is_read = written.is_ok();
-            unless_left(written)?;
-            if !is_read {
+            if let Err(error) = write_stdout(&text) {
+                unless_left(Err(error))?;
                 break;
             }
             if !self.manual_ack {

@@ -144,33 +144,18 @@ fn table<const N: usize>(text: &mut String, titles: [&str; N], rows: &[[String; 
 fn tables(report: &Contents) -> String {
     let mut text = String::new();
     let segments = report.log.segments.iter().zip(&report.live_bytes);
-    let rows: Vec<[String; 7]> = segments
-        .map(|(segment, live)| {
-            let frames = segment.lanes.iter().map(|span| span.frames).sum::<u64>();
-            let (first, last) = segment
-                .lanes
-                .iter()
-                .find(|span| span.lane.0 & 0x8000 == 0)
-                .map_or((String::new(), String::new()), |span| {
-                    (span.first.0.to_string(), span.last.0.to_string())
-                });
-            let dead = segment.used_bytes.saturating_sub(*live);
-            [
-                segment.file.clone(),
-                size(segment.used_bytes),
-                size(*live),
-                size(dead),
-                frames.to_string(),
-                first,
-                last,
-            ]
-        })
-        .collect();
+    let rows = segments.map(|(segment, live)| {
+        let frames = segment.lanes.iter().map(|span| span.frames).sum::<u64>();
+        let changes = segment.lanes.iter().find(|span| span.lane.0 & 0x8000 == 0);
+        let seqs = changes.map(|span| [span.first.0, span.last.0].map(|seq| seq.to_string()));
+        let [first, last] = seqs.unwrap_or_default();
+        let (used, dead) = (segment.used_bytes, segment.used_bytes.saturating_sub(*live));
+        [segment.file.clone(), size(used), size(*live), size(dead), frames.to_string(), first, last]
+    });
     let titles = ["Segment", "Used", "Live", "Reclaimable", "Records", "First seq", "Last seq"];
-    table(&mut text, titles, &rows);
-    let rows: Vec<[String; 3]> = lanes(report);
+    table(&mut text, titles, &rows.collect::<Vec<_>>());
     text.push('\n');
-    table(&mut text, ["Stream", "Replay from", "Last seq"], &rows);
+    table(&mut text, ["Stream", "Replay from", "Last seq"], &lanes(report));
     text.push('\n');
     queues(&mut text, report);
     text.push('\n');

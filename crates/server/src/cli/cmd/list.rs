@@ -264,6 +264,15 @@ impl<'a> Pages<'a> {
         Ok(Some(items))
     }
 
+    /// Returns the items of all pages.
+    pub(crate) async fn all(mut self, session: &Session) -> anyhow::Result<Vec<Item>> {
+        let mut all = Vec::new();
+        while let Some(items) = self.next(session).await? {
+            all.extend(items);
+        }
+        Ok(all)
+    }
+
     /// Like [`Self::next`], but leaves out the shards that do not respond.
     pub(crate) async fn next_partial(
         &mut self,

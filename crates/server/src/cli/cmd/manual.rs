@@ -1,7 +1,6 @@
 //! `courant completions` and `courant man`: generate shell completions and manual pages for
 //! packagers, from the command definitions that the parser uses.
 
-use std::io::Write;
 use std::path::PathBuf;
 
 use anyhow::Context;
@@ -10,7 +9,7 @@ use clap_complete::Shell;
 use clap_mangen::Man as Page;
 
 use crate::cli::cmd::{COMMON_EXIT_CODES, Cli, reference};
-use crate::cli::folder_report::unless_left;
+use crate::cli::folder_report::{unless_left, write_stdout};
 
 const NAME: &str = "courant";
 
@@ -57,7 +56,7 @@ impl Completions {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let mut text = Vec::new();
         clap_complete::generate(self.shell, &mut Cli::command(), NAME, &mut text);
-        put(&text)
+        unless_left(write_stdout(&text))
     }
 }
 
@@ -74,7 +73,7 @@ impl Man {
     /// Prints it, or writes them all.
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         if self.markdown {
-            return put(reference::page().as_bytes());
+            return unless_left(write_stdout(reference::page().as_bytes()));
         }
         if let Some(directory) = &self.dir {
             return clap_mangen::generate_to(built(), directory)
@@ -83,7 +82,7 @@ impl Man {
         let mut text = Vec::new();
         let page = self.page().context("unknown command")?;
         Page::new(page).render(&mut text).context("cannot render the manual page")?;
-        put(&text)
+        unless_left(write_stdout(&text))
     }
 
     fn page(&self) -> Option<clap::Command> {
@@ -101,11 +100,6 @@ fn built() -> clap::Command {
     let mut command = Cli::command();
     command.build();
     command
-}
-
-fn put(text: &[u8]) -> anyhow::Result<()> {
-    let mut out = std::io::stdout().lock();
-    unless_left(out.write_all(text).and_then(|()| out.flush()))
 }
 
 #[cfg(test)]

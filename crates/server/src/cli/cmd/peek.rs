@@ -13,12 +13,12 @@ use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::list::Pages;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
-use crate::cli::folder_report::unless_left;
+use crate::cli::folder_report::{unless_left, write_stdout};
 use crate::cli::form::json_peeked;
 use crate::cli::heading::message_heading;
-use crate::cli::item::{Field, Item, Kind, shown};
+use crate::cli::item::{Field, Kind, shown};
 use crate::cli::session::Session;
-use crate::cli::table::{Align, Table};
+use crate::cli::table::pairs;
 use crate::visible;
 
 const HELP: &str = "\
@@ -80,7 +80,8 @@ impl Peek {
             } else {
                 if self.verbose {
                     text.extend_from_slice(if printed == 0 { b"" } else { b"\n" });
-                    text.extend_from_slice(details(&item).as_bytes());
+                    let fields = item.fields().filter(|field| field.key != "payload");
+                    text.extend_from_slice(pairs(fields.map(field_row)).as_bytes());
                 }
                 if is_terminal {
                     let body = String::from_utf8_lossy(&item.payload);
@@ -90,7 +91,7 @@ impl Peek {
                 }
                 text.push(b'\n');
             }
-            let written = io::stdout().write_all(&text).and_then(|()| io::stdout().flush());
+            let written = write_stdout(&text);
             if written.is_err() {
                 return unless_left(written);
             }
@@ -103,22 +104,13 @@ impl Peek {
     }
 }
 
-/// Formats all fields of a message except its body.
-fn details(item: &Item) -> String {
-    let fields = item.fields().filter(|field| field.key != "payload");
-    let rows: Vec<_> = fields.map(field_row).collect();
-    let mut text = String::new();
-    Table::plain(&[Align::Left; 2]).write(&mut text, &rows);
-    text
-}
-
 /// Returns the label and the value of a message's field. A header is labeled with its name.
-pub(super) fn field_row(field: &Field) -> [String; 2] {
+pub(super) fn field_row(field: &Field) -> (String, String) {
     let Field { key, value, .. } = field;
     let is_header = HeaderForm::ALL.iter().any(|form| form.key() == key);
     match value.split_once('=').filter(|_| is_header) {
-        Some((name @ "dead-letter-time", ms)) => [format!("Header {name}"), shown(Kind::Time, ms)],
-        Some((name, value)) => [format!("Header {name}"), value.to_owned()],
-        None => [message_heading(key), field.shown()],
+        Some((name @ "dead-letter-time", ms)) => (format!("Header {name}"), shown(Kind::Time, ms)),
+        Some((name, value)) => (format!("Header {name}"), value.to_owned()),
+        None => (message_heading(key), field.shown()),
     }
 }

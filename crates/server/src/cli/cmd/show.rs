@@ -15,7 +15,7 @@ use crate::cli::folder_report::print;
 use crate::cli::heading::heading;
 use crate::cli::item::{self, Field, Item};
 use crate::cli::session::Session;
-use crate::cli::table::{Align, Table, terminal_width};
+use crate::cli::table::{pairs, terminal_width};
 
 /// The most bindings or consumers that are shown. `courant ls` lists all of them.
 const SHOWN_MAX: usize = 1000;
@@ -129,7 +129,7 @@ impl Shown {
     }
 
     /// Returns each field with its value. If a policy applies, the settings name their sources.
-    fn rows(&self) -> Vec<[String; 2]> {
+    fn rows(&self) -> Vec<(String, String)> {
         let item = &self.item;
         let has_policy = SOURCES.iter().any(|source| item.get(source).is_some());
         let is_replaced = |key| SOURCES.iter().any(|it| item.get(&format!("{it}.{key}")).is_some());
@@ -137,25 +137,21 @@ impl Shown {
             let (text, key) = (field.shown(), field.key.as_str());
             let Some((source, setting)) = key.split_once('.') else {
                 let is_setting = has_policy && Policy::find(key).is_some();
-                return [
-                    heading(key),
-                    if is_setting { format!("{text} (declared)") } else { text },
-                ];
+                let text = if is_setting { format!("{text} (declared)") } else { text };
+                return (heading(key), text);
             };
             let name = item.shown(source).or_else(|| item.shown(SOURCES[1])).unwrap_or_default();
             let declared =
                 item.shown(setting).map(|it| format!(", declared as {it}")).unwrap_or_default();
-            [
-                setting.to_owned(),
-                format!("{text} (from {} {name}{declared})", source.replace('_', " ")),
-            ]
+            let source = source.replace('_', " ");
+            (setting.to_owned(), format!("{text} (from {source} {name}{declared})"))
         };
         item.fields().filter(|field| !is_replaced(&field.key)).map(row).collect()
     }
 
     /// Writes one field per line, followed by a table for each type of related object.
     fn tables(&self, text: &mut String, width: Option<usize>) {
-        Table::plain(&[Align::Left; 2]).write(text, &self.rows());
+        text.push_str(&pairs(self.rows()));
         for Part { what, items, is_cut } in self.parts.iter().filter(|part| !part.items.is_empty())
         {
             let title = heading(what);

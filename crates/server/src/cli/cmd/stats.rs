@@ -127,9 +127,7 @@ fn slow_clients(sessions: &[Item], flags: &str, width: Option<usize>, text: &mut
     }
     let _ = writeln!(text, "\nSlow clients");
     let titles = columns.map(|key| (heading(key), align(column_kind(sessions, key))));
-    let mut table = Table::new(titles).fitted(width);
-    table.write(text, &rows);
-    text.push_str(&table.footer());
+    text.push_str(&Table::new(titles).fitted(width).text(&rows));
     if sessions.len() > rows.len() {
         let more = sessions.len() - rows.len();
         let _ = writeln!(
@@ -164,12 +162,9 @@ fn table(counters: &Item, before: Option<(&Item, u64)>) -> String {
         };
         vec![key.to_owned(), value, added]
     });
-    let rows: Vec<Vec<String>> = rows.collect();
     let titles = [("Counter", Align::Left), ("Value", Align::Right), ("Per second", Align::Right)];
     let shown = if before.is_some() { 3 } else { 2 };
-    let mut text = String::new();
-    Table::new(titles.into_iter().take(shown)).write(&mut text, &rows);
-    text
+    Table::new(titles.into_iter().take(shown)).text(rows)
 }
 
 /// Microseconds as seconds, to hundredths.

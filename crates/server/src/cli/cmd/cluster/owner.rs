@@ -9,7 +9,7 @@ use super::report;
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::destination::{DEST_HELP, Destination};
 use crate::cli::folder_report::print;
-use crate::cli::table::{Align, Table};
+use crate::cli::table::pairs;
 
 const HELP: &str = "\
 The shard depends only on the namespace and on the name up to its first /, so the
@@ -61,9 +61,7 @@ impl Where {
             ("Leader", leader.unwrap_or("none").to_owned()),
             ("Replicas", replicas.join(", ")),
         ];
-        let (rows, mut text) = (rows.map(|(label, it)| [label.to_owned(), it]), String::new());
-        Table::plain(&[Align::Left; 2]).write(&mut text, &rows);
-        print(&text)
+        print(&pairs(rows))
     }
 }
 

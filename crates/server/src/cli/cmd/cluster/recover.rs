@@ -104,9 +104,7 @@ impl Recover {
             };
             rows.push([shard.to_string(), term, last_index, source]);
         }
-        let mut text = String::new();
-        Table::new(columns).write(&mut text, &rows);
-        print(&text)?;
+        print(&Table::new(columns).text(rows))?;
         if let Some(failure) = failure {
             return Err(failure);
         }

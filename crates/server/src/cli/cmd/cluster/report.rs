@@ -9,7 +9,7 @@ use courant::cluster::{
 
 use crate::cli::failure::Coded;
 use crate::cli::folder_report::plural;
-use crate::cli::table::{Align, Table};
+use crate::cli::table::{Align, Table, pairs};
 use crate::shards;
 use crate::visible::one_line;
 
@@ -22,9 +22,8 @@ const UNKNOWN: &str = "-";
 
 /// Returns the summary, the tables of nodes and shards, and the problems.
 pub(super) fn text(status: &ClusterStatus) -> String {
-    let mut text = String::new();
     if status.state == ClusterState::Standalone {
-        return text;
+        return String::new();
     }
     let online = status.nodes.iter().filter(|node| node.online).count();
     // A removed node stays in `cluster.peers` until the next restart.
@@ -40,9 +39,7 @@ pub(super) fn text(status: &ClusterStatus) -> String {
         ("Reported by", or_unknown(status.node.as_deref())),
     ];
     let summary = summary.into_iter().chain(placement(status).map(|it| ("Shards", it)));
-    let summary: Vec<_> = summary.map(|(label, value)| [label.to_owned(), value]).collect();
-    Table::plain(&[Align::Left; 2]).write(&mut text, &summary);
-    text.push('\n');
+    let mut text = pairs(summary) + "\n";
     let columns = [
         ("Node", Align::Left),
         ("Role", Align::Left),
@@ -52,8 +49,7 @@ pub(super) fn text(status: &ClusterStatus) -> String {
         ("Clock skew", Align::Right),
         ("ID", Align::Left),
     ];
-    let rows: Vec<_> = status.nodes.iter().map(row).collect();
-    Table::new(columns).write(&mut text, &rows);
+    text += &Table::new(columns).text(status.nodes.iter().map(row));
     if !status.shards.is_empty() {
         text.push('\n');
         write_shards(&mut text, status);

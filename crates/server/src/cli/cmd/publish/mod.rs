@@ -31,6 +31,7 @@ use crate::cli::cmd::header::parse_header;
 use crate::cli::destination::{DEST_HELP, Destination};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::failure::sentence;
+use crate::cli::folder_report::{unless_left, write_stdout};
 use crate::cli::form::{json_confirm, json_return};
 use crate::cli::input::{Lines, read_whole};
 use crate::cli::refused::Refused;
@@ -436,7 +437,10 @@ impl<'a> Run<'a> {
                 json_confirm(&mut printed, &name, &confirm);
             }
         }
-        print(&printed)?;
+        if !printed.is_empty() {
+            // A closed pipe does not stop the publishing.
+            unless_left(write_stdout(&printed)).context("cannot write to stdout")?;
+        }
         io::stderr().lock().write_all(&returned).context("cannot write to stderr")?;
         Ok(first)
     }
@@ -480,20 +484,6 @@ async fn answers(open: &mut VecDeque<(Sent, usize)>) -> Vec<(Outcome, usize)> {
         if answers.is_empty() { Poll::Pending } else { Poll::Ready(answers) }
     })
     .await
-}
-
-/// Writes to stdout. A closed pipe does not stop the publishing.
-fn print(bytes: &[u8]) -> anyhow::Result<()> {
-    if bytes.is_empty() {
-        return Ok(());
-    }
-    let mut stdout = io::stdout().lock();
-    match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(error).context("cannot write to stdout")
-        }
-        _ => Ok(()),
-    }
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use courant_wire::admin::{Push, PushResponse};
 
 use crate::cli::destination::Escaped;
 use crate::cli::moment::moment_text;
-use crate::cli::table::{Align, Table, terminal_width};
+use crate::cli::table::{Align, Table, pairs, terminal_width};
 use crate::quantity::time_text;
 use crate::visible::one_line;
 
@@ -40,9 +40,7 @@ pub(super) fn list(pushes: &[Push]) -> String {
             push.url.clone(),
         ]
     };
-    let (mut table, mut text) = (Table::new(columns).fitted(terminal_width()), String::new());
-    table.write(&mut text, &pushes.iter().map(row).collect::<Vec<_>>());
-    text += &table.footer();
+    let mut text = Table::new(columns).fitted(terminal_width()).text(pushes.iter().map(row));
     // Every other state implies its problem.
     for push in pushes.iter().filter(|push| push.paused) {
         if let Some(problem) = &push.problem {
@@ -82,11 +80,8 @@ pub(super) fn details(push: &Push) -> String {
         (if is_dial_back { "Attempts" } else { "Requests" }, Some(counts.join(", "))),
         ("Last failure", push.last_failure.as_ref().map(failure)),
     ];
-    let rows = fields.into_iter().filter_map(|(title, value)| {
-        Some([title.to_owned(), value.filter(|value| !value.is_empty())?])
-    });
-    let mut text = String::new();
-    Table::plain(&[Align::Left; 2]).write(&mut text, &rows.collect::<Vec<_>>());
+    let rows = fields.into_iter().map(|(title, value)| (title, value.unwrap_or_default()));
+    let mut text = pairs(rows.filter(|(_, value)| !value.is_empty()));
     if !push.responses.is_empty() {
         let columns = [
             ("Time", Align::Left),

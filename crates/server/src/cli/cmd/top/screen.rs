@@ -1,12 +1,13 @@
 //! Controls the terminal for a full-screen view. Keys are read immediately and without echo, and
 //! the terminal is restored afterward.
 
-use std::io::{self, IsTerminal, Read, Write};
+use std::io::{self, IsTerminal, Read};
 
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcgetwinsize, tcsetattr,
 };
 
+use crate::cli::folder_report::write_stdout;
 use crate::cli::table::{cut, terminal_width};
 
 /// The sequences that enter and leave the alternate screen, which has no cursor.
@@ -31,12 +32,13 @@ impl Screen {
             tcsetattr(io::stdin(), OptionalActions::Now, &keyboard)?;
         }
         let screen = Self { before };
-        screen.write(ENTER)?;
+        write_stdout(ENTER.as_bytes())?;
         Ok(screen)
     }
 
     /// Puts a text in the place of the one before, and a line below it; what does not fit is cut
     /// off.
+    #[expect(clippy::unused_self, reason = "nothing is drawn without a screen")]
     pub(super) fn draw(&self, text: &str, last: &str) -> io::Result<()> {
         let width = terminal_width().unwrap_or(80);
         let mut page = String::from("\x1b[H");
@@ -47,7 +49,7 @@ impl Screen {
         // The cursor stays on the last line, or all would move up.
         page.truncate(page.len() - "\r\n".len());
         page.push_str("\x1b[J");
-        self.write(&page)
+        write_stdout(page.as_bytes())
     }
 
     /// Returns the next key that was pressed, if any.
@@ -56,18 +58,11 @@ impl Screen {
         let mut key = [0];
         matches!(io::stdin().read(&mut key), Ok(1)).then_some(key[0])
     }
-
-    #[expect(clippy::unused_self, reason = "nothing is written without a screen")]
-    fn write(&self, text: &str) -> io::Result<()> {
-        let mut out = io::stdout().lock();
-        out.write_all(text.as_bytes())?;
-        out.flush()
-    }
 }
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        let _ = self.write(LEAVE);
+        let _ = write_stdout(LEAVE.as_bytes());
         if let Some(before) = &self.before {
             let _ = tcsetattr(io::stdin(), OptionalActions::Now, before);
         }

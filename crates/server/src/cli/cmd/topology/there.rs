@@ -32,11 +32,7 @@ pub(super) struct There {
 }
 
 pub(super) async fn all(session: &Session, what: Collection) -> anyhow::Result<Vec<Item>> {
-    let (mut pages, mut all) = (Pages::of(what, None), Vec::new());
-    while let Some(items) = pages.next(session).await? {
-        all.extend(items);
-    }
-    Ok(all)
+    Pages::of(what, None).all(session).await
 }
 
 /// Lists the queues with a text command, whose reply has only the settings that were declared.
