@@ -35,11 +35,9 @@ const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// The HTTP listeners of one or more brokers.
-#[derive(Debug)]
 pub(crate) struct Nodes(Vec<Node>);
 
-/// The HTTP listener of a broker.
-#[derive(Clone)]
+/// The HTTP listener of a broker. It has no `Debug`, because it contains credentials.
 pub(crate) struct Node {
     location: Location,
     tls: Option<Arc<ClientConfig>>,
@@ -197,22 +195,8 @@ impl Node {
         Self { location, tls: None, authorization: None }
     }
 
-    /// Sends a GET request, and waits up to `limit` for the response.
-    pub(crate) async fn get(&self, path: &str, limit: Duration) -> Result<Response, NoResponse> {
-        self.request(Method::GET, path, "", limit).await
-    }
-
-    /// Sends a POST request with a JSON body, and waits up to `limit` for the response.
-    pub(crate) async fn post(
-        &self,
-        path: &str,
-        json: &str,
-        limit: Duration,
-    ) -> Result<Response, NoResponse> {
-        self.request(Method::POST, path, json, limit).await
-    }
-
-    async fn request(
+    /// Sends a request whose body is JSON or empty, and waits up to `limit` for the response.
+    pub(crate) async fn request(
         &self,
         method: Method,
         path: &str,
@@ -286,13 +270,6 @@ impl fmt::Display for Node {
         } else {
             write!(formatter, "{host}:{port}")
         }
-    }
-}
-
-/// Omits the credentials.
-impl fmt::Debug for Node {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_struct("Node").field("location", &self.location).finish_non_exhaustive()
     }
 }
 

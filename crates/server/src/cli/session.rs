@@ -50,14 +50,11 @@ impl Session {
     ) -> anyhow::Result<Self> {
         let options = change(endpoint.options(client_id)?);
         let command = client_id.trim_start_matches("courant ").to_owned();
-        match Client::connect(options).await {
-            Ok(client) => {
-                let (address, accepts_partial) = (client.address().to_owned(), false.into());
-                let (flags, rejection) = (endpoint.flags(), Mutex::default());
-                Ok(Self { client, address, flags, command, accepts_partial, rejection })
-            }
-            Err(error) => Err(unconnected(error, endpoint)),
-        }
+        let client =
+            Client::connect(options).await.map_err(|error| unconnected(error, endpoint))?;
+        let (address, accepts_partial) = (client.address().to_owned(), false.into());
+        let (flags, rejection) = (endpoint.flags(), Mutex::default());
+        Ok(Self { client, address, flags, command, accepts_partial, rejection })
     }
 
     /// Opens a session for one command that has no result.

@@ -44,10 +44,21 @@ pub(crate) struct Configuration {
 enum Command {
     /// Print the values that `courant serve` would use with these flags, and their sources
     #[command(after_help = HELP)]
-    Show(Show),
+    Show {
+        /// Print one JSON object per line
+        #[arg(long)]
+        json: bool,
+
+        #[command(flatten)]
+        flags: Flags,
+    },
     /// Check whether `courant serve --config FILE` would start here, without starting it
     #[command(after_help = HELP)]
-    Check(Check),
+    Check {
+        /// Configuration file (.toml, .json, .yaml or .yml)
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
     /// Convert another broker's configuration and print the result
     #[command(subcommand, after_help = HELP)]
     Import(Import),
@@ -67,23 +78,6 @@ enum Import {
     /// Convert the `.env` file of a pub-sub broker
     #[command(after_help = HELP)]
     PubSub(ImportArgs),
-}
-
-#[derive(Debug, Args)]
-struct Show {
-    /// Print one JSON object per line
-    #[arg(long)]
-    json: bool,
-
-    #[command(flatten)]
-    flags: Flags,
-}
-
-#[derive(Debug, Args)]
-struct Check {
-    /// Configuration file (.toml, .json, .yaml or .yml)
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
 }
 
 #[derive(Debug, Args)]
@@ -110,15 +104,15 @@ impl Configuration {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let environment = Environment::read();
         match self.command {
-            Command::Show(show) => {
-                let sources = Sources { flags: show.flags, environment };
+            Command::Show { json, flags } => {
+                let sources = Sources { flags, environment };
                 let config = sources.load().context("invalid configuration")?;
-                print(&if show.json { lines(&config) } else { table(&config) })
+                print(&if json { lines(&config) } else { table(&config) })
             }
-            Command::Check(check) => {
+            Command::Check { file } => {
                 let wrong = "invalid configuration";
-                let said = format!("{} is valid\n", check.file.display());
-                let sources = Sources { flags: Flags::of_file(check.file), environment };
+                let said = format!("{} is valid\n", file.display());
+                let sources = Sources { flags: Flags::of_file(file), environment };
                 let config = sources.load().context(wrong)?;
                 config.prepare().and_then(|_| config.check_resources()).context(wrong)?;
                 if config.is_file_blank {

@@ -53,26 +53,37 @@ pub(crate) struct DeadLetters {
 
 #[derive(Debug, Subcommand)]
 enum What {
-    #[command(name = "ls", visible_alias = "list")]
-    List(List),
+    /// List the dead letters of a queue, or all dead-letter queues
+    #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
+    List {
+        /// Queue name
+        #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
+        queue: Option<Destination>,
+
+        #[command(flatten)]
+        filter: Filter,
+
+        #[command(flatten)]
+        flags: ListFlags,
+    },
     Show(Show),
-    Redrive(Redrive),
-    Purge(Purge),
-}
+    /// Move dead letters back to their original queue
+    #[command(after_help = COMMON_EXIT_CODES)]
+    Redrive {
+        #[command(flatten)]
+        chosen: Chosen,
 
-/// List the dead letters of a queue, or all dead-letter queues
-#[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
-struct List {
-    /// Queue name
-    #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
-    queue: Option<Destination>,
+        /// Move them to this queue, topic:NAME or exchange:NAME instead
+        #[arg(long, value_name = "DEST", value_parser = Destination::parse_any)]
+        to: Option<Destination>,
 
-    #[command(flatten)]
-    filter: Filter,
-
-    #[command(flatten)]
-    flags: ListFlags,
+        /// Move at most N messages per second
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+        rate: Option<u32>,
+    },
+    /// Delete dead letters
+    #[command(after_help = COMMON_EXIT_CODES)]
+    Purge(Chosen),
 }
 
 /// Show the details of one dead letter
@@ -89,30 +100,6 @@ struct Show {
 
     #[command(flatten)]
     common: CommonFlags,
-}
-
-/// Move dead letters back to their original queue
-#[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
-struct Redrive {
-    #[command(flatten)]
-    chosen: Chosen,
-
-    /// Move them to this queue, topic:NAME or exchange:NAME instead
-    #[arg(long, value_name = "DEST", value_parser = Destination::parse_any)]
-    to: Option<Destination>,
-
-    /// Move at most N messages per second
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    rate: Option<u32>,
-}
-
-/// Delete dead letters
-#[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
-struct Purge {
-    #[command(flatten)]
-    chosen: Chosen,
 }
 
 /// The dead letters to redrive or delete.
@@ -217,7 +204,7 @@ impl DeadLetters {
     /// Runs the subcommand.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self.what {
-            What::List(List { queue, filter, flags: ListFlags { json, endpoint } }) => {
+            What::List { queue, filter, flags: ListFlags { json, endpoint } } => {
                 let session = Session::open(&endpoint, "courant dlq").await?;
                 match queue {
                     Some(queue) => list(&session, &queue, &filter, json).await,
@@ -225,12 +212,12 @@ impl DeadLetters {
                 }
             }
             What::Show(show) => show.run().await,
-            What::Redrive(Redrive { chosen, to, rate }) => {
+            What::Redrive { chosen, to, rate } => {
                 let rate = rate.map(|rate| rate.min(RATE_MAX));
                 let to = to.as_ref().map(Destination::target);
                 chosen.run(Some(admin::Redrive { to, rate, ..admin::Redrive::default() })).await
             }
-            What::Purge(Purge { chosen }) => chosen.run(None).await,
+            What::Purge(chosen) => chosen.run(None).await,
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use clap::parser::ValueSource;
+use hyper::Method;
 use serde::Deserialize;
 
 use crate::cli::endpoint::Endpoint;
@@ -131,44 +132,34 @@ impl Health {
 
     async fn check_http(&self, sources: &Sources) -> anyhow::Result<Vec<String>> {
         let config = sources.load().context("invalid configuration")?;
-        let listener = config.settings.http_address;
-        let address = listener
-            .context(
-                "cannot check the broker because http.address is off. \
-            Use --addr to check it over the native protocol",
-            )?
-            .first;
-        self.check_node(&Node::local(address)).await
+        let listener = config.settings.http_address.context(
+            "cannot check the broker because http.address is off. Use --addr to check it over the \
+             native protocol",
+        )?;
+        self.check_node(&Node::local(listener.first)).await
     }
 
     async fn check_node(&self, node: &Node) -> anyhow::Result<Vec<String>> {
         let failed = || format!("the health check of {node} failed");
-        let response = node.get(self.path(), ANSWER_WITHIN).await.with_context(failed)?;
-        Ok(response.json::<Answer>().with_context(failed)?.problems)
+        let response = node.request(Method::GET, self.path(), "", ANSWER_WITHIN).await;
+        Ok(response.with_context(failed)?.json::<Answer>().with_context(failed)?.problems)
     }
 
     async fn check_native(&self) -> anyhow::Result<Vec<String>> {
-        let problems = in_time(LOGIN_WITHIN, async {
+        let problems = tokio::time::timeout(LOGIN_WITHIN, async {
             let session = Session::open(&self.endpoint, "courant health").await?;
-            Ok(session.overview("ready", 0).await?.problems)
+            anyhow::Ok(session.overview("ready", 0).await?.problems)
         });
+        let timed_out = |_| Err(anyhow!("no response within {} seconds", LOGIN_WITHIN.as_secs()));
         let is_denied = |error: &anyhow::Error| {
             let number = error.downcast_ref::<Refused>().map(Refused::number);
             number.is_some_and(|number| number == NO_LEADER || ACCESS_ERRORS.contains(&number))
         };
-        match problems.await {
+        match problems.await.unwrap_or_else(timed_out) {
             // A broker that needs a restart exits, so one that responds is alive.
             Ok(_) if self.live => Ok(Vec::new()),
             Err(error) if self.live && is_denied(&error) => Ok(Vec::new()),
             problems => problems.context("the health check failed"),
         }
     }
-}
-
-async fn in_time<T>(
-    limit: Duration,
-    request: impl Future<Output = anyhow::Result<T>>,
-) -> anyhow::Result<T> {
-    let response = tokio::time::timeout(limit, request).await;
-    response.unwrap_or_else(|_| Err(anyhow!("no response within {} seconds", limit.as_secs())))
 }

@@ -8,6 +8,7 @@ use courant_client::RequestError;
 use courant_wire::admin::{self, Collection, Page};
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::cmd::arguments::value_name;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
@@ -119,28 +120,12 @@ impl What {
     }
 
     /// Returns the broker's name for the list, which selects its columns.
-    fn list(self) -> &'static str {
+    fn list(self) -> String {
         match self {
-            Self::Topics => "exchanges",
-            Self::Consumers => "subscriptions",
-            Self::Connections => "sessions",
-            other => other.name(),
-        }
-    }
-
-    fn name(self) -> &'static str {
-        match self {
-            Self::Topics => "topics",
-            Self::Queues => "queues",
-            Self::Exchanges => "exchanges",
-            Self::Bindings => "bindings",
-            Self::Consumers => "consumers",
-            Self::Connections => "connections",
-            Self::Workers => "workers",
-            Self::Namespaces => "namespaces",
-            Self::Schedules => "schedules",
-            Self::Policies => "policies",
-            Self::Messages => "messages",
+            Self::Topics => "exchanges".to_owned(),
+            Self::Consumers => "subscriptions".to_owned(),
+            Self::Connections => "sessions".to_owned(),
+            other => value_name(&other),
         }
     }
 }
@@ -161,23 +146,18 @@ impl List {
 
     /// Checks the combinations of arguments that the parser cannot check.
     pub(crate) fn check(&self) -> Result<(), clap::Error> {
-        if self.slow && !matches!(self.what, What::Connections | What::Consumers) {
-            let hint = "--slow applies only to connections and consumers";
-            return Err(crate::cli::cmd::usage("ls", hint));
-        }
-        if self.internal && !matches!(self.what, What::Queues) {
-            return Err(crate::cli::cmd::usage("ls", "--internal applies only to queues"));
-        }
-        match (self.what, &self.of) {
-            (What::Messages, None) => {
-                Err(crate::cli::cmd::usage("ls", "specify a queue: courant ls messages QUEUE"))
+        let sentence = match (self.what, &self.of) {
+            _ if self.slow && !matches!(self.what, What::Connections | What::Consumers) => {
+                "--slow applies only to connections and consumers"
             }
-            (What::Bindings | What::Consumers | What::Messages, _) | (_, None) => Ok(()),
-            _ => Err(crate::cli::cmd::usage(
-                "ls",
-                "DEST applies only to bindings, consumers and messages",
-            )),
-        }
+            _ if self.internal && !matches!(self.what, What::Queues) => {
+                "--internal applies only to queues"
+            }
+            (What::Messages, None) => "specify a queue: courant ls messages QUEUE",
+            (What::Bindings | What::Consumers | What::Messages, _) | (_, None) => return Ok(()),
+            _ => "DEST applies only to bindings, consumers and messages",
+        };
+        Err(crate::cli::cmd::usage("ls", sentence))
     }
 
     /// Prints all of them.
@@ -204,7 +184,7 @@ impl List {
                 text.extend(items.iter().map(|item| format!("{}\n", item.json())));
             } else if !items.is_empty() {
                 let columns =
-                    columns.get_or_insert_with(|| Columns::of(self.what.list(), &items, width));
+                    columns.get_or_insert_with(|| Columns::of(&self.what.list(), &items, width));
                 columns.write(&mut text, &items);
             }
             print(&text)?;
@@ -218,7 +198,7 @@ impl List {
         }
         if is_empty && !self.json {
             let which = if self.slow { "slow " } else { "" };
-            print(&format!("no {which}{}\n", self.what.name()))?;
+            print(&format!("no {which}{}\n", value_name(&self.what)))?;
         }
         Ok(())
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use clap::{Args, Subcommand};
 use courant::{ApplyTo, POLICIES, Policy, PolicyRule, QueuePolicies, QueueType};
-use courant_wire::text::{DestinationKind, Line, request};
+use courant_wire::text::{DestinationKind, Line};
 
 use crate::cli::cmd::list::List;
 use crate::cli::cmd::set::value_of;
@@ -120,18 +120,14 @@ pub(super) fn write(
     (is_operator, name): (bool, &str),
     options: Option<&PolicyOptions>,
 ) {
-    let mut line = match options {
-        Some(_) => request::declare_line(out, DestinationKind::Policy, name.as_bytes()),
-        None => Line::new(out, b"DELETE").destination(DestinationKind::Policy, name.as_bytes()),
-    };
+    let verb = if options.is_some() { "DECLARE" } else { "DELETE" };
+    let mut line =
+        Line::new(out, verb.as_bytes()).destination(DestinationKind::Policy, name.as_bytes());
     if is_operator {
         line = line.yes_no("operator", true);
     }
-    options
-        .into_iter()
-        .flatten()
-        .fold(line, |line, (key, value)| line.text(key, value.as_bytes()))
-        .end();
+    let options = options.into_iter().flatten();
+    options.fold(line, |line, (key, value)| line.text(key, value.as_bytes())).end();
 }
 
 /// Returns the name and the value of a setting in the form that the broker lists.
@@ -168,26 +164,19 @@ fn warn_of_ignored_keys(definition: &str) {
 impl Policies {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self.action {
-            Action::Set(Set {
-                named,
-                pattern,
-                settings,
-                priority,
-                apply_to,
-                alternate,
-                definition,
-            }) => {
-                warn_of_ignored_keys(definition.as_deref().unwrap_or_default());
+            Action::Set(set) => {
+                warn_of_ignored_keys(set.definition.as_deref().unwrap_or_default());
                 let general = [
-                    ("pattern", Some(pattern)),
-                    ("priority", Some(priority.to_string())),
-                    ("apply_to", Some(apply_to)),
-                    ("alternate", alternate),
-                    ("definition", definition),
+                    ("pattern", Some(set.pattern)),
+                    ("priority", Some(set.priority.to_string())),
+                    ("apply_to", Some(set.apply_to)),
+                    ("alternate", set.alternate),
+                    ("definition", set.definition),
                 ];
                 let general = general.into_iter().filter_map(|(key, value)| Some((key, value?)));
-                let options = general.chain(settings).map(|(key, value)| (key.to_owned(), value));
-                named.change(Some(&options.collect()), "set").await
+                let options =
+                    general.chain(set.settings).map(|(key, value)| (key.to_owned(), value));
+                set.named.change(Some(&options.collect()), "set").await
             }
             Action::List(Common { json, endpoint }) => List::policies(json, endpoint).run().await,
             Action::Delete(named) => named.change(None, "deleted").await,

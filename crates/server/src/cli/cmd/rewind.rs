@@ -5,9 +5,9 @@ use courant_wire::admin::Request;
 use courant_wire::text::DestinationKind;
 
 use crate::cli::cmd::move_messages::parse_id;
-use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::cmd::{COMMON_EXIT_CODES, print_done, usage};
 use crate::cli::destination::Destination;
-use crate::cli::endpoint::{CommonFlags, Endpoint};
+use crate::cli::endpoint::CommonFlags;
 use crate::cli::folder_report::{plural, print, warn};
 use crate::cli::moment::{moment_text, parse_past};
 use crate::cli::session::Session;
@@ -90,43 +90,15 @@ struct Of {
     subscriber: Option<String>,
 }
 
-/// The starting point of a replay.
-#[derive(Clone, Copy)]
-struct Start<'a> {
-    since_ms: Option<u64>,
-    message: Option<&'a str>,
-    is_dry_run: bool,
-}
-
 impl Of {
     fn check(&self, command: &str) -> Result<(), clap::Error> {
         match (self.of.kind, &self.subscriber) {
             (DestinationKind::Queue, None) | (DestinationKind::Topic, Some(_)) => Ok(()),
-            _ => Err(crate::cli::cmd::usage(
+            _ => Err(usage(
                 command,
                 "specify either a queue, or topic:NAME together with --subscriber",
             )),
         }
-    }
-
-    async fn ask(
-        &self,
-        endpoint: &Endpoint,
-        new: Option<&Destination>,
-        Start { since_ms: since, message, is_dry_run }: Start<'_>,
-    ) -> anyhow::Result<String> {
-        let client_id = if new.is_some() { "courant fork" } else { "courant rewind" };
-        let session = Session::open(endpoint, client_id).await?;
-        self.warn_of_losses(&session).await;
-        let (target, subscriber) = (self.of.target(), self.subscriber.clone());
-        let message = message.map(str::to_owned);
-        let request = match new {
-            Some(new) => {
-                Request::Fork { target, subscriber, name: new.name.clone(), since, message }
-            }
-            None => Request::Rewind { target, subscriber, since, message, dry_run: is_dry_run },
-        };
-        Ok(session.count(request).await?.to_string())
     }
 
     /// Warns if the queue's settings can discard replayed messages. A fork has the same settings.
@@ -171,21 +143,21 @@ impl Rewind {
 
     /// Rewinds the queue, and prints the number of messages to be redelivered.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let start = Start {
-            since_ms: self.to,
-            message: self.to_message.as_deref(),
-            is_dry_run: self.dry_run,
-        };
-        let messages = self.of.ask(&self.common.endpoint, None, start).await?;
+        let session = Session::open(&self.common.endpoint, "courant rewind").await?;
+        self.of.warn_of_losses(&session).await;
+        let (target, subscriber) = (self.of.of.target(), self.of.subscriber.clone());
+        let (since, message, dry_run) = (self.to, self.to_message, self.dry_run);
+        let request = Request::Rewind { target, subscriber, since, message, dry_run };
+        let count = session.count(request).await?;
         let (name, to) = (self.of.name(), self.to.map(moment_text));
         if !self.common.json {
-            let messages = plural(messages.parse()?, "message", "messages");
+            let messages = plural(count, "message", "messages");
             let since = to.map(|to| format!(" published since {to}")).unwrap_or_default();
             let verb = if self.dry_run { "would redeliver" } else { "redelivering" };
             return print(&format!("{verb} {messages}{since} from {name}\n"));
         }
-        let mut words =
-            vec![(if self.dry_run { "would_rewind" } else { "rewound" }, name.as_str())];
+        let messages = count.to_string();
+        let mut words = vec![(if dry_run { "would_rewind" } else { "rewound" }, name.as_str())];
         words.extend(to.as_deref().map(|to| ("to", to)));
         words.push(("messages", &messages));
         print_done(self.common.json, &words)
@@ -200,14 +172,18 @@ impl Fork {
 
     /// Creates the queue, and prints the number of its messages.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let start =
-            Start { since_ms: self.from, message: self.from_message.as_deref(), is_dry_run: false };
-        let messages = self.of.ask(&self.common.endpoint, Some(&self.new), start).await?;
+        let session = Session::open(&self.common.endpoint, "courant fork").await?;
+        self.of.warn_of_losses(&session).await;
+        let (target, subscriber) = (self.of.of.target(), self.of.subscriber.clone());
+        let (name, since, message) = (self.new.name.clone(), self.from, self.from_message);
+        let count =
+            session.count(Request::Fork { target, subscriber, name, since, message }).await?;
         let (name, new) = (self.of.name(), self.new.to_string());
         if !self.common.json {
-            let messages = plural(messages.parse()?, "message", "messages");
+            let messages = plural(count, "message", "messages");
             return print(&format!("forked {name} into {new} with {messages}\n"));
         }
+        let messages = count.to_string();
         print_done(self.common.json, &[("forked", &name), ("into", &new), ("messages", &messages)])
     }
 }

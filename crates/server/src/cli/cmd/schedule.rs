@@ -1,13 +1,11 @@
 //! `courant schedule`: publishes messages on a schedule.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use courant::{Calendar, Missed};
 use courant_wire::Text;
 use courant_wire::admin::Collection;
-use courant_wire::text::{DestinationKind, Line, request};
+use courant_wire::text::{DestinationKind, Line};
 
 use crate::cli::cmd::list::Pages;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
@@ -18,6 +16,7 @@ use crate::cli::item::Item;
 use crate::cli::moment::parse_moment;
 use crate::cli::session::Session;
 use crate::cli::table::{Align, Table, terminal_width};
+use crate::clock;
 use crate::quantity::parse_ms;
 
 const HELP: &str = "\
@@ -155,12 +154,10 @@ impl Schedule {
         match self.what {
             What::List(flags) => list(flags).await,
             What::Set(set) => set.run().await,
-            What::Run(named) => named.ask("ran", |out, name| line(out, "RUN", name).end()).await,
-            What::Pause(named) => named.set_paused(true, "paused").await,
-            What::Resume(named) => named.set_paused(false, "resumed").await,
-            What::Remove(named) => {
-                named.ask("deleted", |out, name| line(out, "DELETE", name).end()).await
-            }
+            What::Run(named) => named.ask("RUN", None, "ran").await,
+            What::Pause(named) => named.ask("DECLARE", Some(true), "paused").await,
+            What::Resume(named) => named.ask("DECLARE", Some(false), "resumed").await,
+            What::Remove(named) => named.ask("DELETE", None, "deleted").await,
             What::Next(next) => next.run(),
         }
     }
@@ -201,7 +198,7 @@ impl Set {
     async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.common.endpoint, "courant schedule").await?;
         // The line escapes the name.
-        let to = self.to.as_ref().map(|to| format!("{}:{}", to.kind.name(), to.name));
+        let to = self.to.as_ref().map(Destination::target);
         let texts = [
             ("cron", &self.cron),
             ("zone", &self.zone),
@@ -211,15 +208,13 @@ impl Set {
             ("content_type", &self.content_type),
             ("body", &self.body),
         ];
-        session
-            .ask(|out| {
-                let mut line = line(out, "DECLARE", &self.name);
-                for (key, value) in texts {
-                    line = value.iter().fold(line, |line, it| line.text(key, it.as_bytes()));
-                }
-                self.ttl.into_iter().fold(line, |line, ms| line.number("ttl", ms)).end();
-            })
-            .await?;
+        let write = |out: &mut Vec<u8>| {
+            let given = texts.into_iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
+            let line = line(out, "DECLARE", &self.name);
+            let line = given.fold(line, |line, (key, value)| line.text(key, value.as_bytes()));
+            self.ttl.into_iter().fold(line, |line, ms| line.number("ttl", ms)).end();
+        };
+        session.ask(write).await?;
         let mut pages = Pages::of(Collection::Schedules, None);
         let mut next = None;
         while let Some(items) = pages.next(&session).await? {
@@ -236,26 +231,20 @@ impl Set {
 }
 
 impl Named {
-    async fn ask(self, done: &str, write: impl FnOnce(&mut Vec<u8>, &str)) -> anyhow::Result<()> {
-        let name = &self.name;
-        Session::once(&self.common.endpoint, "courant schedule", |out| write(out, name)).await?;
-        print_done(self.common.json, &[(done, name)])
-    }
-
-    async fn set_paused(self, is_paused: bool, done: &str) -> anyhow::Result<()> {
-        let write = |out: &mut Vec<u8>, name: &str| {
-            let line = request::declare_line(out, DestinationKind::Schedule, name.as_bytes());
-            line.yes_no("paused", is_paused).end();
+    async fn ask(self, verb: &str, paused: Option<bool>, done: &str) -> anyhow::Result<()> {
+        let write = |out: &mut Vec<u8>| {
+            let line = line(out, verb, &self.name);
+            paused.into_iter().fold(line, |line, paused| line.yes_no("paused", paused)).end();
         };
-        self.ask(done, write).await
+        Session::once(&self.common.endpoint, "courant schedule", write).await?;
+        print_done(self.common.json, &[(done, &self.name)])
     }
 }
 
 impl Next {
     fn run(self) -> anyhow::Result<()> {
         let calendar = Calendar::new(&self.cron, &self.zone).map_err(|why| anyhow!(why))?;
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let from_ms = self.from.unwrap_or(u64::try_from(now.as_millis())?);
+        let from_ms = self.from.unwrap_or(u64::try_from(clock::now().as_millis())?);
         let times = calendar.upcoming(from_ms, self.count.into());
         if self.json {
             let local: Vec<_> = times.iter().map(|ms| calendar.local(*ms)).collect();

@@ -6,7 +6,7 @@ use courant_wire::text::{DestinationKind, request};
 
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
-use crate::cli::endpoint::{CommonFlags, Endpoint};
+use crate::cli::endpoint::CommonFlags;
 use crate::cli::session::Session;
 use crate::quantity::{bytes, parse_bytes, parse_ms, time};
 
@@ -105,8 +105,19 @@ pub(crate) struct Pause {
 impl Set {
     /// Changes the settings.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        change(&self.common.endpoint, "courant set", &self.queue, &self.changes).await?;
-        print_done(self.common.json, &[("changed", &self.queue.to_string())])
+        self.change("courant set", "changed").await
+    }
+
+    async fn change(self, command: &str, done: &str) -> anyhow::Result<()> {
+        let write = |out: &mut Vec<u8>| {
+            let line =
+                request::declare_line(out, DestinationKind::Queue, self.queue.name.as_bytes());
+            let line = line.yes_no("change", true);
+            let changes = self.changes.iter();
+            changes.fold(line, |line, it| line.text(it.policy, it.value.as_bytes())).end();
+        };
+        Session::once(&self.common.endpoint, command, write).await?;
+        print_done(self.common.json, &[(done, &self.queue.to_string())])
     }
 }
 
@@ -122,25 +133,9 @@ impl Pause {
     }
 
     async fn set(self, command: &str, value: &str, done: &str) -> anyhow::Result<()> {
-        let changes = [Change { policy: "paused", value: value.to_owned() }];
-        change(&self.common.endpoint, command, &self.queue, &changes).await?;
-        print_done(self.common.json, &[(done, &self.queue.to_string())])
+        let changes = vec![Change { policy: "paused", value: value.to_owned() }];
+        Set { queue: self.queue, changes, common: self.common }.change(command, done).await
     }
-}
-
-async fn change(
-    endpoint: &Endpoint,
-    command: &str,
-    queue: &Destination,
-    changes: &[Change],
-) -> anyhow::Result<()> {
-    let write = |out: &mut Vec<u8>| {
-        let line = request::declare_line(out, DestinationKind::Queue, queue.name.as_bytes());
-        let line = line.yes_no("change", true);
-        let each = changes.iter();
-        each.fold(line, |line, it| line.text(it.policy, it.value.as_bytes())).end();
-    };
-    Session::once(endpoint, command, write).await
 }
 
 #[cfg(test)]

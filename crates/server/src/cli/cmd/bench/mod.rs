@@ -17,6 +17,8 @@ use courant_load::report::{Broker, FORMAT, Kind, Measured, Report, Settings};
 use courant_load::table::table;
 use courant_load::watch::Watch;
 
+use crate::cli::cmd::arguments::value_name;
+use crate::cli::cmd::usage;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
 use crate::clock;
@@ -175,16 +177,6 @@ impl Load {
         }
     }
 
-    fn name(self) -> &'static str {
-        match self {
-            Self::Live => "live",
-            Self::Queue => "queue",
-            Self::Durable => "durable",
-            Self::Request => "request",
-            Self::Latency => "latency",
-        }
-    }
-
     fn takes_rate(self) -> bool {
         matches!(self, Self::Latency | Self::Durable | Self::Request)
     }
@@ -209,8 +201,8 @@ impl Bench {
                     _ => "",
                 };
                 let sentence =
-                    format!("{option} does not apply to the {} workload{hint}", load.name());
-                return Err(crate::cli::cmd::usage("bench", &sentence));
+                    format!("{option} does not apply to the {} workload{hint}", value_name(load));
+                return Err(usage("bench", &sentence));
             }
         }
         let threads = self.publishers.unwrap_or(1).max(self.subscribers.unwrap_or(1));
@@ -219,11 +211,11 @@ impl Bench {
             let sentence = format!(
                 "only the live workload supports more than {THREADS_MAX} publishers or subscribers"
             );
-            return Err(crate::cli::cmd::usage("bench", &sentence));
+            return Err(usage("bench", &sentence));
         }
         if self.data.is_some() && self.endpoint.address_source() == Some(ValueSource::CommandLine) {
             let sentence = "--data starts a temporary broker, so it cannot be used with --addr";
-            return Err(crate::cli::cmd::usage("bench", sentence));
+            return Err(usage("bench", sentence));
         }
         Ok(())
     }
@@ -260,38 +252,24 @@ impl Bench {
         let named =
             if self.loads.is_empty() { Load::value_variants() } else { self.loads.as_slice() };
         let has_shape = self.publishers.or(self.subscribers).is_some() || !self.loads.is_empty();
+        let side = |count: Option<u64>| usize::try_from(count.unwrap_or(1)).unwrap_or(1);
         let mut loads: Vec<Measured> = Vec::new();
-        for load in named {
-            let mut add = |rate: Option<u64>, shape: (usize, usize)| {
-                let measured = self.load(*load, rate, shape);
-                if loads.iter().all(|known| known.name != measured.name) {
-                    loads.push(measured);
-                }
+        for &load in named {
+            let rates = match (load, self.rate.is_empty()) {
+                (Load::Latency, true) => RATES.map(Some).to_vec(),
+                (_, false) if load.takes_rate() => self.rate.iter().copied().map(Some).collect(),
+                _ => vec![None],
             };
-            let rates = if self.rate.is_empty() { &RATES[..] } else { self.rate.as_slice() };
-            let side = |count: Option<u64>| usize::try_from(count.unwrap_or(1)).unwrap_or(1);
-            let shape = (side(self.publishers), side(self.subscribers));
-            match load {
-                Load::Latency => {
-                    for rate in rates {
-                        add(Some(*rate), (1, 1));
-                    }
-                }
-                Load::Live if !has_shape => {
-                    for shape in [(1, 1), (1, 100), (100, 1), (100, 100)] {
-                        add(None, shape);
-                    }
-                }
-                Load::Live => add(None, shape),
-                _ => {
-                    let subscribers = if *load == Load::Request { 1 } else { shape.1 };
-                    let shape = (shape.0, subscribers);
-                    if load.takes_rate() && !self.rate.is_empty() {
-                        for rate in &self.rate {
-                            add(Some(*rate), shape);
-                        }
-                    } else {
-                        add(None, shape);
+            let shapes = match load {
+                Load::Latency => vec![(1, 1)],
+                Load::Live if !has_shape => vec![(1, 1), (1, 100), (100, 1), (100, 100)],
+                Load::Request => vec![(side(self.publishers), 1)],
+                _ => vec![(side(self.publishers), side(self.subscribers))],
+            };
+            for rate in rates {
+                for measured in shapes.iter().map(|shape| self.load(load, rate, *shape)) {
+                    if loads.iter().all(|known| known.name != measured.name) {
+                        loads.push(measured);
                     }
                 }
             }
@@ -306,7 +284,7 @@ impl Bench {
         let usual = settings(load.kind(), size, self.seconds);
         let window = if load == Load::Latency { None } else { self.window.or(usual.window) };
         let settings = Settings { publishers, subscribers, window, rate, ..usual };
-        let mut name = load.name().to_owned();
+        let mut name = value_name(&load);
         if load == Load::Live || shape != (1, 1) {
             let _ = write!(name, " {publishers}→{subscribers}");
         }
@@ -385,7 +363,7 @@ impl Bench {
     /// What to type to measure the same again, without credentials.
     fn command(&self) -> String {
         let mut words = vec!["courant bench".to_owned()];
-        words.extend(self.loads.iter().map(|load| load.name().to_owned()));
+        words.extend(self.loads.iter().map(value_name));
         let mut add = |option: &str, value: Option<String>| {
             words.extend(value.map(|value| format!("--{option} {value}")));
         };

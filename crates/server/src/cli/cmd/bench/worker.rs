@@ -1,13 +1,12 @@
 //! The thread that runs the workloads, and its progress bar.
 
-use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use courant_load::figure::short;
 use courant_load::watch::Watch;
-use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::serve::signals::Signals;
 
@@ -55,12 +54,7 @@ pub(super) async fn run<T: Send + 'static>(
 
 /// On a terminal only.
 fn bar(loads: usize) -> ProgressBar {
-    let target = if io::stderr().is_terminal() {
-        ProgressDrawTarget::stderr()
-    } else {
-        ProgressDrawTarget::hidden()
-    };
-    let bar = ProgressBar::with_draw_target(Some(loads as u64 * PARTS), target);
+    let bar = ProgressBar::new(loads as u64 * PARTS);
     let style = ProgressStyle::with_template("{bar:30} {msg}").ok();
     bar.with_style(style.unwrap_or_else(ProgressStyle::default_bar))
 }

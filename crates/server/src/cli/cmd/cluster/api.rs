@@ -8,6 +8,7 @@ use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use clap::parser::ValueSource;
 use courant::cluster::ClusterStatus;
+use hyper::Method;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -98,8 +99,8 @@ impl Api {
         let path = format!("/v1/cluster{}", self.query);
         let (mut leaderless, mut failures) = (None, Vec::new());
         for node in self.nodes.iter() {
-            let response = node.get(&path, STATUS_WITHIN).await.map_err(anyhow::Error::from);
-            match response.and_then(Reply::of) {
+            let response = node.request(Method::GET, &path, "", STATUS_WITHIN).await;
+            match response.map_err(anyhow::Error::from).and_then(Reply::of) {
                 Ok(reply) if reply.status.leader.is_some() => return Ok(reply),
                 Ok(reply) => leaderless = leaderless.or(Some(reply)),
                 Err(error) if error.is::<Problem>() => return Err(error),
@@ -115,7 +116,7 @@ impl Api {
         let body = json!({ "node": subject }).to_string();
         let (mut leaderless, mut failures) = (None, Vec::new());
         for node in self.nodes.iter() {
-            match node.post(&path, &body, CHANGE_WITHIN).await.map(Reply::of) {
+            match node.request(Method::POST, &path, &body, CHANGE_WITHIN).await.map(Reply::of) {
                 Ok(Err(error)) if is_no_leader(&error) => leaderless = Some(error),
                 Ok(reply) => return reply,
                 Err(error @ NoResponse::NotSent(_)) => failures.push(format!("{node}: {error}")),

@@ -18,9 +18,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
-use courant_client::{
-    Bytes, Confirm, Event, Events, NewMessage, Property, PublishError, Sent, WindowSize,
-};
+use courant_client::{Bytes, Confirm, Event, NewMessage, Property, PublishError, Sent, WindowSize};
 use courant_wire::Limits;
 use courant_wire::property;
 use courant_wire::text::DestinationKind;
@@ -171,23 +169,19 @@ impl Source {
 impl Publish {
     /// Checks the combinations of arguments that the parser cannot check.
     pub(crate) fn check(&self) -> Result<(), clap::Error> {
-        if self.lines && self.body.as_ref().is_some_and(|body| body != "-") {
-            return Err(crate::cli::cmd::usage(
-                "pub",
-                "--lines reads messages from stdin, so it cannot be used with BODY",
-            ));
-        }
-        match self.destination.kind {
-            DestinationKind::Queue if self.key.is_some() => Err(crate::cli::cmd::usage(
-                "pub",
-                "--key applies only to topics and exchanges. Use topic:NAME or exchange:NAME",
-            )),
-            DestinationKind::Exchange if self.declare => Err(crate::cli::cmd::usage(
-                "pub",
-                "--declare applies only to queues and topics. Use \"courant declare exchange\"",
-            )),
-            _ => Ok(()),
-        }
+        let sentence = match self.destination.kind {
+            _ if self.lines && self.body.as_ref().is_some_and(|body| body != "-") => {
+                "--lines reads messages from stdin, so it cannot be used with BODY"
+            }
+            DestinationKind::Queue if self.key.is_some() => {
+                "--key applies only to topics and exchanges. Use topic:NAME or exchange:NAME"
+            }
+            DestinationKind::Exchange if self.declare => {
+                "--declare applies only to queues and topics. Use \"courant declare exchange\""
+            }
+            _ => return Ok(()),
+        };
+        Err(crate::cli::cmd::usage("pub", sentence))
     }
 
     /// Publishes until the source is empty and everything is answered.
@@ -200,7 +194,20 @@ impl Publish {
             session.declare(&self.destination).await?;
         }
         let to = self.destination.with_key(self.key.as_deref().unwrap_or_default())?;
-        let mut run = Run::new(&self, session, to, source);
+        let mut run = Run {
+            publish: &self,
+            session,
+            to,
+            source,
+            template: self.template(),
+            open: VecDeque::new(),
+            open_bytes: 0,
+            line: 0,
+            open_lines: VecDeque::new(),
+            counts: Counts::default(),
+            short_of: None,
+            has_said_why: false,
+        };
         let outcome = run.drive(&mut signals).await;
         let counts = run.counts;
         if let Err(error) = outcome {
@@ -297,30 +304,7 @@ struct Run<'a> {
 
 type Outcome = Result<Confirm, PublishError>;
 
-impl<'a> Run<'a> {
-    fn new(
-        publish: &'a Publish,
-        session: Session,
-        to: courant_client::Destination,
-        source: Source,
-    ) -> Self {
-        let (template, counts) = (publish.template(), Counts::default());
-        Self {
-            publish,
-            session,
-            to,
-            source,
-            template,
-            open: VecDeque::new(),
-            open_bytes: 0,
-            line: 0,
-            open_lines: VecDeque::new(),
-            counts,
-            short_of: None,
-            has_said_why: false,
-        }
-    }
-
+impl Run<'_> {
     async fn drive(&mut self, signals: &mut Signals) -> anyhow::Result<()> {
         let mut events = self.session.client.events();
         // Set once no more is to be sent; what was sent is still waited for.
@@ -337,7 +321,7 @@ impl<'a> Run<'a> {
             tokio::select! {
                 biased;
                 () = signals.wait() => bail!("interrupted"),
-                event = next_event(&mut events) => self.take_event(event),
+                Some(event) = events.next() => self.take_event(event),
                 () = sleep(REFUSED_WITHIN), if self.is_held_back() => {
                     let reason = self.short_of.take().unwrap_or_default();
                     self.say_waiting(&format!("the broker is low on {reason}"));
@@ -459,14 +443,6 @@ impl<'a> Run<'a> {
             error => anyhow!(error),
         };
         if self.publish.lines { error.context(format!("line {line}")) } else { error }
-    }
-}
-
-/// Waits for the next event; for ever when none will come.
-async fn next_event(events: &mut Events) -> Event {
-    match events.next().await {
-        Some(event) => event,
-        None => std::future::pending().await,
     }
 }
 
