@@ -9,13 +9,14 @@ use courant_wire::binary::Verdict;
 use courant_wire::limits::LINE_BYTES_MAX;
 use courant_wire::{BATCH_MAX, Handle, Limits};
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
+use tokio::task::AbortHandle;
 
 use crate::buffered::{BufferOptions, BufferedPublisher, Buffers};
 use crate::connection::accept::Acceptor;
 use crate::connection::dial;
 use crate::connection::link::Link;
 use crate::connection::outbox::{Outbox, Settling};
-use crate::connection::task::{self, Command, TaskHandle};
+use crate::connection::task::{self, Command};
 use crate::connection::ticket::Ticket;
 use crate::destination::Destination;
 use crate::error::{
@@ -26,7 +27,7 @@ use crate::limits::{CLAIM_MAX, EVENTS_MAX, REQUESTS_MAX};
 use crate::message::{Message, Origin};
 use crate::new_message::NewMessage;
 use crate::options::{Listen, ListenError, Options};
-use crate::publisher::{self, Confirm, Publisher, PublisherOptions, Receipt, Sent, Window};
+use crate::publisher::{Confirm, Publisher, PublisherOptions, Receipt, Sent, Window};
 use crate::requester::{PendingReplies, Requester};
 use crate::subscription::{Inbox, Subscribe, Subscription};
 use crate::trace;
@@ -55,7 +56,7 @@ struct Inner {
     requests: Semaphore,
     last_sub: AtomicU32,
     requester: Requester,
-    task: TaskHandle,
+    task: AbortHandle,
     buffers: Buffers,
 }
 
@@ -220,15 +221,6 @@ impl Client {
         self.send_with(to, &message, None).await
     }
 
-    pub(crate) async fn send_with(
-        &self,
-        to: &Destination,
-        message: &NewMessage,
-        ticket: Option<Arc<Ticket>>,
-    ) -> Result<Sent, PublishError> {
-        publisher::send(self, &self.inner.window, to, message, ticket).await
-    }
-
     /// Creates a publisher, which sends many messages and tracks their confirms in the background.
     pub fn publisher(&self, to: &Destination, options: PublisherOptions) -> Publisher {
         Publisher::new(self.clone(), to.clone(), options)
@@ -292,7 +284,8 @@ impl Client {
         message: impl Into<NewMessage>,
         within: Duration,
     ) -> Result<Message, ReplyError> {
-        self.inner.requester.request(self, to, message.into(), within).await
+        let reply = self.inner.requester.ask(self, to, message.into());
+        tokio::time::timeout(within, reply).await.unwrap_or(Err(ReplyError::TimedOut))
     }
 
     /// Fetches up to `count` ready messages (1 to 1,024) from a queue. It does not wait for
@@ -419,6 +412,10 @@ impl Client {
         &self.inner.buffers
     }
 
+    pub(crate) fn window(&self) -> &Window {
+        &self.inner.window
+    }
+
     /// Closes the client after all published messages have been sent and confirmed, including those
     /// of its buffered publishers.
     ///
@@ -432,7 +429,7 @@ impl Client {
             asked.is_ok() && ended.await.is_ok()
         };
         let is_in_order = tokio::time::timeout(CLOSE_WITHIN, in_order).await.unwrap_or(false);
-        self.inner.task.end();
+        self.inner.task.abort();
         is_in_order
     }
 

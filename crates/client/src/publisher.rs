@@ -265,20 +265,20 @@ impl Future for Sent {
     }
 }
 
-/// Implements [`Client::send`].
-pub(crate) async fn send(
-    client: &Client,
-    window: &Window,
-    to: &Destination,
-    message: &NewMessage,
-    ticket: Option<Arc<Ticket>>,
-) -> Result<Sent, PublishError> {
-    message.check()?;
-    let room = window.room(wire_bytes(message)).await?;
-    let (sender, receiver) = oneshot::channel();
-    let mode = PublisherOptions::default().mode(message);
-    let recipient = Recipient::Waiter(Waiter { sender, ticket, _room: room });
-    let handed_over = client.outbox().publish(to, mode, message, recipient);
-    handed_over.map_err(|_| PublishError::Closed)?;
-    Ok(Sent { receiver })
+impl Client {
+    /// Implements [`Client::send`]. A ticket can withdraw the message or limit its retries.
+    pub(crate) async fn send_with(
+        &self,
+        to: &Destination,
+        message: &NewMessage,
+        ticket: Option<Arc<Ticket>>,
+    ) -> Result<Sent, PublishError> {
+        message.check()?;
+        let room = self.window().room(wire_bytes(message)).await?;
+        let (sender, receiver) = oneshot::channel();
+        let mode = PublisherOptions::default().mode(message);
+        let recipient = Recipient::Waiter(Waiter { sender, ticket, _room: room });
+        self.outbox().publish(to, mode, message, recipient).map_err(|_| PublishError::Closed)?;
+        Ok(Sent { receiver })
+    }
 }

@@ -6,7 +6,6 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use courant_wire::binary::Property;
 use courant_wire::text::Confirm as Level;
@@ -83,19 +82,8 @@ impl Drop for PendingReply<'_> {
 }
 
 impl Requester {
-    /// Implements [`Client::request`].
-    pub(crate) async fn request(
-        &self,
-        client: &Client,
-        to: &Destination,
-        message: NewMessage,
-        within: Duration,
-    ) -> Result<Message, ReplyError> {
-        let replied = tokio::time::timeout(within, self.ask(client, to, message)).await;
-        replied.unwrap_or(Err(ReplyError::TimedOut))
-    }
-
-    async fn ask(
+    /// Implements [`Client::request`], apart from its timeout.
+    pub(crate) async fn ask(
         &self,
         client: &Client,
         to: &Destination,

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use crate::client::Client;
 use crate::connection::link::Link;
 use crate::connection::transport::Transport;
-use crate::error::{ConnectError, Refusal};
+use crate::error::ConnectError;
 use crate::limits::{LOGINS_MAX, PAUSE_MIN};
 use crate::options::{Listen, ListenError, Options};
 
@@ -37,15 +37,6 @@ pub(crate) enum Rejected {
     Stranger(IpAddr),
     #[error("{0}")]
     Login(ConnectError),
-}
-
-impl Rejected {
-    pub(crate) fn refusal(&self) -> Option<&Refusal> {
-        match self {
-            Self::Login(error) => error.refusal(),
-            Self::Stranger(_) => None,
-        }
-    }
 }
 
 impl Acceptor {

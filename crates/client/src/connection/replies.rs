@@ -213,25 +213,14 @@ impl Task {
         if range.is_some() && self.requests.unsettled(refused.req, &refusal) {
             return;
         }
-        let error = RequestError::Refused(refusal);
-        // The caller may have stopped waiting.
         match self.requests.take(refused.req) {
-            Some(Pending::Subscribe(sub)) => self.subscriptions.refused(sub, Refusal::of(refused)),
-            // The subscription had already ended.
-            Some(Pending::Unsubscribe(answer)) => drop(answer.send(Ok(()))),
+            Some(Pending::Subscribe(sub)) => self.subscriptions.refused(sub, refusal),
             Some(Pending::Claim { answer, taken }) if refused.number == NOTHING_READY => {
+                // The caller may have stopped waiting.
                 drop(answer.send(Ok(taken)));
             }
-            Some(Pending::Claim { answer, .. }) => drop(answer.send(Err(error))),
-            Some(Pending::Settle { answer, .. }) => drop(answer.send(Err(error))),
-            Some(Pending::Line { answer, .. }) => drop(answer.send(Err(error))),
-            Some(Pending::Admin(answer)) => drop(answer.send(Err(error))),
-            Some(Pending::Ping(answer)) => drop(answer.send(Err(error))),
-            None => {
-                if let RequestError::Refused(refusal) = error {
-                    self.tell(Event::Refused(refusal));
-                }
-            }
+            Some(pending) => pending.fail(RequestError::Refused(refusal)),
+            None => self.tell(Event::Refused(refusal)),
         }
     }
 }

@@ -20,6 +20,22 @@ pub(crate) enum Pending {
     Ping(Responder<()>),
 }
 
+impl Pending {
+    /// Reports an error to the caller, which may have stopped waiting.
+    pub(crate) fn fail(self, error: RequestError) {
+        match self {
+            Self::Subscribe(_) => {}
+            // The subscription has ended anyway.
+            Self::Unsubscribe(answer) => drop(answer.send(Ok(()))),
+            Self::Settle { answer, .. } => drop(answer.send(Err(error))),
+            Self::Claim { answer, .. } => drop(answer.send(Err(error))),
+            Self::Line { answer, .. } => drop(answer.send(Err(error))),
+            Self::Admin(answer) => drop(answer.send(Err(error))),
+            Self::Ping(answer) => drop(answer.send(Err(error))),
+        }
+    }
+}
+
 /// All pending commands. The client limits how many there can be.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
@@ -89,18 +105,6 @@ impl Requests {
     /// Subscriptions are restored separately.
     pub(crate) fn fail(&mut self) {
         self.claims.clear();
-        for (_, pending) in self.pending.drain() {
-            // The caller may have stopped waiting.
-            match pending {
-                Pending::Subscribe(_) => {}
-                // The subscription ended with the connection.
-                Pending::Unsubscribe(answer) => drop(answer.send(Ok(()))),
-                Pending::Settle { answer, .. } => drop(answer.send(Err(RequestError::Unknown))),
-                Pending::Claim { answer, .. } => drop(answer.send(Err(RequestError::Unknown))),
-                Pending::Line { answer, .. } => drop(answer.send(Err(RequestError::Unknown))),
-                Pending::Admin(answer) => drop(answer.send(Err(RequestError::Unknown))),
-                Pending::Ping(answer) => drop(answer.send(Err(RequestError::Unknown))),
-            }
-        }
+        self.pending.drain().for_each(|(_, pending)| pending.fail(RequestError::Unknown));
     }
 }

@@ -15,13 +15,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use courant_wire::Handle;
-use courant_wire::binary::{Get, OpenFrame, Retry, Verdict, request};
+use courant_wire::binary::{Get, Retry, Verdict, request};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
 
 use crate::client::{Answer, Settled, Shared};
-use crate::connection::accept::Acceptor;
+use crate::connection::accept::{Acceptor, Rejected};
 use crate::connection::dial::{self, jittered};
 use crate::connection::flight::Flight;
 use crate::connection::link::Link;
@@ -56,22 +56,12 @@ pub(crate) enum Command {
     Close { answer: oneshot::Sender<()> },
 }
 
-/// A handle for aborting the connection task.
-#[derive(Debug)]
-pub(crate) struct TaskHandle(AbortHandle);
-
-impl TaskHandle {
-    pub(crate) fn end(&self) {
-        self.0.abort();
-    }
-}
-
 /// Starts the task on its first connection. Later ones come from the acceptor, if there is one.
 pub(crate) fn start(
     shared: Arc<Shared>,
     link: Link,
     acceptor: Option<Acceptor>,
-) -> (mpsc::Sender<Command>, TaskHandle) {
+) -> (mpsc::Sender<Command>, AbortHandle) {
     shared.set_connected(&link);
     let (sender, commands) = mpsc::channel(COMMANDS_MAX);
     let task = Task {
@@ -88,7 +78,7 @@ pub(crate) fn start(
         end: End::Open,
     };
     let task = tokio::spawn(task.run(link, acceptor));
-    (sender, TaskHandle(task.abort_handle()))
+    (sender, task.abort_handle())
 }
 
 /// The state of the connection task.
@@ -217,10 +207,10 @@ impl Task {
         while !self.commands.is_closed() {
             match tokio::time::timeout(CLUSTER_PAUSE_MAX, acceptor.next()).await {
                 Ok(Ok(link)) => return Some(link),
-                Ok(Err(rejected)) => self.tell(match rejected.refusal() {
-                    Some(refusal) => Event::Refused(refusal.clone()),
-                    None => Event::Disconnected { cause: rejected.to_string() },
-                }),
+                Ok(Err(Rejected::Login(ConnectError::Refused(refusal)))) => {
+                    self.tell(Event::Refused(refusal));
+                }
+                Ok(Err(rejected)) => self.tell(Event::Disconnected { cause: rejected.to_string() }),
                 Err(_) => {}
             }
         }
@@ -417,17 +407,10 @@ impl Drop for Task {
 
 /// Nacks messages, which returns them to their original positions.
 pub(crate) fn give_back(messages: impl IntoIterator<Item = Delivered>, out: &mut Vec<u8>) {
-    let mut open: Option<OpenFrame> = None;
-    for (count, handle) in messages.into_iter().filter_map(|message| message.open()).enumerate() {
-        if count % COMMAND_BATCH_MAX == 0
-            && let Some(full) = open.take()
-        {
-            full.end(out);
-        }
-        open.get_or_insert_with(|| request::begin_settle(out, 0, Verdict::Nack, false, false));
-        request::handle(out, handle);
-    }
-    if let Some(open) = open {
-        open.end(out);
+    let mut handles = messages.into_iter().filter_map(|message| message.open()).peekable();
+    while handles.peek().is_some() {
+        let frame = request::begin_settle(out, 0, Verdict::Nack, false, false);
+        handles.by_ref().take(COMMAND_BATCH_MAX).for_each(|handle| request::handle(out, handle));
+        frame.end(out);
     }
 }
