@@ -13,7 +13,7 @@ use crate::figure::{Histogram, float, histogram};
 use crate::live::{LivePath, SIGN_EVERY};
 use crate::pace::Pace;
 use crate::socket::{Got, Socket, read};
-use crate::watch::{Span, Watch};
+use crate::watch::Watch;
 use crate::window::Window;
 use crate::{Mark, Ran, clock};
 
@@ -59,21 +59,18 @@ pub fn run(
     let expected = Chunk::new(1, load.body_bytes, |out, body| path.deliver(out, body));
     let warm = WARM.min(load.time);
     let warm_count = load.rate * u64::try_from(warm.as_millis())? / 1000;
-    let window = Window::default();
-
     mark()?;
     let begun = clock::now();
-    let pace = Pace::new(load.rate);
+    let run =
+        Run { path, watch, window: Window::default(), pace: Pace::new(load.rate), warm_count };
     let (sent, received) = std::thread::scope(|scope| {
         let receiving = scope.spawn(|| {
-            let receiver = Receiver { path, frame_bytes: expected.frame_bytes as u64, pace };
-            let received = receiver.run(subscriber, warm_count, &window, watch);
-            window.close();
+            let received = run.receive(subscriber, expected.frame_bytes as u64);
+            run.window.close();
             received
         });
-        let sender = Sender { chunk: &out, pace, warm_count };
-        let sent = sender.run(publisher, &window, watch.span(warm + load.time));
-        let sent = sent.and_then(|late| Ok((window.drain()?, late)));
+        let sent = run.send(publisher, &out, warm + load.time);
+        let sent = sent.and_then(|late| Ok((run.window.drain()?, late)));
         let _ = end.shutdown(Shutdown::Read);
         (sent, receiving.join().map_err(|_| anyhow!("the receiver panicked")))
     });
@@ -86,21 +83,24 @@ pub fn run(
     Ok(LatencyRun { ran: Ran { messages, seconds, sent_bytes }, latency_ns, late_ns })
 }
 
-struct Sender<'a> {
-    chunk: &'a Chunk,
+/// The state that the sender and the receiver share.
+struct Run<'a> {
+    path: &'a dyn LivePath,
+    watch: &'a Watch,
+    window: Window,
     pace: Pace,
     warm_count: u64,
 }
 
-impl Sender<'_> {
+impl Run<'_> {
     /// Sends messages when they are due until the time is up. Returns the sender's lag.
-    fn run(
+    fn send(
         &self,
         mut socket: Box<dyn Socket>,
-        window: &Window,
-        span: Span<'_>,
+        chunk: &Chunk,
+        time: Duration,
     ) -> Result<Histogram> {
-        let Sender { chunk, pace, warm_count } = *self;
+        let (pace, span) = (self.pace, self.watch.span(time));
         crate::machine::use_precise_timers();
         let mut late = histogram()?;
         let circle = chunk.messages() as u64;
@@ -111,11 +111,11 @@ impl Sender<'_> {
                 std::thread::sleep(next - now);
                 now = clock::now();
             }
-            if sent >= warm_count {
+            if sent >= self.warm_count {
                 late.saturating_record(pace.late_ns(sent, now));
             }
             let until = pace.count(now).max(sent + 1);
-            window.send(until - sent, ON_WAY)?;
+            self.window.send(until - sent, ON_WAY)?;
             while sent < until {
                 let start = sent % circle;
                 let many = (until - sent).min(circle - start);
@@ -126,23 +126,9 @@ impl Sender<'_> {
         }
         Ok(late)
     }
-}
 
-struct Receiver<'a> {
-    path: &'a dyn LivePath,
-    frame_bytes: u64,
-    pace: Pace,
-}
-
-impl Receiver<'_> {
     /// Reads until the stream ends. Returns the number of bytes after the last complete message.
-    fn run(
-        &self,
-        mut socket: Box<dyn Socket>,
-        warm_count: u64,
-        window: &Window,
-        watch: &Watch,
-    ) -> Result<(Histogram, u64)> {
+    fn receive(&self, mut socket: Box<dyn Socket>, frame_bytes: u64) -> Result<(Histogram, u64)> {
         let mut latency = histogram()?;
         let mut buffer = vec![0; 256 * 1024];
         let (mut bytes, mut done) = (0, 0);
@@ -155,18 +141,18 @@ impl Receiver<'_> {
                 Got::Nothing => {}
                 Got::End => break,
             }
-            let arrived = bytes / self.frame_bytes;
-            for number in done.max(warm_count)..arrived {
+            let arrived = bytes / frame_bytes;
+            for number in done.max(self.warm_count)..arrived {
                 latency.saturating_record(self.pace.late_ns(number, now));
             }
-            watch.note_arrived(arrived - done);
+            self.watch.note_arrived(arrived - done);
             done = arrived;
-            window.arrived(done);
+            self.window.arrived(done);
             if now.saturating_duration_since(signed) > SIGN_EVERY {
                 signed = now;
                 socket.write_all(self.path.sign_of_life())?;
             }
         }
-        Ok((latency, bytes % self.frame_bytes))
+        Ok((latency, bytes % frame_bytes))
     }
 }

@@ -5,50 +5,22 @@ use std::fmt::Write as _;
 use crate::figure::{Spread, float, precise, short, size};
 use crate::report::{Kind, Latency, Measured, Report, Round};
 
+const SPEED_TITLES: [&str; 8] =
+    ["load", "size", "messages/s", "lowest – highest", "MB/s", "broker µs", "load µs", "memory"];
+const LATENCY_TITLES: [&str; 8] =
+    ["latency in µs", "start → end", "p50", "p90", "p99", "p99.9", "max", "broker µs"];
+
 /// A report as text.
 #[must_use]
 pub fn table(report: &Report) -> String {
-    let mut text = head(report);
-    let mut rows = vec![titles(&[
-        "load",
-        "size",
-        "messages/s",
-        "lowest – highest",
-        "MB/s",
-        "broker µs",
-        "load µs",
-        "memory",
-    ])];
+    let mut text = format!("{}\n{}\n", subject(report), circumstances(report).join("\n"));
     let fast = report.loads.iter().filter(|load| load.kind != Kind::Latency);
-    rows.extend(fast.map(|load| speed(load, report)));
-    if rows.len() > 1 {
-        text.push('\n');
-        align(&mut text, &rows, 2);
-    }
-    let mut rows = vec![titles(&[
-        "latency in µs",
-        "start → end",
-        "p50",
-        "p90",
-        "p99",
-        "p99.9",
-        "max",
-        "broker µs",
-    ])];
-    rows.extend(report.loads.iter().flat_map(|load| latency(load, report)));
-    if rows.len() > 1 {
-        text.push('\n');
-        align(&mut text, &rows, 2);
-    }
+    section(&mut text, SPEED_TITLES, fast.map(|load| speed(load, report)));
+    section(&mut text, LATENCY_TITLES, report.loads.iter().flat_map(|load| latency(load, report)));
     for (at, note) in report.remarks.iter().enumerate() {
         let _ = writeln!(text, "{}{note}", if at == 0 { "\n" } else { "" });
     }
     text
-}
-
-/// What was measured, where, and how.
-fn head(report: &Report) -> String {
-    format!("{}\n{}\n", subject(report), circumstances(report).join("\n"))
 }
 
 /// Describes the broker in one line.
@@ -83,8 +55,13 @@ pub(crate) fn circumstances(report: &Report) -> [String; 3] {
     ]
 }
 
-fn titles(titles: &[&str]) -> Vec<String> {
-    titles.iter().map(|title| (*title).to_owned()).collect()
+/// Appends an empty line and a table, unless there are no rows.
+fn section(text: &mut String, titles: [&str; 8], rows: impl Iterator<Item = Vec<String>>) {
+    let rows: Vec<_> = std::iter::once(titles.map(str::to_owned).to_vec()).chain(rows).collect();
+    if rows.len() > 1 {
+        text.push('\n');
+        align(text, &rows, 2);
+    }
 }
 
 fn speed(load: &Measured, report: &Report) -> Vec<String> {

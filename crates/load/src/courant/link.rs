@@ -14,6 +14,8 @@ use crate::socket::{Got, Socket, read};
 /// The timeout for a response.
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
+const NOT_NATIVE: &str = "the server does not speak Courant's native protocol";
+
 /// An error returned by the broker.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the broker returned error {number} {name}: {sentence}")]
@@ -126,9 +128,7 @@ impl Link {
             },
             text::DecodedReply::Blank { consumed } => (Ok(None), consumed),
             text::DecodedReply::Malformed { error } => {
-                return Err(
-                    anyhow!(error).context("the server does not speak Courant's native protocol")
-                );
+                return Err(anyhow!(error).context(NOT_NATIVE));
             }
             text::DecodedReply::Incomplete { .. } => return self.read().map(|()| None),
         };
@@ -152,9 +152,7 @@ impl Link {
                 _ => (Ok(None), consumed),
             },
             binary::DecodedReply::Malformed { error } => {
-                return Err(
-                    anyhow!(error).context("the server does not speak Courant's native protocol")
-                );
+                return Err(anyhow!(error).context(NOT_NATIVE));
             }
             binary::DecodedReply::Incomplete { .. } => return self.read().map(|()| None),
         };

@@ -14,6 +14,7 @@ use courant_wire::{BATCH_MAX, Limits};
 
 use super::access::{Door, Place};
 use super::link::{Link, Refused, refused_binary, unexpected_frame};
+use super::topic::head;
 use crate::answered::{AnsweredPath, Event, OnEvent, Parser};
 use crate::socket::Socket;
 
@@ -111,13 +112,7 @@ impl AnsweredPath for Queue<'_> {
         if self.place.door == Door::Text {
             return;
         }
-        let head = PublishHead {
-            destination: self.destination(),
-            is_transient: false,
-            is_mandatory: false,
-            confirm: Confirm::Committed,
-            has_properties: false,
-        };
+        let head = PublishHead { destination: self.destination(), ..head(self.place.name, false) };
         let req = u32::from(self.options.is_durable);
         // Our own names are short, so this cannot fail.
         let _ = begin_frame(out, req, &head, bytes);
