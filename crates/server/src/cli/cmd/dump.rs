@@ -6,8 +6,8 @@ use courant_client::{Client, RequestError};
 use courant_sql::{Connection, Dialect, Url, Value};
 use courant_wire::MessageId;
 use courant_wire::admin::{Answer, Collection, List, Message, Request};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::json;
-use tokio::task::JoinSet;
 
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::destination::Destination;
@@ -124,28 +124,17 @@ async fn with_payloads(
     list: &List,
     page: Vec<Message>,
 ) -> Result<Vec<Message>, RequestError> {
-    let (mut messages, mut requests) = (Vec::with_capacity(page.len()), JoinSet::new());
-    for message in page.into_iter().filter(|message| message.state != "leaving") {
-        if is_complete(&message) {
-            messages.push(message);
-            continue;
-        }
-        if requests.len() >= REQUESTS_MAX
-            && let Some(fetched) = requests.join_next().await
-        {
-            messages.extend(fetched.unwrap_or(Err(RequestError::Closed))?);
-        }
-        requests.spawn(with_payload(client.clone(), list.clone(), message));
-    }
-    while let Some(fetched) = requests.join_next().await {
-        messages.extend(fetched.unwrap_or(Err(RequestError::Closed))?);
-    }
+    let page = page.into_iter().filter(|message| message.state != "leaving");
+    let (mut messages, partial): (Vec<_>, Vec<_>) = page.partition(is_complete);
+    let requests = stream::iter(partial).map(|it| with_payload(client, list.clone(), it));
+    let fetched: Vec<_> = requests.buffer_unordered(REQUESTS_MAX).try_collect().await?;
+    messages.extend(fetched.into_iter().flatten());
     Ok(messages)
 }
 
 /// Fetches the rest of a payload. Returns `None` if the message has left the queue.
 async fn with_payload(
-    client: Client,
+    client: &Client,
     mut list: List,
     mut message: Message,
 ) -> Result<Option<Message>, RequestError> {

@@ -17,6 +17,7 @@ use anyhow::{Context, anyhow, bail};
 use clap::Args;
 use courant_client::{EndOfSubscription, Message, Mode, Subscription};
 use courant_wire::text::DestinationKind;
+use futures_util::future::OptionFuture;
 use tokio::io::Stdin;
 use tokio::time::{Sleep, sleep};
 
@@ -292,14 +293,14 @@ impl Run {
                     self.take(messages).await;
                     idle = self.idle();
                 }
-                () = expire(&mut idle), if reads => {
+                Some(()) = OptionFuture::from(idle.as_mut()), if reads => {
                     let reason = self.timed_out();
                     self.stop(reason).await;
                 }
                 event = self.connection.next_event() => if let Err(refused) = event {
                     self.stop(Some(refused.into())).await;
                 },
-                more = read_verdicts(&mut self.verdicts) => {
+                Some(more) = OptionFuture::from(self.verdicts.as_mut().map(Lines::fill)) => {
                     more?;
                     self.take_verdicts().await?;
                 }
@@ -307,7 +308,7 @@ impl Run {
                     last_page_deadline = Some(Box::pin(sleep(LAST_PAGE_TIME_MAX)));
                     self.stop(None).await;
                 }
-                () = expire(&mut last_page_deadline) => {
+                Some(()) = OptionFuture::from(last_page_deadline.as_mut()) => {
                     bail!("stdout is blocked. The messages that were not written are requeued");
                 }
             }
@@ -412,22 +413,6 @@ impl Run {
                 "failed acks, nacks or rejects: {failures}. Those messages will be redelivered"
             ),
         }
-    }
-}
-
-/// Waits for a timer, or forever if there is none.
-async fn expire(time: &mut Option<Pin<Box<Sleep>>>) {
-    match time {
-        Some(sleep) => sleep.await,
-        None => std::future::pending().await,
-    }
-}
-
-/// Waits for input on stdin, or forever if no more is expected.
-async fn read_verdicts(verdicts: &mut Option<Lines<Stdin>>) -> anyhow::Result<()> {
-    match verdicts {
-        Some(lines) => lines.fill().await,
-        None => std::future::pending().await,
     }
 }
 
