@@ -233,21 +233,17 @@ impl Queue {
     /// Takes out a message that is a dead letter by what records say. `false` if its page has to be
     /// loaded first.
     fn take_unmoved(&mut self, seq: u64, effects: &mut Effects) -> bool {
-        match self.stored.chunks.at_or_after(seq) {
-            Next::Entry(entry) if entry.seq == seq => {
-                let is_free = matches!(
-                    self.stored.chunks.free_at(entry.position),
-                    Next::Entry(free) if free.seq == seq
-                );
-                if let Some(cause) = self.cause_of_death(&self.past_of(seq)).filter(|_| is_free) {
+        match self.stored.chunks.find_free(seq) {
+            Next::Entry(entry) => {
+                if let Some(cause) = self.cause_of_death(&self.past_of(seq)) {
                     self.take_out(entry, cause, effects);
                 }
             }
-            Next::Cold(absent) if absent.seq_min <= seq => {
+            Next::Cold(absent) => {
                 effects.wanted.push(absent.page);
                 return false;
             }
-            _ => {}
+            Next::None => {}
         }
         true
     }
@@ -265,20 +261,17 @@ impl Queue {
         seq: u64,
         effects: &mut Effects,
     ) -> Result<Option<Leaving>, Refusal> {
-        match self.stored.chunks.at_or_after(seq) {
-            Next::Entry(entry) if entry.seq == seq => {
-                if matches!(self.stored.chunks.free_at(entry.position), Next::None) {
-                    return Err(Refusal::NoSuchMessage);
-                }
+        match self.stored.chunks.find_free(seq) {
+            Next::Entry(entry) => {
                 let leaving = self.leaving(&entry, Cause::Moved);
                 self.begin_leaving(&entry);
                 Ok(Some(leaving))
             }
-            Next::Cold(absent) if absent.seq_min <= seq => {
+            Next::Cold(absent) => {
                 effects.wanted.push(absent.page);
                 Ok(None)
             }
-            _ => Err(Refusal::NoSuchMessage),
+            Next::None => Err(Refusal::NoSuchMessage),
         }
     }
 

@@ -3,7 +3,6 @@
 //! Deliveries are not logged. The client's node remembers them, and the next leader leases their
 //! messages again before it dispatches anything.
 
-use super::settle_by_id::Found;
 use crate::delivery::Lease;
 use crate::effect::Effects;
 use crate::engine::Engine;
@@ -11,6 +10,7 @@ use crate::id::{SessionId, SubscriptionId};
 use crate::limits::CREDIT_MAX;
 use crate::name::QueueId;
 use crate::queue::Queue;
+use crate::queue::chunks::Next;
 use crate::setting::home::Home;
 use crate::state::credit::Credit;
 use crate::state::session::Drain;
@@ -137,10 +137,10 @@ impl Engine {
         effects: &mut Effects,
     ) -> Restored {
         let entry = match self.find_waiting(queue, seq) {
-            Found::Waiting(entry) if !self.volatile.leases.is_full() => entry,
-            Found::Waiting(_) | Found::Nowhere => return Restored::Stale,
-            Found::Cold(page) => {
-                effects.wanted.push(page);
+            Next::Entry(entry) if !self.volatile.leases.is_full() => entry,
+            Next::Entry(_) | Next::None => return Restored::Stale,
+            Next::Cold(absent) => {
+                effects.wanted.push(absent.page);
                 return Restored::Cold;
             }
         };

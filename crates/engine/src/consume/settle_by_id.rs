@@ -17,16 +17,6 @@ use crate::queue::chunks::{Entry, Next, Position};
 use crate::refusal::Refusal;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Where a message of a queue was found.
-pub(super) enum Found {
-    /// Nobody holds it.
-    Waiting(Entry),
-    /// In a part of the queue that is not in memory; its page.
-    Cold(u64),
-    /// Not there; it may be handed over.
-    Nowhere,
-}
-
 impl Engine {
     /// Settles messages of a queue. Each is named by its number, and by a lease where one is known.
     /// A message that is unacked under a different lease fails with [`Refusal::NotOpen`].
@@ -59,19 +49,19 @@ impl Engine {
                 continue;
             }
             results.push(match self.find_waiting(queue, *seq) {
-                Found::Waiting(entry) => {
+                Next::Entry(entry) => {
                     let lease = lease.unwrap_or(Lease::NONE);
                     Some(self.settle_waiting((queue, entry, lease), verdict, effects))
                 }
-                Found::Cold(page) => {
-                    effects.wanted.push(page);
+                Next::Cold(absent) => {
+                    effects.wanted.push(absent.page);
                     None
                 }
-                Found::Nowhere if lease.is_some_and(|lease| lease != Lease::NONE) => {
+                Next::None if lease.is_some_and(|lease| lease != Lease::NONE) => {
                     stale.push((*seq, index));
                     Some(Err(Refusal::NoSuchMessage))
                 }
-                Found::Nowhere => {
+                Next::None => {
                     sought.insert(*seq, index);
                     Some(Err(Refusal::NoSuchMessage))
                 }
@@ -108,7 +98,7 @@ impl Engine {
         let is_valid = open.is_some_and(|open| open.queue == queue)
             || !self.volatile.leases.is_of_this_run(handle.lease)
                 && self.is_claim_holder(queue, handle) != Some(false)
-                && matches!(self.find_waiting(queue, handle.seq), Found::Waiting(_));
+                && matches!(self.find_waiting(queue, handle.seq), Next::Entry(_));
         if is_valid { Ok(()) } else { Err(Refusal::NotOpen) }
     }
 
@@ -123,10 +113,10 @@ impl Engine {
         self.may_settle_in(session, queue)?;
         let held: BTreeSet<_> = self.volatile.leases.of_queue(queue).map(|(seq, ..)| seq).collect();
         let found = messages.iter().map(|seq| match self.find_waiting(queue, *seq) {
-            Found::Waiting(_) => Some(true),
-            Found::Nowhere => Some(held.contains(seq)),
-            Found::Cold(page) => {
-                effects.wanted.push(page);
+            Next::Entry(_) => Some(true),
+            Next::None => Some(held.contains(seq)),
+            Next::Cold(absent) => {
+                effects.wanted.push(absent.page);
                 None
             }
         });
@@ -143,17 +133,8 @@ impl Engine {
     }
 
     /// Looks for a message that nobody holds.
-    pub(super) fn find_waiting(&self, queue: QueueId, seq: u64) -> Found {
-        let Some(there) = self.queues.get(queue) else { return Found::Nowhere };
-        let chunks = &there.stored.chunks;
-        match chunks.at_or_after(seq) {
-            Next::Entry(entry) if entry.seq == seq => match chunks.free_at(entry.position) {
-                Next::Entry(entry) => Found::Waiting(entry),
-                _ => Found::Nowhere,
-            },
-            Next::Cold(absent) if absent.seq_min <= seq => Found::Cold(absent.page),
-            _ => Found::Nowhere,
-        }
+    pub(super) fn find_waiting(&self, queue: QueueId, seq: u64) -> Next {
+        self.queues.get(queue).map_or(Next::None, |there| there.stored.chunks.find_free(seq))
     }
 
     /// Acknowledges every message of a queue up to a number, from a place in the queue on: those

@@ -55,14 +55,10 @@ impl Engine {
 impl Queue {
     /// Takes out a damaged message if it is here and nobody holds it.
     fn park(&mut self, seq: u64, effects: &mut Effects) {
-        match self.stored.chunks.at_or_after(seq) {
-            Next::Entry(entry) if entry.seq == seq => {
-                if let Next::Entry(entry) = self.stored.chunks.free_at(entry.position) {
-                    self.take_out(entry, Cause::Corrupt, effects);
-                }
-            }
-            Next::Cold(absent) if absent.seq_min <= seq => effects.wanted.push(absent.page),
-            _ => {}
+        match self.stored.chunks.find_free(seq) {
+            Next::Entry(entry) => self.take_out(entry, Cause::Corrupt, effects),
+            Next::Cold(absent) => effects.wanted.push(absent.page),
+            Next::None => {}
         }
     }
 }

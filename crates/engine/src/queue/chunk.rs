@@ -26,6 +26,7 @@ use crate::conditions::{Conditions, NEVER};
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::QueueId;
 use crate::queue::priorities::Priorities;
+use std::iter::successors;
 use std::sync::Arc;
 
 const WORDS: usize = CHUNK_ENTRIES / 64;
@@ -324,14 +325,6 @@ impl Chunk {
         index
     }
 
-    /// The delta of its last entry.
-    pub(crate) fn newest_delta(&self) -> u32 {
-        match &self.entries {
-            Entries::Growing(columns) => columns.last_delta(),
-            _ => self.last_delta,
-        }
-    }
-
     /// Ends its growing.
     pub(crate) fn close(&mut self) {
         let Entries::Growing(columns) = &mut self.entries else { return };
@@ -355,22 +348,19 @@ impl Chunk {
         let Entries::Whole(columns) = &self.entries else { return };
         let mut kept = Vec::with_capacity(self.alive as usize);
         let mut left = columns.rare.as_ref().map(|_| Box::<Rare>::default());
-        let mut next = self.next_alive(0);
-        while let Some(index) = next {
+        for index in self.alive_indexes() {
             let Row { delta, size } = columns.rows[index];
             kept.push(Kept { index: u16::try_from(index).unwrap_or(0), delta, size });
             if let (Some(left), Some(rare)) = (&mut left, &columns.rare) {
                 left.push(kept.len(), &rare.at(index));
             }
-            next = self.next_alive(index + 1);
         }
         self.entries = Entries::Sparse(kept.into(), left);
     }
 
     /// Makes it a whole one with these entries and no page, of which some are kept.
     pub(crate) fn renew(&mut self, columns: Columns, bits: &Bits, kept: Option<Box<Retained>>) {
-        let set = |index: &usize| bits[index / 64] >> (index % 64) & 1 == 1;
-        let living = (0..columns.rows.len()).filter(set);
+        let living = set_bits(bits).take_while(|index| *index < columns.rows.len());
         self.bytes = living.map(|index| u64::from(columns.rows[index].size)).sum();
         self.alive = bits.iter().map(|word| word.count_ones()).sum();
         self.len = count(columns.rows.len());
@@ -390,6 +380,11 @@ impl Chunk {
     /// The first living entry at or after an index.
     pub(crate) fn next_alive(&self, from: usize) -> Option<usize> {
         if self.alive == 0 { None } else { next_bit(&self.bits[..self.words()], from) }
+    }
+
+    /// Returns the indexes of the live entries, in ascending order.
+    pub(crate) fn alive_indexes(&self) -> impl Iterator<Item = usize> {
+        successors(self.next_alive(0), |index| self.next_alive(index + 1))
     }
 
     /// The first living entry at or after an index that was not handled yet.
@@ -660,6 +655,11 @@ pub(crate) fn next_bit(all: &[u64], from: usize) -> Option<usize> {
         bits = *all.get(word)?;
     }
     Some(word * 64 + bits.trailing_zeros() as usize)
+}
+
+/// Returns the indexes of the bits that are set, in ascending order.
+pub(crate) fn set_bits(all: &[u64]) -> impl Iterator<Item = usize> {
+    successors(next_bit(all, 0), |index| next_bit(all, index + 1))
 }
 
 fn count(len: usize) -> u32 {

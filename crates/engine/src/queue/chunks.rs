@@ -82,14 +82,18 @@ impl Place {
         }
     }
 
+    /// Returns the live entries with their indexes, or nothing if the chunk is not in memory.
+    pub(crate) fn entries(&self) -> impl Iterator<Item = (usize, Entry)> {
+        self.chunk.alive_indexes().map_while(|index| match self.at(index) {
+            Next::Entry(entry) => Some((index, entry)),
+            Next::Cold(_) | Next::None => None,
+        })
+    }
+
     /// Shows number, size and conditions of its living messages; none if it is cold.
     pub(crate) fn show(&self, see: &mut dyn FnMut(u64, u32, Conditions)) {
-        let mut next = self.chunk.next_alive(0);
-        while let Some(index) = next
-            && let Some((delta, size)) = self.chunk.entry(index)
-        {
-            see(self.base + u64::from(delta), size, self.chunk.conditions(index));
-            next = self.chunk.next_alive(index + 1);
+        for (index, Entry { seq, size, .. }) in self.entries() {
+            see(seq, size, self.chunk.conditions(index));
         }
     }
 }
@@ -144,8 +148,7 @@ impl Chunks {
 
     /// The number of the last message of the last chunk.
     pub fn newest(&self) -> Option<u64> {
-        let Place { base, chunk, .. } = self.places.back()?;
-        Some(base + u64::from(chunk.newest_delta()))
+        self.places.back().map(Place::last)
     }
 
     /// Appends a living message, with its conditions if it has any; says where it is.
@@ -369,6 +372,15 @@ impl Chunks {
         self.next(Position(place.number * CHUNK_ENTRIES as u64 + index as u64))
     }
 
+    /// Looks up a message that is not held. `Cold` means that a chunk must be loaded to decide.
+    pub(crate) fn find_free(&self, seq: u64) -> Next {
+        match self.at_or_after(seq) {
+            Next::Entry(entry) if entry.seq == seq => self.free_at(entry.position),
+            Next::Cold(absent) if absent.seq_min <= seq => Next::Cold(absent),
+            _ => Next::None,
+        }
+    }
+
     /// Where the first chunk is whose last message has at least that number.
     pub(crate) fn slot_of(&self, seq: u64) -> usize {
         let slot = self.places.partition_point(|place| place.base <= seq).saturating_sub(1);
@@ -479,16 +491,7 @@ impl Chunks {
 
     /// All living messages in order, of chunks that are in memory.
     pub fn iter(&self) -> impl Iterator<Item = Entry> + '_ {
-        self.places.iter().flat_map(|place| {
-            let mut from = 0;
-            std::iter::from_fn(move || {
-                let index = place.chunk.next_alive(from)?;
-                from = index + 1;
-                let (delta, size) = place.chunk.entry(index)?;
-                let position = Position(place.number * CHUNK_ENTRIES as u64 + index as u64);
-                Some(Entry { position, seq: place.base + u64::from(delta), size })
-            })
-        })
+        self.places.iter().flat_map(Place::entries).map(|(_, entry)| entry)
     }
 }
 

@@ -274,21 +274,16 @@ impl Place {
     /// are, and the first deadline that is to come.
     fn each_due(&self, (now_ms, grace_ms): (u64, u64), see: &mut dyn FnMut(Entry)) -> (usize, u64) {
         let (mut looked, mut next_ms) = (0, NEVER);
-        let mut next = self.chunk.next_alive(0);
-        while let Some(index) = next {
+        for (index, entry) in self.entries() {
             looked += 1;
             let at_ms = self.chunk.conditions(index).deadline_ms;
             if at_ms > now_ms {
                 next_ms = next_ms.min(at_ms);
             } else if at_ms.saturating_add(grace_ms) > now_ms {
                 next_ms = next_ms.min(at_ms + grace_ms);
-            } else if self.chunk.is_free(index)
-                && let Some((delta, size)) = self.chunk.entry(index)
-            {
-                let position = Position(self.number * CHUNK_ENTRIES as u64 + index as u64);
-                see(Entry { position, seq: self.base + u64::from(delta), size });
+            } else if self.chunk.is_free(index) {
+                see(entry);
             }
-            next = self.chunk.next_alive(index + 1);
         }
         (looked, next_ms)
     }

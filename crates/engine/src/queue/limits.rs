@@ -118,11 +118,7 @@ impl Queue {
         let newest = self.stored.chunks.newest().unwrap_or(0);
         let later = self.arrivals.split_off(&(newest + 1));
         for (seq, cause) in std::mem::replace(&mut self.arrivals, later) {
-            let Next::Entry(entry) = self.stored.chunks.at_or_after(seq) else { continue };
-            if entry.seq != seq || matches!(self.stored.chunks.free_at(entry.position), Next::None)
-            {
-                continue;
-            }
+            let Next::Entry(entry) = self.stored.chunks.find_free(seq) else { continue };
             if cause == Cause::Overflow
                 || self.is_expired(&entry, now_ms)
                     && !self.expires_at_head()

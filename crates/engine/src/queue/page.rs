@@ -16,7 +16,7 @@ use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
 use crate::conditions::Conditions;
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::QueueId;
-use crate::queue::chunk::{Bits, Chunk, Columns, Outline, Rare, Row, next_bit};
+use crate::queue::chunk::{Bits, Chunk, Columns, Outline, Rare, Row, set_bits};
 use crate::record::UsedKey;
 use std::sync::Arc;
 use thiserror::Error;
@@ -253,12 +253,10 @@ impl Cold {
         see: &mut dyn FnMut(u64, u32, Conditions),
     ) -> Result<(), PageError> {
         let columns = self.columns(bytes)?;
-        let mut next = next_bit(&self.bits, 0);
-        while let Some(index) = next {
+        for index in set_bits(&self.bits) {
             let has = columns.rare.as_ref().map(|rare| rare.at(index)).unwrap_or_default();
             let Row { delta, size } = columns.rows[index];
             see(self.base + u64::from(delta), size, has);
-            next = next_bit(&self.bits, index + 1);
         }
         Ok(())
     }
@@ -299,13 +297,10 @@ impl Cold {
     }
 
     fn sum(&self, columns: &Columns) -> u64 {
-        let mut sum = 0;
-        let mut next = next_bit(&self.bits, 0);
-        while let Some(index) = next {
-            // No bit is set after the last entry, because decoding the root checked that.
-            sum += u64::from(columns.rows.get(index).map_or(0, |row| row.size));
-            next = next_bit(&self.bits, index + 1);
-        }
-        sum
+        // No bit is set after the last entry, because decoding the root checked that.
+        set_bits(&self.bits)
+            .filter_map(|at| columns.rows.get(at))
+            .map(|it| u64::from(it.size))
+            .sum()
     }
 }

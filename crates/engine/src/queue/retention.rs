@@ -171,15 +171,8 @@ impl Chunks {
         let mut forked = Vec::new();
         for place in self.places.range(slot..) {
             let mut chunk = Box::new(place.chunk.fork(owner));
-            if place.base < from {
-                let mut next = chunk.next_alive(0);
-                while let Some(index) = next
-                    && let Some((delta, _)) = chunk.entry(index)
-                    && place.base + u64::from(delta) < from
-                {
-                    chunk.kill(index);
-                    next = chunk.next_alive(index + 1);
-                }
+            for (index, _) in place.entries().take_while(|(_, entry)| entry.seq < from) {
+                chunk.kill(index);
             }
             chunk.thin();
             if chunk.alive > 0 {
@@ -196,7 +189,7 @@ impl Stored {
     pub(crate) fn change_retained(&mut self, (first, last): (u64, u64), fate: Fate) -> u64 {
         let mut changed = 0;
         let mut next = self.chunks.at_or_after(first);
-        while let Next::Entry(_) | Next::Cold(_) = next {
+        loop {
             let position = match next {
                 Next::Entry(entry) if entry.seq > last => break,
                 Next::Entry(entry) if fate == Fate::Retained => {
@@ -339,14 +332,8 @@ impl Queue {
             if place.base >= first || count == 0 {
                 return count;
             }
-            let mut next = place.chunk.next_retained(0);
-            let mut after = 0;
-            while let Some(index) = next {
-                let seq = place.chunk.entry(index).map(|(delta, _)| place.base + u64::from(delta));
-                after += u64::from(seq >= Some(first));
-                next = place.chunk.next_retained(index + 1);
-            }
-            after
+            let retained = place.entries().filter(|(index, _)| place.chunk.is_retained(*index));
+            retained.filter(|(_, entry)| entry.seq >= first).count() as u64
         };
         places.map(in_place).sum()
     }
@@ -380,16 +367,9 @@ impl Queue {
         if place.chunk.is_cold() {
             return Err(place.chunk.page);
         }
-        let mut next = place.chunk.next_alive(0);
-        while let Some(index) = next {
-            if place.chunk.conditions(index).admitted_ms >= time_ms
-                && let Some((delta, _)) = place.chunk.entry(index)
-            {
-                place.chunk.is_pinned = true;
-                return Ok(place.base + u64::from(delta));
-            }
-            next = place.chunk.next_alive(index + 1);
-        }
-        Ok(after)
+        let is_since = |index| place.chunk.conditions(index).admitted_ms >= time_ms;
+        let first = place.entries().find(|(index, _)| is_since(*index)).map(|(_, entry)| entry.seq);
+        place.chunk.is_pinned |= first.is_some();
+        Ok(first.unwrap_or(after))
     }
 }

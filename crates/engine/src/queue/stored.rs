@@ -142,17 +142,11 @@ impl Stored {
         load: &mut impl FnMut(u64, &mut Vec<u8>) -> Result<(), E>,
         see: &mut dyn FnMut(u64),
     ) -> Result<(), LoadError<E>> {
-        for place in &self.chunks.places {
-            let Some(kept) = &place.chunk.retained else { continue };
-            let (mut all, mut nth) = (Vec::new(), 0);
+        for place in self.chunks.places.iter().filter(|place| place.chunk.retained.is_some()) {
+            let mut all = Vec::new();
             place.each(id, load, &mut |seq, _, _| all.push(seq))?;
-            let mut next = place.chunk.next_alive(0);
-            while let Some(index) = next {
-                if kept.bits[index / 64] >> (index % 64) & 1 == 1 {
-                    all.get(nth).copied().into_iter().for_each(&mut *see);
-                }
-                (next, nth) = (place.chunk.next_alive(index + 1), nth + 1);
-            }
+            let each = place.chunk.alive_indexes().zip(all);
+            each.filter(|(index, _)| place.chunk.is_retained(*index)).for_each(|(_, seq)| see(seq));
         }
         Ok(())
     }
