@@ -173,34 +173,18 @@ fn whole(float: f64) -> Option<i64> {
 
 /// Writes a value in the form in which equal ones are equal bytes; gives its type.
 pub(super) fn put_value(value: &Value<'_>, out: &mut Vec<u8>) -> Option<u8> {
-    Some(match plain(*value) {
-        Value::Null => 0,
-        Value::Bool(value) => {
-            out.push(u8::from(value));
-            1
-        }
-        Value::Int(value) => {
-            out.extend_from_slice(&value.to_le_bytes());
-            2
-        }
+    let (kind, bytes): (u8, &[u8]) = match plain(*value) {
+        Value::Null => (0, &[]),
+        Value::Bool(value) => (1, &[u8::from(value)]),
+        Value::Int(value) => (2, &value.to_le_bytes()),
         Value::Float(value) if value.is_nan() => return None,
-        Value::Float(value) => {
-            out.extend_from_slice(&value.to_le_bytes());
-            3
-        }
-        Value::Text(value) => {
-            out.extend_from_slice(value.as_bytes());
-            4
-        }
-        Value::Bytes(value) => {
-            out.extend_from_slice(value);
-            5
-        }
-        Value::Time(value) => {
-            out.extend_from_slice(&value.to_le_bytes());
-            6
-        }
-    })
+        Value::Float(value) => (3, &value.to_le_bytes()),
+        Value::Text(value) => (4, value.as_bytes()),
+        Value::Bytes(value) => (5, value),
+        Value::Time(value) => (6, &value.to_le_bytes()),
+    };
+    out.extend_from_slice(bytes);
+    Some(kind)
 }
 
 fn split_name(bytes: &[u8]) -> Option<(&str, &[u8])> {

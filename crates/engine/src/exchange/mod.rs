@@ -68,14 +68,8 @@ pub enum ExchangeKind {
 impl ExchangeKind {
     /// Returns the type with this number.
     pub fn from_number(number: u8) -> Option<Self> {
-        match number {
-            1 => Some(Self::Direct),
-            2 => Some(Self::Fanout),
-            3 => Some(Self::Topic),
-            4 => Some(Self::Headers),
-            5 => Some(Self::Hash),
-            _ => None,
-        }
+        let all = [Self::Direct, Self::Fanout, Self::Topic, Self::Headers, Self::Hash];
+        all.into_iter().find(|kind| *kind as u8 == number)
     }
 
     /// Returns the name of the type.
@@ -176,17 +170,13 @@ impl ExchangeSpec {
 
     /// Returns the protocol name of the first option that differs.
     pub fn differing(&self, other: &Self) -> Option<&'static str> {
-        if self.kind != other.kind {
-            Some("kind")
-        } else if self.is_internal != other.is_internal {
-            Some("internal")
-        } else if self.auto_delete != other.auto_delete {
-            Some("auto_delete")
-        } else if self.alternate != other.alternate {
-            Some("alternate")
-        } else {
-            None
-        }
+        let options = [
+            ("kind", self.kind != other.kind),
+            ("internal", self.is_internal != other.is_internal),
+            ("auto_delete", self.auto_delete != other.auto_delete),
+            ("alternate", self.alternate != other.alternate),
+        ];
+        options.into_iter().find_map(|(name, differs)| differs.then_some(name))
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::exchange::hash::{Draw, Weights};
 use crate::exchange::headers::Filters;
+use crate::exchange::tally::Tally;
 use crate::exchange::trie::Trie;
 use crate::exchange::{Endpoint, ExchangeKind, Key};
 use crate::message::Header;
@@ -21,7 +22,7 @@ pub struct Table<T> {
 enum Index<T> {
     Direct,
     /// Endpoints, and how many keys lead to each.
-    Fanout(BTreeMap<T, u32>),
+    Fanout(Tally<T>),
     Topic(Trie<T>),
     Headers(Filters<T>),
     Hash(Weights<T>),
@@ -32,7 +33,7 @@ impl<T: Endpoint> Table<T> {
     pub fn new(kind: ExchangeKind) -> Self {
         let index = match kind {
             ExchangeKind::Direct => Index::Direct,
-            ExchangeKind::Fanout => Index::Fanout(BTreeMap::new()),
+            ExchangeKind::Fanout => Index::Fanout(Tally::default()),
             ExchangeKind::Topic => Index::Topic(Trie::default()),
             ExchangeKind::Headers => Index::Headers(Filters::default()),
             ExchangeKind::Hash => Index::Hash(Weights::default()),
@@ -48,7 +49,7 @@ impl<T: Endpoint> Table<T> {
         self.count += 1;
         match &mut self.index {
             Index::Direct => {}
-            Index::Fanout(ends) => *ends.entry(end).or_insert(0) += 1,
+            Index::Fanout(ends) => ends.add(&end),
             Index::Topic(trie) => trie.add(key, end),
             Index::Headers(filters) => filters.add(key, end),
             Index::Hash(weights) => weights.add(key, end),
@@ -70,14 +71,7 @@ impl<T: Endpoint> Table<T> {
         self.count -= 1;
         match &mut self.index {
             Index::Direct => {}
-            Index::Fanout(ends) => {
-                if let Some(keys) = ends.get_mut(&end) {
-                    *keys -= 1;
-                    if *keys == 0 {
-                        ends.remove(&end);
-                    }
-                }
-            }
+            Index::Fanout(ends) => ends.remove(&end, 1),
             Index::Topic(trie) => trie.remove(key, end),
             Index::Headers(filters) => filters.remove(&shared, end),
             Index::Hash(weights) => weights.remove(key, end),
@@ -123,7 +117,7 @@ impl<T: Endpoint> Table<T> {
     pub fn find(&self, key: &[u8], headers: &[Header<'_>], found: &mut Vec<T>) {
         match &self.index {
             Index::Direct => found.extend(self.by_key.get(key).into_iter().flatten()),
-            Index::Fanout(ends) => found.extend(ends.keys()),
+            Index::Fanout(ends) => found.extend(ends.0.keys()),
             Index::Topic(trie) => trie.find(key, found),
             Index::Headers(filters) => filters.find(headers, found),
             Index::Hash(_) => {}

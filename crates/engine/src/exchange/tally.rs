@@ -1,4 +1,4 @@
-//! Counts per key, for the quotas of namespaces and users.
+//! Counts per key, for quotas and for the endpoints of bindings.
 
 use std::collections::BTreeMap;
 

@@ -10,9 +10,9 @@
 //! duplicates. A node after a `#` stays active once it is reached.
 
 use crate::exchange::Endpoint;
+use crate::exchange::tally::Tally;
 use foldhash::fast::FixedState;
 use hashbrown::{HashMap, HashSet};
-use std::collections::BTreeMap;
 
 /// One step of a pattern.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,36 +22,28 @@ pub(crate) enum Step<'a> {
     Any,
 }
 
-/// Endpoints by pattern.
+/// Endpoints by pattern. Each node is the trie of the steps that follow it.
 #[derive(Debug)]
 pub(crate) struct Trie<T> {
-    root: Node<T>,
-}
-
-#[derive(Debug)]
-struct Node<T> {
-    literals: HashMap<Box<[u8]>, Node<T>, FixedState>,
-    one: Option<Box<Node<T>>>,
-    any: Option<Box<Node<T>>>,
+    literals: HashMap<Box<[u8]>, Trie<T>, FixedState>,
+    one: Option<Box<Trie<T>>>,
+    any: Option<Box<Trie<T>>>,
     /// What the pattern that ends here leads to, and how often: `a.>` and `a.*.#` are one pattern.
-    ends: BTreeMap<T, u32>,
+    ends: Tally<T>,
 }
 
 impl<T> Default for Trie<T> {
     fn default() -> Self {
-        Self { root: Node::default() }
+        Self { literals: HashMap::default(), one: None, any: None, ends: Tally::default() }
     }
 }
 
-impl<T> Default for Node<T> {
-    fn default() -> Self {
-        Self { literals: HashMap::default(), one: None, any: None, ends: BTreeMap::new() }
-    }
-}
-
-impl<T> Node<T> {
+impl<T> Trie<T> {
     fn is_empty(&self) -> bool {
-        self.literals.is_empty() && self.one.is_none() && self.any.is_none() && self.ends.is_empty()
+        self.literals.is_empty()
+            && self.one.is_none()
+            && self.any.is_none()
+            && self.ends.0.is_empty()
     }
 }
 
@@ -63,25 +55,16 @@ pub(crate) fn steps(pattern: &[u8]) -> Vec<Step<'_>> {
     }
     let mut ends_run = false;
     let mut segments = pattern.split(|byte| *byte == b'.').peekable();
-    let put = |step: Step<'_>, steps: &mut Vec<_>, ends_run: &mut bool| match step {
-        Step::Any => *ends_run = true,
-        Step::One => steps.push(Step::One),
-        Step::Literal(_) => {
-            if std::mem::take(ends_run) {
-                steps.push(Step::Any);
-            }
-        }
-    };
     while let Some(segment) = segments.next() {
         match segment {
-            b"#" => put(Step::Any, &mut steps, &mut ends_run),
-            b"*" => put(Step::One, &mut steps, &mut ends_run),
+            b"#" => ends_run = true,
+            b"*" => steps.push(Step::One),
             b">" if segments.peek().is_none() => {
-                put(Step::One, &mut steps, &mut ends_run);
-                put(Step::Any, &mut steps, &mut ends_run);
+                steps.push(Step::One);
+                ends_run = true;
             }
             literal => {
-                put(Step::Literal(literal), &mut steps, &mut ends_run);
+                steps.extend(std::mem::take(&mut ends_run).then_some(Step::Any));
                 steps.push(Step::Literal(literal));
             }
         }
@@ -114,7 +97,7 @@ pub(crate) fn first_segment(key: &[u8]) -> &[u8] {
 impl<T: Endpoint> Trie<T> {
     /// Adds an endpoint behind a pattern.
     pub(crate) fn add(&mut self, pattern: &[u8], end: T) {
-        let mut node = &mut self.root;
+        let mut node = self;
         for step in steps(pattern) {
             node = match step {
                 Step::Literal(literal) => node.literals.entry(literal.into()).or_default(),
@@ -122,47 +105,38 @@ impl<T: Endpoint> Trie<T> {
                 Step::Any => node.any.get_or_insert_default(),
             };
         }
-        *node.ends.entry(end).or_insert(0) += 1;
+        node.ends.add(&end);
     }
 
     /// Takes that back.
     pub(crate) fn remove(&mut self, pattern: &[u8], end: T) {
-        remove(&mut self.root, &steps(pattern), end);
+        remove(self, &steps(pattern), end);
     }
 
     /// Adds the endpoints of every pattern that matches the key, perhaps more than once each.
     pub(crate) fn find(&self, key: &[u8], found: &mut Vec<T>) {
         let mut matching = Matching::default();
-        let root = &self.root;
         if key.first() == Some(&b'$') {
             let mut segments = key.split(|byte| *byte == b'.');
             let first = segments.next().unwrap_or_default();
-            if let Some(node) = root.literals.get(first) {
+            if let Some(node) = self.literals.get(first) {
                 matching.enter(node);
                 segments.for_each(|segment| matching.advance(segment));
             }
         } else {
-            matching.enter(root);
+            matching.enter(self);
             if !key.is_empty() {
                 key.split(|byte| *byte == b'.').for_each(|segment| matching.advance(segment));
             }
         }
         for node in matching.now.iter().chain(&matching.staying) {
-            found.extend(node.ends.keys());
+            found.extend(node.ends.0.keys());
         }
     }
 }
 
-fn remove<T: Endpoint>(node: &mut Node<T>, steps: &[Step<'_>], end: T) {
-    let Some((step, rest)) = steps.split_first() else {
-        if let Some(count) = node.ends.get_mut(&end) {
-            *count -= 1;
-            if *count == 0 {
-                node.ends.remove(&end);
-            }
-        }
-        return;
-    };
+fn remove<T: Endpoint>(node: &mut Trie<T>, steps: &[Step<'_>], end: T) {
+    let Some((step, rest)) = steps.split_first() else { return node.ends.remove(&end, 1) };
     match step {
         Step::Literal(literal) => {
             if let Some(next) = node.literals.get_mut(*literal) {
@@ -177,7 +151,7 @@ fn remove<T: Endpoint>(node: &mut Node<T>, steps: &[Step<'_>], end: T) {
     }
 }
 
-fn remove_from<T: Endpoint>(slot: &mut Option<Box<Node<T>>>, rest: &[Step<'_>], end: T) {
+fn remove_from<T: Endpoint>(slot: &mut Option<Box<Trie<T>>>, rest: &[Step<'_>], end: T) {
     if let Some(next) = slot {
         remove(next, rest, end);
         if next.is_empty() {
@@ -188,10 +162,10 @@ fn remove_from<T: Endpoint>(slot: &mut Option<Box<Node<T>>>, rest: &[Step<'_>], 
 
 /// Where a match is after some segments of the key.
 struct Matching<'t, T> {
-    now: Vec<&'t Node<T>>,
-    next: Vec<&'t Node<T>>,
+    now: Vec<&'t Trie<T>>,
+    next: Vec<&'t Trie<T>>,
     /// Nodes behind a `#`: whatever comes, the match is still there.
-    staying: Vec<&'t Node<T>>,
+    staying: Vec<&'t Trie<T>>,
     /// Their addresses.
     is_staying: HashSet<usize, FixedState>,
 }
@@ -204,14 +178,14 @@ impl<T> Default for Matching<'_, T> {
 }
 
 impl<'t, T> Matching<'t, T> {
-    fn enter(&mut self, node: &'t Node<T>) {
+    fn enter(&mut self, node: &'t Trie<T>) {
         self.now.push(node);
         self.stay(node);
     }
 
-    fn stay(&mut self, node: &'t Node<T>) {
+    fn stay(&mut self, node: &'t Trie<T>) {
         if let Some(any) = &node.any
-            && self.is_staying.insert(std::ptr::from_ref::<Node<T>>(any).addr())
+            && self.is_staying.insert(std::ptr::from_ref::<Trie<T>>(any).addr())
         {
             self.staying.push(any);
         }
@@ -294,7 +268,7 @@ mod tests {
             assert_eq!(!found.is_empty(), expected, "{pattern} {key}");
             assert_eq!(naive(pattern, key), expected, "the test itself: {pattern} {key}");
             trie.remove(pattern.as_bytes(), 1);
-            assert!(trie.root.is_empty(), "{pattern} left something behind");
+            assert!(trie.is_empty(), "{pattern} left something behind");
         }
     }
 
@@ -337,7 +311,7 @@ mod tests {
             for (pattern, end) in &all {
                 trie.remove(pattern.as_bytes(), *end);
             }
-            prop_assert!(trie.root.is_empty());
+            prop_assert!(trie.is_empty());
         }
     }
 }

@@ -19,12 +19,7 @@ pub enum Overflow {
 impl Overflow {
     /// Returns the behavior with this number.
     pub fn from_number(number: u8) -> Option<Self> {
-        Some(match number {
-            1 => Self::Reject,
-            2 => Self::Block,
-            3 => Self::DropOldest,
-            _ => return None,
-        })
+        [Self::Reject, Self::Block, Self::DropOldest].into_iter().find(|it| *it as u8 == number)
     }
 
     /// Returns the keyword that the protocols use.
