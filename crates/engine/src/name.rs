@@ -4,7 +4,9 @@
 
 use crate::limits::NAME_BYTES_MAX;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Bound;
 use std::sync::Arc;
 use thiserror::Error;
 
@@ -60,6 +62,21 @@ impl std::borrow::Borrow<str> for Name {
     fn borrow(&self) -> &str {
         &self.0
     }
+}
+
+/// Returns the entries of one namespace in the order of their names, starting after `after`. An
+/// invalid name counts as no name.
+pub(crate) fn in_namespace<'a, T>(
+    map: &'a BTreeMap<(NamespaceId, Name), T>,
+    namespace: NamespaceId,
+    after: Option<&str>,
+) -> impl Iterator<Item = (&'a Name, &'a T)> + use<'a, T> {
+    // The empty string sorts before every valid name.
+    let after = after
+        .and_then(|name| Name::new(name.as_bytes()).ok())
+        .unwrap_or_else(|| Name(Arc::default()));
+    let rest = map.range((Bound::Excluded((namespace, after)), Bound::Unbounded));
+    rest.take_while(move |((of, _), _)| *of == namespace).map(|((_, name), value)| (name, value))
 }
 
 impl fmt::Display for Name {

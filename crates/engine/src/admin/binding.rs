@@ -28,9 +28,7 @@ impl Engine {
         options: ExchangeOptions<'_>,
     ) -> Result<Admission<'a>, Refusal> {
         let same = |is: bool, then| if is { Ok(then) } else { Err(Refusal::DeclaredOtherwise) };
-        let there =
-            self.find_exchange(namespace, name).and_then(|id| self.durable.exchanges.get(&id));
-        if let Some(there) = there {
+        if let Some(there) = self.exchange_named(namespace, name) {
             // An alternate that was declared over AMQP is not part of the spec.
             let named = there.extras.alternate.as_ref().map(Name::as_str);
             let alternate = options.alternate.filter(|it| Some(*it) != named);
@@ -79,8 +77,7 @@ impl Engine {
     ) -> Option<&'static str> {
         let who = self.volatile.sessions.get(session.0)?;
         who.allow(Operation::Configure, name).ok()?;
-        let id = self.find_exchange(who.namespace, name)?;
-        let there = self.durable.exchanges.get(&id)?;
+        let there = self.exchange_named(who.namespace, name)?;
         let Ok(spec) = self.spec_of(who.namespace, options) else { return Some("alternate") };
         there.spec.differing(&spec)
     }
@@ -93,11 +90,8 @@ impl Engine {
         exchange: &str,
         to: BindTo<'_>,
     ) -> Option<ExchangeKind> {
-        let who = self.volatile.sessions.get(session.0)?;
-        let change = Topology::Bind { exchange, to, key: b"" };
-        who.allow_change(&change, |name| self.is_own((session, who.namespace), name)).ok()?;
-        let id = self.find_exchange(who.namespace, exchange)?;
-        self.durable.exchanges.get(&id).map(|there| there.spec.kind)
+        self.permit_change(session, &Topology::Bind { exchange, to, key: b"" }).ok()?;
+        self.kind_unchecked(session, exchange)
     }
 
     /// Returns true if an exchange of that name is there, whoever may use it.
@@ -241,8 +235,7 @@ impl Engine {
         key: &[u8],
     ) -> Result<(), Refusal> {
         let namespace = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?.namespace;
-        let found = self.find_exchange(namespace, exchange).ok_or(Refusal::NoSuchExchange)?;
-        let there = self.durable.exchanges.get(&found).ok_or(Refusal::NoSuchExchange)?;
+        let there = self.exchange_named(namespace, exchange).ok_or(Refusal::NoSuchExchange)?;
         if !bindable(there.spec.kind, key) {
             return Err(Refusal::BadBinding);
         }

@@ -139,9 +139,7 @@ impl Engine {
     ) -> Result<(ExchangeExtras, Option<Arc<PolicyRule>>), Refusal> {
         let who = self.session(session)?;
         who.allow_any(Scope::Exchange, name)?;
-        let id = self.find_exchange(who.namespace, name);
-        let exchange = id.and_then(|id| self.durable.exchanges.get(&id));
-        let exchange = exchange.ok_or(Refusal::NoSuchExchange)?;
+        let exchange = self.exchange_named(who.namespace, name).ok_or(Refusal::NoSuchExchange)?;
         let policy = self.durable.policies.find((who.namespace, name), None, false);
         Ok((exchange.extras.clone(), policy.cloned()))
     }

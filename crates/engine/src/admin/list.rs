@@ -11,7 +11,7 @@ use crate::exchange::{BindTo, Exchange, ExchangeKind, ExchangeSpec, Key, Target}
 use crate::id::SessionId;
 use crate::internal;
 use crate::limits::LOOKED_AT_MAX;
-use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
+use crate::name::{ExchangeId, Name, NamespaceId, QueueId, in_namespace};
 use crate::queue::{Queue, QueueCounts, QueueOptions, QueuePolicies};
 use crate::refusal::Refusal;
 use serde::{Deserialize, Serialize};
@@ -83,6 +83,23 @@ pub struct Part<T> {
     pub more: Option<Name>,
 }
 
+impl<T> Part<T> {
+    /// Lists the visible ones among the first `limit - 1` names. One more name means that the list
+    /// continues.
+    fn of<'a, I>(
+        names: impl IntoIterator<Item = (&'a Name, I)>,
+        limit: usize,
+        visible: impl Fn(&Name, I) -> Option<T>,
+    ) -> Self {
+        let (mut names, mut items, mut last) = (names.into_iter(), Vec::new(), None);
+        for (name, id) in names.by_ref().take(limit - 1) {
+            last = Some(name);
+            items.extend(visible(name, id).map(|item| (name.clone(), item)));
+        }
+        Self { items, more: names.next().and(last).cloned() }
+    }
+}
+
 impl Engine {
     /// Lists at most `count` queues after a name, without the internal ones.
     pub fn list_queues(
@@ -119,20 +136,12 @@ impl Engine {
         }
         let limit = count.min(LOOKED_AT_MAX) + 1;
         let found = self.names_behind(who.namespace, after, limit);
-        let mut part = Part { items: Vec::new(), more: None };
-        let mut last = None;
-        for (at, (name, id)) in found.into_iter().enumerate() {
-            if at + 1 == limit {
-                part.more = last;
-                break;
-            }
-            last = Some(name.clone());
-            let Some(queue) = self.queues.get(id) else { continue };
-            if who.allow_queue(session.0, Operation::Inspect, queue).is_ok() {
-                part.items.push((name.clone(), ListedQueue::of(queue)));
-            }
-        }
-        Ok(part)
+        Ok(Part::of(found, limit, |_, id| {
+            let queue = self.queues.get(id)?;
+            who.allow_queue(session.0, Operation::Inspect, queue)
+                .ok()
+                .map(|()| ListedQueue::of(queue))
+        }))
     }
 
     /// Names of queues in a namespace behind one, at most `limit`.
@@ -146,7 +155,7 @@ impl Engine {
         let durable = self.durable.namespaces.get(&namespace).into_iter().flat_map(|space| {
             space.queues.range::<str, _>((range_after(after), Bound::Unbounded)).take(limit)
         });
-        let transient = self.volatile.transient_names_of(namespace, after).take(limit);
+        let transient = in_namespace(&self.volatile.transient_names, namespace, after).take(limit);
         let mut found: BTreeMap<&Name, QueueId> =
             durable.chain(transient).map(|(name, id)| (name, *id)).collect();
         while found.len() > limit {
@@ -314,21 +323,11 @@ impl Engine {
             return Err(Refusal::NoSuchNamespace);
         };
         let limit = count.min(LOOKED_AT_MAX) + 1;
-        let mut part = Part { items: Vec::new(), more: None };
-        let mut last = None;
         let behind = space.exchanges.range::<str, _>((range_after(after), Bound::Unbounded));
-        for (at, (name, id)) in behind.take(limit).enumerate() {
-            if at + 1 == limit {
-                part.more = last;
-                break;
-            }
-            last = Some(name.clone());
-            let Some(exchange) = self.durable.exchanges.get(id) else { continue };
-            if who.may(Operation::Inspect, name.as_str()) {
-                part.items.push((name.clone(), self.listed_exchange(exchange)));
-            }
-        }
-        Ok(part)
+        Ok(Part::of(behind, limit, |name, id| {
+            let exchange = self.durable.exchanges.get(id)?;
+            who.may(Operation::Inspect, name.as_str()).then(|| self.listed_exchange(exchange))
+        }))
     }
 
     /// One exchange or topic as it is listed.

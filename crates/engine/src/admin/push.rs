@@ -1,7 +1,6 @@
 //! Admits and lists push subscriptions.
 
 use serde::{Deserialize, Serialize};
-use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::access::Operation;
@@ -9,7 +8,7 @@ use crate::admin::topology::valid;
 use crate::engine::Engine;
 use crate::id::SessionId;
 use crate::limits::{PUSHES_MAX, PUSHES_PER_NAMESPACE_MAX};
-use crate::name::{Name, NamespaceId, QueueId};
+use crate::name::{Name, NamespaceId, QueueId, in_namespace};
 use crate::record::Record;
 use crate::refusal::Refusal;
 use crate::setting::definition::Definition;
@@ -77,7 +76,8 @@ impl Engine {
             Some(there) if !keeps || there.queue == push.queue => {}
             None if !keeps => {
                 if self.durable.pushes.len() >= PUSHES_MAX
-                    || self.pushes_in(key.0, None).count() >= PUSHES_PER_NAMESPACE_MAX
+                    || in_namespace(&self.durable.pushes, key.0, None).count()
+                        >= PUSHES_PER_NAMESPACE_MAX
                 {
                     return Err(Refusal::NamespaceQuota);
                 }
@@ -114,8 +114,7 @@ impl Engine {
         session: SessionId,
         after: Option<&str>,
     ) -> Result<impl Iterator<Item = ListedPush> + use<'_>, Refusal> {
-        let after = after.and_then(|name| valid(name).ok());
-        let all = self.pushes_in(self.session(session)?.namespace, after);
+        let all = in_namespace(&self.durable.pushes, self.session(session)?.namespace, after);
         Ok(all.filter_map(move |(name, push)| self.listed_push(session, name, push)))
     }
 
@@ -131,7 +130,7 @@ impl Engine {
     /// Returns true if one does.
     pub(crate) fn keep_for_push(&mut self, id: QueueId, now_ms: u64) -> bool {
         let is_wanted = self.queues.get(id).is_some_and(|queue| {
-            let mut pushes = self.pushes_in(queue.namespace, None);
+            let mut pushes = in_namespace(&self.durable.pushes, queue.namespace, None);
             pushes.any(|(_, push)| push.queue.as_ref() == Some(&queue.name))
         });
         if is_wanted {
@@ -154,20 +153,6 @@ impl Engine {
             let now_ms = self.volatile.now_ms;
             self.queues.edit(id, |queue| queue.note_use(now_ms));
         }
-    }
-
-    fn pushes_in(
-        &self,
-        namespace: NamespaceId,
-        after: Option<Name>,
-    ) -> impl Iterator<Item = (&Name, &Push)> {
-        // A space is the lowest name.
-        let first = match after {
-            Some(after) => Bound::Excluded((namespace, after)),
-            None => valid(" ").map_or(Bound::Unbounded, |it| Bound::Included((namespace, it))),
-        };
-        let all = self.durable.pushes.range((first, Bound::Unbounded));
-        all.take_while(move |((of, _), _)| *of == namespace).map(|((_, name), push)| (name, push))
     }
 
     fn listed_push(&self, session: SessionId, name: &Name, push: &Push) -> Option<ListedPush> {

@@ -105,12 +105,12 @@ impl Engine {
 
     /// How many connections a namespace has.
     pub fn connections(&self, namespace: NamespaceId) -> usize {
-        self.volatile.usage.connections(namespace)
+        self.volatile.usage.connections.of(&namespace)
     }
 
     /// How many connections a user has, in all namespaces together.
     pub fn connections_of(&self, user: &String) -> usize {
-        self.volatile.usage.connections_of(user)
+        self.volatile.usage.users.of(user)
     }
 
     /// Whose a session is, and in which namespace.

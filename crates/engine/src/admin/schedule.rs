@@ -1,11 +1,9 @@
 //! Creates, deletes and lists schedules.
 
-use std::ops::Bound;
-
 use crate::access::Operation;
 use crate::engine::Engine;
 use crate::id::SessionId;
-use crate::name::{Name, NamespaceId};
+use crate::name::{Name, NamespaceId, in_namespace};
 use crate::record::Record;
 use crate::refusal::Refusal;
 use crate::state::schedule::{SCHEDULES_MAX, Schedule};
@@ -66,16 +64,9 @@ impl Engine {
         count: usize,
     ) -> Result<Vec<(Name, Schedule)>, Refusal> {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        let name = |text: &str| Name::new(text.as_bytes()).map(|name| (who.namespace, name));
-        // A space is the lowest name.
-        let first = match after.map(name) {
-            Some(Ok(after)) => Bound::Excluded(after),
-            _ => name(" ").map_or(Bound::Unbounded, Bound::Included),
-        };
-        let all = self.durable.schedules.range((first, Bound::Unbounded));
-        let all = all.take_while(|((namespace, _), _)| *namespace == who.namespace);
-        let visible = all.filter(|((_, name), _)| self.sees_schedule(session, name.as_str()));
-        Ok(visible.take(count).map(|((_, name), it)| (name.clone(), it.clone())).collect())
+        let all = in_namespace(&self.durable.schedules, who.namespace, after);
+        let visible = all.filter(|(name, _)| self.sees_schedule(session, name.as_str()));
+        Ok(visible.take(count).map(|(name, it)| (name.clone(), it.clone())).collect())
     }
 
     /// Returns true if the session may know about a schedule of that name.

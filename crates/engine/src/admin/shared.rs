@@ -24,8 +24,8 @@ impl Engine {
 
     /// Returns the type of an exchange in the session's namespace. This checks no permission.
     pub fn kind_unchecked(&self, session: SessionId, name: &str) -> Option<ExchangeKind> {
-        let id = self.find_exchange(self.session(session).ok()?.namespace, name)?;
-        self.durable.exchanges.get(&id).map(|exchange| exchange.spec.kind)
+        self.exchange_named(self.session(session).ok()?.namespace, name)
+            .map(|exchange| exchange.spec.kind)
     }
 
     /// Returns the state of a namespace, even of a deleted one. This checks no permission.

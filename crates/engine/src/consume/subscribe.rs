@@ -8,10 +8,8 @@ use crate::engine::Engine;
 use crate::id::{SessionId, SubscriptionId};
 use crate::limits::{CREDIT_MAX, SUBSCRIPTIONS_MAX, VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
 use crate::name::QueueId;
-use crate::queue::leases::OpenList;
 use crate::queue::{Need, QueueType};
 use crate::refusal::Refusal;
-use crate::state::credit::Credit;
 use crate::state::session::Drain;
 use crate::state::subscription::{Settling, Share, SubscribeOptions, Subscription};
 use crate::state::volatile::VolatileState;
@@ -40,25 +38,10 @@ impl Engine {
             return Err(Refusal::QueueInUse);
         }
         let subscription = Subscription {
-            session: session.0,
-            queue,
-            settling: options.settling,
-            visibility_ms: options.visibility_ms.unwrap_or(there.policies.visibility_ms),
-            credit: Credit::new(Some(options.credit), options.credit_bytes),
-            open: OpenList::default(),
-            settled: 0,
-            has_turn: false,
             share: if who.is_counted { Share::Counted } else { Share::Uncounted },
-            is_ended: false,
-            is_passing: false,
             runs_jobs: options.settling == Settling::Manual && there.owner.is_none(),
             ignores_drain: there.owner.is_some(),
-            is_worker: false,
-            has_waited: false,
-            is_stream: false,
-            is_acked_by_node: false,
-            priority: 0,
-            alarm_ms: None,
+            ..Subscription::new(session.0, there, options)
         };
         let id = SubscriptionId(self.volatile.subscriptions.insert(subscription));
         there.consumers.all.push(id);
@@ -348,27 +331,11 @@ impl Engine {
         if let Some(id) = who.claims.filter(|_| !is_ended) {
             return Ok(id);
         }
-        let id = SubscriptionId(self.volatile.subscriptions.insert(Subscription {
-            session: session.0,
-            queue,
-            settling: Settling::Manual,
-            visibility_ms: there.policies.visibility_ms,
-            credit: Credit::new(Some(0), None),
-            open: OpenList::default(),
-            settled: 0,
-            has_turn: false,
-            share: if is_ended && who.is_counted { Share::Counted } else { Share::Uncounted },
-            is_ended,
-            is_passing: false,
-            runs_jobs: false,
-            ignores_drain: false,
-            is_worker: false,
-            has_waited: false,
-            is_stream: false,
-            is_acked_by_node: false,
-            priority: 0,
-            alarm_ms: None,
-        }));
+        let share = if is_ended && who.is_counted { Share::Counted } else { Share::Uncounted };
+        let options = SubscribeOptions { credit: 0, ..SubscribeOptions::default() };
+        let holder =
+            Subscription { share, is_ended, ..Subscription::new(session.0, there, options) };
+        let id = SubscriptionId(self.volatile.subscriptions.insert(holder));
         who.claims = who.claims.or((!is_ended).then_some(id));
         who.subscriptions.push(id);
         Ok(id)

@@ -97,7 +97,7 @@ impl Engine {
         let Self { queues, volatile, .. } = self;
         let mut verdict = Ok(());
         let first_held = volatile.held.len();
-        for id in targets(&route.durable).chain(route.transient.iter().copied()) {
+        for id in route.queues() {
             let Some(queue) = queues.get(id).filter(|queue| queue.is_limited) else {
                 continue;
             };
@@ -187,10 +187,4 @@ impl Engine {
         }
         !self.queues.lists.over.is_empty()
     }
-}
-
-/// Queue numbers as they stand in a record.
-fn targets(bytes: &[u8]) -> impl Iterator<Item = QueueId> {
-    let (whole, _) = bytes.as_chunks::<4>();
-    whole.iter().map(|id| QueueId(u32::from_le_bytes(*id)))
 }

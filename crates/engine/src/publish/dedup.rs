@@ -11,11 +11,8 @@ impl Engine {
     /// For how long a key counts with which a message goes this way: as long as the queue says that
     /// remembers it longest. 0 if none does.
     pub fn dedup_window_ms(&self, route: &Route) -> u64 {
-        let (durable, _) = route.durable.as_chunks::<4>();
-        let durable = durable.iter().map(|id| QueueId(u32::from_le_bytes(*id)));
-        let all = durable.chain(route.transient.iter().copied());
         let window = |id| self.queues.get(id).map(|queue| queue.policies.dedup_window_ms);
-        all.filter_map(window).max().unwrap_or(0)
+        route.queues().filter_map(window).max().unwrap_or(0)
     }
 
     /// Charges a key to the queue on its route that has the longest window.

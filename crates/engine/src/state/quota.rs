@@ -56,18 +56,6 @@ pub(crate) struct Usage {
     pub(crate) queues: Tally<NamespaceId>,
 }
 
-impl Usage {
-    /// How many connections a namespace has.
-    pub(crate) fn connections(&self, namespace: NamespaceId) -> usize {
-        self.connections.of(&namespace)
-    }
-
-    /// How many a user has.
-    pub(crate) fn connections_of(&self, user: &String) -> usize {
-        self.users.of(user)
-    }
-}
-
 impl VolatileState {
     /// Lets a session in, if it is not one too many.
     pub(crate) fn add_session(&mut self, mut session: Session) -> Result<SessionId, Refusal> {
@@ -118,12 +106,5 @@ impl VolatileState {
             self.usage.users.remove(before, 1);
             self.usage.users.add(after);
         }
-    }
-}
-
-impl Usage {
-    /// A queue is gone.
-    pub(crate) fn forget_queue(&mut self, namespace: NamespaceId) {
-        self.queues.remove(&namespace, 1);
     }
 }

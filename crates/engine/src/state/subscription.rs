@@ -3,6 +3,7 @@
 pub use crate::id::SubscriptionId;
 use crate::limits::{CREDIT_DEFAULT, CREDIT_MAX};
 use crate::name::QueueId;
+use crate::queue::Queue;
 use crate::queue::leases::OpenList;
 use crate::slab::Key;
 use crate::state::credit::Credit;
@@ -105,6 +106,31 @@ pub(crate) struct Subscription {
 }
 
 impl Subscription {
+    /// Creates a subscription that has no deliveries and does not share its session's prefetch.
+    pub(crate) fn new(session: Key, queue: &Queue, options: SubscribeOptions) -> Self {
+        Self {
+            session,
+            queue: queue.id,
+            settling: options.settling,
+            visibility_ms: options.visibility_ms.unwrap_or(queue.policies.visibility_ms),
+            credit: Credit::new(Some(options.credit), options.credit_bytes),
+            open: OpenList::default(),
+            settled: 0,
+            has_turn: false,
+            share: Share::Uncounted,
+            is_ended: false,
+            is_passing: false,
+            runs_jobs: false,
+            ignores_drain: false,
+            is_worker: false,
+            has_waited: false,
+            is_stream: false,
+            is_acked_by_node: false,
+            priority: 0,
+            alarm_ms: None,
+        }
+    }
+
     /// Sees to it that the floor looks at the deadlines no later than that.
     pub(crate) fn set_alarm(
         &mut self,
