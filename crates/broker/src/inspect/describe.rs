@@ -3,10 +3,11 @@
 use super::RecordSeen;
 use crate::log::codec::{self, Scratch};
 use courant_engine::{
-    Attempts, Back, Definition, ExchangeSpec, HomeChange, NEVER, Page, Record, ReturnCause, UsedKey,
+    Attempts, Back, Definition, ExchangeSpec, HomeChange, NEVER, Origin, Page, Record, ReturnCause,
+    UsedKey,
 };
 use courant_storage::{Frame, Seen};
-use std::fmt::Write;
+use std::fmt::Display;
 
 /// Decodes a frame into a human-readable record.
 pub(super) fn decoded(seen: &Seen<'_>, scratch: &mut Scratch) -> RecordSeen {
@@ -48,216 +49,156 @@ pub(super) fn decoded(seen: &Seen<'_>, scratch: &mut Scratch) -> RecordSeen {
     }
 }
 
-fn describe_exchange(
-    spec: &ExchangeSpec,
-    field: &mut impl FnMut(&'static str, &dyn std::fmt::Display),
-) {
-    if spec.is_internal {
-        field("internal", &"yes");
-    }
-    if spec.auto_delete {
-        field("auto-delete", &"yes");
-    }
-    if let Some(alternate) = spec.alternate {
-        field("alternate", &alternate.0);
-    }
-}
+/// Adds names and values to the description of a record.
+type Add<'a> = &'a mut dyn FnMut(&[(&'static str, &dyn Display)]);
 
 fn describe(record: &Record<'_>, fields: &mut Vec<(&'static str, String)>) {
-    let mut field = |name, value: &dyn std::fmt::Display| fields.push((name, value.to_string()));
+    let add: Add<'_> =
+        &mut |all| fields.extend(all.iter().map(|(name, it)| (*name, it.to_string())));
     match *record {
-        Record::Opened { term, block } => {
-            field("term", &term);
-            field("block", &block);
-        }
-        Record::CutShort { below } => field("below", &below),
-        Record::BlockReserved { block } => field("block", &block),
-        Record::NamespaceDeclared { id, name } => {
-            field("namespace", &id.0);
-            field("name", &name);
-        }
+        Record::Opened { term, block } => add(&[("term", &term), ("block", &block)]),
+        Record::CutShort { below } => add(&[("below", &below)]),
+        Record::BlockReserved { block } => add(&[("block", &block)]),
+        Record::NamespaceDeclared { id, name } => add(&[("namespace", &id.0), ("name", &name)]),
         Record::ExchangeDeclared { id, namespace, name, spec } => {
-            field("exchange", &id.0);
-            field("namespace", &namespace.0);
-            field("type", &spec.kind.as_str());
-            field("name", &name);
-            describe_exchange(&spec, &mut field);
+            add(&[("exchange", &id.0), ("namespace", &namespace.0)]);
+            add(&[("type", &spec.kind.as_str()), ("name", &name)]);
+            describe_exchange(&spec, add);
         }
-        Record::ExchangeDeleted { id } => field("exchange", &id.0),
+        Record::ExchangeDeleted { id } => add(&[("exchange", &id.0)]),
         Record::QueueDeclared { id, namespace, ref name, ref policies } => {
-            field("queue", &id.0);
-            field("namespace", &namespace.0);
-            field("visibility-ms", &policies.visibility_ms);
-            field("name", name);
-            for (policy, value) in policies.declared() {
-                field(policy.name, &policy.text(&value));
-            }
+            add(&[("queue", &id.0), ("namespace", &namespace.0)]);
+            add(&[("visibility-ms", &policies.visibility_ms), ("name", name)]);
+            policies.declared().for_each(|(it, value)| add(&[(it.name, &it.text(&value))]));
         }
         Record::QueueChanged { id, ref policies } => {
-            field("queue", &id.0);
-            for (policy, value) in policies.declared() {
-                field(policy.name, &policy.text(&value));
-            }
+            add(&[("queue", &id.0)]);
+            policies.declared().for_each(|(it, value)| add(&[(it.name, &it.text(&value))]));
         }
-        Record::QueueRenamed { id, ref name } => {
-            field("queue", &id.0);
-            field("name", name);
-        }
-        Record::QueueDeleted { id } => field("queue", &id.0),
+        Record::QueueRenamed { id, ref name } => add(&[("queue", &id.0), ("name", name)]),
+        Record::QueueDeleted { id } => add(&[("queue", &id.0)]),
         Record::WorkerBegun { id, kind, queue, below } => {
-            field("worker", &id.0);
-            field("work", &kind.as_str());
-            field("queue", &queue.0);
-            field("below", &below);
+            add(&[("worker", &id.0), ("work", &kind.as_str())]);
+            add(&[("queue", &queue.0), ("below", &below)]);
         }
-        Record::WorkerEnded { id } => field("worker", &id.0),
-        Record::Defined(ref definition) => describe_definition(definition, &mut field),
+        Record::WorkerEnded { id } => add(&[("worker", &id.0)]),
+        Record::Defined(ref definition) => describe_definition(definition, add),
         Record::Bound { exchange, queue, key } | Record::Unbound { exchange, queue, key } => {
-            field("exchange", &exchange.0);
-            field("queue", &queue.0);
-            field("key", &String::from_utf8_lossy(key));
+            let key = String::from_utf8_lossy(key);
+            add(&[("exchange", &exchange.0), ("queue", &queue.0), ("key", &key)]);
         }
         Record::ExchangeBound { from, to, key } | Record::ExchangeUnbound { from, to, key } => {
-            field("exchange", &from.0);
-            field("to-exchange", &to.0);
-            field("key", &String::from_utf8_lossy(key));
+            let key = String::from_utf8_lossy(key);
+            add(&[("exchange", &from.0), ("to-exchange", &to.0), ("key", &key)]);
         }
-        Record::ScheduleSet { .. } | Record::ScheduleEnded { .. } | Record::ScheduleRan { .. } => {
-            describe_schedule(record, &mut field);
-        }
-        _ => describe_messages(record, &mut field),
-    }
-}
-
-fn describe_schedule(
-    record: &Record<'_>,
-    field: &mut impl FnMut(&'static str, &dyn std::fmt::Display),
-) {
-    match *record {
         Record::ScheduleSet { namespace, name, definition, done_ms, .. } => {
-            field("namespace", &namespace.0);
-            field("name", &name);
-            field("schedule", &definition);
-            field("done-ms", &done_ms);
+            add(&[("namespace", &namespace.0), ("name", &name)]);
+            add(&[("schedule", &definition), ("done-ms", &done_ms)]);
         }
         Record::ScheduleEnded { namespace, name } => {
-            field("namespace", &namespace.0);
-            field("name", &name);
+            add(&[("namespace", &namespace.0), ("name", &name)]);
         }
         Record::ScheduleRan { namespace, name, done_ms, ran_ms } => {
-            field("namespace", &namespace.0);
-            field("name", &name);
-            field("done-ms", &done_ms);
-            field("ran-ms", &ran_ms);
+            add(&[("namespace", &namespace.0), ("name", &name)]);
+            add(&[("done-ms", &done_ms), ("ran-ms", &ran_ms)]);
         }
-        _ => {}
+        _ => describe_messages(record, add),
     }
 }
 
-fn describe_definition(
-    definition: &Definition,
-    field: &mut impl FnMut(&'static str, &dyn std::fmt::Display),
-) {
+fn describe_exchange(spec: &ExchangeSpec, add: Add<'_>) {
+    if spec.is_internal {
+        add(&[("internal", &"yes")]);
+    }
+    if spec.auto_delete {
+        add(&[("auto-delete", &"yes")]);
+    }
+    if let Some(alternate) = spec.alternate {
+        add(&[("alternate", &alternate.0)]);
+    }
+}
+
+fn describe_definition(definition: &Definition, add: Add<'_>) {
     match definition {
         Definition::Policy(namespace, rule) => {
-            field("namespace", &namespace.0);
-            field("policy", &rule.name);
-            field("pattern", &rule.pattern);
+            add(&[("namespace", &namespace.0), ("policy", &rule.name), ("pattern", &rule.pattern)]);
         }
         Definition::PolicyDeleted(namespace, name, _) => {
-            field("namespace", &namespace.0);
-            field("deleted-policy", name);
+            add(&[("namespace", &namespace.0), ("deleted-policy", name)]);
         }
         // The settings are omitted, because they contain secrets.
         Definition::Push(namespace, name, push) => {
-            field("namespace", &namespace.0);
-            field("push", name);
+            add(&[("namespace", &namespace.0), ("push", name)]);
             if let Some(queue) = &push.queue {
-                field("from", queue);
+                add(&[("from", queue)]);
             }
         }
         Definition::PushDeleted(namespace, name) => {
-            field("namespace", &namespace.0);
-            field("deleted-push", name);
+            add(&[("namespace", &namespace.0), ("deleted-push", name)]);
         }
-        Definition::Home(id, change) => {
-            field("home", id);
-            match change {
-                HomeChange::Joined(node) => field("joined", node),
-                HomeChange::Ended => field("ended", &true),
-                HomeChange::Handled { link, .. } => field("handled", link),
-                HomeChange::Unlinked(link) => field("unlinked", link),
-                HomeChange::Owns(_, queue) => field("owns", &queue.0),
-            }
-        }
-        Definition::Namespace(id, state) => {
-            field(if state.is_deleted { "deleted-namespace" } else { "changed-namespace" }, &id.0);
-        }
-        Definition::Consumed(queue) => field("consumed", &queue.0),
-        Definition::Exchange(id, _) => field("exchange", &id.0),
+        Definition::Home(id, change) => match change {
+            HomeChange::Joined(node) => add(&[("home", id), ("joined", node)]),
+            HomeChange::Ended => add(&[("home", id), ("ended", &true)]),
+            HomeChange::Handled { link, .. } => add(&[("home", id), ("handled", link)]),
+            HomeChange::Unlinked(link) => add(&[("home", id), ("unlinked", link)]),
+            HomeChange::Owns(_, queue) => add(&[("home", id), ("owns", &queue.0)]),
+        },
+        Definition::Namespace(id, it) if it.is_deleted => add(&[("deleted-namespace", &id.0)]),
+        Definition::Namespace(id, _) => add(&[("changed-namespace", &id.0)]),
+        Definition::Consumed(queue) => add(&[("consumed", &queue.0)]),
+        Definition::Exchange(id, _) => add(&[("exchange", &id.0)]),
         Definition::Listeners { exchange, shards, are_added } => {
-            let shards: Vec<_> = shards.iter().map(|shard| shard.to_string()).collect();
-            field("exchange", &exchange.0);
-            field(if *are_added { "listeners" } else { "removed-listeners" }, &shards.join(","));
+            let name = if *are_added { "listeners" } else { "removed-listeners" };
+            add(&[("exchange", &exchange.0), (name, &list(shards.iter()))]);
         }
         Definition::Label { binding: (_, exchange, key), .. } => {
-            field("exchange", &exchange.0);
-            field("labeled-binding", &String::from_utf8_lossy(key));
+            add(&[("exchange", &exchange.0), ("labeled-binding", &String::from_utf8_lossy(key))]);
         }
     }
 }
 
-fn describe_messages(
-    record: &Record<'_>,
-    field: &mut impl FnMut(&'static str, &dyn std::fmt::Display),
-) {
+fn describe_messages(record: &Record<'_>, add: Add<'_>) {
     match *record {
         Record::Published { exchange, conditions, targets, origin, .. } => {
-            field("exchange", &exchange.0);
-            field("stamp-ms", &conditions.admitted_ms);
+            add(&[("exchange", &exchange.0), ("stamp-ms", &conditions.admitted_ms)]);
             if conditions.deadline_ms != NEVER {
-                field("deadline-ms", &conditions.deadline_ms);
+                add(&[("deadline-ms", &conditions.deadline_ms)]);
             }
             if conditions.not_before_ms > 0 {
-                field("not-before-ms", &conditions.not_before_ms);
+                add(&[("not-before-ms", &conditions.not_before_ms)]);
             }
             if conditions.priority > 0 {
-                field("priority", &conditions.priority);
+                add(&[("priority", &conditions.priority)]);
             }
-            if let Some(origin) = origin {
-                field("moved-from", &format!("{}:{}", origin.queue.0, origin.seq));
-                field("cause", &origin.cause.as_str());
+            if let Some(Origin { queue, seq, cause }) = origin {
+                add(&[("moved-from", &format!("{}:{seq}", queue.0)), ("cause", &cause.as_str())]);
             }
-            field("queues", &list(targets.iter().map(|queue| queue.0.to_string())));
+            add(&[("queues", &list(targets.iter().map(|queue| queue.0)))]);
         }
         Record::Settled { queue, cause, ranges } => {
-            field("queue", &queue.0);
-            field("cause", &cause.as_str());
-            field("messages", &list(ranges.iter().map(range)));
+            let messages = list(ranges.iter().map(range));
+            add(&[("queue", &queue.0), ("cause", &cause.as_str()), ("messages", &messages)]);
         }
         Record::Acked { each } => {
             let each = each.iter().map(|(queue, seq)| format!("{}:{seq}", queue.0));
-            field("queue-messages", &list(each));
+            add(&[("queue-messages", &list(each))]);
         }
         Record::Returned { queue, cause, time_ms, messages, .. } => {
-            field("queue", &queue.0);
-            field("cause", &cause.map_or("unknown", ReturnCause::as_str));
-            field("time-ms", &time_ms);
-            field("attempts", &list(messages.iter().map(returned)));
+            add(&[("queue", &queue.0), ("cause", &cause.map_or("unknown", ReturnCause::as_str))]);
+            add(&[("time-ms", &time_ms), ("attempts", &list(messages.iter().map(returned)))]);
         }
         Record::Forked { from, to, first } => {
-            field("queue", &from.0);
-            field("to-queue", &to.0);
-            field("first", &first);
+            add(&[("queue", &from.0), ("to-queue", &to.0), ("first", &first)]);
         }
         Record::Rewound { queue, first, below } => {
-            field("queue", &queue.0);
-            field("messages", &range(&(first, below.saturating_sub(1))));
+            add(&[("queue", &queue.0), ("messages", &range(&(first, below.saturating_sub(1))))]);
         }
         Record::KeyUsed { key: UsedKey { hash, seq, until_ms }, .. } => {
-            field("key-hash", &format_args!("{hash:032x}"));
-            field("message", &seq);
-            field("until-ms", &until_ms);
+            add(&[
+                ("key-hash", &format!("{hash:032x}")),
+                ("message", &seq),
+                ("until-ms", &until_ms),
+            ]);
         }
         _ => {}
     }
@@ -275,12 +216,6 @@ fn range((first, last): &(u64, u64)) -> String {
     if first == last { first.to_string() } else { format!("{first}..{last}") }
 }
 
-fn list(each: impl Iterator<Item = String>) -> String {
-    let mut list = String::new();
-    for (number, one) in each.enumerate() {
-        let separator = if number == 0 { "" } else { "," };
-        // Writing to a string does not fail.
-        let _ = write!(list, "{separator}{one}");
-    }
-    list
+fn list(each: impl Iterator<Item: Display>) -> String {
+    each.map(|one| one.to_string()).collect::<Vec<_>>().join(",")
 }
