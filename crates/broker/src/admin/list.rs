@@ -12,8 +12,8 @@ use crate::session::Session;
 use crate::session::subscriber::subscriber_queue;
 use courant_engine::exchange::Target;
 use courant_engine::{
-    BindTo, BindingPlace, ExchangeId, ListedBinding, ListedExchange, ListedQueue, MessageId, Name,
-    Part, QueueId, Refusal,
+    BindTo, BindingPlace, Engine, ExchangeId, ListedBinding, ListedExchange, ListedQueue,
+    MessageId, Name, Part, QueueId, Refusal,
 };
 use serde::{Deserialize, Serialize};
 
@@ -130,35 +130,41 @@ impl Session {
     pub(super) fn list(&self, wanted: &ListRequest<'_>) -> Result<Page, Refusal> {
         let (after, count) = (wanted.after, wanted.count);
         let of = wanted.of.map(Resource::bind_to);
-        match wanted.what {
+        Ok(match wanted.what {
             Collection::Queues => {
-                let part = if wanted.with_internal {
-                    self.by_name(after, count, |engine, after, count| {
-                        engine.list_all_queues(self.id, after, count)
-                    })
+                let list = if wanted.with_internal {
+                    Engine::list_all_queues
                 } else {
-                    self.queues(after, count)
+                    Engine::list_queues
                 };
-                part.map(|part| page(part, |name, queue| Item::Queue(name, Box::new(queue))))
+                let part =
+                    self.by_name(after, count, |it, after, count| list(it, self.id, after, count))?;
+                named_page(part, |name, queue| Item::Queue(name, Box::new(queue)))
             }
-            Collection::Exchanges => {
-                self.exchanges(after, count).map(|part| page(part, Item::Exchange))
+            Collection::Exchanges => named_page(self.exchanges(after, count)?, Item::Exchange),
+            Collection::Namespaces => {
+                named_page(self.namespaces(after, count)?, |name, ()| Item::Namespace(name))
             }
-            Collection::Namespaces => self
-                .namespaces(after, count)
-                .map(|part| page(part, |name, ()| Item::Namespace(name))),
-            Collection::Bindings => self.list_bindings(of, after, count),
-            Collection::Subscriptions => self.list_subscriptions(wanted, of),
-            Collection::Sessions => self.list_sessions(wanted),
-            Collection::Workers => self.list_workers(after, count),
-            Collection::Schedules => self.schedules(after, count).map(|(all, has_more)| {
+            Collection::Bindings => {
+                binding_page(self.bindings(of, read(after, read_place)?.as_ref(), count)?)
+            }
+            Collection::Subscriptions => self.list_subscriptions(wanted, of)?,
+            Collection::Sessions => {
+                let (mut found, next) = self.sessions(read(after, |it| it.parse().ok())?, count)?;
+                found.retain(|one| !wanted.is_slow || one.is_slow());
+                page((found, next), Item::Session)
+            }
+            Collection::Workers => {
+                page(self.workers(read(after, |it| it.parse().ok())?, count)?, Item::Worker)
+            }
+            Collection::Schedules => {
+                let (all, has_more) = self.schedules(after, count)?;
                 let next = all.last().map(|last| last.name.clone()).filter(|_| has_more);
-                let items = all.into_iter().map(|one| Item::Schedule(Box::new(one))).collect();
-                Page { items, next }
-            }),
+                page((all, next), |one| Item::Schedule(Box::new(one)))
+            }
             // Messages are listed by [`Self::list_messages`].
-            Collection::Messages => Err(Refusal::BadOption),
-        }
+            Collection::Messages => return Err(Refusal::BadOption),
+        })
     }
 
     pub(super) async fn list_messages(
@@ -181,9 +187,8 @@ impl Session {
         let Some(died) = &wanted.died else {
             let browsed = self.browse(&name, after, count).await;
             let (found, has_more) = browsed.map_err(|refusal| Refused::about(refusal, &name))?;
-            let last = found.last().map(|message| message.id.seq.to_string());
-            let items = found.into_iter().map(|message| Item::Message(Box::new(message))).collect();
-            return Ok(Page { items, next: last.filter(|_| has_more) });
+            let next = found.last().map(|message| message.id.seq).filter(|_| has_more);
+            return Ok(page((found, next), |message| Item::Message(Box::new(message))));
         };
         let mut items = Vec::new();
         for _ in 0..SEARCHED_MAX {
@@ -206,18 +211,6 @@ impl Session {
         Ok(Page { items, next: after.map(|last| last.seq.to_string()) })
     }
 
-    fn list_bindings(
-        &self,
-        of: Option<BindTo<'_>>,
-        after: Option<&str>,
-        count: usize,
-    ) -> Result<Page, Refusal> {
-        let after = read(after, read_place)?;
-        let (bindings, next) = self.bindings(of, after.as_ref(), count)?;
-        let items = bindings.into_iter().map(Item::Binding).collect();
-        Ok(Page { items, next: next.map(|place| write_place(&place)) })
-    }
-
     fn list_subscriptions(
         &self,
         wanted: &ListRequest<'_>,
@@ -231,24 +224,8 @@ impl Session {
             found.extend(lives);
             next = behind;
         }
-        let found = found.into_iter().filter(|one| !wanted.is_slow || one.is_slow());
-        let items = found.map(Item::Subscription).collect();
-        Ok(Page { items, next: next.map(write_subscription_place) })
-    }
-
-    fn list_sessions(&self, wanted: &ListRequest<'_>) -> Result<Page, Refusal> {
-        let after = read(wanted.after, |text| text.parse().ok())?;
-        let (found, next) = self.sessions(after, wanted.count)?;
-        let found = found.into_iter().filter(|one| !wanted.is_slow || one.is_slow());
-        let items = found.map(Item::Session).collect();
-        Ok(Page { items, next: next.map(|slot| slot.to_string()) })
-    }
-
-    fn list_workers(&self, after: Option<&str>, count: usize) -> Result<Page, Refusal> {
-        let after = read(after, |text| text.parse().ok())?;
-        let (workers, next) = self.workers(after, count)?;
-        let items = workers.into_iter().map(Item::Worker).collect();
-        Ok(Page { items, next: next.map(|number| number.to_string()) })
+        found.retain(|one| !wanted.is_slow || one.is_slow());
+        Ok(page((found, next.map(write_subscription_place)), Item::Subscription))
     }
 }
 
@@ -269,9 +246,16 @@ impl Collection {
     }
 }
 
-fn page<T>(part: Part<T>, item: impl Fn(String, T) -> Item) -> Page {
-    let items = part.items.into_iter().map(|(name, one)| item(name.to_string(), one));
-    Page { items: items.collect(), next: part.more.map(|name| name.to_string()) }
+fn page<T>((found, next): (Vec<T>, Option<impl ToString>), item: impl Fn(T) -> Item) -> Page {
+    Page { items: found.into_iter().map(item).collect(), next: next.map(|it| it.to_string()) }
+}
+
+fn named_page<T>(part: Part<T>, item: impl Fn(String, T) -> Item) -> Page {
+    page((part.items, part.more), |(name, one)| item(name.to_string(), one))
+}
+
+pub(super) fn binding_page((found, next): (Vec<ListedBinding>, Option<BindingPlace>)) -> Page {
+    page((found, next.as_ref().map(write_place)), Item::Binding)
 }
 
 /// Parses the cursor of a page.

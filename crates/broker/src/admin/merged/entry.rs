@@ -127,7 +127,7 @@ impl Session {
         let shards = names.iter().map(|name| self.owner(name));
         let shards = shards.fold(ShardSet::NONE, ShardSet::with);
         let others = self.gather_from(shards, request::queue_entries_at(names)).await;
-        Ok(Merged::of_checked((self.here(), Vec::new()), others).map(|parts| {
+        Ok(Merged::of_checked(None, others).map(|parts| {
             let others = parts.into_iter().flat_map(|(_, sent)| sent).map(Entry::from);
             let mut all: Vec<_> = own.into_iter().chain(others).collect();
             all.sort_by_key(|entry| match &entry.item {

@@ -5,12 +5,14 @@ use super::calls::request;
 use crate::admin::overview::{
     Find, FoundQueue, History, Memory, Overview, PROBLEMS, STUCK_MAX, SortBy, Stuck, Volume,
 };
+use crate::delivery::link::Request;
 use crate::error::Refused;
 use crate::options::partition::Boxed;
 use crate::session::Session;
 use crate::stats::StatsSnapshot;
 use courant_engine::Refusal;
 use courant_engine::internal::is_internal;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -49,6 +51,15 @@ pub(crate) struct OverviewPart {
 }
 
 impl Session {
+    /// Combines this shard's value with the responses of the other shards, if there are any.
+    async fn merge<T: DeserializeOwned + Send + 'static>(
+        &self,
+        own: T,
+        request: Request<Result<T, Refusal>>,
+    ) -> Merged<Vec<(u16, T)>> {
+        Merged::of_checked(Some((self.here(), own)), self.gather(request).await)
+    }
+
     /// Returns the sums of the counters. An alarm has its earliest start, and the free disk space
     /// is the lowest of any shard. Requires the inspect permission for the whole namespace.
     pub async fn merged_stats(&self) -> Result<Merged<StatsSnapshot>, Refused> {
@@ -58,12 +69,7 @@ impl Session {
 
     fn stats_of_shards(&self) -> Boxed<'_, Result<Merged<StatsSnapshot>, Refusal>> {
         Box::pin(async move {
-            if !self.is_sharded() {
-                return self.stats().map(Merged::whole);
-            }
-            let own = (self.here(), self.stats_part()?);
-            let others = self.gather(request::stats_at()).await;
-            Ok(Merged::of_checked(own, others).map(|parts| {
+            Ok(self.merge(self.stats_part()?, request::stats_at()).await.map(|parts| {
                 let (mut sums, mut processes) = (StatsSnapshot::default(), HashSet::new());
                 for (_, (mut stats, process)) in parts {
                     if !processes.insert(process) {
@@ -93,9 +99,8 @@ impl Session {
         if !self.is_sharded() {
             return Ok(Merged::whole((overview, top)));
         }
-        let own = (self.here(), self.overview_part(overview, top).map_err(about)?);
-        let others = self.gather(request::overview_at(sort, count)).await;
-        let mut merged = Merged::of_checked(own, others).map(|parts| {
+        let own = self.overview_part(overview, top).map_err(about)?;
+        let mut merged = self.merge(own, request::overview_at(sort, count)).await.map(|parts| {
             let (overview, mut top) = sum_overviews(parts);
             sort_queues(&mut top, sort, sort != SortBy::Name);
             top.truncate(count);
@@ -146,10 +151,9 @@ impl Session {
         }
         // Any shard may have all queues up to the end of the page.
         let count = find.skip.saturating_add(find.count);
-        let own = (self.here(), view.find(&Find { skip: 0, count, ..*find }));
+        let own = view.find(&Find { skip: 0, count, ..*find });
         let request = request::find_at(find.search, find.sort, find.descending, count);
-        let others = self.gather(request).await;
-        Ok(Merged::of_checked(own, others).map(|parts| {
+        Ok(self.merge(own, request).await.map(|parts| {
             let total = parts.iter().map(|(_, (_, total))| total).sum();
             let mut all: Vec<_> = parts.into_iter().flat_map(|(_, (found, _))| found).collect();
             sort_queues(&mut all, find.sort, find.descending);
@@ -161,12 +165,7 @@ impl Session {
     /// of its leader.
     pub async fn merged_history(&self) -> Result<Merged<History>, Refusal> {
         let mut sums = self.history()?;
-        if !self.is_sharded() {
-            return Ok(Merged::whole(sums));
-        }
-        let others = self.gather(request::history_at()).await;
-        let others = others.into_iter().map(|(shard, it)| (shard, it.flatten()));
-        Ok(Merged::of(None, others).map(|parts| {
+        Ok(Merged::of_checked(None, self.gather(request::history_at()).await).map(|parts| {
             // The latest points of all shards are less than one step apart.
             for (_, history) in parts {
                 sums.end_ms = sums.end_ms.max(history.end_ms);
@@ -192,17 +191,14 @@ impl Session {
         users: Vec<String>,
     ) -> Result<Merged<Vec<usize>>, Refusal> {
         let mut sums = self.connections_of(&users)?;
-        if !self.is_sharded() {
-            return Ok(Merged::whole(sums));
-        }
-        let others = self.gather(request::connections_at(users)).await;
-        let others = others.into_iter().map(|(shard, it)| (shard, it.flatten()));
-        Ok(Merged::of(None, others).map(|parts| {
-            for (_, counts) in parts {
-                sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
-            }
-            sums
-        }))
+        Ok(Merged::of_checked(None, self.gather(request::connections_at(users)).await).map(
+            |parts| {
+                for (_, counts) in parts {
+                    sums.iter_mut().zip(counts).for_each(|(sum, count)| *sum += count);
+                }
+                sums
+            },
+        ))
     }
 
     pub(super) fn connections_of(&self, users: &[String]) -> Result<Vec<usize>, Refusal> {
@@ -213,14 +209,11 @@ impl Session {
 
     /// Returns the totals of all queues. Requires the inspect permission for everything.
     pub async fn merged_totals(&self) -> Result<Merged<StoredTotals>, Refusal> {
-        let own = self.stored_totals()?;
-        if !self.is_sharded() {
-            return Ok(Merged::whole(own));
-        }
-        let others = self.gather(request::totals_at()).await;
-        Ok(Merged::of_checked((self.here(), own), others).map(|parts| StoredTotals {
-            messages: parts.iter().map(|(_, it)| it.messages).sum(),
-            bytes: parts.iter().map(|(_, it)| it.bytes).sum(),
+        Ok(self.merge(self.stored_totals()?, request::totals_at()).await.map(|parts| {
+            StoredTotals {
+                messages: parts.iter().map(|(_, it)| it.messages).sum(),
+                bytes: parts.iter().map(|(_, it)| it.bytes).sum(),
+            }
         }))
     }
 

@@ -8,7 +8,7 @@ use super::entry::{Entry, EntryPage};
 use super::position::{Position, split};
 use super::sent::SentEntry;
 use super::{Merged, merge_by_name};
-use crate::admin::list::{Collection, Item, ListRequest, Page, read_place, write_place};
+use crate::admin::list::{Collection, Item, ListRequest, Page, binding_page, read_place};
 use crate::admin::request::Resource;
 use crate::error::Refused;
 use crate::options::partition::Boxed;
@@ -283,8 +283,6 @@ impl Session {
         let BindingPlace { exchange, at } = read_place(place).ok_or(Refusal::BadOption)?;
         let place = BindingPlace { exchange, at: at.filter(|_| shard == self.here()) };
         let (of, start) = (of.map(Resource::bind_to), (Some(&place), self.here() > shard));
-        let (found, next) = self.bindings_from(of, start, count)?;
-        let items = found.into_iter().map(Item::Binding).collect();
-        Ok(Page { items, next: next.map(|place| write_place(&place)) })
+        self.bindings_from(of, start, count).map(binding_page)
     }
 }

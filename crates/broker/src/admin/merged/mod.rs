@@ -120,8 +120,8 @@ impl<T> Merged<Vec<(u16, T)>> {
 
     /// Like [`Self::of`], for a request that has succeeded on this shard. Another shard that
     /// rejects it, for example because its term is ending, counts as missing.
-    fn of_checked(own: (u16, T), others: Vec<(u16, Response<T>)>) -> Self {
-        Self::of(Some(own), others.into_iter().map(|(shard, it)| (shard, it.flatten())))
+    fn of_checked(own: Option<(u16, T)>, others: Vec<(u16, Response<T>)>) -> Self {
+        Self::of(own, others.into_iter().map(|(shard, it)| (shard, it.flatten())))
     }
 }
 

@@ -1,40 +1,56 @@
 //! The form in which shards exchange the entries of a list.
 
 use super::entry::{Details, Entry};
+use crate::admin::browse::BrowsedMessage;
 use crate::admin::connections::{Listening, SessionReport, SubscriptionReport};
 use crate::admin::list::Item;
 use crate::delivery::client_info::{Client, protocol_name};
 use crate::jobs::report::WorkerReport;
 use crate::schedule::ScheduleReport;
-use courant_engine::{ListedBinding, ListedExchange, ListedQueue, ListedSession, SessionId};
-use serde::{Deserialize, Serialize};
+use courant_engine::{
+    ListedBinding, ListedExchange, ListedQueue, ListedSession, PolicyRule, SessionId,
+};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// An [`Entry`] on its way to another shard.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SentEntry {
-    item: SentItem,
+    #[serde(with = "SentItem")]
+    item: Item,
     details: Details,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "Item")]
 enum SentItem {
     Namespace(String),
     Exchange(String, ListedExchange),
     Queue(String, Box<ListedQueue>),
     Binding(ListedBinding),
-    Subscription(Box<Subscription>),
-    Session(Box<Connection>),
-    Worker(Worker),
+    Subscription(#[serde(with = "Subscription")] SubscriptionReport),
+    #[serde(serialize_with = "write_session", deserialize_with = "read_session")]
+    Session(SessionReport),
+    Worker(#[serde(with = "Worker")] WorkerReport),
     Schedule(Box<ScheduleReport>),
+    #[serde(skip)]
+    Message(Box<BrowsedMessage>),
+    #[serde(skip)]
+    Policy(Arc<PolicyRule>),
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+/// A name from a fixed list. Without the alias, serde would try to borrow it from the input.
+type Word = &'static str;
+
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "SubscriptionReport")]
 struct Subscription {
     name: Option<Box<[u8]>>,
     session: SessionId,
     client_id: Box<str>,
-    protocol: String,
+    #[serde(rename = "protocol", deserialize_with = "read_protocol")]
+    door: Word,
     listening: Listening,
     is_stalled: bool,
 }
@@ -54,10 +70,12 @@ struct Connection {
     settled: u64,
 }
 
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Serialize, Deserialize)]
+#[serde(remote = "WorkerReport")]
 struct Worker {
     id: u32,
-    kind: String,
+    #[serde(deserialize_with = "read_kind")]
+    kind: Word,
     namespace: String,
     queue: String,
     done: u64,
@@ -66,94 +84,93 @@ struct Worker {
 
 impl SentEntry {
     /// Converts entries. Messages and policies are never sent, so they are left out.
-    pub(super) fn all(entries: Vec<Entry>) -> Vec<Self> {
-        entries.into_iter().filter_map(Self::new).collect()
-    }
-
-    fn new(Entry { item, details }: Entry) -> Option<Self> {
-        let item = match item {
-            Item::Namespace(name) => SentItem::Namespace(name),
-            Item::Exchange(name, exchange) => SentItem::Exchange(name, exchange),
-            Item::Queue(name, queue) => SentItem::Queue(name, queue),
-            Item::Binding(binding) => SentItem::Binding(binding),
-            Item::Subscription(report) => SentItem::Subscription(Box::new(report.into())),
-            Item::Session(report) => SentItem::Session(Box::new(report.into())),
-            Item::Worker(WorkerReport { id, kind, namespace, queue, done, ready }) => {
-                let kind = kind.to_owned();
-                SentItem::Worker(Worker { id, kind, namespace, queue, done, ready })
-            }
-            Item::Schedule(report) => SentItem::Schedule(report),
-            Item::Message(_) | Item::Policy(_) => return None,
-        };
-        Some(Self { item, details })
+    pub(super) fn all(mut entries: Vec<Entry>) -> Vec<Self> {
+        entries.retain(|entry| !matches!(entry.item, Item::Message(_) | Item::Policy(_)));
+        entries.into_iter().map(|Entry { item, details }| Self { item, details }).collect()
     }
 }
 
 impl From<SentEntry> for Entry {
     fn from(SentEntry { item, details }: SentEntry) -> Self {
-        let item = match item {
-            SentItem::Namespace(name) => Item::Namespace(name),
-            SentItem::Exchange(name, exchange) => Item::Exchange(name, exchange),
-            SentItem::Queue(name, queue) => Item::Queue(name, queue),
-            SentItem::Binding(binding) => Item::Binding(binding),
-            SentItem::Subscription(sent) => Item::Subscription((*sent).into()),
-            SentItem::Session(sent) => Item::Session((*sent).into()),
-            SentItem::Worker(Worker { id, kind, namespace, queue, done, ready }) => {
-                let kind = ["purge", "redrive"].into_iter().find(|known| *known == kind);
-                let kind = kind.unwrap_or("other");
-                Item::Worker(WorkerReport { id, kind, namespace, queue, done, ready })
-            }
-            SentItem::Schedule(report) => Item::Schedule(report),
-        };
         Self { item, details }
     }
 }
 
-impl From<SubscriptionReport> for Subscription {
-    fn from(report: SubscriptionReport) -> Self {
-        let SubscriptionReport { name, session, client_id, door, listening, is_stalled } = report;
-        Self { name, session, client_id, protocol: door.to_owned(), listening, is_stalled }
-    }
+fn read_protocol<'de, D: Deserializer<'de>>(input: D) -> Result<Word, D::Error> {
+    Ok(protocol_name(&String::deserialize(input)?))
 }
 
-impl From<Subscription> for SubscriptionReport {
-    fn from(sent: Subscription) -> Self {
-        let Subscription { name, session, client_id, protocol, listening, is_stalled } = sent;
-        Self { name, session, client_id, door: protocol_name(&protocol), listening, is_stalled }
-    }
+fn read_kind<'de, D: Deserializer<'de>>(input: D) -> Result<Word, D::Error> {
+    let kind = String::deserialize(input)?;
+    Ok(["purge", "redrive"].into_iter().find(|known| *known == kind).unwrap_or("other"))
 }
 
-impl From<SessionReport> for Connection {
-    fn from(report: SessionReport) -> Self {
-        Self {
-            listed: report.listed,
-            client_id: report.client.id,
-            protocol: report.client.door.to_owned(),
-            source: report.client.source,
-            since_ms: report.since_ms,
-            lives: report.lives,
-            bytes: report.bytes,
-            is_stalled: report.is_stalled,
-            dropped: report.dropped,
-            published: report.published,
-            settled: report.settled,
-        }
-    }
+fn write_session<S: Serializer>(report: &SessionReport, output: S) -> Result<S::Ok, S::Error> {
+    let sent = Connection {
+        listed: report.listed.clone(),
+        client_id: report.client.id.clone(),
+        protocol: report.client.door.to_owned(),
+        source: report.client.source,
+        since_ms: report.since_ms,
+        lives: report.lives,
+        bytes: report.bytes,
+        is_stalled: report.is_stalled,
+        dropped: report.dropped,
+        published: report.published,
+        settled: report.settled,
+    };
+    sent.serialize(output)
 }
 
-impl From<Connection> for SessionReport {
-    fn from(sent: Connection) -> Self {
-        let door = protocol_name(&sent.protocol);
-        Self {
-            listed: sent.listed,
-            client: Client { id: sent.client_id, door, source: sent.source, ..Client::default() },
-            since_ms: sent.since_ms,
-            lives: sent.lives,
-            bytes: sent.bytes,
-            is_stalled: sent.is_stalled,
-            dropped: sent.dropped,
-            published: sent.published,
-            settled: sent.settled,
+fn read_session<'de, D: Deserializer<'de>>(input: D) -> Result<SessionReport, D::Error> {
+    let sent = Connection::deserialize(input)?;
+    let door = protocol_name(&sent.protocol);
+    Ok(SessionReport {
+        listed: sent.listed,
+        client: Client { id: sent.client_id, door, source: sent.source, ..Client::default() },
+        since_ms: sent.since_ms,
+        lives: sent.lives,
+        bytes: sent.bytes,
+        is_stalled: sent.is_stalled,
+        dropped: sent.dropped,
+        published: sent.published,
+        settled: sent.settled,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SentEntry;
+    use crate::delivery::link::{decode, encode};
+    use serde_json::json;
+
+    /// Nodes of earlier releases send and expect these names.
+    #[test]
+    fn reports_keep_their_form() {
+        let id = json!({ "index": 1, "generation": 2 });
+        let listed = json!({
+            "id": id, "user": "u", "subscriptions": 1, "open": 2, "open_bytes": 3,
+            "is_stalled": false
+        });
+        let items = [
+            json!({ "Worker": {
+                "id": 1, "kind": "purge", "namespace": "/", "queue": "q", "done": 2, "ready": 3
+            }}),
+            json!({ "Subscription": {
+                "name": [97], "session": id, "client_id": "c", "protocol": "mqtt",
+                "listening": { "Live": ["t", [107], 4] }, "is_stalled": true
+            }}),
+            json!({ "Session": {
+                "listed": listed, "client_id": "c", "protocol": "amqp", "source": null,
+                "since_ms": 1, "lives": 2, "bytes": 3, "is_stalled": true, "dropped": 4,
+                "published": 5, "settled": 6
+            }}),
+        ];
+        for item in items {
+            let bytes = encode(&json!({ "item": item, "details": {} })).unwrap();
+            let entry: SentEntry = decode(&bytes).unwrap();
+            let again: serde_json::Value = decode(&encode(&entry).unwrap()).unwrap();
+            assert_eq!(again["item"], item);
         }
     }
 }
