@@ -17,10 +17,7 @@ use courant_storage::{LaneId, Seq};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-/// The longest wait for a queue chunk to be loaded.
-const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 /// The most message bytes that one call returns, unless a single message is larger.
 const SHOWN_BYTES_MAX: u64 = 8 << 20;
 /// The largest gap between sequence numbers whose times are read in one pass over the WAL.
@@ -181,21 +178,15 @@ impl Session {
         after: (u64, usize),
         with_retained: bool,
     ) -> Result<Part, Refusal> {
-        let shard = Arc::clone(&self.shard);
-        loop {
-            let (loaded, session) = (shard.loaded.notified(), self.id);
-            let part = self.step(|engine, effects| {
-                let id = engine.queue_of(session, Operation::Consume, queue)?;
-                let seen = engine.browse((session, id), after, with_retained, effects);
-                let (messages, has_more) = seen?;
-                Ok(Part { messages, has_more, is_durable: id.is_durable() })
-            })??;
-            if !part.messages.is_empty() || !part.has_more {
-                return Ok(part);
-            }
-            let waited = tokio::time::timeout(PAGE_PATIENCE, loaded).await;
-            waited.map_err(|_| Refusal::BodyUnreadable)?;
-        }
+        let session = self.id;
+        let part = self.step_with_pages(|engine, effects| {
+            let id = engine.queue_of(session, Operation::Consume, queue)?;
+            let (messages, has_more) =
+                engine.browse((session, id), after, with_retained, effects)?;
+            let is_loaded = !messages.is_empty() || !has_more;
+            Ok(is_loaded.then_some(Part { messages, has_more, is_durable: id.is_durable() }))
+        });
+        part.await
     }
 
     /// Permanently removes messages that no consumer holds. Returns one result per message, in
@@ -232,20 +223,12 @@ impl Session {
         if id.shard != SHARD {
             return Err(Refusal::NoSuchMessage);
         }
-        let shard = Arc::clone(&self.shard);
-        loop {
-            let loaded = shard.loaded.notified();
-            let session = self.id;
-            let taken = self.step(|engine, effects| {
-                let queue = engine.queue_of(session, Operation::Consume, queue)?;
-                engine.take_to_move((session, queue), id.seq, effects)
-            })?;
-            if let Some(leaving) = taken? {
-                return Ok(leaving);
-            }
-            let waited = tokio::time::timeout(PAGE_PATIENCE, loaded).await;
-            waited.map_err(|_| Refusal::BodyUnreadable)?;
-        }
+        let session = self.id;
+        let taken = self.step_with_pages(|engine, effects| {
+            let queue = engine.queue_of(session, Operation::Consume, queue)?;
+            engine.take_to_move((session, queue), id.seq, effects)
+        });
+        taken.await
     }
 }
 

@@ -71,9 +71,8 @@ impl Session {
         is_operator: bool,
     ) -> Result<bool, Refused> {
         let id = self.id;
-        let written = self.write_records(|engine, _| {
-            Ok(engine.admit_policy_deletion(id, name, is_operator)?.into_iter().collect())
-        });
+        let written =
+            self.write_records(|engine, _| engine.admit_policy_deletion(id, name, is_operator));
         written.await.map_err(|refusal| self.explained(refusal, name))
     }
 
@@ -227,10 +226,7 @@ impl Session {
             change.0 = label;
         }
         let id = self.id;
-        let written = self.write_records(|engine, _| {
-            Ok(engine.admit_label(id, binding, change)?.into_iter().collect())
-        });
-        written.await.map(drop)
+        self.write_records(|engine, _| engine.admit_label(id, binding, change)).await.map(drop)
     }
 
     /// Names the quota or the permission that an error is about. This also reports a denial.

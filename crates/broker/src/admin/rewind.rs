@@ -2,13 +2,10 @@
 
 use crate::delivery::link::calls;
 use crate::session::Session;
+use crate::session::settle_by_id::page_loaded;
 use courant_engine::{Decided, Effects, Engine, Record, Refusal, SessionId, Since};
 use courant_storage::{Purpose, Ticket, Urgency};
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The longest wait for a queue chunk to be loaded.
-const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Records that are written atomically.
 type Records = Vec<Record<'static>>;
@@ -44,18 +41,9 @@ impl Session {
             return self.preview_rewind_at(shard, queue, since).await?;
         }
         self.sync_settles().await?;
-        let shard = Arc::clone(&self.shard);
-        loop {
-            let (loaded, session) = (shard.loaded.notified(), self.id);
-            let counted = self.step(|engine, effects| {
-                engine.preview_rewind(session, (queue, since), effects)
-            })??;
-            if let Some(messages) = counted {
-                return Ok(messages);
-            }
-            let waited = tokio::time::timeout(PAGE_PATIENCE, loaded).await;
-            waited.map_err(|_| Refusal::BodyUnreadable)?;
-        }
+        let id = self.id;
+        self.step_with_pages(|engine, effects| engine.preview_rewind(id, (queue, since), effects))
+            .await
     }
 
     /// Creates the queue `name` with the messages of `queue` from `since` on, including retained
@@ -108,10 +96,7 @@ impl Session {
             })?;
             match decided {
                 Ok(Some(ticket)) => return Ok(ticket),
-                Ok(None) => {
-                    let waited = tokio::time::timeout(PAGE_PATIENCE, loaded).await;
-                    waited.map_err(|_| Refusal::BodyUnreadable)?;
-                }
+                Ok(None) => page_loaded(loaded).await?,
                 Err(Refusal::TooManyInFlight) => self.log_room().await,
                 Err(refusal) => return Err(refusal),
             }

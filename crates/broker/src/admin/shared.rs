@@ -278,7 +278,7 @@ calls! {
         let id = session.id;
         let written = session.write_records(|engine, _| {
             engine.permit_change(id, &Topology::DeclareNamespace(name))?;
-            Ok(engine.namespace_record(name, &state).into_iter().collect())
+            Ok(engine.namespace_record(name, &state))
         });
         written.await.map(drop)
     }

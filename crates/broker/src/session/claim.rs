@@ -4,6 +4,7 @@ use crate::delivery::body::find;
 use crate::delivery::outlet::Message;
 use crate::memory::pool::SMALL_BYTES_MAX;
 use crate::session::Session;
+use crate::session::settle_by_id::page_loaded;
 use crate::shard::receiver::Received;
 use crate::shard::{Shard, reader};
 use crate::stats::Stats;
@@ -12,10 +13,6 @@ use courant_engine::{
 };
 use courant_storage::{Batch, Offset, Seq};
 use std::sync::Arc;
-use std::time::Duration;
-
-/// The longest time that a claim waits for a queue chunk to be loaded.
-const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 
 /// A message that was claimed without a subscription.
 #[derive(Debug)]
@@ -84,8 +81,7 @@ impl Session {
             let loaded = shard.loaded.notified();
             let begun = self.begin_claim(queue, (settling, visibility_ms))?;
             let Some((delivery, from, found)) = begun else {
-                let waited = tokio::time::timeout(PAGE_PATIENCE, loaded).await;
-                waited.map_err(|_| Refusal::BodyUnreadable)?;
+                page_loaded(loaded).await?;
                 continue;
             };
             Stats::add(&shard.stats.delivered, 1);

@@ -5,14 +5,36 @@ use crate::session::Session;
 use crate::stats::Stats;
 use courant_engine::partition::shard_of_seq;
 use courant_engine::queue::chunks::Position;
-use courant_engine::{Lease, MessageId, Operation, Refusal, Verdict};
+use courant_engine::{Effects, Engine, Lease, MessageId, Operation, Refusal, Verdict};
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::futures::Notified;
 
 /// The longest wait for a queue chunk to be loaded.
 const PAGE_PATIENCE: Duration = Duration::from_secs(10);
 
+/// Waits until the shard has loaded a queue chunk.
+pub(crate) async fn page_loaded(loaded: Notified<'_>) -> Result<(), Refusal> {
+    tokio::time::timeout(PAGE_PATIENCE, loaded).await.map_err(|_| Refusal::BodyUnreadable)
+}
+
 impl Session {
+    /// Repeats a step until it has a result. The step returns `None` if it has requested a queue
+    /// chunk that is not in memory.
+    pub(crate) async fn step_with_pages<T>(
+        &mut self,
+        mut step: impl FnMut(&mut Engine, &mut Effects) -> Result<Option<T>, Refusal>,
+    ) -> Result<T, Refusal> {
+        let shard = Arc::clone(&self.shard);
+        loop {
+            let loaded = shard.loaded.notified();
+            if let Some(done) = self.step(&mut step)?? {
+                return Ok(done);
+            }
+            page_loaded(loaded).await?;
+        }
+    }
+
     /// Acks, nacks or rejects messages of a queue by ID. Requires the consume permission.
     ///
     /// This applies to ready messages and to the unacked deliveries of any session. With a lease,
@@ -67,8 +89,7 @@ impl Session {
             if left.is_empty() {
                 break;
             }
-            let waited = tokio::time::timeout(PAGE_PATIENCE, loaded).await;
-            waited.map_err(|_| Refusal::BodyUnreadable)?;
+            page_loaded(loaded).await?;
         }
         let done = results.iter().filter(|result| result.is_ok()).count() as u64;
         Stats::add(&shard.stats.settled, done);
@@ -125,8 +146,7 @@ impl Session {
             })?;
             let Some(next) = next? else { return Ok(()) };
             if next == from {
-                let waited = tokio::time::timeout(PAGE_PATIENCE, loaded).await;
-                waited.map_err(|_| Refusal::BodyUnreadable)?;
+                page_loaded(loaded).await?;
             }
             from = next;
         }

@@ -164,7 +164,7 @@ impl Session {
             let exchange = engine.source_of(session, name, key)?;
             let (queue, records) = engine.admit_session_queue(session, exchange, key)?;
             logged.get_or_init(|| queue);
-            Ok(records.into())
+            Ok(records)
         })
         .await?;
         logged.into_inner().ok_or(Refusal::NoSuchQueue)

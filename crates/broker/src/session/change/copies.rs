@@ -28,10 +28,8 @@ impl Session {
             let original = self.ask_owner(exchange, request::describe_original(exchange)).await??;
             self.shard.lock().engine.could_bind_copy(id, original.kind, binding)?;
             let Some(copy) = self.registered_copy(exchange, &original).await? else { continue };
-            let bound = self.write_records(|engine, _| {
-                Ok(engine.admit_copy_binding(id, copy, binding)?.into_iter().collect())
-            });
-            match bound.await {
+            match self.write_records(|engine, _| engine.admit_copy_binding(id, copy, binding)).await
+            {
                 Err(Refusal::NoSuchExchange) => {}
                 done => return done.map(drop),
             }
@@ -73,9 +71,8 @@ impl Session {
         if_unused: bool,
     ) -> Result<bool, Refusal> {
         let id = self.id;
-        let deleted = self.write_records(|engine, _| {
-            Ok(engine.admit_copy_deletion(id, name, (only, if_unused))?.into_iter().collect())
-        });
+        let deleted =
+            self.write_records(|engine, _| engine.admit_copy_deletion(id, name, (only, if_unused)));
         match deleted.await {
             Err(Refusal::ExchangeInUse) => Ok(false),
             deleted => deleted.map(|_| true),

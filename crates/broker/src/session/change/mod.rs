@@ -104,9 +104,9 @@ impl Session {
 
     /// Appends the records that `admit` returns, and waits until they and all earlier ones have
     /// been applied. Returns true if there were any.
-    pub(crate) async fn write_records<'r>(
+    pub(crate) async fn write_records<'r, R: IntoIterator<Item = Record<'r>>>(
         &mut self,
-        admit: impl Fn(&mut Engine, &mut Effects) -> Result<Vec<Record<'r>>, Refusal>,
+        admit: impl Fn(&mut Engine, &mut Effects) -> Result<R, Refusal>,
     ) -> Result<bool, Refusal> {
         loop {
             let shard = &self.shard;
@@ -115,6 +115,7 @@ impl Session {
                 let mut has_any = Ok(false);
                 let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
                     has_any = admit(&mut state.engine, &mut state.effects).map(|records| {
+                        let records = Vec::from_iter(records);
                         for record in &records {
                             shard.put(open, state.engine.number(), record);
                         }
@@ -155,10 +156,7 @@ impl Session {
         name: &str,
         options: QueueOptions,
     ) -> Result<String, Refusal> {
-        let name = match name {
-            "" => self.give_queue_name(),
-            name => name.to_owned(),
-        };
+        let name = if name.is_empty() { self.give_queue_name() } else { name.to_owned() };
         self.change(Topology::DeclareQueue(&name, options)).await?;
         Ok(name)
     }
@@ -169,10 +167,7 @@ impl Session {
         name: &str,
         policies: &QueuePolicies,
     ) -> Result<String, Refusal> {
-        let name = match name {
-            "" => self.give_queue_name(),
-            name => name.to_owned(),
-        };
+        let name = if name.is_empty() { self.give_queue_name() } else { name.to_owned() };
         self.change(Topology::DeclareQueueWith(&name, policies)).await?;
         Ok(name)
     }
