@@ -47,7 +47,7 @@ crate::delivery::link::calls! {
         to: Option<Destination<'_>>,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
         session.reject_repetition()?;
-        let results = session.move_local(queue, &messages, to).await?;
+        let results = session.move_messages(queue, &messages, to).await?;
         session.sync_settles().await.map(|()| results)
     }
 }
@@ -64,18 +64,9 @@ impl Session {
         messages: &[MessageId],
         to: Option<Destination<'_>>,
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        match self.other_shard(queue) {
-            Some(shard) => self.move_messages_at(shard, queue, messages.to_vec(), to).await?,
-            None => self.move_local(queue, messages, to).await,
+        if let Some(shard) = self.other_shard(queue) {
+            return self.move_messages_at(shard, queue, messages.to_vec(), to).await?;
         }
-    }
-
-    async fn move_local(
-        &mut self,
-        queue: &str,
-        messages: &[MessageId],
-        to: Option<Destination<'_>>,
-    ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
         let to = Arc::new(to.map(Target::from));
         if let Some(partition) = self.shard.partition.get().cloned() {
             return Box::pin(self.move_across(&partition, queue, messages, &to)).await;

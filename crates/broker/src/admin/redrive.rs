@@ -123,7 +123,7 @@ crate::delivery::link::calls! {
         died: Died<'_>,
         messages: Option<Vec<MessageId>>,
     ) -> Result<Chosen, Refusal> {
-        session.choose_here(queue, &died, messages.as_deref()).await
+        session.choose_dead_letters(queue, &died, messages.as_deref()).await
     }
 
     /// Returns the destinations of one shard's dead letters.
@@ -336,18 +336,10 @@ impl Session {
         died: &Died<'_>,
         messages: Option<&[MessageId]>,
     ) -> Result<Chosen, Refusal> {
-        let Some(shard) = self.other_shard(queue) else {
-            return self.choose_here(queue, died, messages).await;
-        };
-        self.choose_dead_letters_at(shard, queue, *died, messages.map(<[_]>::to_vec)).await?
-    }
-
-    async fn choose_here(
-        &mut self,
-        queue: &str,
-        died: &Died<'_>,
-        messages: Option<&[MessageId]>,
-    ) -> Result<Chosen, Refusal> {
+        if let Some(shard) = self.other_shard(queue) {
+            let messages = messages.map(<[_]>::to_vec);
+            return self.choose_dead_letters_at(shard, queue, *died, messages).await?;
+        }
         let found = match messages {
             Some(named) => self.deaths_at(queue, named).await?,
             None => self.deaths_in(queue, CHOSEN_MAX).await?.0,

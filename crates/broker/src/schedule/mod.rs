@@ -218,19 +218,11 @@ impl Session {
         name: &str,
         change: &ScheduleChange<'_>,
     ) -> Result<(), Refused> {
-        let Some(shard) = self.other_shard(name) else {
-            return self.set_schedule_here(name, change).await;
-        };
-        let set = self.set_schedule_at(shard, name, SentChange::new(change)).await;
-        set.map_err(|refusal| Refused::about(refusal, name))?
-    }
-
-    async fn set_schedule_here(
-        &mut self,
-        name: &str,
-        change: &ScheduleChange<'_>,
-    ) -> Result<(), Refused> {
         let about = |refusal| Refused::about(refusal, name);
+        if let Some(shard) = self.other_shard(name) {
+            let change = SentChange::new(change);
+            return self.set_schedule_at(shard, name, change).await.map_err(about)?;
+        }
         self.shard.lock().engine.namespace_for(self.id, name).map_err(about)?;
         let there = self.schedule(name).map_err(about)?;
         let now_ms = self.shard.clock.wall_ms();
@@ -328,13 +320,9 @@ impl Session {
 
     /// Deletes a schedule.
     pub async fn end_schedule(&mut self, name: &str) -> Result<(), Refusal> {
-        match self.other_shard(name) {
-            Some(shard) => self.end_schedule_at(shard, name).await?,
-            None => self.end_schedule_here(name).await,
+        if let Some(shard) = self.other_shard(name) {
+            return self.end_schedule_at(shard, name).await?;
         }
-    }
-
-    async fn end_schedule_here(&self, name: &str) -> Result<(), Refusal> {
         let ticket = {
             let shard = Arc::clone(&self.shard);
             let mut guard = shard.lock();
@@ -356,12 +344,10 @@ impl Session {
     /// Publishes a schedule's message once, immediately, even if the schedule is paused. This does
     /// not affect its run times. Requires the publish permission for the destination.
     pub async fn run_schedule(&mut self, name: &str) -> Result<(), Refused> {
-        let Some(shard) = self.other_shard(name) else { return self.run_schedule_here(name).await };
-        self.run_schedule_at(shard, name).await.map_err(|refusal| Refused::about(refusal, name))?
-    }
-
-    async fn run_schedule_here(&mut self, name: &str) -> Result<(), Refused> {
         let about = |refusal| Refused::about(refusal, name);
+        if let Some(shard) = self.other_shard(name) {
+            return self.run_schedule_at(shard, name).await.map_err(about)?;
+        }
         let there = self.schedule(name).map_err(about)?;
         let to = there.as_ref().and_then(|(_, schedule)| Definition::read(&schedule.definition));
         if to.is_none_or(|it| self.may_publish(it.to()).is_err()) {

@@ -68,7 +68,7 @@ crate::delivery::link::calls! {
         let properties = envelope::decode_properties(encoded, &mut headers);
         let message = envelope.map(|it| (&properties, it.payload));
         let change = ScheduleChange { cron, zone, missed, paused, to, ttl_ms, message };
-        session.set_schedule_here(name, &change).await
+        session.set_schedule(name, &change).await
     }
 
     pub(super) async fn schedule_message_at(session, name: &str) -> Result<ByteBuf, Refusal> {
@@ -76,11 +76,11 @@ crate::delivery::link::calls! {
     }
 
     pub(super) async fn end_schedule_at(session, name: &str) -> Result<(), Refusal> {
-        session.end_schedule_here(name).await
+        session.end_schedule(name).await
     }
 
     pub(super) async fn run_schedule_at(session, name: &str) -> Result<(), Refused> {
-        session.run_schedule_here(name).await
+        session.run_schedule(name).await
     }
 
     /// Checks on its owner that a destination exists.

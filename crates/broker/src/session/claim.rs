@@ -74,7 +74,7 @@ impl Session {
         visibility_ms: Option<u64>,
     ) -> Result<Claimed, Refusal> {
         if let Some(shard) = self.other_shard(queue) {
-            return Box::pin(self.claim_linked((shard, queue), (settling, visibility_ms))).await;
+            return Ok(self.claim_at(shard, queue, settling, visibility_ms).await??.into_claimed());
         }
         let shard = Arc::clone(&self.shard);
         loop {

@@ -5,7 +5,7 @@ use crate::admin::request::Resource;
 use crate::error::Refused;
 use crate::session::Session;
 use crate::session::subscriber::subscriber_queue;
-use courant_engine::{PolicyValue, QueuePolicies, Refusal, Topology, internal};
+use courant_engine::{PolicyValue, QueuePolicies, Refusal, Topology};
 use std::borrow::Cow;
 
 /// Declares a queue and returns its name. If `name` is empty, the broker generates one.
@@ -64,13 +64,7 @@ pub(super) async fn change(
 
 /// Resolves `mqtt/ID`, the former name of the queue of an MQTT session. Other names stay the same.
 pub(super) async fn current_name<'a>(session: &mut Session, name: &'a str) -> Cow<'a, str> {
-    let Some(id) = name.strip_prefix("mqtt/") else { return name.into() };
-    let current = format!("{}{id}", internal::SESSION);
-    let is_missing = matches!(session.routed().queue(name).await, Err(Refusal::NoSuchQueue));
-    if is_missing && session.routed().queue(&current).await.is_ok() {
-        return current.into();
-    }
-    name.into()
+    session.session_queue(Some(Resource::Queue(name))).await.map_or(name.into(), Cow::Owned)
 }
 
 /// Applies changes to queue settings.

@@ -83,7 +83,10 @@ impl Session {
     }
 
     /// Returns the queue of an MQTT session that a list names by its former name, `mqtt/ID`.
-    async fn session_queue(&mut self, of: Option<Resource<'_>>) -> Option<String> {
+    pub(in crate::admin) async fn session_queue(
+        &mut self,
+        of: Option<Resource<'_>>,
+    ) -> Option<String> {
         let Some(Resource::Queue(name)) = of else { return None };
         let queue = format!("{}{}", internal::SESSION, name.strip_prefix("mqtt/")?);
         let is_missing = self.routed().queue(name).await == Err(Refusal::NoSuchQueue);

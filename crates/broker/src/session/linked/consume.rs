@@ -112,7 +112,7 @@ calls! {
     }
 
     /// Claims one message.
-    async fn claim_at(
+    pub(crate) async fn claim_at(
         session,
         queue: &str,
         settling: Settling,
@@ -145,7 +145,7 @@ impl Taken {
         Self(claimed.delivery, claimed.batch.body(claimed.at).to_vec().into())
     }
 
-    fn into_claimed(self) -> Claimed {
+    pub(crate) fn into_claimed(self) -> Claimed {
         let (Self(delivery, body), mut bodies) = (self, Bodies::new(0));
         let (id, at) = (MessageId { shard: SHARD, seq: delivery.seq }, bodies.add(&body));
         Claimed { id, delivery, batch: bodies.seal(), at }
@@ -324,15 +324,6 @@ impl Session {
             links.counts_every_return = true;
             links.configure();
         }
-    }
-
-    /// Claims a message on another shard.
-    pub(crate) async fn claim_linked(
-        &mut self,
-        (shard, queue): (u16, &str),
-        (settling, visibility_ms): (Settling, Option<u64>),
-    ) -> Result<Claimed, Refusal> {
-        self.claim_at(shard, queue, settling, visibility_ms).await?.map(Taken::into_claimed)
     }
 
     /// Receives messages on another shard.
