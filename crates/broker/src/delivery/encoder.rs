@@ -1,13 +1,12 @@
 //! The encoding side of an outbox: the adapter's outlet and the deliveries that await a disk read.
 
 use crate::delivery::body::{Placed, Source};
-use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
+use crate::delivery::client_info::Client;
+use crate::delivery::outlet::{Discard, Message, Outlet, Tag};
 use crate::delivery::pending::{Item, Queue};
 use crate::memory::pool::{Reservation, SMALL_BYTES_MAX};
-use crate::stats::alarm::Alarm;
-use courant_engine::{Cause, Delivery, Refusal};
+use courant_engine::Delivery;
 use courant_storage::Batch;
-use std::pin::Pin;
 
 /// The size from which bodies are announced to the outlet.
 const LARGE_BYTES: usize = 2048;
@@ -62,7 +61,7 @@ impl Pipe {
 
     /// Drops the outlet, and with it the socket and its buffers.
     pub(crate) fn drop_outlet(&mut self) {
-        self.outlet = Box::new(Released);
+        self.outlet = Box::new(Discard(Client::default()));
     }
 
     /// Encodes the items in `queue` whose bodies are in memory, and moves the rest to `waiting`.
@@ -96,9 +95,6 @@ impl Pipe {
                     }
                     self.queue.deliveries.drain(..count);
                 }
-                Item::Cancelled(tag, cause) if self.waiting.items.is_empty() => {
-                    self.outlet.cancelled(tag, cause);
-                }
                 Item::Run(tag, source, count) => self.put_off(tag, source, count),
                 Item::Reserved(reservation) => self.adopt(*reservation),
                 Item::Gate(_, Some(reservation)) if self.waiting.items.is_empty() => {
@@ -115,21 +111,9 @@ impl Pipe {
                 }
                 Item::Blocked(alarm) => self.outlet.blocked(alarm),
                 Item::Unblocked => self.outlet.unblocked(),
-                Item::Refused(refusal) if self.waiting.items.is_empty() => {
-                    self.outlet.refused(refusal);
-                }
-                Item::Explained(refused) if self.waiting.items.is_empty() => {
-                    self.outlet.refused_because(&refused);
-                }
-                Item::ClosedByAdmin if self.waiting.items.is_empty() => {
-                    self.outlet.closed_by_admin();
-                }
-                Item::Cancelled(..)
-                | Item::Refused(_)
-                | Item::Explained(_)
-                | Item::ClosedByAdmin => {
-                    self.waiting.items.push_back(item);
-                }
+                // The end of a subscription or a session must not overtake its deliveries.
+                _ if self.waiting.items.is_empty() => announce_end(&mut *self.outlet, &item),
+                _ => self.waiting.items.push_back(item),
             }
         }
         self.queue.bytes.clear();
@@ -239,12 +223,8 @@ impl Pipe {
                         hand(&mut *self.outlet, shard, *tag, &placed, batch.body(placed.at()));
                     }
                 }
-                Item::Cancelled(tag, cause) => self.outlet.cancelled(*tag, *cause),
-                Item::Refused(refusal) => self.outlet.refused(*refusal),
-                Item::Explained(refused) => self.outlet.refused_because(refused),
-                Item::ClosedByAdmin => self.outlet.closed_by_admin(),
-                // These never wait.
-                Item::Bytes(_) | Item::Reserved(_) | Item::Blocked(_) | Item::Unblocked => {}
+                // Bytes, reservations and alarms never wait.
+                _ => announce_end(&mut *self.outlet, item),
             }
             self.waiting.items.pop_front();
         }
@@ -255,15 +235,18 @@ impl Pipe {
     pub(crate) fn abandon(&mut self) {
         self.waiting.deliveries.clear();
         (self.waiting_bytes, self.gated_bytes) = (0, 0);
-        for item in self.waiting.items.drain(..) {
-            match item {
-                Item::Cancelled(tag, cause) => self.outlet.cancelled(tag, cause),
-                Item::Refused(refusal) => self.outlet.refused(refusal),
-                Item::Explained(refused) => self.outlet.refused_because(&refused),
-                Item::ClosedByAdmin => self.outlet.closed_by_admin(),
-                _ => {}
-            }
-        }
+        self.waiting.items.drain(..).for_each(|item| announce_end(&mut *self.outlet, &item));
+    }
+}
+
+/// Reports the end of a subscription or of the session. Ignores any other item.
+fn announce_end(outlet: &mut dyn Outlet, item: &Item) {
+    match item {
+        Item::Cancelled(tag, cause) => outlet.cancelled(*tag, *cause),
+        Item::Refused(refusal) => outlet.refused(*refusal),
+        Item::Explained(refused) => outlet.refused_because(refused),
+        Item::ClosedByAdmin => outlet.closed_by_admin(),
+        _ => {}
     }
 }
 
@@ -281,35 +264,6 @@ fn reserve<'a>(outlet: &mut dyn Outlet, run: impl Iterator<Item = &'a Placed> + 
 /// Estimates what a protocol adds to a body: a header, and 8 bytes per AMQP frame of 4 KiB.
 fn framing_bytes(body_bytes: usize) -> usize {
     256 + body_bytes / 500
-}
-
-/// Replaces the outlet of a connection that has ended.
-struct Released;
-
-impl Outlet for Released {
-    fn deliver(&mut self, _: Tag, _: &Message<'_>) {}
-
-    fn cancelled(&mut self, _: Tag, _: Cause) {}
-
-    fn blocked(&mut self, _: Alarm) {}
-
-    fn unblocked(&mut self) {}
-
-    fn refused(&mut self, _: Refusal) {}
-
-    fn bytes(&mut self, _: &mut Vec<u8>) {}
-
-    fn held_bytes(&self) -> usize {
-        0
-    }
-
-    fn flush(&mut self) -> Flush {
-        Flush::Gone
-    }
-
-    fn writable(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        Box::pin(std::future::ready(()))
-    }
 }
 
 fn hand(outlet: &mut dyn Outlet, shard: u16, tag: Tag, placed: &Placed, body: &[u8]) {
