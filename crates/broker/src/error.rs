@@ -3,7 +3,6 @@
 
 use courant_engine::Refusal;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use thiserror::Error;
 
 /// The reason why a broker could not be opened.
@@ -116,21 +115,14 @@ pub enum CodecError {
 }
 
 /// An error together with a message that names the affected object.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[error("{} {}: {sentence}", .refusal.number(), .refusal.name())]
 pub struct Refused {
     /// The error from the catalog.
     pub refusal: Refusal,
     /// A message that gives the cause and the fix, including the relevant names.
     pub sentence: String,
 }
-
-impl fmt::Display for Refused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} {}: {}", self.refusal.number(), self.refusal.name(), self.sentence)
-    }
-}
-
-impl std::error::Error for Refused {}
 
 impl From<Refusal> for Refused {
     fn from(refusal: Refusal) -> Self {

@@ -366,14 +366,8 @@ impl Letter {
         }
         Stats::add(&shard.stats.dead_lettered, 1);
         let _ = shard.update(|state| {
-            let name = state.engine.queue_name(leaving.queue);
-            if let Some((refusal, (namespace, queue))) = progress.rejection().zip(name) {
-                shard.losses.dropped_by_queue(
-                    refusal.name(),
-                    namespace.as_str(),
-                    queue.as_str(),
-                    1,
-                );
+            if let Some(refusal) = progress.rejection() {
+                state.report_drop(shard, leaving.queue, refusal.name());
             }
             if !is_removed {
                 state.engine.end_leaving(leaving, &mut state.effects);

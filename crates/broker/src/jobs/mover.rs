@@ -364,9 +364,7 @@ impl Shard {
     /// Drops a dead letter that has nowhere to go.
     fn drop_leaving(&self, leaving: &Leaving, reason: &'static str) {
         let _ = self.update(|state| {
-            if let Some((namespace, queue)) = state.engine.queue_name(leaving.queue) {
-                self.losses.dropped_by_queue(reason, namespace.as_str(), queue.as_str(), 1);
-            }
+            state.report_drop(self, leaving.queue, reason);
             state.engine.end_leaving(leaving, &mut state.effects);
         });
     }

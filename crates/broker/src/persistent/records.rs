@@ -180,10 +180,9 @@ impl Session {
         properties: &Properties<'_>,
         payload: &[u8],
     ) -> Vec<u8> {
-        let (mut head, mut body) = (Vec::new(), Vec::new());
+        let mut body = Vec::new();
         let publisher = envelope::publisher(&self.reporter.party.user, &self.outbox.client.id);
-        envelope::encode(&mut head, (b"", queue.as_bytes()), &publisher, properties);
-        envelope::put_envelope(&mut body, &head, false);
+        envelope::encode(&mut body, (b"", queue.as_bytes()), &publisher, properties);
         body.extend_from_slice(payload);
         body
     }

@@ -1,7 +1,7 @@
 //! Applies a change to the definition of a schedule.
 
 use super::calendar::Calendar;
-use super::{Definition, Missed, ScheduleChange};
+use super::{Definition, ScheduleChange};
 use crate::error::Refused;
 use courant_engine::{NamespaceId, Refusal, Schedule};
 
@@ -20,17 +20,7 @@ pub(super) fn merge(
     });
     let mut definition = match (&old, change.cron, change.to) {
         (Some((old, _)), ..) => old.clone(),
-        (None, Some(cron), Some(_)) => Definition {
-            cron: cron.to_owned(),
-            zone: "UTC".to_owned(),
-            missed: Missed::default(),
-            paused: false,
-            kind: String::new(),
-            name: String::new(),
-            key: String::new(),
-            ttl_ms: None,
-            owner: None,
-        },
+        (None, Some(_), Some(_)) => Definition { zone: "UTC".to_owned(), ..Definition::default() },
         (None, None, _) => {
             return Err(refused("a new schedule needs a cron expression".to_owned()));
         }

@@ -150,7 +150,7 @@ impl ScheduleMessage {
 }
 
 /// The definition of a schedule, as stored in the WAL.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 struct Definition {
     cron: String,
     zone: String,
@@ -424,10 +424,8 @@ impl Session {
 /// Encodes the message of a schedule for the WAL.
 fn template(definition: &Definition, said: &Properties<'_>, payload: &[u8]) -> Vec<u8> {
     let target = Target::from(definition.to());
-    let (mut envelope, mut body) = (Vec::new(), Vec::new());
-    let publisher = envelope::publisher("", PUBLISHER);
-    envelope::encode(&mut envelope, name_of(target.publish(b"")), &publisher, said);
-    envelope::put_envelope(&mut body, &envelope, false);
+    let (mut body, publisher) = (Vec::new(), envelope::publisher("", PUBLISHER));
+    envelope::encode(&mut body, name_of(target.publish(b"")), &publisher, said);
     body.extend_from_slice(payload);
     body
 }

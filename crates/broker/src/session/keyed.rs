@@ -156,13 +156,6 @@ impl Session {
         Ok(local)
     }
 
-    /// Makes the last denial of another session that of this one.
-    pub(crate) fn take_denial_of(&self, other: &Self) {
-        if let Some(denial) = other.reporter.last.take() {
-            self.reporter.last.set(denial);
-        }
-    }
-
     /// Returns the route of a message on this shard, or `None` if it has neither a queue nor a live
     /// subscriber here.
     pub(crate) fn local_route(&self, message: &Outgoing<'_>) -> Result<Option<Route>, Refusal> {
@@ -190,7 +183,9 @@ impl Session {
             return Ok(true);
         }
         let published = local.publish_keyed(parcel).await;
-        self.take_denial_of(&local);
+        if let Some(denial) = local.reporter.last.take() {
+            self.reporter.last.set(denial);
+        }
         published
     }
 

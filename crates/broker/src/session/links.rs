@@ -134,8 +134,9 @@ pub(crate) enum Change {
 }
 
 /// The type of a `Subscribed`.
-#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 pub(crate) enum Source {
+    #[default]
     Queue,
     Claim,
     Topic,

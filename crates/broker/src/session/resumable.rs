@@ -41,7 +41,7 @@ pub(crate) struct Resumable {
 }
 
 /// All that is needed to start a subscription again.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Description {
     pub(crate) source: Source,

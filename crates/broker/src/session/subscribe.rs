@@ -212,20 +212,10 @@ impl Session {
 
     /// Cancels a subscription.
     pub fn unsubscribe(&mut self, tag: Tag) -> Result<(), Refusal> {
-        let held = self.held.remove(&tag).ok_or(Refusal::NoSuchSubscription)?;
-        match held {
-            Held::Live(id) => {
-                self.shard.router.remove(id);
-                Ok(())
-            }
-            Held::Copies(queue, id) => {
-                self.shard.router.remove_copies(queue, id);
-                Ok(())
-            }
-            Held::Linked { shard, .. } => {
-                self.change_linked(shard, tag, Change::Unsubscribe);
-                Ok(())
-            }
+        match self.held.remove(&tag).ok_or(Refusal::NoSuchSubscription)? {
+            Held::Live(id) => self.shard.router.remove(id),
+            Held::Copies(queue, id) => self.shard.router.remove_copies(queue, id),
+            Held::Linked { shard, .. } => self.change_linked(shard, tag, Change::Unsubscribe),
             Held::Queue(id, own) => {
                 let session = self.id;
                 self.step(|engine, effects| {
@@ -234,9 +224,10 @@ impl Session {
                         engine.close_session_queue(session, queue, effects);
                     }
                     done
-                })?
+                })??;
             }
         }
+        Ok(())
     }
 
     /// Releases the tag of a subscription that the broker has canceled.
@@ -250,10 +241,7 @@ impl Session {
     pub fn credit(&mut self, tag: Tag, more: u32) -> Result<(), Refusal> {
         let session = self.id;
         match self.held.get(&tag) {
-            Some(Held::Queue(id, _)) => {
-                let id = *id;
-                self.step(|engine, _| engine.add_credit(session, id, more))?
-            }
+            Some(&Held::Queue(id, _)) => self.step(|it, _| it.add_credit(session, id, more))?,
             Some(&Held::Linked { shard, is_live: false }) => {
                 self.change_linked(shard, tag, Change::Credit(more));
                 Ok(())

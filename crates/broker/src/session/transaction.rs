@@ -239,32 +239,27 @@ impl Session {
         }
         let checked = checked.and_then(|()| {
             let engine = &state.engine;
-            let settles = match &buffers.transaction {
+            let undone = |nth, refusal| TransactionError { place: batch.len() + nth, refusal };
+            match &buffers.transaction {
                 Transaction::Pending(With::Settles(verdicts)) => {
-                    let mut all = verdicts.iter();
-                    all.try_fold(0, |nth, (selector, _)| {
-                        engine.may_settle(self.id, *selector).map_err(|why| (nth, why))?;
-                        Ok(nth + 1)
+                    verdicts.iter().enumerate().try_for_each(|(nth, (selector, _))| {
+                        engine.may_settle(self.id, *selector).map_err(|why| undone(nth, why))
                     })
                 }
                 Transaction::Pending(With::SettlesIn(queue, verdicts)) => {
-                    let mut all = verdicts.iter();
-                    all.try_fold(0, |nth, (handle, _)| {
+                    verdicts.iter().enumerate().try_for_each(|(nth, (handle, _))| {
                         let may = engine.may_settle_open((self.id, *queue), *handle);
-                        may.map_err(|why| (nth, why))?;
-                        Ok(nth + 1)
+                        may.map_err(|why| undone(nth, why))
                     })
                 }
                 // The caller recognizes a duplicate by its key, not by this error.
                 Transaction::Pending(With::Key(key))
                     if engine.first_with(key.hash, now_ms).is_some() =>
                 {
-                    Err((0, Refusal::TooManyRequests))
+                    Err(undone(0, Refusal::TooManyRequests))
                 }
-                _ => Ok(0),
-            };
-            let undone = |(nth, refusal)| TransactionError { place: batch.len() + nth, refusal };
-            settles.map(drop).map_err(undone)
+                _ => Ok(()),
+            }
         });
         if let Err(undone) = checked {
             buffers.outcomes.extend(batch.iter().map(|_| Err(undone.refusal)));

@@ -299,13 +299,9 @@ impl Shard {
         {
             state.confirm_latency.observe(since.passed_us(), count);
         }
-        while let Some((ticket, _)) = state.waiting.front()
-            && *ticket <= up_to
-        {
-            if let Some((ticket, outbox)) = state.waiting.pop_front() {
-                outbox.note(ticket, ConfirmLevel::Committed);
-                touch(touched, &outbox);
-            }
+        while let Some((ticket, outbox)) = state.waiting.pop_front_if(|it| it.0 <= up_to) {
+            outbox.note(ticket, ConfirmLevel::Committed);
+            touch(touched, &outbox);
         }
         self.dispatch(state, touched);
     }
@@ -313,13 +309,9 @@ impl Shard {
     /// Marks all tickets up to `up_to` as written.
     pub(crate) fn written(&self, up_to: Ticket, touched: &mut Touched) {
         let mut state = self.lock();
-        while let Some((ticket, _)) = state.waiting_written.front()
-            && *ticket <= up_to
-        {
-            if let Some((ticket, outbox)) = state.waiting_written.pop_front() {
-                outbox.note(ticket, ConfirmLevel::Written);
-                touch(touched, &outbox);
-            }
+        while let Some((ticket, outbox)) = state.waiting_written.pop_front_if(|it| it.0 <= up_to) {
+            outbox.note(ticket, ConfirmLevel::Written);
+            touch(touched, &outbox);
         }
     }
 

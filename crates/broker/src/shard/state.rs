@@ -29,6 +29,7 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
 /// The data that the shard's lock protects.
+#[derive(Default)]
 pub(crate) struct State {
     pub(crate) engine: Engine,
     pub(crate) effects: Effects,
@@ -75,37 +76,7 @@ pub(crate) struct State {
 
 impl State {
     pub(crate) fn new(engine: Engine, applied_seq: u64) -> Self {
-        Self {
-            engine,
-            effects: Effects::default(),
-            transient: Transient::default(),
-            accounts: Accounts::default(),
-            is_closing: false,
-            is_resuming: false,
-            applied: Ticket::default(),
-            applied_seq,
-            freeing: 0,
-            settle_pace: Pace::default(),
-            unread: Unread::new(),
-            receivers: HashMap::new(),
-            waiting: VecDeque::new(),
-            waiting_written: VecDeque::new(),
-            outboxes: Vec::new(),
-            tags: Vec::new(),
-            recent: None,
-            placed: Vec::new(),
-            scratch: Scratch::default(),
-            late_schedules: BTreeMap::new(),
-            changed_schedules: Vec::new(),
-            timeline: Timeline::default(),
-            time_in_queue: Histogram::default(),
-            confirm_latency: Histogram::default(),
-            unconfirmed: VecDeque::new(),
-            acked: AckedBatch::default(),
-            tracer: None,
-            #[cfg(feature = "testing")]
-            defect: None,
-        }
+        Self { engine, applied_seq, ..Self::default() }
     }
 
     /// Registers the outbox of a session.
@@ -339,14 +310,14 @@ impl State {
     /// Reports one dropped message for each queue that a message had to skip.
     pub(crate) fn report_full(&self, shard: &Shard, partial: &PartialRoute) {
         for (id, refusal) in &partial.full {
-            if let Some((namespace, queue)) = self.engine.queue_name(*id) {
-                shard.losses.dropped_by_queue(
-                    refusal.name(),
-                    namespace.as_str(),
-                    queue.as_str(),
-                    1,
-                );
-            }
+            self.report_drop(shard, *id, refusal.name());
+        }
+    }
+
+    /// Counts and logs one message that a queue has dropped.
+    pub(crate) fn report_drop(&self, shard: &Shard, id: QueueId, reason: &'static str) {
+        if let Some((namespace, queue)) = self.engine.queue_name(id) {
+            shard.losses.dropped_by_queue(reason, namespace.as_str(), queue.as_str(), 1);
         }
     }
 
@@ -356,14 +327,7 @@ impl State {
     pub(crate) fn skip_full_clients(&self, shard: &Shard, route: &Route) -> Vec<QueueId> {
         let mut targets = route.transient.to_vec();
         for id in targets.extract_if(.., |id| self.over_share(*id) == Some(true)) {
-            if let Some((namespace, queue)) = self.engine.queue_name(id) {
-                shard.losses.dropped_by_queue(
-                    "slow-subscriber",
-                    namespace.as_str(),
-                    queue.as_str(),
-                    1,
-                );
-            }
+            self.report_drop(shard, id, "slow-subscriber");
         }
         targets
     }

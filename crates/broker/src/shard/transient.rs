@@ -86,14 +86,9 @@ impl Transient {
 
     /// Releases one queue's reference to a message.
     pub(crate) fn free(&mut self, seq: u64) {
-        self.release(seq, 1);
-    }
-
-    /// Releases `copies` references to a message.
-    pub(crate) fn release(&mut self, seq: u64, copies: u64) {
         let Some(at) = self.index(seq) else { return };
         let Some(kept) = self.kept.get_mut(at) else { return };
-        let copies = copies.min(kept.copies);
+        let copies = kept.copies.min(1);
         kept.copies -= copies;
         self.bytes -= cost(copies);
         if kept.copies == 0

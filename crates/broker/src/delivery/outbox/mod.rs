@@ -281,10 +281,15 @@ impl Outbox {
 
     /// Waits until the client has caught up with a congested outbox, or the outbox is closed.
     pub async fn drained(&self) {
+        self.flushed_until(|| !self.waits_for_client() || self.is_closed()).await;
+    }
+
+    /// Waits for a condition that a flush or the end of the session can fulfill.
+    async fn flushed_until(&self, is_done: impl Fn() -> bool) {
         loop {
             let news = self.news.notified();
             self.has_waiters.store(true, Ordering::SeqCst);
-            if !self.waits_for_client() || self.is_closed() {
+            if is_done() {
                 return;
             }
             news.await;
@@ -301,14 +306,7 @@ impl Outbox {
 
     /// Waits until all buffered data has been written or the client has disconnected.
     pub async fn emptied(&self) {
-        loop {
-            let news = self.news.notified();
-            self.has_waiters.store(true, Ordering::SeqCst);
-            if self.pressure() == 0 || self.is_gone() {
-                return;
-            }
-            news.await;
-        }
+        self.flushed_until(|| self.pressure() == 0 || self.is_gone()).await;
     }
 
     /// Adds bytes that are not a reply to a request, such as pings.

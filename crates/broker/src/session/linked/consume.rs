@@ -63,13 +63,7 @@ calls! {
             names: (names.0.to_owned(), names.1.to_owned(), names.2.to_owned()),
             label: tag.1.map(Bytes::to_owned),
             options,
-            queue: None,
-            priority: 0,
-            is_acked_by_node: false,
-            is_exclusive: false,
-            is_worker: false,
-            is_stream: false,
-            is_delivering: false,
+            ..Description::default()
         };
         session.subscribe_described(tag.0, description).await
     }
