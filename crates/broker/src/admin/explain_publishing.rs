@@ -5,7 +5,7 @@ use crate::admin::route_preview::routed_parts;
 use crate::delivery::link::calls;
 use crate::message::destination::Destination;
 use crate::session::Session;
-use courant_engine::{Publish, Refusal};
+use courant_engine::Refusal;
 use serde::{Deserialize, Serialize};
 
 /// The most queues that one finding names.
@@ -29,7 +29,7 @@ impl Session {
         match self.reach_of(to) {
             Err(Refusal::NotAllowed) => Ok(vec![denied(to)]),
             reach => {
-                let notes = self.local_component_notes(kind_and_name(to).1);
+                let notes = self.local_component_notes(to.name());
                 Ok(self.explain_reach(to, &[reach?], notes))
             }
         }
@@ -48,19 +48,14 @@ impl Session {
             Err(Refusal::NotAllowed) => return Ok(vec![denied(to)]),
             parts => parts?,
         };
-        let notes = self.explain_components(kind_and_name(to).1).await;
+        let notes = self.explain_components(to.name()).await;
         Ok(self.explain_reach(to, &parts, notes))
     }
 
     fn reach_of(&self, to: Destination<'_>) -> Result<Reach, Refusal> {
-        let publish = match to {
-            Destination::Queue(name) => Publish::Queue(name),
-            Destination::Topic(name) => Publish::Topic(name),
-            Destination::Exchange(name, key) => Publish::Exchange(name, key),
-        };
         let (names, count) = {
             let state = self.shard.lock();
-            let route = state.engine.resolve(self.id, publish)?;
+            let route = state.engine.resolve(self.id, to.publish())?;
             let names = route.queues().filter_map(|id| state.engine.policies_of(id));
             let visible =
                 names.filter(|(name, _)| state.engine.list_queue(self.id, name.as_str()).is_ok());
@@ -101,7 +96,7 @@ impl Session {
     }
 
     fn explain_unrouted(&self, to: Destination<'_>) -> Finding {
-        let (kind, name) = kind_and_name(to);
+        let (kind, name, _) = to.parts();
         let reason = match to {
             Destination::Exchange(_, key) => format!(
                 "no binding of exchange {name} matches the routing key {:?}",
@@ -120,16 +115,8 @@ calls! {
     }
 }
 
-fn kind_and_name(to: Destination<'_>) -> (&'static str, &str) {
-    match to {
-        Destination::Queue(name) => ("queue", name),
-        Destination::Topic(name) => ("topic", name),
-        Destination::Exchange(name, _) => ("exchange", name),
-    }
-}
-
 fn denied(to: Destination<'_>) -> Finding {
-    let (kind, name) = kind_and_name(to);
+    let (kind, name, _) = to.parts();
     let sentence = format!(
         "You lack the publish permission for {kind} {name}. Ask an administrator for a role whose \
          publish patterns match it."

@@ -1,7 +1,7 @@
 //! Previews the route of a message without publishing it.
 
 use crate::delivery::link::calls;
-use crate::message::destination::{Destination, Target};
+use crate::message::destination::{Destination, Target, name_of};
 use crate::session::Session;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::partition::ShardSet;
@@ -27,15 +27,9 @@ impl Session {
     /// Returns the route that a message with these headers would take. Requires the publish or
     /// inspect permission for the destination.
     pub fn trace(&self, to: Destination<'_>, headers: &[Header<'_>]) -> Result<Trace, Refusal> {
-        let (name, key) = match to {
-            Destination::Queue(name) => ("", name.as_bytes()),
-            Destination::Topic(name) => (name, &b""[..]),
-            Destination::Exchange(name, key) => (name, key),
-        };
-        let (name, key) = (name.to_owned(), key.to_vec());
-        let to = Target::from(to);
+        let (names, to) = (name_of(to.publish()), Target::from(to));
         let found = self.shard.lock().engine.trace(self.id, to.publish(b""), headers)?;
-        let lives = self.shard.router.targets(&found.route, (name.as_bytes(), &key)).len();
+        let lives = self.shard.router.targets(&found.route, names).len();
         Ok(Trace { steps: found.steps, queues: found.queues, lives })
     }
 
@@ -92,9 +86,7 @@ pub(super) fn deciding_name(to: Destination<'_>) -> &str {
         Destination::Exchange(name @ ("" | ALL_TOPICS), key) => {
             std::str::from_utf8(key).unwrap_or(name)
         }
-        Destination::Queue(name) | Destination::Topic(name) | Destination::Exchange(name, _) => {
-            name
-        }
+        _ => to.name(),
     }
 }
 

@@ -11,7 +11,7 @@ use crate::session::publish::Outgoing;
 use courant_engine::exchange::has_wildcard;
 use courant_engine::{
     BindTo, ExchangeKind, ExchangeOptions, Header, ListedExchange, MessageId, Operation, Policy,
-    Properties, Publish, QueueOptions, QueuePolicies, Refusal,
+    Properties, QueueOptions, QueuePolicies, Refusal,
 };
 use serde_bytes::Bytes;
 use std::sync::Arc;
@@ -219,21 +219,13 @@ impl Routed<'_> {
 
     /// See [`Session::original_of`]. This asks only the shard that owns the destination.
     pub async fn original_of(self, message: &Outgoing<'_>) -> Option<(MessageId, u32)> {
-        let to = destination_of(self.0.known.get(message.to.0 as usize)?.publish());
+        let to = Destination::of(self.0.known.get(message.to.0 as usize)?.publish());
         let Some(shard) = self.0.other_shard(deciding_name(to)) else {
             return self.0.original_of(message);
         };
         let (to, key) = (Target::from(to), Bytes::new(message.properties.dedup_key?));
-        let (to, headers) = (destination_of(to.publish(b"")), message.properties.headers.to_vec());
+        let (to, headers) = (Destination::of(to.publish(b"")), message.properties.headers.to_vec());
         self.0.look_up_original(shard, to, key, headers).await.ok()?
-    }
-}
-
-fn destination_of(to: Publish<'_>) -> Destination<'_> {
-    match to {
-        Publish::Queue(name) => Destination::Queue(name),
-        Publish::Topic(name) => Destination::Topic(name),
-        Publish::Exchange(name, key) => Destination::Exchange(name, key),
     }
 }
 

@@ -41,11 +41,7 @@ impl From<Publish<'_>> for Address {
 
 impl Address {
     pub(crate) fn publish(&self) -> Publish<'_> {
-        match self {
-            Self::Queue(name) => Publish::Queue(name),
-            Self::Topic(name) => Publish::Topic(name),
-            Self::Exchange(name, key) => Publish::Exchange(name, key),
-        }
+        self.destination().publish()
     }
 
     pub(crate) fn destination(&self) -> Destination<'_> {
@@ -56,22 +52,12 @@ impl Address {
         }
     }
 
-    /// Returns the name of the queue, topic or exchange.
-    pub(crate) fn name(&self) -> &str {
-        let (Self::Queue(name) | Self::Topic(name) | Self::Exchange(name, _)) = self;
-        name
-    }
-
     /// Hashes a key together with this destination. The keys of publishers use another hash
     /// function (`session/dedup.rs`), so they cannot collide with these.
     pub(crate) fn hash_key(&self, namespace: &str, key: &[u8]) -> u128 {
-        let (kind, routing_key): (&[u8], &[u8]) = match self {
-            Self::Queue(_) => (b"queue", b""),
-            Self::Topic(_) => (b"topic", b""),
-            Self::Exchange(_, routing_key) => (b"exchange", routing_key.as_slice()),
-        };
+        let (kind, name, routing_key) = self.destination().parts();
         let mut hasher = Sha512_256::new();
-        for part in [namespace.as_bytes(), kind, self.name().as_bytes(), routing_key, key] {
+        for part in [namespace.as_bytes(), kind.as_bytes(), name.as_bytes(), routing_key, key] {
             hasher.update((part.len() as u64).to_le_bytes());
             hasher.update(part);
         }

@@ -345,7 +345,8 @@ impl Session {
             // The later rows of a destination must not overtake one that has to wait.
             let waits = refusal.retry() == Retry::Later;
             pending.retain(|(at, _)| {
-                let is_later = *at > first && parcels[*at].to.name() == parcels[first].to.name();
+                let name = |at: usize| parcels[at].to.destination().name();
+                let is_later = *at > first && name(*at) == name(first);
                 let fails = *at == first || waits && is_later;
                 if fails {
                     results[*at] = Err(refusal);

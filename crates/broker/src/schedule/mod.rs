@@ -200,11 +200,7 @@ impl Definition {
     }
 
     fn set_to(&mut self, to: Destination<'_>) {
-        let (kind, name, key) = match to {
-            Destination::Queue(name) => ("queue", name, &b""[..]),
-            Destination::Topic(name) => ("topic", name, &b""[..]),
-            Destination::Exchange(name, key) => ("exchange", name, key),
-        };
+        let (kind, name, key) = to.parts();
         (self.kind, self.name) = (kind.to_owned(), name.to_owned());
         self.key = String::from_utf8_lossy(key).into_owned();
     }

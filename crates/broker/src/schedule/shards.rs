@@ -92,8 +92,6 @@ crate::delivery::link::calls! {
 impl Session {
     /// Fails if the destination does not exist or this session may not publish to it.
     pub(super) async fn look_at(&self, to: Destination<'_>) -> Result<(), Refused> {
-        let (Destination::Queue(name) | Destination::Topic(name) | Destination::Exchange(name, _)) =
-            to;
         let address = Address::from(Target::from(to).publish(b""));
         let mut found = self.probe_destination(&address);
         if let Some(partition) = self.shard.partition.get()
@@ -106,7 +104,7 @@ impl Session {
                 found = Box::pin(call).await.flatten();
             }
         }
-        found.map_err(|refusal| Refused::about(refusal, name))
+        found.map_err(|refusal| Refused::about(refusal, to.name()))
     }
 
     fn probe_destination(&self, to: &Address) -> Result<(), Refusal> {

@@ -79,7 +79,7 @@ pub(super) async fn explain_publishing(
     session: &mut Session,
     to: Destination<'_>,
 ) -> Result<Vec<Finding>, Refused> {
-    let (Destination::Queue(name) | Destination::Topic(name) | Destination::Exchange(name, _)) = to;
+    let name = to.name();
     session.routed().explain_publishing(to).await.map_err(|refusal| Refused::about(refusal, name))
 }
 
