@@ -476,7 +476,7 @@ impl Shard {
         is_durable: bool,
     ) -> Result<Vec<(u64, Arc<LastDeath>)>, Refusal> {
         let all: Vec<_> = {
-            let known = cache.lock();
+            let known = cache.0.lock();
             seqs.iter().map(|&seq| (seq, known.get(&seq).cloned())).collect()
         };
         let (mut found, mut new) = (Vec::new(), Vec::new());

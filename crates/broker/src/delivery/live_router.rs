@@ -12,10 +12,11 @@ use courant_engine::exchange::{Endpoint, Key, Table};
 use courant_engine::{ExchangeId, ExchangeKind, QueueId, Route};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
+use parking_lot::RwLock;
 use std::collections::BTreeSet;
 use std::ops::Bound;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockWriteGuard};
 
 /// One live subscriber.
 pub(crate) struct LiveTarget {
@@ -106,7 +107,7 @@ impl Router {
     /// Returns the live subscribers of a route. Each exchange matches either the routing key or,
     /// where that serves as the key, the topic's name.
     pub(crate) fn targets(&self, route: &Route, (name, key): (&[u8], &[u8])) -> LiveTargets {
-        let lists = self.lists.read().unwrap_or_else(PoisonError::into_inner);
+        let lists = self.lists.read();
         let mut found = Vec::new();
         for (at, exchange) in route.through.iter().enumerate() {
             if let Some(table) = lists.tables.get(exchange) {
@@ -142,7 +143,7 @@ impl Router {
         key: &[u8],
         target: LiveTarget,
     ) -> LiveId {
-        let mut lists = self.write();
+        let mut lists = self.lists.write();
         let id = LiveId(lists.next);
         lists.next += 1;
         let key = Key::from(key);
@@ -156,7 +157,7 @@ impl Router {
 
     /// Adds a subscriber to copies of a queue's new messages.
     pub(crate) fn add_copies(&self, queue: QueueId, target: LiveTarget) -> LiveId {
-        let mut lists = self.write();
+        let mut lists = self.lists.write();
         let id = LiveId(lists.next);
         lists.next += 1;
         target.outbox.count_live(true);
@@ -167,7 +168,7 @@ impl Router {
 
     /// Removes a subscriber to copies of a queue's new messages.
     pub(crate) fn remove_copies(&self, queue: QueueId, id: LiveId) {
-        let mut lists = self.write();
+        let mut lists = self.lists.write();
         let Some(there) = lists.copies.get_mut(&queue) else { return };
         there
             .extract_if(.., |(it, _)| *it == id)
@@ -181,7 +182,7 @@ impl Router {
     /// Returns up to `max` subscriptions that follow `after`.
     pub(crate) fn after(&self, after: Option<LiveId>, max: usize) -> Vec<ListedLive> {
         let first = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let lists = self.lists.read().unwrap_or_else(PoisonError::into_inner);
+        let lists = self.lists.read();
         let next = lists.order.range((first, Bound::Unbounded)).take(max);
         next.filter_map(|id| {
             let (place, target) = lists.targets.get(id)?;
@@ -193,7 +194,7 @@ impl Router {
 
     /// Removes a subscriber.
     pub(crate) fn remove(&self, id: LiveId) {
-        let gone = self.write().remove(id);
+        let gone = self.lists.write().remove(id);
         if let Some((Place { exchange, kind, key }, _)) = gone {
             self.counters.raise(slot_of_binding(exchange, kind, &key));
         }
@@ -212,15 +213,12 @@ impl Router {
 
     /// Removes and returns the subscribers of a deleted exchange.
     pub(crate) fn remove_exchange(&self, exchange: ExchangeId) -> Vec<Arc<LiveTarget>> {
-        let table = {
-            let lists = self.lists.read().unwrap_or_else(PoisonError::into_inner);
-            lists.tables.contains_key(&exchange)
-        };
+        let table = self.lists.read().tables.contains_key(&exchange);
         if table { self.remove_where(|place, _| place.exchange == exchange) } else { Vec::new() }
     }
 
     fn remove_where(&self, is_it: impl Fn(&Place, &LiveTarget) -> bool) -> Vec<Arc<LiveTarget>> {
-        let mut lists = self.write();
+        let mut lists = self.lists.write();
         let all = lists.targets.iter();
         let mut gone: Vec<_> =
             all.filter(|(_, (place, target))| is_it(place, target)).map(|(id, _)| *id).collect();
@@ -231,9 +229,5 @@ impl Router {
             self.counters.raise_all();
         }
         gone
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Lists> {
-        self.lists.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -3,8 +3,9 @@
 use crate::jobs::report::WorkerReport;
 use crate::message::dead_letter::LastDeath;
 use courant_engine::Refusal;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 /// The most deaths that are cached.
 const KNOWN_MAX: usize = 20_000;
@@ -19,15 +20,11 @@ const IDS_PER_SHARD: u32 = 1 << 24;
 
 /// The last death of each message, by sequence number.
 #[derive(Debug, Default)]
-pub(crate) struct Deaths(Mutex<HashMap<u64, Arc<LastDeath>>>);
+pub(crate) struct Deaths(pub(crate) Mutex<HashMap<u64, Arc<LastDeath>>>);
 
 impl Deaths {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<u64, Arc<LastDeath>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn remember(&self, found: &[(u64, Arc<LastDeath>)]) {
-        let mut known = self.lock();
+        let mut known = self.0.lock();
         if known.len() + found.len() > KNOWN_MAX {
             known.clear();
         }
@@ -46,14 +43,10 @@ struct Tasks {
 }
 
 impl Redrives {
-    fn lock(&self) -> MutexGuard<'_, Tasks> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the redrives whose IDs follow `after`, in order.
     pub(crate) fn after(&self, after: Option<u32>) -> Vec<WorkerReport> {
         let first = after.map_or(0, |after| after.saturating_add(1));
-        self.lock().running.range(first..).map(|(_, report)| report.clone()).collect()
+        self.0.lock().running.range(first..).map(|(_, report)| report.clone()).collect()
     }
 
     pub(crate) fn begin(
@@ -62,7 +55,7 @@ impl Redrives {
         queue: &str,
         ready: u64,
     ) -> Result<u32, Refusal> {
-        let mut tasks = self.lock();
+        let mut tasks = self.0.lock();
         if tasks.running.len() >= TASKS_MAX {
             return Err(Refusal::TooManyRequests);
         }
@@ -74,11 +67,11 @@ impl Redrives {
     }
 
     pub(crate) fn end(&self, id: u32) {
-        self.lock().running.remove(&id);
+        self.0.lock().running.remove(&id);
     }
 
     pub(crate) fn note(&self, id: u32, moved: u64, left: u64) {
-        if let Some(report) = self.lock().running.get_mut(&id) {
+        if let Some(report) = self.0.lock().running.get_mut(&id) {
             report.done += moved;
             report.ready = left;
         }

@@ -11,9 +11,10 @@ use crate::stats::Stats;
 use courant_engine::internal::is_internal;
 use courant_engine::{Name, NamespaceId, QueueId, Record, Round, SampledQueue, Totals};
 use courant_storage::{LaneId, Seq};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The interval between rounds.
@@ -168,30 +169,26 @@ struct Kept {
 pub(crate) struct Samples(Mutex<Kept>);
 
 impl Samples {
-    fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// The last round.
     pub(crate) fn last(&self) -> Arc<Sample> {
-        Arc::clone(&self.lock().last)
+        Arc::clone(&self.0.lock().last)
     }
 
     /// Returns the time of the first round.
     pub(crate) fn started_ms(&self) -> u64 {
-        self.lock().started_ms
+        self.0.lock().started_ms
     }
 
     /// The points of the whole broker, and when the last one was.
     pub(crate) fn history(&self) -> (Vec<Point>, u64) {
-        let kept = self.lock();
+        let kept = self.0.lock();
         (kept.all.points(), kept.last.time_ms)
     }
 
     /// Returns a queue's points and the time of the last one, which extrapolates the current
     /// minute.
     pub(crate) fn history_of(&self, id: QueueId, row: Option<&Row>) -> (Vec<Point>, u64) {
-        let kept = self.lock();
+        let kept = self.0.lock();
         let there = kept.queues.get(&id);
         let mut points = there.map(|there| there.points.points()).unwrap_or_default();
         let passed_ms = kept.last.time_ms.saturating_sub(kept.minute_ms);
@@ -319,7 +316,7 @@ impl Sampler {
 
     /// Stores a sample and updates the histories.
     fn note(&mut self, before: &Sample, sample: Sample) {
-        let mut kept = self.samples.lock();
+        let mut kept = self.samples.0.lock();
         let sum = |of: fn(&Row) -> u64| sample.rows.iter().map(of).sum();
         let is_first = before.time_ms == 0;
         if is_first {

@@ -3,9 +3,10 @@
 //! They are held in memory and stored in an internal queue. A message is published and retained
 //! under one lock, so only accepted messages are retained, and in the order of their delivery.
 
+use parking_lot::RwLock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
 use courant_engine::internal::RETAINED;
@@ -153,7 +154,7 @@ impl Retained {
             loop {
                 tokio::time::sleep(EXPIRY_PAUSE).await;
                 let Some((retained, shard)) = weak.upgrade().zip(shard.upgrade()) else { return };
-                retained.write().expire(shard.clock.now_ms());
+                retained.topics.write().expire(shard.clock.now_ms());
             }
         });
         Ok(retained)
@@ -194,7 +195,7 @@ impl Retained {
         }
         if let Some(outcome) = earlier {
             session.buffers.outcomes = vec![outcome];
-            let version = self.read().all.get(retain.topic).map(|it| it.version());
+            let version = self.topics.read().all.get(retain.topic).map(|it| it.version());
             if outcome.ok().and_then(|it| it.id).is_some_and(|id| version > Some(id.seq)) {
                 return Ok(Ok(()));
             }
@@ -213,10 +214,10 @@ impl Retained {
         let deadline_ms = retain.properties.deadline_ms;
         let is_deletion = is_deletion || deadline_ms.is_some_and(|ms| ms <= session.now_ms());
         let before = if is_deletion {
-            self.write().remove(retain.topic)
+            self.topics.write().remove(retain.topic)
         } else {
             let id = writer.store_record(RETAINED, &body, deadline_ms).await?;
-            self.write().insert(RetainedMessage {
+            self.topics.write().insert(RetainedMessage {
                 id,
                 topic: retain.topic.into(),
                 deadline_ms,
@@ -245,7 +246,7 @@ impl Retained {
         if writer.shard.alarms.is_disk_short() || writer.shard.store.usage().is_full {
             return Err(Refusal::DiskFull);
         }
-        let mut topics = self.write();
+        let mut topics = self.topics.write();
         topics.expire(writer.now_ms());
         let freed = topics.all.get(topic).map_or(0, |replaced| replaced.size());
         if topics.bytes > self.bytes_max && size(topic, body) > freed {
@@ -257,7 +258,7 @@ impl Retained {
 
     /// Returns the number of retained messages.
     pub fn count(&self) -> usize {
-        self.read().all.len()
+        self.topics.read().all.len()
     }
 
     /// Waits until every message that has been published so far is also retained, and prevents
@@ -269,27 +270,24 @@ impl Retained {
 
     /// Returns the highest [`RetainedMessage::version`] so far.
     pub fn version(&self) -> u64 {
-        self.read().version
+        self.topics.read().version
     }
 
     /// Returns the retained message of a topic.
     pub fn get(&self, topic: &str, now_ms: u64) -> Option<Arc<RetainedMessage>> {
-        self.read().all.get(topic).filter(|it| it.deadline_ms.is_none_or(|ms| ms > now_ms)).cloned()
+        self.topics
+            .read()
+            .all
+            .get(topic)
+            .filter(|it| it.deadline_ms.is_none_or(|ms| ms > now_ms))
+            .cloned()
     }
 
     /// Returns the next topics that begin with `prefix`, in order. The list is empty at the end.
     pub fn topics(&self, prefix: &str, after: Option<&str>) -> Vec<Arc<str>> {
-        let topics = self.read();
+        let topics = self.topics.read();
         let from = after.map_or(Bound::Included(prefix), Bound::Excluded);
         let names = topics.all.range::<str, _>((from, Bound::Unbounded)).map(|(topic, _)| topic);
         names.take_while(|topic| topic.starts_with(prefix)).take(PAGE).cloned().collect()
-    }
-
-    fn read(&self) -> RwLockReadGuard<'_, Topics> {
-        self.topics.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn write(&self) -> RwLockWriteGuard<'_, Topics> {
-        self.topics.write().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -9,9 +9,10 @@ use crate::options::partition::Partition;
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
 use courant_storage::Ticket;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 /// The links of a session.
 pub(crate) struct Links {

@@ -4,7 +4,6 @@
 
 use crate::shard::Shard;
 use courant_storage::{ReadError, Ticket};
-use std::sync::{MutexGuard, PoisonError};
 
 /// Reads or commits have stalled if none completes for this many ticks.
 const STALL_TICKS: u64 = 100;
@@ -27,19 +26,15 @@ pub(crate) struct Health {
 }
 
 impl Shard {
-    fn health(&self) -> MutexGuard<'_, Health> {
-        self.health.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Runs the read of a message or a page, and records whether it hangs or fails.
     pub(crate) fn watch_read(
         &self,
         seq: u64,
         read: impl FnOnce() -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
-        self.health().running_reads += 1;
+        self.health.lock().running_reads += 1;
         let result = read();
-        let mut health = self.health();
+        let mut health = self.health.lock();
         (health.running_reads, health.read_ticks) = (health.running_reads - 1, 0);
         if let Err(error @ ReadError::Io { .. }) = &result
             && std::mem::replace(&mut health.failure_ticks_left, FAILURE_TICKS) == 0
@@ -53,7 +48,7 @@ impl Shard {
     /// Counts one tick. A cluster watches its commits itself.
     pub(crate) fn check_progress(&self) {
         let is_idle = self.is_replicated() || self.store.in_flight_bytes() == 0;
-        let (committed, mut health) = (self.store.committed(), self.health());
+        let (committed, mut health) = (self.store.committed(), self.health.lock());
         let has_moved = std::mem::replace(&mut health.committed, committed) != committed;
         health.commit_ticks = if is_idle || has_moved { 0 } else { health.commit_ticks + 1 };
         health.read_ticks += u64::from(health.running_reads > 0);
@@ -67,7 +62,7 @@ impl Shard {
 
     /// Describes why the store makes no progress, if it does not.
     pub(crate) fn progress_problem(&self) -> Option<&'static str> {
-        let health = self.health();
+        let health = self.health.lock();
         (health.commit_ticks >= STALL_TICKS)
             .then_some(COMMITS_STALL)
             .or((health.read_ticks >= STALL_TICKS).then_some(READS_STALL))

@@ -118,7 +118,7 @@ pub(crate) struct Shard {
     /// A page of a long queue was read.
     pub(crate) loaded: Notify,
     pub(crate) reader: Arc<Reader>,
-    health: Mutex<health::Health>,
+    health: parking_lot::Mutex<health::Health>,
 }
 
 impl Shard {
@@ -174,7 +174,7 @@ impl Shard {
             scheduler: Wakeup::default(),
             loaded: Notify::new(),
             reader: Arc::default(),
-            health: Mutex::default(),
+            health: parking_lot::Mutex::default(),
         }
     }
 

@@ -13,8 +13,9 @@ use crate::shard::Shard;
 use crate::stats::Stats;
 use courant_engine::{Delivery, Refusal, SessionId};
 use courant_storage::{Batch, FrameMeta, OpenBatch, ReadError, Seq};
+use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 const RUN_MAX: usize = 256;
 
@@ -43,14 +44,10 @@ pub(crate) struct Reader {
 }
 
 impl Reader {
-    fn list(&self) -> MutexGuard<'_, List> {
-        self.list.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a session to the list, or returns false if the reader has stopped. The caller must not
     /// add it twice.
     pub(crate) fn want(&self, outbox: &Arc<Outbox>) -> bool {
-        let mut list = self.list();
+        let mut list = self.list.lock();
         if !list.is_closed {
             list.outboxes.push_back(Arc::clone(outbox));
             self.changed.notify_one();
@@ -60,7 +57,7 @@ impl Reader {
 
     /// Requests a page of a long queue. May be called with the shard's lock held.
     pub(crate) fn want_page(&self, page: u64) {
-        let mut list = self.list();
+        let mut list = self.list.lock();
         if !list.is_closed && !list.pages.contains(&page) {
             list.pages.push_back(page);
             self.changed.notify_one();
@@ -69,7 +66,7 @@ impl Reader {
 
     /// Puts the reads that have failed back on the list.
     pub(crate) fn retry(&self) {
-        let list = &mut *self.list();
+        let list = &mut *self.list.lock();
         if !list.failed_pages.is_empty() || !list.failed_outboxes.is_empty() {
             list.pages.extend(list.failed_pages.drain(..));
             list.outboxes.extend(list.failed_outboxes.drain(..));
@@ -79,13 +76,13 @@ impl Reader {
 
     /// Ends the thread.
     pub(crate) fn close(&self) {
-        let mut list = self.list();
+        let mut list = self.list.lock();
         list.is_closed = true;
         self.changed.notify_all();
     }
 
     fn next(&self) -> Option<Work> {
-        let mut list = self.list();
+        let mut list = self.list.lock();
         loop {
             if list.is_closed {
                 let failed = list.failed_outboxes.pop();
@@ -98,7 +95,7 @@ impl Reader {
             if let Some(outbox) = list.outboxes.pop_front() {
                 return Some(Work::Bodies(outbox));
             }
-            list = self.changed.wait(list).unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut list);
         }
     }
 
@@ -137,7 +134,7 @@ impl Reader {
         if !is_open || has_failed && outbox.is_closed() {
             outbox.abandon();
         } else if again && has_failed {
-            self.list().failed_outboxes.push(outbox);
+            self.list.lock().failed_outboxes.push(outbox);
         } else if again && !self.want(&outbox) {
             outbox.abandon();
         }
@@ -148,7 +145,7 @@ impl Reader {
         if shard.watch_read(page, || Self::bring(shard, page)).is_err() {
             // Callers that wait for the page are not woken, so that they time out.
             if shard.lock().engine.cold(page).is_some() {
-                return self.list().failed_pages.push(page);
+                return self.list.lock().failed_pages.push(page);
             }
             let _ = shard.update(|state| state.engine.page_missed(page));
         } else {

@@ -65,7 +65,7 @@ fn handle_all(link: &Shared, frames: &Bytes) -> Option<()> {
                 if let Some(reporter) = reporter.filter(|_| !denial.is_empty()) {
                     reporter.last.set(decode(denial)?);
                 }
-                let state = &mut *link.lock();
+                let state = &mut *link.state.lock();
                 state.journal.iter_mut().for_each(|journal| journal.retire(id));
                 // The next leader answers an uncommitted ack again.
                 if let Some((_, reply @ None)) = state.replies.iter_mut().find(|it| it.0 == id) {
@@ -101,7 +101,7 @@ fn handle_all(link: &Shared, frames: &Bytes) -> Option<()> {
 
 /// Passes an event to the journal, if the link has one.
 fn note(link: &Shared, kind: u8, mut fields: Fields<'_>) -> Option<()> {
-    let state = &mut *link.lock();
+    let state = &mut *link.state.lock();
     let Some(journal) = &mut state.journal else { return Some(()) };
     if kind != event::DONE {
         return journal.note(kind, fields);
@@ -115,7 +115,7 @@ fn note(link: &Shared, kind: u8, mut fields: Fields<'_>) -> Option<()> {
 
 /// Acks the deliveries for which the client sends no acks, unless it can no longer get them.
 fn send_auto_acks(link: &Shared) {
-    let state = &mut *link.lock();
+    let state = &mut *link.state.lock();
     let handles = state.journal.as_mut().map(|it| std::mem::take(&mut it.auto_acks));
     let is_open =
         !state.is_ended && link.outbox.as_ref().is_some_and(|it| !it.is_closed() && !it.is_gone());
@@ -154,7 +154,7 @@ fn encode_live(
     let (tag, seq) = (fields.u32()?, fields.u64()?);
     last.take_if(|(other, _)| *other != tag);
     if let (_, Some(format)) =
-        last.get_or_insert_with(|| (tag, link.lock().formats.get(&tag).cloned()))
+        last.get_or_insert_with(|| (tag, link.state.lock().formats.get(&tag).cloned()))
     {
         let id = (seq > 0).then_some(MessageId { shard: SHARD, seq });
         encode_stored(&**format, out, fields.0, id)?;

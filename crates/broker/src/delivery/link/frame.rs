@@ -2,7 +2,7 @@
 //! little-endian. Frames that are written while a chunk is on its way share the next chunk.
 
 use bytes::{Buf as _, Bytes, BytesMut};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
 const HEADER_BYTES: usize = 5;
@@ -198,10 +198,6 @@ struct Unsent {
 }
 
 impl Writer {
-    fn lock(&self) -> MutexGuard<'_, Unsent> {
-        self.unsent.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a frame.
     pub(crate) fn frame(&self, kind: u8, write: impl FnOnce(&mut Vec<u8>)) {
         self.append(|out| put(out, kind, write));
@@ -209,7 +205,7 @@ impl Writer {
 
     /// Adds the frames that `write` appends, unless the writer is closed.
     pub(crate) fn append(&self, write: impl FnOnce(&mut Vec<u8>)) {
-        let mut unsent = self.lock();
+        let mut unsent = self.unsent.lock();
         if unsent.bytes.len() > UNSENT_BYTES_MAX {
             *unsent = Unsent { is_closed: true, ..Unsent::default() };
         }
@@ -228,7 +224,7 @@ impl Writer {
 
     /// Makes [`Self::run`] return once the frames so far have been sent.
     pub(crate) fn close(&self) {
-        self.lock().is_closed = true;
+        self.unsent.lock().is_closed = true;
         self.ready.notify_one();
     }
 
@@ -236,7 +232,7 @@ impl Writer {
     pub(crate) async fn run(&self, chunks: mpsc::Sender<Bytes>) {
         loop {
             let (mut bytes, is_closed) = {
-                let mut unsent = self.lock();
+                let mut unsent = self.unsent.lock();
                 unsent.last_bytes = unsent.bytes.len().min(CHUNK_BYTES_MAX);
                 (Bytes::from(std::mem::take(&mut unsent.bytes)), unsent.is_closed)
             };

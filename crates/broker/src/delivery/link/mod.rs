@@ -29,10 +29,11 @@ use bytes::Bytes;
 use courant_engine::{Handle, Refusal, Selector, Verdict};
 use frame::{Reader, Writer, barrier, put, put_field, request};
 use journal::{Journal, Retire};
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
 /// The interval in which at most one client of an unavailable shard is logged.
@@ -121,7 +122,7 @@ impl Link {
 
     /// Returns true if the link has failed or ended.
     pub(crate) fn is_broken(&self) -> bool {
-        self.0.lock().failure.is_some()
+        self.0.state.lock().failure.is_some()
     }
 
     /// Returns true if the link of a node's home has a delivery whose end is not committed.
@@ -172,7 +173,7 @@ impl Link {
     }
 
     fn send_call<R>(&self, call: &Request<R>, retire: Retire, wants_reply: bool) -> u64 {
-        let state = &mut *self.0.lock();
+        let state = &mut *self.0.state.lock();
         // A journal needs the reply in order to forget the request.
         let has_id = wants_reply || state.journal.is_some();
         let id = self.0.send(state, request::CALL, retire, |out, id| {
@@ -185,7 +186,7 @@ impl Link {
 
     /// Acknowledges deliveries.
     pub(crate) fn acknowledge(&self, handles: impl Iterator<Item = Handle> + Clone) {
-        self.0.acknowledge(&mut self.0.lock(), handles);
+        self.0.acknowledge(&mut self.0.state.lock(), handles);
     }
 
     /// Notes a verdict that is about to be sent. Returns the selector that it should have, in case
@@ -206,7 +207,7 @@ impl Link {
 
     /// Sends a frame that begins with a new ID, and expects a reply.
     pub(crate) fn start(&self, kind: u8, write: impl FnOnce(&mut Vec<u8>)) -> Pending {
-        let state = &mut *self.0.lock();
+        let state = &mut *self.0.state.lock();
         let id = self.0.send(state, kind, Retire::Answered, |out, id| {
             out.extend_from_slice(&id.to_le_bytes());
             write(out);
@@ -219,19 +220,19 @@ impl Link {
     /// committed their acks. Returns the ID of that report.
     pub(crate) fn barrier(&self, is_synced: bool) -> u64 {
         let point = if is_synced { barrier::COMMITTED } else { barrier::HANDLED };
-        self.0.barrier(&mut self.0.lock(), point)
+        self.0.barrier(&mut self.0.state.lock(), point)
     }
 
     /// Ends the handshake of the client, so that later failures go to its outbox.
     pub(crate) fn end_handshake(&self) -> Result<(), Refusal> {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         state.is_quiet = false;
         state.failure.map_or(Ok(()), Err)
     }
 
     /// Sets or removes the format of a live subscription.
     pub(crate) fn set_format(&self, tag: Tag, format: Option<Arc<dyn LiveFormat>>) {
-        let formats = &mut self.0.lock().formats;
+        let formats = &mut self.0.state.lock().formats;
         drop(match format {
             Some(format) => formats.insert(tag, format),
             None => formats.remove(&tag),
@@ -240,7 +241,7 @@ impl Link {
 
     /// Ends the session at the other end, after all earlier requests.
     pub(crate) fn end(&self, ending: Ending) {
-        let state = &mut *self.0.lock();
+        let state = &mut *self.0.state.lock();
         if !std::mem::replace(&mut state.is_ended, true) {
             self.0.send(state, request::END, Retire::Answered, |out, _| out.push(ending as u8));
             self.0.writer.close();
@@ -278,12 +279,8 @@ impl Shared {
         Arc::new(Self { shard, outbox, writer, state, news })
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn with_journal<T>(&self, work: impl FnOnce(&mut Journal) -> T) -> Option<T> {
-        self.lock().journal.as_deref_mut().map(work)
+        self.state.lock().journal.as_deref_mut().map(work)
     }
 
     /// Sends a request, and returns its ID. `write` gets that ID too.
@@ -342,7 +339,7 @@ impl Shared {
     async fn wait_until(&self, is_done: impl Fn(&State) -> bool) {
         loop {
             let news = self.news.notified();
-            if is_done(&self.lock()) {
+            if is_done(&self.state.lock()) {
                 return;
             }
             news.await;
@@ -373,7 +370,7 @@ impl Shared {
     }
 
     fn fail_with(&self, refusal: Refusal, mut sentence: Option<String>, is_by_admin: bool) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if state.failure.is_some() {
             return;
         }
@@ -432,7 +429,7 @@ impl Pending {
     /// Returns `Some` if the leader has reported that this publish waits for capacity. The value is
     /// true if the publisher consumes from a queue that the message goes to.
     pub(crate) fn blocked(&self) -> Option<bool> {
-        self.blocked_in(&self.shared.lock())
+        self.blocked_in(&self.shared.state.lock())
     }
 
     fn blocked_in(&self, state: &State) -> Option<bool> {
@@ -462,7 +459,7 @@ impl Pending {
 
     /// Returns the reply or the link's failure, or `None` if there is neither yet.
     pub(crate) fn take(&self) -> Option<Result<Bytes, Refusal>> {
-        let state = self.shared.lock();
+        let state = self.shared.state.lock();
         let found = state.replies.iter().find(|(id, _)| *id == self.id);
         found.and_then(|(_, reply)| reply.clone()).map(Ok).or(state.failure.map(Err))
     }
@@ -470,7 +467,7 @@ impl Pending {
 
 impl Drop for Pending {
     fn drop(&mut self) {
-        let mut state = self.shared.lock();
+        let mut state = self.shared.state.lock();
         let at = state.replies.iter().position(|(id, _)| *id == self.id);
         let is_open = at.is_some_and(|at| state.replies.swap_remove(at).1.is_none());
         drop(state);

@@ -13,10 +13,11 @@ use crate::options::partition::{Partition, Tunnel};
 use crate::stats::losses::Losses;
 use bytes::Bytes;
 use courant_engine::Refusal;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
@@ -115,10 +116,6 @@ impl Stream {
         this
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Opens the link of a session. `first` is that of its connection, if it is a further one.
     pub(crate) fn open(
         self: &Arc<Self>,
@@ -127,12 +124,12 @@ impl Stream {
         outbox: Arc<Outbox>,
     ) -> Link {
         let beside = first.and_then(|it| it.0.with_journal(|journal| journal.id));
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         state.last_link += 1;
         let id = state.last_link;
         let link = Shared::new(self.shard, Some(outbox));
         {
-            let mut own = link.lock();
+            let mut own = link.state.lock();
             own.is_quiet = hello.is_connection;
             own.journal = Some(Box::new(Journal::new(id, Hello { beside, ..hello })));
         }
@@ -146,8 +143,8 @@ impl Stream {
 
     /// Returns the connections that wait for a reply.
     pub(crate) fn waiting_connections(&self) -> Vec<usize> {
-        let state = self.lock();
-        let waiting = state.links.values().filter(|it| it.link.lock().is_waiting());
+        let state = self.state.lock();
+        let waiting = state.links.values().filter(|it| it.link.state.lock().is_waiting());
         waiting.filter_map(|it| Some(it.link.outbox.as_ref()?.connection_key())).collect()
     }
 
@@ -155,7 +152,7 @@ impl Stream {
     pub(crate) async fn close(&self) {
         let mut status = self.status.subscribe();
         {
-            let state = &mut *self.lock();
+            let state = &mut *self.state.lock();
             state.is_closing = true;
             state.close_if_empty();
         }
@@ -164,7 +161,7 @@ impl Stream {
 
     async fn run(self: Arc<Self>) {
         let (mut home, mut deadline) = (None, Instant::now() + PATIENCE);
-        while home.is_some() || !self.lock().is_closing {
+        while home.is_some() || !self.state.lock().is_closing {
             let shards = &self.partition.shards;
             let last = match timeout_at(deadline, shards.connect_home(self.shard)).await {
                 Ok(Ok(tunnel)) => self.converse(tunnel, &mut home).await,
@@ -199,13 +196,13 @@ impl Stream {
     /// Closes the connections that use the shard.
     fn end(&self, home: &mut Option<u64>, sentence: &str) {
         *home = None;
-        let links = std::mem::take(&mut self.lock().links);
+        let links = std::mem::take(&mut self.state.lock().links);
         if !links.is_empty() {
             let (sessions, cause) = (links.len(), sentence);
             tracing::warn!(sessions, cause, "closing the connections of this node");
         }
         for Entry { link, .. } in links.into_values() {
-            let is_new = link.lock().is_quiet;
+            let is_new = link.state.lock().is_quiet;
             let refusal = if is_new { Refusal::NoLeader } else { Refusal::LeaderChanged };
             link.fail_because(Refused { refusal, sentence: sentence.to_owned() });
         }
@@ -232,7 +229,7 @@ impl Stream {
                         }
                         stream::ACCEPTED => {
                             (*home, verdict) = (Some(id), Some(kind));
-                            self.attach_all(&mut self.lock(), &connection, false);
+                            self.attach_all(&mut self.state.lock(), &connection, false);
                             self.status.send_replace(Status::Connected);
                         }
                         stream::ENDED | stream::UNSUPPORTED => verdict = Some(kind),
@@ -251,7 +248,7 @@ impl Stream {
             was_connected
         });
         {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             state.connection = None;
             state.links.values_mut().for_each(|entry| entry.events = None);
         }
@@ -276,7 +273,7 @@ impl Stream {
 
     /// Sends the first frame. A home that resumes also sends its requests.
     fn begin(self: &Arc<Self>, connection: &Connection, home: u64, is_resuming: bool) {
-        let state = &mut *self.lock();
+        let state = &mut *self.state.lock();
         let all = state.links.values().filter_map(|it| it.link.with_journal(|it| it.state()));
         let (node, links) = (self.partition.shards.node(), is_resuming.then(|| all.collect()));
         let open = encode(&Open { home, node, transient_queues: self.transient_queues, links })
@@ -307,7 +304,7 @@ impl Stream {
                 outbox.flush_news();
             }
             events::run(&link, reader).await;
-            if !this.lock().links.contains_key(&id) {
+            if !this.state.lock().links.contains_key(&id) {
                 link.fail(Refusal::LeaderChanged, false);
             }
             drop(running);
@@ -316,7 +313,7 @@ impl Stream {
 
     /// Passes events to their link, or removes a link that has ended.
     fn pass_on(&self, kind: u8, contents: &Bytes) {
-        let (mut fields, state) = (Fields(contents), &mut *self.lock());
+        let (mut fields, state) = (Fields(contents), &mut *self.state.lock());
         let Some(id) = fields.u64() else { return };
         if kind == stream::UNLINKED {
             state.links.remove(&id);
@@ -328,10 +325,10 @@ impl Stream {
 
     /// Notes the end of a stream, and closes the connections that cannot resume.
     fn detach_all(&self) {
-        let (mut state, mut lost) = (self.lock(), BTreeSet::new());
+        let (mut state, mut lost) = (self.state.lock(), BTreeSet::new());
         // A channel follows the first session of its connection.
         let is_lost = |id: &u64, entry: &mut Entry| {
-            let own = &mut *entry.link.lock();
+            let own = &mut *entry.link.state.lock();
             let Some(journal) = &mut own.journal else { return true };
             journal.detach(own.last_id);
             let is_lost = journal.uses_memory_queue

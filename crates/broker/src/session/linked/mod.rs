@@ -28,14 +28,11 @@ use courant_engine::Refusal;
 use courant_engine::internal::{DELAYED, RECEIPTS};
 use courant_engine::partition::ShardSet;
 use courant_storage::Ticket;
+use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
+use std::sync::{Arc, OnceLock};
 
 impl Links {
     /// Returns the link to a shard, which is opened if necessary.
@@ -48,7 +45,7 @@ impl Links {
                 Some(all) => all[usize::from(shard)].open(hello.clone(), first, outbox.clone()),
                 None => Link::open_for(partition, shard, hello.clone(), Some(outbox.clone())),
             };
-            let mut anchors = connection.get().map(|it| (lock(&it.anchors), &it.outbox));
+            let mut anchors = connection.get().map(|it| (it.anchors.lock(), &it.outbox));
             let anchor = anchors.as_mut().and_then(|(anchors, outbox)| {
                 Some(&*anchors.as_mut()?.entry(shard).or_insert_with(|| open(None, outbox)))
             });
@@ -301,7 +298,7 @@ impl Session {
     /// Takes the links that keep the exclusive queues, if this is the connection's first session.
     fn take_anchors(&self) -> Option<BTreeMap<u16, Link>> {
         let connection = self.links.as_ref()?.connection.get()?;
-        Arc::ptr_eq(&connection.outbox, &self.outbox).then(|| lock(&connection.anchors).take())?
+        Arc::ptr_eq(&connection.outbox, &self.outbox).then(|| connection.anchors.lock().take())?
     }
 
     /// Like [`Self::close`], but also waits until other shards have released what the session held.

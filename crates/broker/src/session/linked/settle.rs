@@ -1,6 +1,5 @@
 //! Acks, nacks and rejects on other shards. A message's sequence number names its shard.
 
-use super::lock;
 use crate::delivery::joint::Part;
 use crate::delivery::link::frame::Fields;
 use crate::delivery::link::{calls, decode_reply, put_handles};
@@ -120,7 +119,7 @@ impl Session {
 
     /// Notes that a nack for another shard prefers the retry delay of its queue.
     pub(crate) fn note_fallback(&self, selector: Selector) {
-        let Some(mut fallbacks) = self.links.as_ref().map(|it| lock(&it.fallbacks)) else { return };
+        let Some(mut fallbacks) = self.links.as_ref().map(|it| it.fallbacks.lock()) else { return };
         if fallbacks.len() >= FALLBACKS_MAX {
             fallbacks.clear();
         }
@@ -133,7 +132,7 @@ impl Session {
         (selector, verdict, text): (Selector, Verdict, &'a str),
     ) -> Sent<'a> {
         let links = self.links.as_ref().filter(|_| matches!(verdict, Verdict::NackFor(_)));
-        let is_fallback = links.is_some_and(|it| lock(&it.fallbacks).remove(&seq_of(selector)));
+        let is_fallback = links.is_some_and(|it| it.fallbacks.lock().remove(&seq_of(selector)));
         let link = self.links.as_ref().and_then(|it| it.open.get(&shard_of_seq(seq_of(selector))));
         let selector = link.map_or(selector, |link| link.note_verdict(selector, verdict));
         (selector, verdict, text, is_fallback)
