@@ -6,15 +6,14 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use courant_wire::binary::{
-    DecodedReply, Destination, PublishHead, Reply, Subscribe, Verdict, decode_reply,
-    request as binary_request,
+    DecodedReply, Destination, PublishHead, Reply, Verdict, decode_reply, request as binary_request,
 };
 use courant_wire::text::{Confirm, DestinationKind, reply, request};
 use courant_wire::{BATCH_MAX, Limits};
 
 use super::access::{Door, Place};
 use super::link::{Link, Refused, refused_binary, unexpected_frame};
-use super::topic::head;
+use super::topic::{head, subscribe};
 use crate::answered::{AnsweredPath, Event, OnEvent, Parser};
 use crate::socket::Socket;
 
@@ -69,33 +68,7 @@ impl AnsweredPath for Queue<'_> {
     }
 
     fn consumer(&self) -> Result<Box<dyn Socket>> {
-        let QueueOptions { acks, credit, .. } = self.options;
-        let mut link = Link::open(self.place.access, self.place.door, false)?;
-        let mut said = Vec::new();
-        match self.place.door {
-            Door::Binary => {
-                let wanted = Subscribe {
-                    sub: 1,
-                    is_auto: !acks,
-                    is_live: false,
-                    is_worker: false,
-                    destination: self.destination(),
-                    subscriber: b"",
-                    credit: Some(credit),
-                    credit_bytes: None,
-                    visibility: None,
-                    priority: 0,
-                };
-                binary_request::subscribe(&mut said, 1, &wanted)?;
-            }
-            Door::Text => {
-                let (name, ack) = (self.place.name, if acks { "manual" } else { "auto" });
-                let line = format!("SUB queue:{name} sub_id:c ack:{ack} credit:{credit} req:s\n");
-                said.extend_from_slice(line.as_bytes());
-            }
-        }
-        link.ask(&said)?;
-        link.into_socket()
+        subscribe(&self.place, self.place.name, Some(self.options))
     }
 
     fn publish(&self, _publisher: usize, out: &mut Vec<u8>, body: &[u8]) {

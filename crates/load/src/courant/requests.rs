@@ -57,11 +57,11 @@ fn letter(out: &mut Vec<u8>, reply_to: Option<&str>, correlation: &[u8], body: &
 
 impl AnsweredPath for Requests<'_> {
     fn publisher(&self, number: usize) -> Result<Box<dyn Socket>> {
-        subscribe(&self.place, &reply_to(self.place.name, number))
+        subscribe(&self.place, &reply_to(self.place.name, number), None)
     }
 
     fn consumer(&self) -> Result<Box<dyn Socket>> {
-        subscribe(&self.place, self.place.name)
+        subscribe(&self.place, self.place.name, None)
     }
 
     fn publish(&self, publisher: usize, out: &mut Vec<u8>, body: &[u8]) {

@@ -7,6 +7,7 @@ use courant_wire::{BATCH_MAX, Limits};
 
 use super::access::{Door, Place};
 use super::link::{Link, refused, refused_binary};
+use super::queue::QueueOptions;
 use crate::live::LivePath;
 use crate::socket::Socket;
 
@@ -42,29 +43,36 @@ pub(super) fn head(name: &str, has_properties: bool) -> PublishHead<'_> {
     }
 }
 
-/// A connection that has subscribed to a topic live.
-pub(super) fn subscribe(place: &Place<'_>, name: &str) -> Result<Box<dyn Socket>> {
+/// Returns a connection that consumes from a queue or, without options, from a topic live.
+pub(super) fn subscribe(
+    place: &Place<'_>,
+    name: &str,
+    queue: Option<QueueOptions>,
+) -> Result<Box<dyn Socket>> {
     let mut link = Link::open(place.access, place.door, false)?;
     let mut said = Vec::new();
-    match place.door {
-        Door::Binary => {
+    match (place.door, queue) {
+        (Door::Binary, _) => {
+            let kind = queue.map_or(DestinationKind::Topic, |_| DestinationKind::Queue);
             let wanted = Subscribe {
                 sub: 1,
-                is_auto: false,
-                is_live: true,
+                is_auto: queue.is_some_and(|queue| !queue.acks),
+                is_live: queue.is_none(),
                 is_worker: false,
-                destination: head(name, false).destination,
+                destination: Destination { kind, raw_name: name.as_bytes(), key: b"" },
                 subscriber: b"",
-                credit: None,
+                credit: queue.map(|queue| queue.credit),
                 credit_bytes: None,
                 visibility: None,
                 priority: 0,
             };
             binary::request::subscribe(&mut said, 1, &wanted)?;
         }
-        Door::Text => {
-            said.extend_from_slice(format!("SUB topic:{name} mode:live req:s\n").as_bytes());
+        (Door::Text, Some(QueueOptions { acks, credit, .. })) => {
+            let ack = if acks { "manual" } else { "auto" };
+            said = format!("SUB queue:{name} sub_id:c ack:{ack} credit:{credit} req:s\n").into();
         }
+        (Door::Text, None) => said = format!("SUB topic:{name} mode:live req:s\n").into(),
     }
     link.ask(&said)?;
     link.into_socket()
@@ -76,7 +84,7 @@ impl LivePath for Topic<'_> {
     }
 
     fn subscriber(&self) -> Result<Box<dyn Socket>> {
-        subscribe(&self.place, self.place.name)
+        subscribe(&self.place, self.place.name, None)
     }
 
     fn publish(&self, out: &mut Vec<u8>, bodies: &[Vec<u8>]) {
