@@ -186,6 +186,12 @@ impl Fault {
         Self::Invalid { key: key.to_owned(), reason: reason.to_string() }
     }
 
+    /// Returns the error for a value that is not allowed. `place` is where it was set.
+    pub(super) fn value(place: impl fmt::Display, key: &str, value: &str, allowed: &str) -> Self {
+        let [key, value, allowed] = [key, value, allowed].map(str::to_owned);
+        Self::Value { place: place.to_string(), key, value, allowed }
+    }
+
     /// Returns the error for a key that is not in `known`.
     pub(super) fn unknown<'a>(
         place: String,
@@ -225,13 +231,8 @@ pub(crate) struct Faults(pub(crate) Vec<Fault>);
 
 impl fmt::Display for Faults {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, fault) in self.0.iter().enumerate() {
-            if index > 0 {
-                formatter.write_str("\n")?;
-            }
-            write!(formatter, "{fault}")?;
-        }
-        Ok(())
+        let lines: Vec<_> = self.0.iter().map(Fault::to_string).collect();
+        formatter.write_str(&lines.join("\n"))
     }
 }
 

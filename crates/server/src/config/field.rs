@@ -43,11 +43,11 @@ pub(crate) enum Field {
     /// A URL, or nothing. Its credentials and query are never shown.
     Url(fn(&mut Settings) -> &mut String),
     /// A size with a unit: `64 MiB`.
-    Bytes(fn(&mut Settings) -> &mut u64, u64, u64),
+    Bytes(fn(&mut Settings) -> &mut dyn Unsigned, u64, u64),
     /// A size, or a percentage of the available memory: `60%`.
     Share(fn(&mut Settings) -> &mut Share, u64, u64),
     /// A number of things.
-    Count(fn(&mut Settings) -> &mut u64, u64, u64),
+    Count(fn(&mut Settings) -> &mut dyn Unsigned, u64, u64),
     /// A time with a unit: `10s`.
     Time(fn(&mut Settings) -> &mut Duration, Duration, Duration),
     /// How much is logged.
@@ -56,6 +56,32 @@ pub(crate) enum Field {
     Format(fn(&mut Settings) -> &mut LogFormat),
     /// Where a cluster keeps transient queues.
     TransientQueues(fn(&mut Settings) -> &mut TransientQueues),
+}
+
+/// A `u64` or a `usize`, so that the table can refer to the fields of the libraries' options.
+pub(crate) trait Unsigned {
+    fn get(&self) -> u64;
+    fn set(&mut self, value: u64);
+}
+
+impl Unsigned for u64 {
+    fn get(&self) -> u64 {
+        *self
+    }
+
+    fn set(&mut self, value: u64) {
+        *self = value;
+    }
+}
+
+impl Unsigned for usize {
+    fn get(&self) -> u64 {
+        *self as u64
+    }
+
+    fn set(&mut self, value: u64) {
+        *self = Self::try_from(value).unwrap_or(Self::MAX);
+    }
 }
 
 /// The text is not a valid value of this type.
@@ -67,8 +93,12 @@ const OFF: &str = "off";
 /// Replaces a secret in output.
 const HIDDEN: &str = "(hidden)";
 const LEVELS: &[&str] = &["off", "error", "warn", "info", "debug", "trace"];
-const FORMATS: &[&str] = &["human", "json"];
-const STORES: &[&str] = &["replicated", "memory"];
+const FORMATS: Choices<LogFormat> = [("human", LogFormat::Human), ("json", LogFormat::Json)];
+const STORES: Choices<TransientQueues> =
+    [("replicated", TransientQueues::Replicated), ("memory", TransientQueues::Memory)];
+
+/// The values of an enum, each with its word.
+type Choices<T> = [(&'static str, T); 2];
 
 impl Field {
     /// Takes a value from text.
@@ -98,27 +128,15 @@ impl Field {
                 let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
                 *at(to) = words.map(str::to_owned).collect();
             }
-            Self::Bytes(at, least, max) => *at(to) = within(bytes(text), &least, &max)?,
+            Self::Bytes(at, least, max) => at(to).set(within(bytes(text), &least, &max)?),
             Self::Share(at, least, max) => *at(to) = share(text, (least, max)).ok_or(Wrong)?,
             Self::Count(at, least, max) => {
-                *at(to) = within(text.trim().parse().ok(), &least, &max)?;
+                at(to).set(within(text.trim().parse().ok(), &least, &max)?);
             }
             Self::Time(at, least, max) => *at(to) = within(time(text), &least, &max)?,
             Self::Level(at) => *at(to) = level(text).ok_or(Wrong)?,
-            Self::TransientQueues(at) => {
-                *at(to) = match text.trim().to_ascii_lowercase().as_str() {
-                    "replicated" => TransientQueues::Replicated,
-                    "memory" => TransientQueues::Memory,
-                    _ => return Err(Wrong),
-                }
-            }
-            Self::Format(at) => {
-                *at(to) = match text.trim().to_ascii_lowercase().as_str() {
-                    "human" => LogFormat::Human,
-                    "json" => LogFormat::Json,
-                    _ => return Err(Wrong),
-                }
-            }
+            Self::TransientQueues(at) => *at(to) = chosen(STORES, text)?,
+            Self::Format(at) => *at(to) = chosen(FORMATS, text)?,
         }
         Ok(())
     }
@@ -140,22 +158,16 @@ impl Field {
             Self::List(at) => at(from).join(","),
             Self::Secrets(at) => vec![HIDDEN; at(from).len()].join(","),
             Self::Url(at) => without_secrets(at(from)),
-            Self::Bytes(at, ..) => bytes_text(*at(from)),
+            Self::Bytes(at, ..) => bytes_text(at(from).get()),
             Self::Share(at, ..) => match *at(from) {
                 Share::Bytes(bytes) => bytes_text(bytes),
                 Share::Percent(percent) => format!("{percent}%"),
             },
-            Self::Count(at, ..) => at(from).to_string(),
+            Self::Count(at, ..) => at(from).get().to_string(),
             Self::Time(at, ..) => time_text(*at(from)),
             Self::Level(at) => at(from).to_string(),
-            Self::TransientQueues(at) => match at(from) {
-                TransientQueues::Replicated => "replicated".to_owned(),
-                TransientQueues::Memory => "memory".to_owned(),
-            },
-            Self::Format(at) => match at(from) {
-                LogFormat::Human => "human".to_owned(),
-                LogFormat::Json => "json".to_owned(),
-            },
+            Self::TransientQueues(at) => word(STORES, at(from)),
+            Self::Format(at) => word(FORMATS, at(from)),
         }
     }
 
@@ -191,8 +203,8 @@ impl Field {
                 format!("a duration from {} to {}, such as 10s", time_text(least), time_text(max))
             }
             Self::Level(_) => one_of(LEVELS),
-            Self::TransientQueues(_) => one_of(STORES),
-            Self::Format(_) => one_of(FORMATS),
+            Self::TransientQueues(_) => one_of(&STORES.map(|(word, _)| word)),
+            Self::Format(_) => one_of(&FORMATS.map(|(word, _)| word)),
         }
     }
 
@@ -267,6 +279,15 @@ fn host(text: &str) -> Option<String> {
     let is_valid =
         address.parse::<SocketAddr>().is_ok() || is_name && Address::resolve(&address).is_some();
     is_valid.then_some(host)
+}
+
+fn chosen<T>(choices: Choices<T>, text: &str) -> Result<T, Wrong> {
+    let found = choices.into_iter().find(|(word, _)| word.eq_ignore_ascii_case(text.trim()));
+    found.map(|(_, value)| value).ok_or(Wrong)
+}
+
+fn word<T: PartialEq>(choices: Choices<T>, value: &T) -> String {
+    choices.into_iter().filter(|(_, it)| it == value).map(|(word, _)| word).collect()
 }
 
 fn one_of(words: &[&str]) -> String {

@@ -6,7 +6,7 @@
 //!    environment and the flags, in that order. A later source overrides an earlier one.
 //! 3. Users and roles are two lists that only a file can contain (`people.rs`). `admin.rs`
 //!    adds the built-in roles, and an administrator from the environment. Outboxes are a third
-//!    list (`outboxes.rs`).
+//!    list (`outboxes.rs`). `lists.rs` reads all lists.
 //! 4. All errors are collected, and each names the source, the key, the value and what is allowed
 //!    (`fault.rs`). Any error makes the whole configuration invalid.
 //! 5. `crates/server/src/serve/prepared.rs` derives everything else that startup needs, for
@@ -22,6 +22,7 @@ pub(crate) mod fault;
 mod field;
 pub(crate) mod file;
 mod flags;
+mod lists;
 pub(crate) mod node;
 mod options;
 mod outboxes;
@@ -45,6 +46,8 @@ use courant::Access;
 use field::Field;
 use file::Parsed;
 use node::Node;
+use outboxes::OUTBOXES;
+use people::{ROLES, USERS};
 
 /// Longest file of a configuration, and longest file that a value may be taken from.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -198,17 +201,12 @@ impl<'a> Load<'a> {
     fn table(&mut self, path: &Path, prefix: &str, table: &[(String, Node)]) {
         for (name, node) in table {
             let key = if prefix.is_empty() { name.clone() } else { format!("{prefix}.{name}") };
-            if people::LISTS.contains(&key.as_str()) {
-                let access = &mut self.config.settings.access;
-                people::take(access, &key, node, path, &mut self.faults);
-                continue;
-            }
-            if key == outboxes::LIST {
-                self.config.settings.outboxes = outboxes::read(node, path, &mut self.faults);
-                continue;
-            }
+            let (settings, faults) = (&mut self.config.settings, &mut self.faults);
             let origin = Origin::File(path.to_owned());
             match (options::position(&key), node) {
+                _ if key == USERS.name => settings.access.users = USERS.read(node, path, faults),
+                _ if key == ROLES.name => settings.access.roles = people::roles(node, path, faults),
+                _ if key == OUTBOXES.name => settings.outboxes = OUTBOXES.read(node, path, faults),
                 // YAML's way to leave a value out, or all of a section's.
                 (Some(_), Node::Null) => {}
                 (None, Node::Null) if options::is_section(&key) => {}
@@ -219,7 +217,7 @@ impl<'a> Load<'a> {
                     self.set(&key, &words.join(","), origin);
                 }
                 (Some(index), Node::Table(_) | Node::List(_)) => {
-                    self.faults.push(OPTIONS[index].fault(&key, &origin, node.kind()));
+                    faults.push(OPTIONS[index].fault(&key, &origin, node.kind()));
                 }
                 (Some(_), node) => self.set(&key, &node.to_text(), origin),
                 (None, Node::Table(inner)) if options::is_section(&key) => {
@@ -227,7 +225,7 @@ impl<'a> Load<'a> {
                 }
                 (None, _) => {
                     let place = path.display().to_string();
-                    self.faults.push(Fault::unknown(place, &key, options::known_keys()));
+                    faults.push(Fault::unknown(place, &key, options::known_keys()));
                 }
             }
         }

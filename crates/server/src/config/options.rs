@@ -8,6 +8,8 @@ use std::sync::LazyLock;
 
 use super::environment::PREFIX;
 use super::field::Field;
+use super::outboxes::OUTBOXES;
+use super::people::{ROLES, USERS};
 pub(crate) use super::table::OPTIONS;
 use super::{Fault, Origin, Settings};
 
@@ -66,6 +68,21 @@ pub(super) fn position(key: &str) -> Option<usize> {
 }
 
 impl Row {
+    /// Returns an option whose new value takes effect with a restart.
+    pub(super) const fn restart(key: &'static str, field: Field, about: &'static str) -> Self {
+        Self { key, alias: None, field, change: Change::Restart, about }
+    }
+
+    /// Returns an option whose new value takes effect with SIGHUP.
+    pub(super) const fn reload(key: &'static str, field: Field, about: &'static str) -> Self {
+        Self { change: Change::Reload, ..Self::restart(key, field, about) }
+    }
+
+    /// Adds a shorter flag.
+    pub(super) const fn alias(self, alias: &'static str) -> Self {
+        Self { alias: Some(alias), ..self }
+    }
+
     /// Returns the option's older key, if it has one.
     pub(crate) fn older_key(&self) -> Option<&'static str> {
         OLDER_KEYS.iter().find(|(key, _)| *key == self.key).map(|(_, older)| *older)
@@ -95,22 +112,13 @@ impl Row {
 
     /// Returns the error for an invalid value. `key` is the spelling that was used.
     pub(super) fn fault(&self, key: &str, origin: &Origin, value: &str) -> Fault {
-        Fault::Value {
-            place: origin.to_string(),
-            key: key.to_owned(),
-            value: value.to_owned(),
-            allowed: self.field.allowed(),
-        }
+        Fault::value(origin, key, value, &self.field.allowed())
     }
 }
 
 /// Every key that a file may have.
 pub(super) fn known_keys() -> impl Iterator<Item = &'static str> {
-    OPTIONS
-        .iter()
-        .map(|option| option.key)
-        .chain(super::people::LISTS)
-        .chain([super::outboxes::LIST])
+    OPTIONS.iter().map(|option| option.key).chain([USERS.name, ROLES.name, OUTBOXES.name])
 }
 
 /// Returns true if some key begins with it and a dot.

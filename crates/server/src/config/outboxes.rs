@@ -1,33 +1,57 @@
 //! The list `[[outboxes]]`: the database tables whose rows the broker publishes.
 
 use std::fmt;
-use std::path::Path;
 use std::time::Duration;
 
-use super::fault::Fault;
-use super::field::{switch, without_secrets};
-use super::node::Node;
-use crate::quantity::{time, time_text};
+use super::field::without_secrets;
+use super::lists::{Cell, Column, List};
+use crate::quantity::time_text;
 
-/// The name of the list.
-pub(super) const LIST: &str = "outboxes";
+pub(super) const OUTBOXES: List<Outbox> = List {
+    name: "outboxes",
+    header: "[[outboxes]]",
+    columns: KEYS,
+    required: &["name", "url"],
+    unique: Some(("name", |outbox| &outbox.name)),
+};
 
-const POLL_MIN: Duration = Duration::from_millis(1);
-const POLL_MAX: Duration = Duration::from_hours(1);
-
-/// The keys of an entry, each with its type and its description for the reference.
-pub(super) const KEYS: [(&str, &str, &str); 7] = [
-    (
+/// The keys of an entry.
+const KEYS: &[Column<Outbox>] = &[
+    Column::new(
         "name",
-        "string",
+        Cell::Word(|outbox| &mut outbox.name),
         "Name in metrics and in `courant explain outbox/NAME`. Required, and unique",
     ),
-    ("url", "string", "URL of the application's database. Required. Credentials are never printed"),
-    ("table", "string", "Name of the table. The default is `courant_outbox`"),
-    ("user", "string", "User whose permissions apply. Required if the broker has users"),
-    ("namespace", "string", "Namespace in which messages are published. The default is `/`"),
-    ("poll", "duration", "Pause between polls of an empty table. The default is `50ms`"),
-    ("listen", "boolean", "Also wake up on PostgreSQL's `NOTIFY`. The default is `false`"),
+    Column::new(
+        "url",
+        Cell::Word(|outbox| &mut outbox.url),
+        "URL of the application's database. Required. Credentials are never printed",
+    ),
+    Column::new(
+        "table",
+        Cell::Word(|outbox| &mut outbox.table),
+        "Name of the table. The default is `courant_outbox`",
+    ),
+    Column::new(
+        "user",
+        Cell::Word(|outbox| outbox.user.get_or_insert_default()),
+        "User whose permissions apply. Required if the broker has users",
+    ),
+    Column::new(
+        "namespace",
+        Cell::Word(|outbox| &mut outbox.namespace),
+        "Namespace in which messages are published. The default is `/`",
+    ),
+    Column::new(
+        "poll",
+        Cell::Time(|outbox| &mut outbox.poll, Duration::from_millis(1), Duration::from_hours(1)),
+        "Pause between polls of an empty table. The default is `50ms`",
+    ),
+    Column::new(
+        "listen",
+        Cell::Switch(|outbox| &mut outbox.listen),
+        "Also wake up on PostgreSQL's `NOTIFY`. The default is `false`",
+    ),
 ];
 
 /// One outbox table.
@@ -73,82 +97,12 @@ impl Outbox {
             ("listen", self.listen.to_string()),
         ]
     }
-
-    /// Sets a key, or returns a description of the allowed values.
-    fn set(&mut self, key: &str, node: &Node) -> Result<(), &'static str> {
-        let text = node.to_text().trim().to_owned();
-        let string = || Some(text.clone()).filter(|it| !it.is_empty()).ok_or("a non-empty string");
-        match key {
-            "name" => self.name = string()?,
-            "url" => self.url = string()?,
-            "table" => self.table = string()?,
-            "user" => self.user = Some(string()?),
-            "namespace" => self.namespace = string()?,
-            "poll" => {
-                let poll = time(&text).filter(|poll| (POLL_MIN..=POLL_MAX).contains(poll));
-                self.poll = poll.ok_or("a duration from 1ms to 1h, such as 50ms")?;
-            }
-            _ => self.listen = switch(&text).ok_or("true or false")?,
-        }
-        Ok(())
-    }
 }
 
 impl fmt::Debug for Outbox {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_map().entries(self.shown()).finish()
     }
-}
-
-/// Reads the list from a file.
-pub(super) fn read(node: &Node, path: &Path, faults: &mut Vec<Fault>) -> Vec<Outbox> {
-    let place = path.display().to_string();
-    let wrong = |key: String, value: &str, allowed: &str| Fault::Value {
-        place: place.clone(),
-        key,
-        value: value.to_owned(),
-        allowed: allowed.to_owned(),
-    };
-    let nodes = match node {
-        Node::List(nodes) => nodes.as_slice(),
-        Node::Null => &[],
-        _ => {
-            let allowed = "a list of tables, written [[outboxes]] in TOML";
-            faults.push(wrong(LIST.to_owned(), node.kind(), allowed));
-            &[]
-        }
-    };
-    let mut outboxes: Vec<Outbox> = Vec::new();
-    for (index, node) in nodes.iter().enumerate() {
-        let full = |key: &str| format!("{LIST}[{index}].{key}");
-        let Node::Table(table) = node else {
-            faults.push(wrong(format!("{LIST}[{index}]"), node.kind(), "a table"));
-            continue;
-        };
-        let mut outbox = Outbox::default();
-        for (key, node) in table {
-            if !KEYS.iter().any(|(known, ..)| known == key) {
-                let known = KEYS.map(|(known, ..)| full(known));
-                let known = known.iter().map(String::as_str);
-                faults.push(Fault::unknown(place.clone(), &full(key), known));
-            } else if let Err(allowed) = outbox.set(key, node) {
-                let text = node.to_text();
-                faults.push(wrong(
-                    full(key),
-                    if text.is_empty() { "no text" } else { &text },
-                    allowed,
-                ));
-            }
-        }
-        for key in ["name", "url"].into_iter().filter(|key| table.iter().all(|it| it.0 != *key)) {
-            faults.push(wrong(full(key), "nothing", "set"));
-        }
-        if !outbox.name.is_empty() && outboxes.iter().any(|other| other.name == outbox.name) {
-            faults.push(wrong(full("name"), &outbox.name, "unique"));
-        }
-        outboxes.push(outbox);
-    }
-    outboxes
 }
 
 #[cfg(test)]

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
+use super::lists::{Cell, Column, List};
 use super::options::{self, Change, OPTIONS, Row};
-use super::people::{self, Cell, Column};
+use super::people;
 use super::settings::Settings;
 
 /// Returns the contents of `docs/reference/config.md`.
@@ -33,12 +34,10 @@ fn page() -> String {
     }
     older_keys(&mut page);
     page.push_str(OUTBOXES);
-    for (name, value, about) in super::outboxes::KEYS {
-        let _ = writeln!(page, "| `{name}` | {value} | {about} |");
-    }
+    columns(&mut page, super::outboxes::OUTBOXES.columns);
     page.push_str(PEOPLE);
-    columns(&mut page, "users", people::USERS);
-    columns(&mut page, "roles", people::ROLES);
+    list(&mut page, &people::USERS);
+    list(&mut page, &people::ROLES);
     page
 }
 
@@ -51,12 +50,19 @@ fn older_keys(page: &mut String) {
     }
 }
 
-fn columns<T>(page: &mut String, list: &str, columns: &[Column<T>]) {
-    let _ = write!(page, "\n### `[[{list}]]`\n\n| Key | Type | Description |\n|---|---|---|\n");
+fn list<T>(page: &mut String, list: &List<T>) {
+    let name = list.name;
+    let _ = write!(page, "\n### `[[{name}]]`\n\n| Key | Type | Description |\n|---|---|---|\n");
+    columns(page, list.columns);
+}
+
+fn columns<T>(page: &mut String, columns: &[Column<T>]) {
     for Column { name, cell, about } in columns {
         let value = match cell {
-            Cell::Text(_) | Cell::Maybe(_) => "string",
-            Cell::List(_) => "list of strings",
+            Cell::Text(_) | Cell::Word(_) => "string",
+            Cell::Texts(_) => "list of strings",
+            Cell::Switch(_) => "boolean",
+            Cell::Time(..) => "duration",
         };
         let _ = writeln!(page, "| `{name}` | {value} | {about} |");
     }

@@ -148,10 +148,8 @@ pub(crate) struct Settings {
     pub(crate) native_address: Address,
     /// The connection limit of each listener.
     pub(crate) native_connections_max: u64,
-    /// Connections of one source at a time.
-    pub(crate) native_connections_per_source_max: u64,
-    /// Those of them that have not logged in.
-    pub(crate) native_unauthenticated_per_source_max: u64,
+    /// How many connections one source may have.
+    pub(crate) native_per_source: SourceCaps,
     /// How long a connection may take to send CONNECT.
     pub(crate) native_handshake_within: Duration,
     /// The idle time before a connection is pinged.
@@ -198,36 +196,10 @@ pub(crate) struct Settings {
     pub(crate) storage_standby: bool,
     /// How long an unreachable database is retried.
     pub(crate) storage_outage_max: Duration,
-    /// Size of a segment of the log.
-    pub(crate) storage_segment_bytes: u64,
-    /// Bytes of the log's tail that are kept in memory.
-    pub(crate) memory_cache_bytes: u64,
-    /// Bytes that may wait for their commit.
-    pub(crate) memory_in_flight_bytes: u64,
-    /// Bytes that may wait for all clients together.
-    pub(crate) memory_outboxes_bytes: u64,
-    /// Bytes of messages in transient queues.
-    pub(crate) memory_transient_bytes: u64,
-    /// Bytes that long queues take in memory.
-    pub(crate) memory_chunk_bytes: u64,
-    /// Sessions in one namespace.
-    pub(crate) limits_sessions_per_namespace_max: u64,
-    /// Sessions of one user.
-    pub(crate) limits_sessions_per_user_max: u64,
-    /// Queues in one namespace.
-    pub(crate) limits_queues_per_namespace_max: u64,
-    /// Exchanges in one namespace.
-    pub(crate) limits_exchanges_per_namespace_max: u64,
-    /// Bindings in one namespace.
-    pub(crate) limits_bindings_per_namespace_max: u64,
-    /// Bytes held for one connection.
-    pub(crate) limits_memory_per_connection_max_bytes: u64,
-    /// Bytes held for one namespace.
-    pub(crate) limits_memory_per_namespace_max_bytes: u64,
+    /// The options of the broker, except for its memory limit, which can be a percentage.
+    pub(crate) broker: Options,
     /// Bytes in memory above which publishers wait.
     pub(crate) limits_memory_max_bytes: Share,
-    /// Free bytes of the volume below which publishers wait.
-    pub(crate) limits_disk_free_min_bytes: u64,
     /// How long publishers wait for a live subscriber that lags.
     pub(crate) limits_live_wait: Duration,
     /// The cluster addresses of all nodes, or none for a standalone broker.
@@ -260,12 +232,6 @@ pub(crate) struct Settings {
 /// The longest wait for consumers with which a shutdown takes less than ten seconds.
 const DRAIN: Duration = Duration::from_secs(4);
 
-impl Default for Settings {
-    fn default() -> Self {
-        Self::of(&Options::default(), &NativeOptions::default())
-    }
-}
-
 /// The settings for a cluster's leader changes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Failover {
@@ -284,9 +250,9 @@ impl Default for Failover {
     }
 }
 
-impl Settings {
-    /// Returns the defaults, given those of the libraries.
-    fn of(broker @ Options { limits, .. }: &Options, native: &NativeOptions) -> Self {
+impl Default for Settings {
+    fn default() -> Self {
+        let native = NativeOptions::default();
         Self {
             data: PathBuf::from("./courant-data"),
             listen: native.address.ip().to_string(),
@@ -296,8 +262,7 @@ impl Settings {
             log_format: LogFormat::Human,
             native_address: native.address.into(),
             native_connections_max: native.connections_max as u64,
-            native_connections_per_source_max: native.per_source.connections_max as u64,
-            native_unauthenticated_per_source_max: native.per_source.unauthenticated_max as u64,
+            native_per_source: native.per_source,
             native_handshake_within: native.handshake_within,
             native_ping_every: native.ping_every,
             native_auto_declare: false,
@@ -325,21 +290,8 @@ impl Settings {
             storage_migrate: true,
             storage_standby: false,
             storage_outage_max: Duration::from_secs(30),
-            storage_segment_bytes: broker.segment_bytes,
-            memory_cache_bytes: broker.cache_bytes_max as u64,
-            memory_in_flight_bytes: broker.in_flight_bytes_max as u64,
-            memory_outboxes_bytes: broker.outboxes_bytes_max as u64,
-            memory_transient_bytes: broker.transient_bytes_max as u64,
-            memory_chunk_bytes: broker.chunk_bytes_max,
-            limits_sessions_per_namespace_max: limits.sessions_per_namespace_max as u64,
-            limits_sessions_per_user_max: limits.sessions_per_user_max as u64,
-            limits_queues_per_namespace_max: limits.queues_per_namespace_max as u64,
-            limits_exchanges_per_namespace_max: limits.exchanges_per_namespace_max as u64,
-            limits_bindings_per_namespace_max: limits.bindings_per_namespace_max as u64,
-            limits_memory_per_connection_max_bytes: limits.memory_per_connection_max_bytes,
-            limits_memory_per_namespace_max_bytes: limits.memory_per_namespace_max_bytes,
+            broker: Options::default(),
             limits_memory_max_bytes: Share::Percent(memory::SHARE_PERCENT),
-            limits_disk_free_min_bytes: limits.disk_free_min_bytes,
             limits_live_wait: Duration::from_millis(courant::limits::LIVE_WAIT_MS),
             cluster_peers: Vec::new(),
             cluster_address: String::new(),
@@ -356,21 +308,12 @@ impl Settings {
             outboxes: Vec::new(),
         }
     }
+}
 
+impl Settings {
     /// Returns the options of the broker.
     pub(crate) fn broker(&self) -> Options {
-        // A build with the feature `testing` has one field more.
-        #[allow(clippy::needless_update)]
-        Options {
-            segment_bytes: self.storage_segment_bytes,
-            cache_bytes_max: size(self.memory_cache_bytes),
-            in_flight_bytes_max: size(self.memory_in_flight_bytes),
-            outboxes_bytes_max: size(self.memory_outboxes_bytes),
-            transient_bytes_max: size(self.memory_transient_bytes),
-            chunk_bytes_max: self.memory_chunk_bytes,
-            limits: self.limits(),
-            ..Options::default()
-        }
+        Options { limits: self.limits(), ..self.broker.clone() }
     }
 
     /// Builds the users and roles.
@@ -381,10 +324,7 @@ impl Settings {
 
     /// How many connections one source may have.
     pub(crate) fn native_per_source(&self) -> SourceCaps {
-        SourceCaps {
-            connections_max: size(self.native_connections_per_source_max),
-            unauthenticated_max: size(self.native_unauthenticated_per_source_max),
-        }
+        self.native_per_source
     }
 
     /// Parses the addresses of the trusted proxies.
@@ -394,17 +334,7 @@ impl Settings {
 
     /// Caps and quotas.
     pub(crate) fn limits(&self) -> Limits {
-        Limits {
-            sessions_per_namespace_max: size(self.limits_sessions_per_namespace_max),
-            sessions_per_user_max: size(self.limits_sessions_per_user_max),
-            queues_per_namespace_max: size(self.limits_queues_per_namespace_max),
-            exchanges_per_namespace_max: size(self.limits_exchanges_per_namespace_max),
-            bindings_per_namespace_max: size(self.limits_bindings_per_namespace_max),
-            memory_per_connection_max_bytes: self.limits_memory_per_connection_max_bytes,
-            memory_per_namespace_max_bytes: self.limits_memory_per_namespace_max_bytes,
-            memory_max_bytes: self.limits_memory_max_bytes.bytes(),
-            disk_free_min_bytes: self.limits_disk_free_min_bytes,
-        }
+        Limits { memory_max_bytes: self.limits_memory_max_bytes.bytes(), ..self.broker.limits }
     }
 
     /// Returns the options of the native listener.
@@ -412,7 +342,7 @@ impl Settings {
         NativeOptions {
             address: self.native_address.first,
             connections_max: size(self.native_connections_max),
-            per_source: self.native_per_source(),
+            per_source: self.native_per_source,
             handshake_within: self.native_handshake_within,
             ping_every: self.native_ping_every,
             certificate,
@@ -459,7 +389,7 @@ impl Settings {
         HttpOptions {
             address,
             connections_max: size(self.native_connections_max),
-            per_source: self.native_per_source(),
+            per_source: self.native_per_source,
             certificate,
             tls_required: self.native_tls_required,
             hosts: self.http_hosts.clone(),

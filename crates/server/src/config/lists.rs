@@ -1,0 +1,145 @@
+//! Reads a list of tables, such as `[[users]]`, into typed entries.
+//!
+//! A [`List`] describes the keys of an entry. The reader reports every wrong type, unknown key and
+//! missing key, and the reference is generated from the same description.
+
+use std::path::Path;
+use std::time::Duration;
+
+use super::fault::Fault;
+use super::field::switch;
+use super::node::Node;
+use crate::quantity::{time, time_text};
+
+/// The type of a value, and where it is kept. An entry is accessed only to store a valid value,
+/// so the function can fill an `Option`.
+pub(super) enum Cell<T> {
+    /// A string, taken as it is. An error never shows the value, so it can be a credential.
+    Text(fn(&mut T) -> &mut String),
+    /// A list of such strings.
+    Texts(fn(&mut T) -> &mut Vec<String>),
+    /// Any plain value, as trimmed text that is not empty.
+    Word(fn(&mut T) -> &mut String),
+    /// True or false.
+    Switch(fn(&mut T) -> &mut bool),
+    /// A time with a unit, its minimum and its maximum. An error gives the default as an example.
+    Time(fn(&mut T) -> &mut Duration, Duration, Duration),
+}
+
+impl<T: Default> Cell<T> {
+    /// Stores a value, or returns what was written and what is allowed.
+    fn set(&self, entry: &mut T, node: &Node) -> Result<(), (String, String)> {
+        let text = node.to_text();
+        let shown = if text.is_empty() { "no text" } else { &text };
+        let wrong = |value: &str, allowed: &str| (value.to_owned(), allowed.to_owned());
+        match (self, node) {
+            (Self::Text(at), Node::Text(_)) => *at(entry) = text,
+            (Self::Text(_), _) => return Err(wrong(node.kind(), "a string in quotes")),
+            (Self::Texts(at), Node::List(nodes)) => {
+                if !nodes.iter().all(|node| matches!(node, Node::Text(_))) {
+                    return Err(wrong("a list with other values", "a list of strings"));
+                }
+                *at(entry) = nodes.iter().map(Node::to_text).collect();
+            }
+            (Self::Texts(_), _) => return Err(wrong(node.kind(), "a list of strings")),
+            (Self::Word(at), _) if !text.trim().is_empty() => text.trim().clone_into(at(entry)),
+            (Self::Word(_), _) => return Err(wrong(shown, "a non-empty string")),
+            (Self::Switch(at), _) => {
+                *at(entry) = switch(&text).ok_or_else(|| wrong(shown, "true or false"))?;
+            }
+            (&Self::Time(at, least, max), _) => {
+                let value = time(text.trim()).filter(|value| (least..=max).contains(value));
+                let [least, max, default] = [least, max, *at(&mut T::default())].map(time_text);
+                let allowed = format!("a duration from {least} to {max}, such as {default}");
+                *at(entry) = value.ok_or_else(|| wrong(shown, &allowed))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// One key of an entry.
+pub(super) struct Column<T> {
+    /// The key.
+    pub(super) name: &'static str,
+    /// How it is written.
+    pub(super) cell: Cell<T>,
+    /// The description for the reference.
+    #[cfg_attr(not(test), allow(dead_code))] // the page is made from it
+    pub(super) about: &'static str,
+}
+
+impl<T> Column<T> {
+    pub(super) const fn new(name: &'static str, cell: Cell<T>, about: &'static str) -> Self {
+        Self { name, cell, about }
+    }
+}
+
+/// The description of a list of tables.
+pub(super) struct List<T: 'static> {
+    /// The list's key in a file.
+    pub(super) name: &'static str,
+    /// The TOML header that an error suggests if the value is not a list.
+    pub(super) header: &'static str,
+    /// The keys of an entry.
+    pub(super) columns: &'static [Column<T>],
+    /// The keys that every entry must have.
+    pub(super) required: &'static [&'static str],
+    /// A key whose value must differ between entries, with the function that returns the value.
+    pub(super) unique: Option<(&'static str, Getter<T>)>,
+}
+
+type Getter<T> = fn(&T) -> &str;
+
+impl<T: Default> List<T> {
+    /// Returns one entry for each item, with defaults in place of missing or invalid values.
+    pub(super) fn read(&self, node: &Node, path: &Path, faults: &mut Vec<Fault>) -> Vec<T> {
+        let nodes = match node {
+            Node::List(nodes) => nodes.as_slice(),
+            Node::Null => &[],
+            _ => {
+                let allowed = format!("a list of tables, written {} in TOML", self.header);
+                faults.push(Fault::value(path.display(), self.name, node.kind(), &allowed));
+                &[]
+            }
+        };
+        let mut entries: Vec<T> = Vec::new();
+        for (index, node) in nodes.iter().enumerate() {
+            let place = format!("{}[{index}]", self.name);
+            let entry = self.entry(&place, node, path, faults);
+            if let Some((key, value)) = self.unique
+                && !value(&entry).is_empty()
+                && entries.iter().any(|other| value(other) == value(&entry))
+            {
+                let key = format!("{place}.{key}");
+                faults.push(Fault::value(path.display(), &key, value(&entry), "unique"));
+            }
+            entries.push(entry);
+        }
+        entries
+    }
+
+    fn entry(&self, place: &str, node: &Node, path: &Path, faults: &mut Vec<Fault>) -> T {
+        let mut entry = T::default();
+        let Node::Table(table) = node else {
+            faults.push(Fault::value(path.display(), place, node.kind(), "a table"));
+            return entry;
+        };
+        let full = |key: &str| format!("{place}.{key}");
+        for (key, node) in table {
+            let Some(column) = self.columns.iter().find(|column| column.name == key) else {
+                let known: Vec<_> = self.columns.iter().map(|column| full(column.name)).collect();
+                let known = known.iter().map(String::as_str);
+                faults.push(Fault::unknown(path.display().to_string(), &full(key), known));
+                continue;
+            };
+            if let Err((value, allowed)) = column.cell.set(&mut entry, node) {
+                faults.push(Fault::value(path.display(), &full(key), &value, &allowed));
+            }
+        }
+        for key in self.required.iter().filter(|key| table.iter().all(|it| it.0 != **key)) {
+            faults.push(Fault::value(path.display(), &full(key), "nothing", "set"));
+        }
+        entry
+    }
+}
