@@ -245,28 +245,12 @@ impl OpenBatch {
     }
 
     pub(crate) fn into_batch(self, ticket: Ticket) -> Batch {
-        let frames_len_bytes = self.len_bytes();
-        Batch {
-            bytes: self.bytes,
-            lanes: self.lanes,
-            frames: self.frames,
-            frames_len_bytes,
-            bodies_len_bytes: self.bodies_len_bytes,
-            ticket,
-        }
+        Batch { open: self, ticket }
     }
 
     /// Reuses the allocations of a batch that is no longer needed.
     pub(crate) fn recycle(batch: Batch) -> OpenBatch {
-        let (bytes, lanes) = (batch.bytes, batch.lanes);
-        let mut open = OpenBatch {
-            bytes,
-            lanes,
-            frames: 0,
-            frames_end: 0,
-            bodies_len_bytes: 0,
-            folder_version: 0,
-        };
+        let mut open = batch.open;
         open.clear();
         open
     }
@@ -284,14 +268,7 @@ impl OpenBatch {
 
     /// Returns a copy without spare capacity.
     pub(crate) fn compacted(&self) -> OpenBatch {
-        OpenBatch {
-            bytes: self.bytes.as_slice().to_vec(),
-            lanes: self.lanes.compacted(),
-            frames: self.frames,
-            frames_end: self.frames_end,
-            bodies_len_bytes: self.bodies_len_bytes,
-            folder_version: self.folder_version,
-        }
+        OpenBatch { bytes: self.bytes.as_slice().to_vec(), lanes: self.lanes.compacted(), ..*self }
     }
 
     /// Returns its allocated memory in bytes.
@@ -324,11 +301,7 @@ impl OpenBatch {
 /// A sealed batch. It is immutable and shared, and serves as the body cache.
 #[derive(Debug)]
 pub struct Batch {
-    bytes: Vec<u8>,
-    lanes: Lanes,
-    frames: u32,
-    frames_len_bytes: usize,
-    bodies_len_bytes: usize,
+    open: OpenBatch,
     ticket: Ticket,
 }
 
@@ -336,7 +309,7 @@ impl Batch {
     /// The caller's and storage's frames in append order; a cheap decode without checksums.
     pub fn frames(&self) -> impl Iterator<Item = (Offset, Frame<'_>)> {
         let mut at = BATCH_HEADER_BYTES;
-        (0..self.frames).map(move |_| {
+        (0..self.open.frames).map(move |_| {
             let offset = Offset(small(at));
             let (header, frame) = self.decode(offset);
             at += header.padded_len();
@@ -368,7 +341,7 @@ impl Batch {
     #[must_use]
     #[inline]
     pub fn find(&self, lane: LaneId, seq: Seq) -> Option<Offset> {
-        let entries = self.lanes.get(lane)?;
+        let entries = self.open.lanes.get(lane)?;
         let at = entries.binary_search_by_key(&seq, |&(seq, _)| seq).ok()?;
         entries.get(at).map(|&(_, offset)| offset)
     }
@@ -376,31 +349,31 @@ impl Batch {
     /// First and last seq of a lane in this batch.
     #[must_use]
     pub fn span(&self, lane: LaneId) -> Option<(Seq, Seq)> {
-        let entries = self.lanes.get(lane)?;
+        let entries = self.open.lanes.get(lane)?;
         Some((entries.first()?.0, entries.last()?.0))
     }
 
     /// The lanes that have frames here, in the order of their first frame.
     pub fn lanes(&self) -> impl Iterator<Item = LaneId> {
-        self.lanes.iter().map(|index| index.lane)
+        self.open.lanes.iter().map(|index| index.lane)
     }
 
     /// Number of frames.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.frames as usize
+        self.open.len()
     }
 
     /// Returns true if there is no frame.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.frames == 0
+        self.open.is_empty()
     }
 
     /// Returns its size on disk in bytes.
     #[must_use]
     pub fn len_bytes(&self) -> usize {
-        self.bytes.len()
+        self.open.bytes.len()
     }
 
     /// Position of the last frame in the append order of the log; zero if never in a log.
@@ -411,29 +384,29 @@ impl Batch {
 
     /// Bytes of the frames alone.
     pub(crate) fn frames_len_bytes(&self) -> usize {
-        self.frames_len_bytes
+        self.open.len_bytes()
     }
 
     /// Bytes of the bodies alone.
     pub(crate) fn bodies_len_bytes(&self) -> usize {
-        self.bodies_len_bytes
+        self.open.bodies_len_bytes
     }
 
     /// Returns the offsets of one lane's frames, by seq.
     #[inline]
     pub(crate) fn entries(&self, lane: LaneId) -> &[(Seq, Offset)] {
-        self.lanes.get(lane).unwrap_or(&[])
+        self.open.lanes.get(lane).unwrap_or(&[])
     }
 
     /// Returns its allocated memory in bytes.
     pub(crate) fn capacity_bytes(&self) -> usize {
-        self.bytes.capacity() + self.lanes.capacity_bytes()
+        self.open.capacity_bytes()
     }
 
     #[expect(clippy::indexing_slicing, reason = "a foreign offset is the caller's bug: it panics")]
     #[inline]
     fn decode(&self, at: Offset) -> (FrameHeader, Frame<'_>) {
-        let bytes = &self.bytes[at.0 as usize..];
+        let bytes = &self.open.bytes[at.0 as usize..];
         let Some(header) = FrameHeader::decode(bytes) else {
             // invariant: a batch gives out offsets of its own frames only.
             panic!("offset {} is not of this batch", at.0);

@@ -18,6 +18,18 @@ pub fn crc32c_seeded(seed: u32, bytes: &[u8]) -> u32 {
     digest.finalize() as u32
 }
 
+/// The size of a [`stamp`].
+pub(crate) const STAMP_BYTES: usize = 16;
+
+/// Returns the bytes that start a small file: its magic, its version and the CRC32C of the rest.
+pub(crate) fn stamp(magic: [u8; 8], version: u32, rest: &[u8]) -> [u8; STAMP_BYTES] {
+    let mut stamp = [0; STAMP_BYTES];
+    stamp[0..8].copy_from_slice(&magic);
+    stamp[8..12].copy_from_slice(&version.to_le_bytes());
+    stamp[12..16].copy_from_slice(&crc32c(rest).to_le_bytes());
+    stamp
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

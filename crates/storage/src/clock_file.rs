@@ -12,17 +12,15 @@
 
 use std::io;
 
-use crate::checksum::crc32c;
+use crate::checksum::{STAMP_BYTES, stamp};
 use crate::disk::{Disk, read_full, write_full};
-use crate::frame::{le_u32, le_u64};
+use crate::frame::le_u64;
 
 /// The file.
 pub(crate) const NAME: &str = "clock";
 
 const MAGIC: [u8; 8] = *b"courclk\0";
 const VERSION: u32 = 1;
-const CRC_AT: usize = 12;
-const COVERED_FROM: usize = 16;
 const FILE_BYTES: usize = 56;
 
 /// What several clocks said at one moment, in milliseconds.
@@ -58,20 +56,17 @@ impl ClockReading {
 
     fn encode(&self) -> [u8; FILE_BYTES] {
         let mut bytes = [0; FILE_BYTES];
-        bytes[0..8].copy_from_slice(&MAGIC);
-        bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.caller_ms.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.wall_ms.to_le_bytes());
         bytes[32..40].copy_from_slice(&self.boot_ms.to_le_bytes());
         bytes[40..56].copy_from_slice(&self.boot_id.to_le_bytes());
-        let crc = crc32c(&bytes[COVERED_FROM..]);
-        bytes[CRC_AT..COVERED_FROM].copy_from_slice(&crc.to_le_bytes());
+        let stamp = stamp(MAGIC, VERSION, &bytes[STAMP_BYTES..]);
+        bytes[..STAMP_BYTES].copy_from_slice(&stamp);
         bytes
     }
 
     fn decode(bytes: &[u8; FILE_BYTES]) -> Option<ClockReading> {
-        let is_known = bytes[0..8] == MAGIC && le_u32(bytes, 8) == VERSION;
-        if !is_known || crc32c(&bytes[COVERED_FROM..]) != le_u32(bytes, CRC_AT) {
+        if bytes[..STAMP_BYTES] != stamp(MAGIC, VERSION, &bytes[STAMP_BYTES..]) {
             return None;
         }
         Some(ClockReading {

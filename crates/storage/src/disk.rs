@@ -166,6 +166,14 @@ pub(crate) fn read_full(file: &dyn File, into: &mut [u8], offset: u64) -> io::Re
     Ok(done)
 }
 
+/// Returns the contents of a file, up to `bytes_max`.
+pub(crate) fn read_all(file: &dyn File, bytes_max: u64) -> io::Result<Vec<u8>> {
+    let mut bytes = vec![0; usize::try_from(file.len()?.min(bytes_max)).unwrap_or(0)];
+    let read = read_full(file, &mut bytes, 0)?;
+    bytes.truncate(read);
+    Ok(bytes)
+}
+
 /// A folder of the operating system. Files are opened from its handle: when another folder takes
 /// its path, nothing is done to that one.
 #[derive(Debug)]

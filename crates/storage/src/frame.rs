@@ -26,6 +26,21 @@ pub struct LaneId(pub u16);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub struct Seq(pub u64);
 
+/// Returns the origin of a lane, which is 0 if the list does not have the lane.
+pub(crate) fn origin(origins: &[(LaneId, Seq)], lane: LaneId) -> Seq {
+    origins.iter().find(|(known, _)| *known == lane).map_or(Seq(0), |&(_, origin)| origin)
+}
+
+/// Raises the seq of a lane in a list that is sorted by lane. Returns true if the list changed.
+pub(crate) fn raise(seqs: &mut Vec<(LaneId, Seq)>, lane: LaneId, seq: Seq) -> bool {
+    match seqs.iter_mut().find(|(known, _)| *known == lane) {
+        Some((_, held)) if seq <= *held => return false,
+        Some((_, held)) => *held = seq,
+        None => seqs.insert(seqs.partition_point(|(known, _)| *known < lane), (lane, seq)),
+    }
+    true
+}
+
 /// A place inside one [`Batch`](crate::Batch); meaningless for any other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Offset(pub(crate) u32);
@@ -194,4 +209,47 @@ pub(crate) fn le_u32(bytes: &[u8], at: usize) -> u32 {
 pub(crate) fn le_u64(bytes: &[u8], at: usize) -> u64 {
     let chunk = bytes.get(at..).and_then(|tail| tail.first_chunk::<8>());
     chunk.map_or(0, |chunk| u64::from_le_bytes(*chunk))
+}
+
+/// Reads little-endian integers from the front of a slice.
+pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
+
+impl<'a> Fields<'a> {
+    pub(crate) fn bytes(&mut self, len: usize) -> Option<&'a [u8]> {
+        let (taken, rest) = self.0.split_at_checked(len)?;
+        self.0 = rest;
+        Some(taken)
+    }
+
+    pub(crate) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        self.bytes(N)?.try_into().ok()
+    }
+
+    pub(crate) fn u8(&mut self) -> Option<u8> {
+        self.array().map(u8::from_le_bytes)
+    }
+
+    pub(crate) fn u16(&mut self) -> Option<u16> {
+        self.array().map(u16::from_le_bytes)
+    }
+
+    pub(crate) fn u32(&mut self) -> Option<u32> {
+        self.array().map(u32::from_le_bytes)
+    }
+
+    pub(crate) fn u64(&mut self) -> Option<u64> {
+        self.array().map(u64::from_le_bytes)
+    }
+
+    /// Reads a count and then that many items.
+    pub(crate) fn list<T>(
+        &mut self,
+        mut item: impl FnMut(&mut Self) -> Option<T>,
+    ) -> Option<Vec<T>> {
+        let mut items = Vec::new();
+        for _ in 0..self.u32()? {
+            items.push(item(self)?);
+        }
+        Some(items)
+    }
 }

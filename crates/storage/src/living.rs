@@ -2,6 +2,34 @@
 //! bytes per member.
 
 use crate::frame::{LaneId, Seq};
+use crate::store::Living;
+
+/// The first and the last seq of a lane in a segment, and the position of that segment.
+pub(crate) type Span = (LaneId, Seq, Seq, usize);
+
+/// Collects the live frames within `spans`, and calls `count` once for each with the position of
+/// its segment and the size of its body. Returns `None` if `living` gives up.
+pub(crate) fn census(
+    mut spans: Vec<Span>,
+    living: &mut Living<'_>,
+    mut count: impl FnMut(usize, u64),
+) -> Option<LiveSeqs> {
+    spans.sort_unstable();
+    let (mut live, mut at) = (LiveSeqs::default(), 0);
+    let is_complete = living(&mut |lane, seq, body_bytes| {
+        let has_seq = |&(of, first, last, _): &Span| of == lane && (first..=last).contains(&seq);
+        // Seqs mostly come in order, so the span of the previous one usually has this one too.
+        if !spans.get(at).is_some_and(has_seq) {
+            at = spans.partition_point(|&(of, _, last, _)| (of, last) < (lane, seq));
+        }
+        if let Some(&(.., segment)) = spans.get(at).filter(|span| has_seq(span))
+            && live.insert(lane, seq)
+        {
+            count(segment, body_bytes.into());
+        }
+    });
+    is_complete.then_some(live)
+}
 
 /// What is needed, by lane.
 #[derive(Debug, Default)]

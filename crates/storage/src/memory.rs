@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use crate::batch::{Batch, OpenBatch};
 use crate::error::{AppendError, CloseError, KeepError, Poison, ReadError, ScanError, StartError};
-use crate::frame::{Frame, LaneId, Offset, Seq};
+use crate::frame::{Frame, LaneId, Offset, Seq, origin, raise};
 use crate::limits::{IN_FLIGHT_BYTES_MAX, WRITE_DELAY_MS};
 use crate::living::LiveSeqs;
 use crate::pipeline::{Pipeline, PipelineOptions, Sink};
@@ -117,11 +117,6 @@ impl Kept {
         self.batches.push(Arc::clone(batch));
     }
 
-    fn origin(&self, lane: LaneId) -> Seq {
-        let found = self.origins.iter().find(|(known, _)| *known == lane);
-        found.map_or(Seq(0), |&(_, origin)| origin)
-    }
-
     /// Drops the batches in which nothing is needed.
     fn drop_dead(&mut self, live: &LiveSeqs) {
         let batches = std::mem::take(&mut self.batches);
@@ -129,7 +124,7 @@ impl Kept {
         self.held_bytes = 0;
         for batch in &batches {
             let is_needed = batch.lanes().any(|lane| {
-                let origin = self.origin(lane);
+                let origin = origin(&self.origins, lane);
                 let mut seqs = batch.entries(lane).iter().map(|&(seq, _)| seq);
                 seqs.any(|seq| seq >= origin || live.contains(lane, seq))
             });
@@ -224,12 +219,10 @@ impl Store for Memory {
         let kept = self.content.kept();
         let (batches, origins) = (kept.batches.clone(), kept.origins.clone());
         drop(kept);
-        let is_below = |frame: &Frame<'_>| {
-            origins.iter().any(|&(lane, origin)| lane == frame.lane && frame.seq < origin)
-        };
         for batch in &batches {
             for (_, frame) in batch.frames() {
-                if !is_below(&frame) && visit(Frame { body: &[], ..frame }).is_break() {
+                let is_shown = frame.seq >= origin(&origins, frame.lane);
+                if is_shown && visit(Frame { body: &[], ..frame }).is_break() {
                     return Ok(());
                 }
             }
@@ -244,14 +237,7 @@ impl Store for Memory {
     fn raise_origins(&self, origins: &[(LaneId, Seq)]) -> Result<(), KeepError> {
         let mut kept = self.content.kept_mut();
         for &(lane, origin) in origins {
-            match kept.origins.binary_search_by_key(&lane, |&(known, _)| known) {
-                Ok(at) => {
-                    if let Some((_, held)) = kept.origins.get_mut(at) {
-                        *held = origin.max(*held);
-                    }
-                }
-                Err(at) => kept.origins.insert(at, (lane, origin)),
-            }
+            raise(&mut kept.origins, lane, origin);
         }
         Ok(())
     }

@@ -59,8 +59,9 @@ pub struct PipelineOptions {
     pub seal_delay: Duration,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 enum Phase {
+    #[default]
     Opened,
     Running,
     Closing,
@@ -77,6 +78,7 @@ struct Refused {
     of_disk: bool,
 }
 
+#[derive(Default)]
 struct Intake {
     open: OpenBatch,
     phase: Phase,
@@ -122,20 +124,10 @@ impl Pipeline {
     }
 
     pub(crate) fn new(options: PipelineOptions, room: Arc<Room>) -> Pipeline {
-        let intake = Intake {
-            open: OpenBatch::new(),
-            phase: Phase::Opened,
-            appended: 0,
-            urgent: false,
-            refused: Refused::default(),
-            writing_bytes: 0,
-            appended_bytes: 0,
-            asleep: false,
-        };
         let shared = Shared {
             options,
             room,
-            intake: Mutex::new(intake),
+            intake: Mutex::default(),
             wake: Condvar::new(),
             committed: AtomicU64::new(0),
             in_flight_bytes: AtomicUsize::new(0),
@@ -380,7 +372,7 @@ impl<S: Sink> LogThread<S> {
     }
 
     fn run(mut self) {
-        let mut guard = PanicGuard { shared: Arc::clone(&self.shared), armed: true };
+        let _guard = PanicGuard(Arc::clone(&self.shared));
         loop {
             let outcome = match self.next_step() {
                 Step::Write { batch, ticket, sync } => self.write(batch, ticket, sync),
@@ -416,7 +408,6 @@ impl<S: Sink> LogThread<S> {
                 break;
             }
         }
-        guard.armed = false;
     }
 
     /// Waits for something to do. A clock is read here and nowhere on the appenders' side.
@@ -570,15 +561,12 @@ impl<S: Sink> LogThread<S> {
 }
 
 /// Poisons the pipeline when the log thread unwinds, so that nobody waits for it.
-struct PanicGuard {
-    shared: Arc<Shared>,
-    armed: bool,
-}
+struct PanicGuard(Arc<Shared>);
 
 impl Drop for PanicGuard {
     fn drop(&mut self) {
-        if self.armed {
-            self.shared.poison(&Poison::Panicked);
+        if std::thread::panicking() {
+            self.0.poison(&Poison::Panicked);
         }
     }
 }

@@ -17,10 +17,10 @@
 use std::ops::Range;
 
 use crate::checksum::{crc32c, crc32c_seeded};
-use crate::frame::{Frame, LaneId, Seq};
+use crate::frame::{Fields, Frame, LaneId, Seq};
 use crate::tables::contract::{BLOB_BYTES_MAX, Row};
+use crate::tables::count;
 use crate::tables::index::Stretch;
-use crate::tables::{Fields, count};
 
 /// The size at which a block is closed. Reading one message fetches about this much.
 pub(super) const BLOCK_BYTES: usize = 128 << 10;

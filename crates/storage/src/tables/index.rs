@@ -11,8 +11,8 @@
 
 use std::ops::Range;
 
-use crate::frame::{LaneId, Seq};
-use crate::tables::{Fields, count};
+use crate::frame::{Fields, LaneId, Seq};
+use crate::tables::count;
 
 /// Adjacent blocks share a stretch up to this size.
 const STRETCH_BYTES: u64 = 128 << 10;

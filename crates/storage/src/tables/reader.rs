@@ -11,13 +11,12 @@ use std::sync::{Arc, Mutex};
 
 use crate::checksum::crc32c;
 use crate::error::{ReadError, ScanError};
-use crate::frame::{Frame, LaneId, Seq};
+use crate::frame::{Frame, LaneId, Seq, origin};
 use crate::tables::block::{Block, Unpacked};
 use crate::tables::catalog::Catalog;
 use crate::tables::index::{Stretch, overlaps};
 use crate::tables::link::Columns;
 use crate::tables::lock;
-use crate::tables::state::origin;
 
 /// The size of a page when reads are sequential.
 const READ_AHEAD_BYTES: u64 = 1 << 20;

@@ -9,8 +9,8 @@
 use std::ops::Range;
 
 use crate::error::KeepError;
-use crate::frame::{Frame, LaneId, Seq};
-use crate::living::LiveSeqs;
+use crate::frame::{Frame, origin};
+use crate::living::{self, LiveSeqs};
 use crate::store::{Living, Reclaimed};
 use crate::tables::block::{Packed, Packer};
 use crate::tables::catalog::{Catalog, Segment};
@@ -19,7 +19,6 @@ use crate::tables::count;
 use crate::tables::index::Stretch;
 use crate::tables::link::Columns;
 use crate::tables::reader::QUERY_BYTES;
-use crate::tables::state::origin;
 
 /// This many small segments are merged even if that frees little.
 const SMALL_MERGED_MIN: usize = 4;
@@ -96,25 +95,16 @@ fn candidates(catalog: &Catalog) -> Vec<Part> {
 
 /// Counts the live frames of each part. Returns `None` if `living` gives up.
 fn census(parts: &mut [Part], living: &mut Living<'_>) -> Option<LiveSeqs> {
-    let mut spans: Vec<(LaneId, Seq, Seq, usize)> = Vec::new();
+    let mut spans = Vec::new();
     for (at, part) in parts.iter().enumerate() {
-        spans.extend(part.total.spans.iter().map(|&(lane, first, last)| (lane, last, first, at)));
+        spans.extend(part.total.spans.iter().map(|&(lane, first, last)| (lane, first, last, at)));
     }
-    spans.sort_unstable();
-    let mut live = LiveSeqs::default();
-    let is_complete = living(&mut |lane, seq, body_bytes| {
-        let found = spans.get(spans.partition_point(|&(of, last, ..)| (of, last) < (lane, seq)));
-        if let Some(&(of, _, first, at)) = found
-            && of == lane
-            && first <= seq
-            && live.insert(lane, seq)
-            && let Some(part) = parts.get_mut(at)
-        {
+    living::census(spans, living, |at, body_bytes| {
+        if let Some(part) = parts.get_mut(at) {
             part.live_frames += 1;
-            part.live_bodies_bytes += u64::from(body_bytes);
+            part.live_bodies_bytes += body_bytes;
         }
-    });
-    is_complete.then_some(live)
+    })
 }
 
 fn rewrite_some(

@@ -12,8 +12,8 @@
 
 use crate::checksum::crc32c;
 use crate::clock_file::ClockReading;
-use crate::frame::{LaneId, Seq};
-use crate::tables::{Fields, count};
+use crate::frame::{Fields, LaneId, Seq};
+use crate::tables::count;
 
 /// The storage format of a new store, as for a new data directory.
 const FIRST_VERSION: u32 = 2;
@@ -55,15 +55,6 @@ impl State {
     pub(super) fn allocate(&mut self) -> u32 {
         self.next_segment += 1;
         self.next_segment - 1
-    }
-
-    /// Raises the origin of a lane, unless it is already as high.
-    pub(super) fn raise(&mut self, lane: LaneId, origin: Seq) {
-        match self.origins.iter_mut().find(|(known, _)| *known == lane) {
-            Some((_, held)) => *held = origin.max(*held),
-            None => self.origins.push((lane, origin)),
-        }
-        self.origins.sort_unstable();
     }
 
     pub(super) fn encode(&self, generation: u64) -> Vec<u8> {
@@ -123,11 +114,6 @@ impl State {
         };
         Some((generation, state))
     }
-}
-
-/// Returns the origin of a lane.
-pub(super) fn origin(origins: &[(LaneId, Seq)], lane: LaneId) -> Seq {
-    origins.iter().find(|(known, _)| *known == lane).map_or(Seq(0), |&(_, origin)| origin)
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use crate::clock_file::ClockReading;
 use crate::error::{
     AppendError, CloseError, KeepError, OpenError, Poison, ReadError, ScanError, StartError,
 };
-use crate::frame::{Frame, LaneId, Offset, Seq};
+use crate::frame::{Frame, LaneId, Offset, Seq, raise};
 use crate::limits::SYNC_DELAY_MS;
 use crate::pipeline::{Pipeline, PipelineOptions};
 use crate::store::{Listener, Living, Purpose, Reclaimed, Store, Ticket, Urgency, Usage};
@@ -237,12 +237,12 @@ impl Store for TableStore {
     }
 
     fn raise_origins(&self, origins: &[(LaneId, Seq)]) -> Result<(), KeepError> {
-        let raise = |state: &mut State| {
+        let raise_all = |state: &mut State| {
             for &(lane, origin) in origins {
-                state.raise(lane, origin);
+                raise(&mut state.origins, lane, origin);
             }
         };
-        self.compact(|| self.catalog.change(raise).map_err(KeepError::Poisoned))
+        self.compact(|| self.catalog.change(raise_all).map_err(KeepError::Poisoned))
     }
 
     fn reclaim(&self, living: &mut Living<'_>) -> Result<Reclaimed, KeepError> {

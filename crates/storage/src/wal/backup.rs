@@ -19,10 +19,10 @@ use crate::frame::{LaneId, Seq};
 use crate::limits::SECTOR_BYTES;
 use crate::store::{Damage, Damaged};
 use crate::wal::chain::BatchHeader;
-use crate::wal::check::{CheckError, failed, place, proven_seed, whole};
+use crate::wal::check::{CheckError, failed, place, proven_seed, unsupported, whole};
 use crate::wal::checkpoint::{self, Checkpoint};
-use crate::wal::cursor::{each_sector, header, last_byte};
-use crate::wal::manifest::{self, Entry, Manifest, ManifestFault};
+use crate::wal::cursor::{each_sector, last_byte, next_header};
+use crate::wal::manifest::{self, Entry, Manifest};
 use crate::wal::reader::{self, Found, STEP_BYTES, Verdict, Window};
 use crate::wal::segment::{FIRST_BATCH_AT, Mark, SegmentHeader};
 
@@ -128,15 +128,15 @@ impl Backup {
         if at + 1 == self.files.len() {
             return Ok(None);
         }
-        let reading = || failed("reading", &entry.name);
-        let mut to = held.file.len().map_err(|error| reading()(error))?;
+        let reading = failed("reading", &entry.name);
+        let mut to = held.file.len().map_err(reading)?;
         let mut bytes = vec![0; STEP_BYTES];
         while to > FIRST_BATCH_AT {
             let from = to.saturating_sub(STEP_BYTES as u64).max(FIRST_BATCH_AT);
             let from = from.next_multiple_of(SECTOR_BYTES as u64).min(to);
             let len = usize::try_from(to - from).unwrap_or(STEP_BYTES);
             let step = bytes.get_mut(..len).unwrap_or_default();
-            read_full(&*held.file, step, from).map_err(|error| reading()(error))?;
+            read_full(&*held.file, step, from).map_err(reading)?;
             if let Some(last) = step.iter().rposition(|&byte| byte != 0) {
                 let start = last - last % SECTOR_BYTES;
                 let end = from + (start + SECTOR_BYTES) as u64;
@@ -162,7 +162,7 @@ impl Backup {
         if let Some(last) = self.last.as_ref().filter(|_| is_last) {
             return Ok(last.clone());
         }
-        let reading = |error| failed("reading", &entry.name)(error);
+        let reading = failed("reading", &entry.name);
         let fresh = || Window::over(Arc::clone(&held.file), held.seed).map_err(reading);
         let mut window = fresh()?;
         let (mut verified, mut chain) = (Verified::default(), Some(held.seed));
@@ -186,7 +186,7 @@ impl Backup {
                 (window, is_fresh) = (fresh()?, true);
                 continue;
             }
-            let next = next_header(&mut window, at + SECTOR_BYTES as u64).map_err(reading)?;
+            let next = next_header(&mut window, at).map_err(reading)?;
             let to = match &next {
                 Some((to, _)) => *to,
                 None => last_byte(&mut window, at).map_err(reading)?,
@@ -244,7 +244,7 @@ impl Backup {
         let (place, mut durable) = (Mark { segment: entry.id, offset }, self.durable);
         let mut window = Window::over(Arc::clone(&held.file), held.seed)?;
         each_sector(&mut window, offset, &mut |_, sector| {
-            let found = header(sector, held.seed);
+            let found = BatchHeader::decode(sector, held.seed);
             durable = durable.max(found.map(|header| header.durable).unwrap_or_default());
             durable > place
         })?;
@@ -268,13 +268,8 @@ fn read_manifest(disk: &dyn Disk) -> Result<Manifest, CheckError> {
                 Ok(read) if newest.as_ref().is_none_or(|it| it.generation < read.generation) => {
                     newest = Some(read);
                 }
-                Err(ManifestFault::Newer(found)) => {
-                    return Err(CheckError::Newer { found, known: manifest::FORMAT_VERSION });
-                }
-                Err(ManifestFault::Outdated(found)) => {
-                    return Err(CheckError::Outdated { found });
-                }
-                Ok(_) | Err(ManifestFault::Rotten) => {}
+                Ok(_) => {}
+                Err(fault) => unsupported(fault).map_or(Ok(()), Err)?,
             }
         }
         match newest {
@@ -310,13 +305,4 @@ fn good(window: &mut Window, at: u64, chain: Option<u32>) -> io::Result<Option<(
     let Verdict::Intact { chain, rotten_bodies: false } = verdict else { return Ok(None) };
     let is_end = reader::frames(bytes, &header).any(|placed| placed.ends_segment());
     Ok(Some((u64::from(header.len), chain, is_end)))
-}
-
-fn next_header(window: &mut Window, from: u64) -> io::Result<Option<(u64, BatchHeader)>> {
-    let (seed, mut found) = (window.seed(), None);
-    each_sector(window, from, &mut |at, sector| {
-        found = header(sector, seed).map(|header| (at, header));
-        found.is_some()
-    })?;
-    Ok(found)
 }

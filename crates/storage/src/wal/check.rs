@@ -11,7 +11,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use crate::disk::{Disk, File, read_full};
+use crate::disk::{Disk, File, read_all, read_full};
 use crate::frame::{Frame, FrameHeader, LaneId, Seq, le_u32};
 use crate::limits::SECTOR_BYTES;
 use crate::store::{Damage, Damaged};
@@ -20,7 +20,7 @@ use crate::wal::chain::BatchHeader;
 use crate::wal::checkpoint::{self, Checkpoint};
 use crate::wal::folder::LOCK_NAME;
 use crate::wal::index::SegmentIndex;
-use crate::wal::manifest::{self, Entry, Manifest, ManifestFault};
+use crate::wal::manifest::{self, Entry, FORMAT_VERSION, Manifest, ManifestFault};
 use crate::wal::segment::{self, SegmentHeader};
 use crate::wal::summary;
 use crate::wal::walk::Walk;
@@ -219,9 +219,17 @@ pub(crate) struct Listed {
     pub(crate) is_passed: bool,
 }
 
-pub(crate) fn failed(what: &'static str, file: &str) -> impl FnOnce(io::Error) -> CheckError {
-    let file = file.to_owned();
-    move |source| CheckError::Io { what, file, source }
+pub(crate) fn failed(what: &'static str, file: &str) -> impl Fn(io::Error) -> CheckError + Copy {
+    move |source| CheckError::Io { what, file: file.to_owned(), source }
+}
+
+/// Returns the error for a manifest whose format is too new or too old.
+pub(crate) fn unsupported(fault: ManifestFault) -> Option<CheckError> {
+    match fault {
+        ManifestFault::Newer(found) => Some(CheckError::Newer { found, known: FORMAT_VERSION }),
+        ManifestFault::Outdated(found) => Some(CheckError::Outdated { found }),
+        ManifestFault::Rotten => None,
+    }
 }
 
 impl Check {
@@ -261,10 +269,7 @@ impl Check {
 impl Layout {
     fn read(disk: &dyn Disk, names: &[String]) -> Result<Layout, CheckError> {
         let mut layout = Layout::default();
-        match layout.read_manifest(disk)? {
-            Some(manifest) => layout.manifest = manifest,
-            None => layout.manifest = rebuilt(disk, names)?,
-        }
+        layout.manifest = layout.read_manifest(disk)?.map_or_else(|| rebuilt(disk, names), Ok)?;
         layout.read_checkpoint(disk)?;
         for entry in layout.manifest.segments.clone() {
             layout.read_segment(disk, entry)?;
@@ -291,13 +296,7 @@ impl Layout {
                     }
                 }
                 Err(fault) => {
-                    version = match fault {
-                        ManifestFault::Newer(found) => {
-                            Some(CheckError::Newer { found, known: manifest::FORMAT_VERSION })
-                        }
-                        ManifestFault::Outdated(found) => Some(CheckError::Outdated { found }),
-                        ManifestFault::Rotten => version,
-                    };
+                    version = unsupported(fault).or(version);
                     damaged.push(place(name, 0, bytes.len() as u64, Damage::Manifest));
                 }
             }
@@ -420,16 +419,11 @@ fn rebuilt(disk: &dyn Disk, names: &[String]) -> Result<Manifest, CheckError> {
     segments.sort_unstable_by_key(|entry| (entry.id, std::cmp::Reverse(entry.generation)));
     segments.dedup_by_key(|entry| entry.id);
     // The format of the segments' contents is unknown.
-    let version = manifest::FORMAT_VERSION;
-    Ok(Manifest { version, segments, ..Manifest::default() })
+    Ok(Manifest { version: FORMAT_VERSION, segments, ..Manifest::default() })
 }
 
 pub(crate) fn whole(disk: &dyn Disk, name: &str) -> io::Result<Vec<u8>> {
-    let file = disk.open(name)?;
-    let mut bytes = vec![0; usize::try_from(file.len()?).unwrap_or(0)];
-    let read = read_full(&*file, &mut bytes, 0)?;
-    bytes.truncate(read);
-    Ok(bytes)
+    read_all(&*disk.open(name)?, u64::MAX)
 }
 
 pub(crate) fn place(file: &str, offset: u64, bytes: u64, what: Damage) -> Damaged {

@@ -14,7 +14,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::checksum::crc32c;
+use crate::checksum::{STAMP_BYTES, stamp};
 use crate::disk::{File, read_full, write_full};
 use crate::frame::{le_u32, le_u64};
 use crate::limits::SECTOR_BYTES;
@@ -25,8 +25,6 @@ pub(crate) const NAME: &str = "checkpoint";
 
 const MAGIC: [u8; 8] = *b"courchk\0";
 const VERSION: u32 = 1;
-const CRC_AT: usize = 12;
-const COVERED_FROM: usize = 16;
 /// Far enough apart for disks with sectors of 4 KiB.
 pub(crate) const SLOT_STRIDE: u64 = SLOT_STRIDE_BYTES as u64;
 const SLOT_STRIDE_BYTES: usize = 4096;
@@ -52,20 +50,17 @@ impl Checkpoint {
 
     fn encode(&self) -> [u8; SECTOR_BYTES] {
         let mut slot = [0; SECTOR_BYTES];
-        slot[0..8].copy_from_slice(&MAGIC);
-        slot[8..12].copy_from_slice(&VERSION.to_le_bytes());
         slot[16..24].copy_from_slice(&self.generation.to_le_bytes());
         slot[24..32].copy_from_slice(&self.durable.segment.to_le_bytes());
         slot[32..40].copy_from_slice(&self.durable.offset.to_le_bytes());
         slot[40..44].copy_from_slice(&u32::from(self.closed).to_le_bytes());
-        let crc = crc32c(&slot[COVERED_FROM..]);
-        slot[CRC_AT..COVERED_FROM].copy_from_slice(&crc.to_le_bytes());
+        let stamp = stamp(MAGIC, VERSION, &slot[STAMP_BYTES..]);
+        slot[..STAMP_BYTES].copy_from_slice(&stamp);
         slot
     }
 
     fn decode(slot: &[u8; SECTOR_BYTES]) -> Option<Checkpoint> {
-        let known = slot[0..8] == MAGIC && le_u32(slot, 8) == VERSION;
-        if !known || crc32c(&slot[COVERED_FROM..]) != le_u32(slot, CRC_AT) {
+        if slot[..STAMP_BYTES] != stamp(MAGIC, VERSION, &slot[STAMP_BYTES..]) {
             return None;
         }
         let durable = Mark { segment: le_u64(slot, 24), offset: le_u64(slot, 32) };

@@ -14,7 +14,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::disk::{Disk, File, read_full, write_full};
+use crate::disk::{Disk, File, read_all, write_full};
 use crate::error::{OpenError, Poison};
 use crate::wal::directory::{folder, synced, written};
 use crate::wal::manifest::{FORMAT_VERSION, Manifest, ManifestFault, NAMES, NEW_NAME};
@@ -55,7 +55,8 @@ impl Copies {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(io(error)),
                 Ok(file) => {
-                    found.push((Manifest::decode(&contents(&*file).map_err(io)?), at));
+                    let bytes = read_all(&*file, FILE_BYTES_MAX).map_err(io)?;
+                    found.push((Manifest::decode(&bytes), at));
                     *slot = Some(file);
                 }
             }
@@ -115,14 +116,6 @@ fn refused(found: &[Found]) -> OpenError {
         offset: 0,
         what: "invalid manifest",
     })
-}
-
-fn contents(file: &dyn File) -> io::Result<Vec<u8>> {
-    let len = file.len()?.min(FILE_BYTES_MAX);
-    let mut bytes = vec![0; usize::try_from(len).unwrap_or(0)];
-    let read = read_full(file, &mut bytes, 0)?;
-    bytes.truncate(read);
-    Ok(bytes)
 }
 
 /// Reserves space after the contents.

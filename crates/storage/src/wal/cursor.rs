@@ -1,24 +1,18 @@
 //! The position of a scan within a segment, and the data that it finds there.
 
+use std::io;
 use std::ops::ControlFlow;
 
 use crate::limits::SECTOR_BYTES;
 use crate::wal::chain::BatchHeader;
 use crate::wal::check::{CheckError, Listed, Outcome, failed};
 use crate::wal::reader::{Window, is_zero};
-
-/// What may stand at a sector.
-pub(crate) enum Sector {
-    Nothing,
-    Bad,
-    Batch(BatchHeader),
-}
+use crate::wal::segment::Mark;
 
 /// The part of a segment that the walk stands in.
 pub(crate) struct SegmentCursor<'a> {
     pub(crate) listed: &'a Listed,
     pub(crate) window: Window,
-    pub(crate) seed: u32,
     pub(crate) at: u64,
     /// What the next batch has to have as `prev`, where it is known.
     pub(crate) chain: Option<u32>,
@@ -39,42 +33,42 @@ impl SegmentCursor<'_> {
         self.window.bytes(at, len).map_err(reading(self.listed))
     }
 
-    pub(crate) fn sector(&mut self, at: u64) -> Result<Sector, CheckError> {
-        let seed = self.seed;
-        let sector = self.bytes(at, SECTOR_BYTES)?;
-        Ok(match BatchHeader::decode(sector, seed) {
-            Some(header) => Sector::Batch(header),
-            None if is_zero(sector) => Sector::Nothing,
-            None => Sector::Bad,
-        })
-    }
-
-    /// The next intact batch header at or behind `from`.
-    pub(crate) fn next_header(
+    /// Returns the intact batch header at an offset, or describes what is there instead.
+    pub(crate) fn header(
         &mut self,
-        from: u64,
-    ) -> Result<Option<(u64, BatchHeader)>, CheckError> {
-        let seed = self.seed;
-        let mut found = None;
-        each_sector(&mut self.window, from, &mut |at, sector| {
-            found = header(sector, seed).map(|header| (at, header));
-            found.is_some()
-        })
-        .map_err(reading(self.listed))?;
-        Ok(found)
-    }
-
-    pub(crate) fn last_byte(&mut self, from: u64) -> Result<u64, CheckError> {
-        last_byte(&mut self.window, from).map_err(reading(self.listed))
+        at: u64,
+    ) -> Result<Result<BatchHeader, &'static str>, CheckError> {
+        let seed = self.window.seed();
+        let sector = self.bytes(at, SECTOR_BYTES)?;
+        let why = || if is_zero(sector) { "missing batch" } else { "invalid batch header" };
+        Ok(BatchHeader::decode(sector, seed).ok_or_else(why))
     }
 }
 
-pub(crate) fn reading(listed: &Listed) -> impl FnOnce(std::io::Error) -> CheckError + use<'_> {
+pub(crate) fn reading(listed: &Listed) -> impl Fn(io::Error) -> CheckError + Copy {
     failed("reading", &listed.entry.name)
 }
 
-pub(crate) fn header(sector: &[u8], seed: u32) -> Option<BatchHeader> {
-    BatchHeader::is_at(sector).then(|| BatchHeader::decode(sector, seed)).flatten()
+/// Returns the first intact batch header after the sector at `at`, with its offset.
+pub(crate) fn next_header(window: &mut Window, at: u64) -> io::Result<Option<(u64, BatchHeader)>> {
+    let (seed, mut found) = (window.seed(), None);
+    each_sector(window, at + SECTOR_BYTES as u64, &mut |at, sector| {
+        found = BatchHeader::decode(sector, seed).map(|header| (at, header));
+        found.is_some()
+    })?;
+    Ok(found)
+}
+
+/// Returns the furthest durable mark in the intact batch headers at or after `from`.
+pub(crate) fn durable_mark(mut window: Window, from: u64) -> io::Result<Mark> {
+    let (seed, mut durable) = (window.seed(), Mark::default());
+    each_sector(&mut window, from, &mut |_, sector| {
+        if let Some(header) = BatchHeader::decode(sector, seed) {
+            durable = durable.max(header.durable);
+        }
+        false
+    })?;
+    Ok(durable)
 }
 
 /// Shows the sectors of a file that are not zeros, until `see` says that it is enough.
@@ -82,7 +76,7 @@ pub(crate) fn each_sector(
     window: &mut Window,
     from: u64,
     see: &mut dyn FnMut(u64, &[u8]) -> bool,
-) -> std::io::Result<()> {
+) -> io::Result<()> {
     window.each_step(from, &mut |at, bytes| {
         for (sector, number) in bytes.chunks(SECTOR_BYTES).zip(0u64..) {
             if see(at + number * SECTOR_BYTES as u64, sector) {
@@ -94,7 +88,7 @@ pub(crate) fn each_sector(
 }
 
 /// Where the last byte that is not zero ends; `from` if there is none.
-pub(crate) fn last_byte(window: &mut Window, from: u64) -> std::io::Result<u64> {
+pub(crate) fn last_byte(window: &mut Window, from: u64) -> io::Result<u64> {
     let mut last = from;
     each_sector(window, from, &mut |at, sector| {
         if let Some(inside) = sector.iter().rposition(|&byte| byte != 0) {

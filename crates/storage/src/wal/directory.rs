@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Rw
 use crate::batch::Batch;
 use crate::disk::{Disk, File, Space, is_full, is_short, write_full};
 use crate::error::{KeepError, Poison, ReadError};
-use crate::frame::{Frame, LaneId, Seq};
+use crate::frame::{Frame, LaneId, Seq, origin};
 use crate::limits::{
     RESERVE_BYTES_MIN, SECTOR_BYTES, SEGMENT_BYTES_ON_SMALL_VOLUME, SEGMENTS_PER_VOLUME,
 };
@@ -25,7 +25,6 @@ use crate::wal::manifest::{self, Entry, Manifest};
 use crate::wal::reader;
 use crate::wal::reclaim::Part;
 use crate::wal::reserve::{Need, Reserve};
-use crate::wal::rewrite::Rewritten;
 use crate::wal::segment::{self, Segment, SegmentHeader};
 use crate::wal::summary;
 
@@ -131,8 +130,7 @@ impl Directory {
 
     /// Marks a segment as full and completely indexed.
     pub(crate) fn complete(&self, segment: &Segment) {
-        let mut known = self.known_mut();
-        if let Some(indexed) = known.place(segment.id).and_then(|at| known.segments.get_mut(at)) {
+        if let Some(indexed) = self.known_mut().get_mut(segment.id) {
             indexed.complete = true;
         }
     }
@@ -356,19 +354,19 @@ impl Directory {
 
     /// Replaces the parts with a segment, or with nothing, and removes their files. After an error,
     /// all files are kept, because the current manifest is unknown.
-    pub(crate) fn swap(&self, parts: &[&Part], by: Option<Rewritten>) -> Result<(), KeepError> {
+    pub(crate) fn swap(&self, parts: &[&Part], by: Option<Indexed>) -> Result<(), KeepError> {
         let is_part = |id: u64| parts.iter().any(|part| part.segment().id == id);
         let changed = self.change(|manifest| {
             let terms = parts.iter().map(|part| part.indexed.index.counts.last_term);
             manifest.term = terms.fold(manifest.term, u64::max);
             manifest.segments.retain(|entry| !is_part(entry.id));
-            if let Some(Rewritten { segment, .. }) = &by {
+            if let Some(Indexed { segment, .. }) = &by {
                 let at = manifest.segments.partition_point(|entry| entry.id < segment.id);
                 manifest.segments.insert(at, Entry::of(segment));
             }
             !parts.is_empty()
         });
-        if let (Err(_), Some(Rewritten { segment, .. })) = (&changed, &by) {
+        if let (Err(_), Some(Indexed { segment, .. })) = (&changed, &by) {
             let mut listed = self.listed();
             listed.doubtful.push(Arc::clone(&segment.name));
             listed.doubts += 1;
@@ -394,12 +392,10 @@ impl Directory {
         {
             let Some(end) = segment.sealed_at() else { continue };
             segment.trim(end);
-            if summary::write(&*self.disk, segment, index, end) {
-                let mut known = self.known_mut();
-                let place = known.place(segment.id);
-                if let Some(indexed) = place.and_then(|at| known.segments.get_mut(at)) {
-                    indexed.summed_up = true;
-                }
+            if summary::write(&*self.disk, segment, index, end)
+                && let Some(indexed) = self.known_mut().get_mut(segment.id)
+            {
+                indexed.summed_up = true;
             }
         }
     }
@@ -522,35 +518,35 @@ impl Known {
         self.segments.binary_search_by_key(&id, |known| known.segment.id).ok()
     }
 
-    fn swap(&mut self, is_part: &dyn Fn(u64) -> bool, by: Option<Rewritten>) {
+    fn get_mut(&mut self, id: u64) -> Option<&mut Indexed> {
+        self.place(id).and_then(|at| self.segments.get_mut(at))
+    }
+
+    fn swap(&mut self, is_part: &dyn Fn(u64) -> bool, by: Option<Indexed>) {
         self.segments.retain(|known| !is_part(known.segment.id));
         for (_, firsts) in &mut self.lanes {
             firsts.retain(|&(_, id)| !is_part(id));
         }
-        let Some(Rewritten { segment, index, summed_up, .. }) = by else { return };
-        for (lane, first, _) in index.spans() {
+        let Some(by) = by else { return };
+        for (lane, first, _) in by.index.spans() {
             if let Some((_, firsts)) = self.lanes.iter_mut().find(|(known, _)| *known == lane) {
                 let at = firsts.partition_point(|&(other, _)| other < first);
-                firsts.insert(at, (first, segment.id));
+                firsts.insert(at, (first, by.segment.id));
             }
         }
-        let at = self.segments.partition_point(|known| known.segment.id < segment.id);
-        let index = Arc::new(index);
-        self.segments.insert(at, Indexed { segment, index, complete: true, summed_up });
+        let at = self.segments.partition_point(|known| known.segment.id < by.segment.id);
+        self.segments.insert(at, by);
     }
 
     fn is_below(&self, index: &SegmentIndex) -> bool {
-        index.spans().all(|(lane, _, last)| {
-            self.origins.iter().any(|&(known, origin)| known == lane && last < origin)
-        })
+        index.spans().all(|(lane, _, last)| last < origin(&self.origins, lane))
     }
 
     fn set_index(&mut self, id: u64, index: SegmentIndex) {
         for (lane, first, _) in index.spans() {
             self.note_first(lane, first, id);
         }
-        let Some(at) = self.place(id) else { return };
-        if let Some(indexed) = self.segments.get_mut(at) {
+        if let Some(indexed) = self.get_mut(id) {
             indexed.index = Arc::new(index);
             (indexed.complete, indexed.summed_up) = (true, true);
         }

@@ -19,11 +19,10 @@ use crate::wal::{reserve, summary};
 pub(crate) const LOCK_NAME: &str = "lock";
 
 /// Converts an I/O error into an error for opening the directory.
-pub(crate) fn failed(what: &'static str, file: &str) -> impl FnOnce(io::Error) -> OpenError {
-    let file = file.to_owned();
+pub(crate) fn failed(what: &'static str, file: &str) -> impl Fn(io::Error) -> OpenError + Copy {
     move |source| match source.kind() {
-        io::ErrorKind::NotFound => OpenError::Missing { file },
-        _ => OpenError::Io { what, file, source },
+        io::ErrorKind::NotFound => OpenError::Missing { file: file.to_owned() },
+        _ => OpenError::Io { what, file: file.to_owned(), source },
     }
 }
 

@@ -12,7 +12,7 @@
 //! There are two identical copies (`copies`). The version applies to the whole directory.
 
 use crate::checksum::{crc32c, crc32c_seeded};
-use crate::frame::{LaneId, Seq, le_u32, le_u64};
+use crate::frame::{Fields, LaneId, Seq, le_u32, le_u64, origin, raise};
 use crate::wal::segment::Segment;
 
 /// The highest version of a folder that this code reads.
@@ -130,22 +130,12 @@ impl Manifest {
 
     /// The origin of a lane.
     pub(crate) fn origin(&self, lane: LaneId) -> Seq {
-        let found = self.origins.iter().find(|(known, _)| *known == lane);
-        found.map_or(Seq(0), |&(_, origin)| origin)
+        origin(&self.origins, lane)
     }
 
     /// Raises the origin of a lane. Returns true if that changed anything.
     pub(crate) fn raise(&mut self, lane: LaneId, origin: Seq) -> bool {
-        match self.origins.binary_search_by_key(&lane, |&(known, _)| known) {
-            Ok(at) => {
-                let held = self.origins.get_mut(at).filter(|(_, held)| *held < origin);
-                held.map(|held| held.1 = origin).is_some()
-            }
-            Err(at) => {
-                self.origins.insert(at, (lane, origin));
-                true
-            }
-        }
+        raise(&mut self.origins, lane, origin)
     }
 }
 
@@ -167,7 +157,8 @@ fn checksum(bytes: &[u8]) -> Option<u32> {
 fn decode(bytes: &[u8]) -> Option<Manifest> {
     let length = usize::try_from(le_u64(bytes, LENGTH_AT)).ok()?;
     let bytes = bytes.get(..length)?;
-    let (fixed, mut rest) = bytes.split_at_checked(ENTRIES_AT)?;
+    let mut fields = Fields(bytes);
+    let fixed = fields.bytes(ENTRIES_AT)?;
     if checksum(bytes)? != le_u32(fixed, CRC_AT) {
         return None;
     }
@@ -178,33 +169,15 @@ fn decode(bytes: &[u8]) -> Option<Manifest> {
         ..Manifest::default()
     };
     for _ in 0..le_u64(fixed, 40) {
-        let (id, after) = number(rest)?;
-        let (generation, after) = number(after)?;
-        let (last, after) = number(after)?;
-        let (name, after) = name(after)?;
-        manifest.segments.push(Entry { id, generation, last, name });
-        rest = after;
+        let (id, generation, last) = (fields.u64()?, fields.u64()?, fields.u64()?);
+        let length = usize::try_from(fields.u64()?).ok().filter(|it| *it <= NAME_BYTES_MAX)?;
+        let name = str::from_utf8(fields.bytes(length)?).ok().filter(|it| !it.contains('/'))?;
+        manifest.segments.push(Entry { id, generation, last, name: name.to_owned() });
     }
     for _ in 0..le_u64(fixed, 48) {
-        let (lane, after) = number(rest)?;
-        let (origin, after) = number(after)?;
-        manifest.origins.push((LaneId(u16::try_from(lane).ok()?), Seq(origin)));
-        rest = after;
+        manifest.origins.push((LaneId(u16::try_from(fields.u64()?).ok()?), Seq(fields.u64()?)));
     }
     Some(manifest)
-}
-
-fn number(bytes: &[u8]) -> Option<(u64, &[u8])> {
-    let (number, rest) = bytes.split_first_chunk()?;
-    Some((u64::from_le_bytes(*number), rest))
-}
-
-fn name(bytes: &[u8]) -> Option<(String, &[u8])> {
-    let (length, rest) = number(bytes)?;
-    let length = usize::try_from(length).ok().filter(|length| *length <= NAME_BYTES_MAX)?;
-    let (name, rest) = rest.split_at_checked(length)?;
-    let name = std::str::from_utf8(name).ok().filter(|name| !name.contains('/'))?;
-    Some((name.to_owned(), rest))
 }
 
 #[cfg(test)]

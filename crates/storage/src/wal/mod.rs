@@ -49,13 +49,12 @@ use crate::disk::{Disk, Space};
 use crate::error::{
     AppendError, CloseError, KeepError, OpenError, Poison, ReadError, ScanError, StartError,
 };
-use crate::frame::{Frame, FrameHeader, LaneId, Offset, Seq};
+use crate::frame::{Frame, FrameHeader, LaneId, Offset, Seq, origin};
 use crate::kind;
 use crate::limits;
 use crate::pipeline::{Pipeline, PipelineOptions};
 use crate::store::{Listener, Living, Purpose, Reclaimed, Scrubbed, Store, Ticket, Urgency, Usage};
 use crate::wal::directory::Directory;
-use crate::wal::filler::Filler;
 use crate::wal::segment::{Mark, Segment};
 use crate::wal::writer::Writer;
 
@@ -233,8 +232,7 @@ impl Wal {
         reader::each_batch(segment, to, &mut |_, bytes, header| {
             for placed in reader::frames(bytes, header) {
                 let FrameHeader { kind, lane, seq, .. } = placed.header;
-                let mut origins = origins.iter();
-                let is_below = origins.any(|&(below, origin)| below == lane && seq < origin);
+                let is_below = seq < origin(&origins, lane);
                 if kind::is_callers(kind) && !is_below && visit(placed.without_body()).is_break() {
                     flow = ControlFlow::Break(());
                     break;
@@ -244,14 +242,19 @@ impl Wal {
         })?;
         Ok(flow)
     }
-}
 
-impl Wal {
-    /// A sync that failed beside the batches ends the log just as one of theirs.
-    fn fail_with(&self, error: &KeepError) {
-        if let KeepError::Poisoned(cause) = error {
+    /// Runs a step of compaction unless the WAL is closed. A sync that fails in it stops the WAL,
+    /// as that of a batch does.
+    fn compact<T>(&self, step: impl FnOnce() -> Result<T, KeepError>) -> Result<T, KeepError> {
+        let lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
+        if lock.is_none() {
+            return Err(KeepError::Closed);
+        }
+        let result = step();
+        if let Err(KeepError::Poisoned(cause)) = &result {
             self.pipeline.fail(cause);
         }
+        result
     }
 }
 
@@ -309,19 +312,11 @@ impl Store for Wal {
     }
 
     fn raise_origins(&self, origins: &[(LaneId, Seq)]) -> Result<(), KeepError> {
-        let lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
-        if lock.is_none() {
-            return Err(KeepError::Closed);
-        }
-        self.directory.raise_origins(origins).inspect_err(|error| self.fail_with(error))
+        self.compact(|| self.directory.raise_origins(origins))
     }
 
     fn reclaim(&self, living: &mut Living<'_>) -> Result<Reclaimed, KeepError> {
-        let lock = self.lock.lock().unwrap_or_else(PoisonError::into_inner);
-        if lock.is_none() {
-            return Err(KeepError::Closed);
-        }
-        reclaim::reclaim(&self.directory, living).inspect_err(|error| self.fail_with(error))
+        self.compact(|| reclaim::reclaim(&self.directory, living))
     }
 
     fn scrub(&self, bytes: u64) -> Result<Scrubbed, ReadError> {
@@ -359,10 +354,7 @@ impl Store for Wal {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         let mut writer = writer.take().ok_or(StartError::Started)?;
         writer.begin().map_err(StartError::Poisoned)?;
-        let end = writer.end();
-        let waker = self.pipeline.waker();
-        let filler = Filler::start(writer.directory(), &end.segment, end.offset, waker);
-        writer.fill_ahead(filler);
+        writer.fill_ahead(self.pipeline.waker());
         self.pipeline.start(writer, listener)
     }
 

@@ -15,7 +15,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crate::disk::{Disk, read_full, write_full};
-use crate::frame::{LaneId, Seq};
+use crate::frame::{LaneId, Seq, raise};
 use crate::kind;
 use crate::store::Damage;
 use crate::wal::check::{Check, CheckError, Checked, Fault, Listed, Seen, failed};
@@ -65,16 +65,16 @@ impl Check {
         aside.sync_folder().map_err(failed("syncing", "the quarantine directory"))?;
         let mut statement = self.open_checkpoint()?;
         let durable = self.layout.checkpoint.durable;
-        let putting = || failed("writing", checkpoint::NAME);
+        let putting = failed("writing", checkpoint::NAME);
         // Both slots: the older one may be damaged too.
         for _ in 0..2 {
-            statement.put(durable, false).map_err(|error| putting()(error))?;
+            statement.put(durable, false).map_err(putting)?;
         }
         let (manifest, ends) = self.write_again(checked, origins, &mut set)?;
         self.replace_manifest(&manifest)?;
         let durable = kept_mark(durable, &manifest, checked, &ends);
         for _ in 0..2 {
-            statement.put(durable, false).map_err(|error| putting()(error))?;
+            statement.put(durable, false).map_err(putting)?;
         }
         for name in set.rewritten.iter().chain(&set.removed) {
             // The next recovery removes any leftovers.
@@ -98,27 +98,26 @@ impl Check {
             return Ok(());
         }
         let name = format!("{number:04}-{}-{}", at.file, at.offset);
-        let (reading, writing) = (|| failed("reading", &at.file), || failed("writing", &name));
+        let (reading, writing) = (failed("reading", &at.file), failed("writing", &name));
         let from = match self.disk.open(&at.file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            opened => opened.map_err(|error| reading()(error))?,
+            opened => opened.map_err(reading)?,
         };
-        let to = aside.create(&name).map_err(|error| writing()(error))?;
+        let to = aside.create(&name).map_err(writing)?;
         let (mut done, mut bytes) = (0, vec![0; STEP_BYTES]);
         while done < at.bytes {
             let left = usize::try_from(at.bytes - done).unwrap_or(STEP_BYTES);
             let step = bytes.get_mut(..left.min(STEP_BYTES)).unwrap_or_default();
-            let read = read_full(&*from, step, at.offset + done);
-            let read = read.map_err(|error| reading()(error))?;
+            let read = read_full(&*from, step, at.offset + done).map_err(reading)?;
             let step = step.get(..read).unwrap_or_default();
-            write_full(&*to, step, done).map_err(|error| writing()(error))?;
+            write_full(&*to, step, done).map_err(writing)?;
             done += read as u64;
             if read == 0 {
                 break;
             }
         }
-        to.sync_all().map_err(|error| writing()(error))?;
-        set.files.push(name.clone());
+        to.sync_all().map_err(writing)?;
+        set.files.push(name);
         set.bytes += done;
         Ok(())
     }
@@ -168,20 +167,11 @@ impl Check {
         for listed in damaged {
             let name = &listed.entry.name;
             let found = done.iter().find(|(entry, _)| entry.id == listed.entry.id);
-            let place = manifest.segments.iter().position(|entry| entry.name == *name);
-            match (found, place) {
-                (Some((entry, _)), Some(place)) => {
-                    if let Some(old) = manifest.segments.get_mut(place) {
-                        *old = entry.clone();
-                    }
-                    set.rewritten.push(name.clone());
-                }
-                (None, Some(place)) => {
-                    manifest.segments.remove(place);
-                    set.removed.push(name.clone());
-                }
-                (_, None) => {}
-            }
+            let mut entries = manifest.segments.iter();
+            let Some(place) = entries.position(|entry| entry.name == *name) else { continue };
+            manifest.segments.splice(place..=place, found.map(|(entry, _)| entry.clone()));
+            let names = if found.is_some() { &mut set.rewritten } else { &mut set.removed };
+            names.push(name.clone());
         }
         let ends = done.iter().map(|(entry, offset)| Mark { segment: entry.id, offset: *offset });
         Ok((manifest, ends.collect()))
@@ -230,10 +220,10 @@ fn put_page(aside: &dyn Disk, checked: &Checked) -> Result<(), CheckError> {
             let _ = writeln!(page, "      lane {lane}: frames between {above} and {below}");
         }
     }
-    let writing = || failed("writing", PAGE_NAME);
-    let file = aside.create(PAGE_NAME).map_err(|error| writing()(error))?;
-    write_full(&*file, page.as_bytes(), 0).map_err(|error| writing()(error))?;
-    file.sync_all().map_err(|error| writing()(error))
+    let writing = failed("writing", PAGE_NAME);
+    let file = aside.create(PAGE_NAME).map_err(writing)?;
+    write_full(&*file, page.as_bytes(), 0).map_err(writing)?;
+    file.sync_all().map_err(writing)
 }
 
 /// Copies the intact parts of damaged segments.
@@ -268,7 +258,7 @@ impl Copier<'_> {
     fn copy(&mut self, seen: &Seen<'_>) -> Result<(), CheckError> {
         let (lane, seq) = (seen.frame.lane, seen.frame.seq);
         let is_callers = kind::is_callers(seen.frame.kind);
-        if is_callers && !self.rises(lane, seq) {
+        if is_callers && !raise(&mut self.lasts, lane, seq) {
             return Ok(());
         }
         let Some(listed) = self.damaged.iter().find(|of| of.entry.name == seen.file) else {
@@ -285,15 +275,6 @@ impl Copier<'_> {
         let (header, head, body) = (seen.header, seen.frame.head, seen.frame.body);
         let placed = Placed { at: 0, header, head, body };
         output.push(&placed).map_err(failed("writing", &entry.name))
-    }
-
-    fn rises(&mut self, lane: LaneId, seq: Seq) -> bool {
-        match self.lasts.iter_mut().find(|(known, _)| *known == lane) {
-            Some((_, last)) if seq <= *last => return false,
-            Some((_, last)) => *last = seq,
-            None => self.lasts.push((lane, seq)),
-        }
-        true
     }
 
     fn begin(&mut self, listed: &Listed) -> Result<(), CheckError> {

@@ -129,6 +129,15 @@ pub(crate) struct Placed<'a> {
 }
 
 impl<'a> Placed<'a> {
+    /// Returns the frame at an offset in a batch, if its lengths fit. Nothing is verified.
+    pub(crate) fn new(bytes: &'a [u8], at: usize) -> Option<Placed<'a>> {
+        let rest = bytes.get(at..)?;
+        let header = FrameHeader::decode(rest)?;
+        let head = rest.get(FRAME_HEADER_BYTES..header.headed_len())?;
+        let body = rest.get(header.headed_len()..header.len())?;
+        Some(Placed { at, header, head, body })
+    }
+
     /// Returns the frame as a scan reports it.
     pub(crate) fn without_body(&self) -> Frame<'a> {
         self.header.frame(self.head, &[])
@@ -161,15 +170,8 @@ pub(crate) fn frames<'a>(
     header: &BatchHeader,
 ) -> impl Iterator<Item = Placed<'a>> + use<'a> {
     let mut at = BATCH_HEADER_BYTES;
-    (0..header.frames).map_while(move |_| {
-        let rest = bytes.get(at..)?;
-        let header = FrameHeader::decode(rest)?;
-        let head = rest.get(FRAME_HEADER_BYTES..header.headed_len())?;
-        let body = rest.get(header.headed_len()..header.len())?;
-        let placed = Placed { at, header, head, body };
-        at += header.padded_len();
-        Some(placed)
-    })
+    (0..header.frames)
+        .map_while(move |_| Placed::new(bytes, at).inspect(|it| at += it.header.padded_len()))
 }
 
 /// The result of verifying the frames of a batch.

@@ -14,9 +14,8 @@
 use std::sync::Arc;
 
 use crate::error::KeepError;
-use crate::frame::{LaneId, Seq};
 use crate::limits::SECTOR_BYTES;
-use crate::living::LiveSeqs;
+use crate::living::{self, LiveSeqs};
 use crate::store::{Living, Reclaimed};
 use crate::wal::directory::{Directory, Indexed};
 use crate::wal::reserve::Need;
@@ -57,64 +56,18 @@ impl Part {
     }
 }
 
-/// What is needed, of all segments that are looked at.
-pub(crate) struct Census {
-    lanes: Vec<LaneCensus>,
-    live: LiveSeqs,
-}
-
-struct LaneCensus {
-    lane: LaneId,
-    /// First and last seq of the lane in a part, and its place; by seq.
-    spans: Vec<(Seq, Seq, usize)>,
-    /// Where the last seq was found.
-    at: usize,
-}
-
-impl Census {
-    fn of(parts: &[Part]) -> Census {
-        let mut lanes: Vec<LaneCensus> = Vec::new();
-        for (place, part) in parts.iter().enumerate() {
-            for (lane, first, last) in part.indexed.index.spans() {
-                let spans = vec![(first, last, place)];
-                match lanes.iter_mut().find(|census| census.lane == lane) {
-                    Some(census) => census.spans.extend(spans),
-                    None => lanes.push(LaneCensus { lane, spans, at: 0 }),
-                }
-            }
-        }
-        Census { lanes, live: LiveSeqs::default() }
+/// Counts the live frames of each part. Returns `None` if `living` gives up.
+fn census(parts: &mut [Part], living: &mut Living<'_>) -> Option<LiveSeqs> {
+    let mut spans = Vec::new();
+    for (at, part) in parts.iter().enumerate() {
+        spans.extend(part.indexed.index.spans().map(|(lane, first, last)| (lane, first, last, at)));
     }
-
-    fn note(&mut self, parts: &mut [Part], lane: LaneId, seq: Seq, body_bytes: u32) {
-        let Some(census) = self.lanes.iter_mut().find(|census| census.lane == lane) else { return };
-        let Some(part) = census.place(seq).and_then(|place| parts.get_mut(place)) else { return };
-        if self.live.insert(lane, seq) {
+    living::census(spans, living, |at, body_bytes| {
+        if let Some(part) = parts.get_mut(at) {
             part.live_frames += 1;
-            part.live_bodies_bytes += u64::from(body_bytes);
+            part.live_bodies_bytes += body_bytes;
         }
-    }
-
-    /// Returns true if a frame of a segment that was looked at is needed.
-    pub(crate) fn is_live(&self, lane: LaneId, seq: Seq) -> bool {
-        self.live.contains(lane, seq)
-    }
-}
-
-impl LaneCensus {
-    fn place(&mut self, seq: Seq) -> Option<usize> {
-        let find = |at| {
-            let (first, last, place) = self.spans.get(at).copied()?;
-            (first <= seq && seq <= last).then_some(place)
-        };
-        if let Some(place) = find(self.at) {
-            return Some(place);
-        }
-        let at = self.spans.partition_point(|&(_, last, _)| last < seq);
-        let found = find(at);
-        self.at = at;
-        found
-    }
+    })
 }
 
 /// Gives space back, a bounded amount.
@@ -124,10 +77,8 @@ pub(crate) fn reclaim(
 ) -> Result<Reclaimed, KeepError> {
     let mut parts: Vec<Part> =
         directory.below_origins().into_iter().filter_map(Part::new).collect();
-    let mut census = Census::of(&parts);
-    if parts.is_empty() || !living(&mut |lane, seq, len| census.note(&mut parts, lane, seq, len)) {
-        return Ok(Reclaimed::default());
-    }
+    let census = if parts.is_empty() { None } else { census(&mut parts, living) };
+    let Some(census) = census else { return Ok(Reclaimed::default()) };
     let mut reclaimed = Reclaimed {
         live_bytes: parts.iter().map(Part::live_bytes).sum(),
         used_bytes: parts.iter().map(|part| part.end).sum(),
@@ -146,7 +97,7 @@ pub(crate) fn reclaim(
 fn rewrite_some(
     directory: &Directory,
     live: &[Part],
-    census: &Census,
+    census: &LiveSeqs,
     reclaimed: &mut Reclaimed,
 ) -> Result<(), KeepError> {
     let segment_bytes = directory.options.segment_bytes;
@@ -163,7 +114,8 @@ fn rewrite_some(
             }
             done => done,
         }?;
-        let (before, after) = (group.iter().map(|part| part.end).sum::<u64>(), rewritten.end);
+        let before: u64 = group.iter().map(|part| part.end).sum();
+        let after = rewritten.segment.size();
         left = left.saturating_sub(after);
         directory.swap(&group, Some(rewritten))?;
         reclaimed.rewritten_segments += group.len() as u64;

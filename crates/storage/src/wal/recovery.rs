@@ -24,13 +24,13 @@ use std::sync::Arc;
 
 use crate::disk::{Disk, write_full};
 use crate::error::OpenError;
-use crate::frame::{LaneId, Seq};
+use crate::frame::{LaneId, Seq, raise};
 use crate::kind;
 use crate::limits::SEGMENT_BYTES_MIN;
 use crate::wal::chain::BatchHeader;
 use crate::wal::checkpoint::{self, CheckpointFile};
 use crate::wal::copies::Copies;
-use crate::wal::cursor::{each_sector, header};
+use crate::wal::cursor::durable_mark;
 use crate::wal::defect::Defect;
 use crate::wal::directory::Directory;
 use crate::wal::folder::{self, failed, rotten};
@@ -84,8 +84,8 @@ pub(crate) fn open(
     let mut walk = Walk::new(&directory, &checkpoint, progress);
     walk.recovered.mended = mended.map(str::to_owned);
     let end = walk.run(&manifest)?;
-    let (durable, mut recovered) = (walk.durable, walk.recovered);
-    finish(&directory, checkpoint, end, durable, &mut recovered)
+    let (durable, recovered) = (walk.durable, walk.recovered);
+    finish(&directory, checkpoint, end, durable, recovered)
 }
 
 fn poisoned(cause: &crate::error::Poison) -> OpenError {
@@ -235,17 +235,17 @@ impl<'a> Walk<'a> {
     }
 
     fn segment(&mut self, segment: &Arc<Segment>) -> Result<Stop, OpenError> {
-        let reading = || failed("reading", &segment.name);
-        let mut window = Window::open(segment).map_err(|error| reading()(error))?;
+        let reading = failed("reading", &segment.name);
+        let mut window = Window::open(segment).map_err(reading)?;
         let (mut at, mut chain) = (FIRST_BATCH_AT, segment.seed);
         loop {
             let stop = |fault| Ok(Stop::At { offset: at, chain, fault });
-            let header = match window.batch(at).map_err(|error| reading()(error))? {
+            let header = match window.batch(at).map_err(reading)? {
                 Found::Batch(header) => header,
                 Found::Nothing => return stop(None),
                 Found::Bad(what) => return stop(Some((at, what))),
             };
-            let bytes = window.bytes(at, header.len as usize).map_err(|error| reading()(error))?;
+            let bytes = window.bytes(at, header.len as usize).map_err(reading)?;
             let (after, rotten_bodies) = match reader::verify(bytes, &header, chain) {
                 Verdict::Bad { at: inside, what } => {
                     return stop(Some((at + inside as u64, what)));
@@ -347,17 +347,8 @@ impl<'a> Walk<'a> {
         for segment in self.segments.iter().filter(|segment| segment.id >= place.segment) {
             let here = segment.id == place.segment;
             let from = if here { place.offset } else { FIRST_BATCH_AT };
-            let seed = segment.seed;
-            let mut durable = self.durable;
-            let mut window = Window::open(segment).map_err(failed("reading", &segment.name))?;
-            each_sector(&mut window, from, &mut |_, sector| {
-                if let Some(header) = header(sector, seed) {
-                    durable = durable.max(header.durable);
-                }
-                false
-            })
-            .map_err(failed("reading", &segment.name))?;
-            self.durable = durable;
+            let durable = Window::open(segment).and_then(|window| durable_mark(window, from));
+            self.durable = self.durable.max(durable.map_err(failed("reading", &segment.name))?);
         }
         Ok(())
     }
@@ -369,7 +360,7 @@ fn finish(
     mut checkpoint: CheckpointFile,
     end: End,
     durable: Mark,
-    recovered: &mut Recovered,
+    mut recovered: Recovered,
 ) -> Result<Opened, OpenError> {
     let place = Mark { segment: end.segment.id, offset: end.offset };
     for segment in directory.segments().iter().filter(|other| other.id >= end.segment.id) {
@@ -382,9 +373,7 @@ fn finish(
         let putting = failed("writing", checkpoint::NAME);
         checkpoint.put(place, false).map_err(putting)?;
     }
-    recovered.lanes.sort_unstable();
     directory.sum_up();
-    let recovered = std::mem::take(recovered);
     Ok(Opened { directory: Arc::clone(directory), checkpoint, end, recovered })
 }
 
@@ -442,9 +431,6 @@ fn write_again(directory: &Directory, from: Mark, to: Mark) -> Result<(), OpenEr
 impl Recovered {
     fn note(&mut self, lane: LaneId, seq: Seq, term: u64) {
         self.last_term = self.last_term.max(term);
-        match self.lanes.iter_mut().find(|(known, _)| *known == lane) {
-            Some((_, last)) => *last = (*last).max(seq),
-            None => self.lanes.push((lane, seq)),
-        }
+        raise(&mut self.lanes, lane, seq);
     }
 }

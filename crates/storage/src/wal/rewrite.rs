@@ -14,12 +14,13 @@ use crate::error::{KeepError, ScanError};
 use crate::frame::FrameHeader;
 use crate::kind;
 use crate::limits::{BATCH_HEADER_BYTES, FRAME_ALIGN_BYTES, SECTOR_BYTES};
+use crate::living::LiveSeqs;
 use crate::wal::chain::{self, Bodies};
 use crate::wal::defect::Defect;
-use crate::wal::directory::{Directory, synced};
+use crate::wal::directory::{Directory, Indexed, synced};
 use crate::wal::index::SegmentIndex;
 use crate::wal::reader::{self, Placed};
-use crate::wal::reclaim::{Census, Part};
+use crate::wal::reclaim::Part;
 use crate::wal::segment::{self, FIRST_BATCH_AT, Mark, Segment, SegmentHeader};
 use crate::wal::summary;
 use crate::wal::writer::SealReason;
@@ -27,23 +28,13 @@ use crate::wal::writer::SealReason;
 /// A batch of a segment that is written again is closed at this size.
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
-/// A new segment that no manifest lists yet.
-pub(crate) struct Rewritten {
-    pub(crate) segment: Arc<Segment>,
-    pub(crate) index: SegmentIndex,
-    /// Where it ends.
-    pub(crate) end: u64,
-    /// Its index is beside it.
-    pub(crate) summed_up: bool,
-}
-
 /// Writes what is needed of some neighbours into one new segment, which stands for all of their
-/// ids. On an error nothing of it is left.
+/// ids. No manifest lists it yet. On an error nothing of it is left.
 pub(crate) fn rewrite(
     directory: &Directory,
     parts: &[&Part],
-    census: &Census,
-) -> Result<Rewritten, KeepError> {
+    census: &LiveSeqs,
+) -> Result<Indexed, KeepError> {
     let ids = parts.first().zip(parts.last());
     let (id, last) = ids.map_or((0, 0), |(one, other)| (one.segment().id, other.segment().last));
     let generations = parts.iter().map(|part| part.segment().generation);
@@ -59,7 +50,7 @@ pub(crate) fn rewrite(
     segment.seal(end);
     segment.state_size(end);
     let summed_up = summary::write(&*directory.disk, &segment, &index, end);
-    Ok(Rewritten { segment: Arc::new(segment), index, end, summed_up })
+    Ok(Indexed { segment: Arc::new(segment), index: Arc::new(index), complete: true, summed_up })
 }
 
 fn write(
@@ -67,35 +58,35 @@ fn write(
     header: &SegmentHeader,
     name: &str,
     parts: &[&Part],
-    census: &Census,
+    census: &LiveSeqs,
 ) -> Result<(SegmentIndex, u64), KeepError> {
     let file = directory.disk.create_log(name).map_err(failed("creating", name))?;
-    let writing = || failed("writing", name);
-    write_full(&*file, &header.encode(), 0).map_err(|error| writing()(error))?;
+    let writing = failed("writing", name);
+    write_full(&*file, &header.encode(), 0).map_err(writing)?;
     let mut output = Output::new(file, header);
     for part in parts {
-        copy(part, census, &mut output)?.map_err(|error| writing()(error))?;
+        copy(part, census, &mut output)?.map_err(writing)?;
     }
-    output.seal().map_err(|error| writing()(error))?;
+    output.seal().map_err(writing)?;
     let skips_sync = Defect::RewriteBeforeSync.is_in(&directory.options);
     let synced_all = if skips_sync { Ok(()) } else { output.file.sync_all() };
     match synced_all {
         // Nothing of it is in use: it is given up, and what it was made of is still there.
-        Err(error) if is_full(&error) => return Err(writing()(error)),
+        Err(error) if is_full(&error) => return Err(writing(error)),
         done => done.map_err(|error| directory.poison(synced(name)(error)))?,
     }
     Ok((output.index, output.at))
 }
 
 /// Copies what is needed of a segment. The inner error is that of the output.
-fn copy(part: &Part, census: &Census, output: &mut Output) -> Result<io::Result<()>, KeepError> {
+fn copy(part: &Part, census: &LiveSeqs, output: &mut Output) -> Result<io::Result<()>, KeepError> {
     let segment = part.segment();
     let mut outcome = Ok(());
     let walked = reader::each_batch(segment, part.end, &mut |_, bytes, header| {
         for placed in reader::frames(bytes, header) {
             let FrameHeader { kind, lane, seq, .. } = placed.header;
             let is_kept = if kind::is_callers(kind) {
-                census.is_live(lane, seq)
+                census.contains(lane, seq)
             } else {
                 !kind::is_understood(kind)
             };
@@ -124,9 +115,9 @@ fn copy(part: &Part, census: &Census, output: &mut Output) -> Result<io::Result<
     }
 }
 
-fn failed(what: &'static str, file: &str) -> impl FnOnce(io::Error) -> KeepError {
-    let file = file.to_owned();
+fn failed(what: &'static str, file: &str) -> impl Fn(io::Error) -> KeepError + Copy {
     move |error| {
+        let file = file.to_owned();
         if is_full(&error) {
             return KeepError::DiskFull { file };
         }

@@ -11,7 +11,7 @@ use crate::limits::SECTOR_BYTES;
 use crate::store::{Damage, Scrubbed};
 use crate::wal::chain::BatchHeader;
 use crate::wal::check::place;
-use crate::wal::cursor::{each_sector, header};
+use crate::wal::cursor::next_header;
 use crate::wal::directory::Directory;
 use crate::wal::reader::{self, Found, Verdict, Window};
 use crate::wal::segment::{FIRST_BATCH_AT, Segment, SegmentHeader};
@@ -82,7 +82,7 @@ fn read(
             }
             Found::Nothing | Found::Bad(_) => {
                 segment.mark_damaged();
-                let next = next_batch(&mut window, segment.seed, at)?.unwrap_or(end).min(end);
+                let next = next_header(&mut window, at)?.map_or(end, |(next, _)| next.min(end));
                 scrubbed.damaged.push(place(&segment.name, at, next - at, Damage::Batch));
                 (next, None)
             }
@@ -123,14 +123,4 @@ fn batch(
             None
         }
     }
-}
-
-/// The next place behind `at` where a batch begins.
-fn next_batch(window: &mut Window, seed: u32, at: u64) -> std::io::Result<Option<u64>> {
-    let mut found = None;
-    each_sector(window, at + SECTOR_BYTES as u64, &mut |at, sector| {
-        found = header(sector, seed).map(|_| at);
-        found.is_some()
-    })?;
-    Ok(found)
 }

@@ -86,10 +86,7 @@ impl Store for Check {
     }
 
     fn scan(&self, visit: &mut dyn FnMut(Frame<'_>) -> ControlFlow<()>) -> Result<(), ScanError> {
-        let origins = &self.layout.manifest.origins;
-        let is_below = |lane: LaneId, seq: Seq| {
-            origins.iter().any(|&(below, origin)| below == lane && seq < origin)
-        };
+        let is_below = |lane, seq| seq < self.layout.manifest.origin(lane);
         let mut show = |seen: &Seen<'_>| {
             let Frame { kind, lane, seq, .. } = seen.frame;
             if !crate::kind::is_callers(kind) || is_below(lane, seq) {

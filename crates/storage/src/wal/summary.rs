@@ -13,19 +13,14 @@
 //! checksum covers its contents. If it is missing or invalid, it is rebuilt by scanning the
 //! segment.
 
-use std::io;
-
-use crate::checksum::crc32c;
-use crate::disk::{Disk, read_full, write_full};
-use crate::frame::{LaneId, Seq, le_u32, le_u64};
+use crate::checksum::{STAMP_BYTES, stamp};
+use crate::disk::{Disk, read_all, write_full};
+use crate::frame::{Fields, LaneId, Seq, le_u32};
 use crate::wal::index::{Counts, LaneIndex, Run, SegmentIndex};
 use crate::wal::segment::{FILE_SUFFIX, Segment};
 
 const MAGIC: [u8; 8] = *b"couridx\0";
 const VERSION: u32 = 1;
-const CRC_AT: usize = 12;
-const COVERED_FROM: usize = 16;
-const LANES_AT: usize = 64;
 /// A larger file is not an index: it would be that of a segment of 64 GiB.
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
@@ -50,23 +45,14 @@ pub(crate) fn write(disk: &dyn Disk, segment: &Segment, index: &SegmentIndex, en
 
 /// Reads the index of a segment and where it ends; `None` if there is none that is intact.
 pub(crate) fn read(disk: &dyn Disk, segment: &Segment) -> Option<(SegmentIndex, u64)> {
-    let contents = || -> io::Result<Vec<u8>> {
-        let file = disk.open(&name_beside(&segment.name))?;
-        let len = file.len()?.min(FILE_BYTES_MAX);
-        let mut bytes = vec![0; usize::try_from(len).unwrap_or(0)];
-        let read = read_full(&*file, &mut bytes, 0)?;
-        bytes.truncate(read);
-        Ok(bytes)
-    };
-    decode(&contents().ok()?, segment.seed)
+    let file = disk.open(&name_beside(&segment.name)).ok()?;
+    decode(&read_all(&*file, FILE_BYTES_MAX).ok()?, segment.seed)
 }
 
 fn encode(index: &SegmentIndex, seed: u32, end: u64) -> Vec<u8> {
     let counts = index.counts;
-    let mut bytes = MAGIC.to_vec();
-    for number in [VERSION, 0, seed, u32::try_from(index.lanes.len()).unwrap_or(0)] {
-        bytes.extend(number.to_le_bytes());
-    }
+    let mut bytes = seed.to_le_bytes().to_vec();
+    bytes.extend(u32::try_from(index.lanes.len()).unwrap_or(0).to_le_bytes());
     let sums = [counts.frames, counts.frames_bytes, counts.bodies_bytes, counts.last_term];
     for number in [end].into_iter().chain(sums) {
         bytes.extend(number.to_le_bytes());
@@ -84,51 +70,37 @@ fn encode(index: &SegmentIndex, seed: u32, end: u64) -> Vec<u8> {
             }
         }
     }
-    let crc = bytes.get(COVERED_FROM..).map_or(0, crc32c).to_le_bytes();
-    if let Some(room) = bytes.get_mut(CRC_AT..COVERED_FROM) {
-        room.copy_from_slice(&crc);
-    }
-    bytes
+    [&stamp(MAGIC, VERSION, &bytes), bytes.as_slice()].concat()
 }
 
 /// The index and the end that a file says, if it is intact and beside the segment of that seed.
 pub(crate) fn decode(bytes: &[u8], seed: u32) -> Option<(SegmentIndex, u64)> {
-    let (fixed, mut rest) = bytes.split_at_checked(LANES_AT)?;
-    let known = fixed.starts_with(&MAGIC) && le_u32(fixed, 8) == VERSION;
-    let intact = crc32c(bytes.get(COVERED_FROM..)?) == le_u32(fixed, CRC_AT);
-    if !known || !intact || le_u32(fixed, 16) != seed {
+    let mut fields = Fields(bytes);
+    if fields.array::<STAMP_BYTES>()? != stamp(MAGIC, VERSION, fields.0) || fields.u32()? != seed {
         return None;
     }
+    let (lanes, end) = (fields.u32()?, fields.u64()?);
     let counts = Counts {
-        frames: le_u64(fixed, 32),
-        frames_bytes: le_u64(fixed, 40),
-        bodies_bytes: le_u64(fixed, 48),
-        last_term: le_u64(fixed, 56),
+        frames: fields.u64()?,
+        frames_bytes: fields.u64()?,
+        bodies_bytes: fields.u64()?,
+        last_term: fields.u64()?,
     };
-    let mut index = SegmentIndex { lanes: Vec::new(), counts };
-    for _ in 0..le_u32(fixed, 20) {
-        let (lane, after) = decode_lane(rest)?;
-        index.lanes.push(lane);
-        rest = after;
-    }
-    let end = Some(le_u64(fixed, 24)).filter(|&end| end > 0)?;
-    rest.is_empty().then_some((index, end))
+    let lanes = (0..lanes).map(|_| decode_lane(&mut fields)).collect::<Option<_>>()?;
+    (end > 0 && fields.0.is_empty()).then_some((SegmentIndex { lanes, counts }, end))
 }
 
-fn decode_lane(bytes: &[u8]) -> Option<(LaneIndex, &[u8])> {
-    let (fixed, mut rest) = bytes.split_at_checked(16)?;
-    let lane = LaneId(u16::try_from(le_u32(fixed, 0)).ok()?);
-    let mut runs = Vec::new();
-    for _ in 0..le_u32(fixed, 4) {
-        let (fixed, after) = rest.split_at_checked(16)?;
-        let len = usize::try_from(le_u64(fixed, 8)).ok()?.checked_mul(8)?;
-        let (entries, after) = after.split_at_checked(len)?;
-        let entries = entries.chunks(8).map(|entry| (le_u32(entry, 0), le_u32(entry, 4)));
-        runs.push(Run { base: Seq(le_u64(fixed, 0)), entries: entries.collect() });
-        rest = after;
+fn decode_lane(fields: &mut Fields<'_>) -> Option<LaneIndex> {
+    let lane = LaneId(u16::try_from(fields.u32()?).ok()?);
+    let (count, last, mut runs) = (fields.u32()?, Seq(fields.u64()?), Vec::new());
+    for _ in 0..count {
+        let (base, len) = (Seq(fields.u64()?), usize::try_from(fields.u64()?).ok()?);
+        let entries = fields.bytes(len.checked_mul(8)?)?.chunks(8);
+        let entries = entries.map(|entry| (le_u32(entry, 0), le_u32(entry, 4)));
+        runs.push(Run { base, entries: entries.collect() });
     }
     // A full segment notes nothing more, so the place of the last entry is not needed again.
-    Some((LaneIndex { lane, last: Seq(le_u64(fixed, 8)), noted_at: 0, runs }, rest))
+    Some(LaneIndex { lane, last, noted_at: 0, runs })
 }
 
 #[cfg(test)]

@@ -3,9 +3,9 @@
 //! Invariant: every frame passed to the witness has an intact head and is chained to its segment's
 //! salt, either from its own batch header or to the header of the next batch.
 
-use crate::frame::{FrameHeader, LaneId, Seq};
+use crate::frame::{LaneId, Seq};
 use crate::kind;
-use crate::limits::{BATCH_HEADER_BYTES, FRAME_HEADER_BYTES, SECTOR_BYTES};
+use crate::limits::{BATCH_HEADER_BYTES, SECTOR_BYTES};
 use crate::store::Damage;
 use crate::wal::TornTail;
 use crate::wal::chain::{self, BatchHeader};
@@ -13,7 +13,7 @@ use crate::wal::check::{
     CheckError, Checked, Gap, Layout, Listed, Outcome, Seen, SegmentSeen, Span, Witness, fault,
     place,
 };
-use crate::wal::cursor::{Sector, SegmentCursor, each_sector, header, last_byte, reading};
+use crate::wal::cursor::{SegmentCursor, durable_mark, last_byte, next_header, reading};
 use crate::wal::index::SegmentIndex;
 use crate::wal::reader::{self, Placed, Verdict, Window, is_zero};
 use crate::wal::salvage;
@@ -117,7 +117,7 @@ impl<'a> Walk<'a> {
         let window = Window::over(file.clone(), seed).map_err(reading(listed))?;
         let chain = Some(seed);
         let mut cursor =
-            SegmentCursor { listed, window, seed, at: FIRST_BATCH_AT, chain, is_full: false };
+            SegmentCursor { listed, window, at: FIRST_BATCH_AT, chain, is_full: false };
         self.witness.progress(FIRST_BATCH_AT);
         while !cursor.is_full {
             let before = cursor.at;
@@ -137,16 +137,10 @@ impl<'a> Walk<'a> {
     /// Handles one batch, or one offset where a batch is missing.
     fn step(&mut self, cursor: &mut SegmentCursor<'_>) -> Result<Flow, CheckError> {
         let at = cursor.at;
-        let (header, why) = match cursor.sector(at)? {
-            Sector::Batch(header) => (Some(header), "batch out of order"),
-            Sector::Nothing => (None, "missing batch"),
-            Sector::Bad => (None, "invalid batch header"),
-        };
-        let Some(header) = header else {
-            if !self.is_durable(cursor.listed, at)? {
-                return Ok(Flow::End(at));
-            }
-            return self.hole(cursor, why);
+        let header = match cursor.header(at)? {
+            Ok(header) => header,
+            Err(why) if self.is_durable(cursor.listed, at)? => return self.hole(cursor, why),
+            Err(_) => return Ok(Flow::End(at)),
         };
         let bytes = cursor.bytes(at, header.len as usize)?;
         let is_short = bytes.len() < header.len as usize;
@@ -156,21 +150,21 @@ impl<'a> Walk<'a> {
         if is_good && let Verdict::Intact { chain, rotten_bodies: false } = verdict {
             self.durable = self.durable.max(header.durable);
             cursor.chain = Some(chain);
-            return self.show(cursor, &header, &[(BATCH_HEADER_BYTES, header.frames)]);
+            return self.show(cursor, &header);
         }
         if !self.is_durable(cursor.listed, at)? {
             return Ok(Flow::End(at));
         }
         if !is_in_order {
             let at = place(cursor.name(), at, BATCH_HEADER_BYTES as u64, Damage::Batch);
-            self.checked.faults.push(fault(at, why, cursor.refused()));
+            self.checked.faults.push(fault(at, "batch out of order", cursor.refused()));
             self.lose(self.checked.faults.len() - 1);
         }
         self.durable = self.durable.max(header.durable);
         match verdict {
             Verdict::Intact { chain, .. } if !is_short => {
                 cursor.chain = Some(chain);
-                self.show(cursor, &header, &[(BATCH_HEADER_BYTES, header.frames)])
+                self.show(cursor, &header)
             }
             Verdict::Bad { what, .. } => self.damaged(cursor, &header, what),
             Verdict::Intact { .. } => self.damaged(cursor, &header, "truncated file"),
@@ -185,10 +179,7 @@ impl<'a> Walk<'a> {
         why: &'static str,
     ) -> Result<Flow, CheckError> {
         let (at, len) = (cursor.at, header.len as usize);
-        let after = match cursor.sector(at + u64::from(header.len))? {
-            Sector::Batch(next) => Some(next.prev),
-            _ => None,
-        };
+        let after = cursor.header(at + u64::from(header.len))?.ok().map(|next| next.prev);
         let bytes = cursor.bytes(at, len)?;
         let (good, bad_at) = good_front(bytes, header);
         let resumed = after.and_then(|proof| {
@@ -197,16 +188,14 @@ impl<'a> Walk<'a> {
         });
         let to = resumed.map_or(len, |(from, _)| from);
         let found = u64::from(good) + resumed.map_or(0, |(_, count)| u64::from(count));
-        let lost = (bad_at, to, u64::from(header.frames).saturating_sub(found));
         cursor.chain = resumed.and(after);
         let flow = self.show_part(cursor, (BATCH_HEADER_BYTES, good), len)?;
         if !matches!(flow, Flow::On) {
             return Ok(flow);
         }
-        let (bad_at, to, frames) = lost;
         let place = place(cursor.name(), at + bad_at as u64, (to - bad_at) as u64, Damage::Head);
         let mut fault = fault(place, why, cursor.refused());
-        fault.frames = Some(frames);
+        fault.frames = Some(u64::from(header.frames).saturating_sub(found));
         self.checked.faults.push(fault);
         self.lose(self.checked.faults.len() - 1);
         let flow = match resumed {
@@ -225,10 +214,10 @@ impl<'a> Walk<'a> {
         why: &'static str,
     ) -> Result<Flow, CheckError> {
         let at = cursor.at;
-        let next = cursor.next_header(at + SECTOR_BYTES as u64)?;
+        let next = next_header(&mut cursor.window, at).map_err(reading(cursor.listed))?;
         let to = match &next {
             Some((to, _)) => *to,
-            None => cursor.last_byte(at)?.max(at),
+            None => last_byte(&mut cursor.window, at).map_err(reading(cursor.listed))?,
         };
         let len = usize::try_from(to - at).unwrap_or(usize::MAX);
         let mut resumed = None;
@@ -257,17 +246,14 @@ impl<'a> Walk<'a> {
         &mut self,
         cursor: &mut SegmentCursor<'_>,
         header: &BatchHeader,
-        parts: &[(usize, u32)],
     ) -> Result<Flow, CheckError> {
-        for part in parts {
-            let flow = self.show_part(cursor, *part, header.len as usize)?;
-            if !matches!(flow, Flow::On) {
-                return Ok(flow);
-            }
+        let frames = (BATCH_HEADER_BYTES, header.frames);
+        let flow = self.show_part(cursor, frames, header.len as usize)?;
+        if matches!(flow, Flow::On) {
+            cursor.at += u64::from(header.len);
+            self.used(cursor.at);
         }
-        cursor.at += u64::from(header.len);
-        self.used(cursor.at);
-        Ok(Flow::On)
+        Ok(flow)
     }
 
     /// Reports a number of frames from an offset in the current batch.
@@ -281,7 +267,7 @@ impl<'a> Walk<'a> {
         let bytes = cursor.window.bytes(at, len).map_err(reading(cursor.listed))?;
         let mut inside = from;
         for _ in 0..frames {
-            let Some(placed) = placed(bytes, inside) else { break };
+            let Some(placed) = Placed::new(bytes, inside) else { break };
             inside += placed.header.padded_len();
             cursor.is_full |= placed.ends_segment();
             let seen = Seen {
@@ -386,16 +372,8 @@ impl<'a> Walk<'a> {
             let (Some(file), Some(seed)) = (&listed.file, listed.seed) else { continue };
             let here = listed.entry.id == place.segment;
             let from = if here { place.offset } else { FIRST_BATCH_AT };
-            let mut window = Window::over(file.clone(), seed).map_err(reading(listed))?;
-            let mut durable = self.durable;
-            each_sector(&mut window, from, &mut |_, sector| {
-                if let Some(header) = header(sector, seed) {
-                    durable = durable.max(header.durable);
-                }
-                false
-            })
-            .map_err(reading(listed))?;
-            self.durable = durable;
+            let window = Window::over(file.clone(), seed).map_err(reading(listed))?;
+            self.durable = self.durable.max(durable_mark(window, from).map_err(reading(listed))?);
         }
         Ok(())
     }
@@ -468,12 +446,4 @@ fn count(bytes: &[u8], mut from: usize) -> u32 {
         from += frame.padded_len();
     }
     count
-}
-
-fn placed(bytes: &[u8], at: usize) -> Option<Placed<'_>> {
-    let rest = bytes.get(at..)?;
-    let header = FrameHeader::decode(rest)?;
-    let head = rest.get(FRAME_HEADER_BYTES..header.headed_len())?;
-    let body = rest.get(header.headed_len()..header.len())?;
-    Some(Placed { at, header, head, body })
 }

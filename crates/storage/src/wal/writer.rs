@@ -17,7 +17,7 @@ use crate::disk::{is_full, write_full};
 use crate::error::Poison;
 use crate::frame::{FrameMeta, LaneId, Seq};
 use crate::kind;
-use crate::pipeline::Sink;
+use crate::pipeline::{Sink, Waker};
 use crate::wal::chain;
 use crate::wal::checkpoint::{self, CheckpointFile};
 use crate::wal::defect::Defect;
@@ -136,16 +136,8 @@ impl Writer {
     }
 
     /// Keeps zeros written ahead from now on, if that is wanted.
-    pub(crate) fn fill_ahead(&mut self, filler: Option<Filler>) {
-        self.filler = filler;
-    }
-
-    pub(crate) fn directory(&self) -> &Arc<Directory> {
-        &self.directory
-    }
-
-    pub(crate) fn end(&self) -> &End {
-        &self.end
+    pub(crate) fn fill_ahead(&mut self, wake_log: Waker) {
+        self.filler = Filler::start(&self.directory, &self.end.segment, self.end.offset, wake_log);
     }
 
     fn mark(&self) -> Mark {
