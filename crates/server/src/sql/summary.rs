@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use courant::convert::properties::value_out;
 use courant::{
     Broker, Client, ExchangeKind, HeaderFilter, ListedBinding, ListedExchange, POLICIES,
     PolicyForm, PolicyValue, Principal, QueueCounts, QueuePolicies, Session, Target,
@@ -213,26 +214,14 @@ fn binding_row(namespace: &str, binding: &ListedBinding) -> Vec<Value> {
     let is_by_headers = binding.kind == ExchangeKind::Headers;
     match is_by_headers.then(|| HeaderFilter::decode(&binding.key)).flatten() {
         Some(HeaderFilter { mode, headers }) => {
-            let headers: Ordered<_> =
-                headers.iter().map(|it| (it.name.to_owned(), header_value(it.value))).collect();
+            let headers: Ordered<HeaderValue> =
+                headers.iter().map(|it| (it.name.to_owned(), value_out(it.value).into())).collect();
             let headers = serde_json::to_string(&headers).ok();
             row.extend([Value::Null, headers.into(), mode.as_str().into()]);
         }
         None => row.extend([text(&binding.key[..]), Value::Null, Value::Null]),
     }
     row
-}
-
-fn header_value(value: courant::Value<'_>) -> HeaderValue {
-    match value {
-        courant::Value::Null => HeaderValue::Null,
-        courant::Value::Bool(value) => HeaderValue::Bool(value),
-        courant::Value::Int(value) => HeaderValue::Int(value),
-        courant::Value::Float(value) => HeaderValue::Float(value),
-        courant::Value::Text(value) => HeaderValue::Text(value.to_owned()),
-        courant::Value::Bytes(value) => HeaderValue::Bytes(value.to_vec()),
-        courant::Value::Time(value) => HeaderValue::Time(value),
-    }
 }
 
 /// Percent-encodes the characters of a text that are not ASCII.

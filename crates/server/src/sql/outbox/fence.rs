@@ -62,9 +62,9 @@ pub(super) struct Fence {
 
 impl Fence {
     pub(super) fn new(settings: &Settings, claims: Claims) -> Result<Self> {
-        let schema = settings.table.strip_suffix(settings.bare_table()).unwrap_or_default();
+        let schema = settings.outbox.table.strip_suffix(settings.bare_table()).unwrap_or_default();
         Ok(Self {
-            outbox: settings.name.clone(),
+            outbox: settings.outbox.name.clone(),
             relays: settings.url.dialect().quote(&format!("{schema}{}", schema::RELAYS))?,
             table: settings.bare_table().to_ascii_lowercase(),
             receipts_id: random_id()?,

@@ -30,6 +30,7 @@ use courant::{Broker, Client, EmbeddedSession, Principal, Refusal, Refused, Sess
 use tokio::time::{Instant, sleep};
 
 use super::Stop;
+use crate::config::Outbox;
 use batch::AnyReceipts;
 use blocked::Blocked;
 pub(super) use fence::Claims;
@@ -185,7 +186,7 @@ impl Relay {
         if page.rows.is_empty() && receipts.has_rows() {
             self.fence.verify(&mut table.db).await?;
         }
-        let (namespace, undeleted) = (&self.settings.namespace, &table.undeleted);
+        let (namespace, undeleted) = (&self.settings.outbox.namespace, &table.undeleted);
         let publish = batch::publish(
             session.session(),
             namespace,
@@ -230,7 +231,7 @@ impl Relay {
             receipts.clear(&gone, has_all_rows).await.context("cannot clear the receipts")?;
         }
         let has_blocked = self.finish_page(outcome);
-        let poll = self.settings.poll.min(table.poll_max).min(self.unavailable.poll_max());
+        let poll = self.settings.outbox.poll.min(table.poll_max).min(self.unavailable.poll_max());
         Ok(if has_blocked || has_worked && page.is_full {
             Duration::ZERO
         } else if has_worked {
@@ -288,7 +289,7 @@ impl Relay {
 
     /// Returns the current permissions of the outbox's user, or `None` if it does not exist.
     fn principal(&self) -> Option<Arc<Principal>> {
-        match &self.settings.user {
+        match &self.settings.outbox.user {
             Some(user) => self.broker.principal(user),
             None => Some(Arc::new(Principal::unrestricted("outbox"))),
         }
@@ -296,7 +297,7 @@ impl Relay {
 
     /// Starts a session with the user's current permissions, or describes why that is impossible.
     fn session(&self) -> Result<(Arc<Principal>, EmbeddedSession), String> {
-        let Settings { name, user, namespace, .. } = &self.settings;
+        let Outbox { name, user, namespace, .. } = &self.settings.outbox;
         let user = user.as_deref().unwrap_or_default();
         let principal = self.principal().ok_or_else(|| {
             format!("user {user:?} does not exist. Add the user, or change the outbox's user")

@@ -1,8 +1,7 @@
 //! Words the broker's errors for the `error` column, with fixes as `courant` commands.
 
-use std::fmt::Write;
-
 use courant::{Destination, Refusal, Refused};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::message::Message;
 
@@ -38,13 +37,7 @@ pub(super) fn describe(error: Refused, message: &Message<'_>, namespace: &str) -
 
 /// Escapes a name with the percent escapes that commands accept, so that it needs no shell quotes.
 fn argument(name: &str) -> String {
-    let mut escaped = String::new();
-    for byte in name.bytes() {
-        if byte.is_ascii_alphanumeric() || b"-_./".contains(&byte) {
-            escaped.push(char::from(byte));
-        } else {
-            let _ = write!(escaped, "%{byte:02X}");
-        }
-    }
-    escaped
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'/');
+    utf8_percent_encode(name, ESCAPED).to_string()
 }

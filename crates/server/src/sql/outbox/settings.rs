@@ -1,7 +1,5 @@
 //! The validated settings of an outbox.
 
-use std::time::Duration;
-
 use anyhow::{Context, Result, ensure};
 use courant::Name;
 use courant_sql::{Dialect, Url};
@@ -13,14 +11,9 @@ const NAME_BYTES_MAX: usize = 128;
 
 #[derive(Debug)]
 pub(in crate::sql) struct Settings {
-    pub(super) name: String,
+    /// Its table is `TABLE` or `SCHEMA.TABLE`, without quotes.
+    pub(super) outbox: Outbox,
     pub(super) url: Url,
-    /// `TABLE` or `SCHEMA.TABLE`, without quotes.
-    pub(super) table: String,
-    pub(super) user: Option<String>,
-    pub(super) namespace: String,
-    pub(super) poll: Duration,
-    pub(super) listen: bool,
 }
 
 impl Settings {
@@ -35,19 +28,11 @@ impl Settings {
             !outbox.listen || dialect == Dialect::Postgres,
             "listen requires PostgreSQL, but the database is {dialect}. Remove the key"
         );
-        Ok(Self {
-            name: name.to_owned(),
-            url,
-            table: outbox.table.clone(),
-            user: outbox.user.clone(),
-            namespace: outbox.namespace.clone(),
-            poll: outbox.poll,
-            listen: outbox.listen,
-        })
+        Ok(Self { outbox: outbox.clone(), url })
     }
 
     /// Returns the table's name without its schema.
     pub(super) fn bare_table(&self) -> &str {
-        self.table.rsplit('.').next().unwrap_or(&self.table)
+        self.outbox.table.rsplit('.').next().unwrap_or(&self.outbox.table)
     }
 }

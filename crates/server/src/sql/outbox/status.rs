@@ -55,10 +55,10 @@ struct State {
 impl Status {
     pub(super) fn new(settings: &Settings) -> Self {
         Self {
-            name: format!("outbox/{}", settings.name),
-            outbox: settings.name.clone(),
-            namespace: settings.namespace.clone(),
-            table: settings.table.clone(),
+            name: format!("outbox/{}", settings.outbox.name),
+            outbox: settings.outbox.name.clone(),
+            namespace: settings.outbox.namespace.clone(),
+            table: settings.outbox.table.clone(),
             database: settings.url.to_string(),
             state: Mutex::default(),
         }

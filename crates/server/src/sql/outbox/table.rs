@@ -139,13 +139,13 @@ impl Table {
         let shows_unsynced_commits =
             dialect == Dialect::MySql && db.query_one("SELECT @@log_bin", &[]).await?.int(0)? == 0;
         let mut poll_max = Duration::MAX;
-        if settings.listen
+        if settings.outbox.listen
             && let Err(error) = db.listen(settings.bare_table()).await
         {
-            tracing::warn!("outbox {:?} polls instead of listening: {error}", settings.name);
+            tracing::warn!("outbox {:?} polls instead of listening: {error}", settings.outbox.name);
             poll_max = UNNOTIFIED_POLL;
         }
-        let name = dialect.quote(&settings.table)?;
+        let name = dialect.quote(&settings.outbox.table)?;
         let select = select_sql(dialect, &name);
         let fence = Default::default();
         let mut table = Self {
