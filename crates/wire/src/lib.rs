@@ -22,6 +22,7 @@ pub mod excerpt;
 pub mod id;
 pub mod limits;
 pub mod mqtt;
+mod named_enum;
 mod ordered;
 pub mod property;
 pub mod quantity;

@@ -2,27 +2,27 @@
 
 use std::fmt;
 
+use crate::named_enum::named_enum;
+
 macro_rules! kinds {
     ($(#[$doc:meta])* $name:ident { $($variant:ident = $number:literal $word:literal,)* }) => {
-        $(#[$doc])*
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-        #[allow(missing_docs)]
-        #[repr(u8)]
-        pub enum $name { $($variant = $number,)* }
+        named_enum! {
+            $(#[$doc])*
+            #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+            #[allow(missing_docs)]
+            #[repr(u8)]
+            pub enum $name;
+            $($variant = $number => $word,)*
+        }
 
         impl $name {
             /// All of them.
-            pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
+            pub const ALL: &'static [Self] = &Self::VARIANTS;
 
             /// The first byte of its frames.
             #[inline]
             pub const fn number(self) -> u8 {
                 self as u8
-            }
-
-            /// Its name in the specification.
-            pub const fn name(self) -> &'static str {
-                match self { $(Self::$variant => $word,)* }
             }
 
             /// The one with that number.

@@ -9,70 +9,38 @@ use std::fmt;
 use super::body::{Body, push_str16, push_str32};
 use super::error::WireError;
 use crate::limits::{Limits, MS_MAX};
+use crate::named_enum::named_enum;
 
-/// The tags of properties.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
-#[repr(u8)]
-pub enum Tag {
-    ContentType = 1,
-    ContentEncoding,
-    Header,
-    CorrelationId,
-    ReplyTo,
-    Timestamp,
-    AppId,
-    UserId,
-    TimeToLive,
-    Priority,
-    OrderingKey,
-    Delay,
-    DeliverAt,
-    DedupKey,
+named_enum! {
+    /// The tags of properties.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    #[allow(missing_docs)]
+    #[repr(u8)]
+    pub enum Tag;
+
+    ContentType = 1 => "content type",
+    ContentEncoding = 2 => "content encoding",
+    Header = 3 => "header",
+    CorrelationId = 4 => "correlation id",
+    ReplyTo = 5 => "reply to",
+    Timestamp = 6 => "timestamp",
+    AppId = 7 => "app id",
+    UserId = 8 => "user id",
+    TimeToLive = 9 => "time to live",
+    Priority = 10 => "priority",
+    OrderingKey = 11 => "ordering key",
+    Delay = 12 => "delay",
+    DeliverAt = 13 => "deliver at",
+    DedupKey = 14 => "deduplication key",
 }
 
 impl Tag {
     /// All of them, in the order of their numbers.
-    pub const ALL: [Self; 14] = [
-        Self::ContentType,
-        Self::ContentEncoding,
-        Self::Header,
-        Self::CorrelationId,
-        Self::ReplyTo,
-        Self::Timestamp,
-        Self::AppId,
-        Self::UserId,
-        Self::TimeToLive,
-        Self::Priority,
-        Self::OrderingKey,
-        Self::Delay,
-        Self::DeliverAt,
-        Self::DedupKey,
-    ];
+    pub const ALL: [Self; 14] = Self::VARIANTS;
 
     /// The byte before its value.
     pub const fn number(self) -> u8 {
         self as u8
-    }
-
-    /// Its name in the specification.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::ContentType => "content type",
-            Self::ContentEncoding => "content encoding",
-            Self::Header => "header",
-            Self::CorrelationId => "correlation id",
-            Self::ReplyTo => "reply to",
-            Self::Timestamp => "timestamp",
-            Self::AppId => "app id",
-            Self::UserId => "user id",
-            Self::TimeToLive => "time to live",
-            Self::Priority => "priority",
-            Self::OrderingKey => "ordering key",
-            Self::Delay => "delay",
-            Self::DeliverAt => "deliver at",
-            Self::DedupKey => "deduplication key",
-        }
     }
 
     /// The one with that number.

@@ -5,6 +5,7 @@ use super::error::WireError;
 use super::options::{Handles, Options};
 use super::verb::Verb;
 use crate::id::Handle;
+use crate::named_enum::named_enum;
 
 /// What the beginning of some input is.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -300,55 +301,28 @@ impl<'a> Command<'a> {
     }
 }
 
-/// What LIST lists.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
-pub enum Listed {
-    Queues,
-    Exchanges,
-    Bindings,
-    Subscriptions,
-    Sessions,
-    Workers,
-    Namespaces,
-    Messages,
-    Overview,
-    Schedules,
-    Policies,
+named_enum! {
+    /// What LIST lists.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    #[allow(missing_docs)]
+    pub enum Listed;
+
+    Queues => "queues",
+    Exchanges => "exchanges",
+    Bindings => "bindings",
+    Subscriptions => "subscriptions",
+    Sessions => "sessions",
+    Workers => "workers",
+    Namespaces => "namespaces",
+    Messages => "messages",
+    Overview => "overview",
+    Schedules => "schedules",
+    Policies => "policies",
 }
 
 impl Listed {
     /// All of them.
-    pub const ALL: [Self; 11] = [
-        Self::Queues,
-        Self::Exchanges,
-        Self::Bindings,
-        Self::Subscriptions,
-        Self::Sessions,
-        Self::Workers,
-        Self::Namespaces,
-        Self::Messages,
-        Self::Overview,
-        Self::Schedules,
-        Self::Policies,
-    ];
-
-    /// The word on the line.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Queues => "queues",
-            Self::Exchanges => "exchanges",
-            Self::Bindings => "bindings",
-            Self::Subscriptions => "subscriptions",
-            Self::Sessions => "sessions",
-            Self::Workers => "workers",
-            Self::Namespaces => "namespaces",
-            Self::Messages => "messages",
-            Self::Overview => "overview",
-            Self::Schedules => "schedules",
-            Self::Policies => "policies",
-        }
-    }
+    pub const ALL: [Self; 11] = Self::VARIANTS;
 
     /// The list that `word` names.
     pub fn parse(word: &[u8]) -> Option<Self> {
@@ -390,32 +364,23 @@ impl<'a> Settle<'a> {
     }
 }
 
-/// The level a publisher waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Confirm {
+named_enum! {
+    /// The level a publisher waits for.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum Confirm;
+
     /// In the memory of the server.
-    Memory,
+    Memory => "memory",
     /// Written to the log, not yet synced.
-    Written,
+    Written => "written",
     /// Synced; in a cluster, on a quorum.
-    Committed,
+    Committed => "committed",
 }
 
 impl Confirm {
-    /// The word on the line.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Memory => "memory",
-            Self::Written => "written",
-            Self::Committed => "committed",
-        }
-    }
-
     /// The level that `word` names.
     pub fn parse(word: &[u8]) -> Option<Self> {
-        [Self::Memory, Self::Written, Self::Committed]
-            .into_iter()
-            .find(|level| level.name().as_bytes() == word)
+        Self::VARIANTS.into_iter().find(|level| level.name().as_bytes() == word)
     }
 }
 

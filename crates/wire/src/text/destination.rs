@@ -4,36 +4,25 @@
 //! `schedule:NAME`, and RUN accepts only the latter.
 
 use crate::escape::{NameError, Text};
+use crate::named_enum::named_enum;
 
-/// What kind of thing a destination names.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum DestinationKind {
+named_enum! {
+    /// What kind of thing a destination names.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    pub enum DestinationKind;
+
     /// `queue:`
-    Queue,
+    Queue => "queue",
     /// `topic:`
-    Topic,
+    Topic => "topic",
     /// `exchange:`
-    Exchange,
+    Exchange => "exchange",
     /// `namespace:`, of DECLARE only.
-    Namespace,
+    Namespace => "namespace",
     /// `schedule:`, of DECLARE, DELETE and RUN.
-    Schedule,
+    Schedule => "schedule",
     /// `policy:`, of DECLARE and DELETE.
-    Policy,
-}
-
-impl DestinationKind {
-    /// The word before the colon.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Queue => "queue",
-            Self::Topic => "topic",
-            Self::Exchange => "exchange",
-            Self::Namespace => "namespace",
-            Self::Schedule => "schedule",
-            Self::Policy => "policy",
-        }
-    }
+    Policy => "policy",
 }
 
 /// A destination as it stands on the line. Two that are equal mean the same; two that differ may

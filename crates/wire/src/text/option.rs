@@ -158,129 +158,94 @@ const MS: &str = "milliseconds";
 const DEADLINE: &str = "milliseconds from 100 to 43200000 (12 hours)";
 const BYTES: &str = "a positive number of bytes";
 
+/// Defines [`Key`] and [`OPTIONS`]. A row is a key, the other arguments of `row`, and modifiers.
 macro_rules! keys {
-    ($($key:ident: $spec:expr;)*) => {
+    ($($key:ident($($argument:expr),* $(,)?) $(.$modifier:ident())*;)*) => {
         /// The name of an option.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
         #[allow(missing_docs)]
         pub enum Key { $($key,)* }
 
         /// Every option of every command.
-        pub const OPTIONS: &[OptionSpec] = &[$({
-            let spec: OptionSpec = $spec;
-            assert!(spec.key as usize == Key::$key as usize);
-            spec
-        },)*];
+        pub const OPTIONS: &[OptionSpec] = &[$(row(Key::$key, $($argument),*)$(.$modifier())*),*];
     };
 }
 
-use Key as K;
 keys! {
-    Req: row(K::Req, "req", !Verb::Pong.bit(), Form::Token, "a token of 1 to 64 characters");
-    MsgId: row(
-        K::MsgId, "msg_id", SETTLES | Verb::Extend.bit() | MOVES | BACK, Form::Handle,
-        "the msg_id of a MSG",
+    Req("req", !Verb::Pong.bit(), Form::Token, "a token of 1 to 64 characters");
+    MsgId(
+        "msg_id", SETTLES | Verb::Extend.bit() | MOVES | BACK, Form::Handle, "the msg_id of a MSG",
     ).repeated();
-    Confirm: row(
-        K::Confirm, "confirm", PUB | SETTLES, CONFIRMS,
+    Confirm(
+        "confirm", PUB | SETTLES, CONFIRMS,
         "memory, written or committed for PUB, synced for ACK, NACK and REJECT",
     );
-    RoutingKey: row(
-        K::RoutingKey, "key", PUB | SUB | BINDS | TO | DECLARE, Form::Text,
-        "a routing key, %XX escaped",
-    );
-    Header: row(
-        K::Header, "h", PUB | BINDS, Form::Header(HeaderForm::Text), "NAME=VALUE, each %XX escaped",
+    RoutingKey("key", PUB | SUB | BINDS | TO | DECLARE, Form::Text, "a routing key, %XX escaped");
+    Header(
+        "h", PUB | BINDS, Form::Header(HeaderForm::Text), "NAME=VALUE, each %XX escaped",
     ).repeated().carried();
-    Durable: row(K::Durable, "durable", PUB, YES_NO, "yes or no");
-    ContentType: row(
-        K::ContentType, "content_type", PUB | DECLARE, Form::Text, WORD,
-    ).carried();
-    ContentEncoding: row(K::ContentEncoding, "content_encoding", PUB, Form::Text, WORD).carried();
-    CorrelationId: row(K::CorrelationId, "correlation_id", PUB, Form::Text, WORD).carried();
-    ReplyTo: row(K::ReplyTo, "reply_to", PUB, Form::Text, WORD).carried();
-    AppId: row(K::AppId, "app_id", PUB, Form::Text, WORD).carried();
-    Timestamp: row(
-        K::Timestamp, "timestamp", PUB, Form::Number(0, ANY), "milliseconds since 1970",
-    ).carried();
-    Ttl: row(
-        K::Ttl, "ttl", PUB | DECLARE, Form::Number(1, MS_MAX),
+    Durable("durable", PUB, YES_NO, "yes or no");
+    ContentType("content_type", PUB | DECLARE, Form::Text, WORD).carried();
+    ContentEncoding("content_encoding", PUB, Form::Text, WORD).carried();
+    CorrelationId("correlation_id", PUB, Form::Text, WORD).carried();
+    ReplyTo("reply_to", PUB, Form::Text, WORD).carried();
+    AppId("app_id", PUB, Form::Text, WORD).carried();
+    Timestamp("timestamp", PUB, Form::Number(0, ANY), "milliseconds since 1970").carried();
+    Ttl(
+        "ttl", PUB | DECLARE, Form::Number(1, MS_MAX),
         "milliseconds from 1 to 4398046511104 (139 years)",
     );
-    Priority: row(
-        K::Priority, "priority", PUB | SUB, Form::Number(0, ANY),
-        "a number, which PUB reduces to at most 255",
+    Priority(
+        "priority", PUB | SUB, Form::Number(0, ANY), "a number, which PUB reduces to at most 255",
     );
-    DelayMs: row(K::DelayMs, "delay", PUB | NACK, Form::Number(0, MS_MAX), MS);
-    DeliverAt: row(
-        K::DeliverAt, "deliver_at", PUB, Form::Number(0, ANY), "milliseconds since 1970",
-    );
-    Dedup: row(K::Dedup, "dedup", PUB, Form::Text, WORD);
-    Ordering: row(K::Ordering, "ordering", PUB, Form::Text, WORD);
-    SubId: row(K::SubId, "sub_id", SUB_ID, Form::Token, "a token of 1 to 64 characters");
-    Mode: row(K::Mode, "mode", SUB, MODES, "session or live");
-    Name: row(
-        K::Name, "name", SUB | DECLARE | DELETE | BACK, Form::Name,
-        "the name of a durable subscriber",
-    );
-    Credit: row(
-        K::Credit, "credit", SUB, Form::Number(0, U32), "a number of messages from 0 to 65535",
-    );
-    Ack: row(K::Ack, "ack", SUB | GET, ACKS, "manual or auto");
-    Visibility: row(K::Visibility, "visibility", SUB, Form::Number(1, MS_MAX), DEADLINE);
-    N: row(K::N, "n", CREDIT, Form::Number(1, U32), "a positive number of messages");
-    Upto: row(K::Upto, "upto", Verb::Ack.bit(), Form::Handle, "the msg_id of a MSG");
-    Requeue: row(K::Requeue, "requeue", NACK, YES_NO, "yes or no");
-    Reason: row(K::Reason, "reason", NACK | Verb::Reject.bit(), Form::Text, WORD);
-    Ms: row(
-        K::Ms, "ms", Verb::Extend.bit(), Form::Number(1, MS_MAX),
+    DelayMs("delay", PUB | NACK, Form::Number(0, MS_MAX), MS);
+    DeliverAt("deliver_at", PUB, Form::Number(0, ANY), "milliseconds since 1970");
+    Dedup("dedup", PUB, Form::Text, WORD);
+    Ordering("ordering", PUB, Form::Text, WORD);
+    SubId("sub_id", SUB_ID, Form::Token, "a token of 1 to 64 characters");
+    Mode("mode", SUB, MODES, "session or live");
+    Name("name", SUB | DECLARE | DELETE | BACK, Form::Name, "the name of a durable subscriber");
+    Credit("credit", SUB, Form::Number(0, U32), "a number of messages from 0 to 65535");
+    Ack("ack", SUB | GET, ACKS, "manual or auto");
+    Visibility("visibility", SUB, Form::Number(1, MS_MAX), DEADLINE);
+    N("n", CREDIT, Form::Number(1, U32), "a positive number of messages");
+    Upto("upto", Verb::Ack.bit(), Form::Handle, "the msg_id of a MSG");
+    Requeue("requeue", NACK, YES_NO, "yes or no");
+    Reason("reason", NACK | Verb::Reject.bit(), Form::Text, WORD);
+    Ms(
+        "ms", Verb::Extend.bit(), Form::Number(1, MS_MAX),
         "milliseconds from 1 to 43200000 (12 hours)",
     );
-    Passive: row(K::Passive, "passive", DECLARE, YES_NO, "yes or no");
-    Kind: row(K::Kind, "kind", DECLARE, KINDS, "direct, fanout, topic, headers or hash");
-    IfEmpty: row(K::IfEmpty, "if_empty", DELETE, YES_NO, "yes or no");
-    IfUnused: row(K::IfUnused, "if_unused", DELETE, YES_NO, "yes or no");
-    Count: row(K::Count, "count", GET | LIST, Form::Number(1, 1024), "a number from 1 to 1024");
-    HeaderInt: row(
-        K::HeaderInt, "hi", PUB | BINDS, Form::Header(HeaderForm::Int), "NAME=INTEGER",
+    Passive("passive", DECLARE, YES_NO, "yes or no");
+    Kind("kind", DECLARE, KINDS, "direct, fanout, topic, headers or hash");
+    IfEmpty("if_empty", DELETE, YES_NO, "yes or no");
+    IfUnused("if_unused", DELETE, YES_NO, "yes or no");
+    Count("count", GET | LIST, Form::Number(1, 1024), "a number from 1 to 1024");
+    HeaderInt(
+        "hi", PUB | BINDS, Form::Header(HeaderForm::Int), "NAME=INTEGER",
     ).repeated().carried();
-    HeaderBool: row(
-        K::HeaderBool, "hb", PUB | BINDS, Form::Header(HeaderForm::Bool), "NAME=yes or NAME=no",
+    HeaderBool(
+        "hb", PUB | BINDS, Form::Header(HeaderForm::Bool), "NAME=yes or NAME=no",
     ).repeated().carried();
-    HeaderNull: row(
-        K::HeaderNull, "hn", PUB | BINDS, Form::Header(HeaderForm::Null), "NAME=",
-    ).repeated().carried();
-    Mandatory: row(K::Mandatory, "mandatory", PUB, YES_NO, "yes or no");
-    Weight: row(
-        K::Weight, "weight", BINDS, Form::Number(1, 1_000_000), "a number from 1 to 1000000",
-    );
-    Match: row(
-        K::Match, "match", BINDS, MATCHES, "any, all, any-with-x or all-with-x",
-    );
-    AutoDelete: row(K::AutoDelete, "auto_delete", DECLARE, YES_NO, "yes or no");
-    Internal: row(K::Internal, "internal", DECLARE | LIST, YES_NO, "yes or no");
-    Alternate: row(
-        K::Alternate, "alternate", DECLARE, Form::Name, "the name of an exchange",
-    );
-    CreditBytes: row(
-        K::CreditBytes, "credit_bytes", SUB, Form::Number(1, ANY), BYTES,
-    );
-    Bytes: row(K::Bytes, "bytes", CREDIT, Form::Number(1, ANY), BYTES);
-    After: row(K::After, "after", LIST, Form::Text, WORD);
-    Slow: row(K::Slow, "slow", LIST, YES_NO, "yes or no");
-    Snooze: row(K::Snooze, "snooze", NACK, Form::Number(0, MS_MAX), MS);
-    Change: row(K::Change, "change", DECLARE, YES_NO, "yes or no");
-    Sort: row(
-        K::Sort, "sort", LIST, SORTS,
-        "name, ready, open, bytes, oldest, published or delivered",
-    );
-    Since: row(K::Since, "since", BACK, Form::Number(0, ANY), "milliseconds since 1970");
-    Operator: row(K::Operator, "operator", DECLARE | DELETE, YES_NO, "yes or no");
-    DryRun: row(K::DryRun, "dry_run", Verb::Rewind.bit(), YES_NO, "yes or no");
-    Offset: row(K::Offset, "offset", LIST, Form::Number(0, U32), "a number of bytes from 0");
-    FallbackDelay: row(
-        K::FallbackDelay, "fallback_delay", NACK, Form::Number(1, MS_MAX), "milliseconds from 1",
-    );
+    HeaderNull("hn", PUB | BINDS, Form::Header(HeaderForm::Null), "NAME=").repeated().carried();
+    Mandatory("mandatory", PUB, YES_NO, "yes or no");
+    Weight("weight", BINDS, Form::Number(1, 1_000_000), "a number from 1 to 1000000");
+    Match("match", BINDS, MATCHES, "any, all, any-with-x or all-with-x");
+    AutoDelete("auto_delete", DECLARE, YES_NO, "yes or no");
+    Internal("internal", DECLARE | LIST, YES_NO, "yes or no");
+    Alternate("alternate", DECLARE, Form::Name, "the name of an exchange");
+    CreditBytes("credit_bytes", SUB, Form::Number(1, ANY), BYTES);
+    Bytes("bytes", CREDIT, Form::Number(1, ANY), BYTES);
+    After("after", LIST, Form::Text, WORD);
+    Slow("slow", LIST, YES_NO, "yes or no");
+    Snooze("snooze", NACK, Form::Number(0, MS_MAX), MS);
+    Change("change", DECLARE, YES_NO, "yes or no");
+    Sort("sort", LIST, SORTS, "name, ready, open, bytes, oldest, published or delivered");
+    Since("since", BACK, Form::Number(0, ANY), "milliseconds since 1970");
+    Operator("operator", DECLARE | DELETE, YES_NO, "yes or no");
+    DryRun("dry_run", Verb::Rewind.bit(), YES_NO, "yes or no");
+    Offset("offset", LIST, Form::Number(0, U32), "a number of bytes from 0");
+    FallbackDelay("fallback_delay", NACK, Form::Number(1, MS_MAX), "milliseconds from 1");
 }
 
 // A set of keys is a u64.
@@ -289,8 +254,8 @@ const _: () = assert!(OPTIONS.len() <= 64);
 impl Key {
     /// The row of the table.
     pub fn spec(self) -> &'static OptionSpec {
-        // The table has a row per key, in order; its macro asserts it.
-        OPTIONS.get(self as usize).unwrap_or(const { &row(K::Req, "", 0, Form::Text, "") })
+        // The table has a row per key, in order, because one macro defines both.
+        OPTIONS.get(self as usize).unwrap_or(const { &row(Key::Req, "", 0, Form::Text, "") })
     }
 
     /// The word before the colon.

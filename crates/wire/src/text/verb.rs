@@ -1,108 +1,48 @@
 //! The table of command verbs.
 
-/// The first word of a command.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
-pub enum Verb {
-    Connect,
-    Pub,
-    Sub,
-    Unsub,
-    Ack,
-    Nack,
-    Reject,
-    Extend,
-    Credit,
-    Ping,
-    Pong,
-    Declare,
-    Delete,
-    Bind,
-    Unbind,
-    Get,
-    Purge,
-    List,
-    Stats,
-    Move,
-    Explain,
-    Rewind,
-    Fork,
-    Run,
-    Begin,
-    Commit,
-    Rollback,
-    Quit,
-    Admin,
+use crate::named_enum::named_enum;
+
+named_enum! {
+    /// The first word of a command.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    #[allow(missing_docs)]
+    pub enum Verb;
+
+    // Parsing tries the rows in order, so frequent verbs come first.
+    Pub = 1 => "PUB",
+    Ack = 4 => "ACK",
+    Nack = 5 => "NACK",
+    Ping = 9 => "PING",
+    Pong = 10 => "PONG",
+    Credit = 8 => "CREDIT",
+    Sub = 2 => "SUB",
+    Unsub = 3 => "UNSUB",
+    Reject = 6 => "REJECT",
+    Extend = 7 => "EXTEND",
+    Get = 15 => "GET",
+    Connect = 0 => "CONNECT",
+    Declare = 11 => "DECLARE",
+    Delete = 12 => "DELETE",
+    Bind = 13 => "BIND",
+    Unbind = 14 => "UNBIND",
+    Purge = 16 => "PURGE",
+    List = 17 => "LIST",
+    Stats = 18 => "STATS",
+    Move = 19 => "MOVE",
+    Explain = 20 => "EXPLAIN",
+    Rewind = 21 => "REWIND",
+    Fork = 22 => "FORK",
+    Run = 23 => "RUN",
+    Begin = 24 => "BEGIN",
+    Commit = 25 => "COMMIT",
+    Rollback = 26 => "ROLLBACK",
+    Quit = 27 => "QUIT",
+    Admin = 28 => "ADMIN",
 }
 
 impl Verb {
     /// Every verb, the most frequent first.
-    pub const ALL: [Self; 29] = [
-        Self::Pub,
-        Self::Ack,
-        Self::Nack,
-        Self::Ping,
-        Self::Pong,
-        Self::Credit,
-        Self::Sub,
-        Self::Unsub,
-        Self::Reject,
-        Self::Extend,
-        Self::Get,
-        Self::Connect,
-        Self::Declare,
-        Self::Delete,
-        Self::Bind,
-        Self::Unbind,
-        Self::Purge,
-        Self::List,
-        Self::Stats,
-        Self::Move,
-        Self::Explain,
-        Self::Rewind,
-        Self::Fork,
-        Self::Run,
-        Self::Begin,
-        Self::Commit,
-        Self::Rollback,
-        Self::Quit,
-        Self::Admin,
-    ];
-
-    /// The verb in upper case.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Connect => "CONNECT",
-            Self::Pub => "PUB",
-            Self::Sub => "SUB",
-            Self::Unsub => "UNSUB",
-            Self::Ack => "ACK",
-            Self::Nack => "NACK",
-            Self::Reject => "REJECT",
-            Self::Extend => "EXTEND",
-            Self::Credit => "CREDIT",
-            Self::Ping => "PING",
-            Self::Pong => "PONG",
-            Self::Declare => "DECLARE",
-            Self::Delete => "DELETE",
-            Self::Bind => "BIND",
-            Self::Unbind => "UNBIND",
-            Self::Get => "GET",
-            Self::Purge => "PURGE",
-            Self::List => "LIST",
-            Self::Stats => "STATS",
-            Self::Move => "MOVE",
-            Self::Explain => "EXPLAIN",
-            Self::Rewind => "REWIND",
-            Self::Fork => "FORK",
-            Self::Run => "RUN",
-            Self::Begin => "BEGIN",
-            Self::Commit => "COMMIT",
-            Self::Rollback => "ROLLBACK",
-            Self::Quit => "QUIT",
-            Self::Admin => "ADMIN",
-        }
-    }
+    pub const ALL: [Self; 29] = Self::VARIANTS;
 
     /// The verb that `word` names, in any case.
     pub fn parse(word: &[u8]) -> Option<Self> {
