@@ -18,29 +18,17 @@ const LEASE_DIGITS_MAX: usize = 13;
 
 const _: () = assert!(ID_DIGITS_MAX * 5 == 80);
 
+/// Returns the value of each byte as a digit of either case, or `INVALID`.
+#[expect(clippy::indexing_slicing, reason = "it runs at compile time")]
 const fn values() -> [u8; 256] {
-    let mut table = [INVALID; 256];
-    let mut rest: &mut [u8] = &mut table;
-    let mut byte = 0u8;
-    while let Some((first, tail)) = rest.split_first_mut() {
-        *first = value_of(byte.to_ascii_lowercase());
-        byte = byte.wrapping_add(1);
-        rest = tail;
+    let (mut table, mut value) = ([INVALID; 256], 0u8);
+    while value < 32 {
+        let digit = DIGITS[value as usize];
+        table[digit as usize] = value;
+        table[digit.to_ascii_uppercase() as usize] = value;
+        value += 1;
     }
     table
-}
-
-const fn value_of(digit: u8) -> u8 {
-    let mut rest: &[u8] = &DIGITS;
-    let mut value = 0;
-    while let Some((first, tail)) = rest.split_first() {
-        if *first == digit {
-            return value;
-        }
-        value += 1;
-        rest = tail;
-    }
-    INVALID
 }
 
 /// The reason why an ID, a lease or a handle is invalid.
@@ -98,9 +86,7 @@ impl MessageId {
 
 impl fmt::Display for MessageId {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut digits = Digits::new();
-        digits.push_id(*self);
-        formatter.write_str(digits.as_str())
+        Handle::from(*self).fmt(formatter)
     }
 }
 

@@ -1,7 +1,7 @@
 //! AMQP frames: a type, a channel, a size, a payload, and an end byte that validates the size.
 
 use super::WireError;
-use super::fields::put_sized;
+use crate::binary::body::push_str32;
 
 /// Bytes of a frame beside its payload.
 pub const OVERHEAD: usize = 8;
@@ -85,7 +85,7 @@ pub fn read(input: &[u8], size_max: usize) -> Read<'_> {
 pub fn write(out: &mut Vec<u8>, kind: FrameKind, channel: u16, payload: impl FnOnce(&mut Vec<u8>)) {
     out.push(kind as u8);
     out.extend_from_slice(&channel.to_be_bytes());
-    put_sized(out, payload);
+    push_str32(out, payload);
     out.push(END);
 }
 

@@ -3,7 +3,8 @@
 //! A [`Table`] is validated when it is created, so reading its fields cannot fail.
 
 use super::WireError;
-use super::fields::{Fields, put_long, put_short, put_sized};
+use super::fields::{Fields, put_long, put_short};
+use crate::binary::body::push_str32;
 
 /// The maximum nesting depth of tables.
 const DEPTH_MAX: usize = 64;
@@ -175,7 +176,7 @@ pub struct TableWriter<'o>(&'o mut Vec<u8>);
 impl TableWriter<'_> {
     /// Writes a table with its length.
     pub fn write(out: &mut Vec<u8>, fill: impl FnOnce(&mut TableWriter<'_>)) {
-        put_sized(out, |out| fill(&mut TableWriter(out)));
+        push_str32(out, |out| fill(&mut TableWriter(out)));
     }
 
     /// Adds a field.
@@ -213,7 +214,7 @@ impl TableWriter<'_> {
     ) -> &mut Self {
         put_short(self.0, name.as_bytes());
         self.0.push(b'A');
-        put_sized(self.0, |out| {
+        push_str32(self.0, |out| {
             for item in items {
                 out.push(b'F');
                 Self::write(out, |table| fill(table, item));
@@ -226,7 +227,7 @@ impl TableWriter<'_> {
     pub fn texts(&mut self, name: &str, texts: &[&[u8]]) -> &mut Self {
         put_short(self.0, name.as_bytes());
         self.0.push(b'A');
-        put_sized(self.0, |out| {
+        push_str32(self.0, |out| {
             for text in texts {
                 put_value(out, Field::Text(text));
             }
@@ -269,7 +270,7 @@ fn put_value(out: &mut Vec<u8>, field: Field<'_>) {
         }
         Field::List(list) => {
             out.push(b'A');
-            put_sized(out, |out| list.iter().for_each(|field| put_value(out, field)));
+            push_str32(out, |out| list.iter().for_each(|field| put_value(out, field)));
         }
         Field::Table(table) => {
             out.push(b'F');

@@ -147,17 +147,10 @@ pub struct Message<'a> {
 /// The messages of a PUBLISH, in their order; checked when the frame was decoded.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Messages<'a> {
-    rest: Body<'a>,
-    left: usize,
-    has_properties: bool,
-}
-
-impl<'a> Messages<'a> {
-    /// What was checked to be `left` messages.
-    #[inline]
-    pub(super) fn new(rest: Body<'a>, left: usize, has_properties: bool) -> Self {
-        Self { rest, left, has_properties }
-    }
+    /// Bytes that were checked to contain `left` messages.
+    pub(super) rest: Body<'a>,
+    pub(super) left: usize,
+    pub(super) has_properties: bool,
 }
 
 impl<'a> Iterator for Messages<'a> {
@@ -257,14 +250,7 @@ pub struct Settle<'a> {
 /// The deliveries of a SETTLE, in their order.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Handles<'a> {
-    rest: &'a [[u8; HANDLE_BYTES]],
-}
-
-impl<'a> Handles<'a> {
-    #[inline]
-    pub(super) fn new(rest: &'a [[u8; HANDLE_BYTES]]) -> Self {
-        Self { rest }
-    }
+    pub(super) rest: &'a [[u8; HANDLE_BYTES]],
 }
 
 impl Iterator for Handles<'_> {

@@ -96,7 +96,7 @@ impl<'a> Fields<'a> {
             CommandKind::Line => self.line(limits),
             CommandKind::Commit => Ok(Command::Commit { frames: self.body.rest() }),
             CommandKind::Admin => Ok(Command::Admin { json: self.body.rest() }),
-            CommandKind::Connect => match self.u8()? {
+            CommandKind::Connect => match self.read(Body::u8)? {
                 VERSION => Ok(Command::Connect { json: self.body.rest() }),
                 version => Err(WireError::Version { version }),
             },
@@ -154,16 +154,17 @@ impl<'a> Fields<'a> {
             1..=BATCH_MAX => {}
             _ => return Err(WireError::TooMany { command, what: "message", most: BATCH_MAX }),
         }
-        Ok(Messages::new(self.body, count, has_properties))
+        Ok(Messages { rest: self.body, left: count, has_properties })
     }
 
     #[inline]
     fn settle(&mut self) -> Result<Settle<'a>, WireError> {
-        let (verdict, flags) = (self.u8()?, self.flags(flag::SETTLE)?);
+        let (verdict, flags) = (self.read(Body::u8)?, self.flags(flag::SETTLE)?);
         let milliseconds = self.milliseconds("ms")?;
         let (is_synced, is_upto) = (flags & flag::SYNCED != 0, flags & flag::UPTO != 0);
         let has_reason = flags & flag::REASON != 0;
-        let reason = if has_reason { self.text16()? } else { "" };
+        let reason = if has_reason { std::str::from_utf8(self.read(Body::str16)?) } else { Ok("") };
+        let reason = reason.map_err(|_| WireError::Line(text::WireError::NotUtf8))?;
         if has_reason && reason.is_empty() {
             return Err(WireError::Empty { command: self.command, what: "reason" });
         }
@@ -196,7 +197,7 @@ impl<'a> Fields<'a> {
                 Err(WireError::TooMany { command, what: "handle", most: BATCH_MAX })
             }
             (handles, []) => {
-                let handles = Handles::new(handles);
+                let handles = Handles { rest: handles };
                 Ok(Settle { verdict, is_synced, is_upto, is_fallback, is_kept, reason, handles })
             }
             _ => Err(WireError::TooShort { command }),
@@ -206,11 +207,11 @@ impl<'a> Fields<'a> {
     fn subscribe(&mut self) -> Result<Subscribe<'a>, WireError> {
         let (sub, flags) = (self.sub()?, self.flags(flag::SUBSCRIBE)?);
         let destination = self.destination()?;
-        let subscriber = self.str8()?;
-        let (messages, bytes) = (self.u32()?, self.u64()?);
+        let subscriber = self.read(Body::str8)?;
+        let (messages, bytes) = (self.read(Body::u32)?, self.read(Body::u64)?);
         let visibility = self.milliseconds("visibility")?;
         let has_priority = flags & flag::PRIORITY != 0;
-        let priority = if has_priority { self.u32()?.cast_signed() } else { 0 };
+        let priority = if has_priority { self.read(Body::u32)?.cast_signed() } else { 0 };
         if has_priority && priority == 0 {
             return self.bad_number("priority", 0);
         }
@@ -253,7 +254,8 @@ impl<'a> Fields<'a> {
     }
 
     fn credit(&mut self) -> Result<Command<'a>, WireError> {
-        let (sub, messages, bytes) = (self.u32()?, self.u32()?, self.u64()?);
+        let (sub, messages) = (self.read(Body::u32)?, self.read(Body::u32)?);
+        let bytes = self.read(Body::u64)?;
         if sub != 0 && bytes != 0 {
             return self.conflict("bytes", "a subscription");
         }
@@ -264,7 +266,7 @@ impl<'a> Fields<'a> {
     }
 
     fn get(&mut self) -> Result<Get<'a>, WireError> {
-        let (flags, count) = (self.flags(flag::GET)?, self.u16()?);
+        let (flags, count) = (self.flags(flag::GET)?, self.read(Body::u16)?);
         if count == 0 || count > GET_MAX {
             return self.bad_number("count", u64::from(count));
         }
@@ -301,13 +303,13 @@ impl<'a> Fields<'a> {
 
     #[inline]
     fn destination(&mut self) -> Result<Destination<'a>, WireError> {
-        let kind = match self.u8()? {
+        let kind = match self.read(Body::u8)? {
             1 => DestinationKind::Queue,
             2 => DestinationKind::Topic,
             3 => DestinationKind::Exchange,
             kind => return self.bad_number("kind", u64::from(kind)),
         };
-        let (raw_name, key) = (self.str8()?, self.str8()?);
+        let (raw_name, key) = (self.read(Body::str8)?, self.read(Body::str8)?);
         if kind == DestinationKind::Queue && !key.is_empty() {
             return self.conflict("a routing key", "a queue");
         }
@@ -316,7 +318,7 @@ impl<'a> Fields<'a> {
 
     /// A subscription's number.
     fn sub(&mut self) -> Result<u32, WireError> {
-        match self.u32()? {
+        match self.read(Body::u32)? {
             0 => self.bad_number("sub", 0),
             sub => Ok(sub),
         }
@@ -324,7 +326,7 @@ impl<'a> Fields<'a> {
 
     #[inline]
     fn flags(&mut self, known: u8) -> Result<u8, WireError> {
-        let (flags, command) = (self.u8()?, self.command);
+        let (flags, command) = (self.read(Body::u8)?, self.command);
         match flags & !known {
             0 => Ok(flags),
             flags => Err(WireError::UnknownFlags { command, flags }),
@@ -334,7 +336,7 @@ impl<'a> Fields<'a> {
     /// Reads a duration, where 0 means `None`.
     #[inline]
     fn milliseconds(&mut self, field: &'static str) -> Result<Option<u64>, WireError> {
-        match self.u64()? {
+        match self.read(Body::u64)? {
             0 => Ok(None),
             milliseconds @ 1..=MS_MAX => Ok(Some(milliseconds)),
             value => self.bad_number(field, value),
@@ -342,38 +344,8 @@ impl<'a> Fields<'a> {
     }
 
     #[inline]
-    fn u8(&mut self) -> Result<u8, WireError> {
-        self.body.u8().ok_or(self.short())
-    }
-
-    fn u16(&mut self) -> Result<u16, WireError> {
-        self.body.u16().ok_or(self.short())
-    }
-
-    #[inline]
-    fn u32(&mut self) -> Result<u32, WireError> {
-        self.body.u32().ok_or(self.short())
-    }
-
-    #[inline]
-    fn u64(&mut self) -> Result<u64, WireError> {
-        self.body.u64().ok_or(self.short())
-    }
-
-    #[inline]
-    fn text16(&mut self) -> Result<&'a str, WireError> {
-        let bytes = self.body.str16().ok_or(self.short())?;
-        std::str::from_utf8(bytes).map_err(|_| WireError::Line(text::WireError::NotUtf8))
-    }
-
-    #[inline]
-    fn str8(&mut self) -> Result<&'a [u8], WireError> {
-        self.body.str8().ok_or(self.short())
-    }
-
-    #[inline]
-    fn short(&self) -> WireError {
-        WireError::TooShort { command: self.command }
+    fn read<T>(&mut self, field: impl FnOnce(&mut Body<'a>) -> Option<T>) -> Result<T, WireError> {
+        field(&mut self.body).ok_or(WireError::TooShort { command: self.command })
     }
 
     /// Returns the decoded value if no bytes remain.

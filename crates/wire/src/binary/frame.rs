@@ -34,12 +34,15 @@ pub(super) fn take(input: &[u8], bytes_max: usize) -> Taken<'_> {
     }
 }
 
-/// Appends the head of a frame whose length is known.
+/// Appends a frame whose body is the concatenation of `parts`.
 #[inline]
-pub(super) fn head(out: &mut Vec<u8>, number: u8, body_bytes: usize) {
+pub(super) fn write<const N: usize>(out: &mut Vec<u8>, number: u8, parts: [&[u8]; N]) {
     let mut head = [number; HEAD_BYTES];
-    head[1..].copy_from_slice(&length32(body_bytes).to_be_bytes());
+    head[1..].copy_from_slice(&length32(parts.iter().map(|part| part.len()).sum()).to_be_bytes());
     out.extend_from_slice(&head);
+    for part in parts {
+        out.extend_from_slice(part);
+    }
 }
 
 /// An unfinished frame at the end of a buffer. Until [`OpenFrame::end`] is called, nothing else may
@@ -54,7 +57,7 @@ impl OpenFrame {
     #[inline]
     pub(super) fn begin(out: &mut Vec<u8>, number: u8) -> Self {
         let start = out.len();
-        head(out, number, 0);
+        write(out, number, []);
         Self { start }
     }
 

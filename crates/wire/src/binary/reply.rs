@@ -6,7 +6,7 @@
 //! [`Limits::reply_frame_bytes_max`]: crate::Limits::reply_frame_bytes_max
 
 use super::body::{handle_bytes, length32, push_str8, push_str32};
-use super::frame::{OpenFrame, head};
+use super::frame::{OpenFrame, write};
 use super::kind::ReplyKind;
 use crate::id::{Handle, MessageId};
 use crate::limits::SENTENCE_BYTES_MAX;
@@ -24,17 +24,12 @@ pub(super) mod flag {
 
 /// OK. `fields` are words of the text protocol, as they stand behind the word OK there.
 pub fn ok(out: &mut Vec<u8>, req: u32, count: u32, fields: &[u8]) {
-    head(out, ReplyKind::Ok.number(), 8 + fields.len());
-    out.extend_from_slice(&req.to_be_bytes());
-    out.extend_from_slice(&count.to_be_bytes());
-    out.extend_from_slice(fields);
+    write(out, ReplyKind::Ok.number(), [&req.to_be_bytes(), &count.to_be_bytes(), fields]);
 }
 
 /// ITEM: one thing of a LIST, before its OK. `fields` as of [`ok`].
 pub fn item(out: &mut Vec<u8>, req: u32, fields: &[u8]) {
-    head(out, ReplyKind::Item.number(), 4 + fields.len());
-    out.extend_from_slice(&req.to_be_bytes());
-    out.extend_from_slice(fields);
+    write(out, ReplyKind::Item.number(), [&req.to_be_bytes(), fields]);
 }
 
 /// Messages of one PUBLISH, next to each other, that reached the same.
@@ -174,20 +169,17 @@ pub fn live_more(
 
 /// PING
 pub fn ping(out: &mut Vec<u8>) {
-    head(out, ReplyKind::Ping.number(), 0);
+    write(out, ReplyKind::Ping.number(), []);
 }
 
 /// PONG
 pub fn pong(out: &mut Vec<u8>, req: u32) {
-    head(out, ReplyKind::Pong.number(), 4);
-    out.extend_from_slice(&req.to_be_bytes());
+    write(out, ReplyKind::Pong.number(), [&req.to_be_bytes()]);
 }
 
 /// CANCEL: the subscription ended, and not because the client said so. No delivery of it follows.
 pub fn cancel(out: &mut Vec<u8>, sub: u32, reason: &str) {
-    head(out, ReplyKind::Cancel.number(), 4 + reason.len());
-    out.extend_from_slice(&sub.to_be_bytes());
-    out.extend_from_slice(reason.as_bytes());
+    write(out, ReplyKind::Cancel.number(), [&sub.to_be_bytes(), reason.as_bytes()]);
 }
 
 /// A message that reached nobody.
@@ -225,33 +217,32 @@ pub fn returned(
 
 /// BLOCKED: publishing is held back until [`unblocked`].
 pub fn blocked(out: &mut Vec<u8>, reason: &str) {
-    head(out, ReplyKind::Blocked.number(), reason.len());
-    out.extend_from_slice(reason.as_bytes());
+    write(out, ReplyKind::Blocked.number(), [reason.as_bytes()]);
 }
 
 /// UNBLOCKED: publishing goes on.
 pub fn unblocked(out: &mut Vec<u8>) {
-    head(out, ReplyKind::Unblocked.number(), 0);
+    write(out, ReplyKind::Unblocked.number(), []);
 }
 
 /// What a refusal puts an end to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub enum Closes {
-    Nothing,
-    Session,
-    Connection,
+    Nothing = 0,
+    Session = 1,
+    Connection = 2,
 }
 
 /// Whether asking again can help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
     /// The same will always be refused.
-    Never,
+    Never = 0,
     /// After a change.
-    Changed,
+    Changed = 1,
     /// The same, later.
-    Later,
+    Later = 2,
 }
 
 /// A refusal as it goes over the wire.
@@ -282,16 +273,7 @@ pub fn refused(out: &mut Vec<u8>, refused: &Refused<'_>) {
     out.extend_from_slice(&refused.index.to_be_bytes());
     out.extend_from_slice(&refused.count.to_be_bytes());
     out.extend_from_slice(&refused.number.to_be_bytes());
-    out.push(match refused.closes {
-        Closes::Nothing => 0,
-        Closes::Session => 1,
-        Closes::Connection => 2,
-    });
-    out.push(match refused.retry {
-        Retry::Never => 0,
-        Retry::Changed => 1,
-        Retry::Later => 2,
-    });
+    out.extend_from_slice(&[refused.closes as u8, refused.retry as u8]);
     push_str8(out, refused.name.as_bytes());
     let end = refused.sentence.floor_char_boundary(SENTENCE_BYTES_MAX);
     out.extend_from_slice(refused.sentence.get(..end).unwrap_or_default().as_bytes());

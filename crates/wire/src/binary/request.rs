@@ -9,7 +9,7 @@
 use super::body::{handle_bytes, length32, push_str8, push_str16};
 use super::command::{Destination, Get, PublishHead, Subscribe, Verdict};
 use super::decode::{VERSION, flag};
-use super::frame::{OpenFrame, head};
+use super::frame::{OpenFrame, write};
 use super::kind::CommandKind;
 use crate::id::Handle;
 use crate::limits::NAME_BYTES_MAX;
@@ -31,10 +31,7 @@ pub enum RequestError {
 
 /// CONNECT. `json` is an object, or nothing.
 pub fn connect(out: &mut Vec<u8>, req: u32, json: &[u8]) {
-    head(out, CommandKind::Connect.number(), 5 + json.len());
-    out.extend_from_slice(&req.to_be_bytes());
-    out.push(VERSION);
-    out.extend_from_slice(json);
+    write(out, CommandKind::Connect.number(), [&req.to_be_bytes(), &[VERSION], json]);
 }
 
 /// Begins a PUBLISH, for [`message`], or for [`message_with`] if its messages have properties.
@@ -119,18 +116,13 @@ pub fn subscribe(
 
 /// UNSUBSCRIBE
 pub fn unsubscribe(out: &mut Vec<u8>, req: u32, sub: u32) {
-    head(out, CommandKind::Unsubscribe.number(), 8);
-    out.extend_from_slice(&req.to_be_bytes());
-    out.extend_from_slice(&sub.to_be_bytes());
+    write(out, CommandKind::Unsubscribe.number(), [&req.to_be_bytes(), &sub.to_be_bytes()]);
 }
 
 /// CREDIT: `messages` more for a subscription, or with `sub` 0 the credit of the session.
 pub fn credit(out: &mut Vec<u8>, req: u32, sub: u32, messages: u32, bytes: u64) {
-    head(out, CommandKind::Credit.number(), 20);
-    out.extend_from_slice(&req.to_be_bytes());
-    out.extend_from_slice(&sub.to_be_bytes());
-    out.extend_from_slice(&messages.to_be_bytes());
-    out.extend_from_slice(&bytes.to_be_bytes());
+    let [req, sub, messages] = [req, sub, messages].map(u32::to_be_bytes);
+    write(out, CommandKind::Credit.number(), [&req, &sub, &messages, &bytes.to_be_bytes()]);
 }
 
 /// Begins a SETTLE, for [`handle`].
@@ -222,40 +214,32 @@ pub fn get(out: &mut Vec<u8>, req: u32, get: &Get<'_>) -> Result<(), RequestErro
 
 /// LINE. `line` is a command of the text protocol, its end left out: see [`crate::text::Line`].
 pub fn line(out: &mut Vec<u8>, req: u32, line: &[u8]) {
-    head(out, CommandKind::Line.number(), 4 + line.len());
-    out.extend_from_slice(&req.to_be_bytes());
-    out.extend_from_slice(line);
+    write(out, CommandKind::Line.number(), [&req.to_be_bytes(), line]);
 }
 
 /// COMMIT. `frames` is a sequence of complete PUBLISH and SETTLE frames.
 pub fn commit(out: &mut Vec<u8>, req: u32, frames: &[u8]) {
-    head(out, CommandKind::Commit.number(), 4 + frames.len());
-    out.extend_from_slice(&req.to_be_bytes());
-    out.extend_from_slice(frames);
+    write(out, CommandKind::Commit.number(), [&req.to_be_bytes(), frames]);
 }
 
 /// ADMIN. `json` is a [`crate::admin::Request`].
 pub fn admin(out: &mut Vec<u8>, req: u32, json: &[u8]) {
-    head(out, CommandKind::Admin.number(), 4 + json.len());
-    out.extend_from_slice(&req.to_be_bytes());
-    out.extend_from_slice(json);
+    write(out, CommandKind::Admin.number(), [&req.to_be_bytes(), json]);
 }
 
 /// PING
 pub fn ping(out: &mut Vec<u8>, req: u32) {
-    head(out, CommandKind::Ping.number(), 4);
-    out.extend_from_slice(&req.to_be_bytes());
+    write(out, CommandKind::Ping.number(), [&req.to_be_bytes()]);
 }
 
 /// PONG, the answer to the server's PING.
 pub fn pong(out: &mut Vec<u8>) {
-    head(out, CommandKind::Pong.number(), 0);
+    write(out, CommandKind::Pong.number(), []);
 }
 
 /// QUIT
 pub fn quit(out: &mut Vec<u8>, req: u32) {
-    head(out, CommandKind::Quit.number(), 4);
-    out.extend_from_slice(&req.to_be_bytes());
+    write(out, CommandKind::Quit.number(), [&req.to_be_bytes()]);
 }
 
 #[inline]

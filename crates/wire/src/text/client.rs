@@ -178,7 +178,7 @@ impl<'a> Fields<'a> {
 
     /// The headers, in order.
     pub fn headers(&self) -> Headers<'a> {
-        Headers::of(self.raw)
+        Headers { rest: self.raw }
     }
 }
 

@@ -397,13 +397,14 @@ fn without_destination(verb: Verb, options: Options<'_>) -> Result<Command<'_>, 
 
 /// Takes the next word, which has to be a destination, off `rest`.
 fn take_destination<'a>(verb: Verb, rest: &mut &'a [u8]) -> Result<Destination<'a>, WireError> {
+    use DestinationKind::{Policy, Schedule};
     let word = next_word(rest).ok_or(WireError::MissingDestination { verb })?;
     let destination = match verb {
         Verb::Declare => Destination::parse_declared(word),
-        Verb::Run => Destination::parse_schedule(word),
-        Verb::Delete => Destination::parse_schedule(word)
-            .or_else(|| Destination::parse_policy(word))
-            .or_else(|| Destination::parse(word)),
+        Verb::Run => Destination::parse_as(word, &[Schedule]),
+        Verb::Delete => {
+            Destination::parse(word).or_else(|| Destination::parse_as(word, &[Schedule, Policy]))
+        }
         _ => Destination::parse(word),
     };
     let destination =

@@ -3,6 +3,7 @@
 //! DECLARE also accepts `namespace:NAME`. DECLARE and DELETE accept `policy:NAME` and
 //! `schedule:NAME`, and RUN accepts only the latter.
 
+use super::options::split_at_colon;
 use crate::escape::{NameError, Text};
 use crate::named_enum::named_enum;
 
@@ -45,29 +46,18 @@ impl<'a> Destination<'a> {
     /// As [`Destination::parse`], of DECLARE: a namespace too, and a queue without a name, for
     /// which the server chooses one.
     pub(crate) fn parse_declared(word: &'a [u8]) -> Option<Self> {
-        if let Some(name) = word.strip_prefix(b"namespace:") {
-            let (kind, raw_name) = (DestinationKind::Namespace, Text::new(name));
-            return if name.is_empty() { None } else { Some(Self { kind, raw_name }) };
-        }
-        if let Some(found) = Self::parse_schedule(word).or_else(|| Self::parse_policy(word)) {
-            return Some(found);
-        }
+        use DestinationKind::{Namespace, Policy, Queue, Schedule};
         if word == b"queue:" {
-            return Some(Self { kind: DestinationKind::Queue, raw_name: Text::plain(b"") });
+            return Some(Self { kind: Queue, raw_name: Text::plain(b"") });
         }
-        Self::parse(word)
+        Self::parse_as(word, &[Namespace, Schedule, Policy]).or_else(|| Self::parse(word))
     }
 
-    /// `schedule:NAME`.
-    pub(crate) fn parse_schedule(word: &'a [u8]) -> Option<Self> {
-        let name = word.strip_prefix(b"schedule:").filter(|name| !name.is_empty())?;
-        Some(Self { kind: DestinationKind::Schedule, raw_name: Text::new(name) })
-    }
-
-    /// `policy:NAME`.
-    pub(crate) fn parse_policy(word: &'a [u8]) -> Option<Self> {
-        let name = word.strip_prefix(b"policy:").filter(|name| !name.is_empty())?;
-        Some(Self { kind: DestinationKind::Policy, raw_name: Text::new(name) })
+    /// Parses `KIND:NAME` if its kind is one of `kinds`.
+    pub(crate) fn parse_as(word: &'a [u8], kinds: &[DestinationKind]) -> Option<Self> {
+        let (prefix, name) = split_at_colon(word).filter(|(_, name)| !name.is_empty())?;
+        let kind = *kinds.iter().find(|kind| kind.name().as_bytes() == prefix)?;
+        Some(Self { kind, raw_name: Text::new(name) })
     }
 
     /// As [`Destination::parse`] for a word that is known to have no `%`.

@@ -171,7 +171,7 @@ impl<'a> Options<'a> {
 /// The headers of a message: see [`Options::headers`].
 #[derive(Clone, Debug)]
 pub struct Headers<'a> {
-    rest: &'a [u8],
+    pub(super) rest: &'a [u8],
 }
 
 /// A header as it stands on its line.
@@ -201,12 +201,6 @@ impl<'a> HeaderField<'a> {
     /// The value of one of [`HeaderForm::Int`].
     pub fn int(&self) -> Option<i64> {
         std::str::from_utf8(self.value.raw()).ok()?.parse().ok()
-    }
-}
-
-impl<'a> Headers<'a> {
-    pub(crate) fn of(rest: &'a [u8]) -> Self {
-        Self { rest }
     }
 }
 
