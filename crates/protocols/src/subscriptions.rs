@@ -3,8 +3,9 @@
 
 use courant::{ALL_TOPICS, Message, SubscriptionNames, Tag, has_wildcard};
 use courant_wire::text::DestinationKind;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// One subscription as its messages are written.
 #[derive(Debug)]
@@ -96,22 +97,18 @@ pub(crate) struct Subscriptions {
 }
 
 impl Subscriptions {
-    fn lists(&self) -> std::sync::MutexGuard<'_, Lists> {
-        self.lists.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn add(&self, tag: Tag, subscription: Arc<Subscription>) {
-        let mut lists = self.lists();
+        let mut lists = self.lists.lock();
         lists.by_id.insert(subscription.sub_id().into(), tag);
         lists.by_tag.insert(tag, subscription);
     }
 
     pub(crate) fn tag(&self, sub_id: &[u8]) -> Option<Tag> {
-        self.lists().by_id.get(sub_id).copied()
+        self.lists.lock().by_id.get(sub_id).copied()
     }
 
     pub(crate) fn get(&self, tag: Tag) -> Option<Arc<Subscription>> {
-        let lists = self.lists();
+        let lists = self.lists.lock();
         let left = || lists.left.iter().find(|(left, _)| *left == tag).map(|(_, gone)| gone);
         lists.by_tag.get(&tag).or_else(left).map(Arc::clone)
     }
@@ -119,14 +116,14 @@ impl Subscriptions {
     /// Removes a subscription that the client ended. What is on its way still finds it.
     pub(crate) fn leave(&self, tag: Tag) {
         if let Some(gone) = self.remove(tag) {
-            let mut lists = self.lists();
+            let mut lists = self.lists.lock();
             lists.left.truncate(LEFT_MAX - 1);
             lists.left.push_front((tag, gone));
         }
     }
 
     pub(crate) fn remove(&self, tag: Tag) -> Option<Arc<Subscription>> {
-        let mut lists = self.lists();
+        let mut lists = self.lists.lock();
         let gone = lists.by_tag.remove(&tag)?;
         lists.by_id.remove(gone.sub_id());
         Some(gone)
@@ -135,13 +132,13 @@ impl Subscriptions {
     /// Removes a subscription that the broker ended.
     pub(crate) fn end(&self, tag: Tag) -> Option<Arc<Subscription>> {
         let gone = self.remove(tag);
-        self.lists().ended.push(tag);
+        self.lists.lock().ended.push(tag);
         gone
     }
 
     /// Takes the tags that the broker ended.
     pub(crate) fn take_ended(&self) -> Vec<Tag> {
-        std::mem::take(&mut self.lists().ended)
+        std::mem::take(&mut self.lists.lock().ended)
     }
 }
 

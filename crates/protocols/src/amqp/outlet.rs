@@ -13,10 +13,11 @@ use courant::{
 use courant_wire::amqp::frame::{self, FrameKind};
 use courant_wire::amqp::method::{self, id};
 use courant_wire::amqp::{Method, MethodId, Read};
+use parking_lot::Mutex;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// The limits and capabilities that were negotiated with the client.
 #[derive(Debug, Clone, Copy)]
@@ -35,7 +36,7 @@ pub(super) struct Agreed {
 /// The sending side of a connection.
 #[derive(Debug)]
 pub(super) struct Line {
-    sending: Mutex<Sent>,
+    sent: Mutex<Sent>,
     pub(super) agreed: Agreed,
     /// The outbox of the connection's own session. It is closed when the broker ends any channel's
     /// session.
@@ -55,11 +56,7 @@ impl Line {
     pub(super) fn new(socket: Arc<Writer>, agreed: Agreed) -> Self {
         let sent = Sent { sending: Sending::new(socket), added: 0 };
         let (first, is_blocked) = (OnceLock::new(), AtomicBool::new(false));
-        Self { sending: Mutex::new(sent), agreed, first, is_blocked }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Sent> {
-        self.sending.lock().unwrap_or_else(PoisonError::into_inner)
+        Self { sent: Mutex::new(sent), agreed, first, is_blocked }
     }
 }
 
@@ -234,7 +231,7 @@ impl Outlet for ChannelOutlet {
         if bytes == 0 {
             return self.out.len();
         }
-        let sent = self.line.lock();
+        let sent = self.line.sent.lock();
         let held = sent.sending.held_bytes();
         // Bytes that other channels added later do not count toward this one.
         let after = usize::try_from(sent.added - end).unwrap_or(usize::MAX);
@@ -244,7 +241,7 @@ impl Outlet for ChannelOutlet {
     /// Moves the encoded frames to the connection's buffer even if the socket is full, so that the
     /// frames of all channels stay in order.
     fn flush(&mut self) -> Flush {
-        let mut sent = self.line.lock();
+        let mut sent = self.line.sent.lock();
         if !self.out.is_empty() {
             let count = self.out.len();
             sent.sending.bytes(&mut self.out);
@@ -260,7 +257,7 @@ impl Outlet for ChannelOutlet {
     }
 
     fn writable(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-        self.line.lock().sending.writable()
+        self.line.sent.lock().sending.writable()
     }
 }
 

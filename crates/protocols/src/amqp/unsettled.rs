@@ -4,9 +4,9 @@
 //! `basic.get-ok` waits among the other replies, and gets its tag when they are written.
 
 use courant::{Handle, Lease};
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 #[derive(Debug, Default)]
 struct Tags {
@@ -59,29 +59,25 @@ pub(super) struct Unsettled {
 }
 
 impl Unsettled {
-    fn lock(&self) -> MutexGuard<'_, Tags> {
-        self.tags.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Assigns the tag of a delivery that is being written.
     #[inline]
     pub(super) fn give(&self, handle: Handle) -> u64 {
-        self.lock().give((handle.lease != Lease::NONE).then_some(handle))
+        self.tags.lock().give((handle.lease != Lease::NONE).then_some(handle))
     }
 
     /// Records a `basic.get` delivery before its reply is queued.
     pub(super) fn fetch(&self, handle: Option<Handle>) {
-        self.lock().fetched.push_back(handle);
+        self.tags.lock().fetched.push_back(handle);
     }
 
     /// Returns true if a queued reply still needs its tag.
     pub(super) fn has_fetched(&self) -> bool {
-        !self.lock().fetched.is_empty()
+        !self.tags.lock().fetched.is_empty()
     }
 
     /// Assigns the tag of the `basic.get-ok` that is being written.
     pub(super) fn give_fetched(&self) -> u64 {
-        let mut tags = self.lock();
+        let mut tags = self.tags.lock();
         let handle = tags.fetched.pop_front().flatten();
         if tags.gets.len() > 2 * tags.count + 64 {
             tags.gets = tags.gets.iter().copied().filter(|tag| tags.is_open(*tag)).collect();
@@ -93,23 +89,23 @@ impl Unsettled {
 
     /// Returns the unacked tags that `basic.get` has given.
     pub(super) fn open_gets(&self) -> Vec<u64> {
-        let tags = self.lock();
+        let tags = self.tags.lock();
         tags.gets.iter().copied().filter(|tag| tags.is_open(*tag)).collect()
     }
 
     pub(super) fn note_deleted_queue(&self) {
-        let mut tags = self.lock();
+        let mut tags = self.tags.lock();
         tags.before_deletion = tags.last;
     }
 
     /// Returns true if a delivery may have ended with the deletion of its queue.
     pub(super) fn precedes_deletion(&self, tag: u64) -> bool {
-        tag <= self.lock().before_deletion
+        tag <= self.tags.lock().before_deletion
     }
 
     /// Makes deliveries unacked again after a rollback.
     pub(super) fn restore(&self, deliveries: impl Iterator<Item = (u64, Handle)>) {
-        let mut tags = self.lock();
+        let mut tags = self.tags.lock();
         tags.open.retain(|(_, handle)| handle.lease != Lease::NONE);
         tags.open.extend(deliveries);
         tags.open.make_contiguous().sort_by_key(|(tag, _)| *tag);
@@ -118,7 +114,7 @@ impl Unsettled {
 
     /// Returns true if a tag belongs to an unacked delivery.
     pub(super) fn is_open(&self, tag: u64) -> bool {
-        self.lock().is_open(tag)
+        self.tags.lock().is_open(tag)
     }
 
     /// Removes the delivery with this tag. With `is_multiple`, it also removes all earlier ones,
@@ -129,7 +125,7 @@ impl Unsettled {
         is_multiple: bool,
         mut take: impl FnMut(u64, Handle),
     ) -> bool {
-        let mut tags = self.lock();
+        let mut tags = self.tags.lock();
         let is_open = |(_, handle): &(u64, Handle)| handle.lease != Lease::NONE;
         if tag == 0 && is_multiple {
             tags.open

@@ -28,10 +28,11 @@ use crate::{amqp, mqtt, native};
 use courant::cluster::{Cluster, Home, Logins, Origin, Tunnel};
 use courant::{Broker, Refused};
 use legacy::Way;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -91,7 +92,7 @@ impl Listeners {
                 let listener = Listener { protocol: it.protocol.name(), port: *port };
                 Some((listener, Arc::clone(&it.home.as_ref()?.1)))
             };
-            listener.set_home(home, lock(&self.streams).iter().filter_map(on_home).collect());
+            listener.set_home(home, self.streams.lock().iter().filter_map(on_home).collect());
         }
         let listener = Arc::new(listener);
         let listening = Listening::begin(Arc::clone(&listener) as Arc<dyn Serve>, address).await?;
@@ -117,14 +118,14 @@ impl Listeners {
         }
         let listener = Arc::new(StreamListener { protocol, port, options, cluster, current, home });
         let listening = Listening::begin(Arc::clone(&listener) as Arc<dyn Serve>, address).await?;
-        lock(&self.streams).push((listener, listening.local_addr().port()));
+        self.streams.lock().push((listener, listening.local_addr().port()));
         Ok(listening)
     }
 
     /// Serves clients with the broker of a shard's new term.
     pub async fn start(&self, shard: u16, broker: Broker) {
-        let (ended, streams) = (watch::Sender::new(false), lock(&self.streams).clone());
-        lock(&self.ended).insert(shard, ended.clone());
+        let (ended, streams) = (watch::Sender::new(false), self.streams.lock().clone());
+        self.ended.lock().insert(shard, ended.clone());
         let mut adapters = Vec::new();
         for (listener, port) in streams {
             if listener.protocol.fixed_shard().is_some_and(|fixed| fixed != shard) {
@@ -143,10 +144,10 @@ impl Listeners {
 
     /// Stops passing clients to a shard's current broker, which then has to end their sessions.
     pub fn stop(&self, shard: u16) {
-        lock(&self.streams).iter().for_each(|(listener, _)| listener.current.set(shard, None));
+        self.streams.lock().iter().for_each(|(listener, _)| listener.current.set(shard, None));
         self.http.get().inspect(|http| http.stop(shard));
         self.udp.get().inspect(|udp| udp.set_broker(shard, None));
-        if let Some(ended) = lock(&self.ended).remove(&shard) {
+        if let Some(ended) = self.ended.lock().remove(&shard) {
             ended.send_replace(true);
         }
     }
@@ -160,13 +161,9 @@ impl Listeners {
             return self.udp.get()?.accept();
         }
         let is_it = |(it, _): &&(Arc<StreamListener>, u16)| it.protocol.name() == origin.protocol;
-        let adapter = lock(&self.streams).iter().find(is_it)?.0.current.get(shard)?;
+        let adapter = self.streams.lock().iter().find(is_it)?.0.current.get(shard)?;
         Some(legacy::accept(adapter, origin))
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

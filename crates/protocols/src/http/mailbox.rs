@@ -8,9 +8,10 @@ use courant::MessageId;
 use courant::{
     Alarm, Cause, Client, Flush, LiveFormat, LiveMessage, Message, Outlet, Refusal, Tag,
 };
+use parking_lot::Mutex;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::Notify;
 
 /// Above this size, the session stops delivering.
@@ -82,12 +83,6 @@ struct Shared {
     room: Notify,
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Held> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 /// The receiving end, from which the response task takes frames.
 #[derive(Debug)]
 pub(crate) struct Mailbox(Arc<Shared>);
@@ -108,7 +103,7 @@ impl Mailbox {
 
     /// Returns the reason to give the client for the error that ended its session.
     pub(crate) fn reason(&self, refusal: Refusal) -> &'static str {
-        if self.0.lock().is_closed_by_admin { CLOSED_BY_ADMIN } else { refusal.summary() }
+        if self.0.held.lock().is_closed_by_admin { CLOSED_BY_ADMIN } else { refusal.summary() }
     }
 
     /// Waits for frames and moves them into an empty buffer. Fails once the session has ended.
@@ -117,7 +112,7 @@ impl Mailbox {
         loop {
             let news = self.0.news.notified();
             {
-                let mut held = self.0.lock();
+                let mut held = self.0.held.lock();
                 held.taken = 0;
                 if !held.frames.is_empty() {
                     std::mem::swap(&mut held.frames, into);
@@ -138,7 +133,7 @@ impl Mailbox {
 
 impl Drop for Mailbox {
     fn drop(&mut self) {
-        *self.0.lock() = Held { is_abandoned: true, ..Held::default() };
+        *self.0.held.lock() = Held { is_abandoned: true, ..Held::default() };
         self.0.room.notify_one();
     }
 }
@@ -149,46 +144,46 @@ impl<F: Format> Outlet for Post<F> {
     }
 
     fn deliver(&mut self, tag: Tag, message: &Message<'_>) {
-        let mut held = self.shared.lock();
+        let mut held = self.shared.held.lock();
         frame(&mut held.frames, |out| self.format.message(out, tag, message));
     }
 
     fn cancelled(&mut self, tag: Tag, cause: Cause) {
-        let mut held = self.shared.lock();
+        let mut held = self.shared.held.lock();
         frame(&mut held.frames, |out| self.format.ended(out, tag, cause));
     }
 
     fn blocked(&mut self, alarm: Alarm) {
-        let mut held = self.shared.lock();
+        let mut held = self.shared.held.lock();
         frame(&mut held.frames, |out| self.format.blocked(out, Some(alarm)));
     }
 
     fn unblocked(&mut self) {
-        let mut held = self.shared.lock();
+        let mut held = self.shared.held.lock();
         frame(&mut held.frames, |out| self.format.blocked(out, None));
     }
 
     fn refused(&mut self, refusal: Refusal) {
-        self.shared.lock().refusal = Some(refusal);
+        self.shared.held.lock().refusal = Some(refusal);
     }
 
     fn closed_by_admin(&mut self) {
-        self.shared.lock().is_closed_by_admin = true;
+        self.shared.held.lock().is_closed_by_admin = true;
         self.refused(Refusal::Closing);
     }
 
     fn bytes(&mut self, bytes: &mut Vec<u8>) {
-        self.shared.lock().frames.extend_from_slice(bytes);
+        self.shared.held.lock().frames.extend_from_slice(bytes);
     }
 
     fn held_bytes(&self) -> usize {
-        let held = self.shared.lock();
+        let held = self.shared.held.lock();
         held.frames.len() + held.taken
     }
 
     fn flush(&mut self) -> Flush {
         let (is_full, is_abandoned) = {
-            let held = self.shared.lock();
+            let held = self.shared.held.lock();
             (held.frames.len() + held.taken > FULL_BYTES, held.is_abandoned)
         };
         self.shared.news.notify_waiters();
@@ -205,7 +200,7 @@ impl<F: Format> Outlet for Post<F> {
             loop {
                 let room = shared.room.notified();
                 {
-                    let held = shared.lock();
+                    let held = shared.held.lock();
                     if held.frames.len() + held.taken <= FULL_BYTES || held.is_abandoned {
                         return;
                     }

@@ -1,9 +1,10 @@
 //! Limits the requests per second from one source address.
 
 use courant::access::Source;
+use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
 /// Counts the requests of the current second. Clones share their counts.
@@ -27,7 +28,7 @@ impl Rate {
     }
 
     fn count(&self, source: IpAddr, second: u64) -> u64 {
-        let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut counts = self.counts.lock();
         if counts.0 != second {
             counts.0 = second;
             counts.1.clear();

@@ -5,10 +5,11 @@
 //! same ID after a crash without a disk write. If that ID is reserved, a counter finds a free one.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use courant::persistent::{MessageCopy, Progress, SentDelivery, StoredDelivery};
 use courant::{Handle, Lease, MessageId, Name, Principal, Reporter, Selector, Tag, Verdict};
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use super::filters::{Filters, Options};
@@ -121,7 +122,7 @@ impl Deliveries {
 
     /// Locks the state. Do not call the session while it is locked, because that may flush.
     pub(super) fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Counts and logs a message that is not sent.

@@ -8,12 +8,13 @@ use crate::net::socket::Stream;
 use crate::net::source::{CountedConnection, SourceCaps, Sources};
 use crate::net::tls::Certificate;
 use courant::{Broker, Refusal, Refused};
+use parking_lot::RwLock;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Deref;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
@@ -152,12 +153,12 @@ impl Port {
 
     /// The certificate as it is now, and whether TLS is required.
     pub(crate) fn tls(&self) -> (Option<Certificate>, bool) {
-        self.tls.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.tls.read().clone()
     }
 
     /// Returns true if a connection has arrived at an address that accepts only TLS.
     pub(crate) fn is_tls_only(&self, stream: &tokio::net::TcpStream) -> bool {
-        self.tls_only.read().unwrap_or_else(PoisonError::into_inner).iter().any(|it| {
+        self.tls_only.read().iter().any(|it| {
             let local = stream.local_addr().unwrap_or(*it);
             local.port() == it.port() && (it.ip().is_unspecified() || local.ip() == it.ip())
         })
@@ -165,7 +166,7 @@ impl Port {
 
     /// Returns true if a peer may state the address of its client.
     pub(crate) fn is_trusted(&self, peer: IpAddr) -> bool {
-        self.proxies.read().unwrap_or_else(PoisonError::into_inner).contains(peer)
+        self.proxies.read().contains(peer)
     }
 
     /// Returns true once the listener has been stopped.
@@ -247,7 +248,7 @@ impl Listening {
     pub fn listen_tls_only(&self, address: SocketAddr) -> io::Result<SocketAddr> {
         let listener = listener::bind(address)?;
         let address = listener.local_addr()?;
-        self.door.port().tls_only.write().unwrap_or_else(PoisonError::into_inner).push(address);
+        self.door.port().tls_only.write().push(address);
         listener::start(listener, Arc::clone(&self.door));
         Ok(address)
     }
@@ -263,15 +264,14 @@ impl Listening {
         if let Some(broker) = self.door.broker() {
             broker.set_certificate_expiry(certificate.as_ref().and_then(Certificate::expires_at));
         }
-        let tls = &self.door.port().tls;
-        *tls.write().unwrap_or_else(PoisonError::into_inner) = (certificate, is_required);
+        *self.door.port().tls.write() = (certificate, is_required);
         Ok(())
     }
 
     /// Sets the addresses whose PROXY protocol headers, and `X-Forwarded-*` headers over HTTP, are
     /// believed. By default there are none.
     pub fn set_trusted_proxies(&self, proxies: TrustedProxies) {
-        *self.door.port().proxies.write().unwrap_or_else(PoisonError::into_inner) = proxies;
+        *self.door.port().proxies.write() = proxies;
     }
 
     /// Lets sources have so many connections from now on; those that are there stay.

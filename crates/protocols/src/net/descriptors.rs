@@ -5,9 +5,10 @@
 //! more are free than it and its namespace hold. Shares therefore shrink as others compete, and
 //! nobody can take what remains.
 
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The descriptors that busy listeners leave for outgoing sockets and for quiet listeners.
 const RESERVE_MAX: isize = 64;
@@ -33,14 +34,10 @@ struct Budget {
     namespaces: BTreeMap<(Purpose, String), isize>,
 }
 
-fn budget() -> MutexGuard<'static, Budget> {
-    BUDGET.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Limits the sockets of all listeners and push subscriptions in this process, so that storage
 /// always has file descriptors. By default, there is no limit.
 pub fn set_socket_limit(count: u64) {
-    budget().max = isize::try_from(count).unwrap_or(UNLIMITED).min(UNLIMITED);
+    BUDGET.lock().max = isize::try_from(count).unwrap_or(UNLIMITED).min(UNLIMITED);
 }
 
 impl Budget {
@@ -93,12 +90,12 @@ impl Holder {
 
     /// Returns how many sockets it may open or, if the result is negative, should close.
     pub(crate) fn headroom(&self) -> isize {
-        budget().headroom(self)
+        BUDGET.lock().headroom(self)
     }
 
     /// Counts one more socket, unless the holder has used up its share.
     pub(crate) fn take(self: &Arc<Self>) -> Option<Descriptor> {
-        let mut budget = budget();
+        let mut budget = BUDGET.lock();
         (budget.headroom(self) > 0).then(|| {
             budget.count(self, 1);
             Descriptor(Arc::clone(self))
@@ -112,7 +109,7 @@ pub(crate) struct Descriptor(Arc<Holder>);
 
 impl Drop for Descriptor {
     fn drop(&mut self) {
-        budget().count(&self.0, -1);
+        BUDGET.lock().count(&self.0, -1);
     }
 }
 

@@ -4,8 +4,8 @@
 
 use axum::body::Bytes;
 use courant::cluster::{Origin, Tunnel};
+use parking_lot::Mutex;
 use std::io::{self, ErrorKind};
-use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use tokio::io::ReadBuf;
 use tokio::sync::mpsc::error::TrySendError;
@@ -99,8 +99,7 @@ pub(crate) struct PipeWriter {
 
 impl PipeWriter {
     fn sender(&self) -> io::Result<Sender<Bytes>> {
-        let sender = self.chunks.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        sender.ok_or_else(|| ErrorKind::BrokenPipe.into())
+        self.chunks.lock().clone().ok_or_else(|| ErrorKind::BrokenPipe.into())
     }
 
     /// Writes as much as fits in one chunk, without waiting.
@@ -121,7 +120,7 @@ impl PipeWriter {
 
     /// Ends the stream after the bytes that have been written.
     pub(crate) fn shutdown(&self) {
-        self.chunks.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.chunks.lock().take();
     }
 }
 

@@ -2,9 +2,10 @@
 
 use crate::net::pipe::FORWARDED_CHUNK_BYTES;
 use axum::body::Bytes;
+use parking_lot::RwLock;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::mpsc::{Receiver, Sender};
@@ -26,28 +27,24 @@ impl<T: ?Sized> Default for Current<T> {
 }
 
 impl<T: ?Sized> Current<T> {
-    fn read(&self) -> RwLockReadGuard<'_, BTreeMap<u16, Arc<T>>> {
-        self.adapters.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(crate) fn get(&self, shard: u16) -> Option<Arc<T>> {
-        self.read().get(&shard).cloned()
+        self.adapters.read().get(&shard).cloned()
     }
 
     /// Returns the adapters in the order of their shards.
     pub(crate) fn all(&self) -> Vec<Arc<T>> {
-        self.read().values().cloned().collect()
+        self.adapters.read().values().cloned().collect()
     }
 
     /// Returns each of the adapters in turn.
     pub(crate) fn in_turn(&self) -> Option<Arc<T>> {
-        let adapters = self.read();
+        let adapters = self.adapters.read();
         let turn = self.turns.fetch_add(1, Ordering::Relaxed).checked_rem(adapters.len())?;
         adapters.values().nth(turn).cloned()
     }
 
     pub(crate) fn set(&self, shard: u16, adapter: Option<Arc<T>>) {
-        let mut adapters = self.adapters.write().unwrap_or_else(PoisonError::into_inner);
+        let mut adapters = self.adapters.write();
         match adapter {
             Some(adapter) => adapters.insert(shard, adapter),
             None => adapters.remove(&shard),

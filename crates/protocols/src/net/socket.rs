@@ -10,13 +10,14 @@
 use crate::net::pipe::{Pipe, PipeReader, PipeWriter};
 use crate::net::tls::{Certificate, name_in};
 use courant::access::ListenerKind;
+use parking_lot::Mutex;
 use rustls::{Connection, ServerConnection};
 use socket2::SockRef;
 use std::future::poll_fn;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::Shutdown;
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncReadExt, Interest, ReadBuf};
 use tokio::net::TcpStream;
@@ -106,18 +107,18 @@ pub(crate) async fn accept(
     let tls = Arc::new(TlsConnection { half: writer, connection });
     loop {
         loop {
-            match tls.finish(&mut tls.lock()) {
+            match tls.finish(&mut tls.connection.lock()) {
                 Ok(()) => break,
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => return Err(error),
             }
             tls.half.writable().await?;
         }
-        if !tls.lock().is_handshaking() {
+        if !tls.connection.lock().is_handshaking() {
             return Ok((Reader::Tls(reader, Arc::clone(&tls)), Writer::Tls(tls)));
         }
         let count = poll_fn(|context| {
-            let read = tls.lock().read_tls(&mut Incoming(&mut reader, context));
+            let read = tls.connection.lock().read_tls(&mut Incoming(&mut reader, context));
             match read {
                 Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
                 read => Poll::Ready(read),
@@ -126,7 +127,7 @@ pub(crate) async fn accept(
         if count.await? == 0 {
             return Err(ErrorKind::UnexpectedEof.into());
         }
-        tls.decrypt(&mut tls.lock())?;
+        tls.decrypt(&mut tls.connection.lock())?;
     }
 }
 
@@ -189,7 +190,7 @@ impl Writer {
     pub(crate) fn try_finish(&self) -> io::Result<()> {
         match self {
             Self::Plain(_) | Self::Pipe(_) => Ok(()),
-            Self::Tls(tls) => tls.finish(&mut tls.lock()),
+            Self::Tls(tls) => tls.finish(&mut tls.connection.lock()),
         }
     }
 
@@ -231,7 +232,7 @@ impl Writer {
     pub(crate) fn certified(&self) -> Option<String> {
         match self {
             Self::Plain(_) => None,
-            Self::Tls(tls) => tls.lock().peer_certificates()?.first().and_then(name_in),
+            Self::Tls(tls) => tls.connection.lock().peer_certificates()?.first().and_then(name_in),
             Self::Pipe(pipe) => pipe.certified.clone(),
         }
     }
@@ -239,7 +240,7 @@ impl Writer {
     /// Sends `close_notify`, as far as it goes without waiting.
     pub(crate) fn close(&self) {
         if let Self::Tls(tls) = self {
-            let mut connection = tls.lock();
+            let mut connection = tls.connection.lock();
             connection.send_close_notify();
             let _ = tls.finish(&mut connection);
         }
@@ -259,12 +260,8 @@ impl Writer {
 }
 
 impl TlsConnection {
-    fn lock(&self) -> MutexGuard<'_, Connection> {
-        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        let mut connection = self.lock();
+        let mut connection = self.connection.lock();
         self.finish(&mut connection)?;
         let part = &bytes[..bytes.len().min(ENCRYPTED_BYTES_MAX)];
         let count = connection.writer().write(part)?;
@@ -306,7 +303,7 @@ impl TlsConnection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let mut connection = self.lock();
+        let mut connection = self.connection.lock();
         let before = buffer.filled().len();
         loop {
             // It is zeroed by whoever owns it: this costs nothing.

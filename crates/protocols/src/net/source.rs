@@ -7,8 +7,9 @@
 use crate::net::descriptors::Descriptor;
 use courant::Refusal;
 use courant::access::Source;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// How many connections one source may have.
@@ -60,13 +61,9 @@ impl Sources {
         Self(Mutex::new(Table { caps, by_source: HashMap::new() }))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Puts other caps in place. Connections that are there stay.
     pub(crate) fn set_caps(&self, caps: SourceCaps) {
-        self.lock().caps = caps;
+        self.0.lock().caps = caps;
     }
 
     /// Lets one connection more in that has not logged in, unless it is one too many.
@@ -88,7 +85,7 @@ impl Sources {
         source: Source,
         is_forwarded: bool,
     ) -> Result<CountedConnection, Refusal> {
-        let mut table = self.lock();
+        let mut table = self.0.lock();
         let Table { caps, by_source } = &mut *table;
         let counts = by_source.entry(source).or_default();
         let refusal =
@@ -132,7 +129,7 @@ impl CountedConnection {
     /// Notes that it has logged in.
     pub(crate) fn set_logged_in(&mut self) {
         if std::mem::take(&mut self.is_unauthenticated)
-            && let Some(counts) = self.sources.lock().by_source.get_mut(&self.source)
+            && let Some(counts) = self.sources.0.lock().by_source.get_mut(&self.source)
         {
             counts.unauthenticated -= 1;
         }
@@ -141,7 +138,7 @@ impl CountedConnection {
 
 impl Drop for CountedConnection {
     fn drop(&mut self) {
-        let mut table = self.sources.lock();
+        let mut table = self.sources.0.lock();
         let Some(counts) = table.by_source.get_mut(&self.source) else { return };
         counts.connections -= 1;
         counts.forwarded -= usize::from(self.is_forwarded);
@@ -171,7 +168,7 @@ mod tests {
         let elsewhere = sources.admit(source("192.0.2.2")).err();
         assert_eq!(elsewhere, Some(Refusal::TooManyUnauthenticated));
         drop(first);
-        assert!(sources.lock().by_source.is_empty());
+        assert!(sources.0.lock().by_source.is_empty());
     }
 
     /// Whatever comes and goes in whatever order, the counts are what a list of it says.
@@ -219,9 +216,9 @@ mod tests {
             }
             let there = connections.iter().map(|counted| counted.source);
             let places = there.collect::<std::collections::HashSet<_>>().len();
-            assert_eq!(sources.lock().by_source.len(), places, "{seed} {step}");
+            assert_eq!(sources.0.lock().by_source.len(), places, "{seed} {step}");
         }
         drop(connections);
-        assert!(sources.lock().by_source.is_empty(), "{seed}");
+        assert!(sources.0.lock().by_source.is_empty(), "{seed}");
     }
 }

@@ -6,11 +6,12 @@
 use super::request::Content;
 use courant::push::PushDefinition;
 use courant::{Alarm, Cause, Client, Flush, Handle, Message, Outlet, Refusal, Tag};
+use parking_lot::Mutex;
 use std::borrow::Borrow;
 use std::collections::VecDeque;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, watch};
 
 /// The size from which freeing a message wakes the task, so that deliveries resume at once.
@@ -80,7 +81,7 @@ impl Inbox {
 
     /// Appends the new deliveries to `waiting`. Returns false if the subscription has ended.
     pub(super) fn take(&self, waiting: &mut VecDeque<Delivery>) -> bool {
-        let mut arrived = self.lock();
+        let mut arrived = self.arrived.lock();
         waiting.extend(arrived.deliveries.drain(..));
         !arrived.is_ended
     }
@@ -88,10 +89,6 @@ impl Inbox {
     /// Waits until something has arrived, or memory has been freed.
     pub(super) async fn news(&self) {
         self.account.news.notified().await;
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Arrived> {
-        self.arrived.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -141,7 +138,7 @@ impl Outlet for Intake {
 
     fn flush(&mut self) -> Flush {
         if self.arrived.is_ended || !self.arrived.deliveries.is_empty() {
-            let mut shared = self.inbox.lock();
+            let mut shared = self.inbox.arrived.lock();
             shared.deliveries.append(&mut self.arrived.deliveries);
             shared.is_ended |= std::mem::take(&mut self.arrived.is_ended);
             drop(shared);

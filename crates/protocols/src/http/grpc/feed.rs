@@ -10,11 +10,12 @@ use axum::body::Bytes;
 use axum::http::HeaderMap;
 use courant::{Alarm, Cause, Client, Flush, Message, Outlet, Refusal, Tag};
 use hyper::body::Frame;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use tokio::sync::Notify;
 
@@ -109,12 +110,8 @@ pub(super) struct Feed {
 }
 
 impl Feed {
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn wake(&self) {
-        let waker = self.lock().waker.take();
+        let waker = self.state.lock().waker.take();
         if let Some(waker) = waker {
             waker.wake();
         }
@@ -127,7 +124,7 @@ impl Feed {
 
     /// Sends the response that confirms a subscription, ahead of any buffered messages.
     pub(super) fn confirm(&self, started: &impl prost::Message) {
-        self.lock().started = Some(frame::encode(started).into());
+        self.state.lock().started = Some(frame::encode(started).into());
         self.wake();
     }
 
@@ -140,7 +137,7 @@ impl Feed {
     pub(super) async fn interrupted(&self) -> Option<Cause> {
         loop {
             {
-                let state = self.lock();
+                let state = self.state.lock();
                 if state.is_ended || state.cause.is_some() {
                     return state.cause;
                 }
@@ -152,7 +149,7 @@ impl Feed {
     /// Ends the call. If `discards` is true, a client that lags gets only the trailers.
     pub(super) fn finish(&self, trailers: HeaderMap, discards: bool) {
         {
-            let mut state = self.lock();
+            let mut state = self.state.lock();
             if discards && state.bytes > BUFFER_BYTES {
                 state.discard();
             }
@@ -179,7 +176,7 @@ impl Outlet for Input {
     fn deliver(&mut self, _: Tag, message: &Message<'_>) {
         delivery::describe(&mut self.head, message);
         let element = Element::new(&self.head, message.payload);
-        self.feed.lock().append(true, element.bytes(), |out| element.encode(out));
+        self.feed.state.lock().append(true, element.bytes(), |out| element.encode(out));
     }
 
     fn cancelled(&mut self, _: Tag, cause: Cause) {
@@ -187,7 +184,7 @@ impl Outlet for Input {
             let cancel = Some(pb::consume_response::Cancel { reason: cause.as_str().to_owned() });
             self.bytes(&mut frame::encode(&pb::ConsumeResponse { cancel, ..Default::default() }));
         }
-        self.feed.lock().cause = Some(cause);
+        self.feed.state.lock().cause = Some(cause);
         self.feed.interruption.notify_one();
     }
 
@@ -200,7 +197,7 @@ impl Outlet for Input {
     fn refused(&mut self, _: Refusal) {}
 
     fn bytes(&mut self, bytes: &mut Vec<u8>) {
-        let mut state = self.feed.lock();
+        let mut state = self.feed.state.lock();
         if self.method == Method::Publish {
             return state.append(false, bytes.len(), |out| out.extend_from_slice(bytes));
         }
@@ -214,7 +211,7 @@ impl Outlet for Input {
     }
 
     fn held_bytes(&self) -> usize {
-        self.feed.lock().bytes.saturating_sub(BUFFER_BYTES)
+        self.feed.state.lock().bytes.saturating_sub(BUFFER_BYTES)
     }
 
     // Never `Flush::Gone`, which would end the session before the acks of a canceled call are read.
@@ -239,7 +236,7 @@ impl hyper::body::Body for Output {
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        let mut state = self.0.lock();
+        let mut state = self.0.state.lock();
         if let Some(bytes) = state.take() {
             drop(state);
             self.0.progress.notify_one();
@@ -258,7 +255,7 @@ impl hyper::body::Body for Output {
 impl Drop for Output {
     fn drop(&mut self) {
         {
-            let mut state = self.0.lock();
+            let mut state = self.0.state.lock();
             state.discard();
             state.is_ended = true;
         }

@@ -4,9 +4,10 @@
 //! With delays, priorities and retries, these are not the messages with lower IDs.
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use courant::MessageId;
+use parking_lot::Mutex;
 
 /// The most streams that are remembered. The messages of a forgotten one are redelivered.
 const STREAMS_MAX: usize = 10_000;
@@ -19,7 +20,7 @@ pub(crate) struct Sent(Arc<Mutex<Vec<MessageId>>>);
 
 impl Sent {
     pub(crate) fn push(&self, id: MessageId) {
-        lock(&self.0).push(id);
+        self.0.lock().push(id);
     }
 }
 
@@ -38,14 +39,10 @@ struct Streams {
     next: u64,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl SentEvents {
     /// Remembers a new stream.
     pub(crate) fn add(&self, key: Key, sent: Sent) {
-        let Streams { by_queue, by_age, next } = &mut *lock(&self.0);
+        let Streams { by_queue, by_age, next } = &mut *self.0.lock();
         *next += 1;
         by_age.insert(*next, key.clone());
         let streams = by_queue.entry(key).or_default();
@@ -68,10 +65,10 @@ impl SentEvents {
 
     /// Returns the messages that a client must have received if `last` was its last event.
     pub(crate) fn received_with(&self, key: &Key, last: MessageId) -> Vec<MessageId> {
-        let all = lock(&self.0);
+        let all = self.0.lock();
         let streams = all.by_queue.get(key).into_iter().flatten();
         let prefixes = streams.filter_map(|(_, Sent(sent))| {
-            let sent = lock(sent);
+            let sent = sent.lock();
             Some(sent[..sent.iter().position(|id| *id == last)?].to_vec())
         });
         // If several streams have sent that message, only what all of them sent before it is

@@ -20,13 +20,14 @@ use courant::{
     Alarm, Cause, ConfirmLevel, Destination, Lease, LiveMessage, Message, Outbox, Published,
     Refusal, Session, Settling, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
 };
+use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 /// The size limit of a client's message.
@@ -128,12 +129,11 @@ struct Names(RwLock<HashMap<Tag, String>>);
 
 impl Names {
     fn with<T>(&self, tag: Tag, show: impl FnOnce(&str) -> T) -> T {
-        let names = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        show(names.get(&tag).map_or("", String::as_str))
+        show(self.0.read().get(&tag).map_or("", String::as_str))
     }
 
     fn set(&self, tag: Tag, name: Option<String>) {
-        let mut names = self.0.write().unwrap_or_else(PoisonError::into_inner);
+        let mut names = self.0.write();
         match name {
             Some(name) => drop(names.insert(tag, name)),
             None => drop(names.remove(&tag)),
@@ -141,8 +141,7 @@ impl Names {
     }
 
     fn tag(&self, name: &str) -> Option<Tag> {
-        let names = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        names.iter().find(|(_, it)| *it == name).map(|(tag, _)| *tag)
+        self.0.read().iter().find(|(_, it)| *it == name).map(|(tag, _)| *tag)
     }
 }
 

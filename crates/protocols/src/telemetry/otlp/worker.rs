@@ -11,8 +11,9 @@ use courant::span::Span;
 use opentelemetry_proto::tonic::collector::metrics::v1::ExportMetricsServiceResponse;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceResponse;
 use opentelemetry_proto::tonic::resource::v1::Resource;
+use parking_lot::Mutex;
 use prost::Message;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinSet, spawn_blocking};
@@ -35,7 +36,7 @@ static REPORTER_OF_PROCESS: Mutex<Weak<()>> = Mutex::new(Weak::new());
 
 /// Returns true if the exporter that holds `token` reports the metrics of the process.
 fn reports_process(token: &Arc<()>) -> bool {
-    let mut reporter = REPORTER_OF_PROCESS.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut reporter = REPORTER_OF_PROCESS.lock();
     if reporter.strong_count() == 0 {
         *reporter = Arc::downgrade(token);
     }
