@@ -10,11 +10,6 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
         "Received.headers",
         "The message headers. Each value is a string, a number, a boolean or null.",
     ),
-    (
-        "NewExchange.alternate",
-        "The alternate exchange, which receives the messages that match no binding.",
-    ),
-    ("NewBinding.from", "The source: `topic:NAME` or `exchange:NAME`."),
     ("NewBinding.to", "The destination: `queue:NAME`, `topic:NAME` or `exchange:NAME`."),
     (
         "Transaction.ack",
@@ -26,11 +21,6 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ),
     ("NewMessage.to", "The destination: `queue:NAME`, `topic:NAME` or `exchange:NAME`."),
     ("NewMessage.key", "The routing key. It must be empty if the destination is a queue."),
-    (
-        "NewMessage.payload",
-        "The payload. A string is published as text, and any other value as JSON.",
-    ),
-    ("NewMessage.payload_base64", "The payload in base64, as an alternative to `payload`."),
     ("Verdicts.ack", "The messages to acknowledge, which removes them from the queue."),
     ("Verdicts.nack", "The messages to redeliver. This counts as a failed attempt."),
     (
@@ -59,24 +49,11 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ),
     ("Verdicts.extend", "The messages that are still being processed. Their leases are renewed."),
     (
-        "Verdicts.lease",
-        "The new duration of the leases in `extend`, starting now, such as `30s`. A number means \
-         seconds.",
-    ),
-    (
         "NewPolicy.apply_to",
         "`all` (the default), `queues`, `exchanges`, `classic_queues` or `quorum_queues`.",
     ),
     ("NewPolicy.alternate", "The alternate exchange for exchanges that have none."),
-    (
-        "Start.message",
-        "Starts with the message that has this ID. It cannot be combined with `since`.",
-    ),
     ("NewFork.name", "The name of the new queue."),
-    (
-        "NewFork.message",
-        "Starts with the message that has this ID. It cannot be combined with `since`.",
-    ),
     ("Redrive.queue", "The queue that contains the dead letters."),
     ("Redrive.from", "Selects only the messages from this original queue, as `queue:NAME`."),
     ("Redrive.ids", "Selects only the messages with these IDs."),
@@ -88,11 +65,6 @@ const DESCRIPTIONS: &[(&str, &str)] = &[
     ("NewSchedule.to", "The destination: `queue:NAME`, `topic:NAME` or `exchange:NAME`."),
     ("NewSchedule.key", "The routing key. It applies only together with `to`."),
     ("NewSchedule.ttl", "The time to live of each message, such as `1h`. A number means seconds."),
-    (
-        "NewSchedule.payload",
-        "The payload. A string is published as text, and any other value as JSON.",
-    ),
-    ("NewSchedule.payload_base64", "The payload in base64, as an alternative to `payload`."),
     (
         "NewSchedule.content_type",
         "The MIME type of the payload. It requires a payload in the same request.",

@@ -50,11 +50,9 @@ pub(crate) struct Received<'a> {
     /// The exchange or topic that the message was published to. It is absent if the message was
     /// published directly to a queue.
     #[serde(skip_serializing_if = "str::is_empty")]
-    #[schema(required = false)]
     pub(crate) exchange: &'a str,
     /// The routing key.
     #[serde(skip_serializing_if = "str::is_empty")]
-    #[schema(required = false)]
     pub(crate) key: &'a str,
     /// The payload, if it is valid UTF-8.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -87,7 +85,7 @@ pub(crate) struct Received<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ordering_key: Option<String>,
     #[serde(skip_serializing_if = "Headers::is_empty")]
-    #[schema(schema_with = schema::headers, required = false)]
+    #[schema(schema_with = schema::headers)]
     pub(crate) headers: Headers<'a>,
 }
 
@@ -230,15 +228,12 @@ pub(crate) struct Waiting {
     failed: u16,
     /// The reason that a consumer gave for the latest failure.
     #[serde(skip_serializing_if = "String::is_empty")]
-    #[schema(required = false)]
     reason: String,
     /// The user who published the message.
     #[serde(skip_serializing_if = "String::is_empty")]
-    #[schema(required = false)]
     user: String,
     /// The client ID of the publisher.
     #[serde(skip_serializing_if = "String::is_empty")]
-    #[schema(required = false)]
     client_id: String,
     /// The payload and properties.
     #[schema(value_type = Received)]

@@ -32,7 +32,10 @@ pub(crate) fn name() -> Schema {
 
 /// The name of an alternate exchange, or null.
 pub(crate) fn alternate() -> Schema {
-    or_null(text(NAME, "The alternate exchange."))
+    or_null(text(
+        NAME,
+        "The alternate exchange, which receives the messages that match no binding.",
+    ))
 }
 
 /// The name of a namespace, which is `/` by default.
@@ -67,7 +70,7 @@ pub(crate) fn some_died_in() -> Schema {
 /// The source of a binding.
 pub(crate) fn source() -> Schema {
     let pattern = concat!("^(topic|exchange):", name!(), "$");
-    text(pattern, "`topic:NAME` or `exchange:NAME`.").build().into()
+    text(pattern, "The source: `topic:NAME` or `exchange:NAME`.").build().into()
 }
 
 /// The destination of dead letters.
@@ -109,10 +112,13 @@ pub(crate) fn id() -> Schema {
     text(pattern, "A message ID.").build().into()
 }
 
-/// A message ID, or null.
+/// The ID of the message at which a rewind or a fork starts, or null.
 pub(crate) fn some_id() -> Schema {
     let pattern = concat!("^", number!(14), r"(\.", number!(11), ")?$");
-    or_null(text(pattern, "A message ID."))
+    or_null(text(
+        pattern,
+        "Starts with the message that has this ID. It cannot be combined with `since`.",
+    ))
 }
 
 /// A list of message IDs.
@@ -188,8 +194,9 @@ pub(crate) fn delay() -> Schema {
 
 /// The duration of an extended lease.
 pub(crate) fn new_lease() -> Schema {
-    let lease = some_time(text(LEASE, "The new duration of the lease, such as `30s`."));
-    lease.minimum(Some(1)).maximum(Some(43_200)).build().into()
+    let about = "The new duration of the leases in `extend`, starting now, such as `30s`. A \
+                 number means seconds.";
+    some_time(text(LEASE, about)).minimum(Some(1)).maximum(Some(43_200)).build().into()
 }
 
 /// Message headers, whose values are strings, numbers, booleans or null.
@@ -207,15 +214,17 @@ pub(crate) fn headers() -> Schema {
 /// A payload, which can be any JSON value.
 pub(crate) fn payload() -> Schema {
     let any = ObjectBuilder::new().schema_type(SchemaType::AnyValue);
-    any.description(Some("A string is published as text, and any other value as JSON."))
-        .build()
-        .into()
+    any.description(Some(
+        "The payload. A string is published as text, and any other value as JSON.",
+    ))
+    .build()
+    .into()
 }
 
 /// Base64 with optional padding, or null.
 pub(crate) fn base64() -> Schema {
     let pattern = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}(==)?|[A-Za-z0-9+/]{3}=?)?$";
-    or_null(text(pattern, "The payload in base64."))
+    or_null(text(pattern, "The payload in base64, as an alternative to `payload`."))
 }
 
 /// The rule of a binding: a key, a weight or headers.

@@ -23,19 +23,16 @@ use utoipa::{IntoParams, ToSchema};
 #[into_params(parameter_in = Query)]
 pub(crate) struct Part {
     /// The `next` value of the previous page.
-    #[param(nullable = false)]
     after: Option<String>,
     /// The maximum number of messages.
-    #[param(nullable = false, minimum = 1, maximum = 1000, default = 100)]
+    #[param(minimum = 1, maximum = 1000, default = 100)]
     count: Option<usize>,
     /// Only dead letters with this cause: `rejected`, `max-attempts`, `expired` or `overflow`.
-    #[param(nullable = false)]
     cause: Option<String>,
     /// Only dead letters for which the last consumer reported this error.
-    #[param(nullable = false)]
     error: Option<String>,
     /// Only dead letters from this queue, written as `queue:NAME`.
-    #[param(schema_with = schema::died_in, required = false)]
+    #[param(schema_with = schema::died_in)]
     from: Option<String>,
 }
 
@@ -77,7 +74,7 @@ pub(crate) async fn browse(
 #[into_params(parameter_in = Query)]
 pub(crate) struct Which {
     /// The ID of a message to explain. By default, the whole queue is explained.
-    #[param(schema_with = schema::id, required = false)]
+    #[param(schema_with = schema::id)]
     message: Option<String>,
 }
 
@@ -105,11 +102,11 @@ pub(crate) struct Probe {
     to: String,
     /// The routing key.
     #[serde(default)]
-    #[schema(schema_with = schema::key, required = false)]
+    #[schema(schema_with = schema::key)]
     key: String,
     /// The message headers.
     #[serde(default)]
-    #[schema(schema_with = schema::headers, required = false)]
+    #[schema(schema_with = schema::headers)]
     headers: BTreeMap<String, serde_json::Value>,
 }
 
@@ -160,7 +157,7 @@ pub(crate) struct Moves {
     messages: Vec<Id>,
     /// The destination: `queue:NAME`, `topic:NAME` or `exchange:NAME`. By default, dead letters
     /// return to the queue that dead-lettered them.
-    #[schema(schema_with = schema::some_place, required = false)]
+    #[schema(schema_with = schema::some_place)]
     to: Option<String>,
 }
 

@@ -142,13 +142,13 @@ pub(crate) fn list(
 pub(crate) struct HowToClaim {
     /// How long to wait for a message, such as `20s`, up to five minutes. By default, the request
     /// does not wait.
-    #[param(schema_with = schema::wait, required = false)]
+    #[param(schema_with = schema::wait)]
     timeout: Option<Time>,
     /// The maximum number of messages to claim.
-    #[param(nullable = false, minimum = 1, maximum = 1000, default = 1)]
+    #[param(minimum = 1, maximum = 1000, default = 1)]
     max: Option<u32>,
     /// The duration of the lease, such as `30s`. The default is the queue's `visibility` setting.
-    #[param(schema_with = schema::lease, required = false)]
+    #[param(schema_with = schema::lease)]
     lease: Option<Time>,
 }
 
@@ -189,26 +189,26 @@ pub(crate) async fn claim_some(
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Verdicts {
-    #[schema(schema_with = schema::ids, required = false)]
+    #[schema(schema_with = schema::ids)]
     ack: Vec<Id>,
-    #[schema(schema_with = schema::ids, required = false)]
+    #[schema(schema_with = schema::ids)]
     nack: Vec<Id>,
-    #[schema(schema_with = schema::ids, required = false)]
+    #[schema(schema_with = schema::ids)]
     snooze: Vec<Id>,
-    #[schema(schema_with = schema::delay, required = false)]
+    #[schema(schema_with = schema::delay)]
     delay: Option<Time>,
-    #[schema(schema_with = schema::delay, required = false)]
+    #[schema(schema_with = schema::delay)]
     fallback_delay: Option<Time>,
-    #[schema(schema_with = schema::some_text, required = false)]
+    #[schema(schema_with = schema::some_text)]
     reason: Option<String>,
-    #[schema(schema_with = schema::ids, required = false)]
+    #[schema(schema_with = schema::ids)]
     reject: Vec<Id>,
     /// Keeps the messages in `reject` in the queue `NAME/dead` if there is no other dead-letter
     /// destination.
     keep: bool,
-    #[schema(schema_with = schema::ids, required = false)]
+    #[schema(schema_with = schema::ids)]
     extend: Vec<Id>,
-    #[schema(schema_with = schema::new_lease, required = false)]
+    #[schema(schema_with = schema::new_lease)]
     lease: Option<Time>,
 }
 

@@ -20,14 +20,14 @@ use utoipa::ToSchema;
 #[serde(deny_unknown_fields)]
 pub(crate) struct Transaction {
     #[serde(default)]
-    #[schema(schema_with = schema::claims, required = false)]
+    #[schema(schema_with = schema::claims)]
     ack: Vec<Id>,
     #[serde(default)]
-    #[schema(schema_with = schema::claims, required = false)]
+    #[schema(schema_with = schema::claims)]
     reject: Vec<Id>,
     /// The messages to publish.
     #[serde(default, deserialize_with = "super::publish::limited_messages")]
-    #[schema(max_items = 10_000, required = false)]
+    #[schema(max_items = 10_000)]
     messages: Vec<NewMessage>,
 }
 

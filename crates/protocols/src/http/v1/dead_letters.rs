@@ -75,10 +75,10 @@ pub(crate) struct Redrive {
     #[serde(default)]
     error: Option<String>,
     #[serde(default)]
-    #[schema(schema_with = schema::some_died_in, required = false)]
+    #[schema(schema_with = schema::some_died_in)]
     from: Option<String>,
     #[serde(default)]
-    #[schema(schema_with = schema::some_ids, required = false)]
+    #[schema(schema_with = schema::some_ids)]
     ids: Option<Vec<Id>>,
     /// The maximum number of messages per second.
     #[serde(default)]
@@ -86,7 +86,6 @@ pub(crate) struct Redrive {
     rate: Option<u32>,
     /// If true, the response previews the redrive and no messages are moved.
     #[serde(default)]
-    #[schema(required = false)]
     dry_run: bool,
 }
 

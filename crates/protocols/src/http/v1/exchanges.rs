@@ -18,18 +18,14 @@ use utoipa::ToSchema;
 pub(crate) struct NewExchange {
     /// The exchange type.
     #[serde(alias = "type")]
-    #[schema(required = false)]
     kind: ExchangeKind,
     /// If true, only other exchanges can route messages to this exchange.
-    #[schema(required = false)]
     internal: bool,
     /// If true, the exchange is deleted when its last binding is removed.
-    #[schema(required = false)]
     auto_delete: bool,
-    #[schema(schema_with = schema::alternate, required = false)]
+    #[schema(schema_with = schema::alternate)]
     alternate: Option<String>,
     /// If true, a delayed message is routed only when it is due.
-    #[schema(required = false)]
     delayed: bool,
 }
 
@@ -43,7 +39,6 @@ pub(crate) struct NewBinding {
     to: String,
     /// Selects the messages to route. The default is an empty binding key.
     #[serde(default)]
-    #[schema(required = false)]
     rule: Rule,
 }
 

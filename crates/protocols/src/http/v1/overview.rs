@@ -37,7 +37,6 @@ pub(crate) struct Entry {
     /// If the user has no permission in the requested namespace, describe one of the user's own
     /// namespaces instead of failing.
     #[serde(default)]
-    #[param(required = false)]
     any_namespace: bool,
 }
 
@@ -93,7 +92,6 @@ pub(crate) struct Users {
     /// The shards of a cluster that did not respond, so that their connections are not counted. It
     /// is absent if all responded.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
     missing_shards: Vec<u16>,
 }
 
@@ -158,7 +156,6 @@ pub(crate) struct History {
     /// The shards of a cluster that did not respond, so that the sums leave them out. It is
     /// absent if all responded.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
     missing_shards: Vec<u16>,
 }
 

@@ -21,7 +21,6 @@ use utoipa::{IntoParams, ToSchema};
 pub(crate) struct Which {
     /// Selects the operator policy with this name. An operator policy applies in addition to the
     /// ordinary one, and overrides it.
-    #[param(required = false)]
     operator: bool,
 }
 
@@ -31,18 +30,16 @@ pub(crate) struct Which {
 pub(crate) struct NewPolicy {
     /// A regular expression that is searched for in the names of queues and exchanges.
     pattern: String,
-    #[schema(schema_with = schema::some_text, required = false)]
+    #[schema(schema_with = schema::some_text)]
     apply_to: Option<String>,
     /// If several policies match, the one with the highest priority applies.
     #[serde(default)]
-    #[schema(required = false)]
     priority: i32,
     /// The settings for queues. `durable`, `auto_delete`, `queue_type` and `max_priority` are not
     /// allowed.
     #[serde(default)]
-    #[schema(required = false)]
     settings: Policies,
-    #[schema(schema_with = schema::some_text, required = false)]
+    #[schema(schema_with = schema::some_text)]
     alternate: Option<String>,
 }
 

@@ -64,7 +64,7 @@ pub(crate) struct HowToPublish {
     /// The level that a message must reach before the broker responds: `memory`, `written` (passed
     /// to the operating system) or `committed` (synced to disk). The default is `committed`.
     #[serde(default)]
-    #[param(inline, required = false)]
+    #[param(inline)]
     confirm: Confirm,
 }
 
@@ -74,11 +74,11 @@ pub(crate) struct HowToRoute {
     /// The level that a message must reach before the broker responds: `memory`, `written` (passed
     /// to the operating system) or `committed` (synced to disk). The default is `committed`.
     #[serde(default)]
-    #[param(inline, required = false)]
+    #[param(inline)]
     confirm: Confirm,
     /// The routing key. `routing_key` is an alias of this parameter.
     #[serde(default, alias = "routing_key")]
-    #[param(schema_with = schema::key, required = false)]
+    #[param(schema_with = schema::key)]
     key: String,
 }
 
@@ -95,7 +95,6 @@ pub(crate) struct Confirmed {
     /// True if an earlier message had the same deduplication key. Nothing was published, and `id`
     /// is the ID of the earlier message.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    #[schema(required = false)]
     pub(crate) duplicate: bool,
 }
 
@@ -148,16 +147,15 @@ pub(crate) struct NewMessage {
     #[schema(schema_with = schema::place)]
     pub(crate) to: String,
     #[serde(default)]
-    #[schema(schema_with = schema::key, required = false)]
+    #[schema(schema_with = schema::key)]
     pub(crate) key: String,
     #[serde(default)]
-    #[schema(schema_with = schema::payload, required = false)]
+    #[schema(schema_with = schema::payload)]
     pub(crate) payload: Option<Box<RawValue>>,
-    #[schema(schema_with = schema::base64, required = false)]
+    #[schema(schema_with = schema::base64)]
     pub(crate) payload_base64: Option<String>,
     /// The properties and headers of the message.
     #[serde(default)]
-    #[schema(required = false)]
     pub(crate) properties: PublishProperties,
 }
 

@@ -15,7 +15,7 @@ use utoipa::{IntoParams, ToSchema};
 #[derive(Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct NewPush {
-    #[schema(schema_with = schema::some_died_in, required = false)]
+    #[schema(schema_with = schema::some_died_in)]
     from: Option<String>,
     /// The `https://` or `http://` URL of a webhook, or `tcp://HOST:PORT` for dial-back. The
     /// broker's `push.allow` setting must permit it.
@@ -24,7 +24,7 @@ pub(crate) struct NewPush {
     /// The maximum number of concurrent requests. The default is 8.
     #[schema(minimum = 1, maximum = 1024)]
     concurrency: Option<u32>,
-    #[schema(schema_with = schema::ttl, required = false)]
+    #[schema(schema_with = schema::ttl)]
     timeout: Option<Time>,
     /// The timeout of a request in milliseconds, as an alternative to `timeout`.
     #[schema(minimum = 100, maximum = 1_800_000)]
@@ -48,10 +48,9 @@ pub(crate) struct NewPush {
 #[into_params(parameter_in = Query)]
 pub(crate) struct After {
     /// The `next` value of the previous page.
-    #[param(nullable = false)]
     after: Option<String>,
     /// The maximum number of items on the page. A page has at most 100.
-    #[param(nullable = false, minimum = 1, maximum = 1000, default = 100)]
+    #[param(minimum = 1, maximum = 1000, default = 100)]
     count: Option<usize>,
 }
 

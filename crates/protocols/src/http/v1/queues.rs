@@ -14,10 +14,8 @@ use utoipa::IntoParams;
 #[into_params(parameter_in = Query)]
 pub(crate) struct Conditions {
     /// Deletes a queue only if it has no messages.
-    #[param(required = false)]
     if_empty: bool,
     /// Deletes a queue only if it has no consumers, or an exchange only if it has no bindings.
-    #[param(required = false)]
     if_unused: bool,
 }
 

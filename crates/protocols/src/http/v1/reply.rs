@@ -22,14 +22,13 @@ pub(crate) type Reply = Result<Response, Problem>;
 #[into_params(parameter_in = Query)]
 pub(crate) struct Place {
     /// The `next` value of the previous page.
-    #[param(nullable = false)]
     after: Option<String>,
     /// The maximum number of items on the page.
-    #[param(nullable = false, minimum = 1, maximum = 1000, default = 100)]
+    #[param(minimum = 1, maximum = 1000, default = 100)]
     count: Option<usize>,
     /// Lists only the bindings or subscriptions of this `queue:NAME`, `topic:NAME` or
     /// `exchange:NAME`.
-    #[param(schema_with = schema::place, required = false)]
+    #[param(schema_with = schema::place)]
     of: Option<String>,
 }
 
@@ -46,7 +45,6 @@ pub(crate) struct Page<T> {
     /// The shards of a cluster that did not respond, so that their items are missing. It is absent
     /// if the page is complete.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    #[schema(required = false)]
     pub(crate) missing_shards: Vec<u16>,
 }
 

@@ -17,7 +17,7 @@ pub(crate) struct Start {
     /// Starts with the messages published at or after this time, in Unix milliseconds.
     #[serde(deserialize_with = "some_whole")]
     since: Option<u64>,
-    #[schema(schema_with = schema::some_id, required = false)]
+    #[schema(schema_with = schema::some_id)]
     message: Option<Id>,
 }
 
@@ -31,7 +31,7 @@ pub(crate) struct NewFork {
     #[serde(default, deserialize_with = "some_whole")]
     since: Option<u64>,
     #[serde(default)]
-    #[schema(schema_with = schema::some_id, required = false)]
+    #[schema(schema_with = schema::some_id)]
     message: Option<Id>,
 }
 

@@ -35,31 +35,31 @@ pub(crate) enum MissedRuns {
 #[derive(Debug, Default, Deserialize, ToSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct NewSchedule {
-    #[schema(schema_with = schema::some_text, required = false)]
+    #[schema(schema_with = schema::some_text)]
     cron: Option<String>,
     #[serde(alias = "timezone")]
-    #[schema(schema_with = schema::some_text, required = false)]
+    #[schema(schema_with = schema::some_text)]
     zone: Option<String>,
     /// How to handle runs that were missed while the broker was down: `once` (the default)
     /// publishes one message, `all` publishes one per run (up to the last 1,000), and `skip`
     /// publishes none.
-    #[schema(inline, required = false)]
+    #[schema(inline)]
     missed: Option<MissedRuns>,
     /// A paused schedule publishes nothing.
     paused: Option<bool>,
-    #[schema(schema_with = schema::some_place, required = false)]
+    #[schema(schema_with = schema::some_place)]
     to: Option<String>,
-    #[schema(schema_with = schema::key, required = false)]
+    #[schema(schema_with = schema::key)]
     key: String,
-    #[schema(schema_with = schema::ttl, required = false)]
+    #[schema(schema_with = schema::ttl)]
     ttl: Option<Time>,
-    #[schema(schema_with = schema::payload, required = false)]
+    #[schema(schema_with = schema::payload)]
     payload: Option<Box<RawValue>>,
-    #[schema(schema_with = schema::base64, required = false)]
+    #[schema(schema_with = schema::base64)]
     payload_base64: Option<String>,
-    #[schema(schema_with = schema::some_text, required = false)]
+    #[schema(schema_with = schema::some_text)]
     content_type: Option<String>,
-    #[schema(schema_with = schema::headers, required = false)]
+    #[schema(schema_with = schema::headers)]
     headers: BTreeMap<String, serde_json::Value>,
 }
 
@@ -135,14 +135,13 @@ pub(crate) struct Line {
     cron: String,
     /// The IANA time zone of the cron expression. `timezone` is an alias of this parameter.
     #[serde(default = "utc", alias = "timezone")]
-    #[param(required = false, default = "UTC")]
+    #[param(default = "UTC")]
     zone: String,
     /// Returns the run times after this time, in Unix milliseconds. The default is the current
     /// time.
-    #[param(nullable = false)]
     from: Option<u64>,
     /// The number of run times to return.
-    #[param(nullable = false, minimum = 1, maximum = 1000, default = 5)]
+    #[param(minimum = 1, maximum = 1000, default = 5)]
     count: Option<usize>,
 }
 

@@ -18,24 +18,20 @@ use utoipa::{IntoParams, ToSchema};
 #[into_params(parameter_in = Query)]
 pub(crate) struct Listing {
     /// The `next` value of the previous page.
-    #[param(nullable = false)]
     after: Option<String>,
     /// The maximum number of queues.
-    #[param(nullable = false, minimum = 1, maximum = 1000, default = 100)]
+    #[param(minimum = 1, maximum = 1000, default = 100)]
     count: Option<usize>,
     /// Only queues whose name contains this text, ignoring case.
-    #[param(nullable = false)]
     search: Option<String>,
     /// The sort key.
-    #[param(nullable = false, inline)]
+    #[param(inline)]
     sort: Option<Sort>,
     /// Sort in descending order.
     #[serde(default)]
-    #[param(required = false)]
     descending: bool,
     /// Include the internal queues, which hold MQTT state. Searching and sorting leave them out.
     #[serde(default)]
-    #[param(required = false)]
     internal: bool,
 }
 

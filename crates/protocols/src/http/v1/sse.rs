@@ -127,7 +127,7 @@ pub(crate) struct Listen {
     /// A binding key or pattern, for an exchange that routes by key. `routing_key` is an alias of
     /// this parameter.
     #[serde(default, alias = "routing_key")]
-    #[param(schema_with = crate::http::schema::key, required = false)]
+    #[param(schema_with = crate::http::schema::key)]
     key: String,
 }
 
