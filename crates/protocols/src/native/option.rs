@@ -3,64 +3,35 @@
 use courant::convert::properties::{delivered_rows, trace_header};
 use courant::{ConfirmLevel, Header, Properties, Refusal, Refused, Value};
 use courant_wire::Text;
+use courant_wire::envelope::HeaderValue;
 use courant_wire::property::Scalar;
 use courant_wire::text::{Confirm, HeaderField, HeaderForm, Key, Line, Options};
 
-/// A header, unescaped.
-#[derive(Debug)]
-pub(crate) struct OwnedHeader {
-    name: String,
-    value: OwnedValue,
-}
-
-#[derive(Debug)]
-enum OwnedValue {
-    Text(String),
-    Int(i64),
-    Bool(bool),
-    Null,
-}
-
-impl OwnedHeader {
-    pub(crate) fn read(header: &HeaderField<'_>) -> Result<Self, Refused> {
-        let value = match header.form {
-            HeaderForm::Text => OwnedValue::Text(unescape(&header.value)?),
-            // The decoder looked that it is one.
-            HeaderForm::Int => OwnedValue::Int(header.int().unwrap_or_default()),
-            HeaderForm::Bool => OwnedValue::Bool(header.value.raw() == b"yes"),
-            HeaderForm::Null => OwnedValue::Null,
-        };
-        Ok(Self { name: unescape(&header.name)?, value })
-    }
-
-    pub(crate) fn header(&self) -> Header<'_> {
-        let value = match &self.value {
-            OwnedValue::Text(text) => Value::Text(text),
-            OwnedValue::Int(int) => Value::Int(*int),
-            OwnedValue::Bool(bool) => Value::Bool(*bool),
-            OwnedValue::Null => Value::Null,
-        };
-        Header { name: &self.name, value }
-    }
+/// Returns the unescaped name and value of a header.
+pub(crate) fn read_header(header: HeaderField<'_>) -> Result<(String, HeaderValue), Refused> {
+    let value = match header.form {
+        HeaderForm::Text => HeaderValue::Text(unescape(&header.value)?),
+        // The decoder has checked that it is an integer.
+        HeaderForm::Int => HeaderValue::Int(header.int().unwrap_or_default()),
+        HeaderForm::Bool => HeaderValue::Bool(header.value.raw() == b"yes"),
+        HeaderForm::Null => HeaderValue::Null,
+    };
+    Ok((unescape(&header.name)?, value))
 }
 
 /// Writes headers, each by its type.
 pub(crate) fn headers<'o>(mut line: Line<'o>, headers: &[Header<'_>]) -> Line<'o> {
     for Header { name, value } in headers {
+        let name = name.as_bytes();
         line = match value {
-            Value::Null => line.typed_header(HeaderForm::Null, name.as_bytes(), b""),
-            Value::Bool(value) => {
-                let word: &[u8] = if *value { b"yes" } else { b"no" };
-                line.typed_header(HeaderForm::Bool, name.as_bytes(), word)
-            }
-            Value::Int(value) => {
-                let number = value.to_string();
-                line.typed_header(HeaderForm::Int, name.as_bytes(), number.as_bytes())
-            }
-            Value::Float(value) => line.header(name.as_bytes(), value.to_string().as_bytes()),
-            Value::Text(value) => line.header(name.as_bytes(), value.as_bytes()),
-            Value::Bytes(value) => line.header(name.as_bytes(), value),
-            Value::Time(value) => line.header(name.as_bytes(), value.to_string().as_bytes()),
+            Value::Null => line.typed_header(HeaderForm::Null, name, b""),
+            Value::Bool(true) => line.typed_header(HeaderForm::Bool, name, b"yes"),
+            Value::Bool(false) => line.typed_header(HeaderForm::Bool, name, b"no"),
+            Value::Int(int) => line.typed_header(HeaderForm::Int, name, int.to_string().as_bytes()),
+            Value::Float(value) => line.header(name, value.to_string().as_bytes()),
+            Value::Text(value) => line.header(name, value.as_bytes()),
+            Value::Bytes(value) => line.header(name, value),
+            Value::Time(value) => line.header(name, value.to_string().as_bytes()),
         };
     }
     line

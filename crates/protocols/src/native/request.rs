@@ -1,9 +1,10 @@
 //! Converts an administrative command to a request of the admin model.
 
-use crate::native::option::{OwnedHeader, text, words};
+use crate::native::option::{read_header, text, words};
 use crate::native::schedule;
 use crate::refusal::invalid_line;
 use courant::convert::object::header_value;
+use courant::convert::properties::value_in;
 use courant::{BadValue, Policy, QueuePolicies, Refusal, Refused};
 use courant_wire::Excerpt;
 use courant_wire::admin::{
@@ -156,9 +157,8 @@ fn ids(options: &Options<'_>) -> Vec<String> {
 /// Returns the rule of a binding: its weight, its header filter or its key.
 pub(super) fn rule(options: &Options<'_>) -> Result<Rule, Refused> {
     let headers = options.headers().map(|field| {
-        let owned = OwnedHeader::read(&field)?;
-        let header = owned.header();
-        Ok((header.name.to_owned(), header_value(&header.value)))
+        let (name, value) = read_header(field)?;
+        Ok((name, header_value(&value_in(value.as_value()))))
     });
     let headers = headers.collect::<Result<courant_wire::admin::Ordered<_>, Refused>>()?;
     let (key, mode) = (text(options, Key::RoutingKey)?, text(options, Key::Match)?);

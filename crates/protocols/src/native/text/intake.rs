@@ -3,7 +3,7 @@
 use crate::native::acks::AckBatch;
 use crate::native::dialect::{Batches, Dialect};
 use crate::native::text::acks::{handle_text, leading_acks, settle_of};
-use crate::native::text::publish::{self, OwnedProperties, Receipt};
+use crate::native::text::publish::{self, Receipt};
 use crate::native::text::transaction::Transaction;
 use crate::native::text::{Handler, Text, Token, write_error};
 use crate::native::untaken::Untaken;
@@ -14,13 +14,14 @@ use crate::publish::Reports;
 use crate::refusal::invalid_line;
 use courant::{Outbox, Refusal, Refused, Selector, Session, Verdict};
 use courant_wire::Limits;
+use courant_wire::envelope::Envelope;
 use courant_wire::text::{Command, Decoded, Verb, decode, reply};
 use std::time::Duration;
 
 impl Dialect for Text {
     type Token<'a> = Token<'a>;
     type Receipt = Receipt;
-    type Properties<'a> = OwnedProperties;
+    type Properties<'a> = Envelope;
 
     #[inline]
     fn take_first<'a>(

@@ -1,12 +1,11 @@
 //! PUB. Consecutive commands of one read are published as one batch.
 
 use crate::native::dialect::PublishBatch;
-use crate::native::option::{OwnedHeader, level_in, level_out, not_text, text};
+use crate::native::option::{level_in, level_out, not_text, read_header, text};
 use crate::native::text::{Handler, Text, Token, write_error};
 use crate::native::untaken::Untaken;
 use crate::publish::{Batch, Reports, Single};
 use courant::convert::id;
-use courant::convert::properties::{Describe, Draft};
 use courant::{
     ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Published, Refused, Session,
 };
@@ -14,7 +13,7 @@ use courant_wire::binary::Tag;
 use courant_wire::envelope::Envelope;
 use courant_wire::property::TABLE;
 use courant_wire::text::reply::{self, Returned};
-use courant_wire::text::{DestinationKind, Key, Options, Publish, Verb};
+use courant_wire::text::{DestinationKind, Key, Line, Options, Publish, Verb};
 
 /// What the replies to a PUB depend on.
 #[derive(Debug, Clone, Copy)]
@@ -115,7 +114,7 @@ pub(crate) fn message<'a>(to: DestinationId, publish: &Publish<'a>) -> Outgoing<
 /// Adds a message with the properties among its options. An error leaves the batch unchanged.
 #[inline]
 pub(crate) fn add_message<'a, T: Copy>(
-    batch: &mut Batch<'a, T, OwnedProperties>,
+    batch: &mut Batch<'a, T, Envelope>,
     message: Outgoing<'a>,
     options: &Options<'_>,
 ) -> Result<(), Refused> {
@@ -123,20 +122,14 @@ pub(crate) fn add_message<'a, T: Copy>(
         !matches!(key, Key::Req | Key::RoutingKey | Key::Durable | Key::Confirm | Key::Mandatory)
     };
     if !options.is_empty() && options.iter().any(is_property) {
-        batch.describe_next(OwnedProperties::read(options)?);
+        batch.describe_next(read_properties(options)?);
     }
     batch.push(message);
     Ok(())
 }
 
 fn write_published(out: &mut Vec<u8>, req: Option<&[u8]>, published: &Published) {
-    let Some(id) = published.id else {
-        match req {
-            Some(req) => reply::ok_req(out, req),
-            None => reply::ok(out),
-        }
-        return;
-    };
+    let Some(id) = published.id else { return Line::ok(out, req).end() };
     let (id, level) = (id::to_wire(id), level_out(published.level));
     let published_as = reply::Published { id, level, queues: published.queues };
     if published.is_duplicate {
@@ -146,40 +139,21 @@ fn write_published(out: &mut Vec<u8>, req: Option<&[u8]>, published: &Published)
     }
 }
 
-/// The properties among the options of a PUB, unescaped.
-#[derive(Debug)]
-pub(crate) struct OwnedProperties {
-    headers: Vec<OwnedHeader>,
-    others: Envelope,
-}
-
-impl OwnedProperties {
-    fn read(options: &Options<'_>) -> Result<Self, Refused> {
-        if options.get(Key::DelayMs).is_some() && options.get(Key::DeliverAt).is_some() {
-            return Err(Refused::bad_option("delay: cannot be combined with deliver_at:"));
-        }
-        let headers = options.headers().map(|header| OwnedHeader::read(&header));
-        let (headers, mut others) = (headers.collect::<Result<_, _>>()?, Envelope::default());
-        let mut buffer = Vec::new();
-        for (key, value) in options.iter() {
-            if let Some(row) = TABLE.iter().find(|row| row.text == key.name()) {
-                // Keys must be text, so that none equals one that HTTP derives for a batch.
-                let is_valid =
-                    |bytes: &&[u8]| row.tag == Tag::CorrelationId || str::from_utf8(bytes).is_ok();
-                let bytes = value.bytes(&mut buffer).ok().filter(is_valid);
-                others
-                    .set(bytes.and_then(|it| row.parse(it)).ok_or_else(|| not_text("an option"))?);
-            }
-        }
-        Ok(Self { headers, others })
+/// Returns the unescaped properties among the options of a PUB.
+fn read_properties(options: &Options<'_>) -> Result<Envelope, Refused> {
+    if options.get(Key::DelayMs).is_some() && options.get(Key::DeliverAt).is_some() {
+        return Err(Refused::bad_option("delay: cannot be combined with deliver_at:"));
     }
-}
-
-impl Describe for OwnedProperties {
-    fn describe<'s>(&'s self, draft: &mut Draft<'s, '_>) {
-        for header in self.headers.iter().map(OwnedHeader::header) {
-            draft.add_header(header.name, header.value);
+    let headers = options.headers().map(read_header).collect::<Result<_, _>>()?;
+    let (mut all, mut buffer) = (Envelope { headers, ..Envelope::default() }, Vec::new());
+    for (key, value) in options.iter() {
+        if let Some(row) = TABLE.iter().find(|row| row.text == key.name()) {
+            // Keys must be text, so that none equals one that HTTP derives for a batch.
+            let is_valid =
+                |bytes: &&[u8]| row.tag == Tag::CorrelationId || str::from_utf8(bytes).is_ok();
+            let bytes = value.bytes(&mut buffer).ok().filter(is_valid);
+            all.set(bytes.and_then(|it| row.parse(it)).ok_or_else(|| not_text("an option"))?);
         }
-        self.others.describe(draft);
     }
+    Ok(all)
 }
