@@ -3,12 +3,12 @@
 //! [`POLICIES`] lists the arguments that have an effect. Like `RabbitMQ`, the adapter accepts and
 //! stores all others, because frameworks send arguments meant for old versions and for plugins.
 
-use super::message::{json, value_of};
-use super::problem::{Problem, code};
+use super::message::{json, value_or_nested};
+use super::problem::Problem;
 use courant::limits::{ARGUMENTS_BYTES_MAX, VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
 use courant::{
     AmqpOverflow, Header, HeaderFilter, HeaderMode, Overflow, Policy, PolicyRule, PolicyValue,
-    QueueOptions, QueuePolicies, QueueType, Value,
+    QueueOptions, QueuePolicies, QueueType,
 };
 use courant_wire::amqp::{Field, List, Table, TableWriter};
 
@@ -74,7 +74,7 @@ impl QueueArguments {
         let exchange = table.get("x-dead-letter-exchange");
         if table.get("x-dead-letter-routing-key").is_some() && exchange.is_none() {
             let text = "x-dead-letter-routing-key requires x-dead-letter-exchange";
-            return Err(Problem::channel(code::PRECONDITION_FAILED, text));
+            return Err(Problem::precondition(text));
         }
         if let Some(key) = policies.dead_letter_key.take_if(|_| exchange == Some(Field::Text(b"")))
         {
@@ -85,8 +85,7 @@ impl QueueArguments {
         let derived = arguments_of(&policies);
         let mut names = written.keys().chain(derived.keys());
         if names.any(|name| name != "x-queue-type" && written.get(name) != derived.get(name)) {
-            let text = stored("arguments", &written)
-                .map_err(|it| Problem::channel(code::PRECONDITION_FAILED, it));
+            let text = stored("arguments", &written).map_err(Problem::precondition);
             policies.arguments = Some(text?.into());
         }
         let named = POLICIES.iter().map(|(argument, _)| *argument);
@@ -204,7 +203,7 @@ pub(crate) fn arguments_of(policies: &QueuePolicies) -> Object {
 /// Fails with a message that names the argument whose value is invalid.
 pub fn queue_policies(
     flags: (bool, bool, bool),
-    arguments: &serde_json::Map<String, serde_json::Value>,
+    arguments: &Object,
 ) -> Result<QueuePolicies, String> {
     let table = encode_json(arguments);
     let table = Table::new(&table).map_err(|it| it.to_string())?;
@@ -217,10 +216,7 @@ pub fn queue_policies(
 ///
 /// # Errors
 /// Fails if a key has an invalid value.
-pub fn define_policy(
-    rule: &mut PolicyRule,
-    definition: &serde_json::Map<String, serde_json::Value>,
-) -> Result<Vec<String>, String> {
+pub fn define_policy(rule: &mut PolicyRule, definition: &Object) -> Result<Vec<String>, String> {
     let (table, mut ignored) = (encode_json(definition), Vec::new());
     for (key, field) in Table::new(&table).map_err(|it| it.to_string())?.iter() {
         if let Some(name) = key.strip_prefix(OWN_KEY) {
@@ -259,7 +255,7 @@ fn own_setting(name: &str, field: Field<'_>) -> Option<(&'static Policy, PolicyV
 }
 
 /// Encodes a JSON object as the fields of a table.
-pub(crate) fn encode_json(object: &serde_json::Map<String, serde_json::Value>) -> Vec<u8> {
+pub(crate) fn encode_json(object: &Object) -> Vec<u8> {
     let mut table = Vec::new();
     TableWriter::write(&mut table, |table| {
         for (name, value) in object {
@@ -294,8 +290,7 @@ fn with_field(value: &serde_json::Value, take: &mut dyn FnMut(Field<'_>)) {
 
 fn set(policies: &mut QueuePolicies, name: &str, field: Field<'_>) -> Result<(), Problem> {
     let wrong = |takes: &str| {
-        let text = format!("invalid arg '{name}' for queue: it must be {takes}");
-        Err(Problem::channel(code::PRECONDITION_FAILED, text))
+        Err(Problem::precondition(format!("invalid arg '{name}' for queue: it must be {takes}")))
     };
     let text = |field| match field {
         Field::Text(text) => std::str::from_utf8(text).ok(),
@@ -379,22 +374,15 @@ pub(super) fn filter<'a>(
             let word = std::str::from_utf8(word).unwrap_or_default();
             HeaderMode::from_word(word).ok_or_else(|| {
                 let text = format!("Invalid x-match field value '{word}'; expected all or any");
-                Problem::channel(code::PRECONDITION_FAILED, text)
+                Problem::precondition(text)
             })?
         }
         Some(_) => {
-            let text = "Invalid x-match field type; expected longstr";
-            return Err(Problem::channel(code::PRECONDITION_FAILED, text));
+            return Err(Problem::precondition("Invalid x-match field type; expected longstr"));
         }
     };
     let headers = table.iter().filter(|(name, _)| *name != "x-match");
     let mut nested = nested.iter();
-    let headers = headers.map(|(name, field)| match field {
-        Field::List(_) | Field::Table(_) => {
-            Header { name, value: Value::Text(nested.next().map_or("", String::as_str)) }
-        }
-        _ => Header { name, value: value_of(field) },
-    });
-    let headers = headers.collect();
-    Ok(HeaderFilter { mode, headers })
+    let header = |(name, field)| Header { name, value: value_or_nested(field, &mut nested) };
+    Ok(HeaderFilter { mode, headers: headers.map(header).collect() })
 }

@@ -12,6 +12,7 @@ use crate::subscriptions::Subscriptions;
 use courant::memory::Reservation;
 use courant::mode::{OnAlarm, PartialDelivery, PublishMode};
 use courant::{Broker, Selector, Session, Verdict};
+use courant_wire::amqp::method::{self, Arguments, MethodId};
 use std::sync::Arc;
 
 /// One channel of a connection.
@@ -112,6 +113,19 @@ impl Channel {
         outbox.discard_replies();
         outbox.notice(last_frame);
         outbox.flush();
+    }
+
+    /// Sends the reply to a method, unless the client has set `no_wait`.
+    pub(super) fn respond(
+        &mut self,
+        id: MethodId,
+        no_wait: bool,
+        fill: impl for<'o> FnOnce(Arguments<'o>) -> Arguments<'o>,
+    ) {
+        if !no_wait {
+            method::write(&mut self.replies, self.number, id, fill);
+            self.reply();
+        }
     }
 
     /// Sends the buffered replies.

@@ -89,12 +89,7 @@ impl Channel {
         if consume.queue == REPLY_TO {
             self.reply_consumer = Some((queue, tag.clone()));
         }
-        if !no_wait {
-            method::write(&mut self.replies, self.number, id::CONSUME_OK, |arguments| {
-                arguments.short(tag.as_bytes())
-            });
-            self.reply();
-        }
+        self.respond(id::CONSUME_OK, no_wait, |it| it.short(tag.as_bytes()));
         self.session.begin_deliveries();
         Ok(())
     }
@@ -102,12 +97,10 @@ impl Channel {
     /// Returns the channel's direct reply-to address, whose queue is created on first use.
     async fn reply_queue(&mut self, no_ack: bool) -> Result<String, Problem> {
         if !no_ack {
-            let text = "reply consumer cannot acknowledge";
-            return Err(Problem::channel(code::PRECONDITION_FAILED, text));
+            return Err(Problem::precondition("reply consumer cannot acknowledge"));
         }
         if self.reply_consumer.is_some() {
-            let text = "reply consumer already set";
-            return Err(Problem::channel(code::PRECONDITION_FAILED, text));
+            return Err(Problem::precondition("reply consumer already set"));
         }
         let options = QueueOptions {
             durable: false,
@@ -140,12 +133,7 @@ impl Channel {
         self.reply_consumer.take_if(|(_, own)| own == tag);
         // Canceling an unknown consumer is not an error.
         let _ = self.consumer.unsubscribe(&mut self.session, tag.as_bytes());
-        if !no_wait {
-            method::write(&mut self.replies, self.number, id::CANCEL_OK, |arguments| {
-                arguments.short(tag.as_bytes())
-            });
-            self.reply();
-        }
+        self.respond(id::CANCEL_OK, no_wait, |it| it.short(tag.as_bytes()));
     }
 
     pub(super) async fn get(&mut self, queue: &str, no_ack: bool) -> Result<(), Problem> {
@@ -162,8 +150,7 @@ impl Channel {
         let claimed = match self.session.claim(&queue, settling, Some(timeout_ms)).await {
             Ok(claimed) => claimed,
             Err(Refusal::NothingWaiting) => {
-                method::write(&mut self.replies, self.number, id::GET_EMPTY, |it| it.short(b""));
-                self.reply();
+                self.respond(id::GET_EMPTY, false, |it| it.short(b""));
                 return Ok(());
             }
             Err(refusal) => return Err(queue_problem(refusal, &queue)),
@@ -178,12 +165,8 @@ impl Channel {
             let arguments = arguments.u64(0).u8(is_again.into());
             arguments.short(message.exchange).short(short_key(message.key)).u32(left)
         });
-        write_content(
-            out,
-            Recipient { channel: self.number, frame_max: self.frame_max, is_quorum },
-            &message,
-            &mut Vec::new(),
-        );
+        let to = Recipient { channel: self.number, frame_max: self.frame_max, is_quorum };
+        write_content(out, to, &message, &mut Vec::new());
         let handle = Handle { seq: message.id.seq, lease: message.lease };
         self.unsettled.fetch((!no_ack).then_some(handle));
         self.reply();
@@ -195,8 +178,7 @@ impl Channel {
             let text = "prefetch_size!=0 is not supported. Use prefetch_count instead";
             return Err(Problem::connection(code::NOT_IMPLEMENTED, text));
         }
-        method::plain(&mut self.replies, self.number, id::QOS_OK);
-        self.reply();
+        self.respond(id::QOS_OK, false, |it| it);
         // As in RabbitMQ, a limit for each consumer replaces the limit of the channel.
         let before = self.shared_prefetch.take();
         let had_limit = before.is_some();
@@ -222,10 +204,7 @@ impl Channel {
         // This is not part of a transaction, and the redeliveries follow the reply.
         self.unsettled
             .take(0, true, |_, handle| verdicts.all.push((Selector::One(handle), Verdict::Nack)));
-        if !is_async {
-            method::plain(&mut self.replies, self.number, id::RECOVER_OK);
-            self.reply();
-        }
+        self.respond(id::RECOVER_OK, is_async, |it| it);
         self.settle(&mut verdicts);
         Ok(())
     }
@@ -239,9 +218,8 @@ fn new_reply_address() -> String {
 
 fn priority(arguments: Table<'_>) -> Result<i32, Problem> {
     let Some(value) = arguments.get("x-priority") else { return Ok(0) };
-    let priority = value.whole().ok_or_else(|| {
-        Problem::channel(code::PRECONDITION_FAILED, "x-priority must be an integer")
-    })?;
+    let priority =
+        value.whole().ok_or_else(|| Problem::precondition("x-priority must be an integer"))?;
     Ok(i32::try_from(priority).unwrap_or(if priority < 0 { i32::MIN } else { i32::MAX }))
 }
 

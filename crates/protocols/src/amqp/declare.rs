@@ -127,7 +127,7 @@ fn exchange_arguments(
 ) -> Result<(ExchangeKind, ExchangeExtras), Problem> {
     let invalid = |argument: &str, expected: &str| {
         let text = format!("invalid arg '{argument}' for exchange: it must be {expected}");
-        Problem::channel(code::PRECONDITION_FAILED, text)
+        Problem::precondition(text)
     };
     let text = |argument| match arguments.get(argument) {
         None => Ok(None),
@@ -170,7 +170,7 @@ fn exchange_arguments(
         _ => true,
     });
     let others = (!others.is_empty()).then(|| stored("arguments", &others)).transpose();
-    extras.arguments = others.map_err(|it| Problem::channel(code::PRECONDITION_FAILED, it))?;
+    extras.arguments = others.map_err(Problem::precondition)?;
     Ok((kind, extras))
 }
 
@@ -262,5 +262,5 @@ fn inequivalent(argument: &str, what: &str, name: &str) -> Problem {
     let text = format!(
         "inequivalent arg '{argument}' for {what} '{name}': it was declared with another value"
     );
-    Problem::channel(code::PRECONDITION_FAILED, text)
+    Problem::precondition(text)
 }

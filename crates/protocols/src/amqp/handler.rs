@@ -372,9 +372,9 @@ fn settle(channel: &mut Channel, frame: Frame<'_>, verdicts: &mut Verdicts) -> R
         Method::Reject { tag, requeue } => (tag, false, back(requeue)),
         _ => return Ok(()),
     };
-    channel.add_verdicts((tag, is_multiple), verdict, verdicts).ok_or_else(|| {
-        Problem::channel(code::PRECONDITION_FAILED, format!("unknown delivery tag {tag}"))
-    })
+    channel
+        .add_verdicts((tag, is_multiple), verdict, verdicts)
+        .ok_or_else(|| Problem::precondition(format!("unknown delivery tag {tag}")))
 }
 
 /// Returns true for `basic.ack`, `basic.reject` and `basic.nack`.

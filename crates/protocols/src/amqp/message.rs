@@ -5,13 +5,14 @@
 //! exactly is also stored as it was sent, in the [`AmqpExtension`]. `delivery.rs` translates back.
 
 use super::death::HOPS;
-use super::problem::{Problem, code};
+use super::problem::Problem;
 use super::publish::REPLY_TO;
 use courant::convert::properties::{Describe, Draft, Timing};
 use courant::{AmqpExtension, DEAD_LETTER_HEADERS, Value};
 use courant_wire::amqp::ContentHeader;
 use courant_wire::amqp::{Basic, Field, NOT_UTF8, RawProperties, Table, TableWriter};
 use courant_wire::binary::Property;
+use std::slice::Iter;
 
 /// Due messages are found by a timer, so a shorter TTL would expire before any delivery.
 const DUE_TTL_MS_MIN: u64 = 250;
@@ -67,7 +68,7 @@ impl<'a> PublishProperties<'a> {
                 let text = format!(
                     "invalid expiration '{text}': it must be a whole number of milliseconds"
                 );
-                Problem::channel(code::PRECONDITION_FAILED, text)
+                Problem::precondition(text)
             })
         });
         let timing = Timing { ttl_ms: ttl_ms.transpose()?, delay_ms };
@@ -87,13 +88,7 @@ impl Describe for PublishProperties<'_> {
     fn describe<'s>(&'s self, draft: &mut Draft<'s, '_>) {
         let (basic, mut nested) = (&self.basic, self.nested.iter());
         for (name, field) in shared(basic.headers.unwrap_or_default()) {
-            let value = match field {
-                Field::List(_) | Field::Table(_) => {
-                    Value::Text(nested.next().map_or("", String::as_str))
-                }
-                field => value_of(field),
-            };
-            draft.add_header(name, value);
+            draft.add_header(name, value_or_nested(field, &mut nested));
         }
         let Basic { message_id, kind, cluster_id, .. } = *basic;
         for (name, text) in [(MESSAGE_ID, message_id), (TYPE, kind), (CLUSTER_ID, cluster_id)] {
@@ -125,7 +120,7 @@ pub(crate) fn copies<'a>(basic: &Basic<'a>) -> Result<Vec<&'a [u8]>, Problem> {
         let wrong = || {
             let text =
                 format!("unsupported type for header {name}: it must be an array of strings");
-            Problem::channel(code::PRECONDITION_FAILED, text)
+            Problem::precondition(text)
         };
         match headers.get(name) {
             None => {}
@@ -251,6 +246,15 @@ fn comes_back(field: Field<'_>) -> bool {
 /// Returns the AMQP field type for an integer that another protocol published.
 fn int(number: i64) -> u8 {
     if i32::try_from(number).is_ok() { b'I' } else { b'l' }
+}
+
+/// Converts a field. A list or a table becomes the next of the JSON texts in `nested`.
+#[inline]
+pub(super) fn value_or_nested<'a>(field: Field<'a>, nested: &mut Iter<'a, String>) -> Value<'a> {
+    match field {
+        Field::List(_) | Field::Table(_) => Value::Text(nested.next().map_or("", String::as_str)),
+        field => value_of(field),
+    }
 }
 
 /// Converts a field to a header value. Returns `None` for a table or an array.

@@ -83,6 +83,11 @@ impl Problem {
         Self::new(code, text, Ends::Channel, Refusal::BadOption)
     }
 
+    /// Returns a channel error with the code `PRECONDITION_FAILED`.
+    pub(super) fn precondition(text: impl Display) -> Self {
+        Self::channel(code::PRECONDITION_FAILED, text)
+    }
+
     /// Returns an error that closes the connection.
     pub(super) fn connection(code: u16, text: impl Display) -> Self {
         Self::new(code, text, Ends::Connection, Refusal::BadFrame)

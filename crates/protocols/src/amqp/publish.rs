@@ -176,7 +176,7 @@ impl Channel {
             (Some(REPLY_TO), None) => {
                 let text =
                     format!("fast reply consumer does not exist: consume from {REPLY_TO} first");
-                Err(Problem::channel(code::PRECONDITION_FAILED, text))
+                Err(Problem::precondition(text))
             }
             _ => Ok(None),
         }

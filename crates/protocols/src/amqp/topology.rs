@@ -2,11 +2,11 @@
 
 use super::channel::Channel;
 use super::declare::{self, RESERVED, not_default, reserved};
-use super::problem::{Problem, admin_problem, code, exchange_problem, queue_problem};
+use super::problem::{Problem, admin_problem, exchange_problem, queue_problem};
 use super::publish::REPLY_TO;
 use courant::{AdminAnswer, AdminRequest, REPLY_ADDRESS_PREFIX, Refusal, Resource};
 use courant_wire::amqp::MethodId;
-use courant_wire::amqp::method::{self, Bind, ExchangeDeclare, QueueDeclare, id};
+use courant_wire::amqp::method::{Bind, ExchangeDeclare, QueueDeclare, id};
 use std::sync::atomic::Ordering;
 
 impl Channel {
@@ -40,13 +40,10 @@ impl Channel {
                 Err(refusal) => return Err(queue_problem(refusal, &name)),
             }
         };
-        if !no_wait {
-            let messages = u32::try_from(ready).unwrap_or(u32::MAX);
-            method::write(&mut self.replies, self.number, id::QUEUE_DECLARE_OK, |arguments| {
-                arguments.short(name.as_bytes()).u32(messages).u32(consumers)
-            });
-            self.reply();
-        }
+        let messages = u32::try_from(ready).unwrap_or(u32::MAX);
+        self.respond(id::QUEUE_DECLARE_OK, no_wait, |it| {
+            it.short(name.as_bytes()).u32(messages).u32(consumers)
+        });
         self.last_queue = name;
         Ok(())
     }
@@ -65,12 +62,10 @@ impl Channel {
             Ok(_) | Err(Refusal::NoSuchQueue) => {}
             Err(Refusal::NotAllowed) => return deleted.map(drop).map_err(Problem::from),
             Err(Refusal::QueueInUse) => {
-                let text = format!("queue '{name}' in use");
-                return Err(Problem::channel(code::PRECONDITION_FAILED, text));
+                return Err(Problem::precondition(format!("queue '{name}' in use")));
             }
             Err(Refusal::QueueNotEmpty) => {
-                let text = format!("queue '{name}' not empty");
-                return Err(Problem::channel(code::PRECONDITION_FAILED, text));
+                return Err(Problem::precondition(format!("queue '{name}' not empty")));
             }
             Err(refusal) => return Err(queue_problem(refusal, &name)),
         }
@@ -91,18 +86,7 @@ impl Channel {
     }
 
     fn counted(&mut self, id: MethodId, messages: u64, no_wait: bool) {
-        if !no_wait {
-            let messages = u32::try_from(messages).unwrap_or(u32::MAX);
-            method::write(&mut self.replies, self.number, id, |arguments| arguments.u32(messages));
-            self.reply();
-        }
-    }
-
-    fn done(&mut self, id: MethodId, no_wait: bool) {
-        if !no_wait {
-            method::plain(&mut self.replies, self.number, id);
-            self.reply();
-        }
+        self.respond(id, no_wait, |it| it.u32(u32::try_from(messages).unwrap_or(u32::MAX)));
     }
 
     pub(super) async fn declare_exchange(
@@ -121,7 +105,7 @@ impl Channel {
             let flags = (is_durable, auto_delete, is_internal);
             declare::exchange(&mut self.session, (name, kind), flags, *arguments).await?;
         }
-        self.done(id::EXCHANGE_DECLARE_OK, no_wait);
+        self.respond(id::EXCHANGE_DECLARE_OK, no_wait, |it| it);
         Ok(())
     }
 
@@ -140,12 +124,11 @@ impl Channel {
             Ok(_) => {}
             Err(refused) if refused.refusal == Refusal::NoSuchExchange => {}
             Err(refused) if refused.refusal == Refusal::ExchangeInUse => {
-                let text = format!("exchange '{name}' in use");
-                return Err(Problem::channel(code::PRECONDITION_FAILED, text));
+                return Err(Problem::precondition(format!("exchange '{name}' in use")));
             }
             Err(refused) => return Err(refused.into()),
         }
-        self.done(id::EXCHANGE_DELETE_OK, no_wait);
+        self.respond(id::EXCHANGE_DELETE_OK, no_wait, |it| it);
         Ok(())
     }
 
@@ -166,7 +149,7 @@ impl Channel {
             (false, true) => id::EXCHANGE_BIND_OK,
             (false, false) => id::EXCHANGE_UNBIND_OK,
         };
-        self.done(id, bind.no_wait);
+        self.respond(id, bind.no_wait, |it| it);
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 //! message, so the whole transaction fails.
 
 use super::channel::Channel;
-use super::problem::{Problem, code};
+use super::problem::Problem;
 use super::publish::{Incoming, PublishBatch};
 use courant::{Handle, Outgoing, Selector, Targets, Verdict};
 use courant_wire::amqp::{Basic, ContentHeader, Method};
@@ -44,8 +44,7 @@ impl Channel {
         let transaction = self.transaction.get_or_insert_default();
         transaction.bytes += header.len() + body.len() + targets.as_ref().map_or(0, Targets::bytes);
         if transaction.bytes > BYTES_MAX || transaction.messages.len() >= MESSAGES_MAX {
-            let text = "the transaction is too large. Commit more often";
-            return Err(Problem::channel(code::PRECONDITION_FAILED, text));
+            return Err(Problem::precondition("the transaction is too large. Commit more often"));
         }
         transaction
             .messages
@@ -55,10 +54,7 @@ impl Channel {
 
     /// Commits the transaction, and waits until it is on disk.
     pub(super) async fn commit(&mut self) -> Result<(), Problem> {
-        let Some(transaction) = self.transaction.take() else {
-            let text = "channel is not transactional";
-            return Err(Problem::channel(code::PRECONDITION_FAILED, text));
-        };
+        let transaction = self.transaction.take().ok_or_else(not_transactional)?;
         let done = self.commit_all(&transaction).await;
         self.transaction = Some(Transaction::default());
         self.release_gets();
@@ -67,10 +63,7 @@ impl Channel {
 
     /// Discards the messages and acknowledgments since the last commit.
     pub(super) fn roll_back(&mut self) -> Result<(), Problem> {
-        let Some(transaction) = self.transaction.as_mut().map(std::mem::take) else {
-            let text = "channel is not transactional";
-            return Err(Problem::channel(code::PRECONDITION_FAILED, text));
-        };
+        let transaction = std::mem::take(self.transaction.as_mut().ok_or_else(not_transactional)?);
         self.unsettled.restore(transaction.verdicts.iter().map(|(tag, handle, _)| (*tag, *handle)));
         Ok(())
     }
@@ -99,4 +92,8 @@ impl Channel {
             verdicts.map(|(_, handle, it)| (Selector::One(*handle), *it)).collect();
         self.publish_together(batch, received, &verdicts).await
     }
+}
+
+fn not_transactional() -> Problem {
+    Problem::precondition("channel is not transactional")
 }
