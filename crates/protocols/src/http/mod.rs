@@ -150,21 +150,11 @@ pub async fn listen_behind_proxy(
 
 /// Returns the adapter that serves a listener's connections. `others` are the broker's other
 /// listeners, which WebSocket clients can reach.
-fn adapter(
-    gate: Gate,
-    options: &HttpOptions,
-    proxy: ProxyOptions,
-    others: Vec<(Listener, Arc<dyn Serve>)>,
-) -> Arc<Door> {
+fn adapter(gate: Gate, options: &HttpOptions, proxy: ProxyOptions, others: Others) -> Arc<Door> {
     Arc::new(new_adapter(gate, options, proxy, others))
 }
 
-fn new_adapter(
-    gate: Gate,
-    options: &HttpOptions,
-    proxy: ProxyOptions,
-    others: Vec<(Listener, Arc<dyn Serve>)>,
-) -> Door {
+fn new_adapter(gate: Gate, options: &HttpOptions, proxy: ProxyOptions, others: Others) -> Door {
     let (mut listeners, mut router) = (Vec::new(), axum::Router::new());
     for (listener, door) in others {
         router = router.merge(tunnel::route(listener.protocol, door));
@@ -174,6 +164,9 @@ fn new_adapter(
     let router = router.merge(compat::rabbitmq::routes(listeners.into()));
     Door::new(gate, options.guards(), proxy, router)
 }
+
+/// The other listeners of a broker, with the adapters that serve their WebSocket tunnels.
+pub(crate) type Others = Vec<(Listener, Arc<dyn Serve>)>;
 
 impl HttpOptions {
     fn guards(&self) -> (guard::Allowed, rate::Rate) {

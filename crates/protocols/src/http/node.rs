@@ -7,13 +7,15 @@
 //! calls share one HTTP/2 connection to any shard instead. A WebSocket that carries another
 //! protocol goes to the node's [`Home`].
 
-use super::compat::rabbitmq::{self, Listener};
+use super::compat::rabbitmq;
 use super::guard::{self, Allowed};
 use super::node_routes::{self, Context};
 use super::problem::Problem;
 use super::rate::Rate;
 use super::serve::{self, Counted, Door, Responder};
-use super::{HttpOptions, ProxyOptions, caller, forwarded, grpc, health, metrics, node_home};
+use super::{
+    HttpOptions, Others, ProxyOptions, caller, forwarded, grpc, health, metrics, node_home,
+};
 use crate::net::acceptor::{Gate, GateOptions, Port, Serve, Work};
 use crate::net::pipe::FORWARDED_CHUNK_BYTES;
 use crate::net::relay::{self, Current};
@@ -91,12 +93,12 @@ impl NodeListener {
     }
 
     /// Serves [`TUNNELS`] with the adapters of their protocols on a home.
-    pub(crate) fn set_home(&mut self, home: &Home, others: Vec<(Listener, Arc<dyn Serve>)>) {
+    pub(crate) fn set_home(&mut self, home: &Home, others: Others) {
         let gate = Gate::on(self.port.clone(), home.broker().clone());
         self.home = Some((home.clone(), self.adapter(gate, others)));
     }
 
-    fn adapter(&self, gate: Gate, others: Vec<(Listener, Arc<dyn Serve>)>) -> Arc<Door> {
+    fn adapter(&self, gate: Gate, others: Others) -> Arc<Door> {
         let door = super::new_adapter(gate, &self.options, self.proxy.clone(), others);
         Arc::new(door.sharing(self.shared.clone()))
     }
@@ -107,7 +109,7 @@ impl NodeListener {
         shard: u16,
         broker: Broker,
         ended: &watch::Sender<bool>,
-        others: Vec<(Listener, Arc<dyn Serve>)>,
+        others: Others,
     ) {
         let gate = Gate::on(self.port.until(ended), broker);
         self.current.set(shard, Some(self.adapter(gate, others)));

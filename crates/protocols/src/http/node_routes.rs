@@ -4,7 +4,7 @@
 use super::caller::Common;
 use super::input::Json;
 use super::problem::Problem;
-use super::v1::cluster::{ClusterNode, allow_change};
+use super::v1::cluster::{ClusterNode, StatusReply, allow_change};
 use super::{dashboard, health, metrics, node_metrics, problem};
 use crate::net::acceptor::Port;
 use crate::net::log::Stranger;
@@ -169,19 +169,13 @@ async fn cluster_metrics(user: User) -> Result<Response, Problem> {
     Ok((metrics::TEXT_FORMAT, page).into_response())
 }
 
-async fn lead(
-    user: User,
-    Json(body): Json<ClusterNode>,
-) -> Result<axum::Json<ClusterStatus>, Problem> {
+async fn lead(user: User, Json(body): Json<ClusterNode>) -> StatusReply {
     user.allow_change()?;
     user.context.cluster.lead(&body.node).await?;
     Ok(axum::Json(user.context.cluster.status()))
 }
 
-async fn remove(
-    user: User,
-    Json(body): Json<ClusterNode>,
-) -> Result<axum::Json<ClusterStatus>, Problem> {
+async fn remove(user: User, Json(body): Json<ClusterNode>) -> StatusReply {
     user.allow_change()?;
     user.context.cluster.remove(&body.node).await?;
     Ok(axum::Json(user.context.cluster.status()))

@@ -20,7 +20,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use courant::{
     AdminAnswer, AdminRequest, Collection, ConfirmLevel, Destination, ExchangeKind,
-    ExchangeOptions, Item, ListRequest, Message, Outgoing, Page, Properties, QueueOptions, Refusal,
+    ExchangeOptions, Item, ListRequest, Message, Outgoing, Properties, QueueOptions, Refusal,
     Resource, Session, Verdict, subscriber_queue,
 };
 use serde::{Deserialize, Serialize};
@@ -161,25 +161,13 @@ struct Topic {
 }
 
 async fn topics(caller: Caller) -> Answer<Vec<Topic>> {
-    let mut session = caller.session()?;
-    let (mut topics, mut after) = (Vec::new(), None::<String>);
-    loop {
-        let mut wanted = ListRequest::new(Collection::Exchanges);
-        (wanted.after, wanted.count) = (after.as_deref(), 1_000);
-        let listed = session.admin(AdminRequest::List(wanted)).await?;
-        let AdminAnswer::Listed(page) = listed else { break };
-        topics.extend(page.items.into_iter().filter_map(|item| match item {
-            Item::Exchange(name, exchange)
-                if exchange.spec.kind == ExchangeKind::Fanout && !name.starts_with("amq.") =>
-            {
-                Some(Topic { name })
-            }
-            _ => None,
-        }));
-        let Some(next) = page.next else { break };
-        after = Some(next);
-    }
-    Ok(success(Some(topics)))
+    let exchanges = items(&mut caller.session()?, Collection::Exchanges, None).await?;
+    let topics = exchanges.into_iter().filter_map(|item| {
+        let Item::Exchange(name, exchange) = item else { return None };
+        let is_topic = exchange.spec.kind == ExchangeKind::Fanout && !name.starts_with("amq.");
+        is_topic.then_some(Topic { name })
+    });
+    Ok(success(Some(topics.collect())))
 }
 
 /// Deletes a topic with its subscribers.
@@ -196,33 +184,32 @@ async fn delete_topic(caller: Caller, Path(topic): Path<String>) -> Answer {
 
 /// Returns the names of a topic's subscribers and of their queues.
 async fn subscribers(session: &mut Session, topic: &str) -> Result<Vec<(String, String)>, Problem> {
-    let (mut found, mut after) = (Vec::new(), None::<String>);
-    loop {
-        let page = bindings(session, Resource::Exchange(topic), after.as_deref(), 1_000).await?;
-        found.extend(page.items.iter().filter_map(|item| {
-            let Item::Binding(binding) = item else { return None };
-            let queue = binding.to.as_str();
-            let name = queue.strip_prefix(topic)?.strip_prefix('/')?;
-            Some((name.to_owned(), queue.to_owned()))
-        }));
-        let Some(next) = page.next else { return Ok(found) };
-        after = Some(next);
-    }
+    let bindings = items(session, Collection::Bindings, Some(Resource::Exchange(topic))).await?;
+    let found = bindings.iter().filter_map(|item| {
+        let Item::Binding(binding) = item else { return None };
+        let queue = binding.to.as_str();
+        let name = queue.strip_prefix(topic)?.strip_prefix('/')?;
+        Some((name.to_owned(), queue.to_owned()))
+    });
+    Ok(found.collect())
 }
 
-/// Returns a page of the bindings of a topic or a queue.
-async fn bindings(
+/// Returns the items of all pages of a list.
+async fn items(
     session: &mut Session,
-    of: Resource<'_>,
-    after: Option<&str>,
-    count: usize,
-) -> Result<Page, courant::Refused> {
-    let mut wanted = ListRequest::new(Collection::Bindings);
-    (wanted.of, wanted.after, wanted.count) = (Some(of), after, count);
-    Ok(match session.admin(AdminRequest::List(wanted)).await? {
-        AdminAnswer::Listed(page) => page,
-        _ => Page { items: Vec::new(), next: None },
-    })
+    what: Collection,
+    of: Option<Resource<'_>>,
+) -> Result<Vec<Item>, courant::Refused> {
+    let (mut items, mut after) = (Vec::new(), None::<String>);
+    loop {
+        let mut wanted = ListRequest::new(what);
+        (wanted.of, wanted.after, wanted.count) = (of, after.as_deref(), 1_000);
+        let listed = session.admin(AdminRequest::List(wanted)).await?;
+        let AdminAnswer::Listed(page) = listed else { return Ok(items) };
+        items.extend(page.items);
+        let Some(next) = page.next else { return Ok(items) };
+        after = Some(next);
+    }
 }
 
 /// The message counts of a subscriber.
@@ -260,8 +247,10 @@ async fn remove_subscriber(session: &mut Session, topic: &str, name: &str) -> Re
     session.admin(delete(Resource::Subscriber(topic, name))).await?;
     let dead = courant::dead_letter_queue(&subscriber_queue(topic, name));
     // A subscriber named `NAME/dead` has the same queue, but that one has a binding.
-    if bindings(session, Resource::Queue(&dead), None, 1).await.is_ok_and(|it| it.items.is_empty())
-    {
+    let mut wanted = ListRequest::new(Collection::Bindings);
+    (wanted.of, wanted.count) = (Some(Resource::Queue(&dead)), 1);
+    let bindings = session.admin(AdminRequest::List(wanted)).await;
+    if matches!(bindings, Ok(AdminAnswer::Listed(page)) if page.items.is_empty()) {
         session.admin(delete(Resource::Queue(&dead))).await?;
     }
     Ok(())

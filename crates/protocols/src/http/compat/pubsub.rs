@@ -11,17 +11,16 @@ use crate::http::properties::PublishProperties;
 use crate::http::request_headers::RequestHeaders;
 use crate::http::socket::Upgrade;
 use crate::http::v1::claim::write;
-use crate::http::v1::publish::publish;
+use crate::http::v1::publish;
 use crate::http::v1::websocket::{Listener, run};
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
-use courant::convert::properties::properties_of;
 use courant::{
     AdminRequest, BindingRule, ConfirmLevel, Destination, ExchangeKind, ExchangeOptions,
-    LiveMessage, Message, Outbox, Outgoing, QueueOptions, Refusal, Resource, Session,
-    SubscribeOptions, Subscribed, Tag,
+    LiveMessage, Message, MessageId, Outbox, QueueOptions, Resource, Session, SubscribeOptions,
+    Subscribed, Tag,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -119,18 +118,9 @@ async fn publish_one(
         Some(given) => payload(Some(given), None)?,
         None => b"null".to_vec(),
     };
-    let mut session = caller.kept_session()?;
-    let to = session.destination(Destination::Exchange(&new.exchange_name, new.key.as_bytes()));
     head.give_to(&mut said, 0);
-    said.check()?;
-    let mut headers = Vec::new();
-    let properties = properties_of(Some(&said), &mut headers, session.now_ms());
-    let (level, is_durable) = (ConfirmLevel::Committed, said.durable.unwrap_or(true));
-    let message = Outgoing { to, properties: &properties, payload: &payload, level, is_durable };
-    let outcome = publish(&mut session, &[message]).await.pop().unwrap_or(Err(Refusal::Closing));
-    outcome.map_err(|refusal| Problem::about(refusal, &new.exchange_name))?;
-    session.forget_destinations();
-    caller.keep(session);
+    let to = (Destination::Exchange(&new.exchange_name, new.key.as_bytes()), &*new.exchange_name);
+    publish::publish_one(caller, to, &said, &payload, ConfirmLevel::Committed).await?;
     Ok(StatusCode::OK)
 }
 
@@ -157,13 +147,7 @@ impl Format for Updates {
     /// `pub-sub` has only live subscriptions.
     fn message(&self, _: &mut Vec<u8>, _: Tag, _: &Message<'_>) {}
 
-    fn live(
-        &self,
-        out: &mut Vec<u8>,
-        _: Tag,
-        message: &LiveMessage<'_>,
-        id: Option<courant::MessageId>,
-    ) {
+    fn live(&self, out: &mut Vec<u8>, _: Tag, message: &LiveMessage<'_>, id: Option<MessageId>) {
         let unique_id = id
             .map(|id| crate::http::message::Id::new(id, courant::Lease::NONE).to_string())
             .unwrap_or_default();

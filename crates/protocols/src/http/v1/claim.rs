@@ -3,8 +3,7 @@
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query, Time};
-use crate::http::mailbox::Format;
-use crate::http::message::{Id, Received, received, received_live};
+use crate::http::message::{Id, Received, received};
 use crate::http::problem::Problem;
 use crate::http::schema;
 use crate::http::schema::SETTLE_MAX;
@@ -12,9 +11,7 @@ use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
 use courant::limits::{VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
-use courant::{
-    Lease, LiveMessage, Message, MessageId, QueuePolicies, Refusal, Session, Tag, Verdict,
-};
+use courant::{Lease, Message, MessageId, QueuePolicies, Refusal, Session, Verdict};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use utoipa::{IntoParams, ToSchema};
@@ -85,29 +82,6 @@ pub(crate) fn failure(id: &str, refusal: Refusal) -> Problem {
          use a longer lease, or extend the lease before it expires"
     );
     Problem::new(refusal, detail)
-}
-
-/// Encodes messages as JSON objects.
-pub(crate) struct Objects;
-
-impl Format for Objects {
-    fn message(&self, out: &mut Vec<u8>, _: Tag, message: &Message<'_>) {
-        received(message, |shown| write(out, &shown));
-    }
-
-    fn live(
-        &self,
-        out: &mut Vec<u8>,
-        _: Tag,
-        message: &LiveMessage<'_>,
-        _: Option<courant::MessageId>,
-    ) {
-        received_live(message, |shown| write(out, &shown));
-    }
-
-    fn live_prefix(&self, _: Tag) -> Vec<u8> {
-        b"o".to_vec()
-    }
 }
 
 /// Appends a value as JSON.
@@ -182,7 +156,8 @@ pub(crate) async fn claim_some(
     let wait = how.timeout.map_or(Duration::ZERO, |time| time.0);
     let wanted = Wanted { wait, count, lease_ms: how.lease.map(Time::ms) };
     let claimed = claim(&caller, &queue, wanted).await?;
-    Ok(list("{\"messages\":[", &claimed, "]}", |out, it| Objects.message(out, 0, it)))
+    let write_one = |out: &mut _, message: &Message<'_>| received(message, |it| write(out, &it));
+    Ok(list("{\"messages\":[", &claimed, "]}", write_one))
 }
 
 /// The messages to ack, nack, reject, snooze or extend, by the IDs that the claim returned.

@@ -17,6 +17,9 @@ pub(crate) struct ClusterNode {
     pub(crate) node: String,
 }
 
+/// The result of every cluster route.
+pub(crate) type StatusReply = Result<axum::Json<ClusterStatus>, Problem>;
+
 /// Fails unless the user may change the cluster.
 pub(crate) fn allow_change(principal: &Principal) -> Result<(), Problem> {
     if principal.may_everywhere(Operation::Configure) {
@@ -30,7 +33,7 @@ pub(crate) fn allow_change(principal: &Principal) -> Result<(), Problem> {
     Err(Problem { detail, ..Refusal::NotAllowed.into() })
 }
 
-fn standalone(caller: &Caller) -> Result<axum::Json<ClusterStatus>, Problem> {
+fn standalone(caller: &Caller) -> StatusReply {
     if let Err(denial) = allow_change(caller.principal()) {
         if let Some(session) = caller.any_session()? {
             session.reporter().denied(Operation::Configure, "cluster");
@@ -49,7 +52,7 @@ fn standalone(caller: &Caller) -> Result<axum::Json<ClusterStatus>, Problem> {
 #[utoipa::path(
     get, path = "/v1/cluster", tag = "overview", responses((status = 200, body = Object))
 )]
-pub(crate) async fn cluster_status(caller: Caller) -> Result<axum::Json<ClusterStatus>, Problem> {
+pub(crate) async fn cluster_status(caller: Caller) -> StatusReply {
     caller.session()?.stats().map_err(|refusal| Problem::about(refusal, "the cluster"))?;
     Ok(axum::Json(ClusterStatus::default()))
 }
@@ -62,10 +65,7 @@ pub(crate) async fn cluster_status(caller: Caller) -> Result<axum::Json<ClusterS
     post, path = "/v1/cluster/lead", tag = "overview", request_body = ClusterNode,
     responses((status = 200, body = Object))
 )]
-pub(crate) async fn lead_cluster(
-    caller: Caller,
-    Json(_): Json<ClusterNode>,
-) -> Result<axum::Json<ClusterStatus>, Problem> {
+pub(crate) async fn lead_cluster(caller: Caller, Json(_): Json<ClusterNode>) -> StatusReply {
     standalone(&caller)
 }
 
@@ -77,9 +77,6 @@ pub(crate) async fn lead_cluster(
     post, path = "/v1/cluster/remove", tag = "overview", request_body = ClusterNode,
     responses((status = 200, body = Object))
 )]
-pub(crate) async fn remove_cluster_node(
-    caller: Caller,
-    Json(_): Json<ClusterNode>,
-) -> Result<axum::Json<ClusterStatus>, Problem> {
+pub(crate) async fn remove_cluster_node(caller: Caller, Json(_): Json<ClusterNode>) -> StatusReply {
     standalone(&caller)
 }

@@ -261,20 +261,29 @@ async fn publish_body(
     let (parts, body) = request.into_parts();
     let said = PublishProperties::read(&parts.headers)?;
     let payload = input::read(&parts.headers, body, Limits::DEFAULT.body_bytes_max).await?;
+    let published = publish_one(caller, (to, name), &said, &payload, confirm.into()).await?;
+    Ok(Answer(Confirmed::new(&published).map_err(|refusal| Problem::about(refusal, name))?))
+}
+
+/// Publishes one message and waits for its confirm. An error refers to the destination as `name`.
+pub(crate) async fn publish_one(
+    caller: Caller,
+    (to, name): (Destination<'_>, &str),
+    said: &PublishProperties,
+    payload: &[u8],
+    level: ConfirmLevel,
+) -> Result<Published, Problem> {
     let mut session = caller.kept_session()?;
     said.check()?;
     let mut headers = Vec::new();
-    let properties = properties_of(Some(&said), &mut headers, session.now_ms());
-    let to = session.destination(to);
-    let is_durable = said.durable.unwrap_or(true);
-    let level = confirm.into();
-    let message = Outgoing { to, properties: &properties, payload: &payload, level, is_durable };
+    let properties = &properties_of(Some(said), &mut headers, session.now_ms());
+    let (to, is_durable) = (session.destination(to), said.durable.unwrap_or(true));
+    let message = Outgoing { to, properties, payload, level, is_durable };
     let outcome = publish(&mut session, &[message]).await.pop().unwrap_or(Err(Refusal::Closing));
     session.forget_destinations();
-    let confirmed = outcome.and_then(|published| Confirmed::new(&published));
-    let confirmed = confirmed.map_err(|refusal| Problem::about(refusal, name))?;
+    let published = outcome.map_err(|refusal| Problem::about(refusal, name))?;
     caller.keep(session);
-    Ok(Answer(confirmed))
+    Ok(published)
 }
 
 /// Publish a message to a queue

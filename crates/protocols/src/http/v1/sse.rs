@@ -21,7 +21,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use axum::response::{IntoResponse, Response};
 use courant::limits::VISIBILITY_MS_MAX;
 use courant::{
-    Cause, Lease, LiveMessage, Message, Session, SubscribeOptions, Subscribed, Tag,
+    Cause, Lease, LiveMessage, Message, MessageId, Session, SubscribeOptions, Subscribed, Tag,
     subscriber_queue,
 };
 use serde::Deserialize;
@@ -53,13 +53,7 @@ impl Format for Events {
         out.extend_from_slice(b"\n\n");
     }
 
-    fn live(
-        &self,
-        out: &mut Vec<u8>,
-        _: Tag,
-        message: &LiveMessage<'_>,
-        _: Option<courant::MessageId>,
-    ) {
+    fn live(&self, out: &mut Vec<u8>, _: Tag, message: &LiveMessage<'_>, _: Option<MessageId>) {
         out.extend_from_slice(b"data: ");
         received_live(message, |shown| write(out, &shown));
         out.extend_from_slice(b"\n\n");

@@ -17,8 +17,8 @@ use crate::publish::Scratch;
 use axum::extract::ws::close_code;
 use axum::response::Response;
 use courant::{
-    Alarm, Cause, ConfirmLevel, Destination, Lease, LiveMessage, Message, Outbox, Published,
-    Refusal, Session, Settling, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
+    Alarm, Cause, ConfirmLevel, Destination, Lease, LiveMessage, Message, MessageId, Outbox,
+    Published, Refusal, Session, Settling, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
 };
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
@@ -152,13 +152,7 @@ impl Format for Names {
         });
     }
 
-    fn live(
-        &self,
-        out: &mut Vec<u8>,
-        tag: Tag,
-        message: &LiveMessage<'_>,
-        _: Option<courant::MessageId>,
-    ) {
+    fn live(&self, out: &mut Vec<u8>, tag: Tag, message: &LiveMessage<'_>, _: Option<MessageId>) {
         self.with(tag, |subscription| {
             received_live(message, |message| write(out, &Told::Message { subscription, message }));
         });
@@ -427,12 +421,9 @@ impl Client {
         let verdicts: Vec<_> = ids.iter().map(|id| (id.selector(), verdict, "")).collect();
         let mut results = Vec::with_capacity(verdicts.len());
         self.session.settle_checked(&verdicts, &mut results).await;
-        let mut refused =
-            ids.iter().zip(results).filter_map(|(id, result)| Some((id, result.err()?)));
-        match refused.next() {
-            Some((id, refusal)) => Err(Problem::about(refusal, &id.to_string())),
-            None => Ok(()),
-        }
+        ids.iter().zip(results).try_for_each(|(id, result)| {
+            result.map(drop).map_err(|refusal| Problem::about(refusal, &id.to_string()))
+        })
     }
 
     /// Publishes a message. The response waits for the confirm level, but the next request does

@@ -1,6 +1,5 @@
 //! Bindings, including the implicit ones from the default exchange to every queue.
 
-use std::fmt::Write as _;
 use std::sync::Arc;
 
 use axum::Json;
@@ -12,6 +11,7 @@ use courant::{
     Refusal, Resource, Session, Target, split_label,
 };
 use courant_wire::amqp::{Field, Table};
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
@@ -75,13 +75,6 @@ impl Binding {
             }
         };
         labels.iter().map(|label| with_label(label)).collect()
-    }
-
-    fn with<'a>(
-        &'a self,
-        rule: &'a BindingRule<'a>,
-    ) -> (Resource<'a>, Resource<'a>, &'a BindingRule<'a>) {
-        (Resource::Exchange(&self.source), self.target(), rule)
     }
 
     fn target(&self) -> Resource<'_> {
@@ -159,17 +152,8 @@ fn filter_arguments(filter: &HeaderFilter<'_>) -> Map<String, Value> {
 
 /// Percent-encodes a text. `space` is the encoding of a space.
 fn escape(text: &str, space: &str) -> String {
-    let mut escaped = String::new();
-    for byte in text.bytes() {
-        match byte {
-            b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'.' | b'-' | b'_' => {
-                escaped.push(byte.into());
-            }
-            b' ' => escaped.push_str(space),
-            _ => _ = write!(escaped, "%{byte:02X}"),
-        }
-    }
-    escaped
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
+    utf8_percent_encode(text, ESCAPED).to_string().replace("%20", space)
 }
 
 /// Returns the declared bindings of a namespace, or those that begin or end at `of`.
@@ -316,6 +300,7 @@ pub(super) async fn delete(caller: Caller, Path(path): Path<Between>) -> Status 
         return Err(Problem::new(Refusal::ReservedName, detail.to_owned()));
     }
     let [key, label] = &binding.stored;
-    session.unbind_labeled(binding.with(&BindingRule::Key(key)), label).await?;
+    let (from, rule) = (Resource::Exchange(&binding.source), BindingRule::Key(key));
+    session.unbind_labeled((from, binding.target(), &rule), label).await?;
     Ok(StatusCode::NO_CONTENT)
 }
