@@ -49,7 +49,8 @@ impl Clocks {
     }
 }
 
-fn wall_ms() -> u64 {
+/// Returns the milliseconds since 1970.
+pub(crate) fn wall_ms() -> u64 {
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(wall.as_millis()).unwrap_or(u64::MAX)
 }

@@ -119,6 +119,7 @@ pub use session::subscribe::Subscribed;
 pub use session::subscriber::subscriber_queue;
 pub use session::transaction::{Targets, TransactionError};
 pub use stats::alarm::Alarm;
+pub use stats::audit;
 pub use stats::components::{Component, Components, Note, Reading};
 pub use stats::histogram::Histogram;
 pub use stats::losses::Reporter;

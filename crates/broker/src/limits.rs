@@ -39,3 +39,12 @@ pub const ROUTES_SHARED_MAX: usize = 128 * 1024;
 
 /// The number of the only shard of a standalone node.
 pub(crate) const SHARD: u16 = 0;
+
+/// The most stored users.
+pub const USERS_MAX: usize = 1_000_000;
+/// The most stored roles.
+pub const ROLES_MAX: usize = 100_000;
+/// The most tokens of a stored user.
+pub const TOKENS_PER_USER_MAX: usize = 16;
+/// The most bytes of the definition of a stored user or role.
+pub const ACCOUNT_BYTES_MAX: usize = 64 << 10;

@@ -86,6 +86,7 @@ pub use record::UsedKey;
 pub use record::WorkerKind;
 pub use record::{Back, Origin, Record};
 pub use refusal::{Closes, Refusal, Retry};
+pub use setting::accounts::{ACCOUNTS_FORMAT, Account, Accounts};
 pub use setting::definition::{Definition, LABEL_NOTE, NamespaceState, split_label};
 #[doc(hidden)]
 pub use setting::home::{HOME_FORMAT, Handled, Home, HomeChange};

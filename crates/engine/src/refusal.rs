@@ -123,6 +123,10 @@ catalog! {
     222 QueueExists "queue-exists" Nothing Changed "queue {} already exists" "choose another name" | "the queue already exists";
     223 NoSuchPush "no-such-push" Nothing Changed "push subscription {} does not exist" "list the push subscriptions to find the right name" | "the push subscription does not exist";
     224 BadPush "bad-push" Nothing Changed "invalid push subscription: {}" "see the push subscriptions reference for the options" | "invalid push subscription";
+    225 NoSuchUser "no-such-user" Nothing Changed "user {} does not exist" "list the users to find the right name" | "the user does not exist";
+    226 NoSuchRole "no-such-role" Nothing Changed "role {} does not exist" "list the roles to find the right name" | "the role does not exist";
+    227 NoSuchToken "no-such-token" Nothing Changed "token {} does not exist" "list the user's tokens to find the right name" | "the token does not exist";
+    228 AccessConflict "access-conflict" Nothing Changed "cannot change {}" "the message names the conflict" | "the change conflicts with the existing users or roles";
     300 NotAllowed "not-allowed" Nothing Never "permission denied for {}" "give the user a role that grants the permission" | "permission denied";
     301 BadCredentials "bad-credentials" Connection Changed "invalid user name, password, token or certificate" "check the credentials";
     302 LockedOut "locked-out" Connection Later "too many failed logins" "wait, then log in with the correct password or token";
@@ -133,6 +137,7 @@ catalog! {
     307 OriginNotAllowed "origin-not-allowed" Nothing Changed "requests from the origin {} are not allowed" "add the origin to http.origins" | "requests from this origin are not allowed";
     308 TakenOver "taken-over" Connection Changed "another client connected with the same client ID" "give each client a unique ID";
     309 TargetNotAllowed "target-not-allowed" Nothing Changed "push subscriptions may not connect to {}" "use another URL, or add its host to push.allow in the configuration" | "push subscriptions may not connect to this URL";
+    310 LoginUnavailable "login-unavailable" Connection Later "the broker cannot check credentials at the moment, because too many clients are logging in or it has not loaded its users" "try again shortly";
     400 MessageTooLarge "message-too-large" Nothing Changed "the message is too large" "send at most 16 MiB";
     401 TooManyTargets "too-many-targets" Nothing Changed "the message would be routed to too many queues" "spread the bindings across several exchanges";
     402 NothingWaiting "nothing-waiting" Nothing Later "queue {} has no ready messages" "try again later, or subscribe" | "the queue has no ready messages";

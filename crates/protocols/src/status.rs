@@ -94,6 +94,10 @@ statuses! {
     QueueExists             409 AlreadyExists      320 Connection UNSPECIFIED;
     NoSuchPush              404 NotFound           320 Connection UNSPECIFIED;
     BadPush                 400 InvalidArgument    320 Connection UNSPECIFIED;
+    NoSuchUser              404 NotFound           320 Connection UNSPECIFIED;
+    NoSuchRole              404 NotFound           320 Connection UNSPECIFIED;
+    NoSuchToken             404 NotFound           320 Connection UNSPECIFIED;
+    AccessConflict          409 FailedPrecondition 320 Connection UNSPECIFIED;
     NotAllowed              403 PermissionDenied   403 Channel    NOT_AUTHORIZED;
     BadCredentials          401 Unauthenticated    403 Connection CREDENTIALS;
     LockedOut               429 ResourceExhausted  403 Connection BANNED;
@@ -104,6 +108,7 @@ statuses! {
     OriginNotAllowed        403 PermissionDenied   403 Channel    UNSPECIFIED;
     TakenOver               400 InvalidArgument    320 Connection TAKEN_OVER;
     TargetNotAllowed        403 PermissionDenied   320 Connection UNSPECIFIED;
+    LoginUnavailable        503 Unavailable        320 Connection SERVER_UNAVAILABLE;
     MessageTooLarge         413 ResourceExhausted  406 Channel    TOO_LARGE;
     TooManyTargets          409 FailedPrecondition 406 Channel    UNSPECIFIED;
     NothingWaiting          404 NotFound           404 Channel    UNSPECIFIED;

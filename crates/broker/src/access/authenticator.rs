@@ -1,151 +1,211 @@
-//! Authenticates clients.
+//! Authenticates clients, and applies changes of users to their sessions.
 //!
 //! A password is checked in three steps. If `backoff.rs` rejects it, it is not examined. If it has
-//! been verified before, it is accepted. Otherwise it is hashed, with a limit on concurrent hashes.
-//! Unknown users are hashed and throttled like known ones, so a client cannot tell them apart.
-//! Tokens are too long to guess and are never throttled.
+//! been verified before, it is accepted. Otherwise it is hashed. Unknown users are hashed and
+//! throttled like known ones, so a client cannot tell them apart. Tokens are too long to guess and
+//! are never throttled.
 
-use super::Access;
+use super::backoff::Backoff;
 use super::credential::{Credentials, Digest, PasswordCheck};
-use super::source::Source;
-use crate::clock::Stopwatch;
-use crate::platform::threads;
+use super::directory::Directory;
+use super::hashing::Hashing;
+use super::stored::Update;
+use super::{Access, ListenerKind, Revoked, Source};
+use crate::clock::{Stopwatch, wall_ms};
 use courant_engine::{Principal, Refusal};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use std::collections::{BTreeSet, HashSet};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock};
-use tokio::sync::Semaphore;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::sync::SetOnce;
 
-/// The most passwords that are hashed concurrently. Each takes a core and 19 MiB.
-const HASHED_MAX: usize = 2;
+/// How long a login waits for the first copy of the stored users.
+const COPY_WAIT_MAX: Duration = Duration::from_secs(5);
+/// The interval between checks for expired tokens.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Holds the current users and authenticates clients against them.
-#[derive(Debug)]
+/// The names of the users that a change is about, or `None` for all users.
+pub(crate) type Affected = Option<HashSet<String>>;
+
+/// The sessions of one broker.
+pub(crate) trait Sessions: Send + Sync {
+    /// Gives the sessions of these users their current permissions, or closes them.
+    fn revoke(&self, affected: &Affected, revoked: &mut Revoked);
+}
+
+/// Holds the current users and authenticates clients against them. All brokers of a cluster node
+/// share one.
+#[derive(Default)]
 pub(crate) struct Authenticator {
-    access: RwLock<Arc<Access>>,
-    hashing: Arc<Semaphore>,
-    /// A per-process key, so that the cached password digests are useless elsewhere.
-    key: [u8; 32],
-    /// Serializes changes.
-    changing: Mutex<()>,
-    /// The authenticator that all shards of a cluster node share, and its clock.
-    node: OnceLock<(Arc<Authenticator>, Stopwatch)>,
+    directory: RwLock<Directory>,
+    /// Set once the stored users have been loaded.
+    has_copy: SetOnce<()>,
+    backoff: Mutex<Backoff>,
+    hashing: Hashing,
+    /// The brokers that use these users. The lock also serializes changes.
+    brokers: Mutex<Vec<Weak<dyn Sessions>>>,
+    /// The time at which a token expires, and its user, for the tokens that have been used.
+    expiries: Mutex<BTreeSet<(u64, String)>>,
+}
+
+impl std::fmt::Debug for Authenticator {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Authenticator")
+    }
 }
 
 impl Authenticator {
-    /// Creates an authenticator without users.
-    pub(crate) fn new() -> Result<Self, getrandom::Error> {
-        let mut key = [0; 32];
-        getrandom::fill(&mut key)?;
-        Ok(Self {
-            access: RwLock::default(),
-            hashing: Arc::new(Semaphore::new(HASHED_MAX)),
-            key,
-            changing: Mutex::new(()),
-            node: OnceLock::new(),
+    /// Returns the current users. Do not take a shard's lock while this is held.
+    pub(crate) fn directory(&self) -> RwLockReadGuard<'_, Directory> {
+        self.directory.read()
+    }
+
+    /// Applies all later changes to the sessions of a broker.
+    pub(crate) fn watch(&self, broker: Weak<dyn Sessions>) {
+        let mut brokers = self.brokers.lock();
+        brokers.retain(|it| it.strong_count() > 0);
+        brokers.push(broker);
+    }
+
+    /// Replaces the configured users and roles, and forgets all failed logins.
+    pub(crate) fn configure(&self, access: Access) -> Revoked {
+        self.change(|directory| {
+            (directory.config, *self.backoff.lock()) = (access, Backoff::default());
+            None
         })
     }
 
-    /// Lets `node` decide all logins, with its backoff and its limit on concurrent hashes. It must
-    /// have the same users.
-    pub(crate) fn delegate_to(&self, node: Arc<Self>, started: Stopwatch) {
-        let _ = self.node.set((node, started));
+    /// Updates the stored users and roles, unless the copy is already newer.
+    pub(crate) fn update(&self, update: Update) {
+        if self.directory().version < Some(update.version) {
+            let parsed = update.parse();
+            self.change(|directory| parsed.apply(directory));
+            let _ = self.has_copy.set(());
+        }
     }
 
-    /// Returns the current users.
-    pub(crate) fn access(&self) -> Arc<Access> {
-        Arc::clone(&self.access.read().unwrap_or_else(PoisonError::into_inner))
+    /// Changes the users first, so that no new login gets the old permissions, and then the
+    /// sessions.
+    fn change(&self, edit: impl FnOnce(&mut Directory) -> Affected) -> Revoked {
+        let (brokers, mut revoked) = (self.brokers.lock(), Revoked::default());
+        let affected = edit(&mut self.directory.write());
+        brokers.iter().filter_map(Weak::upgrade).for_each(|it| it.revoke(&affected, &mut revoked));
+        revoked
     }
 
-    /// Replaces the users.
-    pub(crate) fn replace(&self, access: Arc<Access>) {
-        *self.access.write().unwrap_or_else(PoisonError::into_inner) = access;
-    }
-
-    /// Returns the lock that must be held while the users are changed.
-    pub(super) fn change(&self) -> MutexGuard<'_, ()> {
-        self.changing.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Returns the client's principal, or the reason why the login fails. `now_ms` is called
-    /// lazily.
+    /// Returns the client's principal, or the reason why the login fails. The backoff measures time
+    /// with `now_ms`.
     pub(crate) async fn login(
-        &self,
+        self: &Arc<Self>,
         credentials: &Credentials<'_>,
-        source: IpAddr,
+        (listener, address): (ListenerKind, IpAddr),
         now_ms: impl Fn() -> u64,
     ) -> Result<Arc<Principal>, Refusal> {
-        let node = self.node.get();
-        let this = node.map_or(self, |(it, _)| &**it);
-        let now_ms = move || node.map_or_else(&now_ms, |(_, started)| started.passed_ms());
-        let access = this.access();
+        if !self.has_copy.initialized() && !self.is_configured(credentials) {
+            let copy = tokio::time::timeout(COPY_WAIT_MAX, self.has_copy.wait()).await;
+            copy.map_err(|_| Refusal::LoginUnavailable)?;
+        }
+        let open = self.directory().open_principal();
+        // These clients send a default user name and password if they were given none.
+        let is_ignored =
+            open.is_some() && matches!(listener, ListenerKind::Amqp | ListenerKind::Mqtt);
         match *credentials {
-            Credentials::None if access.is_empty() && source.to_canonical().is_loopback() => {
-                Ok(Arc::clone(&access.unrestricted))
+            _ if is_ignored || matches!(credentials, Credentials::None) => {
+                let local = open.filter(|_| address.to_canonical().is_loopback());
+                local.ok_or(Refusal::CredentialsRequired)
             }
-            Credentials::None => Err(Refusal::CredentialsRequired),
-            _ if access.is_empty() => Err(Refusal::BadCredentials),
-            Credentials::Token(token) => {
-                let shown = Digest::of(token.as_bytes());
-                // Compare with every token, so that the time does not depend on the match.
-                let mut found = None;
-                for (digest, principal) in &access.tokens {
-                    if *digest == shown {
-                        found = Some(Arc::clone(principal));
-                    }
-                }
-                found.ok_or(Refusal::BadCredentials)
-            }
+            Credentials::Token(token) => self.token(None, token).ok_or(Refusal::BadCredentials),
             Credentials::Certificate(user) => {
-                let found = access.users.get(user).and_then(|user| user.certified.clone());
-                found.ok_or(Refusal::BadCredentials)
+                self.directory().certified(user).ok_or(Refusal::BadCredentials)
             }
-            Credentials::Password { user, password } => {
-                let shown = (user, password);
-                let principal = this.password(&access, shown, source.into(), &now_ms).await;
-                if principal.is_ok() {
-                    access.backoff().succeeded(source.into(), user, now_ms());
+            Credentials::Password { user, password } if open.is_none() => {
+                match self.token(Some(user), password) {
+                    Some(principal) => Ok(principal),
+                    None => self.password(user, password, (listener, address.into()), now_ms).await,
                 }
-                principal
+            }
+            _ => Err(Refusal::BadCredentials),
+        }
+    }
+
+    /// Returns true if the result of a login does not depend on the stored users.
+    fn is_configured(&self, credentials: &Credentials<'_>) -> bool {
+        let config = &self.directory().config;
+        match *credentials {
+            Credentials::None => !config.is_empty(),
+            Credentials::Token(it) => config.table.token(&Digest::of(it.as_bytes()).0).is_some(),
+            Credentials::Password { user, .. } | Credentials::Certificate(user) => {
+                config.table.users.contains_key(user)
+            }
+        }
+    }
+
+    /// Logs in with a token, which must belong to `user` if that is given.
+    fn token(self: &Arc<Self>, user: Option<&str>, token: &str) -> Option<Arc<Principal>> {
+        let (directory, digest) = (self.directory(), Digest::of(token.as_bytes()).0);
+        let (owner, token) = directory.token(&digest)?;
+        let principal = directory.admit(user.unwrap_or(owner), digest)?;
+        if let Some(expires_ms) = token.expires {
+            let mut expiries = self.expiries.lock();
+            if expiries.is_empty() {
+                tokio::spawn(Self::end_expired(Arc::downgrade(self)));
+            }
+            expiries.insert((expires_ms, principal.name.clone()));
+        }
+        Some(principal)
+    }
+
+    /// Closes the sessions whose tokens expire. Returns when there are no more such tokens.
+    async fn end_expired(this: Weak<Self>) -> Option<()> {
+        loop {
+            tokio::time::sleep(EXPIRY_INTERVAL).await;
+            let this = this.upgrade()?;
+            let mut expiries = this.expiries.lock();
+            let later = expiries.split_off(&(wall_ms(), String::new()));
+            let (expired, is_last) =
+                (std::mem::replace(&mut *expiries, later), expiries.is_empty());
+            drop(expiries);
+            if !expired.is_empty() {
+                this.change(|_| Some(expired.into_iter().map(|(_, user)| user).collect()));
+            }
+            if is_last {
+                return None;
             }
         }
     }
 
     async fn password(
         &self,
-        access: &Access,
-        (user, password): (&str, &str),
-        source: Source,
+        user: &str,
+        password: &str,
+        (listener, source): (ListenerKind, Source),
         now_ms: impl Fn() -> u64,
     ) -> Result<Arc<Principal>, Refusal> {
-        let found = access.users.get(user).and_then(|user| user.password.as_ref());
-        let without_hashing = || {
-            if let Some(refusal) = access.backoff().refusal(source, (user, password), now_ms()) {
-                return Some(Err(refusal));
-            }
-            let (_, principal) = found.filter(|(check, _)| check.is_known(&self.key, password))?;
-            Some(Ok(Arc::clone(principal)))
+        let found = self.directory().password(user);
+        // A new password starts without the lockouts and the rejected guesses of the old one.
+        let account = (user, found.as_ref().map(PasswordCheck::id));
+        let decided = || match self.backoff.lock().refusal(source, (account, password), now_ms()) {
+            Some(refusal) => Some(Err(refusal)),
+            None => found.as_ref().is_some_and(|it| it.is_known(password)).then_some(Ok(true)),
         };
-        if let Some(decided) = without_hashing() {
-            return decided;
-        }
-        // The semaphore is never closed.
-        let permit = Arc::clone(&self.hashing).acquire_owned().await;
-        let permit = permit.map_err(|_| Refusal::Closing)?;
-        // During the wait, other logins may have verified this password or caused a lockout.
-        if let Some(decided) = without_hashing() {
-            return decided;
-        }
-        let check: PasswordCheck = found.map_or(&access.nobody, |(check, _)| check).clone();
-        let (key, shown) = (self.key, password.to_owned());
-        let is_right = threads::blocking(move || {
-            let _permit = permit;
-            check.verify(&key, &shown)
-        });
-        let is_right = is_right.await;
-        let Some((_, principal)) = found.filter(|_| is_right) else {
-            access.backoff().failed(source, (user, password), now_ms());
+        let check = found.clone().unwrap_or_else(|| self.directory().config.nobody.clone());
+        let is_right = match decided() {
+            Some(result) => result?,
+            None if check.is_cheap() => check.verify(password),
+            None => {
+                let shown = password.to_owned();
+                self.hashing.run((listener, source), decided, move || check.verify(&shown)).await?
+            }
+        };
+        let Some(id) = account.1.filter(|_| is_right) else {
+            self.backoff.lock().failed(source, (account, password), now_ms());
             return Err(Refusal::BadCredentials);
         };
-        Ok(Arc::clone(principal))
+        self.backoff.lock().succeeded(source, account, now_ms());
+        self.directory().admit(user, id).ok_or(Refusal::BadCredentials)
     }
 }
+
+/// The authenticator of a cluster node, and the clock of its backoff.
+pub(crate) type Shared = (Arc<Authenticator>, Stopwatch);

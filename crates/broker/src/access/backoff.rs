@@ -9,13 +9,13 @@
 //!    are locked out there. This slows down trying many names without affecting working clients.
 //!
 //! Attempts during a lockout do not extend it. The number of tracked users and sources is limited,
-//! and the least recently active entry is evicted first.
+//! and the least recently active entries are evicted first.
 
 use super::source::Source;
 use courant_engine::Refusal;
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, Hash};
 
 /// The most entries that are tracked.
 const REMEMBERED_MAX: usize = 16_384;
@@ -69,7 +69,7 @@ impl Backoff {
     pub(super) fn refusal(
         &self,
         source: Source,
-        (user, password): (&str, &str),
+        (user, password): (impl Hash, &str),
         now_ms: u64,
     ) -> Option<Refusal> {
         let own = self.entries.get(&self.key(source, Some(user)));
@@ -78,14 +78,19 @@ impl Backoff {
         }
         let strangers = match own {
             Some(Entry { has_logged_in: true, .. }) => None,
-            _ => self.entries.get(&self.key(source, None)),
+            _ => self.entries.get(&self.key(source, None::<()>)),
         };
         let has_to_wait = own.into_iter().chain(strangers).any(|it| it.waits_until_ms > now_ms);
         has_to_wait.then_some(Refusal::LockedOut)
     }
 
     /// Records a wrong password.
-    pub(super) fn failed(&mut self, source: Source, (user, password): (&str, &str), now_ms: u64) {
+    pub(super) fn failed(
+        &mut self,
+        source: Source,
+        (user, password): (impl Hash, &str),
+        now_ms: u64,
+    ) {
         let password = self.keys.hash_one(password);
         let own = self.entry(self.key(source, Some(user)));
         if own.refused.contains(&password) {
@@ -98,28 +103,29 @@ impl Backoff {
         own.refused.push(password);
         own.guessed(FREE_OF_USER, now_ms);
         if !own.has_logged_in {
-            self.entry(self.key(source, None)).guessed(FREE_OF_STRANGERS, now_ms);
+            self.entry(self.key(source, None::<()>)).guessed(FREE_OF_STRANGERS, now_ms);
         }
     }
 
     /// Records a successful login, which clears the guesses for this user at this source.
-    pub(super) fn succeeded(&mut self, source: Source, user: &str, now_ms: u64) {
+    pub(super) fn succeeded(&mut self, source: Source, user: impl Hash, now_ms: u64) {
         let own = self.entry(self.key(source, Some(user)));
         (own.guesses, own.waits_until_ms) = (0, 0);
         (own.last_ms, own.has_logged_in) = (now_ms, true);
     }
 
     /// Returns the key for a user at a source. `None` stands for all who never logged in there.
-    fn key(&self, source: Source, user: Option<&str>) -> u64 {
+    fn key(&self, source: Source, user: Option<impl Hash>) -> u64 {
         self.keys.hash_one((source, user))
     }
 
     fn entry(&mut self, key: u64) -> &mut Entry {
         if self.entries.len() >= REMEMBERED_MAX && !self.entries.contains_key(&key) {
-            let oldest = self.entries.iter().min_by_key(|(_, entry)| entry.last_ms);
-            if let Some(oldest) = oldest.map(|(key, _)| *key) {
-                self.entries.remove(&oldest);
-            }
+            // Evicting many at once keeps the cost per login constant.
+            let mut ages: Vec<_> =
+                self.entries.iter().map(|(key, it)| (it.last_ms, *key)).collect();
+            let (_, &mut oldest_kept, _) = ages.select_nth_unstable(REMEMBERED_MAX / 8);
+            self.entries.retain(|key, it| (it.last_ms, *key) >= oldest_kept);
         }
         self.entries.entry(key).or_default()
     }
@@ -141,8 +147,9 @@ mod tests {
         let mut guess = |backoff: &mut Backoff, now| {
             backoff.failed(here, ("alice", &guesses.next().unwrap()), now);
         };
-        let refusal =
-            |backoff: &Backoff, source, user, now| backoff.refusal(source, (user, "right"), now);
+        let refusal = |backoff: &Backoff, source, user: &str, now| {
+            backoff.refusal(source, (user, "right"), now)
+        };
         for _ in 0..FREE_OF_USER {
             assert_eq!(refusal(&backoff, here, "alice", now), None);
             guess(&mut backoff, now);
@@ -206,7 +213,7 @@ mod tests {
         for nth in 0..u32::try_from(REMEMBERED_MAX / 2).unwrap() + 10 {
             backoff.failed(source(nth), ("alice", "guess"), u64::from(nth));
         }
-        assert_eq!(backoff.entries.len(), REMEMBERED_MAX);
+        assert_eq!(backoff.entries.len(), REMEMBERED_MAX - REMEMBERED_MAX / 8 + 20);
         for nth in 0..2 * REFUSED_MAX {
             backoff.failed(source(0), ("alice", &nth.to_string()), 0);
         }

@@ -12,7 +12,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, STANDARD_NO_PAD as BASE64_UNPADDED};
 use sha2::{Digest as _, Sha256, Sha512};
 use std::fmt::{self, Write as _};
-use std::sync::{Arc, OnceLock};
+use std::hash::{BuildHasher as _, RandomState};
+use std::sync::{Arc, LazyLock, OnceLock};
 use subtle::ConstantTimeEq;
 use thiserror::Error;
 
@@ -20,6 +21,8 @@ use thiserror::Error;
 const MEMORY_KIB_MAX: u32 = 1 << 20;
 /// The most PBKDF2 rounds for one password, which take a few seconds.
 const ROUNDS_MAX: u32 = 10_000_000;
+/// The most PBKDF2 rounds that are computed on a network thread. Mosquitto uses 101 or 1,000.
+const CHEAP_ROUNDS_MAX: u32 = 1_000;
 /// The maximum length of a password.
 const PASSWORD_BYTES_MAX: usize = 1024;
 /// The longest salt of an argon2 hash.
@@ -161,15 +164,9 @@ impl PartialEq for Digest {
     }
 }
 
-impl fmt::Debug for Digest {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Digest")
-    }
-}
-
 /// A stored password hash. It is cheap to clone.
 #[derive(Clone)]
-pub(super) struct PasswordCheck(Arc<Check>);
+pub(crate) struct PasswordCheck(Arc<Check>);
 
 /// The prefix of a `RabbitMQ` hash, which is the salt and the SHA-256 of salt and password in
 /// hexadecimal. Such a hash is easy to brute-force, so new passwords get a stronger one.
@@ -267,28 +264,20 @@ fn argon2_matches(hash: &PasswordHash, salt: &[u8], password: &str) -> Option<bo
 
 struct Check {
     hash: Hash,
+    id: [u8; 32],
     /// The digest of the password, once it has been verified.
     verified: OnceLock<Digest>,
 }
 
-impl fmt::Debug for PasswordCheck {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("PasswordCheck")
-    }
-}
-
-impl PasswordCheck {
+impl Hash {
     /// Parses a PHC string, or a hash from `RabbitMQ` or Mosquitto.
-    pub(super) fn new(text: &str) -> Result<Self, HashError> {
-        let verified = OnceLock::new();
+    fn parse(text: &str) -> Result<Self, HashError> {
         if let Some(hex) = text.strip_prefix(RABBITMQ) {
-            let hash = Hash::rabbitmq(hex).ok_or(HashError::Syntax)?;
-            return Ok(Self(Arc::new(Check { hash, verified })));
+            return Self::rabbitmq(hex).ok_or(HashError::Syntax);
         }
         for begin in MOSQUITTO {
             if let Some(rest) = text.strip_prefix(begin) {
-                let hash = Hash::mosquitto(rest, begin == MOSQUITTO[0])?;
-                return Ok(Self(Arc::new(Check { hash, verified })));
+                return Self::mosquitto(rest, begin == MOSQUITTO[0]);
             }
         }
         let (text, long_salt) = match split_long_salt(text) {
@@ -306,41 +295,63 @@ impl PasswordCheck {
         if hash.hash.is_none() || hash.salt.is_none() {
             return Err(HashError::Syntax);
         }
-        let hash = match long_salt {
-            Some(salt) => Hash::Argon2LongSalt(Box::new(hash), salt),
-            None => Hash::Argon2(Box::new(hash)),
-        };
-        Ok(Self(Arc::new(Check { hash, verified })))
+        Ok(match long_salt {
+            Some(salt) => Self::Argon2LongSalt(Box::new(hash), salt),
+            None => Self::Argon2(Box::new(hash)),
+        })
     }
+}
 
-    /// Returns a hash that no password matches.
-    pub(super) fn of_nobody() -> Self {
+/// Returns a hash that no password matches.
+impl Default for PasswordCheck {
+    fn default() -> Self {
         // invariant: the constant is a PHC string, as a test shows
         Self::new(NOBODY).expect("a PHC string")
+    }
+}
+
+impl PasswordCheck {
+    pub(crate) fn new(text: &str) -> Result<Self, HashError> {
+        let (hash, id) = (Hash::parse(text)?, Digest::of_parts(&[b"password", text.as_bytes()]).0);
+        Ok(Self(Arc::new(Check { hash, id, verified: OnceLock::new() })))
+    }
+
+    /// Returns a value that changes with the hash.
+    pub(super) fn id(&self) -> [u8; 32] {
+        self.0.id
+    }
+
+    /// Returns true if [`Self::verify`] takes less than about a millisecond.
+    pub(super) fn is_cheap(&self) -> bool {
+        match self.0.hash {
+            Hash::Argon2(_) | Hash::Argon2LongSalt(..) => false,
+            Hash::RabbitMq(..) => true,
+            Hash::Mosquitto { rounds, .. } => rounds <= Some(CHEAP_ROUNDS_MAX),
+        }
     }
 
     /// Returns true if this password has been verified before. This is fast, but false is
     /// inconclusive.
-    pub(super) fn is_known(&self, key: &[u8; 32], password: &str) -> bool {
-        self.0.verified.get().is_some_and(|verified| *verified == remembered(key, password))
+    pub(super) fn is_known(&self, password: &str) -> bool {
+        self.0.verified.get().is_some_and(|verified| *verified == remembered(password))
     }
 
-    /// Returns true if the password is correct. This is slow, so do not call it on a network
-    /// thread.
-    pub(super) fn verify(&self, key: &[u8; 32], password: &str) -> bool {
-        if password.len() > PASSWORD_BYTES_MAX {
-            return false;
-        }
-        let is_right = self.0.hash.is_of(password);
+    /// Returns true if the password is correct. Unless the hash is cheap, do not call this on a
+    /// network thread.
+    pub(crate) fn verify(&self, password: &str) -> bool {
+        let is_right = password.len() <= PASSWORD_BYTES_MAX && self.0.hash.is_of(password);
         if is_right {
-            let _ = self.0.verified.set(remembered(key, password));
+            let _ = self.0.verified.set(remembered(password));
         }
         is_right
     }
 }
 
-fn remembered(key: &[u8; 32], password: &str) -> Digest {
-    Digest::of_parts(&[key, password.as_bytes()])
+fn remembered(password: &str) -> Digest {
+    // The standard library takes the keys of `RandomState` from the operating system.
+    static KEY: LazyLock<[[u8; 8]; 2]> =
+        LazyLock::new(|| [0, 1].map(|it| RandomState::new().hash_one(it).to_le_bytes()));
+    Digest::of_parts(&[KEY.as_flattened(), password.as_bytes()])
 }
 
 #[cfg(test)]
@@ -349,15 +360,14 @@ mod tests {
 
     #[test]
     fn a_password_is_what_was_hashed() {
-        let key = [7; 32];
         let check = PasswordCheck::new(&hash_password("correct horse").unwrap()).unwrap();
-        assert!(!check.is_known(&key, "correct horse"));
-        assert!(!check.verify(&key, "wrong horse"));
-        assert!(!check.is_known(&key, "wrong horse"));
-        assert!(check.verify(&key, "correct horse"));
-        assert!(check.is_known(&key, "correct horse"));
-        assert!(!check.is_known(&key, "wrong horse"));
-        assert!(!PasswordCheck::of_nobody().verify(&key, "nobody"));
+        assert!(!check.is_known("correct horse"));
+        assert!(!check.verify("wrong horse"));
+        assert!(!check.is_known("wrong horse"));
+        assert!(check.verify("correct horse"));
+        assert!(check.is_known("correct horse"));
+        assert!(!check.is_known("wrong horse"));
+        assert!(!PasswordCheck::default().verify("nobody"));
         assert_ne!(hash_password("x").unwrap(), hash_password("x").unwrap(), "salted");
     }
 
@@ -382,8 +392,8 @@ mod tests {
             ),
         ] {
             let check = PasswordCheck::new(hash).expect(hash);
-            assert!(check.verify(&[7; 32], password), "{hash}");
-            assert!(!check.verify(&[7; 32], "wrong"), "{hash}");
+            assert!(check.verify(password), "{hash}");
+            assert!(!check.verify("wrong"), "{hash}");
         }
     }
 
@@ -412,10 +422,10 @@ mod tests {
     fn tokens_are_new_and_known_by_their_hash() {
         let (one, two) = (new_token().unwrap(), new_token().unwrap());
         assert_ne!(one, two);
-        assert_eq!(Digest::from_hex(&one.hash), Some(Digest::of(one.token.as_bytes())));
-        assert_ne!(Digest::from_hex(&one.hash), Some(Digest::of(two.token.as_bytes())));
+        assert!(Digest::from_hex(&one.hash) == Some(Digest::of(one.token.as_bytes())));
+        assert!(Digest::from_hex(&one.hash) != Some(Digest::of(two.token.as_bytes())));
         for text in ["", "abc", &"g".repeat(64), &"a".repeat(63), &"a".repeat(66)] {
-            assert_eq!(Digest::from_hex(text), None, "{text}");
+            assert!(Digest::from_hex(text).is_none(), "{text}");
         }
     }
 

@@ -245,6 +245,7 @@ impl Session {
             outbox.close_by_admin();
             outbox.flush();
         }
+        self.reporter.audit_done("close", format!("connection:{id}"));
         let (administrator, client) = (&self.reporter.party.user, first.client());
         tracing::info!(
             administrator,

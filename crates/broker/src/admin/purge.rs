@@ -22,9 +22,11 @@ impl Session {
                 begun => break begun?,
             }
         };
-        if let Some(ticket) = ticket {
-            self.outbox.committed(ticket).await?;
-        }
+        let audit = self.reporter.audit("purge", format!("queue:{queue}"));
+        audit.end(match ticket {
+            Some(ticket) => self.outbox.committed(ticket).await,
+            None => Ok(()),
+        })?;
         // A short queue is empty when this returns.
         if self.shard.work_step() {
             self.shard.ticks.wake();

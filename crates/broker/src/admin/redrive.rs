@@ -16,6 +16,7 @@ use crate::options::partition::Boxed;
 use crate::platform::threads;
 use crate::session::Session;
 use crate::shard::Shard;
+use crate::stats::audit::Audit;
 use courant_engine::{MessageId, MessageState, Properties, Refusal, RouteBy, Seen};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -143,12 +144,14 @@ impl Session {
     /// Waits until the moves are on disk, and reports the messages that were not moved.
     pub(super) async fn moved(
         &mut self,
-        queue: &str,
+        (action, queue): (&'static str, &str),
         messages: &[MessageId],
         results: Result<Vec<Result<(), Refusal>>, Refusal>,
     ) -> Result<AdminAnswer, Refused> {
         let results = results.map_err(|refusal| Refused::about(refusal, queue))?;
-        let synced = self.sync_settles().await;
+        let mut audit = Audit::new(&self.reporter.party);
+        audit.add(results.contains(&Ok(())).then(|| (action, format!("queue:{queue}"))));
+        let synced = audit.end(self.sync_settles().await);
         synced.map_err(|refusal| Refused::about(refusal, queue))?;
         let failed = messages.iter().zip(&results).filter_map(|(id, it)| Some((*id, it.err()?)));
         let failed: Vec<_> = failed.collect();
@@ -185,6 +188,7 @@ impl Session {
         }
         let worker =
             self.detached().and_then(|it| it.redrive(queue, chosen.messages.clone(), rate));
+        let worker = self.reporter.audit("redrive", format!("queue:{queue}")).end(worker);
         Ok(AdminAnswer::Redriven(chosen, Some(worker.map_err(refused)?)))
     }
 
@@ -208,7 +212,7 @@ impl Session {
             // The last step takes its time too, so that consecutive requests keep the rate.
             tokio::time::sleep(pace(rate).1).await;
         }
-        self.moved(queue, messages, moved.map(|()| results)).await
+        self.moved(("redrive", queue), messages, moved.map(|()| results)).await
     }
 
     /// Moves messages in steps, and passes the results of each step to `note`.

@@ -3,8 +3,9 @@
 use crate::delivery::link::calls;
 use crate::session::Session;
 use crate::session::settle_by_id::page_loaded;
+use crate::stats::audit::Audit;
 use courant_engine::{Decided, Effects, Engine, Record, Refusal, SessionId, Since};
-use courant_storage::{Purpose, Ticket, Urgency};
+use courant_storage::{Purpose, Urgency};
 use std::sync::Arc;
 
 /// Records that are written atomically.
@@ -22,15 +23,14 @@ impl Session {
         // Include the messages that were acknowledged before this call.
         self.sync_settles().await?;
         let mut messages = 0;
-        let ticket = self.decide(|engine, session, effects| {
+        let decided = self.decide(|engine, session, effects| {
             let decided = engine.admit_rewind(session, (queue, since), effects)?;
             Ok(decided.map(|(count, record)| {
                 messages = count;
                 vec![record]
             }))
         });
-        let ticket = ticket.await?;
-        self.outbox.committed(ticket).await?;
+        decided.await?;
         Ok(messages)
     }
 
@@ -60,23 +60,22 @@ impl Session {
             shard.protect_from_migration(engine, name, open);
         })
         .await?;
-        let ticket = self.decide(|engine, session, effects| {
+        let decided = self.decide(|engine, session, effects| {
             let decided = engine.admit_fork(session, (queue, since), name, effects)?;
             Ok(decided.map(Vec::from))
         });
-        let ticket = ticket.await?;
-        self.outbox.committed(ticket).await?;
+        decided.await?;
         let counts = self.inspect(name)?;
         Ok(counts.ready + counts.delayed + counts.leased)
     }
 
     /// Runs `decide` until the queue chunks that it needs are in memory, and writes its records
-    /// atomically.
+    /// atomically. Returns once they are committed.
     async fn decide(
         &mut self,
         mut decide: impl FnMut(&mut Engine, SessionId, &mut Effects) -> Decided<Records>,
-    ) -> Result<Ticket, Refusal> {
-        let shard = Arc::clone(&self.shard);
+    ) -> Result<(), Refusal> {
+        let (shard, mut audit) = (Arc::clone(&self.shard), Audit::new(&self.reporter.party));
         loop {
             let loaded = shard.loaded.notified();
             let decided = shard.update_with(&mut self.touched, |state| {
@@ -85,6 +84,7 @@ impl Session {
                 let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
                     decided = decide(&mut state.engine, self.id, &mut state.effects);
                     for record in decided.iter().flatten().flatten() {
+                        audit.add(state.engine.audited(record));
                         shard.put(open, state.engine.number(), record);
                     }
                 })?;
@@ -95,7 +95,7 @@ impl Session {
                 Ok(is_decided.then_some(ticket))
             })?;
             match decided {
-                Ok(Some(ticket)) => return Ok(ticket),
+                Ok(Some(ticket)) => return audit.end(self.outbox.committed(ticket).await),
                 Ok(None) => page_loaded(loaded).await?,
                 Err(Refusal::TooManyInFlight) => self.log_room().await,
                 Err(refusal) => return Err(refusal),

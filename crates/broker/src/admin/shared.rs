@@ -12,6 +12,7 @@ use crate::error::Refused;
 use crate::options::partition::Partition;
 use crate::session::Session;
 use crate::shard::Shard;
+use crate::stats::audit::Audit;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Name, NamespaceState, PolicyRule, Refusal, Topology};
 use futures_util::future::join_all;
@@ -38,7 +39,11 @@ impl Session {
             return self.change_one(change).await;
         };
         self.shard.lock().engine.permit_change(self.id, &change)?;
-        partition.declare_namespace(name).await
+        // The shards declare it without a user, so only this session can log that.
+        let mut audit = Audit::new(&self.reporter.party);
+        let is_new = self.shard.lock().engine.namespace_state(name).is_none_or(|it| it.is_deleted);
+        audit.add(is_new.then(|| ("declare", format!("namespace:{name}"))));
+        audit.end(partition.declare_namespace(name).await)
     }
 
     /// Returns the metadata of the session's namespace, which is a JSON object.

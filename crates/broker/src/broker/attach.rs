@@ -11,7 +11,7 @@ use crate::memory::pool::UserMemory;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
 use crate::shard::Shard;
-use crate::stats::losses::{Loss, Reporter};
+use crate::stats::losses::{Loss, Party, Reporter};
 use courant_engine::{Engine, Presence, Principal, Refusal, SessionId};
 use std::sync::{Arc, Weak};
 
@@ -97,7 +97,7 @@ impl Broker {
     ) -> Result<Session, Refusal> {
         let client = outlet.client();
         self.let_in(outlet, |engine| {
-            let current = self.inner.authenticator.access().current(principal);
+            let current = self.authenticator().directory().current(principal);
             let principal = current.ok_or(Refusal::AccessRevoked)?.of_client(&client.id);
             if !principal.may_enter(namespace) {
                 let loss = Loss::Denied { protocol: client.door, permission: "any" };
@@ -154,15 +154,19 @@ impl Broker {
         let (id, reporter, outbox, account) = {
             let mut state = shard.lock_intact()?;
             let id = attach(&mut state.engine)?;
-            let (user, namespace) = state.engine.owner_of(id).ok_or(Refusal::Closing)?;
+            let (principal, _, namespace) =
+                state.engine.principal_of(id).ok_or(Refusal::Closing)?;
+            let user = &principal.name;
             let account = state.accounts.of(namespace.as_str());
-            let memory = is_remote.then(|| self.memory_of(namespace.as_str(), &user));
+            let memory = is_remote.then(|| self.memory_of(namespace.as_str(), user));
             let share =
                 Share::new(&self.inner.budget, Arc::clone(&account), memory.unwrap_or_default());
             let outbox = Outbox::new(SHARD, outlet, Arc::clone(&shard.alarms), share, now_ms);
             outbox.belongs_to(Arc::downgrade(shard) as Weak<Shard>, id);
             state.join(id, Arc::clone(&outbox));
-            let party = Arc::new(outbox.client().party(&user, namespace.as_str()));
+            let credential = self.authenticator().directory().credential(&principal);
+            let party =
+                Arc::new(Party { credential, ..outbox.client().party(user, namespace.as_str()) });
             let reporter = Reporter {
                 losses: Arc::clone(&shard.losses),
                 party,

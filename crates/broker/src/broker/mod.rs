@@ -12,7 +12,8 @@ mod push;
 mod shards;
 mod status;
 
-use crate::access::{self, Access, Authenticator, Credentials, Revoked};
+use crate::access::authenticator::Authenticator;
+use crate::access::{Access, Credentials, ListenerKind, Revoked};
 use crate::jobs::Jobs;
 use crate::memory::budget::Budget;
 use crate::options::Options;
@@ -21,6 +22,7 @@ use crate::persistent::Persistent;
 use crate::shard::Shard;
 use courant_engine::{Principal, Refusal};
 use courant_storage::Recovered;
+use courant_wire::admin as model;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::runtime::Handle;
@@ -59,7 +61,6 @@ struct Inner {
     shard: Arc<Shard>,
     jobs: Arc<Jobs>,
     budget: Arc<Budget>,
-    authenticator: Authenticator,
     persistent: Arc<Persistent>,
     connections: shards::Connections,
     /// In seconds since 1970, or 0 without a certificate.
@@ -92,8 +93,8 @@ impl Broker {
         Arc::clone(&self.inner.persistent)
     }
 
-    pub(crate) fn authenticator(&self) -> &Authenticator {
-        &self.inner.authenticator
+    pub(crate) fn authenticator(&self) -> &Arc<Authenticator> {
+        self.inner.shard.authenticator()
     }
 
     #[cfg(feature = "testing")]
@@ -124,48 +125,55 @@ impl Broker {
         credentials: &Credentials<'_>,
         source: IpAddr,
     ) -> Result<Arc<Principal>, Refusal> {
-        let clock = &self.inner.shard.clock;
-        self.inner.authenticator.login(credentials, source, || clock.now_ms()).await
+        self.login_on(ListenerKind::Native, credentials, source).await
+    }
+
+    /// Like [`Self::login`], for a client of a listener. The listeners take turns at slow password
+    /// hashes. While there are no users, the credentials of AMQP and MQTT clients are ignored.
+    pub async fn login_on(
+        &self,
+        listener: ListenerKind,
+        credentials: &Credentials<'_>,
+        source: IpAddr,
+    ) -> Result<Arc<Principal>, Refusal> {
+        let Shard { clock, users, .. } = &*self.inner.shard;
+        let now_ms = || users.node.get().map_or_else(|| clock.now_ms(), |it| it.1.passed_ms());
+        self.authenticator().login(credentials, (listener, source), now_ms).await
     }
 
     /// Returns a user's permissions without a login, or `None` if the user no longer exists.
     pub fn principal(&self, user: &str) -> Option<Arc<Principal>> {
-        self.inner.authenticator.access().principal(user)
+        self.authenticator().directory().principal(user)
     }
 
     /// Returns the listener's anonymous user, if it admits clients from `source`. It must be used
     /// only for a client that has presented no credentials.
-    pub fn anonymous_user(
-        &self,
-        listener: crate::access::ListenerKind,
-        source: IpAddr,
-    ) -> Option<Arc<Principal>> {
-        self.inner.authenticator.access().anonymous_user(listener, source)
+    pub fn anonymous_user(&self, listener: ListenerKind, source: IpAddr) -> Option<Arc<Principal>> {
+        self.authenticator().directory().anonymous_user(listener, source)
     }
 
-    /// Returns true if any credentials are configured.
+    /// Returns true if clients have to log in.
     pub fn has_credentials(&self) -> bool {
-        !self.inner.authenticator.access().is_empty()
+        !self.authenticator().directory().is_open()
     }
 
     /// Returns all users, sorted by name.
     pub fn users(&self) -> Vec<UserReport> {
-        let access = self.inner.authenticator.access();
-        let state = self.inner.shard.lock();
-        let report = |(name, roles): (&String, &Vec<String>)| UserReport {
-            name: name.clone(),
-            roles: roles.clone(),
-            connections: state.engine.connections_of(name),
+        let users = self.authenticator().directory().users(None, usize::MAX).items;
+        let report = |model::User { name, roles, .. }| UserReport {
+            connections: self.inner.shard.lock().engine.connections_of(&name),
+            name,
+            roles,
         };
-        access.users().map(report).collect()
+        users.into_iter().map(report).collect()
     }
 
-    /// Replaces all users and roles.
+    /// Replaces the configured users and roles. Stored ones remain.
     ///
     /// When this returns, every session is subject to its user's new permissions, and sessions
     /// whose credential was removed are being closed.
     pub fn set_access(&self, access: Access) -> Revoked {
-        access::set(&self.inner.authenticator, &self.inner.shard, access)
+        self.authenticator().configure(access)
     }
 
     /// Returns the current limits and quotas.

@@ -1,7 +1,6 @@
 //! Starts a broker: opens the write-ahead log, recovers the state and starts the background jobs.
 
 use super::{Broker, Inner, Opened};
-use crate::access::Authenticator;
 use crate::clock::{Clock, Stopwatch};
 use crate::delivery::client_info::Client;
 use crate::error::OpenError;
@@ -229,7 +228,8 @@ impl Broker {
         shard.set_limits(&options.limits);
         let budget = Budget::new(options.outboxes_bytes_max);
         let jobs = Jobs::start(&shard, &budget, replayed, &options)?;
-        let authenticator = Authenticator::new().map_err(|_| OpenError::Randomness)?;
+        runtime.spawn(Shard::follow_users(Arc::downgrade(&shard), shard.users.changes.subscribe()));
+        shard.join_authenticator();
         let limits = Mutex::new(options.limits);
         // A strong reference to the broker in any of its parts would keep it alive forever.
         let inner = Arc::new_cyclic(|weak: &Weak<Inner>| {
@@ -249,7 +249,6 @@ impl Broker {
                 shard,
                 jobs,
                 budget,
-                authenticator,
                 persistent: Arc::new(persistent),
                 connections: super::shards::Connections::default(),
                 certificate_expiry_s: 0.into(),

@@ -36,7 +36,7 @@ impl Broker {
         hello: &Hello,
         outlet: Box<dyn Outlet>,
     ) -> Result<(Session, Option<Arc<Session>>), Refusal> {
-        let principal = self.principal_of_link(hello).ok_or(Refusal::AccessRevoked)?;
+        let principal = self.principal_of_link(hello)?;
         let attach =
             |outlet| self.attach_here(&hello.namespace, &principal, outlet, Presence::Internal);
         let Some(id) = hello.connection else { return Ok((attach(outlet)?, None)) };
@@ -67,7 +67,7 @@ impl Broker {
         let session = if let Some(first) = first {
             self.let_in(outlet, |engine| engine.attach_beside(first))?
         } else {
-            let principal = self.principal_of_link(hello).ok_or(Refusal::AccessRevoked)?;
+            let principal = self.principal_of_link(hello)?;
             let presence =
                 if hello.is_connection { Presence::Connection } else { Presence::Internal };
             self.attach_here(&hello.namespace, &principal, outlet, presence)?
@@ -76,15 +76,17 @@ impl Broker {
         Ok(session)
     }
 
-    fn principal_of_link(&self, hello: &Hello) -> Option<Arc<Principal>> {
-        match (&hello.permissions, self.has_credentials()) {
-            (Permissions::OfUser, true) | (Permissions::Anonymous, false) => {
-                self.principal(&hello.user)
+    fn principal_of_link(&self, hello: &Hello) -> Result<Arc<Principal>, Refusal> {
+        let directory = self.authenticator().directory();
+        let found = match (&hello.permissions, directory.is_open()) {
+            (Permissions::OfUser, false) | (Permissions::Anonymous, true) => {
+                directory.principal(&hello.user)
             }
             (Permissions::OfUser | Permissions::Anonymous, _) => None,
             (Permissions::All | Permissions::Granted(_), _) => {
                 Some(Arc::new(hello.own_principal()))
             }
-        }
+        };
+        found.ok_or(directory.version.map_or(Refusal::LoginUnavailable, |_| Refusal::AccessRevoked))
     }
 }

@@ -1,14 +1,10 @@
 //! The interfaces between a node's listeners and its Raft code, which do not know each other.
 
 use super::status::ClusterStatus;
-use crate::access::{Access, Authenticator, Credentials};
 use crate::broker::Broker;
-use crate::clock::Stopwatch;
-use crate::error::{OpenError, Refused};
+use crate::error::Refused;
 use crate::options::partition::{Boxed, Tunnel};
-use courant_engine::{Principal, Refusal};
 use std::net::IpAddr;
-use std::sync::Arc;
 
 /// Describes a client whose connection is forwarded to the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,55 +80,5 @@ pub trait Frontend: Send + Sync {
     /// Succeeds if this node has outboxes, and can read all of their tables.
     fn probe_outboxes(&self) -> Boxed<'_, Result<(), String>> {
         Box::pin(async { Err("this node has no outbox".to_owned()) })
-    }
-}
-
-/// Authenticates the requests that a node serves without a broker.
-#[derive(Debug)]
-pub struct Logins {
-    authenticator: Arc<Authenticator>,
-    started: Stopwatch,
-}
-
-impl Logins {
-    /// Creates an authenticator without users.
-    pub fn new() -> Result<Self, OpenError> {
-        let authenticator = Authenticator::new().map_err(|_| OpenError::Randomness)?;
-        Ok(Self { authenticator: Arc::new(authenticator), started: Stopwatch::start() })
-    }
-
-    /// Makes a broker authenticate its clients here, so that all shards of a node share one login
-    /// backoff.
-    pub fn lend_to(&self, broker: &Broker) {
-        broker.authenticator().delegate_to(Arc::clone(&self.authenticator), self.started);
-    }
-
-    /// Replaces all users and roles.
-    pub fn set_access(&self, access: Access) {
-        self.authenticator.replace(Arc::new(access));
-    }
-
-    /// Returns the listener's anonymous user, if it admits clients from `source`. It must be used
-    /// only for a client that has presented no credentials.
-    pub fn anonymous_user(
-        &self,
-        listener: crate::access::ListenerKind,
-        source: IpAddr,
-    ) -> Option<Arc<Principal>> {
-        self.authenticator.access().anonymous_user(listener, source)
-    }
-
-    /// Returns true if any credentials are configured.
-    pub fn has_credentials(&self) -> bool {
-        !self.authenticator.access().is_empty()
-    }
-
-    /// Authenticates a client, as [`Broker::login`] does.
-    pub async fn login(
-        &self,
-        credentials: &Credentials<'_>,
-        source: IpAddr,
-    ) -> Result<Arc<Principal>, Refusal> {
-        self.authenticator.login(credentials, source, || self.started.passed_ms()).await
     }
 }

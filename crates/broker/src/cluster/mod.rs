@@ -7,6 +7,7 @@
 //! - `store.rs` is the store that the replica's shard sees, and `local.rs` is the WAL below it.
 //! - `entry.rs` encodes what is replicated, and `export.rs` copies the data for another node.
 //! - `frontend.rs` has the traits between the protocol adapters and the Raft code.
+//! - `logins.rs` holds a node's users, and copies the stored ones from shard 0.
 //! - `home.rs` keeps a node's connections, and `link/` serves the sessions of homes and shards.
 
 mod entry;
@@ -15,6 +16,7 @@ mod frontend;
 mod home;
 mod link;
 mod local;
+mod logins;
 mod replica;
 mod status;
 mod store;
@@ -30,9 +32,10 @@ pub use {
     crate::delivery::outbox::carrier::Carrier,
     crate::options::partition::{Boxed, Partition, Shards, Tunnel},
     courant_engine::partition::{SHARDS_MAX, ShardSet, first_seq, shard_of, shard_of_seq},
-    frontend::{Cluster, Frontend, Logins, Origin, Route},
+    frontend::{Cluster, Frontend, Origin, Route},
     home::Home,
     link::Homes,
+    logins::Logins,
     replica::{ApplyError, Promotion, Replica, ReplicaHandle},
     store::{Missing, Peers, Proposer},
 };

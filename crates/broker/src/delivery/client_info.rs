@@ -99,6 +99,7 @@ impl Client {
     pub(crate) fn party(&self, user: &str, namespace: &str) -> Party {
         Party {
             user: user.to_owned(),
+            credential: String::new(),
             namespace: namespace.to_owned(),
             protocol: self.door,
             client_id: self.id.clone(),

@@ -251,7 +251,8 @@ impl Session {
                 written => break written.map_err(about)?,
             }
         };
-        self.outbox.committed(ticket).await.map_err(about)?;
+        let audit = self.reporter.audit("set", format!("schedule:{name}"));
+        audit.end(self.outbox.committed(ticket).await).map_err(about)?;
         self.shard.scheduler.wake();
         Ok(())
     }
@@ -319,22 +320,8 @@ impl Session {
         if let Some(shard) = self.other_shard(name) {
             return self.end_schedule_at(shard, name).await?;
         }
-        let ticket = {
-            let shard = Arc::clone(&self.shard);
-            let mut guard = shard.lock();
-            let state = &mut *guard;
-            let mut admitted = Ok(());
-            let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
-                let number = state.engine.number();
-                admitted = state.engine.admit_schedule_end(self.id, name).map(|record| {
-                    shard.put(open, number, &record);
-                });
-            })?;
-            admitted?;
-            state.wait(ticket, &self.outbox);
-            ticket
-        };
-        self.outbox.committed(ticket).await
+        let id = self.id;
+        self.write_records(|engine, _| Ok([engine.admit_schedule_end(id, name)?])).await.map(drop)
     }
 
     /// Publishes a schedule's message once, immediately, even if the schedule is paused. This does

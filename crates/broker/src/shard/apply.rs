@@ -7,7 +7,7 @@ use crate::log::recovery::frees_space;
 use crate::shard::state::State;
 use crate::shard::{Shard, Touched, touch};
 use crate::stats::Stats;
-use courant_engine::{AHEAD, QueueId, Record};
+use courant_engine::{AHEAD, Definition, QueueId, Record};
 use courant_engine::{Name, NamespaceId};
 use courant_storage::kind::CALLERS_FIRST;
 use courant_storage::{Batch, Frame};
@@ -102,6 +102,9 @@ impl Shard {
                 schedules.extend(Name::new(name.as_bytes()).map(|name| (namespace, name)));
             }
             Record::Defined(ref definition) if definition.is_push() => self.pushes.notify(),
+            Record::Defined(ref it) if matches!(**it, Definition::Accounts(..)) => {
+                self.users.changes.send_replace(());
+            }
             _ => {}
         }
     }

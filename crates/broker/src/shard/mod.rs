@@ -22,6 +22,7 @@ pub(crate) mod state;
 pub(crate) mod tracer;
 pub(crate) mod transient;
 mod unread;
+mod users;
 
 use crate::clock::Clock;
 use crate::delivery::link::stream::Stream;
@@ -79,6 +80,7 @@ pub(crate) struct Shard {
     pub(crate) alarms: Arc<Alarms>,
     pub(crate) components: Components,
     pub(crate) pushes: Registry,
+    pub(crate) users: users::Users,
     pub(crate) memory_bounds: MemoryBounds,
     pub(crate) pools: Arc<Pools>,
     /// How long publishers wait for a live subscriber that lags.
@@ -152,6 +154,7 @@ impl Shard {
             alarms: Arc::default(),
             components: Components::default(),
             pushes: Registry::default(),
+            users: users::Users::default(),
             memory_bounds: MemoryBounds::default(),
             pools: Arc::default(),
             live_wait_ms: AtomicU64::new(LIVE_WAIT_MS),

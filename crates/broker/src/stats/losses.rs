@@ -15,6 +15,7 @@ use tokio::sync::Notify;
 
 use crate::error::Refused;
 use crate::stats::Stats;
+use crate::stats::audit::{self, Audit};
 
 /// The shortest time between two lines about the same user, object and reason.
 const PERIOD_MS: u64 = 10_000;
@@ -39,6 +40,8 @@ const ORDINARY: [&str; 7] = [
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Party {
     pub(crate) user: String,
+    /// How the user has logged in, such as `password` or `token:NAME`.
+    pub(crate) credential: String,
     pub(crate) namespace: String,
     pub(crate) protocol: &'static str,
     pub(crate) client_id: Box<str>,
@@ -230,7 +233,10 @@ impl Line {
             };
         }
         match *loss {
-            Loss::Denied { permission, .. } => log!(warn, permission, "permission denied"),
+            Loss::Denied { permission, .. } => {
+                log!(warn, permission, "permission denied");
+                audit::Entry::of(party, permission, object, "denied").write_to_file();
+            }
             Loss::Dropped { reason } if ORDINARY.contains(&reason) => {
                 log!(info, reason, "messages dropped");
             }
@@ -280,6 +286,18 @@ impl Reporter {
             &Denial { operation, kind: "", name: Some(object.to_owned()), is_reported: true },
             1,
         );
+    }
+
+    /// Starts the audit entry of a change that is in progress.
+    pub(crate) fn audit(&self, action: &'static str, object: String) -> Audit {
+        let mut audit = Audit::new(&self.party);
+        audit.add([(action, object)]);
+        audit
+    }
+
+    /// Writes the audit entry of a change that has succeeded.
+    pub(crate) fn audit_done(&self, action: &'static str, object: String) {
+        let _ = self.audit(action, object).end(Ok(()));
     }
 
     pub(crate) fn count(&self, denial: &Denial, count: u64) {

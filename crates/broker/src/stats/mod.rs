@@ -1,6 +1,7 @@
 //! Counters, histograms, and the reports of dropped messages and denied requests.
 
 pub(crate) mod alarm;
+pub mod audit;
 pub(crate) mod components;
 pub(crate) mod histogram;
 pub(crate) mod losses;

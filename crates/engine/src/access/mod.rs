@@ -84,6 +84,11 @@ pub struct Grant {
 }
 
 impl Grant {
+    /// Returns the grant that permits any `user_id` in AMQP. It is the only one without operations.
+    pub fn impersonation(namespace: Option<Name>) -> Self {
+        Self { namespace, pattern: Pattern::every(), operations: Operations::NONE }
+    }
+
     fn covers(&self, namespace: &str) -> bool {
         self.namespace.as_ref().is_none_or(|only| only.as_str() == namespace)
     }
@@ -196,7 +201,24 @@ impl Principal {
 
     /// Returns true if the user may open a session in a namespace, which requires any grant in it.
     pub fn may_enter(&self, namespace: &str) -> bool {
-        self.grants.iter().any(|grant| grant.covers(namespace))
+        self.may_with_any(namespace) != Operations::NONE
+    }
+
+    /// Returns true if the user may publish messages that name another user as their sender.
+    pub fn may_impersonate(&self, namespace: &str) -> bool {
+        self.grants.iter().any(|it| it.operations == Operations::NONE && it.covers(namespace))
+    }
+
+    /// Returns true if the user has all permissions of the built-in role `admin`, which are
+    /// required to change users and roles.
+    pub fn is_admin(&self) -> bool {
+        let global = || self.grants.iter().filter(|grant| grant.namespace.is_none());
+        Operation::ALL.into_iter().all(|operation| {
+            let is_internal =
+                |it: &Grant| it.operations.has(operation) && it.pattern == Pattern::internal();
+            self.may_everywhere(operation)
+                && (operation == Operation::Inspect || global().any(is_internal))
+        })
     }
 
     /// Returns true if the user may create this namespace, which requires the configure permission

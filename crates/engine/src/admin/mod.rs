@@ -1,5 +1,6 @@
 //! Operations other than messaging: topology changes, lists, quotas, schedules and rewinds.
 
+mod audit;
 pub(crate) mod binding;
 pub(crate) mod browse;
 pub(crate) mod connections;

@@ -41,6 +41,11 @@ impl Engine {
         (self.namespace_state(name)? != state).then(|| Record::Defined(Arc::new(definition)))
     }
 
+    /// Returns the stored users and roles. Only shard 0 has any.
+    pub fn accounts(&self) -> &crate::setting::accounts::Accounts {
+        &self.durable.accounts
+    }
+
     /// Returns true if this shard has stored a definition of format 11.
     pub fn has_written_format(&self) -> bool {
         self.durable.has_written_format

@@ -1,5 +1,5 @@
 //! The stored form of policies, the AMQP options of exchanges, the labels of bindings, push
-//! subscriptions, the listeners of exchanges, the state of namespaces, and homes.
+//! subscriptions, the listeners of exchanges, the state of namespaces, homes, users and roles.
 //!
 //! Records and snapshots use the same encoding, which `docs/internals/storage-format.md` describes.
 
@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::accounts::{ACCOUNTS_FORMAT, Account};
 use super::home::{HOME_FORMAT, HomeChange};
 use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
 use crate::exchange::{ExchangeExtras, Key, Target};
@@ -27,6 +28,7 @@ const EXCHANGE_WITH_ARGUMENTS: u8 = 8;
 const NAMESPACE: u8 = 9;
 const HOME: u8 = 10;
 const CONSUMED: u8 = 11;
+const ACCOUNTS: u8 = 12;
 
 /// Separates the label of a binding from a note, which is stored but never compared.
 pub const LABEL_NOTE: &[u8] = b"\xffnote\xff";
@@ -83,6 +85,8 @@ pub enum Definition {
     Home(u64, HomeChange),
     /// This transient auto-delete queue has had a consumer, so it ends if a new leader finds none.
     Consumed(QueueId),
+    /// These users and roles have changed, which results in this version.
+    Accounts(u64, Vec<Account>),
 }
 
 impl Definition {
@@ -94,6 +98,7 @@ impl Definition {
     /// Returns the lowest storage format that can hold it.
     pub fn format(&self) -> u32 {
         match self {
+            Self::Accounts(..) => ACCOUNTS_FORMAT,
             Self::Home(..) | Self::Consumed(_) => HOME_FORMAT,
             Self::Namespace(..) => WRITTEN_FORMAT,
             Self::Exchange(_, extras) if extras.arguments.is_some() => WRITTEN_FORMAT,
@@ -111,6 +116,15 @@ impl Definition {
                 out.push(HOME);
                 put_u64(out, *id);
                 change.encode(out);
+            }
+            Self::Accounts(version, changes) => {
+                out.push(ACCOUNTS);
+                put_u64(out, *version);
+                put_count(out, changes.len());
+                for (key, value) in changes {
+                    put_bytes(out, key.as_bytes());
+                    put_optional(out, value.as_deref());
+                }
             }
             Self::Consumed(queue) => {
                 out.push(CONSUMED);
@@ -226,6 +240,11 @@ impl Definition {
                 Self::Push(namespace, name, Push { queue, settings: take_text(input)?.into() })
             }
             HOME => Self::Home(input.u64()?, HomeChange::take(input)?),
+            ACCOUNTS => {
+                let (version, count) = (input.u64()?, input.count(5)?);
+                let take = |_| Ok((take_text(input)?.into(), take_optional(input)?.map(Arc::from)));
+                Self::Accounts(version, (0..count).map(take).collect::<Result<_, _>>()?)
+            }
             CONSUMED => Self::Consumed(QueueId(input.u32()?)),
             PUSH_DELETED => Self::PushDeleted(NamespaceId(input.u32()?), take_name(input)?),
             LISTENERS => {

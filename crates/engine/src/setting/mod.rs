@@ -1,5 +1,6 @@
 //! Queue settings: their values, and the table that describes them.
 
+pub(crate) mod accounts;
 pub(crate) mod definition;
 pub(crate) mod home;
 pub(crate) mod name_pattern;

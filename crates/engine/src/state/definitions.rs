@@ -19,6 +19,7 @@ impl DurableState {
                 self.has_home_format = true;
                 change.apply(*id, &mut self.homes)
             }
+            Definition::Accounts(version, changes) => self.accounts.apply(*version, changes),
             Definition::Consumed(queue) => self.consumed.insert(*queue),
             Definition::Namespace(id, state) => {
                 self.namespaces.get_mut(id).map(|it| it.state = state.clone()).is_some()
@@ -110,9 +111,13 @@ impl DurableState {
         let states = states.map(|(id, it)| Definition::Namespace(*id, it.state.clone()));
         let homes = self.homes.iter();
         let homes = homes.flat_map(|(id, it)| it.changes().map(|it| Definition::Home(*id, it)));
+        let accounts = Some(&self.accounts).into_iter().filter(|it| it.version() > 0);
+        let accounts =
+            accounts.map(|it| Definition::Accounts(it.version(), it.after("").collect()));
         let all = policies.chain(exchanges).chain(labels).chain(pushes).chain(listeners);
         all.chain(states)
             .chain(homes)
             .chain(self.consumed.iter().copied().map(Definition::Consumed))
+            .chain(accounts)
     }
 }

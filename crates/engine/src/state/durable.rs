@@ -14,6 +14,7 @@ use crate::id::WorkerId;
 use crate::internal::SESSION_QUEUE;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::record::Record;
+use crate::setting::accounts::Accounts;
 use crate::setting::definition::NamespaceState;
 use crate::setting::home::Home;
 use crate::setting::push::Push;
@@ -64,6 +65,7 @@ pub(crate) struct DurableState {
     pub(crate) homes: BTreeMap<u64, Home>,
     /// See [`crate::Definition::Consumed`].
     pub(crate) consumed: BTreeSet<QueueId>,
+    pub(crate) accounts: Accounts,
     pub(crate) last_seq: u64,
     /// Whether a definition of format 11 was applied or restored. This is not hashed.
     pub(crate) has_written_format: bool,
@@ -98,6 +100,7 @@ impl Default for DurableState {
             used_keys: UsedKeys::default(),
             schedules: BTreeMap::new(),
             pushes: BTreeMap::new(),
+            accounts: Accounts::default(),
             last_seq: 0,
             homes: BTreeMap::new(),
             consumed: BTreeSet::new(),

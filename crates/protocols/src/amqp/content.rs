@@ -5,6 +5,7 @@ use crate::amqp::handler::{Batches, Handler, Step, unexpected};
 use crate::amqp::problem::{Problem, code};
 use crate::amqp::publish::{BATCH_MAX, Incoming, PublishBatch};
 use crate::net::protocol::Stop;
+use courant::Session;
 use courant::memory::Reservation;
 use courant_wire::amqp::method::id;
 use courant_wire::amqp::{ContentHeader, Frame, FrameKind, Method, Read, frame};
@@ -75,7 +76,7 @@ impl Handler {
             }
             batches.channel = frame.channel;
         }
-        let checked = check(&message, &content, &self.user);
+        let checked = check(&message, &content, &self.user, &self.session);
         let Some(channel) = self.channel(frame.channel) else { return Ok(Step::Done(size)) };
         let added = checked.and_then(|()| match channel.transaction {
             Some(_) => channel.add_to_transaction(frame.payload, message, &content.basic),
@@ -227,7 +228,7 @@ impl Channel {
         let Method::Publish(publish) = Method::read(method)? else { return Ok(()) };
         let content = ContentHeader::read(header)?;
         let message = Incoming { publish, header, body };
-        check(&message, &content, user)?;
+        check(&message, &content, user, &self.session)?;
         if self.transaction.is_some() {
             return self.add_to_transaction(method, message, &content.basic);
         }
@@ -238,13 +239,18 @@ impl Channel {
 }
 
 /// Rejects a message whose properties are not allowed.
-fn check(message: &Incoming<'_>, content: &ContentHeader<'_>, user: &str) -> Result<(), Problem> {
+fn check(
+    message: &Incoming<'_>,
+    content: &ContentHeader<'_>,
+    user: &str,
+    session: &Session,
+) -> Result<(), Problem> {
     check_size(content.body_size)?;
     if message.publish.is_immediate {
         return Err(Problem::connection(code::NOT_IMPLEMENTED, "immediate=true"));
     }
     match content.basic.user_id {
-        Some(said) if said != user => {
+        Some(said) if said != user && !session.may_impersonate() => {
             let text =
                 format!("user_id property set to '{said}' but authenticated user was '{user}'");
             Err(Problem::channel(code::PRECONDITION_FAILED, text))

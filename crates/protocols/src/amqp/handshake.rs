@@ -254,8 +254,6 @@ impl Greeting<'_> {
         let broker = &self.door.door.gate.broker;
         let certified = self.writer.certified();
         let credentials = match &login {
-            // Without users, every local client is accepted.
-            _ if !broker.has_credentials() => Credentials::None,
             Login { user: Some(user), password, .. } => Credentials::Password { user, password },
             Login { user: None, .. } => {
                 certified.as_deref().map_or(Credentials::None, Credentials::Certificate)
@@ -264,7 +262,7 @@ impl Greeting<'_> {
         let is_empty = login.user.as_deref().is_none_or(str::is_empty) && login.password.is_empty();
         let principal = match self.anonymous_user() {
             Some(user) if is_empty && certified.is_none() => Ok(user),
-            _ => broker.login(&credentials, self.source).await,
+            _ => broker.login_on(ListenerKind::Amqp, &credentials, self.source).await,
         };
         let principal = principal.map_err(|refusal| {
             let text = format!(
@@ -272,7 +270,10 @@ impl Greeting<'_> {
                 login.mechanism,
                 refusal.summary()
             );
-            let problem = Problem { refusal, ..Problem::connection(code::ACCESS_REFUSED, text) };
+            // Many clients never try again after 403.
+            let is_temporary = refusal == Refusal::LoginUnavailable;
+            let code = if is_temporary { code::CONNECTION_FORCED } else { code::ACCESS_REFUSED };
+            let problem = Problem { refusal, ..Problem::connection(code, text) };
             Parted::Problem(problem, MethodId(10, 11))
         })?;
         self.about.hears_refusal = true;

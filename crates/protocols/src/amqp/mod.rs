@@ -20,6 +20,8 @@ pub(crate) mod handshake;
 pub(crate) mod message;
 mod methods;
 mod outlet;
+#[doc(hidden)]
+pub mod permission;
 pub(crate) mod problem;
 mod publish;
 mod topology;

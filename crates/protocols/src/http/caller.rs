@@ -140,7 +140,7 @@ impl Connection {
         {
             Ok(user)
         } else {
-            gate.broker.login(credentials, self.source).await
+            gate.broker.login_on(ListenerKind::Http, credentials, self.source).await
         };
         let principal = principal.map_err(|refusal| {
             let user = match credentials {
@@ -243,6 +243,11 @@ impl Caller {
         &self.principal
     }
 
+    /// Returns true if the caller may change users and roles.
+    pub(crate) fn is_admin(&self) -> bool {
+        self.principal.is_admin() && !self.user().is_empty()
+    }
+
     fn not_admitted(&self, refusal: Refusal, namespace: &str) -> Problem {
         let problem = Problem::about(refusal, namespace);
         if refusal != Refusal::NotAllowed {
@@ -284,7 +289,7 @@ impl Caller {
         let idle = self.connection.idle.lock().unwrap_or_else(PoisonError::into_inner).take();
         match idle {
             Some(Idle { principal, namespace, session })
-                if Arc::ptr_eq(&principal, &self.principal)
+                if principal == self.principal
                     && namespace == self.namespace
                     && session.outbox().client().source == Some(self.connection.source)
                     && session.outbox().client().door == self.protocol

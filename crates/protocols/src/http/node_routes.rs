@@ -15,6 +15,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Router};
 use courant::access::ListenerKind;
+use courant::audit::Entry;
 use courant::cluster::{Cluster, ClusterStatus, Logins};
 use courant::{Broker, Credentials, Operation, Principal, Refusal};
 use std::net::IpAddr;
@@ -128,8 +129,21 @@ impl<S: Send + Sync> FromRequestParts<S> for User {
 }
 
 impl User {
-    fn allow_change(&self) -> Result<(), Problem> {
-        allow_change(&self.principal).inspect_err(|_| self.log_denial(Operation::Configure))
+    /// Checks the permission for a change of the cluster, makes it, and logs it.
+    async fn change<F: Future<Output = Result<(), courant::Refused>>>(
+        &self,
+        action: &str,
+        node: &str,
+        change: impl FnOnce() -> F,
+    ) -> StatusReply {
+        let Self { context, principal, namespace } = self;
+        allow_change(principal).inspect_err(|_| self.log_denial(Operation::Configure))?;
+        let (credential, object) = (&context.logins.credential(principal), &format!("node:{node}"));
+        let (user, source, changed) = (&principal.name, Some(context.source), change().await);
+        let outcome = changed.as_ref().map_or_else(|it| it.refusal.name(), |()| "ok");
+        Entry { user, credential, source, protocol: "http", namespace, action, object, outcome }
+            .write();
+        Ok(changed.map(|()| axum::Json(context.cluster.status()))?)
     }
 
     /// Logs a denial as the broker does. A follower has no broker that could count it.
@@ -170,13 +184,9 @@ async fn cluster_metrics(user: User) -> Result<Response, Problem> {
 }
 
 async fn lead(user: User, Json(body): Json<ClusterNode>) -> StatusReply {
-    user.allow_change()?;
-    user.context.cluster.lead(&body.node).await?;
-    Ok(axum::Json(user.context.cluster.status()))
+    user.change("lead", &body.node, || user.context.cluster.lead(&body.node)).await
 }
 
 async fn remove(user: User, Json(body): Json<ClusterNode>) -> StatusReply {
-    user.allow_change()?;
-    user.context.cluster.remove(&body.node).await?;
-    Ok(axum::Json(user.context.cluster.status()))
+    user.change("remove", &body.node, || user.context.cluster.remove(&body.node)).await
 }

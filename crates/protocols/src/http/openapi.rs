@@ -50,6 +50,7 @@ macro_rules! routes {
         (name = "schedules", description = "Publish messages at recurring times."),
         (name = "pushes", description = "Deliver the messages of a queue to a webhook."),
         (name = "namespaces", description = "Isolate applications, like AMQP virtual hosts."),
+        (name = "users", description = "Manage users, their tokens, and roles."),
         (name = "overview", description = "Monitor the broker, its clients and its users."),
     ),
     components(schemas(Problem, courant::cluster::ClusterStatus), responses(Refusals)),
@@ -182,6 +183,11 @@ fn documented_routes() -> OpenApiRouter {
         cluster::lead_cluster;
         cluster::remove_cluster_node;
         overview::users;
+        users::show_user, users::set_user, users::delete_user;
+        users::create_token;
+        users::delete_token;
+        users::list_roles;
+        users::show_role, users::set_role, users::delete_role;
         overview::me;
         overview::overview;
         overview::stats;

@@ -323,8 +323,6 @@ async fn log_in(
     let password = std::str::from_utf8(password).map_err(|_| Refusal::BadCredentials)?;
     let certified = writer.certified();
     let credentials = match (connect.user, certified.as_deref()) {
-        // Everybody on this machine is let in as long as there are no users.
-        _ if !broker.has_credentials() => Credentials::None,
         (None, None) => Credentials::None,
         (user, Some(name)) if user.is_none_or(|user| user == name) => {
             Credentials::Certificate(name)
@@ -339,7 +337,7 @@ async fn log_in(
     {
         return Ok(user);
     }
-    Ok(broker.login(&credentials, source).await?)
+    Ok(broker.login_on(ListenerKind::Mqtt, &credentials, source).await?)
 }
 
 /// The client's id, or one that nobody has.

@@ -19,7 +19,8 @@ const QUEUES_MAX: usize = 10_000;
 const PROTOCOLS: [&str; 6] = ["amqp", "binary", "grpc", "http", "mqtt", "text"];
 
 /// The metrics that all shards of a node have in common.
-const OF_PROCESS: [&str; 6] = [
+const OF_PROCESS: [&str; 7] = [
+    "courant_audit_failures_total",
     "courant_build_info",
     "courant_cpu_seconds_total",
     "courant_disk_free_bytes",
@@ -176,6 +177,11 @@ fn of_broker(broker: &Broker, is_visible: &dyn Fn(&str) -> bool, queues_max: usi
         ),
         Metric::single("up", "1 while the write-ahead log is writable, otherwise 0.", is_up.into()),
         Metric::single("outboxes_bytes", "Bytes buffered for slow clients.", waiting),
+        Metric::single(
+            "audit_failures_total",
+            "Audit entries that could not be written to the file.",
+            courant::audit::failures(),
+        ),
     ]);
     if let Some(bytes) = courant::memory::resident_bytes() {
         all.push(Metric::single("resident_bytes", "Resident memory of the process.", bytes));

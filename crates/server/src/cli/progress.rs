@@ -9,8 +9,17 @@ pub(crate) struct Progress(ProgressBar);
 impl Progress {
     /// Creates a bar, which stays hidden if stderr is not a terminal.
     pub(crate) fn new() -> Self {
-        let line =
-            "{percent:>3} %  {wide_bar}  {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left";
+        Self::with(
+            "{percent:>3} %  {wide_bar}  {bytes} of {total_bytes}, {bytes_per_sec}, {eta} left",
+        )
+    }
+
+    /// Creates a bar for work that is not measured in bytes.
+    pub(crate) fn counting() -> Self {
+        Self::with("{percent:>3} %  {wide_bar}  {eta} left")
+    }
+
+    fn with(line: &str) -> Self {
         let style = ProgressStyle::with_template(line).unwrap_or(ProgressStyle::default_bar());
         Self(ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear))
     }

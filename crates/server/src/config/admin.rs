@@ -19,7 +19,6 @@ const PASSWORD_FILE: &str = "COURANT_ADMIN_PASSWORD_FILE";
 pub(super) const VARIABLES: [&str; 3] = [USER, PASSWORD, PASSWORD_FILE];
 
 const ADMIN: &str = "admin";
-const MONITOR: &str = "monitor";
 /// The name of the built-in `admin` role if the file has a role of its own with that name.
 const SHADOWED_ADMIN: &str = "built-in admin";
 
@@ -31,10 +30,8 @@ pub(super) fn complete(
     hash_file: Option<&Path>,
 ) -> Result<Vec<String>, Fault> {
     let is_defined = |name: &str| access.roles.iter().any(|role| role.name == name);
-    let mut built_in: Vec<_> = [admin_role(ADMIN), monitor_role()]
-        .into_iter()
-        .filter(|role| !is_defined(&role.name))
-        .collect();
+    let mut built_in: Vec<_> =
+        RoleOptions::built_in().into_iter().filter(|role| !is_defined(&role.name)).collect();
     let role = if is_defined(ADMIN) { SHADOWED_ADMIN } else { ADMIN };
     let file_users = access.users.len();
     if let Some((name, hash)) = from_environment(environment)? {
@@ -47,29 +44,12 @@ pub(super) fn complete(
     }
     built_in.retain(|role| access.users.iter().any(|user| user.roles.contains(&role.name)));
     if role == SHADOWED_ADMIN && access.users.len() > file_users {
-        built_in.push(admin_role(SHADOWED_ADMIN));
+        let [admin, _] = RoleOptions::built_in();
+        built_in.push(RoleOptions { name: SHADOWED_ADMIN.to_owned(), ..admin });
     }
     let names = built_in.iter().map(|role| role.name.clone()).collect();
     access.roles.extend(built_in);
     Ok(names)
-}
-
-fn admin_role(name: &str) -> RoleOptions {
-    // `#` permits only inspecting the broker's internal queues.
-    let all = vec!["#".to_owned(), "$mqtt/*.#".to_owned()];
-    RoleOptions {
-        name: name.to_owned(),
-        namespace: None,
-        publish: all.clone(),
-        consume: all.clone(),
-        configure: all,
-        inspect: vec!["#".to_owned()],
-    }
-}
-
-fn monitor_role() -> RoleOptions {
-    let inspect = vec!["#".to_owned()];
-    RoleOptions { name: MONITOR.to_owned(), inspect, ..RoleOptions::default() }
 }
 
 /// Adds an administrator. `source` is the variable or key that defines it.

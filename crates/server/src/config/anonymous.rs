@@ -60,8 +60,8 @@ impl AnonymousUsers {
     /// Returns the first invalid key, with the reason.
     pub(super) fn conflict(&self, access: &AccessOptions) -> Option<(&'static str, &'static str)> {
         self.enabled().find_map(|(it, _, [user, networks])| {
-            if access.users.iter().all(|other| other.name != it.user) {
-                return Some((user, "must name a user that the configuration defines"));
+            if access.users.is_empty() {
+                return Some((user, "must name a user, but the configuration defines none"));
             }
             let reason = "must list the IP addresses or networks to admit, such as 10.0.0.0/8";
             it.networks().is_none().then_some((networks, reason))

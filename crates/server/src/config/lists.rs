@@ -22,6 +22,8 @@ pub(super) enum Cell<T> {
     Word(fn(&mut T) -> &mut String),
     /// True or false.
     Switch(fn(&mut T) -> &mut bool),
+    /// True or false. If it is true, the function is called.
+    Flag(fn(&mut T)),
     /// A time with a unit, its minimum and its maximum. An error gives the default as an example.
     Time(fn(&mut T) -> &mut Duration, Duration, Duration),
 }
@@ -39,13 +41,16 @@ impl<T: Default> Cell<T> {
                 if !nodes.iter().all(|node| matches!(node, Node::Text(_))) {
                     return Err(wrong("a list with other values", "a list of strings"));
                 }
-                *at(entry) = nodes.iter().map(Node::to_text).collect();
+                at(entry).extend(nodes.iter().map(Node::to_text));
             }
             (Self::Texts(_), _) => return Err(wrong(node.kind(), "a list of strings")),
             (Self::Word(at), _) if !text.trim().is_empty() => text.trim().clone_into(at(entry)),
             (Self::Word(_), _) => return Err(wrong(shown, "a non-empty string")),
             (Self::Switch(at), _) => {
                 *at(entry) = switch(&text).ok_or_else(|| wrong(shown, "true or false"))?;
+            }
+            (Self::Flag(set), _) => {
+                switch(&text).ok_or_else(|| wrong(shown, "true or false"))?.then(|| set(entry));
             }
             (&Self::Time(at, least, max), _) => {
                 let value = time(text.trim()).filter(|value| (least..=max).contains(value));

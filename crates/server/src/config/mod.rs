@@ -50,7 +50,7 @@ use outboxes::OUTBOXES;
 use people::{ROLES, USERS};
 
 /// Longest file of a configuration, and longest file that a value may be taken from.
-const FILE_BYTES_MAX: u64 = 1 << 20;
+const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]

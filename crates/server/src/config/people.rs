@@ -74,6 +74,11 @@ const ROLE_KEYS: &[Column<RoleOptions>] = &[
         Cell::Texts(|role| &mut role.inspect),
         "Name patterns whose counts and settings the role may view",
     ),
+    Column::new(
+        "impersonate",
+        Cell::Flag(|role| role.publish.push(courant::access::IMPERSONATE.to_owned())),
+        "Permits any value in the AMQP property `user_id`. The default is `false`",
+    ),
 ];
 
 /// Reads the roles, and checks their regular expressions.

@@ -61,7 +61,7 @@ fn columns<T>(page: &mut String, columns: &[Column<T>]) {
         let value = match cell {
             Cell::Text(_) | Cell::Word(_) => "string",
             Cell::Texts(_) => "list of strings",
-            Cell::Switch(_) => "boolean",
+            Cell::Switch(_) | Cell::Flag(_) => "boolean",
             Cell::Time(..) => "duration",
         };
         let _ = writeln!(page, "| `{name}` | {value} | {about} |");

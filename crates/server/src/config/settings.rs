@@ -144,6 +144,7 @@ pub(crate) struct Settings {
     pub(crate) log_level: LevelFilter,
     /// The log format.
     pub(crate) log_format: LogFormat,
+    pub(crate) audit_file: Option<PathBuf>,
     /// The address of the native listener.
     pub(crate) native_address: Address,
     /// The connection limit of each listener.
@@ -260,6 +261,7 @@ impl Default for Settings {
             drain: DRAIN,
             log_level: LevelFilter::INFO,
             log_format: LogFormat::Human,
+            audit_file: None,
             native_address: native.address.into(),
             native_connections_max: native.connections_max as u64,
             native_per_source: native.per_source,

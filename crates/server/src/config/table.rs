@@ -49,6 +49,12 @@ pub(crate) const OPTIONS: &[Row] = &[
         Field::Format(|settings| &mut settings.log_format),
         "Log format: `human` for plain text, or `json` for one JSON object per line",
     ),
+    Row::reload(
+        "audit.file",
+        Field::MaybePath(|settings| &mut settings.audit_file),
+        "File that receives the audit log as JSON lines. SIGHUP reopens it. By default, the \
+         entries go to the normal log",
+    ),
     Row::restart(
         "native.address",
         Field::Address(|settings| &mut settings.native_address),

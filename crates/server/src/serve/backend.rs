@@ -52,9 +52,7 @@ impl Backend {
     ) -> anyhow::Result<Self> {
         let broker = open(settings).await?;
         configure(&broker, settings);
-        if !settings.access.users.is_empty() {
-            broker.set_access(access);
-        }
+        broker.set_access(access);
         tasks.prepare(&broker);
         Ok(Self::Standalone { broker, tasks: Box::new(tasks) })
     }
@@ -83,7 +81,7 @@ impl Backend {
         let node = node.context("cannot start the cluster node")?;
         node.set_users(&describe_users(settings), settings.access.users.is_empty());
         node.set_settings(settings.shared());
-        let logins = Arc::new(Logins::new()?);
+        let logins = Arc::new(Logins::start(count, node.shards()));
         logins.set_access(access);
         let mut listeners = Listeners::new(node.cluster(), Arc::clone(&logins));
         let transient_queues = settings.failover.transient_queues;
@@ -91,7 +89,6 @@ impl Backend {
         let home = settings.failover.keep_connections.then(start_home).transpose()?;
         if let Some(home) = &home {
             configure(home.broker(), settings);
-            set_users(home.broker(), settings);
             logins.lend_to(home.broker());
             listeners.set_home(home.clone());
         }
@@ -159,15 +156,7 @@ impl Backend {
             Self::Standalone { broker, .. } => broker.set_access(access),
             Self::Cluster { node, terms } => {
                 node.set_users(&describe_users(settings), settings.access.users.is_empty());
-                terms.logins.set_access(access);
-                let mut state = terms.state();
-                state.settings = settings.clone();
-                let brokers = terms.home().into_iter().chain(state.brokers.values());
-                let each = brokers.map(|broker| set_users(broker, settings));
-                each.fold(Revoked::default(), |sum, it| Revoked {
-                    changed: sum.changed + it.changed,
-                    closed: sum.closed + it.closed,
-                })
+                terms.logins.set_access(access)
             }
         }
     }
@@ -266,12 +255,6 @@ fn configure(broker: &Broker, settings: &Settings) {
     broker.persistent().set_session_limits(settings.mqtt_session_limits());
 }
 
-/// Gives the broker of a term its own copy of the users, which were validated on loading.
-fn set_users(broker: &Broker, settings: &Settings) -> Revoked {
-    // invariant: `Config::prepare` has built the same users from the same options.
-    broker.set_access(settings.users().expect("the users are valid"))
-}
-
 /// Describes the users and roles, so that nodes can compare them. The password from the environment
 /// is left out, because each node hashes it with its own salt.
 fn describe_users(settings: &Settings) -> String {
@@ -304,10 +287,7 @@ impl Frontend for Terms {
     fn prepare(&self, shard: u16, broker: &Broker) {
         let mut state = self.state();
         configure(broker, &state.settings);
-        set_users(broker, &state.settings);
-        if state.settings.cluster_shards > 1 || self.home.is_some() {
-            self.logins.lend_to(broker);
-        }
+        self.logins.lend_to(broker);
         state.brokers.insert(shard, broker.clone());
     }
 

@@ -11,11 +11,12 @@
 
 use courant::AccessOptions;
 use courant::access::Revoked;
+use courant::audit::Entry;
 use courant_protocols::Certificate;
 
 use crate::config::{Change, Config, Fault, Faults, OPTIONS, Row, Sources};
 use crate::serve::assemble::Assembly;
-use crate::serve::log::Log;
+use crate::serve::log::{Log, open_audit_file};
 use crate::serve::prepared::Prepared;
 use crate::serve::tls_files::TlsFiles;
 
@@ -91,6 +92,17 @@ impl Reload {
 
     /// Reloads the configuration and logs the result.
     pub(crate) fn run(&mut self, assembly: &Assembly) {
+        let outcome = if self.apply(assembly) { "ok" } else { "failed" };
+        // The file may have been rotated, so this also follows a failed reload.
+        if let Err(error) = open_audit_file(self.in_force.settings.audit_file.as_deref()) {
+            tracing::error!("configuration: {error:#}. Keeping the previous audit log");
+        }
+        let (protocol, action, object) = ("signal", "reload", "configuration");
+        Entry { protocol, action, object, outcome, ..Entry::default() }.write();
+    }
+
+    /// Returns false if the configuration is invalid.
+    fn apply(&mut self, assembly: &Assembly) -> bool {
         let (new, Prepared { access, certificate, .. }, tls_files) = match self.read() {
             Ok(read) => read,
             Err(faults) => {
@@ -98,7 +110,7 @@ impl Reload {
                     tracing::error!("configuration: {fault}");
                 }
                 tracing::error!("configuration: reload failed, so nothing was changed");
-                return;
+                return false;
             }
         };
         let level = self.in_force.settings.log_level;
@@ -140,6 +152,7 @@ impl Reload {
         let (changed, waiting) = (differences.changed.len(), differences.waiting.len());
         tracing::info!(changed, waiting, "configuration: reloaded");
         self.log.set_level(self.in_force.settings.log_level);
+        true
     }
 }
 

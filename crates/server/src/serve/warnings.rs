@@ -21,6 +21,12 @@ pub(crate) fn before_start(settings: &Settings, environment: &Environment) {
     for (unknown, meant) in environment.likely_typos() {
         tracing::warn!("ignored unknown variable {unknown}; did you mean {meant}?");
     }
+    for Anonymous { listener, user, .. } in settings.anonymous.rules() {
+        if settings.access.users.iter().all(|it| it.name != user) {
+            let key = format!("{}.anonymous_user", listener.name());
+            tracing::warn!(user, "{key} is not in the configuration, so it must be a stored user");
+        }
+    }
     if settings.storage_url().is_some() && settings.data.join("manifest").exists() {
         tracing::warn!(
             data = %settings.data.display(),

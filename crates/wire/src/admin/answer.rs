@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     Binding, Consumer, Exchange, Message, Namespace, Ordered, Overview, Policy, Push, PushResponse,
-    Queue, Schedule, Session, Worker, is_default,
+    Queue, Role, Schedule, Session, Token, User, Worker, is_default,
 };
 
 /// The answer to a successful request. More variants may be added in later releases.
@@ -79,6 +79,16 @@ pub enum Answer {
         /// The shards that did not respond.
         missing_shards: Vec<u16>,
     },
+    /// A user.
+    User(Box<User>),
+    /// A page of users.
+    Users(Page<User>),
+    /// A new token.
+    Token(Token),
+    /// A role.
+    Role(Box<Role>),
+    /// A page of roles.
+    Roles(Page<Role>),
     /// An answer from a newer broker.
     #[serde(other)]
     Unknown,

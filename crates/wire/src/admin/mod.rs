@@ -17,6 +17,7 @@ mod object;
 mod overview;
 mod push;
 mod request;
+mod user;
 
 pub use crate::ordered::Ordered;
 pub use answer::{Answer, Counts, Finding, Moved, NotMoved, Page, Redriven, RedrivenTo};
@@ -31,6 +32,7 @@ pub use request::{
     Check, CloseConnection, Collection, ExchangeKind, ExchangeWith, List, NewExchange, NewPolicy,
     NewSchedule, Redrive, Request,
 };
+pub use user::{NewToken, NewUser, Role, Secret, Token, User};
 
 /// Queue settings by name. Durations are in milliseconds and sizes are in bytes.
 pub type Settings = serde_json::Map<String, serde_json::Value>;

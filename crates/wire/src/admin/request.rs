@@ -5,7 +5,7 @@ use std::fmt;
 use serde::de::value::MapDeserializer;
 use serde::{Deserialize, Serialize};
 
-use super::{NewPush, Rule, Settings, is_default};
+use super::{NewPush, NewToken, NewUser, Role, Rule, Settings, is_default};
 use crate::envelope::Envelope;
 
 /// An administrative request. More variants may be added in later releases.
@@ -242,6 +242,65 @@ pub enum Request {
     Partial {
         /// The request.
         request: Box<Request>,
+    },
+    /// Creates or changes a stored user.
+    SetUser(Box<NewUser>),
+    /// Returns a user.
+    ShowUser {
+        /// The name of the user.
+        name: String,
+    },
+    /// Returns one page of users.
+    ListUsers {
+        /// The `next` value of the previous page.
+        after: Option<String>,
+        /// The maximum number of items, from 1 to 1,000. The default is 100.
+        count: Option<usize>,
+    },
+    /// Deletes a stored user, and closes its connections.
+    DeleteUser {
+        /// The name of the user.
+        name: String,
+    },
+    /// Creates a token for a stored user.
+    CreateToken(NewToken),
+    /// Deletes a token, and closes the connections that use it.
+    DeleteToken {
+        /// The name of the user.
+        user: String,
+        /// The name of the token.
+        name: String,
+    },
+    /// Creates or replaces a stored role.
+    SetRole(Box<Role>),
+    /// Returns a role.
+    ShowRole {
+        /// The name of the role.
+        name: String,
+    },
+    /// Returns one page of roles.
+    ListRoles {
+        /// The `next` value of the previous page.
+        after: Option<String>,
+        /// The maximum number of items, from 1 to 1,000. The default is 100.
+        count: Option<usize>,
+    },
+    /// Deletes a stored role that no user has.
+    DeleteRole {
+        /// The name of the role.
+        name: String,
+    },
+    /// Sets several roles and users. If one of them is invalid, nothing changes.
+    ImportUsers {
+        /// The roles.
+        #[serde(default)]
+        roles: Vec<Role>,
+        /// The users. They can have a password hash, but no password.
+        #[serde(default)]
+        users: Vec<NewUser>,
+        /// Checks the request, and changes nothing.
+        #[serde(default)]
+        dry_run: bool,
     },
 }
 

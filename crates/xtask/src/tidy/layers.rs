@@ -21,7 +21,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "broker",
         "limits platform clock error stats span message memory log backup options inspect \
-         push delivery shard access jobs session schedule admin persistent broker cluster \
+         push delivery access shard jobs session schedule admin persistent broker cluster \
          testing lib",
     ),
     ("cluster", "error clock sync bugs secret options files raft net node offline lib"),

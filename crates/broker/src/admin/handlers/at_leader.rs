@@ -82,12 +82,16 @@ async fn execute_again(session: &mut Session, request: &Request) -> Result<Answe
         {
             Err(Refusal::LeaderChanged.into())
         }
-        R::Delete { .. } | R::Unbind { .. } | R::DeleteSchedule { .. } | R::DeletePolicy { .. } => {
-            match session.execute(request).await {
-                Err(it) if it.refusal.name().starts_with("no-such-") => Ok(Answer::Done),
-                answer => answer,
-            }
-        }
+        R::Delete { .. }
+        | R::Unbind { .. }
+        | R::DeleteSchedule { .. }
+        | R::DeletePolicy { .. }
+        | R::DeleteUser { .. }
+        | R::DeleteToken { .. }
+        | R::DeleteRole { .. } => match session.execute(request).await {
+            Err(it) if it.refusal.name().starts_with("no-such-") => Ok(Answer::Done),
+            answer => answer,
+        },
         R::DeclareQueue { .. }
         | R::ChangeQueue { .. }
         | R::DeclareTopic { .. }
@@ -108,6 +112,10 @@ async fn execute_again(session: &mut Session, request: &Request) -> Result<Answe
         | R::Partial { .. }
         | R::ShowPush { .. }
         | R::ListPushes { .. } => session.execute(request).await,
+        // The first run may have created a token that nobody knows.
+        _ if super::users::serves(request) && !matches!(request, R::CreateToken(_)) => {
+            session.execute(request).await
+        }
         _ => Err(Refusal::LeaderChanged.into()),
     }
 }

@@ -19,7 +19,7 @@ pub(super) async fn remove(
     ids: &[MessageId],
 ) -> Result<AdminAnswer, Refused> {
     let results = session.cancel_messages(queue, ids).await;
-    session.moved(queue, ids, results).await
+    session.moved(("remove", queue), ids, results).await
 }
 
 pub(super) async fn move_to(
@@ -29,7 +29,7 @@ pub(super) async fn move_to(
     to: Option<Destination<'_>>,
 ) -> Result<AdminAnswer, Refused> {
     let results = session.move_messages(queue, ids, to).await;
-    session.moved(queue, ids, results).await
+    session.moved(("move", queue), ids, results).await
 }
 
 pub(super) async fn redrive(session: &mut Session, wanted: &Redrive) -> Result<Answer, Refused> {

@@ -15,6 +15,7 @@ mod policies;
 mod pushes;
 mod queues;
 mod schedules;
+mod users;
 
 use crate::admin::convert::input::{self, destination, ids, resource, since};
 use crate::admin::convert::settings;
@@ -77,7 +78,9 @@ impl Session {
 /// Hides the type of the future, so that other crates do not compile all handlers again.
 fn run<'a>(session: &'a mut Session, request: &'a Request) -> Boxed<'a, Result<Answer, Refused>> {
     Box::pin(async move {
-        if session.is_at_home() && !at_leader::is_routed_by_home(session, request) {
+        let is_for_shard_0 = session.here() != 0 && users::serves(request);
+        if is_for_shard_0 || session.is_at_home() && !at_leader::is_routed_by_home(session, request)
+        {
             return at_leader::execute(session, request).await;
         }
         match run_topology(session, request).await {
@@ -175,6 +178,7 @@ async fn run_other(session: &mut Session, request: &Request) -> Result<Answer, R
             let what = resource(target, subscriber.as_deref())?;
             messages::fork(session, what, start, name).await.map(count)
         }
+        _ if users::serves(request) => Box::pin(users::run(session, request)).await,
         _ => Box::pin(pushes::run(session, request)).await,
     }
 }

@@ -23,6 +23,7 @@ const FILES: &[Serve] = &[
     crate::admin::route_preview::serve,
     crate::admin::routed::serve,
     crate::admin::shared::serve,
+    crate::cluster::logins::serve,
     crate::persistent::linked::serve,
     crate::persistent::records::serve,
     crate::persistent::shard_receipts::serve,

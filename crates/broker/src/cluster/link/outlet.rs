@@ -104,7 +104,8 @@ impl LinkOutlet {
         let client = (Client { names: Arc::clone(&names) as _, ..hello.client() }, hello.channel);
         let window = Arc::clone(window);
         let outlet = Self { window, client, out: Vec::new(), sent: 0, last_bytes: 0 };
-        let session = attach(Box::new(outlet))?;
+        let mut session = attach(Box::new(outlet))?;
+        Arc::make_mut(&mut session.reporter.party).credential.clone_from(&hello.credential);
         let linked = Linked { home: hello.home, names, is_resumable };
         let _ = session.outbox().linked.set(Box::new(linked));
         Carrier::new(hello.carriers.clone()).add(session.outbox());

@@ -13,6 +13,8 @@ pub(crate) struct Hello {
     pub(crate) namespace: String,
     pub(crate) user: String,
     pub(crate) permissions: Permissions,
+    /// How the user has logged in, for the audit log.
+    pub(crate) credential: String,
     pub(crate) client_id: String,
     pub(crate) protocol: String,
     pub(crate) source: Option<IpAddr>,

@@ -11,6 +11,7 @@ pub(crate) mod listeners;
 pub(crate) mod routed;
 
 use super::Session;
+use crate::stats::audit::Audit;
 use courant_engine::{
     Admission, BindTo, Effects, Engine, ExchangeKind, ExchangeOptions, QueueOptions, QueuePolicies,
     Record, Refusal, Topology, WRITTEN_FORMAT,
@@ -47,20 +48,25 @@ impl Session {
 
     /// Makes a change on this shard only.
     pub(crate) async fn change_one(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+        let mut audit = Audit::new(&self.reporter.party);
         let ticket = loop {
-            match self.begin_change(request) {
+            match self.begin_change(request, &mut audit) {
                 Err(Refusal::TooManyInFlight) => self.log_room().await,
                 begun => break begun?,
             }
         };
         match ticket {
-            Some(ticket) => self.outbox.committed(ticket).await,
+            Some(ticket) => audit.end(self.outbox.committed(ticket).await),
             None => Ok(()),
         }
     }
 
     /// Atomically admits a change and writes its record. Returns the ticket to wait for.
-    fn begin_change(&mut self, request: Topology<'_>) -> Result<Option<Ticket>, Refusal> {
+    fn begin_change(
+        &mut self,
+        request: Topology<'_>,
+        audit: &mut Audit,
+    ) -> Result<Option<Ticket>, Refusal> {
         let values;
         let mut request = request;
         if let Topology::DeclareQueueWith(name, settings) | Topology::ChangeQueue(name, settings) =
@@ -84,6 +90,7 @@ impl Session {
                 }
                 has_to_wait = engine.admit_topology(*id, request, effects).map(|admission| {
                     if let Admission::Log(record) = &admission {
+                        audit.add(engine.audited(record));
                         shard.put(open, engine.number(), record);
                         if let Record::QueueDeclared { id, policies, .. } = record
                             && let Some(link) = resumable.as_ref().filter(|_| policies.exclusive)
@@ -108,6 +115,7 @@ impl Session {
         &mut self,
         admit: impl Fn(&mut Engine, &mut Effects) -> Result<R, Refusal>,
     ) -> Result<bool, Refusal> {
+        let mut audit = Audit::new(&self.reporter.party);
         loop {
             let shard = &self.shard;
             let appended = shard.update(|state| {
@@ -117,6 +125,10 @@ impl Session {
                     has_any = admit(&mut state.engine, &mut state.effects).map(|records| {
                         let records = Vec::from_iter(records);
                         for record in &records {
+                            // The copy of another shard's exchange is not a user's change.
+                            let is_copy = matches!(record, Record::ExchangeDeleted { .. })
+                                || matches!(record, Record::ExchangeDeclared { name, .. } if !self.is_own(name));
+                            audit.add(state.engine.audited(record).filter(|_| !is_copy));
                             shard.put(open, state.engine.number(), record);
                         }
                         !records.is_empty()
@@ -129,7 +141,7 @@ impl Session {
                 Err(Refusal::TooManyInFlight) => self.log_room().await,
                 Err(refusal) => return Err(refusal),
                 Ok((ticket, has_any)) => {
-                    return self.outbox.committed(ticket).await.map(|()| has_any);
+                    return audit.end(self.outbox.committed(ticket).await).map(|()| has_any);
                 }
             }
         }

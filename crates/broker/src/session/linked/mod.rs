@@ -112,6 +112,7 @@ impl Session {
         let engine = &self.shard.lock().engine;
         let (principal, _, namespace) = engine.principal_of(self.id)?;
         let mut hello = Hello::of(namespace.as_str(), &principal, self.outbox.client());
+        hello.credential.clone_from(&self.reporter.party.credential);
         let (mut connection, partition) =
             (engine.connection_of(self.id), self.shard.partition.get()?);
         if partition.is_home() {

@@ -22,4 +22,5 @@ pub(crate) mod sent;
 pub(crate) mod settings;
 pub(crate) mod sse;
 pub(crate) mod topics;
+pub(crate) mod users;
 pub(crate) mod websocket;

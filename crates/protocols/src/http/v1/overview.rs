@@ -29,6 +29,8 @@ pub(crate) struct Me {
     may_all: Vec<&'static str>,
     /// Whether the user may inspect everything in all namespaces.
     sees_all: bool,
+    /// Whether the user may change users and roles.
+    admin: bool,
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -57,6 +59,7 @@ pub(crate) async fn me(caller: Caller, Query(entry): Query<Entry>) -> Result<Ans
         namespaces: namespaces(&session)?,
         may: permissions(view.operations_on_any()),
         may_all,
+        admin: caller.is_admin(),
         sees_all: view.allow_everywhere().is_ok(),
     }))
 }

@@ -156,6 +156,12 @@ fn response(answer: Answer, missing_shards: Vec<u16>) -> Reply {
             // The response may contain the subscription's secret.
             (status, [(CACHE_CONTROL, "no-store")], Json(push)).into_response()
         }
+        Answer::Token(it) => {
+            (StatusCode::CREATED, [(CACHE_CONTROL, "no-store")], Json(it)).into_response()
+        }
+        Answer::User(it) => Json(it).into_response(),
+        Answer::Role(it) => Json(it).into_response(),
+        Answer::Roles(it) => page(it, missing_shards),
         Answer::Queues(it) => page(it, missing_shards),
         Answer::Exchanges(it) => page(it, missing_shards),
         Answer::Bindings(mut it) => {

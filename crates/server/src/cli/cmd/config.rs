@@ -9,7 +9,7 @@ use courant::AccessOptions;
 use courant::access::Networks;
 use serde_json::json;
 
-use crate::cli::cmd::import::import_mosquitto;
+use crate::cli::cmd::import::convert_mosquitto;
 use crate::cli::folder_report::{plural, print, size, warn};
 use crate::cli::table::{Align, Table};
 use crate::config::{self, Change, Config, Environment, Flags, OPTIONS, Sources};
@@ -125,7 +125,9 @@ impl Configuration {
                     match import {
                         Import::Polestar(args) => (args, polestar::import),
                         Import::BlockQueue(args) => (args, blockqueue::import),
-                        Import::Mosquitto(Input { file }) => return import_mosquitto(&file),
+                        Import::Mosquitto(Input { file }) => {
+                            return print(&convert_mosquitto(&file)?);
+                        }
                         Import::PubSub(args) => (args, pub_sub::import),
                     };
                 let text = convert(&file, &AnonymousNetworks::new(&anonymous));

@@ -7,7 +7,7 @@ use anyhow::{Context, anyhow, bail};
 use clap::{Args, Subcommand};
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::cmd::{COMMON_EXIT_CODES, access};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{plural, print, warn};
 use crate::cli::refused::Refused;
@@ -25,12 +25,12 @@ or use \"Export definitions\" in its management UI. Virtual hosts become namespa
 Policies are imported as policies, so they also apply to existing queues and to
 those declared later. Identical objects that already exist are left unchanged.
 
-Courant defines users in its configuration file, and --users writes such a file.
+--store adds the users to the broker, and --users writes them to a configuration file.
 Users keep their passwords, unless those are hashed with MD5 or SHA-512.
 
 Examples:
   courant import rabbitmq definitions.json --dry-run
-  courant import rabbitmq definitions.json --users users.toml
+  courant import rabbitmq definitions.json --store
   courant import mosquitto /etc/mosquitto/mosquitto.conf > courant.toml
 ";
 
@@ -48,18 +48,24 @@ pub(crate) struct Import {
 #[derive(Debug, Subcommand)]
 enum From {
     Rabbitmq(Box<Rabbitmq>),
-    Mosquitto(Mosquitto),
+    Mosquitto(Box<Mosquitto>),
 }
 
 /// Convert mosquitto.conf and its password and ACL files
 ///
-/// Prints a Courant configuration in which users keep their passwords. This is the same as
-/// `courant config import mosquitto`.
+/// Prints a Courant configuration in which users keep their passwords.
 #[derive(Debug, Args)]
 #[command(after_help = COMMON_EXIT_CODES)]
 struct Mosquitto {
     /// Path of mosquitto.conf
     file: PathBuf,
+
+    /// Store the users and roles in a running broker, and print only the other settings
+    #[arg(long)]
+    store: bool,
+
+    #[command(flatten)]
+    endpoint: Endpoint,
 }
 
 #[derive(Debug, Args)]
@@ -72,6 +78,10 @@ struct Rabbitmq {
     /// Write the users, roles and limits to this new configuration file
     #[arg(long, value_name = "FILE")]
     users: Option<PathBuf>,
+
+    /// Store the users and roles in the broker. This requires the role admin
+    #[arg(long, conflicts_with = "users")]
+    store: bool,
 
     /// Only report what would be imported, with the policies of each queue
     #[arg(long)]
@@ -90,18 +100,21 @@ impl Import {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self.from {
             From::Rabbitmq(import) => import.run().await,
-            From::Mosquitto(Mosquitto { file }) => import_mosquitto(&file),
+            From::Mosquitto(it) if it.store => print(
+                &access::import::configuration(&it.endpoint, &convert_mosquitto(&it.file)?).await?,
+            ),
+            From::Mosquitto(it) => print(&convert_mosquitto(&it.file)?),
         }
     }
 }
 
-/// Prints the converted configuration. Warnings also go to stderr, because stdout is usually
+/// Returns the converted configuration. Warnings also go to stderr, because stdout is usually
 /// redirected to a file.
-pub(super) fn import_mosquitto(file: &Path) -> anyhow::Result<()> {
+pub(super) fn convert_mosquitto(file: &Path) -> anyhow::Result<String> {
     let imported = mosquitto::import(file);
     let imported = imported.with_context(|| format!("cannot import {}", file.display()))?;
     imported.warnings.iter().for_each(|warning| warn(warning));
-    print(&imported.text)
+    Ok(imported.text)
 }
 
 impl Rabbitmq {
@@ -124,11 +137,13 @@ impl Rabbitmq {
             if !self.dry_run {
                 write_new(file, &configuration)?;
             }
-        } else if !definitions.users.is_empty() {
+        } else if self.store && !self.dry_run {
+            access::import::configuration(&self.endpoint, &configuration).await?;
+        } else if !self.store && !definitions.users.is_empty() {
             let users = plural(definitions.users.len() as u64, "user", "users");
             plan.left_out.push(format!(
-                "{users}: not imported; add --users FILE to write users and roles to a \
-                 configuration file"
+                "{users}: not imported; add --store to store users and roles in the broker, or \
+                 --users FILE to write them to a configuration file"
             ));
         }
         if self.dry_run {

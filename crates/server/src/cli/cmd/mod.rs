@@ -12,6 +12,7 @@ use futures_util::FutureExt as _;
 use crate::cli::folder_report::print;
 use crate::cli::item;
 
+mod access;
 mod arguments;
 mod backup;
 mod bench;
@@ -51,7 +52,6 @@ mod stats;
 mod subscribe;
 mod top;
 mod topology;
-mod user;
 
 /// The longest wait for tasks that are still running after the broker has stopped.
 const STRAGGLERS_TIME_MAX: Duration = Duration::from_millis(500);
@@ -132,7 +132,9 @@ enum Command {
     Apply(topology::Apply),
     Sql(sql::Sql),
     Config(config::Configuration),
-    User(user::User),
+    User(access::user::Users),
+    Token(access::token::Tokens),
+    Role(access::role::Roles),
     Completions(manual::Completions),
     Man(manual::Man),
 }
@@ -199,7 +201,9 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Apply(apply) => run_client(apply.run()),
         Command::Sql(sql) => sql.run(),
         Command::Config(config) => config.run(),
-        Command::User(user) => user.run(),
+        Command::User(user) => run_client(user.run()),
+        Command::Token(token) => run_client(token.run()),
+        Command::Role(role) => run_client(role.run()),
         Command::Completions(completions) => completions.run(),
         Command::Man(man) => man.run(),
     }
@@ -225,7 +229,9 @@ impl Command {
 /// Prints the result of a command, such as `declared queue:orders`, as text or JSON.
 fn print_done(json: bool, words: &[(&str, &str)]) -> anyhow::Result<()> {
     if json {
-        let kind = |key| if key == "messages" { item::Kind::Count } else { item::Kind::Text };
+        let kind = |key| {
+            if matches!(key, "messages" | "count") { item::Kind::Count } else { item::Kind::Text }
+        };
         let members = words.iter().map(|(key, value)| (*key, item::json(kind(*key), value)));
         return print(&format!("{}\n", item::object(members)));
     }
@@ -335,6 +341,10 @@ mod tests {
         "courant config show --log loud",
         "courant user",
         "courant user rename",
+        "courant user set ann --disable --enable",
+        "courant token create",
+        "courant token rm ann",
+        "courant role set",
         "courant declare",
         "courant declare exchnage logs",
         "courant declare queue topic:orders",

@@ -72,6 +72,7 @@ impl Serve {
         let mut settings = config.settings.clone();
         let no_color = sources.environment.get("NO_COLOR").map(OsString::as_os_str);
         let log = Log::start(settings.log_level, settings.log_format, no_color)?;
+        crate::serve::log::open_audit_file(settings.audit_file.as_deref())?;
         settings.native_connections_max =
             descriptors::for_connections(settings.native_connections_max, settings.cluster_shards);
         let (mut signals, mut hangups) = (Signals::listen()?, Hangups::listen()?);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use courant_protocols::amqp::permission::{Permission, TopicPermission};
 use courant_protocols::amqp::{defaults_to_quorum, vhost_metadata};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
@@ -92,27 +93,6 @@ pub(crate) struct Vhost {
     pub(crate) fields: Map<String, Value>,
     #[serde(default)]
     pub(crate) limits: Value,
-}
-
-#[derive(Debug, Deserialize)]
-pub(crate) struct Permission {
-    pub(crate) user: String,
-    #[serde(default)]
-    pub(crate) vhost: String,
-    pub(crate) configure: String,
-    pub(crate) write: String,
-    pub(crate) read: String,
-}
-
-/// The routing keys that a user may use with one topic exchange.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct TopicPermission {
-    pub(crate) user: String,
-    pub(crate) vhost: String,
-    pub(crate) exchange: String,
-    pub(crate) write: String,
-    pub(crate) read: String,
 }
 
 /// A setting of a plugin, an operator policy, or the limits of a virtual host.

@@ -2,17 +2,11 @@
 
 use std::fmt::Write as _;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD as BASE64;
+use courant_protocols::amqp::permission::{password_hash, role, role_name};
 
 use super::definitions::{Definitions, User};
-use super::{limits, role};
+use super::limits;
 use crate::import::output::{list, literal};
-
-/// `RabbitMQ`'s name for the only hash algorithm that can be imported.
-const SHA256: &str = "rabbit_password_hashing_sha256";
-/// Salt and hash.
-const HASH_BYTES: usize = 4 + 32;
 
 /// Returns the configuration, and its differences from `RabbitMQ`.
 pub(crate) fn configuration(definitions: &Definitions) -> (String, Vec<String>) {
@@ -20,18 +14,29 @@ pub(crate) fn configuration(definitions: &Definitions) -> (String, Vec<String>) 
     let (closed, permissions): (Vec<_>, Vec<_>) =
         definitions.permissions.iter().partition(|it| limits::is_closed(definitions, &it.vhost));
     for permission in closed {
-        let name = role::name_of(permission);
+        let name = role_name(&permission.user, &permission.vhost);
         notes.push(format!(
             "role {name}: not imported, because its virtual host has max-connections 0"
         ));
     }
     for user in &definitions.users {
         let own = permissions.iter().filter(|permission| permission.user == user.name);
-        let roles: Vec<_> = own.map(|permission| role::name_of(permission)).collect();
+        let roles: Vec<_> =
+            own.map(|permission| role_name(&permission.user, &permission.vhost)).collect();
         write_user(user, &roles, &mut text, &mut notes);
     }
     for permission in permissions {
-        text.push_str(&role::role(definitions, permission, &mut notes));
+        let role = role(permission, &definitions.topic_permissions, &mut notes);
+        let _ = writeln!(
+            text,
+            "[[roles]]\nname = {}\nnamespace = {}\nconfigure = {}\npublish = {}\n\
+             consume = {consume}\ninspect = {consume}\n",
+            literal(&role.name),
+            literal(&permission.vhost),
+            list(&role.configure),
+            list(&role.publish),
+            consume = list(&role.consume),
+        );
     }
     text.push_str(&limits::section(definitions, &mut notes));
     (text, notes)
@@ -93,13 +98,5 @@ fn hash_of(user: &User) -> Option<String> {
     if let Some(password) = user.password.as_deref().filter(|it| !it.is_empty()) {
         return courant::access::hash_password(password).ok();
     }
-    if ![SHA256, ""].contains(&user.hashing_algorithm.as_deref().unwrap_or_default()) {
-        return None;
-    }
-    let bytes = BASE64.decode(user.password_hash.as_deref()?).ok()?;
-    let mut hash = "rabbitmq-sha256:".to_owned();
-    for byte in &bytes {
-        let _ = write!(hash, "{byte:02x}");
-    }
-    (bytes.len() == HASH_BYTES).then_some(hash)
+    password_hash(user.password_hash.as_deref()?, user.hashing_algorithm.as_deref())
 }

@@ -5,6 +5,7 @@
 
 use std::ffi::OsStr;
 use std::io::{self, IsTerminal, Write};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -37,7 +38,7 @@ static IS_JSON: AtomicBool = AtomicBool::new(false);
 /// The log of this process. Waiting lines are written when it is dropped.
 #[derive(Debug)]
 pub(crate) struct Log {
-    level: Handle<LevelFilter, Registry>,
+    level: Handle<Targets, Registry>,
     lines: Lines,
 }
 
@@ -58,7 +59,7 @@ impl Log {
         };
         let lines =
             Lines::start(io::stderr(), report).context("cannot start the logging thread")?;
-        let (filter, level) = reload::Layer::new(level);
+        let (filter, level) = reload::Layer::new(with_audit(level));
         let writer = lines.clone();
         tracing_subscriber::registry()
             .with(filter)
@@ -75,7 +76,7 @@ impl Log {
     /// Changes the level.
     pub(crate) fn set_level(&self, level: LevelFilter) {
         // It fails only after the log itself is gone, when there is nobody to tell.
-        let _ = self.level.modify(|filter| *filter = level);
+        let _ = self.level.modify(|filter| *filter = with_audit(level));
     }
 }
 
@@ -83,6 +84,17 @@ impl Drop for Log {
     fn drop(&mut self) {
         self.lines.flush(FLUSHED_WITHIN);
     }
+}
+
+/// Returns a filter that passes the audit log at any level.
+fn with_audit(level: LevelFilter) -> Targets {
+    Targets::new().with_default(level).with_target(courant::audit::TARGET, LevelFilter::INFO)
+}
+
+/// Sends the audit log to its file, or to the normal log.
+pub(crate) fn open_audit_file(path: Option<&Path>) -> anyhow::Result<()> {
+    let name = path.unwrap_or(Path::new("")).display();
+    courant::audit::set_file(path).with_context(|| format!("cannot open audit.file {name}"))
 }
 
 /// Returns the layer that formats each event as one line and writes it in one call.

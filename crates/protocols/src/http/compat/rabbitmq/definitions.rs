@@ -1,6 +1,6 @@
 //! Exports and imports the topology as one document.
 //!
-//! Users and permissions belong to the configuration, so they are neither exported nor imported.
+//! Users and permissions are not exported, because no response contains a password hash.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -12,7 +12,7 @@ use super::bindings::{self, Binding};
 use super::fields::Fields;
 use super::listing::Scope;
 use super::policies::{self, OPERATOR_POLICY};
-use super::{Answer, Reply, VERSION, exchanges, queues, translate, vhosts};
+use super::{Answer, Reply, VERSION, exchanges, queues, translate, users, vhosts};
 use crate::amqp;
 use crate::http::caller::Caller;
 use crate::http::problem::Problem;
@@ -95,12 +95,8 @@ pub(super) async fn export(caller: Caller, scope: Scope) -> Answer {
 }
 
 pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fields) -> Reply {
-    let mut skipped = Vec::new();
-    for section in ACCESS_SECTIONS {
-        if !document.take_list(section)?.is_empty() {
-            skipped.push(section);
-        }
-    }
+    let [users, permissions, topics] = ACCESS_SECTIONS.map(|section| document.take_list(section));
+    let access = [users?, permissions?, topics?];
     let mut sections = Vec::new();
     for section in SECTIONS {
         sections.push((section, document.take_list(section)?));
@@ -116,6 +112,7 @@ pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fie
             vhosts::create(&caller, vhost.required("name")?, &vhost).await?;
         }
     }
+    let mut skipped = import_access(&caller, access, only.is_none() && caller.is_admin()).await?;
     for (section, entries) in &sections {
         for (index, entry) in entries.iter().enumerate() {
             if *section == "parameters" && entry.text("component")? != Some(OPERATOR_POLICY) {
@@ -133,6 +130,33 @@ pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fie
     }
     skipped.dedup();
     Ok(report(&caller, &skipped.join(", ")))
+}
+
+/// Imports users and permissions, if that `is_allowed`. Returns the sections with skipped entries.
+async fn import_access(
+    caller: &Caller,
+    [users, permissions, topics]: [Vec<Fields>; 3],
+    is_allowed: bool,
+) -> Result<Vec<&'static str>, Problem> {
+    let mut counts = [users.len(), permissions.len(), topics.len()];
+    let topics = serde_json::from_value::<Vec<_>>(topics.into_iter().map(|it| it.0).collect());
+    let mut note = |section: usize, result: Result<(), Problem>| match result {
+        Err(problem) if problem.status().is_server_error() => Err(problem),
+        Err(problem) => Ok(tracing::warn!(cause = problem.detail, "skipped a definition")),
+        Ok(()) => Ok(counts[section] -= 1),
+    };
+    if let Some(topics) = topics.ok().filter(|_| is_allowed) {
+        for user in users {
+            // `RabbitMQ` accepts this well-known user only from localhost.
+            if let Some(name) = user.text("name")?.filter(|it| *it != "guest") {
+                note(0, users::set(caller, name, &user).await)?;
+            }
+        }
+        for permission in permissions {
+            note(1, users::set_permission(caller, permission, &topics).await.map(drop))?;
+        }
+    }
+    Ok(ACCESS_SECTIONS.into_iter().zip(counts).filter(|it| it.1 > 0).map(|it| it.0).collect())
 }
 
 fn in_entry(problem: &Problem, section: &str, index: usize) -> Problem {
@@ -172,8 +196,8 @@ fn report(caller: &Caller, skipped: &str) -> axum::response::Response {
         tracing::warn!(
             user = caller.user(),
             skipped,
-            "imported definitions without some sections; `courant import rabbitmq FILE --users \
-             users.toml` converts users and reports everything that is not supported"
+            "imported definitions without some sections; `courant import rabbitmq FILE --dry-run` \
+             reports everything that is not supported"
         );
     }
     (StatusCode::NO_CONTENT, [("courant-skipped", skipped)]).into_response()

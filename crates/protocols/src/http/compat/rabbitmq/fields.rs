@@ -54,6 +54,15 @@ impl Fields {
         number.map(Some).ok_or_else(|| wrong(key, "an integer in its valid range"))
     }
 
+    /// Returns a list of strings, which can also be one string with commas.
+    pub(super) fn words(&self, key: &str) -> Result<Option<Vec<String>>, Problem> {
+        let Some(value) = self.get(key) else { return Ok(None) };
+        let words =
+            value.as_str().map(|it| it.split(',').map(str::trim).filter(|it| !it.is_empty()));
+        let list = words.map_or_else(|| value.clone(), Iterator::collect);
+        serde_json::from_value(list).map_err(|_| wrong(key, "a list of strings"))
+    }
+
     /// Returns a copy of a nested object, which is empty if it is missing.
     pub(super) fn object(&self, key: &str) -> Result<Map<String, Value>, Problem> {
         match self.get(key) {

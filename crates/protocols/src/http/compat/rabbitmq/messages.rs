@@ -57,7 +57,8 @@ async fn send(
 ) -> Result<bool, Problem> {
     let (basic, header) = properties::decode(header).ok_or(Refusal::BadFrame)?;
     let has_users = caller.connection.gate.broker.has_credentials();
-    if let Some(claimed) = basic.user_id.filter(|id| has_users && *id != caller.user()) {
+    let is_forged = |id: &&str| has_users && *id != caller.user() && !session.may_impersonate();
+    if let Some(claimed) = basic.user_id.filter(is_forged) {
         let user = caller.user();
         return Err(Problem::bad(format!("user_id is {claimed:?}, but the user is {user:?}")));
     }

@@ -97,10 +97,10 @@ fn topology() -> Router {
 }
 
 fn broker() -> Router {
-    let user = get(erased!(users::show)).put(erased!(users::reject)).delete(erased!(users::reject));
+    let user = get(erased!(users::show)).put(erased!(users::put)).delete(erased!(users::delete));
     let permission = get(erased!(users::show_permission))
-        .put(erased!(users::reject))
-        .delete(erased!(users::reject));
+        .put(erased!(users::put_permission))
+        .delete(erased!(users::delete_permission));
     let topic_permission =
         get(erased!(node::nothing)).put(erased!(users::reject)).delete(erased!(users::reject));
     Router::new()

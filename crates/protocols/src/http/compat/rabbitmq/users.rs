@@ -1,16 +1,23 @@
-//! Users and their permissions. They are defined in the configuration, so they are read-only here.
+//! Users and their permissions. A permission is the role `USER@VHOST`.
 
 use axum::Json;
 use axum::http::StatusCode;
 use courant::{Operation, Principal, Refusal};
+use courant_wire::admin::{self as model, NewUser, Request, Secret, User};
 use serde_json::{Value, json};
 
-use super::error::not_found;
+use super::error::{declared, not_found};
+use super::fields::Fields;
 use super::listing::{Listing, Scope};
-use super::{Answer, Reply};
+use super::{Answer, Reply, Status};
+use crate::amqp::permission::{Permission, TopicPermission, password_hash, role, role_name};
 use crate::http::caller::Caller;
 use crate::http::input::Path;
 use crate::http::problem::Problem;
+
+/// The tags that grant something, each with its built-in role.
+const TAGS: [(&str, &str); 3] =
+    [("administrator", "admin"), ("monitoring", "monitor"), ("impersonator", "impersonator")];
 
 fn tags(user: &Principal) -> &'static [&'static str] {
     if Operation::ALL.into_iter().all(|operation| user.may_everywhere(operation)) {
@@ -24,41 +31,178 @@ pub(super) async fn whoami(caller: Caller) -> Json<Value> {
     Json(json!({"name": caller.user(), "tags": tags(caller.principal())}))
 }
 
-/// Returns all users, which requires `inspect` on everything in all namespaces.
-fn users(caller: &Caller) -> Result<Vec<std::sync::Arc<Principal>>, Problem> {
-    let session = caller.any_session()?.map_or_else(|| caller.session(), Ok)?;
-    session.view()?.allow_everywhere().map_err(|refusal| Problem::about(refusal, "users"))?;
-    let broker = &caller.connection.gate.broker;
-    Ok(broker.users().iter().filter_map(|user| broker.principal(&user.name)).collect())
+async fn ask(caller: &Caller, request: Request) -> Result<model::Answer, Problem> {
+    let mut session = caller.any_session()?.map_or_else(|| caller.session(), Ok)?;
+    Ok(session.execute(&request).await?)
 }
 
-fn user(caller: &Caller, name: &str) -> Result<std::sync::Arc<Principal>, Problem> {
-    let found = users(caller)?.into_iter().find(|user| user.name == name);
-    found.ok_or_else(|| not_found("user", name))
+/// Like [`ask`], but returns `None` if the user or role does not exist.
+async fn find(caller: &Caller, request: Request) -> Result<Option<model::Answer>, Problem> {
+    match ask(caller, request).await {
+        Err(problem) if problem.status() == StatusCode::NOT_FOUND => Ok(None),
+        answer => answer.map(Some),
+    }
 }
 
-fn render(user: &Principal) -> Value {
-    json!({"name": user.name, "tags": tags(user), "limits": {}, "password_hash": "",
+async fn users(caller: &Caller) -> Result<Vec<User>, Problem> {
+    let (mut all, mut after) = (Vec::new(), None);
+    while let model::Answer::Users(page) =
+        ask(caller, Request::ListUsers { after, count: Some(1000) }).await?
+    {
+        all.extend(page.items);
+        after = page.next;
+        if after.is_none() {
+            break;
+        }
+    }
+    Ok(all)
+}
+
+async fn user(caller: &Caller, name: &str) -> Result<User, Problem> {
+    match find(caller, Request::ShowUser { name: name.to_owned() }).await? {
+        Some(model::Answer::User(user)) => Ok(*user),
+        _ => Err(not_found("user", name)),
+    }
+}
+
+fn render(caller: &Caller, user: &User) -> Value {
+    let derived =
+        || caller.connection.gate.broker.principal(&user.name).map_or(&[][..], |it| tags(&it));
+    let tags = user.tags.as_ref().map_or_else(|| json!(derived()), |it| json!(it));
+    json!({"name": user.name, "tags": tags, "limits": {}, "password_hash": "",
            "hashing_algorithm": "rabbit_password_hashing_sha256"})
 }
 
 pub(super) async fn list(caller: Caller, listing: Listing) -> Reply {
-    listing.items(users(&caller)?, |user| &user.name, |user| render(user))
+    listing.items(users(&caller).await?, |user| &user.name, |user| render(&caller, user))
 }
 
 pub(super) async fn show(caller: Caller, Path(name): Path<String>, listing: Listing) -> Answer {
-    Ok(Json(listing.select(render(&*user(&caller, &name)?))))
+    Ok(Json(listing.select(render(&caller, &user(&caller, &name).await?))))
 }
 
-/// Rejects a change of users or permissions.
+pub(super) async fn put(caller: Caller, Path(name): Path<String>, fields: Fields) -> Status {
+    let is_new = user(&caller, &name).await.is_err();
+    set(&caller, &name, &fields).await.map(|()| declared(is_new))
+}
+
+/// Creates or changes a user. Without a password or tags, the old ones stay.
+pub(super) async fn set(caller: &Caller, name: &str, fields: &Fields) -> Result<(), Problem> {
+    let mut new = NewUser::new(name);
+    new.password = fields.text("password")?.map(|it| Secret(it.to_owned()));
+    // `GET` returns an empty hash, which a tool may send back.
+    if let Some(hash) = fields.text("password_hash")?.filter(|it| !it.is_empty()) {
+        let hash = password_hash(hash, fields.text("hashing_algorithm")?);
+        let invalid = || Problem::bad("password_hash must be a salted SHA-256 hash in Base64");
+        new.password_hash = Some(Secret(hash.ok_or_else(invalid)?));
+    }
+    new.tags = fields.words("tags")?;
+    for ((tag, role), tags) in TAGS.into_iter().zip(new.tags.iter().cycle()) {
+        let is_set = tags.iter().any(|it| it == tag);
+        if is_set { &mut new.add_roles } else { &mut new.remove_roles }.push(role.to_owned());
+    }
+    ask(caller, Request::SetUser(new.into())).await.map(drop)
+}
+
+pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Status {
+    // The roles go first, so that a request that fails halfway can be repeated.
+    for role in user(&caller, &name).await?.roles {
+        if let Some(vhost) =
+            role.strip_prefix(&role_name(&name, "")).filter(|_| caller.user() != name)
+        {
+            clear_permission(&caller, vhost, &name).await?;
+        }
+    }
+    ask(&caller, Request::DeleteUser { name }).await.map(|_| StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn put_permission(
+    caller: Caller,
+    Path((vhost, name)): Path<(String, String)>,
+    mut fields: Fields,
+) -> Status {
+    fields.0.extend([("user".to_owned(), json!(name)), ("vhost".to_owned(), json!(vhost))]);
+    set_permission(&caller, fields, &[]).await.map(declared)
+}
+
+/// Sets the role of a permission, and gives it to its user. Returns true if it is new.
+pub(super) async fn set_permission(
+    caller: &Caller,
+    fields: Fields,
+    topics: &[TopicPermission],
+) -> Result<bool, Problem> {
+    let permission: Permission = serde_json::from_value(fields.0.into())
+        .map_err(|error| Problem::bad(format!("invalid permission: {error}")))?;
+    if let Some((regex, cause)) = permission.unsupported() {
+        return Err(Problem::bad(format!("unsupported regular expression {regex:?}: {cause}")));
+    }
+    let missing = |it: Problem| {
+        if it.status() == StatusCode::NOT_FOUND { it.with(StatusCode::BAD_REQUEST) } else { it }
+    };
+    let old = user(caller, &permission.user).await.map_err(missing)?;
+    caller.session_in(&permission.vhost).map_err(missing)?;
+    let (role, mut new) = (role(&permission, topics, &mut Vec::new()), NewUser::new(old.name));
+    let is_new = !old.roles.contains(&role.name);
+    new.add_roles.push(role.name.clone());
+    let request = Request::ImportUsers { roles: vec![role], users: vec![new], dry_run: false };
+    ask(caller, request).await.map(|_| is_new)
+}
+
+pub(super) async fn delete_permission(
+    caller: Caller,
+    Path((vhost, name)): Path<(String, String)>,
+) -> Status {
+    let existed = clear_permission(&caller, &vhost, &user(&caller, &name).await?.name).await?;
+    existed
+        .then_some(StatusCode::NO_CONTENT)
+        .ok_or_else(|| not_found("the permission of user", &name))
+}
+
+/// Takes the role of a permission from its user, and deletes it. Returns false if there is none.
+async fn clear_permission(caller: &Caller, vhost: &str, user: &str) -> Result<bool, Problem> {
+    let (name, mut new) = (role_name(user, vhost), NewUser::new(user));
+    new.remove_roles.push(name.clone());
+    ask(caller, Request::SetUser(new.into())).await?;
+    Ok(find(caller, Request::DeleteRole { name }).await?.is_some())
+}
+
+/// Deletes the stored permissions of a virtual host, if the caller may change users.
+pub(super) async fn clear_vhost(caller: &Caller, vhost: &str) -> Result<(), Problem> {
+    if caller.is_admin() {
+        for user in users(caller).await?.iter().filter(|it| it.source == "stored") {
+            if user.roles.contains(&role_name(&user.name, vhost)) {
+                clear_permission(caller, vhost, &user.name).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a change of topic permissions.
 pub(super) async fn reject(_: Caller) -> Problem {
-    let detail = "users and permissions cannot be changed through the API. Edit [[users]] and \
-                  [[roles]] in the configuration file, and send the broker SIGHUP. `courant import \
-                  rabbitmq FILE --users users.toml` converts those of a definitions file";
+    let detail = "topic permissions are not supported. For amq.topic, give the user a role whose \
+                  patterns match the routing keys";
     Problem::new(Refusal::NotSupported, detail.to_owned()).with(StatusCode::BAD_REQUEST)
 }
 
-fn permission(user: &Principal, vhost: &str) -> Option<Value> {
+/// Returns a permission as it was written. For a user that this API does not manage, it is derived
+/// from all roles.
+async fn permission(caller: &Caller, user: &User, vhost: &str) -> Result<Option<Value>, Problem> {
+    let (name, mut written) = (role_name(&user.name, vhost), None);
+    if user.roles.contains(&name)
+        && let Some(model::Answer::Role(role)) =
+            find(caller, Request::ShowRole { name: name.clone() }).await?
+    {
+        written = role.rabbitmq;
+    }
+    let is_derived = user.tags.is_none() || user.roles.contains(&name);
+    let principal = || caller.connection.gate.broker.principal(&user.name).filter(|_| is_derived);
+    Ok(written.or_else(|| derived(&*principal()?, vhost)).map(|[configure, write, read]| {
+        json!({"user": user.name, "vhost": vhost, "configure": configure, "write": write, "read": read})
+    }))
+}
+
+fn derived(user: &Principal, vhost: &str) -> Option<[String; 3]> {
     let regex = |operation| {
         let grants = user.grants.iter().filter(|grant| {
             grant.operations.has(operation)
@@ -66,10 +210,8 @@ fn permission(user: &Principal, vhost: &str) -> Option<Value> {
         });
         regex(&grants.map(|grant| grant.pattern.to_string()).collect::<Vec<_>>())
     };
-    user.may_enter(vhost).then(|| {
-        json!({"user": user.name, "vhost": vhost, "configure": regex(Operation::Configure),
-               "write": regex(Operation::Publish), "read": regex(Operation::Consume)})
-    })
+    user.may_enter(vhost)
+        .then(|| [Operation::Configure, Operation::Publish, Operation::Consume].map(regex))
 }
 
 /// Translates the patterns of a permission to one regular expression.
@@ -108,27 +250,31 @@ fn alternative(pattern: &str) -> String {
 }
 
 pub(super) async fn list_permissions(caller: Caller, scope: Scope, listing: Listing) -> Reply {
-    let (users, mut found) = (users(&caller)?, Vec::new());
-    for vhost in scope.vhosts(&caller).await? {
-        caller.session_in(&vhost)?;
-        found.extend(users.iter().filter_map(|user| permission(user, &vhost)));
-    }
-    listing.values(found)
+    listing.values(permissions(&caller, &users(&caller).await?, scope).await?)
 }
 
 pub(super) async fn permissions_of(caller: Caller, Path(name): Path<String>, it: Listing) -> Reply {
-    let user = user(&caller, &name)?;
-    let vhosts = Scope(None).vhosts(&caller).await?;
-    it.values(vhosts.iter().filter_map(|vhost| permission(&user, vhost)).collect())
+    it.values(permissions(&caller, &[user(&caller, &name).await?], Scope(None)).await?)
 }
 
 pub(super) async fn show_permission(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
 ) -> Answer {
-    let user = user(&caller, &name)?;
-    caller.session_in(&vhost)?;
-    permission(&user, &vhost).map(Json).ok_or_else(|| not_found("the permission of user", &name))
+    let mut found =
+        permissions(&caller, &[user(&caller, &name).await?], Scope(Some(vhost))).await?;
+    found.pop().map(Json).ok_or_else(|| not_found("the permission of user", &name))
+}
+
+async fn permissions(caller: &Caller, users: &[User], scope: Scope) -> Result<Vec<Value>, Problem> {
+    let mut found = Vec::new();
+    for vhost in scope.vhosts(caller).await? {
+        caller.session_in(&vhost)?;
+        for user in users {
+            found.extend(permission(caller, user, &vhost).await?);
+        }
+    }
+    Ok(found)
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use super::error::declared;
 use super::fields::Fields;
 use super::listing::{Listing, Scope, all, merge};
 use super::queues::{self, Conditions, Totals};
-use super::{Answer, NODE, Reply, Status, connections, exchanges};
+use super::{Answer, NODE, Reply, Status, connections, exchanges, users};
 use crate::amqp::vhost;
 use crate::http::caller::Caller;
 use crate::http::input::Path;
@@ -83,6 +83,10 @@ pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Status {
         }
     }
     let mut session = found?;
+    session.permit_namespace_deletion()?;
+    if name != "/" {
+        users::clear_vhost(&caller, &name).await?;
+    }
     remove(&mut session, &name).await
 }
 

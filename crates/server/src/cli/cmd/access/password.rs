@@ -1,74 +1,19 @@
-//! `courant user`: generates credentials for a configuration file. It stores nothing.
+//! Reads a password from stdin.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use anyhow::{Context, bail};
-use clap::{Args, Subcommand};
-use courant::access::{hash_password, new_token};
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
 };
 
 use crate::encoding;
 
-const HELP: &str = "\
-These commands only print credentials. To add a user, put the hash in the
-configuration file and send SIGHUP to the broker:
-
-  [[users]]
-  name = \"ann\"
-  password_hash = \"HASH\"
-  roles = [\"admin\"]
-
-The roles admin (full access) and monitor (read-only) are built in.
-
-Examples:
-  courant user hash
-  printf '%s' \"$PASSWORD\" | courant user hash
-  courant user token
-
-Exit codes:
-  0  Success
-  1  The command failed. The error is printed to stderr
-  2  Invalid usage";
-
 /// The longest line that is read from stdin.
 const LINE_BYTES_MAX: usize = 4096;
 
-/// Hash a password or create a token for the configuration file
-#[derive(Debug, Args)]
-#[command(after_help = HELP)]
-pub(crate) struct User {
-    #[command(subcommand)]
-    what: What,
-}
-
-#[derive(Debug, Subcommand)]
-enum What {
-    /// Read a password from the first line of stdin and print its hash
-    #[command(after_help = HELP)]
-    Hash,
-    /// Print a new token for a client, and its hash for the configuration
-    #[command(after_help = HELP)]
-    Token,
-}
-
-impl User {
-    /// Prints it.
-    pub(crate) fn run(self) -> anyhow::Result<()> {
-        let text = match self.what {
-            What::Hash => format!("{}\n", hash_password(&read_password()?)?),
-            What::Token => {
-                let made = new_token()?;
-                format!("token: {}\nhash:  {}\n", made.token, made.hash)
-            }
-        };
-        io::stdout().lock().write_all(text.as_bytes()).context("cannot write to stdout")
-    }
-}
-
 /// The first line of stdin, without its end. A terminal does not show what is typed.
-fn read_password() -> anyhow::Result<String> {
+pub(super) fn read_password() -> anyhow::Result<String> {
     let stdin = io::stdin();
     let silence = if stdin.is_terminal() { Some(Silence::begin()?) } else { None };
     let interrupt = silence.as_ref().map(Silence::interrupt);

@@ -1,10 +1,21 @@
-//! Converts a user's permissions in one virtual host to a role.
+//! Converts the permissions and password hashes of `RabbitMQ`, for its API and for the importer.
 
+mod pattern;
+
+use std::fmt::Write as _;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use courant::Pattern;
+use courant_wire::admin as model;
+use serde::Deserialize;
 
-use super::definitions::{Definitions, Permission, TopicPermission};
-use super::pattern::patterns;
-use crate::import::output::{list, literal};
+use pattern::patterns;
+
+/// `RabbitMQ`'s name for the only hash algorithm that can be imported.
+const SHA256: &str = "rabbit_password_hashing_sha256";
+/// The size of its salt and hash.
+const HASH_BYTES: usize = 4 + 32;
 
 /// The name under which `RabbitMQ` checks permissions for the default exchange.
 const DEFAULT_EXCHANGE: &str = "amq.default";
@@ -14,20 +25,65 @@ const ALL_TOPICS: &str = "amq.topic";
 /// The prefix of a pattern that is a regular expression.
 const REGEX: &str = "$regex:";
 
-/// Returns the name of the role for a permission. The `@` keeps it distinct from the built-in
-/// roles.
-pub(super) fn name_of(permission: &Permission) -> String {
-    format!("{}@{}", permission.user, permission.vhost)
+/// The permissions of a user in one virtual host, as regular expressions.
+#[derive(Debug, Deserialize)]
+pub struct Permission {
+    /// The user's name.
+    pub user: String,
+    /// The virtual host.
+    #[serde(default)]
+    pub vhost: String,
+    configure: String,
+    write: String,
+    read: String,
 }
 
-/// Returns the role as TOML, and adds its differences from `RabbitMQ` to `notes`.
-pub(super) fn role(
-    definitions: &Definitions,
+/// The routing keys that a user may use with one topic exchange.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct TopicPermission {
+    /// The user's name.
+    pub user: String,
+    /// The virtual host.
+    pub vhost: String,
+    /// The exchange.
+    pub exchange: String,
+    write: String,
+    read: String,
+}
+
+/// Returns the name of the role for a permission. The `@` keeps it distinct from the built-in
+/// roles.
+pub fn role_name(user: &str, vhost: &str) -> String {
+    format!("{user}@{vhost}")
+}
+
+/// Converts a password hash to Courant's format, if its algorithm is supported.
+pub fn password_hash(base64: &str, algorithm: Option<&str>) -> Option<String> {
+    let is_supported = [SHA256, ""].contains(&algorithm.unwrap_or_default());
+    let bytes = BASE64.decode(base64).ok().filter(|it| is_supported && it.len() == HASH_BYTES)?;
+    let mut hash = "rabbitmq-sha256:".to_owned();
+    bytes.iter().try_for_each(|byte| write!(hash, "{byte:02x}")).ok().map(|()| hash)
+}
+
+impl Permission {
+    /// Returns the first expression that is not supported, with the reason.
+    pub(crate) fn unsupported(&self) -> Option<(&str, String)> {
+        [&self.configure, &self.write, &self.read].into_iter().find_map(|regex| {
+            let pattern = format!("{REGEX}{}", Pattern::regex_from_pcre(regex));
+            Some((&**regex, Pattern::regex_error(&pattern).filter(|_| !regex.is_empty())?))
+        })
+    }
+}
+
+/// Returns the role for a permission, and adds its differences from `RabbitMQ` to `notes`.
+pub fn role(
     permission: &Permission,
+    topics: &[TopicPermission],
     notes: &mut Vec<String>,
-) -> String {
-    let name = name_of(permission);
-    let mut role = Role { definitions, permission, name: &name, notes };
+) -> model::Role {
+    let name = role_name(&permission.user, &permission.vhost);
+    let mut role = Role { topics, permission, name: &name, notes };
     let (unwritable, unreadable) =
         (role.restricted(|it| &it.write), role.restricted(|it| &it.read));
     // The configure permission on an exchange also allows binding to it.
@@ -44,19 +100,17 @@ pub(super) fn role(
         let exchanges = exchanges.map(|pattern| format!("$exchange:{pattern}"));
         exchanges.chain(has_queues.then(|| "$queue:#".to_owned())).collect()
     };
-    format!(
-        "[[roles]]\nname = {}\nnamespace = {}\nconfigure = {}\npublish = {}\n\
-         consume = {consume}\ninspect = {consume}\n\n",
-        literal(&name),
-        literal(&permission.vhost),
-        list(&configure),
-        list(&publish),
-        consume = list(&consume),
-    )
+    let mut role = model::Role::default();
+    (role.name, role.namespace) = (name, Some(permission.vhost.clone()));
+    (role.configure, role.publish) = (configure, publish);
+    (role.inspect, role.consume) = (consume.clone(), consume);
+    role.rabbitmq =
+        Some([&permission.configure, &permission.write, &permission.read].map(String::clone));
+    role
 }
 
 struct Role<'a> {
-    definitions: &'a Definitions,
+    topics: &'a [TopicPermission],
     permission: &'a Permission,
     name: &'a str,
     notes: &'a mut Vec<String>,
@@ -66,8 +120,7 @@ impl<'a> Role<'a> {
     /// Returns the exchanges on which a topic permission limits the user's routing keys.
     fn restricted(&self, keys: fn(&TopicPermission) -> &String) -> Vec<&'a str> {
         let Permission { user, vhost, .. } = self.permission;
-        let own = self.definitions.topic_permissions.iter();
-        let own = own.filter(|it| it.user == *user && it.vhost == *vhost);
+        let own = self.topics.iter().filter(|it| it.user == *user && it.vhost == *vhost);
         let own = own.filter(|it| !patterns(keys(it)).is_some_and(|it| is_everything(&it)));
         own.map(|it| it.exchange.as_str()).collect()
     }

@@ -1,0 +1,202 @@
+//! All current users and roles: the configured ones, the stored ones and the built-in roles. A
+//! configured name hides a stored one.
+
+use super::credential::{Digest, PasswordCheck};
+use super::table::{Role, Table, TokenRecord, User};
+use super::{Access, Anonymous, ListenerKind, RoleOptions};
+use crate::clock::wall_ms;
+use courant_engine::access::Origin;
+use courant_engine::{Grant, Principal};
+use courant_wire::admin::{self as model, Page};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::ops::Bound;
+use std::sync::{Arc, LazyLock};
+
+/// The credential of a session in which the broker or another node acts for a user.
+const DELEGATED: [u8; 32] = [0; 32];
+/// The credential of a certificate. Tokens, passwords and anonymous users have digests.
+const CERTIFICATE: [u8; 32] = [1; 32];
+
+pub(crate) static BUILT_IN: LazyLock<Table> = LazyLock::new(|| {
+    let mut impersonator = RoleOptions::named("impersonator").into_model();
+    impersonator.impersonate = true;
+    let all = RoleOptions::built_in().map(RoleOptions::into_model).into_iter();
+    let roles = all.chain([impersonator]).filter_map(|it| Role::new(it).ok());
+    let roles = roles.map(|it| (it.definition.name.as_str().into(), it)).collect();
+    Table { roles, ..Table::default() }
+});
+
+/// The principal of every client while there are no users.
+static OPEN: LazyLock<Arc<Principal>> = LazyLock::new(|| {
+    Arc::new(Principal { origin: Origin::Anonymous, ..Principal::unrestricted("") })
+});
+
+#[derive(Default)]
+pub(crate) struct Directory {
+    pub(crate) config: Access,
+    pub(crate) stored: Table,
+    /// The version of the stored users and roles. It is `None` until they have been loaded.
+    pub(crate) version: Option<u64>,
+}
+
+impl Directory {
+    /// Returns true if local clients need no credentials. That ends for good with the first stored
+    /// user or role.
+    pub(crate) fn is_open(&self) -> bool {
+        self.config.is_empty() && self.version.is_none_or(|it| it == 0)
+    }
+
+    /// Returns the places to look for a name, in order, each with the name of its source.
+    pub(crate) fn tables(&self) -> [(&'static str, &Table); 3] {
+        [("config", &self.config.table), ("stored", &self.stored), ("built-in", &BUILT_IN)]
+    }
+
+    pub(crate) fn user(&self, name: &str) -> Option<&User> {
+        self.tables().into_iter().find_map(|(_, table)| table.users.get(name))
+    }
+
+    pub(crate) fn role(&self, name: &str) -> Option<&Role> {
+        self.tables().into_iter().find_map(|(_, table)| table.roles.get(name))
+    }
+
+    /// Returns up to `count` users whose names follow `after`.
+    pub(crate) fn users(&self, after: Option<&str>, count: usize) -> Page<model::User> {
+        self.page(|it| &it.users, after, count, Self::describe_user)
+    }
+
+    /// Returns up to `count` roles whose names follow `after`.
+    pub(crate) fn roles(&self, after: Option<&str>, count: usize) -> Page<model::Role> {
+        self.page(|it| &it.roles, after, count, Self::describe_role)
+    }
+
+    fn page<T, M>(
+        &self,
+        entries: fn(&Table) -> &BTreeMap<Arc<str>, T>,
+        after: Option<&str>,
+        count: usize,
+        describe: fn(&Self, &str) -> Option<M>,
+    ) -> Page<M> {
+        let range = (after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let parts = self.tables().map(|(_, it)| entries(it).range::<str, _>(range));
+        let names = parts.into_iter().flat_map(|it| it.take(count.saturating_add(1)));
+        let names: BTreeSet<&str> = names.map(|(name, _)| &**name).collect();
+        let last = names.iter().nth(count - 1).filter(|_| names.len() > count);
+        let items = names.iter().take(count).filter_map(|name| describe(self, name)).collect();
+        Page { items, next: last.map(ToString::to_string) }
+    }
+
+    pub(crate) fn describe_user(&self, name: &str) -> Option<model::User> {
+        let (source, table) = self.tables().into_iter().find(|it| it.1.users.contains_key(name))?;
+        let (record, mut user) = (&table.users[name].record, model::User::default());
+        (user.name, user.source) = (name.to_owned(), source.to_owned());
+        (user.roles, user.tags) = (record.roles.clone(), record.tags.clone());
+        (user.disabled, user.has_password) = (record.disabled, record.password_hash.is_some());
+        user.tokens = record.tokens.iter().map(TokenRecord::describe).collect();
+        Some(user)
+    }
+
+    pub(crate) fn describe_role(&self, name: &str) -> Option<model::Role> {
+        let (source, table) = self.tables().into_iter().find(|it| it.1.roles.contains_key(name))?;
+        let mut role = table.roles[name].definition.clone();
+        source.clone_into(&mut role.source);
+        Some(role)
+    }
+
+    fn enabled(&self, name: &str) -> Option<&User> {
+        self.user(name).filter(|user| !user.record.disabled)
+    }
+
+    /// Returns a token and the name of its user, even if it has expired.
+    pub(crate) fn token(&self, digest: &[u8; 32]) -> Option<(&str, &TokenRecord)> {
+        let is_visible = |(name, _): &(&str, _)| !self.config.table.users.contains_key(*name);
+        self.config.table.token(digest).or_else(|| self.stored.token(digest).filter(is_visible))
+    }
+
+    pub(crate) fn password(&self, user: &str) -> Option<PasswordCheck> {
+        self.enabled(user)?.password.clone()
+    }
+
+    /// Returns the principal of a user, if the credential is valid for that user.
+    pub(super) fn admit(&self, name: &str, credential: [u8; 32]) -> Option<Arc<Principal>> {
+        let user = self.enabled(name)?;
+        let is_valid = match self.token(&credential) {
+            Some((owner, token)) => owner == name && token.expires.is_none_or(|it| it > wall_ms()),
+            None if credential == CERTIFICATE => self.config.takes_certificates,
+            None => {
+                credential == DELEGATED
+                    || user.password.as_ref().is_some_and(|it| it.id() == credential)
+                    || self
+                        .config
+                        .anonymous
+                        .iter()
+                        .any(|it| it.user == name && id(it) == credential)
+            }
+        };
+        let (name, origin) = (name.to_owned(), Origin::Credential(credential));
+        is_valid
+            .then(|| Arc::new(Principal { name, grants: self.grants(&user.record.roles), origin }))
+    }
+
+    fn grants(&self, roles: &[String]) -> Arc<[Grant]> {
+        let of_roles: Vec<_> = roles.iter().filter_map(|it| Some(&self.role(it)?.grants)).collect();
+        match of_roles[..] {
+            [one] => Arc::clone(one),
+            _ => of_roles.into_iter().flat_map(|it| it.iter().cloned()).collect(),
+        }
+    }
+
+    pub(crate) fn open_principal(&self) -> Option<Arc<Principal>> {
+        self.is_open().then(|| Arc::clone(&OPEN))
+    }
+
+    pub(super) fn certified(&self, user: &str) -> Option<Arc<Principal>> {
+        self.admit(user, CERTIFICATE)
+    }
+
+    /// Returns the listener's anonymous user, if it admits clients from `source`.
+    pub(crate) fn anonymous_user(
+        &self,
+        listener: ListenerKind,
+        source: IpAddr,
+    ) -> Option<Arc<Principal>> {
+        let rules = self.config.anonymous.iter();
+        let mut rules = rules.filter(|it| it.listener == listener && it.networks.contains(source));
+        rules.find_map(|rule| self.admit(&rule.user, id(rule)))
+    }
+
+    /// Returns a principal that outlasts any change of the user's credentials. Without users, it is
+    /// the unrestricted one.
+    pub(crate) fn principal(&self, user: &str) -> Option<Arc<Principal>> {
+        self.open_principal().or_else(|| self.admit(user, DELEGATED))
+    }
+
+    /// Describes how a user has logged in, for the audit log.
+    pub(crate) fn credential(&self, principal: &Principal) -> String {
+        let Origin::Credential(credential) = principal.origin else { return "none".to_owned() };
+        match self.token(&credential) {
+            Some((_, token)) => return format!("token:{}", token.name),
+            None if credential == CERTIFICATE => "certificate",
+            None if self.password(&principal.name).is_some_and(|it| it.id() == credential) => {
+                "password"
+            }
+            None => "none",
+        }
+        .to_owned()
+    }
+
+    /// Returns the current version of a principal, or `None` if its credential is no longer valid.
+    pub(crate) fn current(&self, principal: &Arc<Principal>) -> Option<Arc<Principal>> {
+        match principal.origin {
+            Origin::Process => Some(Arc::clone(principal)),
+            Origin::Anonymous => self.open_principal(),
+            Origin::Credential(credential) => self.admit(&principal.name, credential),
+        }
+    }
+}
+
+/// Returns the credential of an anonymous user. Changing its networks closes its sessions.
+fn id(rule: &Anonymous) -> [u8; 32] {
+    let (listener, networks) = (rule.listener.name(), rule.networks.list().join(","));
+    Digest::of_parts(&[b"anonymous", listener.as_bytes(), networks.as_bytes()]).0
+}

@@ -1,0 +1,239 @@
+//! Checks a request against the current users and roles, and returns the entries to store.
+
+use crate::access::directory::{BUILT_IN, Directory};
+use crate::access::new_token;
+use crate::access::stored::{ROLE, USER};
+use crate::access::table::{Role, TokenRecord, User, UserRecord};
+use crate::clock::wall_ms;
+use crate::error::Refused;
+use crate::limits::{ACCOUNT_BYTES_MAX, ROLES_MAX, TOKENS_PER_USER_MAX, USERS_MAX};
+use courant_engine::access::Pattern;
+use courant_engine::{Account, Name, Refusal};
+use courant_wire::admin::{self as model, Answer, NewToken, NewUser, Request, Secret};
+use serde::Serialize;
+use std::collections::HashSet;
+
+/// The effect of one request.
+pub(super) struct Changes<'a> {
+    directory: &'a Directory,
+    entries: Vec<Account>,
+    /// The keys and the tokens that the request has set so far.
+    keys: HashSet<String>,
+    tokens: HashSet<[u8; 32]>,
+    /// The numbers of users and roles, including the new ones.
+    counts: (usize, usize),
+}
+
+fn conflict(sentence: String) -> Refused {
+    Refused::new(Refusal::AccessConflict, sentence)
+}
+
+fn invalid(error: impl ToString) -> Refused {
+    Refused::bad_option(error.to_string())
+}
+
+/// Fails if a request has added more than `max` users or roles.
+fn count(count: &mut usize, is_new: bool, max: usize, what: &str) -> Result<(), Refused> {
+    *count += usize::from(is_new);
+    if is_new && *count > max {
+        return Err(conflict(format!(
+            "the limit is {max} stored {what}. Remove unused ones first"
+        )));
+    }
+    Ok(())
+}
+
+impl<'a> Changes<'a> {
+    /// Returns the entries that a request changes, and its answer.
+    pub(super) fn of(
+        directory: &'a Directory,
+        request: &Request,
+    ) -> Result<(Vec<Account>, Answer), Refused> {
+        let counts = (directory.stored.users.len(), directory.stored.roles.len());
+        let (entries, keys, tokens) = Default::default();
+        let (mut this, mut answer) =
+            (Self { directory, entries, keys, tokens, counts }, Answer::Done);
+        match request {
+            Request::SetUser(new) => this.set_user(new)?,
+            Request::DeleteUser { name } => {
+                this.existing_user(name)?;
+                this.entries.push((format!("{USER}{name}").into(), None));
+            }
+            Request::CreateToken(new) => answer = Answer::Token(this.create_token(new)?),
+            Request::DeleteToken { user, name } => {
+                let mut record = this.existing_user(user)?;
+                let at = record.tokens.iter().position(|it| it.name == *name);
+                record.tokens.remove(at.ok_or_else(|| Refused::about(Refusal::NoSuchToken, name))?);
+                this.store_user(user, record)?;
+            }
+            Request::SetRole(role) => this.set_role(role)?,
+            Request::DeleteRole { name } => this.delete_role(name)?,
+            Request::ImportUsers { roles, users, dry_run } => {
+                roles.iter().try_for_each(|role| this.set_role(role))?;
+                for user in users {
+                    let line = user.line.map(|it| format!("line {it}: ")).unwrap_or_default();
+                    let set = this.set_user(user);
+                    set.map_err(|it| Refused::new(it.refusal, line + &it.sentence))?;
+                }
+                this.entries.retain(|_| !dry_run);
+            }
+            _ => return Err(Refused::about(Refusal::NotSupported, "this admin request")),
+        }
+        Ok((this.entries, answer))
+    }
+
+    /// Returns a stored user, or fails if the configuration defines that name.
+    fn stored_user(&self, name: &str) -> Result<Option<UserRecord>, Refused> {
+        if self.directory.config.table.users.contains_key(name) {
+            return Err(conflict(format!(
+                "cannot change user {name:?}: the configuration or COURANT_ADMIN_USER defines it. \
+                 Change it there, or use another name"
+            )));
+        }
+        Ok(self.directory.stored.users.get(name).map(|it| it.record.clone()))
+    }
+
+    fn existing_user(&self, name: &str) -> Result<UserRecord, Refused> {
+        self.stored_user(name)?.ok_or_else(|| Refused::about(Refusal::NoSuchUser, name))
+    }
+
+    fn set_user(&mut self, new: &NewUser) -> Result<(), Refused> {
+        let (name, mut user) = (&new.name, self.stored_user(&new.name)?.unwrap_or_default());
+        match (&new.password, &new.password_hash) {
+            (None, None) => {}
+            (None, Some(Secret(hash))) => user.password_hash = Some(hash.clone()),
+            (Some(Secret(password)), None) if password.is_empty() => user.password_hash = None,
+            _ => {
+                let advice = "Use only password_hash, which `courant user hash` prints";
+                return Err(invalid(format!("user {name:?} has a password. {advice}")));
+            }
+        }
+        if let Some(hashes) = &new.token_hashes {
+            user.tokens = TokenRecord::numbered(hashes.iter().map(|it| it.0.clone()));
+        }
+        let (removed, mut seen) = (HashSet::<_>::from_iter(&new.remove_roles), HashSet::new());
+        let kept =
+            new.roles.as_ref().unwrap_or(&user.roles).iter().filter(|it| !removed.contains(it));
+        let roles = kept.chain(&new.add_roles).filter(|it| seen.insert(*it)).cloned().collect();
+        let exists = |role: &&String| {
+            self.directory.role(role).is_some() || self.keys.contains(&format!("{ROLE}{role}"))
+        };
+        if let Some(role) = new.roles.iter().flatten().chain(&new.add_roles).find(|it| !exists(it))
+        {
+            return Err(invalid(format!(
+                "cannot give user {name:?} the role {role:?}, which does not exist. Create the \
+                 role first"
+            )));
+        }
+        let (disabled, tags) =
+            (new.disabled.unwrap_or(user.disabled), new.tags.clone().or(user.tags));
+        self.store_user(name, UserRecord { roles, disabled, tags, ..user })
+    }
+
+    fn create_token(&mut self, new: &NewToken) -> Result<model::Token, Refused> {
+        let (NewToken { user, name, .. }, mut record) = (new, self.existing_user(&new.user)?);
+        Name::check(name.as_bytes()).map_err(|it| invalid(format!("invalid token name: {it}")))?;
+        if record.tokens.iter().any(|it| it.name == *name) {
+            return Err(conflict(format!(
+                "user {user:?} already has a token {name:?}. Choose another name, and remove the \
+                 old token once no client uses it"
+            )));
+        }
+        let made = new_token().map_err(invalid)?;
+        let expires = new.expires_in_ms.map(|it| wall_ms() + it.min(courant_wire::limits::MS_MAX));
+        let stored = TokenRecord { name: name.clone(), hash: made.hash, expires };
+        let mut token = stored.describe();
+        token.token = Some(Secret(made.token));
+        record.tokens.push(stored);
+        self.store_user(user, record).map(|()| token)
+    }
+
+    fn store_user(&mut self, name: &str, record: UserRecord) -> Result<(), Refused> {
+        let (user, stored) = (User::new(name, record).map_err(invalid)?, &self.directory.stored);
+        if user.record.tokens.len() > TOKENS_PER_USER_MAX {
+            return Err(conflict(format!(
+                "user {name:?} can have at most {TOKENS_PER_USER_MAX} tokens. Remove unused ones"
+            )));
+        }
+        let configured =
+            self.directory.config.table.first_duplicate(name, &user, &mut HashSet::new());
+        if let Some(at) = configured.or(stored.first_duplicate(name, &user, &mut self.tokens)) {
+            let user = name.to_owned();
+            return Err(invalid(crate::access::AccessError::TokenTwice { user, ordinal: at + 1 }));
+        }
+        let old = stored.users.get(name).map(|it| &it.record);
+        count(&mut self.counts.0, old.is_none(), USERS_MAX, "users")?;
+        self.store(format!("{USER}{name}"), old, &user.record)
+    }
+
+    /// Fails if a role is not one that requests can change.
+    fn check_role(&self, name: &str) -> Result<(), Refused> {
+        let cause = match name {
+            _ if self.directory.config.table.roles.contains_key(name) => {
+                "the configuration defines it"
+            }
+            _ if BUILT_IN.roles.contains_key(name) => "it is built in",
+            _ => return Ok(()),
+        };
+        Err(conflict(format!("cannot change role {name:?}: {cause}. Use another name")))
+    }
+
+    fn set_role(&mut self, role: &model::Role) -> Result<(), Refused> {
+        let (name, mut role) = (&role.name, role.clone());
+        self.check_role(name)?;
+        Name::check(name.as_bytes()).map_err(|it| invalid(format!("invalid role name: {it}")))?;
+        let lists = [&role.publish, &role.consume, &role.configure, &role.inspect];
+        let size = lists.into_iter().flatten().map(|it| it.len() + 3).sum();
+        // Compiling takes longer than measuring.
+        check_size(name, size)?;
+        if let Some(error) = lists.into_iter().flatten().find_map(|it| Pattern::regex_error(it)) {
+            return Err(invalid(format!("invalid regular expression in role {name:?}: {error}")));
+        }
+        role.source.clear();
+        let role = Role::new(role).map_err(invalid)?.definition;
+        let old = self.directory.stored.roles.get(&**name).map(|it| &it.definition);
+        count(&mut self.counts.1, old.is_none(), ROLES_MAX, "roles")?;
+        self.store(format!("{ROLE}{name}"), old, &role)
+    }
+
+    fn delete_role(&mut self, name: &str) -> Result<(), Refused> {
+        self.check_role(name)?;
+        let stored = &self.directory.stored;
+        stored.roles.get(name).ok_or_else(|| Refused::about(Refusal::NoSuchRole, name))?;
+        let has_it = |(_, user): &(_, &User)| user.record.roles.iter().any(|it| it == name);
+        if let Some((user, _)) = stored.users.iter().find(has_it) {
+            return Err(conflict(format!(
+                "cannot remove role {name:?}: user {user:?} has it. Take it from its users first"
+            )));
+        }
+        self.entries.push((format!("{ROLE}{name}").into(), None));
+        Ok(())
+    }
+
+    /// Adds an entry, unless it is unchanged.
+    fn store<T: Serialize + Eq>(
+        &mut self,
+        key: String,
+        old: Option<&T>,
+        new: &T,
+    ) -> Result<(), Refused> {
+        let json = serde_json::to_string(new).map_err(invalid)?;
+        check_size(&key, json.len())?;
+        if old != Some(new) {
+            self.entries.push((key.as_str().into(), Some(json.into())));
+        }
+        self.keys
+            .replace(key)
+            .map_or(Ok(()), |key| Err(invalid(format!("{key:?} is defined twice"))))
+    }
+}
+
+fn check_size(name: &str, bytes: usize) -> Result<(), Refused> {
+    if bytes > ACCOUNT_BYTES_MAX {
+        return Err(invalid(format!(
+            "the definition of {name:?} has more than {ACCOUNT_BYTES_MAX} bytes. Use fewer roles \
+             or patterns"
+        )));
+    }
+    Ok(())
+}

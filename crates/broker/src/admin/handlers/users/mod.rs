@@ -1,0 +1,128 @@
+//! Runs the requests for users, tokens and roles, on shard 0.
+
+mod changes;
+
+use crate::access::credential::PasswordCheck;
+use crate::access::{HashError, hash_password};
+use crate::admin::convert::input;
+use crate::error::Refused;
+use crate::platform::threads;
+use crate::session::Session;
+use crate::stats::audit::Audit;
+use changes::Changes;
+use courant_engine::{ACCOUNTS_FORMAT, Account, Definition, Operation, Record, Refusal};
+use courant_wire::admin::{Answer, Request, Secret};
+use std::sync::Arc;
+
+/// The default number of users or roles on a page.
+const COUNT_DEFAULT: usize = 100;
+
+/// Returns true for the requests that [`run`] serves.
+pub(super) fn serves(request: &Request) -> bool {
+    use Request as R;
+    matches!(
+        request,
+        R::SetUser(_) | R::ShowUser { .. } | R::ListUsers { .. } | R::DeleteUser { .. }
+    ) || matches!(request, R::SetRole(_) | R::ShowRole { .. } | R::ListRoles { .. })
+        || matches!(request, R::DeleteRole { .. } | R::CreateToken(_) | R::DeleteToken { .. })
+        || matches!(request, R::ImportUsers { .. })
+}
+
+pub(super) async fn run(session: &mut Session, request: &Request) -> Result<Answer, Refused> {
+    let users = Arc::clone(session.shard.authenticator());
+    let read = || {
+        let allowed = session.view().and_then(|view| view.allow_everywhere());
+        allowed.map(|()| users.directory()).map_err(|refusal| Refused::about(refusal, "users"))
+    };
+    let size = |count| input::count(count).map(|it| it.unwrap_or(COUNT_DEFAULT));
+    Ok(match request {
+        Request::ListUsers { after, count } => {
+            Answer::Users(read()?.users(after.as_deref(), size(*count)?))
+        }
+        Request::ListRoles { after, count } => {
+            Answer::Roles(read()?.roles(after.as_deref(), size(*count)?))
+        }
+        Request::ShowUser { name } => {
+            let user = read()?.describe_user(name);
+            Answer::User(user.ok_or_else(|| Refused::about(Refusal::NoSuchUser, name))?.into())
+        }
+        Request::ShowRole { name } => {
+            let role = read()?.describe_role(name);
+            Answer::Role(role.ok_or_else(|| Refused::about(Refusal::NoSuchRole, name))?.into())
+        }
+        _ => change(session, request.clone()).await?,
+    })
+}
+
+async fn change(session: &mut Session, mut request: Request) -> Result<Answer, Refused> {
+    permit(session)?;
+    let shard = Arc::clone(&session.shard);
+    if let Request::SetUser(new) = &mut request
+        && let Some(Secret(password)) = new.password.take_if(|it| !it.0.is_empty())
+    {
+        let old = shard.authenticator().directory().user(&new.name).map(|it| it.record.clone());
+        let hash =
+            threads::blocking(|| rehash(old.and_then(|it| it.password_hash), password)).await;
+        let hash = hash.map_err(|it| Refused::bad_option(format!("invalid password: {it}")))?;
+        if new.password_hash.replace(Secret(hash)).is_some() {
+            return Err(Refused::bad_option("specify either password or password_hash, not both"));
+        }
+    }
+    let _turn = Arc::clone(&shard.users.writing).lock_owned().await;
+    // A canceled request may have left a record that is not applied yet.
+    session.write_records(|_, _| Ok(Vec::new())).await?;
+    shard.load_users();
+    // The user may have lost the permission while waiting.
+    permit(session)?;
+    let (entries, answer) = Changes::of(&shard.authenticator().directory(), &request)?;
+    let version = shard.lock().engine.accounts().version();
+    if !entries.is_empty() {
+        if let Some(check) = shard.pushes.format_check.get().filter(|_| version == 0) {
+            let failed = |why| format!("cannot store a user or role: {why}");
+            check(ACCOUNTS_FORMAT)
+                .map_err(|it| Refused::new(Refusal::ClusterConflict, failed(it)))?;
+        }
+        let mut audit = Audit::new(&session.reporter.party);
+        audit.add(entries.iter().map(|entry| audited(&request, entry)));
+        let record = Record::Defined(Arc::new(Definition::Accounts(version + 1, entries)));
+        audit.end(session.write_records(|_, _| Ok([record.clone()])).await)?;
+        shard.load_users();
+    }
+    Ok(answer)
+}
+
+/// Returns the action and the object of a changed entry, for the audit log.
+fn audited(request: &Request, (key, value): &Account) -> (&'static str, String) {
+    let action = match request {
+        Request::CreateToken(new) => return ("create", format!("token:{}/{}", new.user, new.name)),
+        Request::DeleteToken { user, name } => return ("delete", format!("token:{user}/{name}")),
+        Request::SetUser(new) if new.disabled == Some(true) => "disable",
+        _ if value.is_some() => "set",
+        _ => "delete",
+    };
+    (action, key.to_string())
+}
+
+/// Checks that the session's user is an administrator.
+fn permit(session: &Session) -> Result<(), Refused> {
+    let found = session.shard.lock().engine.principal_of(session.id);
+    let (principal, ..) = found.ok_or(Refusal::Closing)?;
+    let cause = if principal.origin == courant_engine::access::Origin::Anonymous {
+        "the broker has no administrator. Set COURANT_ADMIN_USER and COURANT_ADMIN_PASSWORD, \
+         restart the broker, and log in as that user"
+            .to_owned()
+    } else if principal.is_admin() {
+        return Ok(());
+    } else {
+        format!("user {:?} lacks the built-in role admin. Ask an administrator", principal.name)
+    };
+    session.reporter.denied(Operation::Configure, "users");
+    Err(Refused::new(Refusal::NotAllowed, format!("cannot change users or roles: {cause}")))
+}
+
+/// Hashes a password. If it is the current one, its hash stays, and so do its connections.
+#[expect(clippy::needless_pass_by_value, reason = "it runs on another thread")]
+fn rehash(old: Option<String>, password: String) -> Result<String, HashError> {
+    let is_same = |hash: &String| PasswordCheck::new(hash).is_ok_and(|it| it.verify(&password));
+    old.filter(is_same).map_or_else(|| hash_password(&password), Ok)
+}

@@ -1,0 +1,126 @@
+//! The users of a cluster node, which all of its brokers share.
+
+use crate::access::authenticator::Authenticator;
+use crate::access::stored::Update;
+use crate::access::{Access, Credentials, ListenerKind, Revoked};
+use crate::broker::Broker;
+use crate::clock::Stopwatch;
+use crate::delivery::link::{Hello, Link};
+use crate::options::partition::{Partition, Shards};
+use crate::session::Session;
+use courant_engine::{Principal, Refusal};
+use std::net::IpAddr;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+/// The most bytes of users and roles in one reply.
+const PAGE_BYTES_MAX: usize = 4 << 20;
+/// How long shard 0 waits for a change before it replies that there is none.
+const POLL_TIME: Duration = Duration::from_secs(10);
+/// The pause after shard 0 has failed to reply.
+const RETRY: Duration = Duration::from_millis(100);
+
+/// Holds the users of a node, and authenticates the requests that it serves without a broker.
+#[derive(Debug)]
+pub struct Logins {
+    authenticator: Arc<Authenticator>,
+    started: Stopwatch,
+}
+
+impl Logins {
+    /// Creates an authenticator that keeps a copy of the stored users of shard 0. Until it has the
+    /// copy, only configured users can log in. Requires a tokio runtime.
+    pub fn start(count: u16, shards: Arc<dyn Shards>) -> Self {
+        let authenticator = Arc::default();
+        tokio::spawn(follow(Arc::downgrade(&authenticator), Partition::of_home(count, shards)));
+        Self { authenticator, started: Stopwatch::start() }
+    }
+
+    /// Makes a broker use these users, so that all shards of a node also share one login backoff.
+    pub fn lend_to(&self, broker: &Broker) {
+        let _ = broker.shard().users.node.set((Arc::clone(&self.authenticator), self.started));
+        broker.shard().join_authenticator();
+    }
+
+    /// Replaces the configured users and roles, and updates the sessions of all brokers.
+    pub fn set_access(&self, access: Access) -> Revoked {
+        self.authenticator.configure(access)
+    }
+
+    /// Returns the listener's anonymous user, if it admits clients from `source`. It must be used
+    /// only for a client that has presented no credentials.
+    pub fn anonymous_user(&self, listener: ListenerKind, source: IpAddr) -> Option<Arc<Principal>> {
+        self.authenticator.directory().anonymous_user(listener, source)
+    }
+
+    /// Describes how a user has logged in, for the audit log.
+    pub fn credential(&self, principal: &Principal) -> String {
+        self.authenticator.directory().credential(principal)
+    }
+
+    /// Returns true if clients have to log in.
+    pub fn has_credentials(&self) -> bool {
+        !self.authenticator.directory().is_open()
+    }
+
+    /// Authenticates a client, as [`Broker::login`] does. A node that knows of no users admits local
+    /// clients even without a copy, so that they can find out why the cluster has no leader.
+    pub async fn login(
+        &self,
+        credentials: &Credentials<'_>,
+        source: IpAddr,
+    ) -> Result<Arc<Principal>, Refusal> {
+        let is_local =
+            matches!(credentials, Credentials::None) && source.to_canonical().is_loopback();
+        if let Some(open) = self.authenticator.directory().open_principal().filter(|_| is_local) {
+            return Ok(open);
+        }
+        let now_ms = || self.started.passed_ms();
+        self.authenticator.login(credentials, (ListenerKind::Http, source), now_ms).await
+    }
+}
+
+/// Keeps the copy of the stored users up to date, until the authenticator is dropped.
+async fn follow(authenticator: Weak<Authenticator>, partition: Partition) -> Option<()> {
+    loop {
+        let link = Link::open(&partition, 0, Hello::internal("/"));
+        let refusal = loop {
+            let known = authenticator.upgrade()?.directory().version;
+            match fetch(&link, known).await {
+                Ok(update) => authenticator.upgrade()?.update(update),
+                Err(refusal) => break refusal,
+            }
+        };
+        // The leader runs a release that has no stored users.
+        if refusal == Refusal::NotSupported {
+            authenticator.upgrade()?.update(Update::default());
+            tokio::time::sleep(9 * RETRY).await;
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
+async fn fetch(link: &Link, known: Option<u64>) -> Result<Update, Refusal> {
+    let mut update = link.call(request::users_after_at(known, "")).await?;
+    // Later pages may be newer than the first. The next update then repeats their changes.
+    while let Some((key, _)) = update.entries.last().filter(|_| update.is_whole) {
+        let page = link.call(request::users_after_at(None, key)).await?;
+        if page.entries.is_empty() {
+            break;
+        }
+        update.entries.extend(page.entries);
+    }
+    Ok(update)
+}
+
+crate::delivery::link::calls! {
+    /// Waits a while for a version other than `known`, and returns [`Update::after`].
+    async fn users_after_at(session, known: Option<u64>, key: &str) -> Update {
+        let shard = &session.shard;
+        let mut changes = shard.users.changes.subscribe();
+        if Some(shard.lock().engine.accounts().version()) == known {
+            let _ = tokio::time::timeout(POLL_TIME, changes.changed()).await;
+        }
+        Update::after(shard.lock().engine.accounts(), known, key, PAGE_BYTES_MAX)
+    }
+}

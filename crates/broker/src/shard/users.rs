@@ -1,0 +1,125 @@
+//! Connects a shard to its users: loads the stored ones, and applies changes to its sessions.
+//!
+//! Each session gets its new principal and loses whatever is no longer permitted, in small steps
+//! under the shard's lock. A session whose credential was removed loses all permissions immediately
+//! and is closed.
+
+use super::{Shard, Touched, flush, touch};
+use crate::access::Revoked;
+use crate::access::authenticator::{Affected, Authenticator, Sessions, Shared};
+use crate::access::stored::Update;
+use crate::delivery::outbox::Outbox;
+use courant_engine::{Cause, Principal, Refusal, SessionId};
+use std::collections::HashSet;
+use std::sync::{Arc, OnceLock, Weak};
+use tokio::sync::watch;
+
+/// The part of a shard that belongs to users.
+#[derive(Default)]
+pub(crate) struct Users {
+    own: Arc<Authenticator>,
+    /// The authenticator of the cluster node, which replaces `own`.
+    pub(crate) node: OnceLock<Shared>,
+    /// Notified after a record has changed stored users or roles.
+    pub(crate) changes: watch::Sender<()>,
+    /// Held from reading a stored user or role until its change has been applied.
+    pub(crate) writing: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Shard {
+    pub(crate) fn authenticator(&self) -> &Arc<Authenticator> {
+        self.users.node.get().map_or(&self.users.own, |(shared, _)| shared)
+    }
+
+    /// Lets the authenticator reach this shard's sessions, and gives it the stored users.
+    pub(crate) fn join_authenticator(self: &Arc<Self>) {
+        self.authenticator().watch(Arc::downgrade(self) as Weak<Self>);
+        self.load_users();
+    }
+
+    /// Updates the authenticator's copy of the stored users, if this shard has them.
+    pub(crate) fn load_users(&self) {
+        // The other shards of a node get the copy from the node.
+        if self.users.node.get().is_some() && self.partition.get().is_some_and(|it| it.shard != 0) {
+            return;
+        }
+        let known = self.authenticator().directory().version;
+        let update = Update::after(self.lock().engine.accounts(), known, "", usize::MAX);
+        self.authenticator().update(update);
+    }
+
+    /// Loads the stored users after each change, even if its request has been canceled.
+    pub(crate) async fn follow_users(this: Weak<Self>, mut changes: watch::Receiver<()>) {
+        while changes.changed().await.is_ok() {
+            this.upgrade().inspect(|it| it.load_users());
+        }
+    }
+
+    /// Gives a session its user's current permissions, or closes it.
+    fn update_session(&self, session: SessionId, before: &Arc<Principal>, revoked: &mut Revoked) {
+        let Some(outbox) = self.lock().outbox_of(session) else { return };
+        let now = self.authenticator().directory().current(before);
+        match now.map(|now| now.of_client(&outbox.client().id)) {
+            Some(now) if now == *before => {}
+            Some(now) => {
+                change(self, session, &now);
+                revoked.changed += 1;
+            }
+            None => {
+                if let Some(outbox) = change(self, session, &Arc::new(before.stripped())) {
+                    self.lock().engine.set_stalled(session, true);
+                    outbox.close(Refusal::AccessRevoked);
+                    outbox.flush();
+                    revoked.closed += 1;
+                }
+            }
+        }
+    }
+}
+
+impl Sessions for Shard {
+    fn revoke(&self, affected: &Affected, revoked: &mut Revoked) {
+        let mut seen = HashSet::new();
+        // Until a session has been updated, it can start another one that inherits its principal.
+        loop {
+            let (before, sessions) = (*revoked, self.lock().engine.principals());
+            for (session, user) in sessions {
+                if affected.as_ref().is_none_or(|it| it.contains(&user.name))
+                    && seen.insert(session)
+                {
+                    self.update_session(session, &user, revoked);
+                }
+            }
+            if *revoked == before {
+                return self.pushes.notify();
+            }
+        }
+    }
+}
+
+/// Replaces a session's principal. Returns `None` if the session has ended.
+fn change(shard: &Shard, session: SessionId, now: &Arc<Principal>) -> Option<Arc<Outbox>> {
+    let mut touched = Touched::new();
+    let mut more = true;
+    let mut told = None;
+    while more {
+        let mut guard = shard.lock_intact().ok()?;
+        let state = &mut *guard;
+        let outbox = state.outbox_of(session)?;
+        more = state.engine.set_principal(session, Arc::clone(now), &mut state.effects);
+        if let Some(notify) = outbox.on_permissions.get() {
+            notify(Arc::clone(now));
+        }
+        let may = |exchange, key: &[u8]| state.engine.may_consume_from(session, exchange, key);
+        for target in shard.router.revoke(&outbox, may) {
+            outbox.cancel(target.tag, Cause::NotAllowed);
+            touch(&mut touched, &outbox);
+        }
+        shard.dispatch(state, &mut touched);
+        told = Some(outbox);
+        drop(guard);
+        flush(&touched);
+        touched.clear();
+    }
+    told
+}

@@ -1,0 +1,116 @@
+//! Users, their tokens, and roles.
+
+use crate::http::caller::Caller;
+use crate::http::input::{Json, Path, Query};
+use crate::http::v1::reply::{Page, Reply, run};
+use courant_wire::admin::{NewToken, NewUser, Request, Role, Token, User};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+/// The pagination parameters of the list of roles.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct RolePage {
+    /// The `next` value of the previous page.
+    #[param(nullable = false)]
+    after: Option<String>,
+    /// The maximum number of items on the page.
+    #[param(nullable = false, minimum = 1, maximum = 1000, default = 100)]
+    count: Option<usize>,
+}
+
+/// Get a user
+#[utoipa::path(get, path = "/v1/users/{user}", tag = "users", responses((status = 200, body = User)))]
+pub(crate) async fn show_user(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, Request::ShowUser { name }).await
+}
+
+/// Create or change a user
+///
+/// Omitted fields keep their values. Every change of users and roles requires the role `admin`.
+#[utoipa::path(
+    put, path = "/v1/users/{user}", tag = "users", request_body = NewUser, responses((status = 204))
+)]
+pub(crate) async fn set_user(
+    caller: Caller,
+    Path(name): Path<String>,
+    Json(mut new): Json<NewUser>,
+) -> Reply {
+    new.name = name;
+    run(&caller, Request::SetUser(new.into())).await
+}
+
+/// Delete a user
+///
+/// This closes the user's connections.
+#[utoipa::path(delete, path = "/v1/users/{user}", tag = "users", responses((status = 204)))]
+pub(crate) async fn delete_user(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, Request::DeleteUser { name }).await
+}
+
+/// Create a token
+///
+/// Only this response contains the token.
+#[utoipa::path(
+    post, path = "/v1/users/{user}/tokens", tag = "users", request_body = NewToken,
+    responses((status = 201, body = Token))
+)]
+pub(crate) async fn create_token(
+    caller: Caller,
+    Path(user): Path<String>,
+    Json(mut new): Json<NewToken>,
+) -> Reply {
+    new.user = user;
+    run(&caller, Request::CreateToken(new)).await
+}
+
+/// Delete a token
+///
+/// This closes the connections that use it.
+#[utoipa::path(
+    delete, path = "/v1/users/{user}/tokens/{token}", tag = "users", responses((status = 204))
+)]
+pub(crate) async fn delete_token(
+    caller: Caller,
+    Path((user, name)): Path<(String, String)>,
+) -> Reply {
+    run(&caller, Request::DeleteToken { user, name }).await
+}
+
+/// List roles
+#[utoipa::path(
+    get, path = "/v1/roles", tag = "users", params(RolePage),
+    responses((status = 200, body = Page<Role>))
+)]
+pub(crate) async fn list_roles(caller: Caller, Query(page): Query<RolePage>) -> Reply {
+    run(&caller, Request::ListRoles { after: page.after, count: page.count }).await
+}
+
+/// Get a role
+#[utoipa::path(get, path = "/v1/roles/{role}", tag = "users", responses((status = 200, body = Role)))]
+pub(crate) async fn show_role(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, Request::ShowRole { name }).await
+}
+
+/// Create or replace a role
+///
+/// The change applies to open connections.
+#[utoipa::path(
+    put, path = "/v1/roles/{role}", tag = "users", request_body = Role, responses((status = 204))
+)]
+pub(crate) async fn set_role(
+    caller: Caller,
+    Path(name): Path<String>,
+    Json(mut role): Json<Role>,
+) -> Reply {
+    role.name = name;
+    run(&caller, Request::SetRole(role.into())).await
+}
+
+/// Delete a role
+///
+/// This fails while a user has the role.
+#[utoipa::path(delete, path = "/v1/roles/{role}", tag = "users", responses((status = 204)))]
+pub(crate) async fn delete_role(caller: Caller, Path(name): Path<String>) -> Reply {
+    run(&caller, Request::DeleteRole { name }).await
+}

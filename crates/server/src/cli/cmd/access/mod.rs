@@ -1,0 +1,76 @@
+//! The commands for users, tokens and roles, and what they share.
+
+pub(super) mod import;
+mod password;
+pub(super) mod role;
+pub(super) mod token;
+pub(super) mod user;
+
+use clap::Args;
+use courant_client::RequestError;
+use courant_wire::admin::{Answer, Page, Request};
+use serde::Serialize;
+
+use crate::cli::cmd::print_done;
+use crate::cli::endpoint::{CommonFlags, Endpoint};
+use crate::cli::folder_report::print;
+use crate::cli::session::Session;
+use crate::cli::table::{Align, Table, terminal_width};
+
+#[derive(Debug, Args)]
+struct Named {
+    /// The name of the user or role
+    name: String,
+
+    #[command(flatten)]
+    common: CommonFlags,
+}
+
+/// Connects to the default namespace, because users and roles belong to none.
+async fn open(endpoint: &Endpoint) -> anyhow::Result<Session> {
+    Session::open(&endpoint.in_namespace("/"), "courant user").await
+}
+
+impl CommonFlags {
+    async fn ask(&self, request: Request) -> anyhow::Result<Answer> {
+        open(&self.endpoint).await?.admin(request).await
+    }
+
+    /// Runs a request, and prints a line such as `removed user:ann`.
+    async fn change(&self, request: Request, done: &str, object: String) -> anyhow::Result<()> {
+        self.ask(request).await?;
+        print_done(self.json, &[(done, &object)])
+    }
+
+    /// Returns the items of all pages of a list.
+    async fn all<T>(
+        &self,
+        request: fn(Option<String>, Option<usize>) -> Request,
+        page: fn(Answer) -> Option<Page<T>>,
+    ) -> anyhow::Result<Vec<T>> {
+        let (session, mut all, mut after) = (open(&self.endpoint).await?, Vec::new(), None);
+        loop {
+            let answer = session.admin(request(after, Some(200))).await?;
+            let page = page(answer).ok_or(RequestError::UnexpectedAnswer)?;
+            all.extend(page.items);
+            after = page.next;
+            if after.is_none() {
+                return Ok(all);
+            }
+        }
+    }
+
+    /// Prints a table, or one line of JSON for each item.
+    fn print<T: Serialize, const N: usize>(
+        &self,
+        items: &[T],
+        titles: [&str; N],
+        row: impl Fn(&T) -> [String; N],
+    ) -> anyhow::Result<()> {
+        if self.json {
+            return items.iter().try_for_each(|it| print(&(serde_json::to_string(it)? + "\n")));
+        }
+        let table = Table::new(titles.map(|it| (it, Align::Left))).fitted(terminal_width());
+        print(&table.text(items.iter().map(row)))
+    }
+}

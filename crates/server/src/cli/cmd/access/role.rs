@@ -1,0 +1,102 @@
+//! `courant role`: manages stored roles.
+
+use clap::{Args, Subcommand};
+use courant_wire::admin::{Answer, Request, Role};
+
+use super::{CommonFlags, Named};
+use crate::cli::cmd::COMMON_EXIT_CODES;
+
+const HELP: &str = "\
+A role applies to the namespace in --namespace, which is / by default. Repeat an
+option for several patterns. In a pattern, * matches one segment of a name, # any
+number of segments, %u the user's name and %c the client ID.
+
+Examples:
+  courant role set worker --consume jobs --inspect jobs --publish 'results.#'
+  courant role set devices --publish 'd.%u.#' --consume 'd.%u.#'
+  courant role ls
+";
+
+/// Create, list and remove roles
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Roles {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Create or replace a role. The change applies to open connections
+    #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+    Set(Set),
+    /// List the roles
+    #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
+    List(CommonFlags),
+    /// Remove a role that no user has
+    #[command(name = "rm", visible_alias = "delete", after_help = COMMON_EXIT_CODES)]
+    Remove(Named),
+}
+
+#[derive(Debug, Args)]
+struct Set {
+    #[command(flatten)]
+    named: Named,
+
+    /// Names that the role may publish to
+    #[arg(long, value_name = "PATTERN")]
+    publish: Vec<String>,
+
+    /// Names that the role may consume from, purge and rewind
+    #[arg(long, value_name = "PATTERN")]
+    consume: Vec<String>,
+
+    /// Names that the role may declare, bind and delete
+    #[arg(long, value_name = "PATTERN")]
+    configure: Vec<String>,
+
+    /// Names whose counts and settings the role may view
+    #[arg(long, value_name = "PATTERN")]
+    inspect: Vec<String>,
+
+    /// Permit any user ID in AMQP messages
+    #[arg(long)]
+    impersonate: bool,
+
+    /// Apply the role to all namespaces
+    #[arg(long)]
+    all_namespaces: bool,
+}
+
+impl Roles {
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        match self.action {
+            Action::Set(set) => {
+                let (Named { name, common }, mut role) = (set.named, Role::default());
+                role.namespace = (!set.all_namespaces).then(|| common.endpoint.namespace().into());
+                (role.name, role.impersonate) = (name.clone(), set.impersonate);
+                (role.publish, role.consume) = (set.publish, set.consume);
+                (role.configure, role.inspect) = (set.configure, set.inspect);
+                common.change(Request::SetRole(role.into()), "set", format!("role:{name}")).await
+            }
+            Action::List(common) => {
+                let page = |it| if let Answer::Roles(page) = it { Some(page) } else { None };
+                let roles = common.all(|after, count| Request::ListRoles { after, count }, page);
+                common.print(&roles.await?, ["Role", "Source", "Namespace", "Permissions"], row)
+            }
+            Action::Remove(Named { name, common }) => {
+                let object = format!("role:{name}");
+                common.change(Request::DeleteRole { name }, "removed", object).await
+            }
+        }
+    }
+}
+
+fn row(role: &Role) -> [String; 4] {
+    let lists = [&role.publish, &role.consume, &role.configure, &role.inspect];
+    let lists = courant::Operation::ALL.into_iter().zip(lists).filter(|(_, it)| !it.is_empty());
+    let lists = lists.map(|(operation, it)| format!("{} {}", operation.as_str(), it.join(" ")));
+    let all: Vec<_> = lists.chain(role.impersonate.then(|| "impersonate".to_owned())).collect();
+    [&role.name, &role.source, role.namespace.as_deref().unwrap_or("(all)"), &all.join("; ")]
+        .map(str::to_owned)
+}

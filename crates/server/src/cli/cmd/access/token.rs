@@ -1,0 +1,100 @@
+//! `courant token`: manages the tokens of stored users.
+
+use std::io::Write as _;
+
+use clap::{Args, Subcommand};
+use courant_client::RequestError;
+use courant_wire::admin::{Answer, NewToken, Request, Token};
+
+use super::CommonFlags;
+use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::folder_report::print;
+use crate::cli::moment::moment_text;
+use crate::quantity::parse_ms;
+
+const HELP: &str = "\
+A client sends a token by itself, or as its user's password. To rotate a token,
+create a second one, give it to the clients, and then remove the first.
+
+Examples:
+  courant token create d17 --name main --expires 90d
+  courant token ls d17
+  courant token rm d17 main
+";
+
+/// Create, list and remove the tokens of a user
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Tokens {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Create a token and print it. It cannot be shown again
+    #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+    Create {
+        #[command(flatten)]
+        of: Owner,
+        /// A name that none of the user's tokens has
+        #[arg(long, default_value = "main")]
+        name: String,
+        /// The token's lifetime, such as 90d. By default, it never expires
+        #[arg(long, value_name = "TIME", value_parser = parse_ms)]
+        expires: Option<u64>,
+    },
+    /// List the tokens of a user
+    #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
+    List(Owner),
+    /// Remove a token, and close the connections that use it
+    #[command(name = "rm", visible_aliases = ["delete", "revoke"], after_help = COMMON_EXIT_CODES)]
+    Remove {
+        #[command(flatten)]
+        of: Owner,
+        /// The name of the token
+        name: String,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Owner {
+    /// The user that the token belongs to
+    #[arg(value_name = "USER")]
+    owner: String,
+
+    #[command(flatten)]
+    common: CommonFlags,
+}
+
+impl Tokens {
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        match self.action {
+            Action::Create { of: Owner { owner, common }, name, expires } => {
+                let mut new = NewToken::default();
+                (new.user, new.name, new.expires_in_ms) = (owner, name, expires);
+                let Answer::Token(made) = common.ask(Request::CreateToken(new)).await? else {
+                    return Err(RequestError::UnexpectedAnswer.into());
+                };
+                if common.json {
+                    return print(&(serde_json::to_string(&made)? + "\n"));
+                }
+                let _ = writeln!(std::io::stderr(), "Save this token. It cannot be shown again.");
+                print(&(made.token.unwrap_or_default().0 + "\n"))
+            }
+            Action::List(Owner { owner, common }) => {
+                let Answer::User(user) = common.ask(Request::ShowUser { name: owner }).await?
+                else {
+                    return Err(RequestError::UnexpectedAnswer.into());
+                };
+                let row =
+                    |it: &Token| [it.name.clone(), it.expires.map_or("never".into(), moment_text)];
+                common.print(&user.tokens, ["Token", "Expires"], row)
+            }
+            Action::Remove { of: Owner { owner, common }, name } => {
+                let object = format!("token:{name}");
+                common.change(Request::DeleteToken { user: owner, name }, "removed", object).await
+            }
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! `courant user`: manages stored users, and generates credentials for a configuration file.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use courant::access::{hash_password, new_token};
+use courant_wire::admin::{Answer, NewUser, Request, Secret, User};
+
+use super::password::read_password;
+use super::{CommonFlags, Named, import};
+use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::folder_report::print;
+
+const HELP: &str = "\
+The broker stores these users, and changes apply at once on all nodes. A change
+requires the built-in role admin. The first administrator comes from the variables
+COURANT_ADMIN_USER and COURANT_ADMIN_PASSWORD, or from the configuration file.
+
+Examples:
+  courant user set ann --role admin --password-stdin
+  courant user set d17 --role devices && courant token create d17
+  courant user set d17 --disable
+  courant user import users.jsonl
+  printf '%s' \"$PASSWORD\" | courant user hash
+";
+
+/// Create, list and remove users
+#[derive(Debug, Args)]
+#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+pub(crate) struct Users {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Create or change a user. Omitted options keep their values
+    #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+    Set(Set),
+    /// List the users
+    #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
+    List(CommonFlags),
+    /// Remove a user, and close its connections
+    #[command(name = "rm", visible_alias = "delete", after_help = COMMON_EXIT_CODES)]
+    Remove(Named),
+    /// Create or change many users. If a line is invalid, nothing changes
+    #[command(after_help = COMMON_EXIT_CODES)]
+    Import {
+        /// One JSON object per line, with the keys of users in a configuration file
+        file: PathBuf,
+        #[command(flatten)]
+        common: CommonFlags,
+    },
+    /// Read a password from stdin, and print its hash for a configuration file or an import
+    #[command(after_help = COMMON_EXIT_CODES)]
+    Hash,
+    /// Print a new token, and its hash for a configuration file or an import
+    #[command(after_help = COMMON_EXIT_CODES)]
+    Token,
+}
+
+#[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
+struct Set {
+    #[command(flatten)]
+    named: Named,
+
+    /// Replace the user's roles. Repeat the option for several roles
+    #[arg(long = "role", value_name = "ROLE")]
+    roles: Option<Vec<String>>,
+
+    /// Give the user another role
+    #[arg(long = "add-role", value_name = "ROLE")]
+    add_roles: Vec<String>,
+
+    /// Take a role from the user
+    #[arg(long = "remove-role", value_name = "ROLE")]
+    remove_roles: Vec<String>,
+
+    /// Read the new password from stdin. Connections that use the old one are closed
+    #[arg(long)]
+    password_stdin: bool,
+
+    /// Remove the password
+    #[arg(long, conflicts_with = "password_stdin")]
+    no_password: bool,
+
+    /// Deny all logins, and close the user's connections
+    #[arg(long)]
+    disable: bool,
+
+    /// Allow logins again
+    #[arg(long, conflicts_with = "disable")]
+    enable: bool,
+}
+
+impl Users {
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        match self.action {
+            Action::Set(set) => {
+                let (Named { name, common }, mut new) = (set.named, NewUser::default());
+                (new.name, new.roles) = (name.clone(), set.roles);
+                (new.add_roles, new.remove_roles) = (set.add_roles, set.remove_roles);
+                new.disabled = (set.disable || set.enable).then_some(set.disable);
+                let password = set.password_stdin.then(read_password).transpose()?;
+                new.password = password.or(set.no_password.then(String::new)).map(Secret);
+                common.change(Request::SetUser(new.into()), "set", format!("user:{name}")).await
+            }
+            Action::List(common) => {
+                let page = |it| if let Answer::Users(page) = it { Some(page) } else { None };
+                let users = common.all(|after, count| Request::ListUsers { after, count }, page);
+                common.print(
+                    &users.await?,
+                    ["User", "Source", "State", "Password", "Tokens", "Roles"],
+                    row,
+                )
+            }
+            Action::Remove(Named { name, common }) => {
+                let object = format!("user:{name}");
+                common.change(Request::DeleteUser { name }, "removed", object).await
+            }
+            Action::Import { file, common } => import::file(&file, &common).await,
+            Action::Hash => print(&format!("{}\n", hash_password(&read_password()?)?)),
+            Action::Token => {
+                let made = new_token()?;
+                print(&format!("token: {}\nhash:  {}\n", made.token, made.hash))
+            }
+        }
+    }
+}
+
+fn row(user: &User) -> [String; 6] {
+    let state = if user.disabled { "disabled" } else { "enabled" };
+    let password = if user.has_password { "yes" } else { "no" };
+    let (tokens, roles) = (user.tokens.len().to_string(), user.roles.join(", "));
+    [&user.name, &user.source, state, password, &tokens, &roles].map(str::to_owned)
+}

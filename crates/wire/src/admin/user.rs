@@ -1,0 +1,131 @@
+//! Users, their tokens, and roles. No answer contains a password or a hash.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use super::is_default;
+
+/// A password, a token or a hash. `Debug` does not print it.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+pub struct Secret(pub String);
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret")
+    }
+}
+
+/// The definition of a user. Omitted fields keep their values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NewUser {
+    /// The user's name. A REST route takes it from the path.
+    pub name: String,
+    /// The new password. An empty one removes the password.
+    pub password: Option<Secret>,
+    /// The hash of the new password, as in a configuration file.
+    pub password_hash: Option<Secret>,
+    /// Replaces all tokens with those that have these hashes, as in a configuration file.
+    pub token_hashes: Option<Vec<Secret>>,
+    /// Replaces all roles.
+    pub roles: Option<Vec<String>>,
+    /// Roles to add.
+    pub add_roles: Vec<String>,
+    /// Roles to remove. A role that is also added stays.
+    pub remove_roles: Vec<String>,
+    /// A disabled user cannot log in, and loses all connections.
+    pub disabled: Option<bool>,
+    /// The tags that the `RabbitMQ` API shows. They grant nothing by themselves.
+    pub tags: Option<Vec<String>>,
+    /// In an import, the line number that an error names.
+    pub line: Option<u64>,
+}
+
+impl NewUser {
+    /// Returns a definition that has only a name.
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), ..Self::default() }
+    }
+}
+
+/// A user.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema), schema(as = UserDetails))]
+#[non_exhaustive]
+pub struct User {
+    /// The user's name.
+    pub name: String,
+    /// `stored`, or `config` for a user that only the configuration can change.
+    pub source: String,
+    /// The names of the user's roles.
+    pub roles: Vec<String>,
+    /// A disabled user cannot log in.
+    pub disabled: bool,
+    /// Whether the user has a password.
+    pub has_password: bool,
+    /// The user's tokens, including expired ones.
+    pub tokens: Vec<Token>,
+    /// The tags that were set through the `RabbitMQ` API.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub tags: Option<Vec<String>>,
+}
+
+/// A token of a user.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[non_exhaustive]
+pub struct Token {
+    /// The token's name, which is unique for its user.
+    pub name: String,
+    /// When the token expires, in Unix milliseconds. It is null if the token never expires.
+    pub expires: Option<u64>,
+    /// The token itself. Only the request that creates it returns it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub token: Option<Secret>,
+}
+
+/// The definition of a token.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct NewToken {
+    /// The user's name. A REST route takes it from the path.
+    pub user: String,
+    /// A name that none of the user's tokens has.
+    pub name: String,
+    /// The token's lifetime in milliseconds. By default, it never expires.
+    pub expires_in_ms: Option<u64>,
+}
+
+/// A role. Each permission is a list of name patterns.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[serde(default, deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Role {
+    /// The role's name. A REST route takes it from the path.
+    pub name: String,
+    /// `stored`, `config` or `built-in`. A request ignores it.
+    pub source: String,
+    /// The namespace that the role applies to. If it is null, the role applies to all namespaces.
+    pub namespace: Option<String>,
+    /// The names that the role may publish to.
+    pub publish: Vec<String>,
+    /// The names that the role may consume from, purge and rewind.
+    pub consume: Vec<String>,
+    /// The names that the role may declare, bind and delete.
+    pub configure: Vec<String>,
+    /// The names whose counts and settings the role may view.
+    pub inspect: Vec<String>,
+    /// Permits any value in the AMQP property `user_id`.
+    pub impersonate: bool,
+    /// The `configure`, `write` and `read` expressions that the `RabbitMQ` API shows. They grant
+    /// nothing by themselves.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rabbitmq: Option<[String; 3]>,
+}
