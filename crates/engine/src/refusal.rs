@@ -131,13 +131,14 @@ catalog! {
     301 BadCredentials "bad-credentials" Connection Changed "invalid user name, password, token or certificate" "check the credentials";
     302 LockedOut "locked-out" Connection Later "too many failed logins" "wait, then log in with the correct password or token";
     303 CredentialsRequired "credentials-required" Connection Changed "this broker requires a user name and password, or a token" "send credentials when you connect";
-    304 AccessRevoked "access-revoked" Connection Changed "access was revoked for {}" "ask an administrator for new credentials" | "access was revoked";
+    304 AccessRevoked "access-revoked" Connection Changed "access was revoked for {}" "use a new token if this one has expired, or ask an administrator for new credentials" | "access was revoked";
     305 TlsRequired "tls-required" Connection Changed "this listener requires TLS" "connect with TLS";
     306 HostNotAllowed "host-not-allowed" Nothing Changed "the host name {} is not allowed" "use the broker's IP address, or add the name to http.hosts" | "the host name is not allowed";
     307 OriginNotAllowed "origin-not-allowed" Nothing Changed "requests from the origin {} are not allowed" "add the origin to http.origins" | "requests from this origin are not allowed";
     308 TakenOver "taken-over" Connection Changed "another client connected with the same client ID" "give each client a unique ID";
     309 TargetNotAllowed "target-not-allowed" Nothing Changed "push subscriptions may not connect to {}" "use another URL, or add its host to push.allow in the configuration" | "push subscriptions may not connect to this URL";
     310 LoginUnavailable "login-unavailable" Connection Later "the broker cannot check credentials at the moment, because too many clients are logging in or it has not loaded its users" "try again shortly";
+    311 PermissionsChanged "permissions-changed" Connection Later "the permissions of the token have changed" "reconnect";
     400 MessageTooLarge "message-too-large" Nothing Changed "the message is too large" "send at most 16 MiB";
     401 TooManyTargets "too-many-targets" Nothing Changed "the message would be routed to too many queues" "spread the bindings across several exchanges";
     402 NothingWaiting "nothing-waiting" Nothing Later "queue {} has no ready messages" "try again later, or subscribe" | "the queue has no ready messages";

@@ -11,6 +11,8 @@ mod clock;
 pub mod cluster;
 mod consumer;
 pub mod http;
+#[doc(hidden)]
+pub mod jwt;
 pub mod mqtt;
 pub mod native;
 mod net;

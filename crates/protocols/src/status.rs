@@ -109,6 +109,7 @@ statuses! {
     TakenOver               400 InvalidArgument    320 Connection TAKEN_OVER;
     TargetNotAllowed        403 PermissionDenied   320 Connection UNSPECIFIED;
     LoginUnavailable        503 Unavailable        320 Connection SERVER_UNAVAILABLE;
+    PermissionsChanged      503 Unavailable        320 Connection ADMINISTRATIVE;
     MessageTooLarge         413 ResourceExhausted  406 Channel    TOO_LARGE;
     TooManyTargets          409 FailedPrecondition 406 Channel    UNSPECIFIED;
     NothingWaiting          404 NotFound           404 Channel    UNSPECIFIED;

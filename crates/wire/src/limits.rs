@@ -7,6 +7,10 @@
 pub const NAME_BYTES_MAX: usize = 255;
 /// Bytes of a token (`req:`, `sub_id:`).
 pub const TOKEN_BYTES_MAX: usize = 64;
+/// Bytes of a JSON Web Token.
+pub const JWT_BYTES_MAX: usize = 16 << 10;
+/// Bytes of the line or frame with which a client logs in.
+pub const LOGIN_BYTES_MAX: usize = JWT_BYTES_MAX + (8 << 10);
 /// Bytes of the sentence in an ERR; the rest is cut off.
 pub const SENTENCE_BYTES_MAX: usize = 1024;
 

@@ -9,6 +9,7 @@ use super::backoff::Backoff;
 use super::credential::{Credentials, Digest, PasswordCheck};
 use super::directory::Directory;
 use super::hashing::Hashing;
+use super::jwt::{Jwt, TokenVerifier, is_jwt};
 use super::stored::Update;
 use super::{Access, ListenerKind, Revoked, Source};
 use crate::clock::{Stopwatch, wall_ms};
@@ -24,6 +25,8 @@ use tokio::sync::SetOnce;
 const COPY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The interval between checks for expired tokens.
 const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
+/// The most JWTs that can be valid at a time.
+const JWTS_MAX: usize = 1_000_000;
 
 /// The names of the users that a change is about, or `None` for all users.
 pub(crate) type Affected = Option<HashSet<String>>;
@@ -76,6 +79,14 @@ impl Authenticator {
         })
     }
 
+    /// Replaces the verifier of JWTs. Tokens stay valid for as long as their keys exist.
+    pub(crate) fn set_verifier(&self, verifier: Option<Arc<dyn TokenVerifier>>) {
+        self.change(|directory| {
+            directory.verifier = verifier;
+            None
+        });
+    }
+
     /// Updates the stored users and roles, unless the copy is already newer.
     pub(crate) fn update(&self, update: Update) {
         if self.directory().version < Some(update.version) {
@@ -110,6 +121,12 @@ impl Authenticator {
         // These clients send a default user name and password if they were given none.
         let is_ignored =
             open.is_some() && matches!(listener, ListenerKind::Amqp | ListenerKind::Mqtt);
+        if let Credentials::Token(token) | Credentials::Password { password: token, .. } =
+            credentials
+            && let Some(verifier) = self.verifier().filter(|_| is_jwt(token))
+        {
+            return self.jwt(&*verifier, token).await;
+        }
         match *credentials {
             _ if is_ignored || matches!(credentials, Credentials::None) => {
                 let local = open.filter(|_| address.to_canonical().is_loopback());
@@ -146,14 +163,44 @@ impl Authenticator {
         let (directory, digest) = (self.directory(), Digest::of(token.as_bytes()).0);
         let (owner, token) = directory.token(&digest)?;
         let principal = directory.admit(user.unwrap_or(owner), digest)?;
-        if let Some(expires_ms) = token.expires {
-            let mut expiries = self.expiries.lock();
-            if expiries.is_empty() {
-                tokio::spawn(Self::end_expired(Arc::downgrade(self)));
-            }
-            expiries.insert((expires_ms, principal.name.clone()));
-        }
+        token.expires.inspect(|at_ms| self.expect_expiry(*at_ms, owner));
         Some(principal)
+    }
+
+    fn verifier(&self) -> Option<Arc<dyn TokenVerifier>> {
+        self.directory().verifier.clone()
+    }
+
+    async fn jwt(
+        self: &Arc<Self>,
+        verifier: &dyn TokenVerifier,
+        token: &str,
+    ) -> Result<Arc<Principal>, Refusal> {
+        let digest = Digest::of(token.as_bytes()).0;
+        if !self.directory().jwts.get(&digest).is_some_and(Jwt::is_valid) {
+            let jwt = Jwt::new(verifier.verify(token).await?);
+            let (user, mut directory) = (&jwt.claims.user, self.directory.write());
+            if directory.jwts.len() >= JWTS_MAX {
+                return Err(Refusal::LoginUnavailable);
+            } else if directory.user(user).is_some() {
+                tracing::warn!(
+                    user,
+                    reason = "it names a local user. Set user_prefix",
+                    "denied a JWT"
+                );
+            }
+            self.expect_expiry(jwt.claims.expires_ms, user);
+            directory.jwts.insert(digest, jwt);
+        }
+        self.directory().admit_jwt(digest).ok_or(Refusal::BadCredentials)
+    }
+
+    fn expect_expiry(self: &Arc<Self>, at_ms: u64, user: &str) {
+        let mut expiries = self.expiries.lock();
+        if expiries.is_empty() {
+            tokio::spawn(Self::end_expired(Arc::downgrade(self)));
+        }
+        expiries.insert((at_ms, user.to_owned()));
     }
 
     /// Closes the sessions whose tokens expire. Returns when there are no more such tokens.
@@ -166,8 +213,15 @@ impl Authenticator {
             let (expired, is_last) =
                 (std::mem::replace(&mut *expiries, later), expiries.is_empty());
             drop(expiries);
-            if !expired.is_empty() {
-                this.change(|_| Some(expired.into_iter().map(|(_, user)| user).collect()));
+            // A JWT also ends with its key.
+            if !expired.is_empty() || !this.directory().jwts.values().all(Jwt::is_valid) {
+                this.change(|directory| {
+                    let ended = directory
+                        .jwts
+                        .extract_if(|_, it| !it.is_valid())
+                        .map(|it| it.1.claims.user);
+                    Some(ended.chain(expired.into_iter().map(|it| it.1)).collect())
+                });
             }
             if is_last {
                 return None;

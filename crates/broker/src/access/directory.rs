@@ -2,13 +2,14 @@
 //! configured name hides a stored one.
 
 use super::credential::{Digest, PasswordCheck};
+use super::jwt::{Jwt, TokenVerifier};
 use super::table::{Role, Table, TokenRecord, User};
 use super::{Access, Anonymous, ListenerKind, RoleOptions};
 use crate::clock::wall_ms;
 use courant_engine::access::Origin;
 use courant_engine::{Grant, Principal};
 use courant_wire::admin::{self as model, Page};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::ops::Bound;
 use std::sync::{Arc, LazyLock};
@@ -38,13 +39,16 @@ pub(crate) struct Directory {
     pub(crate) stored: Table,
     /// The version of the stored users and roles. It is `None` until they have been loaded.
     pub(crate) version: Option<u64>,
+    pub(super) verifier: Option<Arc<dyn TokenVerifier>>,
+    /// The verified JWTs by digest, until they expire.
+    pub(super) jwts: HashMap<[u8; 32], Jwt>,
 }
 
 impl Directory {
     /// Returns true if local clients need no credentials. That ends for good with the first stored
     /// user or role.
     pub(crate) fn is_open(&self) -> bool {
-        self.config.is_empty() && self.version.is_none_or(|it| it == 0)
+        self.config.is_empty() && self.verifier.is_none() && self.version.is_none_or(|it| it == 0)
     }
 
     /// Returns the places to look for a name, in order, each with the name of its source.
@@ -138,6 +142,20 @@ impl Directory {
             .then(|| Arc::new(Principal { name, grants: self.grants(&user.record.roles), origin }))
     }
 
+    /// Returns the principal of a verified JWT, unless it is invalid by now or names a local user.
+    pub(super) fn admit_jwt(&self, digest: [u8; 32]) -> Option<Arc<Principal>> {
+        let jwt = self
+            .jwts
+            .get(&digest)
+            .filter(|it| it.is_valid() && self.user(&it.claims.user).is_none())?;
+        let grants = self.grants(&jwt.claims.roles).iter().chain(&jwt.grants).cloned().collect();
+        Some(Arc::new(Principal {
+            name: jwt.claims.user.clone(),
+            grants,
+            origin: Origin::Jwt(Some(digest)),
+        }))
+    }
+
     fn grants(&self, roles: &[String]) -> Arc<[Grant]> {
         let of_roles: Vec<_> = roles.iter().filter_map(|it| Some(&self.role(it)?.grants)).collect();
         match of_roles[..] {
@@ -173,7 +191,11 @@ impl Directory {
 
     /// Describes how a user has logged in, for the audit log.
     pub(crate) fn credential(&self, principal: &Principal) -> String {
-        let Origin::Credential(credential) = principal.origin else { return "none".to_owned() };
+        let credential = match principal.origin {
+            Origin::Credential(credential) => credential,
+            Origin::Jwt(_) => return "jwt".to_owned(),
+            Origin::Process | Origin::Anonymous => DELEGATED,
+        };
         match self.token(&credential) {
             Some((_, token)) => return format!("token:{}", token.name),
             None if credential == CERTIFICATE => "certificate",
@@ -188,7 +210,8 @@ impl Directory {
     /// Returns the current version of a principal, or `None` if its credential is no longer valid.
     pub(crate) fn current(&self, principal: &Arc<Principal>) -> Option<Arc<Principal>> {
         match principal.origin {
-            Origin::Process => Some(Arc::clone(principal)),
+            Origin::Process | Origin::Jwt(None) => Some(Arc::clone(principal)),
+            Origin::Jwt(Some(digest)) => self.admit_jwt(digest),
             Origin::Anonymous => self.open_principal(),
             Origin::Credential(credential) => self.admit(&principal.name, credential),
         }

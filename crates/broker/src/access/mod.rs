@@ -9,7 +9,8 @@
 //!
 //! `directory.rs` looks up both kinds of users, and `stored.rs` updates the stored ones.
 //! `authenticator.rs` performs logins, for which `credential.rs` hashes and compares secrets,
-//! `hashing.rs` queues slow hashes, and `backoff.rs` throttles guessing.
+//! `hashing.rs` queues slow hashes, and `backoff.rs` throttles guessing. `jwt.rs` has the users
+//! of identity providers.
 
 mod anonymous;
 pub(crate) mod authenticator;
@@ -17,6 +18,7 @@ mod backoff;
 pub(crate) mod credential;
 pub(crate) mod directory;
 mod hashing;
+mod jwt;
 mod options;
 mod source;
 pub(crate) mod stored;
@@ -28,6 +30,7 @@ use table::{Role, Table, TokenRecord, User, UserRecord};
 
 pub use anonymous::{Anonymous, InvalidNetwork, ListenerKind, Networks};
 pub use credential::{Credentials, HashError, NewToken, hash_password, new_token};
+pub use jwt::{Claims, TokenVerifier};
 pub use options::{AccessError, AccessOptions, IMPERSONATE, RoleOptions, UserOptions};
 pub use source::Source;
 

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use courant_engine::access::Origin;
 use courant_engine::limits::{PUSHES_MAX, PUSHES_PER_NAMESPACE_MAX};
 use courant_engine::{ListedPush, Refusal};
 use tokio::sync::OwnedMutexGuard;
@@ -147,22 +146,15 @@ impl Session {
         }
         if !change.is_only_pause() {
             name.clone_into(&mut new.name);
-            self.take_push(&mut new).map_err(about)?;
+            self.take_push(&mut new)?;
         }
         Ok((old, new))
     }
 
     /// Makes this session's user the owner. A session that has not logged in leaves it without one.
-    fn take_push(&self, push: &mut PushDefinition) -> Result<(), Refusal> {
-        let found = self.shard.lock().engine.principal_of(self.id);
-        let (principal, _, namespace) = found.ok_or(Refusal::Closing)?;
-        push.namespace = namespace.to_string();
-        (push.owner, push.client_id) = match principal.origin {
-            Origin::Credential(_) => {
-                (Some(principal.name.clone()), self.outbox.client.id.to_string())
-            }
-            _ => (None, String::new()),
-        };
+    fn take_push(&self, push: &mut PushDefinition) -> Result<(), Refused> {
+        (push.namespace, push.owner) = (self.namespace_name()?.to_string(), self.as_owner()?);
+        push.client_id = push.owner.as_ref().map_or("", |_| &self.outbox.client.id).to_owned();
         Ok(())
     }
 
@@ -188,7 +180,7 @@ impl Session {
         let secret = Secret::generate().map_err(|problem| invalid(&problem))?;
         push.previous_secret = push.secret.replace(secret);
         push.rotated_ms = self.shard.clock.wall_ms();
-        self.take_push(&mut push).map_err(about)?;
+        self.take_push(&mut push)?;
         self.store_push(&mut turn, &push, false).await.map_err(about)?;
         let mut report = self.show_push(name)?;
         report.secret = push.secret;

@@ -13,7 +13,7 @@ mod shards;
 mod status;
 
 use crate::access::authenticator::Authenticator;
-use crate::access::{Access, Credentials, ListenerKind, Revoked};
+use crate::access::{Access, Credentials, ListenerKind, Revoked, TokenVerifier};
 use crate::jobs::Jobs;
 use crate::memory::budget::Budget;
 use crate::options::Options;
@@ -174,6 +174,11 @@ impl Broker {
     /// whose credential was removed are being closed.
     pub fn set_access(&self, access: Access) -> Revoked {
         self.authenticator().configure(access)
+    }
+
+    /// Accepts the JSON Web Tokens that a verifier confirms, in place of any token or password.
+    pub fn set_token_verifier(&self, verifier: Option<Arc<dyn TokenVerifier>>) {
+        self.authenticator().set_verifier(verifier);
     }
 
     /// Returns the current limits and quotas.

@@ -83,9 +83,7 @@ impl Broker {
                 directory.principal(&hello.user)
             }
             (Permissions::OfUser | Permissions::Anonymous, _) => None,
-            (Permissions::All | Permissions::Granted(_), _) => {
-                Some(Arc::new(hello.own_principal()))
-            }
+            _ => Some(Arc::new(hello.own_principal())),
         };
         found.ok_or(directory.version.map_or(Refusal::LoginUnavailable, |_| Refusal::AccessRevoked))
     }

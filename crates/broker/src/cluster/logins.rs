@@ -2,7 +2,7 @@
 
 use crate::access::authenticator::Authenticator;
 use crate::access::stored::Update;
-use crate::access::{Access, Credentials, ListenerKind, Revoked};
+use crate::access::{Access, Credentials, ListenerKind, Revoked, TokenVerifier};
 use crate::broker::Broker;
 use crate::clock::Stopwatch;
 use crate::delivery::link::{Hello, Link};
@@ -45,6 +45,11 @@ impl Logins {
     /// Replaces the configured users and roles, and updates the sessions of all brokers.
     pub fn set_access(&self, access: Access) -> Revoked {
         self.authenticator.configure(access)
+    }
+
+    /// Like [`Broker::set_token_verifier`], for all brokers of the node.
+    pub fn set_token_verifier(&self, verifier: Option<Arc<dyn TokenVerifier>>) {
+        self.authenticator.set_verifier(verifier);
     }
 
     /// Returns the listener's anonymous user, if it admits clients from `source`. It must be used

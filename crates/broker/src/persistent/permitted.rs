@@ -9,12 +9,6 @@ use courant_engine::{Operation, Principal, Refusal};
 use crate::session::Session;
 
 impl Session {
-    /// Returns true if the user may publish messages that name another user as their sender.
-    pub fn may_impersonate(&self) -> bool {
-        let found = self.shard.lock().engine.principal_of(self.id);
-        found.is_some_and(|(user, _, namespace)| user.may_impersonate(namespace.as_str()))
-    }
-
     /// Runs [`Principal::narrow`], or returns `None` if all topics of `key` are permitted.
     pub fn permitted_keys(&self, key: &str) -> Option<BTreeSet<String>> {
         let (user, _, namespace) = self.shard.lock().engine.principal_of(self.id)?;

@@ -17,7 +17,6 @@ use crate::session::Session;
 use crate::session::publish::Outgoing;
 use crate::session::transaction::{Run, With};
 use calendar::Calendar;
-use courant_engine::access::Origin;
 use courant_engine::{Name, NamespaceId, Properties, Refusal, Schedule};
 use courant_storage::{Purpose, Ticket, Urgency};
 use merge::merge;
@@ -224,7 +223,8 @@ impl Session {
         let now_ms = self.shard.clock.wall_ms();
         let (mut definition, done_ms) = merge(there.as_ref(), change, now_ms)?;
         if change.to.is_some() || change.message.is_some() || change.ttl_ms.is_some() {
-            definition.owner = self.as_owner();
+            let client_id = self.outbox.client.id.to_string();
+            definition.owner = self.as_owner()?.map(|user| Owner { user, client_id });
         }
         self.look_at(definition.to()).await?;
         let body = if let Some((properties, payload)) = change.message {
@@ -255,14 +255,6 @@ impl Session {
         audit.end(self.outbox.committed(ticket).await).map_err(about)?;
         self.shard.scheduler.wake();
         Ok(())
-    }
-
-    /// Returns this session as the owner of a schedule, if it has logged in as a user.
-    fn as_owner(&self) -> Option<Owner> {
-        let (principal, ..) = self.shard.lock().engine.principal_of(self.id)?;
-        let owner =
-            Owner { user: principal.name.clone(), client_id: self.outbox.client.id.to_string() };
-        matches!(principal.origin, Origin::Credential(_)).then_some(owner)
     }
 
     /// Returns the message that a schedule publishes. Requires the configure permission for the

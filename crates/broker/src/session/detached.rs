@@ -6,13 +6,18 @@ use crate::limits::SHARD;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::stats::losses::Reporter;
-use courant_engine::{Presence, Refusal};
+use courant_engine::{Presence, Principal, Refusal};
 use std::sync::{Arc, Weak};
 
 impl Session {
     /// Starts a session with this one's user and namespace, but without its connection. The user's
     /// current permissions apply to it, and it is not listed as a connection.
     pub(crate) fn detached(&self) -> Result<Self, Refusal> {
+        self.detached_as(None)
+    }
+
+    /// Like [`Self::detached`], with the permissions of another user if one is given.
+    pub(crate) fn detached_as(&self, other: Option<Arc<Principal>>) -> Result<Self, Refusal> {
         let shard = &self.shard;
         let outlet = Box::new(Discard(self.outbox.client().clone()));
         let (alarms, now_ms) = (Arc::clone(&shard.alarms), shard.clock.now_ms());
@@ -20,7 +25,11 @@ impl Session {
             let mut state = shard.lock_intact()?;
             let (principal, _, namespace) =
                 state.engine.principal_of(self.id).ok_or(Refusal::Closing)?;
-            let id = state.engine.attach_as(namespace.as_str(), principal, Presence::Internal)?;
+            let id = state.engine.attach_as(
+                namespace.as_str(),
+                other.unwrap_or(principal),
+                Presence::Internal,
+            )?;
             let outbox = Outbox::new(SHARD, outlet, alarms, self.outbox.new_share(), now_ms);
             outbox.belongs_to(Arc::downgrade(shard) as Weak<Shard>, id);
             state.join(id, Arc::clone(&outbox));

@@ -33,6 +33,7 @@ pub(crate) mod span;
 pub(crate) mod subscribe;
 pub(crate) mod subscriber;
 pub(crate) mod transaction;
+mod user;
 
 use crate::clock::Stopwatch;
 use crate::delivery::link::Ending;

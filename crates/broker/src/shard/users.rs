@@ -9,6 +9,7 @@ use crate::access::Revoked;
 use crate::access::authenticator::{Affected, Authenticator, Sessions, Shared};
 use crate::access::stored::Update;
 use crate::delivery::outbox::Outbox;
+use courant_engine::access::Origin;
 use courant_engine::{Cause, Principal, Refusal, SessionId};
 use std::collections::HashSet;
 use std::sync::{Arc, OnceLock, Weak};
@@ -55,24 +56,31 @@ impl Shard {
         }
     }
 
-    /// Gives a session its user's current permissions, or closes it.
-    fn update_session(&self, session: SessionId, before: &Arc<Principal>, revoked: &mut Revoked) {
+    /// Gives a session the current permissions of `basis`, or closes it. Its principal is `before`.
+    pub(crate) fn update_session(
+        &self,
+        session: SessionId,
+        [before, basis]: [&Arc<Principal>; 2],
+        revoked: &mut Revoked,
+    ) {
         let Some(outbox) = self.lock().outbox_of(session) else { return };
-        let now = self.authenticator().directory().current(before);
-        match now.map(|now| now.of_client(&outbox.client().id)) {
-            Some(now) if now == *before => {}
+        let now = self.authenticator().directory().current(basis);
+        // Other nodes do not know the token, and keep the grants that its links were opened with.
+        let is_fixed = matches!(basis.origin, Origin::Jwt(_)) && self.partition.get().is_some();
+        let refusal = match now.map(|now| now.of_client(&outbox.client().id)) {
+            Some(now) if now == *before => return,
+            Some(now) if is_fixed && now.grants != before.grants => Refusal::PermissionsChanged,
             Some(now) => {
                 change(self, session, &now);
-                revoked.changed += 1;
+                return revoked.changed += 1;
             }
-            None => {
-                if let Some(outbox) = change(self, session, &Arc::new(before.stripped())) {
-                    self.lock().engine.set_stalled(session, true);
-                    outbox.close(Refusal::AccessRevoked);
-                    outbox.flush();
-                    revoked.closed += 1;
-                }
-            }
+            None => Refusal::AccessRevoked,
+        };
+        if let Some(outbox) = change(self, session, &Arc::new(before.stripped())) {
+            self.lock().engine.set_stalled(session, true);
+            outbox.close(refusal);
+            outbox.flush();
+            revoked.closed += 1;
         }
     }
 }
@@ -87,7 +95,7 @@ impl Sessions for Shard {
                 if affected.as_ref().is_none_or(|it| it.contains(&user.name))
                     && seen.insert(session)
                 {
-                    self.update_session(session, &user, revoked);
+                    self.update_session(session, [&user; 2], revoked);
                 }
             }
             if *revoked == before {

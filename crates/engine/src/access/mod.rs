@@ -103,6 +103,9 @@ pub enum Origin {
     Anonymous,
     /// It presented a credential with this digest.
     Credential([u8; 32]),
+    /// It presented a JSON Web Token with this digest. Without a digest, the session does not end
+    /// with the token: it serves another node, or publishes a will.
+    Jwt(Option<[u8; 32]>),
 }
 
 /// An authenticated user and that user's permissions.
@@ -123,6 +126,12 @@ impl Principal {
         let all = Grant { namespace: None, pattern: Pattern::every(), operations: Operations::ALL };
         let internal = Grant { pattern: Pattern::internal(), ..all.clone() };
         Self { name: name.to_owned(), grants: Arc::from([all, internal]), origin: Origin::Process }
+    }
+
+    /// If the user has logged in with a JSON Web Token, returns a copy that outlasts the token.
+    pub fn beyond_jwt(&self) -> Option<Self> {
+        matches!(self.origin, Origin::Jwt(_))
+            .then(|| Self { origin: Origin::Jwt(None), ..self.clone() })
     }
 
     /// Returns a copy of this principal without any permissions.

@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The largest frame before the limits are negotiated. It has to fit a long token.
-const FIRST_FRAME_MAX: usize = 8192;
+const FIRST_FRAME_MAX: usize = courant_wire::limits::LOGIN_BYTES_MAX;
 /// The most channels per connection.
 const CHANNEL_MAX: u16 = 2047;
 /// The largest frame, in bytes.

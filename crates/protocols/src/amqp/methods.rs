@@ -6,6 +6,8 @@ use crate::amqp::problem::{Problem, code};
 
 use crate::net::log::End;
 use crate::net::protocol::{Next, Protocol};
+use courant::access::ListenerKind;
+use courant::{Credentials, Refusal};
 use courant_wire::amqp::method::{self, id};
 use courant_wire::amqp::{Method, MethodId};
 
@@ -25,7 +27,13 @@ impl Handler {
                 return Ok(Next::Close(End::Quit));
             }
             Method::CloseOk => return Ok(Next::Close(End::Quit)),
-            Method::UpdateSecret { .. } => method::plain(&mut reply, 0, id::UPDATE_SECRET_OK),
+            Method::UpdateSecret { secret } => {
+                Box::pin(self.update_secret(secret)).await.map_err(|refusal| {
+                    let text = format!("the new secret was rejected: {}", refusal.summary());
+                    Problem { refusal, ..Problem::connection(code::NOT_ALLOWED, text) }
+                })?;
+                method::plain(&mut reply, 0, id::UPDATE_SECRET_OK);
+            }
             _ => {
                 let text = "this method is not valid on channel 0 of an open connection";
                 return Err(Problem::connection(code::COMMAND_INVALID, text));
@@ -34,6 +42,24 @@ impl Handler {
         self.session.outbox().reply(&reply, None);
         self.session.outbox().flush();
         Ok(Next::Go)
+    }
+
+    /// Replaces the JWT of the connection. As in `RabbitMQ`, other logins ignore the new secret.
+    async fn update_secret(&mut self, secret: &[u8]) -> Result<(), Refusal> {
+        let is_jwt = self.session.principal()?.beyond_jwt().is_some();
+        let Some(source) = self.session.outbox().client().source.filter(|_| is_jwt) else {
+            return Ok(());
+        };
+        let token = Credentials::Token(std::str::from_utf8(secret).unwrap_or_default());
+        let new = self.broker.login_on(ListenerKind::Amqp, &token, source).await?;
+        self.session.renew(&new)?;
+        for slot in self.channels.iter().flatten() {
+            if let Slot::Open(channel) = slot {
+                // A channel that has just ended needs no token.
+                let _ = channel.session.renew(&new);
+            }
+        }
+        Ok(())
     }
 
     /// Closes the sessions of the connection, and waits until all that they held is released.

@@ -1,6 +1,7 @@
 //! Serves the files of the dashboard and the API reference, which are embedded in the binary. They
 //! need no login, but the data that they display comes from `/v1`, which does.
 
+use crate::jwt::dashboard_providers;
 use axum::Router;
 use axum::http::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_ENCODING, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG,
@@ -14,13 +15,15 @@ use flate2::{Compression, Crc};
 use std::io::Write as _;
 use std::sync::{Arc, OnceLock};
 
+/// The origins of identity providers are appended to it.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; \
-                      img-src 'self' data:; connect-src 'self'; base-uri 'none'; \
-                      form-action 'none'; frame-ancestors 'none'";
+                      img-src 'self' data:; base-uri 'none'; form-action 'none'; \
+                      frame-ancestors 'none'; connect-src 'self'";
+/// The path of the list of identity providers.
+const PROVIDERS: &str = "/providers.json";
 
 /// The response headers of every file.
-const HEADERS: [(HeaderName, &str); 5] = [
-    (CONTENT_SECURITY_POLICY, POLICY),
+const HEADERS: [(HeaderName, &str); 4] = [
     (X_CONTENT_TYPE_OPTIONS, "nosniff"),
     (REFERRER_POLICY, "no-referrer"),
     // The files change when the broker is upgraded.
@@ -43,15 +46,17 @@ const FILES: [Embedded; 7] = [
 
 /// Returns true if the path is that of a file.
 pub(crate) fn has_file(path: &str) -> bool {
-    FILES.iter().any(|file| file.0 == path)
+    path == PROVIDERS || FILES.iter().any(|file| file.0 == path)
 }
 
 pub(crate) fn routes() -> Router {
-    FILES.into_iter().fold(Router::new(), |router, file| {
+    let providers = get(async || (HEADERS, axum::Json(dashboard_providers().0)));
+    FILES.into_iter().fold(Router::new().route(PROVIDERS, providers), |router, file| {
         // Files are compressed on first use, because many brokers never serve them.
         let packed = Arc::new(OnceLock::new());
         let serve = async move |headers: HeaderMap| {
-            answer(&headers, file, || packed.get_or_init(|| Packed::new(file.2)))
+            let policy = [(CONTENT_SECURITY_POLICY, POLICY.to_owned() + &dashboard_providers().1)];
+            (policy, answer(&headers, file, || packed.get_or_init(|| Packed::new(file.2))))
         };
         router.route(file.0, get(serve))
     })

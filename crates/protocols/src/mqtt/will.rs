@@ -96,7 +96,10 @@ impl Will {
         let broker = &door.door.gate.broker;
         let start =
             |user: &Arc<Principal>| broker.internal_session(NAMESPACE, user, client.clone());
-        match principal.map(start) {
+        // The expiry of a JWT is an ordinary way to lose a connection.
+        let late = principal.and_then(|it| it.beyond_jwt()).map(Arc::new);
+        match principal.map(|it| start(it).or_else(|error| late.as_ref().map_or(Err(error), start)))
+        {
             None | Some(Err(Refusal::AccessRevoked)) => {
                 let mut session = start(&Arc::new(Principal::unrestricted(&self.stored.user)))?;
                 session.session().reporter().dropped(Refusal::AccessRevoked.name(), topic, 1);

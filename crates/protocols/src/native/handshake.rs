@@ -22,6 +22,7 @@ use courant::access::ListenerKind;
 use courant::{Credentials, Principal, Refusal, Refused};
 use courant_wire::Limits;
 use courant_wire::binary::{self, Closes};
+use courant_wire::limits::LOGIN_BYTES_MAX;
 use courant_wire::text::{Command, Decoded, Line, Login, WireError, decode};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -33,9 +34,6 @@ const REASON_WITHIN: Duration = Duration::from_secs(2);
 
 /// The namespace of clients that name none.
 const NAMESPACE_DEFAULT: &str = "/";
-
-/// Bytes of a CONNECT in binary.
-const BINARY_CONNECT_BYTES_MAX: usize = 4096;
 
 /// The fields of the OK for a client that asks for them.
 const FEATURES: &str = concat!(
@@ -261,7 +259,8 @@ fn take_connect(carry: &mut Vec<u8>) -> Result<Option<Connect>, Refused> {
     }
     loop {
         // Before CONNECT nothing is allowed to be large.
-        let limits = Limits { body_bytes_max: 0, ..Limits::DEFAULT };
+        let limits =
+            Limits { body_bytes_max: 0, line_bytes_max: LOGIN_BYTES_MAX, ..Limits::DEFAULT };
         let (consumed, connect) = match decode(carry, &limits) {
             Decoded::Incomplete { .. } => return Ok(None),
             Decoded::Blank { consumed } => {
@@ -291,7 +290,7 @@ fn take_connect(carry: &mut Vec<u8>) -> Result<Option<Connect>, Refused> {
 /// The same in binary.
 fn take_binary_connect(carry: &mut Vec<u8>) -> Result<Option<Connect>, Refused> {
     use courant_wire::binary::{Command, CommandKind, Decoded, WireError, decode};
-    let limits = Limits { frame_bytes_max: BINARY_CONNECT_BYTES_MAX, ..Limits::DEFAULT };
+    let limits = Limits { frame_bytes_max: LOGIN_BYTES_MAX, ..Limits::DEFAULT };
     let is_connect = carry.first() == Some(&CommandKind::Connect.number());
     let (consumed, connect) = match decode(carry, &limits) {
         Decoded::Incomplete { .. } => return Ok(None),

@@ -20,4 +20,5 @@ pub(crate) mod relay;
 pub(crate) mod socket;
 pub(crate) mod source;
 pub mod tls;
+pub(crate) mod trust;
 pub(crate) mod write_buffer;

@@ -4,16 +4,14 @@ use super::allowlist::{Allowlist, DialError, Resolver};
 use super::target::{Denied, Target};
 use crate::clock;
 use crate::net::descriptors::{Descriptor, Holder, Purpose};
-use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, ServerName};
-use rustls::{AlertDescription as Alert, CertificateError, ClientConfig, RootCertStore};
+use crate::net::trust::Trust;
+use rustls::pki_types::ServerName;
+use rustls::{AlertDescription as Alert, CertificateError};
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpStream;
-use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -44,51 +42,6 @@ impl Resolver for System {
         // Only a local address can be bound. Any other error counts as local, which is safer.
         let bound = UdpSocket::bind((address, 0));
         !bound.is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
-    }
-}
-
-/// The CAs that sign the certificates of endpoints.
-pub(super) struct Trust {
-    configured: RootCertStore,
-    /// The system's CAs are read for the first HTTPS connection, not at every start.
-    connector: OnceCell<TlsConnector>,
-}
-
-impl Trust {
-    /// Reads the CAs that are trusted in addition to the system's.
-    pub(super) fn load(ca_file: Option<&Path>) -> io::Result<Self> {
-        let mut configured = RootCertStore::empty();
-        if let Some(file) = ca_file {
-            let invalid = |cause: &dyn std::fmt::Display| {
-                let text = format!("cannot use {} as push.ca_file: {cause}", file.display());
-                io::Error::new(ErrorKind::InvalidInput, text)
-            };
-            for certificate in CertificateDer::pem_file_iter(file).map_err(|it| invalid(&it))? {
-                configured
-                    .add(certificate.map_err(|it| invalid(&it))?)
-                    .map_err(|it| invalid(&it))?;
-            }
-            if configured.is_empty() {
-                return Err(invalid(&"it contains no PEM certificate"));
-            }
-        }
-        Ok(Self { configured, connector: OnceCell::new() })
-    }
-
-    async fn connector(&self) -> io::Result<&TlsConnector> {
-        let build = || async {
-            let system =
-                tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await?;
-            let mut roots = self.configured.clone();
-            roots.add_parsable_certificates(system.certs);
-            let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-            let builder = ClientConfig::builder_with_provider(provider);
-            let builder =
-                builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
-            let config = builder.with_root_certificates(roots).with_no_client_auth();
-            Ok::<_, io::Error>(TlsConnector::from(Arc::new(config)))
-        };
-        self.connector.get_or_try_init(build).await
     }
 }
 
@@ -148,7 +101,7 @@ impl Dialer {
                 None => ServerName::try_from(target.name().unwrap_or_default().to_owned())
                     .map_err(io::Error::other)?,
             };
-            self.trust.connector().await?.connect(name, stream).await
+            self.trust.config().await.cloned().map(TlsConnector::from)?.connect(name, stream).await
         };
         let secured = timeout_at(deadline, handshake).await;
         let secured = secured.unwrap_or_else(|_| Err(ErrorKind::TimedOut.into()));

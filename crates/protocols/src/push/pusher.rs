@@ -1,7 +1,7 @@
 //! Keeps one task per push subscription, and serves the broker's requests to check and test one.
 
 use super::allowlist::{Allowlist, DialError};
-use super::dialer::{Dialer, Trust, reserve};
+use super::dialer::{Dialer, reserve};
 use super::endpoint::Endpoint;
 use super::outcome::{Outcome, Reply};
 use super::request::Content;
@@ -12,6 +12,7 @@ use crate::clock;
 use crate::net::descriptors::Purpose;
 use crate::net::options::NativeOptions;
 use crate::net::tls::Certificate;
+use crate::net::trust::Trust;
 use courant::Broker;
 use courant::push::{PushDefinition, PushResponse, PushSender, SenderFuture};
 use std::collections::HashMap;
@@ -51,7 +52,7 @@ impl PushOptions {
 
     /// Checks that [`Pusher::start`] can use `ca_file`.
     pub fn check(&self) -> io::Result<()> {
-        Trust::load(self.ca_file.as_deref()).map(drop)
+        Trust::load(self.ca_file.as_deref(), "push.ca_file").map(drop)
     }
 }
 
@@ -86,7 +87,7 @@ impl Pusher {
     /// Fails like [`Self::start`].
     pub fn prepare(broker: &Broker, options: PushOptions) -> io::Result<Self> {
         let PushOptions { allow, ca_file, own_addresses, native } = options;
-        let trust = Arc::new(Trust::load(ca_file.as_deref())?);
+        let trust = Arc::new(Trust::load(ca_file.as_deref(), "push.ca_file")?);
         let dialer = Arc::new(Dialer { allow, own: own_addresses, trust });
         let settings = watch::Sender::new(Settings { dialer, native: Arc::new(native) });
         let has_begun = watch::Sender::new(false);

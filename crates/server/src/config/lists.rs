@@ -3,6 +3,7 @@
 //! A [`List`] describes the keys of an entry. The reader reports every wrong type, unknown key and
 //! missing key, and the reference is generated from the same description.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -18,6 +19,8 @@ pub(super) enum Cell<T> {
     Text(fn(&mut T) -> &mut String),
     /// A list of such strings.
     Texts(fn(&mut T) -> &mut Vec<String>),
+    /// A table of such lists.
+    Lists(fn(&mut T) -> &mut BTreeMap<String, Vec<String>>),
     /// Any plain value, as trimmed text that is not empty.
     Word(fn(&mut T) -> &mut String),
     /// True or false.
@@ -44,6 +47,12 @@ impl<T: Default> Cell<T> {
                 at(entry).extend(nodes.iter().map(Node::to_text));
             }
             (Self::Texts(_), _) => return Err(wrong(node.kind(), "a list of strings")),
+            (Self::Lists(at), Node::Table(table)) => {
+                for (key, node) in table {
+                    Cell::Texts(|it| it).set(at(entry).entry(key.clone()).or_default(), node)?;
+                }
+            }
+            (Self::Lists(_), _) => return Err(wrong(node.kind(), "a table of lists")),
             (Self::Word(at), _) if !text.trim().is_empty() => text.trim().clone_into(at(entry)),
             (Self::Word(_), _) => return Err(wrong(shown, "a non-empty string")),
             (Self::Switch(at), _) => {

@@ -22,6 +22,7 @@ pub(crate) mod fault;
 mod field;
 pub(crate) mod file;
 mod flags;
+mod jwt;
 mod lists;
 pub(crate) mod node;
 mod options;
@@ -45,6 +46,7 @@ pub(crate) use settings::{Address, LogFormat, Settings};
 use courant::Access;
 use field::Field;
 use file::Parsed;
+use jwt::JWT;
 use node::Node;
 use outboxes::OUTBOXES;
 use people::{ROLES, USERS};
@@ -206,6 +208,7 @@ impl<'a> Load<'a> {
             match (options::position(&key), node) {
                 _ if key == USERS.name => settings.access.users = USERS.read(node, path, faults),
                 _ if key == ROLES.name => settings.access.roles = people::roles(node, path, faults),
+                _ if key == JWT.name => settings.jwt = JWT.read(node, path, faults),
                 _ if key == OUTBOXES.name => settings.outboxes = OUTBOXES.read(node, path, faults),
                 // YAML's way to leave a value out, or all of a section's.
                 (Some(_), Node::Null) => {}

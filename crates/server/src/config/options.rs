@@ -118,7 +118,12 @@ impl Row {
 
 /// Every key that a file may have.
 pub(super) fn known_keys() -> impl Iterator<Item = &'static str> {
-    OPTIONS.iter().map(|option| option.key).chain([USERS.name, ROLES.name, OUTBOXES.name])
+    OPTIONS.iter().map(|option| option.key).chain([
+        USERS.name,
+        ROLES.name,
+        OUTBOXES.name,
+        super::jwt::JWT.name,
+    ])
 }
 
 /// Returns true if some key begins with it and a dot.

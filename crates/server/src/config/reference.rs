@@ -38,6 +38,7 @@ fn page() -> String {
     page.push_str(PEOPLE);
     list(&mut page, &people::USERS);
     list(&mut page, &people::ROLES);
+    list(&mut page, &super::jwt::JWT);
     page
 }
 
@@ -62,6 +63,7 @@ fn columns<T>(page: &mut String, columns: &[Column<T>]) {
             Cell::Text(_) | Cell::Word(_) => "string",
             Cell::Texts(_) => "list of strings",
             Cell::Switch(_) | Cell::Flag(_) => "boolean",
+            Cell::Lists(_) => "table of lists",
             Cell::Time(..) => "duration",
         };
         let _ = writeln!(page, "| `{name}` | {value} | {about} |");

@@ -228,6 +228,7 @@ pub(crate) struct Settings {
     pub(crate) access: AccessOptions,
     /// The tables whose rows are published.
     pub(crate) outboxes: Vec<Outbox>,
+    pub(crate) jwt: Vec<courant_protocols::jwt::JwtOptions>,
 }
 
 /// The longest wait for consumers with which a shutdown takes less than ten seconds.
@@ -308,6 +309,7 @@ impl Default for Settings {
             otel: OtlpOptions::default(),
             access: AccessOptions::default(),
             outboxes: Vec::new(),
+            jwt: Vec::new(),
         }
     }
 }
@@ -332,6 +334,11 @@ impl Settings {
     /// Parses the addresses of the trusted proxies.
     pub(crate) fn trusted_proxies(&self) -> Result<TrustedProxies, InvalidProxy> {
         self.proxy_trusted.join(",").parse()
+    }
+
+    /// Returns true if the configuration lets nobody log in.
+    pub(crate) fn is_open(&self) -> bool {
+        self.access.users.is_empty() && self.jwt.is_empty()
     }
 
     /// Caps and quotas.

@@ -66,7 +66,7 @@ pub(crate) struct Assembly {
 impl Assembly {
     /// Opens or creates the data directory, and starts the listeners.
     pub(crate) async fn start(settings: &Settings, prepared: Prepared) -> anyhow::Result<Self> {
-        let Prepared { access, certificate, needed, export, cluster } = prepared;
+        let Prepared { access, issuers, certificate, needed, export, cluster } = prepared;
         let peers = cluster.iter().flat_map(|it| &it.peers).filter_map(|it| it.parse().ok());
         let peers: Vec<_> = peers.chain(cluster.as_ref().map(|it| it.listen)).collect();
         let tasks = Tasks::new(settings, certificate.clone(), export)?;
@@ -74,6 +74,7 @@ impl Assembly {
             Some(cluster) => Backend::cluster(settings, cluster, access, tasks).await?,
             None => Backend::standalone(settings, access, tasks).await?,
         };
+        backend.set_issuers(issuers);
         let mut binder = Binder { needed: &needed, additional: Vec::new() };
         let started = async {
             let listeners = binder.listen(&backend, settings, certificate).await?;

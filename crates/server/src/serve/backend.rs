@@ -12,6 +12,7 @@ use courant::{Access, AccessOptions, Broker};
 use courant_cluster::{ClusterOptions, Node};
 use courant_protocols::cluster::Listeners;
 use courant_protocols::http::ProxyOptions;
+use courant_protocols::jwt::Issuers;
 use courant_protocols::udp::{self, UdpListener, UdpOptions};
 use courant_protocols::{
     AmqpOptions, HttpOptions, Listening, MqttOptions, NativeOptions, amqp, http, mqtt, native,
@@ -79,7 +80,7 @@ impl Backend {
         let count = cluster.shards;
         let node = Node::start(cluster, &settings.data, options.clone()).await;
         let node = node.context("cannot start the cluster node")?;
-        node.set_users(&describe_users(settings), settings.access.users.is_empty());
+        node.set_users(&describe_users(settings), settings.is_open());
         node.set_settings(settings.shared());
         let logins = Arc::new(Logins::start(count, node.shards()));
         logins.set_access(access);
@@ -155,9 +156,17 @@ impl Backend {
         match self {
             Self::Standalone { broker, .. } => broker.set_access(access),
             Self::Cluster { node, terms } => {
-                node.set_users(&describe_users(settings), settings.access.users.is_empty());
+                node.set_users(&describe_users(settings), settings.is_open());
                 terms.logins.set_access(access)
             }
+        }
+    }
+
+    /// Starts to accept the tokens of these identity providers, in place of any others.
+    pub(crate) fn set_issuers(&self, issuers: Issuers) {
+        match self {
+            Self::Standalone { broker, .. } => broker.set_token_verifier(issuers.start()),
+            Self::Cluster { terms, .. } => terms.logins.set_token_verifier(issuers.start()),
         }
     }
 

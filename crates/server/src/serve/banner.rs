@@ -24,6 +24,8 @@ pub(crate) const READY_ON: &str = " door ready on "; // serialized: scripts wait
 pub(crate) struct Banner<'a> {
     pub(crate) settings: &'a Settings,
     pub(crate) addresses: &'a Addresses,
+    /// Whether local clients need no credentials.
+    pub(crate) is_open: bool,
 }
 
 impl Banner<'_> {
@@ -67,7 +69,7 @@ impl Banner<'_> {
             (Some(_), true) => "required",
         };
         let users = match settings.access.users.len() {
-            0 => "none (local clients have full access)".to_owned(),
+            0 if self.is_open => "none (local clients have full access)".to_owned(),
             count if settings.anonymous.rules().is_empty() => format!("{count} (login required)"),
             count => count.to_string(),
         };
@@ -175,7 +177,7 @@ mod tests {
         let native = address.parse().unwrap();
         let (amqp, mqtt, http, additional) = (None, None, Some(native), Vec::new());
         let addresses = Addresses { native, amqp, mqtt, http, udp: None, additional };
-        Banner { settings, addresses: &addresses }.output(is_terminal)
+        Banner { settings, addresses: &addresses, is_open: settings.is_open() }.output(is_terminal)
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use courant::Access;
 use courant_protocols::Certificate;
+use courant_protocols::jwt::Issuers;
 use courant_protocols::otlp::{Collector, OtlpOptions};
 use rustix::fs::{Access as Permission, access};
 
@@ -18,6 +19,8 @@ use crate::config::{Address, Config, Fault, Faults, Origin};
 pub(crate) struct Prepared {
     /// Users and roles.
     pub(crate) access: Access,
+    /// The identity providers.
+    pub(crate) issuers: Issuers,
     /// The certificate for clients with TLS.
     pub(crate) certificate: Option<Certificate>,
     /// The keys of the listeners whose addresses were set. The broker fails if they cannot start.
@@ -35,7 +38,11 @@ impl Config {
         let settings = &self.settings;
         let access = self.access().map_err(|fault| faults.push(fault));
         let certificate = settings.certificate().map_err(|error| faults.push(error.into()));
-        if settings.access.users.is_empty() {
+        let directory = settings.storage_url().is_none().then_some(&*settings.data);
+        let issuers = Issuers::new(&settings.jwt, directory);
+        let issuers =
+            issuers.map_err(|it| faults.push(Fault::invalid("jwt", it))).unwrap_or_default();
+        if settings.is_open() {
             faults.extend(self.exposed());
         }
         if let Err(error) = settings.trusted_proxies() {
@@ -64,7 +71,7 @@ impl Config {
                 let mut needed: Vec<_> = keys.filter(|key| self.is_set(key)).collect();
                 // The TLS address is a part of the MQTT listener.
                 needed.extend(settings.mqtt_tls_address.is_some().then_some("mqtt.address"));
-                Ok(Prepared { access, certificate, needed, export, cluster })
+                Ok(Prepared { access, issuers, certificate, needed, export, cluster })
             }
             _ => Err(Faults(faults)),
         }

@@ -103,7 +103,7 @@ impl Reload {
 
     /// Returns false if the configuration is invalid.
     fn apply(&mut self, assembly: &Assembly) -> bool {
-        let (new, Prepared { access, certificate, .. }, tls_files) = match self.read() {
+        let (new, Prepared { access, issuers, certificate, .. }, tls_files) = match self.read() {
             Ok(read) => read,
             Err(faults) => {
                 for fault in &faults.0 {
@@ -136,6 +136,8 @@ impl Reload {
             let (users, roles) = (users.len(), roles.len());
             tracing::info!(users, roles, changed, closed, "configuration: users and roles updated");
         }
+        self.in_force.settings.jwt = new.settings.jwt;
+        assembly.backend().set_issuers(issuers);
         self.tls_files = tls_files;
         if self.set_tls(assembly, certificate.as_ref()) && certificate.is_some() {
             tracing::info!("configuration: certificate reloaded");
@@ -158,7 +160,7 @@ impl Reload {
 
 /// Returns the reason why `new` looks like a partly written file.
 fn lost(in_force: &Config, new: &Config) -> Option<&'static str> {
-    let has_users = |config: &Config| !config.settings.access.users.is_empty();
+    let has_users = |config: &Config| !config.settings.is_open();
     let is_own_role = |name: &String| {
         !in_force.built_in_roles.contains(name)
             && in_force.settings.access.roles.iter().any(|role| role.name == *name)

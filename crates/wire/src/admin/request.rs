@@ -290,6 +290,14 @@ pub enum Request {
         /// The name of the role.
         name: String,
     },
+    /// Runs `set_schedule`, `set_push` or `rotate_push` with the permissions of a local user, who
+    /// becomes the owner. This requires the role `admin`.
+    WithOwner {
+        /// The name of the user.
+        owner: String,
+        /// The request.
+        request: Box<Request>,
+    },
     /// Sets several roles and users. If one of them is invalid, nothing changes.
     ImportUsers {
         /// The roles.

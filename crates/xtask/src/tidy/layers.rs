@@ -27,7 +27,7 @@ const LAYERS: &[(&str, &str)] = &[
     ("cluster", "error clock sync bugs secret options files raft net node offline lib"),
     (
         "protocols",
-        "clock task refusal status subscriptions consumer net publish telemetry amqp native mqtt \
+        "clock task refusal status subscriptions consumer net publish telemetry amqp jwt native mqtt \
          http push udp cluster lib",
     ),
 ];

@@ -178,6 +178,9 @@ async fn run_other(session: &mut Session, request: &Request) -> Result<Answer, R
             let what = resource(target, subscriber.as_deref())?;
             messages::fork(session, what, start, name).await.map(count)
         }
+        Request::WithOwner { owner, request } => {
+            run(&mut users::session_of_owner(session, owner, request)?, request).await
+        }
         _ if users::serves(request) => Box::pin(users::run(session, request)).await,
         _ => Box::pin(pushes::run(session, request)).await,
     }

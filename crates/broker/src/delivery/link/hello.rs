@@ -1,7 +1,7 @@
 //! The first frame of a link, which describes the session to start.
 
 use crate::delivery::client_info::{Client, protocol_name};
-use courant_engine::access::Pattern;
+use courant_engine::access::{Origin, Pattern};
 use courant_engine::{Grant, Name, Operations, Principal, SessionId};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
@@ -43,8 +43,12 @@ pub(crate) enum Permissions {
     /// The session belongs to the broker itself.
     All,
     /// The process has given the session these namespaces, patterns and operations.
-    Granted(Vec<(Option<Name>, String, Operations)>),
+    Granted(Grants),
+    /// A JWT has given them. An earlier release cannot decode this, and so denies the link.
+    Jwt(Grants),
 }
+
+type Grants = Vec<(Option<Name>, String, Operations)>;
 
 impl Hello {
     /// Describes a session with all permissions and no client.
@@ -54,10 +58,10 @@ impl Hello {
 
     /// Describes the session of a client.
     pub(crate) fn of(namespace: &str, principal: &Principal, client: &Client) -> Self {
-        use courant_engine::access::Origin;
         let grant = |it: &Grant| (it.namespace.clone(), it.pattern.to_string(), it.operations);
         let permissions = match principal.origin {
             Origin::Credential(_) => Permissions::OfUser,
+            Origin::Jwt(_) => Permissions::Jwt(principal.grants.iter().map(grant).collect()),
             Origin::Anonymous => Permissions::Anonymous,
             Origin::Process if *principal == Principal::unrestricted(&principal.name) => {
                 Permissions::All
@@ -75,15 +79,19 @@ impl Hello {
         }
     }
 
-    /// Returns the principal for [`Permissions::All`] and [`Permissions::Granted`].
+    /// Returns the principal for the permissions that do not come from this node's users.
     pub(crate) fn own_principal(&self) -> Principal {
         let all = Principal::unrestricted(&self.user);
-        let Permissions::Granted(grants) = &self.permissions else { return all };
+        let (grants, origin) = match &self.permissions {
+            Permissions::Granted(grants) => (grants, Origin::Process),
+            Permissions::Jwt(grants) => (grants, Origin::Jwt(None)),
+            _ => return all,
+        };
         let grants = grants.iter().filter_map(|(namespace, pattern, operations)| {
             let (namespace, pattern) = (namespace.clone(), Pattern::new(pattern).ok()?);
             Some(Grant { namespace, pattern, operations: *operations })
         });
-        Principal { grants: grants.collect(), ..all }
+        Principal { grants: grants.collect(), origin, ..all }
     }
 
     /// Returns the description of the client, without the names of its subscriptions.

@@ -17,6 +17,10 @@ const SHA256: &str = "rabbit_password_hashing_sha256";
 /// The size of its salt and hash.
 const HASH_BYTES: usize = 4 + 32;
 
+/// The tags that grant something, each with its built-in role.
+pub(crate) const TAGS: [(&str, &str); 3] =
+    [("administrator", "admin"), ("monitoring", "monitor"), ("impersonator", "impersonator")];
+
 /// The name under which `RabbitMQ` checks permissions for the default exchange.
 const DEFAULT_EXCHANGE: &str = "amq.default";
 /// The exchange whose routing keys are Courant's topics.
@@ -33,9 +37,9 @@ pub struct Permission {
     /// The virtual host.
     #[serde(default)]
     pub vhost: String,
-    configure: String,
-    write: String,
-    read: String,
+    pub(crate) configure: String,
+    pub(crate) write: String,
+    pub(crate) read: String,
 }
 
 /// The routing keys that a user may use with one topic exchange.

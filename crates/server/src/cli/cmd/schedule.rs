@@ -4,10 +4,12 @@ use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use courant::{Calendar, Missed};
 use courant_wire::Text;
-use courant_wire::admin::Collection;
+use courant_wire::admin::{Collection, NewSchedule, Request};
+use courant_wire::envelope::Envelope;
 use courant_wire::text::{DestinationKind, Line};
 
 use crate::cli::cmd::list::Pages;
+use crate::cli::cmd::push::with_owner;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::{CommonFlags, ListFlags};
@@ -99,6 +101,10 @@ struct Set {
     /// How to handle the runs that were due while the broker was down
     #[arg(long, value_parser = Missed::ALL.map(Missed::as_str))]
     missed: Option<String>,
+
+    /// Local user whose permissions apply, instead of yours. This requires the role admin
+    #[arg(long, value_name = "USER")]
+    owner: Option<String>,
 
     #[command(flatten)]
     common: CommonFlags,
@@ -197,24 +203,16 @@ fn row(item: &Item) -> [String; 8] {
 impl Set {
     async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.common.endpoint, "courant schedule").await?;
-        // The line escapes the name.
-        let to = self.to.as_ref().map(Destination::target);
-        let texts = [
-            ("cron", &self.cron),
-            ("zone", &self.zone),
-            ("to", &to),
-            ("key", &self.key),
-            ("missed", &self.missed),
-            ("content_type", &self.content_type),
-            ("body", &self.body),
-        ];
-        let write = |out: &mut Vec<u8>| {
-            let given = texts.into_iter().filter_map(|(key, value)| Some((key, value.as_ref()?)));
-            let line = line(out, "DECLARE", &self.name);
-            let line = given.fold(line, |line, (key, value)| line.text(key, value.as_bytes()));
-            self.ttl.into_iter().fold(line, |line, ms| line.number("ttl", ms)).end();
-        };
-        session.ask(write).await?;
+        let Self { cron, zone, missed, content_type, ttl: ttl_ms, .. } = self;
+        let message = self.body.map(|it| Envelope {
+            payload: it.into(),
+            content_type,
+            ..Envelope::default()
+        });
+        let (to, key) = (self.to.as_ref().map(Destination::target), self.key.unwrap_or_default());
+        let name = self.name.clone();
+        let new = NewSchedule { name, cron, zone, missed, paused: None, to, key, ttl_ms, message };
+        session.admin(with_owner(self.owner, Request::SetSchedule(new.into()))).await?;
         let mut pages = Pages::of(Collection::Schedules, None);
         let mut next = None;
         while let Some(items) = pages.next(&session).await? {

@@ -88,7 +88,9 @@ impl Serve {
         if let Backend::Standalone { broker, .. } = assembly.backend() {
             report(&settings, broker.opened());
         }
-        let banner = Banner { settings: &settings, addresses: &assembly.addresses() };
+        let is_open = settings.is_open()
+            && !assembly.backend().brokers().iter().any(courant::Broker::has_credentials);
+        let banner = Banner { settings: &settings, addresses: &assembly.addresses(), is_open };
         banner.log();
         warnings::after_start(&settings, banner.addresses);
         // This does nothing without systemd.

@@ -55,7 +55,7 @@ pub(super) async fn run(session: &mut Session, request: &Request) -> Result<Answ
 }
 
 async fn change(session: &mut Session, mut request: Request) -> Result<Answer, Refused> {
-    permit(session)?;
+    permit(session, "change users or roles")?;
     let shard = Arc::clone(&session.shard);
     if let Request::SetUser(new) = &mut request
         && let Some(Secret(password)) = new.password.take_if(|it| !it.0.is_empty())
@@ -73,7 +73,7 @@ async fn change(session: &mut Session, mut request: Request) -> Result<Answer, R
     session.write_records(|_, _| Ok(Vec::new())).await?;
     shard.load_users();
     // The user may have lost the permission while waiting.
-    permit(session)?;
+    permit(session, "change users or roles")?;
     let (entries, answer) = Changes::of(&shard.authenticator().directory(), &request)?;
     let version = shard.lock().engine.accounts().version();
     if !entries.is_empty() {
@@ -91,6 +91,24 @@ async fn change(session: &mut Session, mut request: Request) -> Result<Answer, R
     Ok(answer)
 }
 
+/// Starts a session in which an administrator runs a request for its future owner.
+pub(super) fn session_of_owner(
+    session: &Session,
+    owner: &str,
+    request: &Request,
+) -> Result<Session, Refused> {
+    permit(session, "choose an owner")?;
+    if !matches!(
+        request,
+        Request::SetSchedule(_) | Request::SetPush(_) | Request::RotatePush { .. }
+    ) {
+        return Err(Refused::bad_option("only a schedule or a push subscription has an owner"));
+    }
+    let principal = session.shard.authenticator().directory().principal(owner);
+    let principal = principal.ok_or_else(|| Refused::about(Refusal::NoSuchUser, owner))?;
+    Ok(session.detached_as(Some(principal.of_client(&session.outbox.client.id)))?)
+}
+
 /// Returns the action and the object of a changed entry, for the audit log.
 fn audited(request: &Request, (key, value): &Account) -> (&'static str, String) {
     let action = match request {
@@ -104,9 +122,8 @@ fn audited(request: &Request, (key, value): &Account) -> (&'static str, String) 
 }
 
 /// Checks that the session's user is an administrator.
-fn permit(session: &Session) -> Result<(), Refused> {
-    let found = session.shard.lock().engine.principal_of(session.id);
-    let (principal, ..) = found.ok_or(Refusal::Closing)?;
+fn permit(session: &Session, action: &str) -> Result<(), Refused> {
+    let principal = session.principal()?;
     let cause = if principal.origin == courant_engine::access::Origin::Anonymous {
         "the broker has no administrator. Set COURANT_ADMIN_USER and COURANT_ADMIN_PASSWORD, \
          restart the broker, and log in as that user"
@@ -117,7 +134,7 @@ fn permit(session: &Session) -> Result<(), Refused> {
         format!("user {:?} lacks the built-in role admin. Ask an administrator", principal.name)
     };
     session.reporter.denied(Operation::Configure, "users");
-    Err(Refused::new(Refusal::NotAllowed, format!("cannot change users or roles: {cause}")))
+    Err(Refused::new(Refusal::NotAllowed, format!("cannot {action}: {cause}")))
 }
 
 /// Hashes a password. If it is the current one, its hash stays, and so do its connections.

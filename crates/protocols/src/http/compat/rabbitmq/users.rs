@@ -10,14 +10,10 @@ use super::error::{declared, not_found};
 use super::fields::Fields;
 use super::listing::{Listing, Scope};
 use super::{Answer, Reply, Status};
-use crate::amqp::permission::{Permission, TopicPermission, password_hash, role, role_name};
+use crate::amqp::permission::{Permission, TAGS, TopicPermission, password_hash, role, role_name};
 use crate::http::caller::Caller;
 use crate::http::input::Path;
 use crate::http::problem::Problem;
-
-/// The tags that grant something, each with its built-in role.
-const TAGS: [(&str, &str); 3] =
-    [("administrator", "admin"), ("monitoring", "monitor"), ("impersonator", "impersonator")];
 
 fn tags(user: &Principal) -> &'static [&'static str] {
     if Operation::ALL.into_iter().all(|operation| user.may_everywhere(operation)) {

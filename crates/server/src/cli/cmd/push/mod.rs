@@ -130,6 +130,10 @@ struct Set {
     #[arg(long)]
     paused: bool,
 
+    /// Local user whose permissions apply, instead of yours. This requires the role admin
+    #[arg(long, value_name = "USER")]
+    owner: Option<String>,
+
     #[command(flatten)]
     common: CommonFlags,
 }
@@ -194,7 +198,8 @@ impl Set {
             new.headers = Some(read_headers(&self.headers)?);
         }
         let session = open(&self.common.endpoint).await?;
-        let push = object(session.admin(Request::SetPush(Box::new(new))).await?)?;
+        let push =
+            object(session.admin(with_owner(self.owner, Request::SetPush(Box::new(new)))).await?)?;
         let note = "The endpoint uses it to verify the signature of each request.";
         report(&push, self.common.json, "set", note)?;
         if !self.common.json && push.from.is_some() && push.secret.is_none() {
@@ -239,6 +244,13 @@ impl Named {
         }
         Ok(())
     }
+}
+
+/// Makes `owner` the owner of what a request sets, if it is given.
+pub(super) fn with_owner(owner: Option<String>, request: Request) -> Request {
+    owner
+        .into_iter()
+        .fold(request, |request, owner| Request::WithOwner { owner, request: request.into() })
 }
 
 /// Returns true for the error of a broker that is older than push subscriptions.

@@ -1,0 +1,43 @@
+//! The user of a session.
+
+use super::Session;
+use crate::access::Revoked;
+use crate::error::Refused;
+use courant_engine::access::Origin;
+use courant_engine::{Principal, Refusal};
+use std::sync::Arc;
+
+impl Session {
+    /// Returns the user and the current permissions.
+    pub fn principal(&self) -> Result<Arc<Principal>, Refusal> {
+        Ok(self.shard.lock().engine.principal_of(self.id).ok_or(Refusal::Closing)?.0)
+    }
+
+    /// Returns true if the user may publish messages that name another user as their sender.
+    pub fn may_impersonate(&self) -> bool {
+        self.principal().is_ok_and(|it| it.may_impersonate(&self.reporter.party.namespace))
+    }
+
+    /// Continues with the principal of a new login of the same user.
+    pub fn renew(&self, new: &Arc<Principal>) -> Result<(), Refusal> {
+        let before = Some(self.principal()?).filter(|it| it.name == new.name);
+        let before = before.ok_or(Refusal::BadCredentials)?;
+        self.shard.update_session(self.id, [&before, new], &mut Revoked::default());
+        Ok(())
+    }
+
+    /// Returns the user whose permissions apply to a schedule or a push subscription that this
+    /// session sets. A session that has not logged in leaves them without an owner.
+    pub(crate) fn as_owner(&self) -> Result<Option<String>, Refused> {
+        let principal = self.principal()?;
+        match principal.origin {
+            Origin::Credential(_) => Ok(Some(principal.name.clone())),
+            Origin::Process | Origin::Anonymous => Ok(None),
+            Origin::Jwt(_) => Err(Refused::new(
+                Refusal::NotAllowed,
+                "a JWT cannot own a schedule or a push subscription, because these outlive it. An \
+                 administrator can name a local user with --owner",
+            )),
+        }
+    }
+}

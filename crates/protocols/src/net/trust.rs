@@ -1,0 +1,55 @@
+//! The TLS settings of outgoing connections.
+
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject as _;
+use rustls::{ClientConfig, RootCertStore};
+use std::io::{self, ErrorKind};
+use std::path::Path;
+use std::sync::Arc;
+use tokio::sync::OnceCell;
+
+/// The CAs that sign the certificates of servers that the broker connects to.
+pub(crate) struct Trust {
+    configured: RootCertStore,
+    /// The system's CAs are read for the first HTTPS connection, not at every start.
+    config: OnceCell<Arc<ClientConfig>>,
+}
+
+impl Trust {
+    /// Reads the CAs that are trusted in addition to the system's. An error names the
+    /// configuration `key`.
+    pub(crate) fn load(ca_file: Option<&Path>, key: &str) -> io::Result<Self> {
+        let mut configured = RootCertStore::empty();
+        if let Some(file) = ca_file {
+            let invalid = |cause: &dyn std::fmt::Display| {
+                let text = format!("cannot use {} as {key}: {cause}", file.display());
+                io::Error::new(ErrorKind::InvalidInput, text)
+            };
+            for certificate in CertificateDer::pem_file_iter(file).map_err(|it| invalid(&it))? {
+                configured
+                    .add(certificate.map_err(|it| invalid(&it))?)
+                    .map_err(|it| invalid(&it))?;
+            }
+            if configured.is_empty() {
+                return Err(invalid(&"it contains no PEM certificate"));
+            }
+        }
+        Ok(Self { configured, config: OnceCell::new() })
+    }
+
+    pub(crate) async fn config(&self) -> io::Result<&Arc<ClientConfig>> {
+        let build = || async {
+            let system =
+                tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await?;
+            let mut roots = self.configured.clone();
+            roots.add_parsable_certificates(system.certs);
+            let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+            let builder = ClientConfig::builder_with_provider(provider);
+            let builder =
+                builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+            let config = builder.with_root_certificates(roots).with_no_client_auth();
+            Ok::<_, io::Error>(Arc::new(config))
+        };
+        self.config.get_or_try_init(build).await
+    }
+}
