@@ -43,7 +43,8 @@ type Client struct {
 // COURANT_URL, they add only a missing password, and the CA if TLS is already on.
 //
 // Connect tries the addresses in order, once each. It keeps trying only while a cluster has no
-// leader. The context limits this call, and has no effect afterward.
+// leader or the broker cannot check logins. The context limits this call, and has no effect
+// afterward.
 func Connect(ctx context.Context, url string, options ...Option) (*Client, error) {
 	s, err := newSettings(url, options)
 	if err != nil {
@@ -70,7 +71,7 @@ func (c *Client) connect(ctx context.Context) error {
 	ctx, cancel := c.limit(ctx)
 	defer cancel()
 	first, err := c.link.dialer.dial(ctx, nil)
-	for attempt := 1; errors.Is(err, ErrNoLeader) && sleep(ctx, reconnectDelay(attempt)); attempt++ {
+	for attempt := 1; isBrief(err) && sleep(ctx, reconnectDelay(attempt)); attempt++ {
 		var latest error
 		if first, latest = c.link.dialer.dial(ctx, nil); latest == nil || ctx.Err() == nil {
 			err = latest
@@ -82,6 +83,11 @@ func (c *Client) connect(ctx context.Context) error {
 	c.life, c.end = context.WithCancel(context.Background())
 	c.link.start(c.life, first)
 	return nil
+}
+
+// isBrief reports whether the first login is repeated after err.
+func isBrief(err error) bool {
+	return errors.Is(err, ErrNoLeader) || errors.Is(err, ErrLoginUnavailable)
 }
 
 // Close shuts the client's workers down, and waits for their handlers for up to [Grace]. It does

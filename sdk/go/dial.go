@@ -28,7 +28,25 @@ type dialer struct {
 	via func(context.Context, dialer) (*conn, error)
 }
 
-func (d dialer) login() []byte {
+// currentToken returns the token for a login at address, if the client uses one.
+func (d dialer) currentToken(ctx context.Context, address string) (string, error) {
+	if d.tokenSource == nil {
+		return d.token, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, d.timeout)
+	defer cancel()
+	token, err := d.tokenSource(ctx)
+	if err == nil && token == "" {
+		err = errors.New("it returned an empty string")
+	}
+	if err != nil {
+		err = fmt.Errorf("the token source failed: %w", err)
+		return "", &ConnectionError{Address: address, Err: err}
+	}
+	return token, nil
+}
+
+func (d dialer) login(token string) []byte {
 	login := map[string]any{
 		"client_id": d.clientID, "duplicates": true,
 		"idle_ms": max(d.idle, time.Second).Milliseconds(),
@@ -36,8 +54,8 @@ func (d dialer) login() []byte {
 	if d.user != "" {
 		login["user"], login["password"] = d.user, d.password
 	}
-	if d.token != "" {
-		login["token"] = d.token
+	if token != "" {
+		login["token"] = token
 	}
 	if d.namespace != "" {
 		login["namespace"] = d.namespace
@@ -49,7 +67,7 @@ func (d dialer) login() []byte {
 	return encoded
 }
 
-func (d dialer) dialOne(ctx context.Context, address string) (_ *conn, err error) {
+func (d dialer) dialOne(ctx context.Context, address, token string) (_ *conn, err error) {
 	tcp := &net.Dialer{Timeout: d.dialTimeout}
 	dial := tcp.DialContext
 	if d.secure {
@@ -66,14 +84,14 @@ func (d dialer) dialOne(ctx context.Context, address string) (_ *conn, err error
 	if err != nil {
 		return nil, &ConnectionError{Address: address, Err: err}
 	}
-	return d.logIn(ctx, socket, address)
+	return d.logIn(ctx, socket, address, token)
 }
 
-func (d dialer) logIn(ctx context.Context, socket net.Conn, address string) (*conn, error) {
+func (d dialer) logIn(ctx context.Context, socket net.Conn, address, token string) (*conn, error) {
 	c := newConn(socket, address, d.settings, d.receive)
 	ctx, cancel := context.WithTimeout(ctx, d.dialTimeout+leaderWait)
 	defer cancel()
-	login := d.login()
+	login := d.login(token)
 	fields, err := c.call(ctx, func(b []byte, req uint32) []byte {
 		return wire.AppendConnect(b, req, login)
 	})
@@ -101,10 +119,14 @@ func (d dialer) dial(ctx context.Context, lost *conn) (*conn, error) {
 	var failures []error
 	for offset := range d.addresses {
 		index := (first + offset) % len(d.addresses)
-		c, err := d.dialOne(ctx, d.addresses[index])
+		token, err := d.currentToken(ctx, d.addresses[index])
+		if err != nil {
+			return nil, errors.Join(append(failures, err)...)
+		}
+		c, err := d.dialOne(ctx, d.addresses[index], token)
 		if err == nil && len(d.addresses) > 1 {
 			d.preferred.Store(int64(index))
-			go d.watch(c)
+			go d.watch(c, token)
 		}
 		if err == nil || isPermanent(err) {
 			return c, err

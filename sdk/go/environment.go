@@ -53,6 +53,9 @@ func (s *settings) applyEnvironment(e endpoint) {
 	if hasCertificate && s.user == "" && e.user == "" {
 		login, token = endpoint{}, ""
 	}
+	if s.tokenSource != nil {
+		login, token, e.user = endpoint{}, "", ""
+	}
 	if s.token == "" && s.user == "" {
 		s.token = token
 	}

@@ -58,6 +58,7 @@ var (
 	ErrDeclaredOtherwise error = &Error{205, "declared-otherwise", RetryChanged, ""}
 	ErrNotAllowed        error = &Error{300, "not-allowed", RetryNever, ""}
 	ErrBadCredentials    error = &Error{301, "bad-credentials", RetryChanged, ""}
+	ErrLoginUnavailable  error = &Error{310, "login-unavailable", RetryLater, ""}
 	ErrQueueFull         error = &Error{403, "queue-full", RetryLater, ""}
 	ErrMemoryAlarm       error = &Error{613, "memory-alarm", RetryLater, ""}
 	ErrDiskFull          error = &Error{703, "disk-full", RetryLater, ""}

@@ -189,7 +189,12 @@ func (l *listener) accept(ctx context.Context, d dialer) (*conn, error) {
 	for {
 		select {
 		case o := <-l.offers:
-			c, err := d.logIn(ctx, o.secured(d.settings), o.address)
+			token, err := d.currentToken(ctx, o.address)
+			if err != nil {
+				_ = o.socket.Close()
+				return nil, err
+			}
+			c, err := d.logIn(ctx, o.secured(d.settings), o.address, token)
 			if err == nil || isPermanent(err) {
 				return c, err
 			}

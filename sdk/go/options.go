@@ -1,6 +1,7 @@
 package courant
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"log/slog"
@@ -17,6 +18,7 @@ type Option func(*settings)
 type settings struct {
 	endpoint
 	token, clientID           string
+	tokenSource               func(context.Context) (string, error)
 	declare                   *bool
 	tls                       *tls.Config
 	caFile, certFile, keyFile string
@@ -35,6 +37,15 @@ type settings struct {
 
 // Token logs in with a token.
 func Token(token string) Option { return func(s *settings) { s.token = token } }
+
+// TokenSource logs in with the token that source returns. The client calls it for each login, so
+// that it outlasts a token that expires. An error counts as a failed connection.
+//
+// Each worker and publisher has its own connections, so calls can be concurrent. The context ends
+// after the client's [Timeout] at the latest, and source must return when it does.
+func TokenSource(source func(context.Context) (string, error)) Option {
+	return func(s *settings) { s.tokenSource = source }
+}
 
 // Password logs in with a user name and password, in place of those in the URL.
 func Password(user, password string) Option {
@@ -133,6 +144,9 @@ func newSettings(url string, options []Option) (*settings, error) {
 	}
 	if s.token != "" && s.user != "" {
 		return nil, invalid("credentials: specify a token or a user, but not both")
+	}
+	if s.tokenSource != nil && (s.token != "" || s.user != "") {
+		return nil, invalid("credentials: TokenSource is a login, so remove the user or token")
 	}
 	if !s.secure {
 		return s, nil

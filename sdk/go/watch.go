@@ -18,7 +18,7 @@ const (
 // watch closes a connection whose node ignores both a ping and a new connection. The ping alone is
 // not proof, because it can wait behind messages that the broker has no capacity for. Ticks are
 // counted, in case this process was paused.
-func (d dialer) watch(c *conn) {
+func (d dialer) watch(c *conn, token string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	for {
@@ -31,16 +31,16 @@ func (d dialer) watch(c *conn) {
 		case pingTicks:
 			c.send(wire.AppendPing, func(reply) bool { return true })
 		case probeTicks:
-			go d.probe(ctx, c)
+			go d.probe(ctx, c, token)
 		case frozenTicks:
 			c.close(errors.New("the node responds neither to a ping nor to a new connection"))
 		}
 	}
 }
 
-func (d dialer) probe(ctx context.Context, c *conn) {
+func (d dialer) probe(ctx context.Context, c *conn, token string) {
 	d.receive = func(*conn, byte, []byte) error { return nil }
-	other, err := d.dialOne(ctx, c.address)
+	other, err := d.dialOne(ctx, c.address, token)
 	if err == nil || errors.As(err, new(*Error)) {
 		c.silentTicks.Store(0)
 	}

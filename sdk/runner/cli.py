@@ -48,7 +48,7 @@ class Checks:
         started = time.monotonic()
         try:
             if "scenarios" in self._stages:
-                await self._stage.start()
+                await self._stage.start(any("provider" in each for each in self._scenarios))
             apt = asyncio.create_task(install_apt([p for sdk in self._sdks for p in sdk.apt]))
             for sdk in self._sdks:
                 setup = self._report(f"{sdk.name}: setup", self._set_up(sdk, apt))

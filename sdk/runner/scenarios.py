@@ -15,6 +15,7 @@ from .broker import PASSWORD, Broker, find_leader, prepare_cluster, secure_broke
 from .driver import Driver
 from .patterns import substitute
 from .process import DEADLINE, CheckError, kill, spawn
+from .provider import Provider, control
 from .proxy import Proxy
 from .sdks import DriverSpec
 from .steps import Run, Step, expect, poll
@@ -33,12 +34,16 @@ class Stage:
         self._verbose = verbose
         self._numbers = itertools.count()
         self._cleanup = contextlib.AsyncExitStack()
+        self._provider = Provider()
         self._shared: dict[str, Broker] = {}
         self._variables: dict[str, str | int] = {"password": quote(PASSWORD, safe="")}
         self._senders: dict[str, Driver] = {}
         self._senders_lock = asyncio.Lock()
 
-    async def start(self) -> None:
+    async def start(self, needs_provider: bool) -> None:
+        if needs_provider:
+            self._cleanup.push_async_callback(self._provider.close)
+            await self._provider.start()
         secure, token, hashed = await secure_broker(self._binary, self._directory / "secure")
         plain = Broker(self._binary, self._directory / "shared", {})
         self._shared = {"shared": plain, "secure": secure}
@@ -110,7 +115,11 @@ class Stage:
         name = f"{spec.name}-{next(self._numbers)}"
         directory = self._directory / name
         directory.mkdir()
-        nodes = await self._brokers(scenario.get("broker", "shared"), directory, cleanup)
+        issuer = f"{self._provider.url}/{name}"
+        for action in scenario.get("provider", ()):
+            await control(issuer, action)
+        wanted = substitute(scenario.get("broker", "shared"), {**self._variables, "issuer": issuer})
+        nodes = await self._brokers(wanted, directory, cleanup)
         proxies = [Proxy(functools.partial(_port, node, spec.listener)) for node in nodes]
         for proxy in proxies:
             cleanup.push_async_callback(proxy.close)
@@ -119,6 +128,7 @@ class Stage:
         variables: dict[str, str | int] = {
             **self._variables,
             "name": name,
+            "issuer": issuer,
             "queue": f"queue:{name}",
             "topic": f"topic:{name}",
             "directory": str(directory),
@@ -149,9 +159,7 @@ class Stage:
         self, wanted: str | Step, directory: Path, cleanup: contextlib.AsyncExitStack
     ) -> list[Broker]:
         if isinstance(wanted, dict):
-            nodes = [
-                Broker(self._binary, directory / "broker", substitute(wanted, self._variables))
-            ]
+            nodes = [Broker(self._binary, directory / "broker", wanted)]
             if "users" in wanted:
                 nodes[0].login = {"token": self._variables["token"]}
         elif wanted == "cluster":

@@ -13,6 +13,7 @@ from .broker import Broker, Fields
 from .driver import Driver
 from .patterns import matches, substitute
 from .process import DEADLINE, CheckError
+from .provider import control
 from .proxy import Proxy
 from .sdks import DriverSpec
 
@@ -114,7 +115,10 @@ class Run:
         await self.proxy.set_mode(mode)
 
     async def step_connections(self, pattern: Any, _: Step) -> None:
-        expect(self.proxy.connections, pattern)
+        async def connections() -> int:
+            return self.proxy.connections
+
+        await poll(connections, pattern)
 
     async def step_broker(self, action: str | Step, _: Step) -> None:
         if isinstance(action, dict):
@@ -122,6 +126,12 @@ class Run:
         else:
             node = self.nodes[0]
             await {"kill": node.kill, "stop": node.stop, "start": node.start}[action]()
+
+    async def step_provider(self, action: str, _: Step) -> None:
+        await control(str(self.variables["issuer"]), action)
+
+    async def step_tokens(self, pattern: Step, _: Step) -> None:
+        await poll(lambda: control(str(self.variables["issuer"])), pattern)
 
     async def step_text(self, commands: list[str], _: Step) -> None:
         await self.text(*commands)

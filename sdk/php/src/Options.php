@@ -10,6 +10,9 @@ use Courant\Exception\ConfigException;
 /** The options of a client. Durations are in seconds. */
 final class Options
 {
+    /** @internal A token must be safe in an HTTP header. */
+    public const TOKEN_PATTERN = '/^[\x21-\x7e]+$/D';
+
     /**
      * @param ?string $user Overrides the user in the URL, as `$password` does the password.
      * @param ?string $namespace Overrides the namespace in the URL.
@@ -25,6 +28,8 @@ final class Options
      * @param float $readTimeout How long a response can be overdue before the client reconnects.
      * @param array<string, Codec> $codecs Additional codecs, by content type.
      * @param ?\Closure(string): void $logger Receives warnings. The default is `error_log`.
+     * @param ?\Closure(): string $tokenSource Returns a token, in place of `$token`. It is called
+     *     before the first request, and again after the broker has rejected the token.
      */
     public function __construct(
         #[\SensitiveParameter] public readonly ?string $token = null,
@@ -44,6 +49,7 @@ final class Options
         public readonly array $codecs = [],
         public readonly ?Tracer $tracer = null,
         public readonly ?\Closure $logger = null,
+        public readonly ?\Closure $tokenSource = null,
     ) {
         $timeouts = compact('timeout', 'dialTimeout', 'writeTimeout', 'readTimeout');
         foreach ($timeouts as $name => $seconds) {
@@ -51,7 +57,7 @@ final class Options
                 throw new ConfigException("invalid $name: it is $seconds, but must be above 0");
             }
         }
-        if ($token !== null && preg_match('/^[\x21-\x7e]+$/D', $token) !== 1) {
+        if ($token !== null && preg_match(self::TOKEN_PATTERN, $token) !== 1) {
             throw new ConfigException('invalid token: it is empty or has spaces or line breaks');
         }
         foreach (array_filter([$caFile, $certFile, $keyFile], is_string(...)) as $file) {
@@ -65,7 +71,7 @@ final class Options
     public function __debugInfo(): array
     {
         $options = get_object_vars($this);
-        foreach (['token', 'password'] as $name) {
+        foreach (['token', 'password', 'tokenSource'] as $name) {
             $options[$name] = $options[$name] === null ? null : '(hidden)';
         }
         return $options;

@@ -16,6 +16,9 @@ final class CompatibilityTest extends TestCase
         // A parameter of a final class can accept more types without breaking a caller.
         $keys = '/\?string (\$(dedup|ordering) =)/';
         $widened = preg_replace($keys, 'string|int|null $1', $released);
-        self::assertSame([], array_diff($widened, PublicApi::lines()));
+        // It can also gain an optional last parameter.
+        $added = '/, \?(Closure \$tokenSource|Throwable \$previous) = NULL\)/';
+        $current = [...PublicApi::lines(), ...preg_replace($added, ')', PublicApi::lines())];
+        self::assertSame([], array_diff($widened, $current));
     }
 }

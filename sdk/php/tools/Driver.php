@@ -87,7 +87,18 @@ final class Driver
                 certFile: $command['cert_file'] ?? null,
                 keyFile: $command['key_file'] ?? null,
                 declare: $command['declare'] ?? false,
+                tokenSource: isset($command['token_url'])
+                    ? static fn (): string => self::get($command['token_url'])
+                    : null,
             ));
+    }
+
+    private static function get(string $url): string
+    {
+        $context = stream_context_create(['http' => ['ignore_errors' => true]]);
+        $body = file_get_contents($url, context: $context);
+        $status = $http_response_header[0];
+        return str_contains($status, ' 200 ') ? $body : throw new \RuntimeException($status);
     }
 
     /** @return array<string, mixed> */

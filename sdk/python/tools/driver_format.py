@@ -36,7 +36,17 @@ def _pick(command: Fields, *names: str) -> Fields:
 
 
 def connect_options(command: Fields) -> Fields:
-    return _pick(command, "token", "ca_file", "cert_file", "key_file", "declare")
+    options = _pick(command, "token", "ca_file", "cert_file", "key_file", "declare")
+    if url := command.get("token_url"):
+        options["token_source"] = lambda: _get(url)
+    return options
+
+
+def _get(url: str) -> str:
+    from urllib import request  # noqa: PLC0415 - It would slow down the start of every driver.
+
+    with request.build_opener(request.ProxyHandler({})).open(url) as response:
+        return str(response.read().decode())
 
 
 def publisher_options(command: Fields) -> Fields:

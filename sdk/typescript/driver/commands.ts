@@ -1,6 +1,6 @@
 /** The scenario driver's commands, for both Node.js and browsers. See sdk/runner/README.md. */
 
-import type { Client, Destination, Job, Message, Publisher } from "../src/api.js";
+import type { Client, Destination, Job, Message, Publisher, TokenSource } from "../src/api.js";
 import {
   BrokerError,
   CourantError,
@@ -33,7 +33,7 @@ interface Action
 export interface Command
   extends Sendable,
     Optional<"url" | "config" | "token" | "ca_file" | "cert_file" | "key_file", string>,
-    Optional<"subscriber" | "when_full", string>,
+    Optional<"token_url" | "subscriber" | "when_full", string>,
     Optional<"queue_size" | "rate" | "max_retries" | "connections" | "keys", number>,
     Optional<"concurrency" | "buffer" | "lease_ms" | "grace_ms", number> {
   op: string;
@@ -43,6 +43,16 @@ export interface Command
   messages?: Sendable[];
   actions?: Action[];
   settings?: Optional<"max_attempts" | "max_length" | "retry_delay_ms", number>;
+}
+
+/** Returns the token source of a `connect` command, if it has one. */
+export function tokenSourceOf(url: string | undefined): TokenSource | undefined {
+  if (url === undefined) return undefined;
+  return async ({ signal }) => {
+    const response = await fetch(url, { signal });
+    if (!response.ok) throw new Error(`status ${response.status}`);
+    return response.text();
+  };
 }
 
 /** The parts of the driver that depend on the platform. */

@@ -26,7 +26,7 @@ export {
   UnroutableError,
   WebhookError,
 } from "./errors.js";
-export type { ConnectOptions, Logger, TlsOptions } from "./net/options.js";
+export type { ConnectOptions, Logger, TlsOptions, TokenSource } from "./net/options.js";
 export { bytes, type Codec, json, msgpack, text } from "./payload/codecs.js";
 export type { Format } from "./payload/envelope.js";
 export { Message } from "./payload/message.js";

@@ -14,6 +14,7 @@ final class BrokerException extends \RuntimeException implements CourantExceptio
     public const NO_SUCH_SUBSCRIBER = 215;
     public const NOT_ALLOWED = 300;
     public const BAD_CREDENTIALS = 301;
+    public const LOGIN_UNAVAILABLE = 310;
     public const QUEUE_FULL = 403;
     public const MEMORY_ALARM = 613;
     public const TOO_MANY_REQUESTS = 614;
@@ -58,6 +59,6 @@ final class BrokerException extends \RuntimeException implements CourantExceptio
     public function isUnavailable(): bool
     {
         $numbers = [self::MEMORY_ALARM, self::TOO_MANY_REQUESTS, self::DISK_FULL, self::NO_LEADER];
-        return in_array($this->number, $numbers, true);
+        return in_array($this->number, [self::LOGIN_UNAVAILABLE, ...$numbers], true);
     }
 }

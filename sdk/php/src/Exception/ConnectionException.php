@@ -8,8 +8,11 @@ namespace Courant\Exception;
 final class ConnectionException extends \RuntimeException implements CourantException
 {
     /** @param bool $unknown Whether the broker may have applied the request. */
-    public function __construct(string $message, public readonly bool $unknown = false)
-    {
-        parent::__construct($message);
+    public function __construct(
+        string $message,
+        public readonly bool $unknown = false,
+        ?\Throwable $previous = null,
+    ) {
+        parent::__construct($message, previous: $previous);
     }
 }

@@ -6,7 +6,7 @@ import contextlib
 import json
 import os
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypedDict
@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from .message import Message
 
 DEFAULT_PORT = 7530
+#: Enough for a JWT of 16 KiB, and below the broker's limit for a login.
+LOGIN_BYTES_MAX = 20_000
 _URL_FORM = "courant[s]://[user:password@]host[:port][,host[:port]][/namespace]"
 _ADDRESS = re.compile(r"(?:\[([0-9A-Fa-f:.]+(?:%\w+)?)\]|([\w.-]+))(?::([0-9]{1,5}))?")
 
@@ -45,6 +47,9 @@ class ClientOptions(TypedDict, total=False):
     user: str
     password: str
     token: str
+    #: Returns the token for each login, so that a client outlasts a token that expires. With
+    #: `courant.aio`, it can be an async function.
+    token_source: Callable[[], str | Awaitable[str]]
     namespace: str
     #: The name of the connection in the dashboard.
     name: str
@@ -193,7 +198,7 @@ def _read_environment(given: ClientOptions) -> tuple[list[Address], bool, Client
     chosen = {*given, *(in_url if source == "COURANT_URL" else ())}
     if chosen & {"user", "password"}:
         separate.pop("token", None)
-    elif chosen & {"token", "cert_file", "ssl_context"}:
+    elif chosen & {"token", "token_source", "cert_file", "ssl_context"}:
         separate = {k: v for k, v in separate.items() if k in ("ca_file", "namespace")}
     if "user" not in {*given, *in_url, *separate}:
         separate.pop("password", None)
@@ -226,6 +231,7 @@ class Settings:
     read_timeout: float
     codecs: Codecs
     tracer: Tracer | None
+    token_source: Callable[[], str | Awaitable[str]] | None = field(default=None, repr=False)
 
     def renewed_tls(self) -> ssl.SSLContext | None:
         """Returns the context for a new connection, after reading the certificate again."""
@@ -239,7 +245,7 @@ class Settings:
     def resolve(cls, url: str | None, given: ClientOptions) -> Settings:
         check_names(given, ClientOptions)
         addresses, use_tls, options = _read_environment(given) if url is None else parse_url(url)
-        if "token" in given and "user" not in given:
+        if given.keys() & {"token", "token_source"} and "user" not in given:
             options.pop("user", None)
             options.pop("password", None)
         options.update(given)
@@ -253,17 +259,25 @@ class Settings:
             read_timeout=positive(options.get("read_timeout", 30), "read_timeout"),
             codecs=Codecs(options.get("codecs")),
             tracer=options.get("tracer"),
+            token_source=options.get("token_source"),
         )
 
 
 def _login(options: ClientOptions) -> dict[str, object]:
+    if "token_source" in options:
+        if options.keys() & {"user", "password", "token"}:
+            raise ConfigError("token_source is a login: remove the user, password and token")
+        if not callable(options["token_source"]):
+            raise ConfigError("token_source must be a function: pass a fixed token as token")
     if ("user" in options) != ("password" in options):
         raise ConfigError("specify both a user and a password, or a token instead")
     names = ("user", "password", "token", "namespace", "declare")
     login = {name: value for name, value in options.items() if name in names}
     login.update(client_id=options.get("name", "courant-python"), duplicates=True)
-    if len(json.dumps(login)) > 4000:
-        raise ConfigError("the credentials, namespace and name exceed 4,000 bytes in total")
+    if len(json.dumps(login)) > LOGIN_BYTES_MAX:
+        raise ConfigError(
+            f"the credentials, namespace and name exceed {LOGIN_BYTES_MAX:,} bytes in total"
+        )
     return login
 
 

@@ -10,6 +10,7 @@ import { after, backoff, Deferred, type Timer } from "../time.js";
 import type { Reply } from "../wire/replies.js";
 import { Connection, type Encode, IDLE_MS } from "./connection.js";
 import type { Context } from "./options.js";
+import { fetchToken } from "./token.js";
 
 export interface LinkListener {
   up(connection: Connection): void;
@@ -19,8 +20,8 @@ export interface LinkListener {
   end(cause: Error): void;
 }
 
-const NO_LEADER = 704;
-const LEADER_CHANGED = 705;
+/** The first login is repeated after `login-unavailable`, `no-leader` and `leader-changed`. */
+const BRIEF_ERRORS = [310, 704, 705];
 /** A connection that lasted this long resets the reconnect delay. */
 const STABLE_MS = 5000;
 const PATIENCE_MS = 10_000;
@@ -40,6 +41,7 @@ export class Link {
   readonly #listeners: LinkListener[] = [];
   readonly #waiting = new Set<(rejection?: Error) => void>();
   #dialing: Connection | undefined;
+  #fetching: AbortController | undefined;
   #pause: { timer: Timer; over: Deferred } | undefined;
   #failures = 0;
   /** The broker rejected the login, so the link connects only on `demand`. */
@@ -62,7 +64,7 @@ export class Link {
     this.#listeners.push(listener);
   }
 
-  /** Makes the first connection. Tries each address once, or longer during a leader election. */
+  /** Makes the first connection. Tries each address once, or longer after a brief error. */
   async connect(): Promise<void> {
     const started = performance.now();
     for (;;) {
@@ -72,9 +74,9 @@ export class Link {
       const rejection = errors.find(isRejection);
       if (rejection) throw rejection;
       const replies = errors.filter((error) => error instanceof BrokerError);
-      const electing = replies.find(({ number }) => [NO_LEADER, LEADER_CHANGED].includes(number));
-      const patience = Math.max(this.context.wait, electing ? this.context.timeout : 0);
-      if (performance.now() - started >= patience) throw electing ?? replies[0] ?? this.problem;
+      const brief = replies.find(({ number }) => BRIEF_ERRORS.includes(number));
+      const patience = Math.max(this.context.wait, brief ? this.context.timeout : 0);
+      if (performance.now() - started >= patience) throw brief ?? replies[0] ?? this.problem;
       await this.#backOff();
     }
   }
@@ -153,7 +155,9 @@ export class Link {
     for (const endpoint of [...endpoints.slice(first), ...endpoints.slice(0, first)]) {
       if (this.ended) break;
       try {
-        const connection = new Connection(this.context, endpoint, this.#idleMs);
+        const context = this.context.tokenSource ? await this.#withToken() : this.context;
+        if (this.ended) break;
+        const connection = new Connection(context, endpoint, this.#idleMs);
         this.#dialing = connection;
         await connection.ready;
         if (!connection.isOpen) throw new Error("the broker closed the connection");
@@ -172,6 +176,18 @@ export class Link {
     const cause = errors.length === 1 ? errors[0] : new AggregateError(errors);
     this.problem = new ConnectionError(`cannot connect to ${lines.join(" or ")}`, { cause });
     return errors;
+  }
+
+  /** Returns the context for one connection, with a token from the token source. */
+  async #withToken(): Promise<Context> {
+    const { tokenSource, timeout, login } = this.context;
+    this.#fetching = new AbortController();
+    try {
+      const token = tokenSource && (await fetchToken(tokenSource, timeout, this.#fetching));
+      return { ...this.context, login: { ...login, token } };
+    } finally {
+      this.#fetching = undefined;
+    }
   }
 
   /** Logs why an attempt failed, unless that cause is in `reported`. */
@@ -236,6 +252,7 @@ export class Link {
     if (this.ended) return;
     this.ended = cause;
     this.connection = undefined;
+    this.#fetching?.abort(cause);
     this.#dialing?.destroy(cause);
     clearTimeout(this.#pause?.timer);
     this.#pause?.over.resolve();

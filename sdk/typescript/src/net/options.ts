@@ -27,6 +27,9 @@ export interface Logger {
   warn(message: string): void;
 }
 
+/** Returns a token. `signal` aborts after the client's `timeout`, or when the client closes. */
+export type TokenSource = (options: { signal: AbortSignal }) => string | PromiseLike<string>;
+
 export interface ConnectOptions {
   /** The default is `COURANT_URL` or `COURANT_ADDR`, or else a broker on this machine. */
   url?: string | undefined;
@@ -34,6 +37,8 @@ export interface ConnectOptions {
   password?: string | undefined;
   /** An alternative to a user and password. */
   token?: string | undefined;
+  /** Returns the token for each login, so that the client outlasts a token that expires. */
+  tokenSource?: TokenSource | undefined;
   namespace?: string | undefined;
   /** The name under which the broker lists this client's connections. */
   name?: string | undefined;
@@ -82,6 +87,7 @@ export interface Context {
   /** The index of the endpoint that last accepted a connection. */
   preferred: number;
   login: Record<string, string | boolean | undefined>;
+  tokenSource: TokenSource | undefined;
   tls: TlsOptions | undefined;
   wait: number;
   timeout: number;
@@ -103,6 +109,7 @@ const checkOptions = optionCheck<Config>("connect", {
   user: true,
   password: true,
   token: true,
+  tokenSource: true,
   namespace: true,
   name: true,
   declare: true,
@@ -148,6 +155,29 @@ function guarded(logger: Logger): Logger {
   return { info: log("info"), warn: log("warn") };
 }
 
+type Login = Pick<ConnectOptions, "user" | "password">;
+
+/** Returns the user and password. A token or its source replaces those of the URL. */
+function checkedLogin(from: ConnectOptions, url: Login): Login {
+  const { token, tokenSource } = from;
+  if (tokenSource !== undefined && typeof tokenSource !== "function") {
+    throw new ConfigError("tokenSource must be a function: pass a fixed token as token");
+  }
+  if (token !== undefined && tokenSource !== undefined) {
+    throw new ConfigError("specify either token or tokenSource");
+  }
+  const hasToken = token !== undefined || tokenSource !== undefined;
+  const user = from.user ?? (hasToken ? undefined : url.user);
+  const password = from.password ?? (hasToken ? undefined : url.password);
+  if ((user === undefined) !== (password === undefined)) {
+    throw new ConfigError("specify both a user and a password, or neither");
+  }
+  if (user !== undefined && hasToken) {
+    throw new ConfigError("specify either a token or a user and password");
+  }
+  return { user, password };
+}
+
 export function toContext(platform: Platform, fallbackUrl: string, from: Partial<Config>): Context {
   checkOptions(from);
   checkTls(from.tls ?? {});
@@ -157,15 +187,8 @@ export function toContext(platform: Platform, fallbackUrl: string, from: Partial
     logger.warn(`ignored unsupported configuration key ${JSON.stringify(key)}`);
   }
   const url = parseUrl(from.url ?? fallbackUrl);
-  const { token, tls } = from;
-  const user = from.user ?? (token === undefined ? url.user : undefined);
-  const password = from.password ?? (token === undefined ? url.password : undefined);
-  if ((user === undefined) !== (password === undefined)) {
-    throw new ConfigError("specify both a user and a password, or neither");
-  }
-  if (user !== undefined && token !== undefined) {
-    throw new ConfigError("specify either a token or a user and password");
-  }
+  const { token, tokenSource, tls } = from;
+  const { user, password } = checkedLogin(from, url);
   if ((tls?.cert === undefined) !== (tls?.key === undefined)) {
     throw new ConfigError("a client certificate needs both tls.cert and tls.key");
   }
@@ -185,6 +208,7 @@ export function toContext(platform: Platform, fallbackUrl: string, from: Partial
       declare: from.declare,
       duplicates: true,
     },
+    tokenSource,
     tls,
     wait: toTimeout("wait", from.wait ?? 0, 0),
     timeout: toTimeout("timeout", from.timeout ?? "30s"),

@@ -52,7 +52,7 @@ function loginOf(
   parts: BrokerUrl,
   env: Environment,
 ): ConnectOptions {
-  if (options.token !== undefined) return {};
+  if (options.token !== undefined || options.tokenSource !== undefined) return {};
   const named = options.user ?? urlLogin.user;
   // A client certificate is a login too, which the variables must not replace.
   if (options.tls?.cert !== undefined && (named ?? parts.user) === undefined) return {};

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"net/http"
 	"os"
 	"os/signal"
 	"strings"
@@ -75,6 +77,11 @@ func (d *driver) connect(ctx context.Context, c *command) (err error) {
 	if c.Token != "" {
 		options = append(options, courant.Token(c.Token))
 	}
+	if c.TokenURL != "" {
+		options = append(options, courant.TokenSource(func(ctx context.Context) (string, error) {
+			return get(ctx, c.TokenURL)
+		}))
+	}
 	if c.CAFile != "" {
 		options = append(options, courant.CAFile(c.CAFile))
 	}
@@ -89,6 +96,23 @@ func (d *driver) connect(ctx context.Context, c *command) (err error) {
 	}
 	d.client, err = config.Connect(ctx, options...)
 	return err
+}
+
+func get(ctx context.Context, url string) (string, error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return "", err
+	}
+	response, err := http.DefaultClient.Do(request)
+	if err != nil {
+		return "", err
+	}
+	defer func() { _ = response.Body.Close() }()
+	if response.StatusCode != http.StatusOK {
+		return "", errors.New(response.Status)
+	}
+	body, err := io.ReadAll(response.Body)
+	return string(body), err
 }
 
 func (d *driver) subscribe(ctx context.Context, c *command) (object, error) {

@@ -24,6 +24,7 @@ func (m millis) duration() time.Duration { return time.Duration(m) * time.Millis
 type command struct {
 	message
 	Op, URL, Config, Token string
+	TokenURL               string `json:"token_url"`
 	CAFile                 string `json:"ca_file"`
 	CertFile               string `json:"cert_file"`
 	KeyFile                string `json:"key_file"`

@@ -22,6 +22,8 @@ final class Connection
 
     /** The response so far, while a request is open. */
     public ?Response $response = null;
+    /** Whether the last request failed only because of its token, and is to be repeated once. */
+    public bool $needsRepeat = false;
 
     private ?Socket $socket = null;
     private ?Watchdog $watchdog = null;
@@ -37,6 +39,9 @@ final class Connection
     private int $written = 0;
     private float $wait = 0;
     private float $active = 0;
+    private bool $isRepeat = false;
+    /** Identifies the token of the last request. */
+    private int $tokenCount = 0;
 
     public function __construct(private readonly Endpoint $endpoint)
     {
@@ -49,6 +54,7 @@ final class Connection
      */
     public function isReady(): bool
     {
+        $this->endpoint->ensureToken();
         if (($this->endpoint->frozenAt[$this->index] ?? 0) > $this->active) {
             // Another connection has found the node frozen since this one last heard from it.
             $this->moveOn();
@@ -82,6 +88,8 @@ final class Connection
         $this->output = $request->head($this->endpoint, $this->address()) . $request->body;
         [$this->written, $this->wait, $this->active] = [0, $request->wait, Clock::now()];
         [$this->response, $this->reused] = [new Response(), false];
+        [$this->isRepeat, $this->needsRepeat] = [$this->needsRepeat, false];
+        $this->tokenCount = $this->endpoint->tokenCount;
         $this->watchdog?->reset();
     }
 
@@ -108,6 +116,7 @@ final class Connection
         } elseif ($response->closes || $this->output !== '') {
             $this->close();
         }
+        $this->checkToken($response);
         return $response;
     }
 
@@ -144,6 +153,19 @@ final class Connection
     {
         [$this->socket, $this->response, $this->output, $this->reused] = [null, null, '', false];
         $this->watchdog = null;
+    }
+
+    /** Reports the first rejection of a token as a lost connection, which every caller retries. */
+    private function checkToken(Response $response): void
+    {
+        if ($response->status !== 401 || $this->endpoint->options->tokenSource === null) {
+            return;
+        }
+        $this->endpoint->discardToken($this->tokenCount);
+        if (!$this->isRepeat) {
+            $this->needsRepeat = true;
+            throw new ConnectionException('the broker no longer accepts the token');
+        }
     }
 
     /** Closes the connection, so that the next one starts with the next address. */

@@ -5,6 +5,7 @@ declare(strict_types=1);
 namespace Courant\Internal\Http;
 
 use Courant\Exception\ConfigException;
+use Courant\Exception\ConnectionException;
 use Courant\Options;
 
 /**
@@ -24,7 +25,9 @@ final class Endpoint
     public readonly string $namespace;
     /** @var array<int, float> When a connection found each address frozen, by index. */
     public array $frozenAt = [];
-    private readonly ?\SensitiveParameterValue $authorization;
+    /** The number of tokens that the token source has returned. */
+    public int $tokenCount = 0;
+    private ?\SensitiveParameterValue $authorization;
 
     public function __construct(#[\SensitiveParameter] ?string $url, Options $options)
     {
@@ -59,9 +62,49 @@ final class Endpoint
         return $value === null ? '' : "Authorization: $value\r\n";
     }
 
+    /**
+     * Calls the token source, if there is one and the client has no token.
+     *
+     * @throws ConnectionException
+     */
+    public function ensureToken(): void
+    {
+        if ($this->authorization !== null || $this->options->tokenSource === null) {
+            return;
+        }
+        try {
+            $token = ($this->options->tokenSource)();
+        } catch (\Throwable $error) {
+            $text = "the token source failed: {$error->getMessage()}";
+            throw new ConnectionException($text, previous: $error);
+        }
+        if (!is_string($token) || preg_match(Options::TOKEN_PATTERN, $token) !== 1) {
+            throw new ConnectionException(
+                'the token source must return a string that is not empty, without spaces or '
+                . 'line breaks',
+            );
+        }
+        $this->authorization = new \SensitiveParameterValue("Bearer $token");
+        $this->tokenCount++;
+    }
+
+    /** Discards a rejected token, unless another connection has already replaced it. */
+    public function discardToken(int $tokenCount): void
+    {
+        if ($tokenCount === $this->tokenCount) {
+            $this->authorization = null;
+        }
+    }
+
     private function authorize(#[\SensitiveParameter] ?string $login): ?\SensitiveParameterValue
     {
         $options = $this->options;
+        $hasOther = ($login ?? $options->user ?? $options->token) !== null;
+        if ($options->tokenSource !== null && $hasOther) {
+            throw new ConfigException(
+                'invalid credentials: tokenSource is a login, so remove the user or token',
+            );
+        }
         if ($login === null && $options->user === null) {
             $token = $options->token;
             return $token === null ? null : new \SensitiveParameterValue("Bearer $token");

@@ -47,7 +47,7 @@ final class Environment
             unset($values['password']);
         }
         $user = rawurldecode(explode(':', $login ?? '')[0]);
-        $hasToken = ($options->token ?? $values['token'] ?? null) !== null;
+        $hasToken = ($options->token ?? $options->tokenSource ?? $values['token'] ?? null) !== null;
         // The password in a URL belongs to the user in that URL.
         if ($hasToken || ($values['user'] ?? $user) !== $user) {
             $login = null;
@@ -63,7 +63,7 @@ final class Environment
     ): array {
         $isChosen = ($options->user ?? $options->password ?? $login) !== null;
         return match (true) {
-            $options->token !== null => [],
+            ($options->token ?? $options->tokenSource) !== null => [],
             // A client certificate is a login too.
             !$isChosen && $options->certFile !== null => [],
             !$isChosen && self::get('TOKEN') !== null => ['token' => self::get('TOKEN')],

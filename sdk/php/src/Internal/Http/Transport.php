@@ -24,7 +24,7 @@ final class Transport
         $this->connection = new Connection($endpoint);
     }
 
-    /** Verifies the credentials. This tries each address once, unless a cluster has no leader. */
+    /** Verifies the credentials. This tries each address once, unless the broker is unavailable. */
     public function greet(): void
     {
         $deadline = Clock::now() + $this->endpoint->options->timeout;
@@ -37,7 +37,7 @@ final class Transport
             } catch (ConnectionException $error) {
                 // A proxy accepts connections even if its broker is down.
                 if (--$untried === 0) {
-                    throw new ConnectionException($error->getMessage());
+                    throw new ConnectionException($error->getMessage(), previous: $error);
                 }
             } catch (BrokerException $error) {
                 if (!$error->isUnavailable() || !self::pause($attempt, $deadline)) {
@@ -93,8 +93,14 @@ final class Transport
     {
         $this->connect($deadline);
         $this->connection->send($request);
-        while (($response = $this->connection->receive()) === null) {
-            $this->await($deadline);
+        try {
+            while (($response = $this->connection->receive()) === null) {
+                $this->await($deadline);
+            }
+        } catch (ConnectionException $error) {
+            return $this->connection->needsRepeat
+                ? $this->exchange($request, $deadline)
+                : throw $error;
         }
         $json = $response->json();
         if (isset($json['outcomes'][0]['number'])) {

@@ -2,7 +2,8 @@
 
 A transport drives it. The transport dials `address` at `dial_at`, reports `on_open`, `on_data` and
 `on_lost`, writes whatever `take_output` returns, and runs `timers`. It closes its socket when the
-state becomes `DOWN` or `CLOSED`.
+state becomes `DOWN` or `CLOSED`. With a token source, it calls that before each dial, and reports
+`on_token` or `on_token_error`.
 """
 
 from __future__ import annotations
@@ -28,7 +29,8 @@ from .wire import Command, Reply
 
 logger = logging.getLogger("courant")
 
-NO_LEADER = 704
+#: The errors after which the first login is repeated: `login-unavailable` and `no-leader`.
+BRIEF_ERRORS = (310, 704)
 #: A cluster node without a leader waits 5 s before it answers CONNECT.
 ELECTION_WAIT = 6.0
 #: The longest that acks and queued messages wait for others to share a write.
@@ -231,6 +233,24 @@ class Session:
 
     # The transport's side
 
+    def on_token(self, token: object) -> bool:
+        """Sets the token of the next login. Returns false if the dial has failed instead."""
+        if not isinstance(token, str) or not token:
+            found = "an empty string" if token == "" else type(token).__name__
+            self.on_lost(f"the token source must return a token, but returned {found}")
+            return False
+        self._login["token"] = token
+        return True
+
+    def on_token_error(self, cause: BaseException | None) -> None:
+        """Handles a token source that has raised `cause`, or else has timed out."""
+        problem = f"did not return within {self.settings.timeout:g} s"
+        if cause:
+            problem = f"raised {type(cause).__name__}" + (f": {cause}" if str(cause) else "")
+        error = ConnectionFailedError(f"the token source {problem}")
+        error.__cause__ = cause
+        self.on_lost(error)
+
     def on_open(self) -> None:
         self.state, self._reader = State.LOGGING_IN, wire.FrameReader()
         self._write(wire.frame(Command.CONNECT, self.next_req(), self._connect_body()))
@@ -396,7 +416,7 @@ class Session:
         elif was_ready:
             self._on_disconnect(ConnectionFailedError(f"lost {self.address}: {reason}"))
         else:
-            error = cause if isinstance(cause, BrokerError) else ConnectionFailedError(reason)
+            error = cause if isinstance(cause, CourantError) else ConnectionFailedError(reason)
             self._on_failed_dial(error)
         self.address_index = (self.address_index + 1) % len(self.settings.addresses)
         self.wake()
@@ -414,11 +434,12 @@ class Session:
         self._failures.append((self.address, error))
         causes = "; ".join(f"{address}: {cause}" for address, cause in self._failures)
         self.error = ConnectionFailedError(f"cannot connect to {causes}")
+        self.error.__cause__ = error.__cause__
         if len(self._failures) < len(self.settings.addresses):
             return
         replies = [cause for _, cause in self._failures if isinstance(cause, BrokerError)]
         self._failures, self._rounds = [], self._rounds + 1
-        if self._fails_fast and all(reply.number != NO_LEADER for reply in replies):
+        if self._fails_fast and all(reply.number not in BRIEF_ERRORS for reply in replies):
             self.close(replies[0] if replies else self.error)
             return
         if self._rejection:

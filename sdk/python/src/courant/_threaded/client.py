@@ -60,6 +60,8 @@ class Client(BaseClient):
     """
 
     def __init__(self, url: str | None = None, **options: Unpack[ClientOptions]) -> None:
+        if inspect.iscoroutinefunction(options.get("token_source")):
+            raise ConfigError("token_source is async: use a plain function, or courant.aio")
         super().__init__(url, options)
         self._publishers: set[Publisher] = set()
         self._is_closed = False

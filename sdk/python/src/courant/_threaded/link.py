@@ -10,6 +10,8 @@ import socket
 import threading
 import time
 import weakref
+from collections.abc import Callable
+from concurrent.futures import Future
 from typing import Any, Protocol, TypeVar
 
 from .._core.base import CLEANUP_SECONDS
@@ -149,12 +151,10 @@ class Link:
 
     def _serve_connection(self) -> None:
         session = self.session
-        while session.state is State.DOWN and session.clock() < session.dial_at:
-            with self.lock:
-                self._is_woken = False
-                session.timers.run(session.clock())
-            self._sleep(session.dial_at, 0)
+        self._idle(lambda: session.dial_at)
         if session.state is State.CLOSED:
+            return
+        if (source := session.settings.token_source) and not self._fetch_token(source):
             return
         try:
             self._socket = self._dial()
@@ -170,6 +170,42 @@ class Link:
             if self._socket:
                 self._socket.close()
                 self._socket = None
+
+    def _idle(self, until: Callable[[], float]) -> None:
+        """Runs the timers while there is no connection. `until` can change at each `wake`."""
+        session = self.session
+        while True:
+            with self.lock:
+                self._is_woken = False
+                session.timers.run(session.clock())
+                if session.state is not State.DOWN or session.clock() >= (end := until()):
+                    return
+            self._sleep(end, 0)
+
+    def _fetch_token(self, source: Callable[[], object]) -> bool:
+        """Calls the token source on its own thread, so that it cannot hold up the timers."""
+        session = self.session
+        result: Future[object] = Future()
+
+        def fetch() -> None:
+            try:
+                result.set_result(source())
+            except BaseException as error:
+                result.set_exception(error)
+            with self.lock:
+                self._wake()
+
+        deadline = session.clock() + session.settings.timeout
+        threading.Thread(target=fetch, name="courant-token", daemon=True).start()
+        self._idle(lambda: 0 if result.done() else deadline)
+        with self.lock:
+            if not result.done():
+                session.on_token_error(None)
+            elif (error := result.exception()) is not None:
+                session.on_token_error(error)
+            else:
+                return session.on_token(result.result()) and session.state is State.DOWN
+        return False
 
     def _dial(self) -> socket.socket:
         settings, address = self.session.settings, self.session.address

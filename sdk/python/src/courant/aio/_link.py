@@ -6,9 +6,10 @@ import asyncio
 import contextlib
 import contextvars
 import functools
+import inspect
 import logging
 import os
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 from .._core.base import CLEANUP_SECONDS
@@ -20,7 +21,7 @@ logger = logging.getLogger("courant")
 T = TypeVar("T")
 
 
-def spawn(coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+def spawn(coroutine: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """Starts a background task that does not inherit the trace of the handler that caused it."""
     return contextvars.Context().run(asyncio.create_task, coroutine)
 
@@ -28,6 +29,12 @@ def spawn(coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
 def _resolve(future: asyncio.Future[None] | None) -> None:
     if future and not future.done():
         future.set_result(None)
+
+
+async def _call(source: Callable[[], object]) -> object:
+    """Calls a token source. A plain function runs on a thread, because it may block."""
+    result = source() if inspect.iscoroutinefunction(source) else await asyncio.to_thread(source)
+    return await result if inspect.isawaitable(result) else result
 
 
 class Link:
@@ -138,8 +145,24 @@ class Link:
             session.close(ClosedError("the connection's task has ended"))
             self.step()
 
+    async def _fetch_token(self, source: Callable[[], object]) -> bool:
+        session, fetch = self.session, spawn(_call(source))
+        try:
+            await asyncio.wait([fetch], timeout=session.settings.timeout)
+            if not fetch.done():
+                session.on_token_error(None)
+            elif error := asyncio.CancelledError() if fetch.cancelled() else fetch.exception():
+                session.on_token_error(error)
+            else:
+                return session.on_token(fetch.result())
+            return False
+        finally:
+            fetch.cancel()
+
     async def _serve_connection(self) -> None:
         session, settings = self.session, self.session.settings
+        if settings.token_source and not await self._fetch_token(settings.token_source):
+            return
         connection = _Connection(self)
         loop = asyncio.get_running_loop()
         try:
