@@ -1,6 +1,8 @@
 /** Sends requests to the broker with this tab's credentials. */
+import { authorization } from "./credentials.ts";
 import { describe, type Failure } from "./errors.ts";
 import { parseJson } from "./json.ts";
+import { recover } from "./sso.ts";
 
 /** A failed request. The status is 0 if the broker did not respond or was not contacted. */
 export class ApiError extends Error {
@@ -31,25 +33,6 @@ export function whenResponded(then: (isReachable: boolean) => void): void {
 /** Sets the namespace of all later requests. */
 export function setNamespace(name: string): void {
   namespace = name;
-}
-
-/** The storage key of the login. Brokers behind one proxy share an origin, but not passwords. */
-function loginKey(): string {
-  return `courant-login:${location.pathname}`;
-}
-
-/** Stores the credentials until the tab is closed. */
-export function logIn(user: string, password: string): void {
-  const bytes = new TextEncoder().encode(`${user}:${password}`);
-  sessionStorage.setItem(loginKey(), btoa(String.fromCharCode(...bytes)));
-}
-
-export function isLoggedIn(): boolean {
-  return sessionStorage.getItem(loginKey()) !== null;
-}
-
-export function logOut(): void {
-  sessionStorage.removeItem(loginKey());
 }
 
 /**
@@ -85,10 +68,11 @@ export async function request<T>(
   path: string,
   body?: unknown,
   signal?: AbortSignal,
+  isRepeated = false,
 ): Promise<T> {
   const headers: Record<string, string> = { "X-Requested-With": "XMLHttpRequest" };
-  const login = sessionStorage.getItem(loginKey());
-  if (login) headers.Authorization = `Basic ${login}`;
+  const login = await authorization();
+  if (login) headers.Authorization = login;
   if (body !== undefined) headers["Content-Type"] = "application/json";
   const joint = path.includes("?") ? "&" : "?";
   const place = namespace === "/" ? "" : `${joint}namespace=${encodeURIComponent(namespace)}`;
@@ -106,7 +90,8 @@ export async function request<T>(
   onResponse(true);
   if (response.status === 401) {
     // A slow response can reject a login that the user has already replaced.
-    if (login !== sessionStorage.getItem(loginKey())) return request(method, path, body, signal);
+    if (login !== await authorization()) return request(method, path, body, signal, isRepeated);
+    if (await recover(!isRepeated)) return request(method, path, body, signal, true);
     onLogin();
   }
   const text = await response.text();

@@ -5,12 +5,14 @@ import { render, type FunctionComponent, type JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { Me } from "./types.ts";
 import {
-  request, isLoggedIn, logOut, reason, ApiError, setNamespace, whenResponded, whenLoginIsNeeded,
+  request, reason, ApiError, setNamespace, whenResponded, whenLoginIsNeeded,
 } from "./api.ts";
 import { showControls } from "./controls.ts";
+import { isLoggedIn, logOut } from "./credentials.ts";
 import { Notes } from "./dialog.tsx";
 import { Login } from "./login.tsx";
 import { MissingShards } from "./shards.tsx";
+import { finishLogin, keepFresh } from "./sso.ts";
 import { CurrentUser } from "./user.ts";
 import { ClusterPage } from "./pages/cluster.tsx";
 import { ConnectionsPage } from "./pages/connections.tsx";
@@ -26,6 +28,7 @@ import { QueuesPage } from "./pages/queues.tsx";
 import { RoutingPage } from "./pages/routing.tsx";
 import { SchedulesPage } from "./pages/schedules.tsx";
 import { StoragePage } from "./pages/storage.tsx";
+import { UserPage } from "./pages/user.tsx";
 import { UsersPage } from "./pages/users.tsx";
 import { Empty, Page, Problem } from "./components.tsx";
 import { link, namespaceOf, parse, setQuery, useRoute, type Route } from "./route.ts";
@@ -43,7 +46,7 @@ const PAGES: { path: string; name: string; page: PageOf; one?: PageOf; needsAll?
   { path: "schedules", name: "Schedules", page: SchedulesPage },
   { path: "pushes", name: "Push", page: PushesPage, one: PushPage },
   { path: "policies", name: "Policies", page: PoliciesPage },
-  { path: "users", name: "Users", page: UsersPage, needsAll: true },
+  { path: "users", name: "Users", page: UsersPage, one: UserPage, needsAll: true },
   { path: "storage", name: "Storage", page: StoragePage, needsAll: true },
   { path: "cluster", name: "Cluster", page: ClusterPage, needsAll: true },
 ];
@@ -227,4 +230,6 @@ function NotFound(): JSX.Element {
 }
 
 showControls();
+await finishLogin();
+keepFresh();
 render(<App />, document.body);

@@ -102,8 +102,8 @@ export function Meter(props: { part: number; label: string }): JSX.Element {
   );
 }
 
-/** A shell command with a button that copies it. */
-export function Command({ text }: { text: string }): JSX.Element {
+/** A shell command with a button that copies it. Screen readers read `name` instead of a secret. */
+export function Command({ text, name = text }: { text: string; name?: string }): JSX.Element {
   const code = useRef<HTMLElement>(null);
   const [isCopied, setCopied] = useState(false);
   const copy = async () => {
@@ -122,7 +122,7 @@ export function Command({ text }: { text: string }): JSX.Element {
       <button
         type="button"
         class="quiet small"
-        aria-label={isCopied ? "Copied" : `Copy ${text}`}
+        aria-label={isCopied ? "Copied" : `Copy ${name}`}
         onClick={copy}
       >
         {isCopied ? "Copied" : "Copy"}
@@ -190,6 +190,18 @@ export function Table(props: { label: string; head: ComponentChildren } & Childr
         <tbody>{props.children}</tbody>
       </table>
     </div>
+  );
+}
+
+export function Check(
+  props: { label: string; isOn: boolean; set: (isOn: boolean) => void },
+): JSX.Element {
+  return (
+    <label class="check">
+      <input type="checkbox" checked={props.isOn}
+        onChange={(event) => { props.set(event.currentTarget.checked); }} />
+      {props.label}
+    </label>
   );
 }
 

@@ -13,6 +13,9 @@ const ADVICE: Record<string, string> = {
   "no-such-topic": "Check the name, or create a fanout exchange on the Exchanges page.",
   "no-such-binding": "It may have been removed already.",
   "no-such-push": "It may have been deleted.",
+  "no-such-user": "It may have been deleted.",
+  "no-such-role": "It may have been deleted.",
+  "no-such-token": "It may have been revoked already.",
   "no-leader": "The Cluster page shows which nodes are offline.",
   "shard-unavailable": "The Cluster page shows which shards have no leader.",
   "cross-shard": "Names with a common prefix, such as shop/, are on one shard.",
@@ -28,7 +31,8 @@ const ADVICE: Record<string, string> = {
 
 /** A text that starts with any other word may start with a name, which must keep its case. */
 const FIRST_WORD =
-  /^(a|an|cannot|connection|exchange|invalid|message|namespace|no|queue|schedule|the|too|topic) /;
+  new RegExp("^(a|an|cannot|connection|exchange|invalid|message|namespace|no|queue|role|" +
+    "schedule|the|token|too|topic|user) ");
 
 /** Returns the text to show for an error. */
 export function describe({ name = "", detail }: Failure): string {

@@ -1,9 +1,12 @@
-/** The login form, which appears if the broker has users. */
+/** The login form, which appears if the broker has users or identity providers. */
 import type { JSX } from "preact";
-import { useState } from "preact/hooks";
-import { request, logIn, logOut, reason } from "./api.ts";
+import { useEffect, useState } from "preact/hooks";
+import { request, reason } from "./api.ts";
 import { Field, Problem } from "./components.tsx";
+import { logIn, logOut } from "./credentials.ts";
 import { sentence } from "./format.ts";
+import type { Provider } from "./provider.ts";
+import { issuerName, startLogin, takeFailure } from "./sso.ts";
 
 interface LoginProps {
   /** The path below /v1 with which the credentials are checked. */
@@ -14,7 +17,7 @@ interface LoginProps {
 export function Login({ check, then }: LoginProps): JSX.Element {
   const [user, setUser] = useState("");
   const [password, setPassword] = useState("");
-  const [problem, setProblem] = useState("");
+  const [problem, setProblem] = useState(takeFailure);
   const submit = async (event: Event) => {
     event.preventDefault();
     logIn(user, password);
@@ -50,7 +53,37 @@ export function Login({ check, then }: LoginProps): JSX.Element {
         </Field>
         {problem && <Problem text={problem} />}
         <button class="primary">Log in</button>
+        <Providers report={setProblem} />
       </form>
     </main>
+  );
+}
+
+/** A button for each identity provider. */
+function Providers({ report }: { report: (problem: string) => void }): JSX.Element | null {
+  const [providers, setProviders] = useState<Provider[]>([]);
+  const [isBusy, setBusy] = useState(false);
+  useEffect(() => {
+    // If the broker is unreachable, the password form reports it.
+    fetch("providers.json").then((response) => response.ok ? response.json() : [])
+      .then(setProviders, () => undefined);
+  }, []);
+  const start = async (provider: Provider) => {
+    report("");
+    setBusy(true);
+    await startLogin(provider).catch((problem: unknown) => { report(reason(problem)); });
+    // The browser's Back button can restore the page in this state.
+    setBusy(false);
+  };
+  if (providers.length === 0) return null;
+  return (
+    <>
+      <p class="hint or">or</p>
+      {providers.map((one) => (
+        <button key={one.issuer} type="button" disabled={isBusy} onClick={() => start(one)}>
+          Log in with {issuerName(one.issuer, providers)}
+        </button>
+      ))}
+    </>
   );
 }

@@ -6,9 +6,14 @@ export function isPadded(name: string): boolean {
   return name !== name.trim();
 }
 
+/** Returns a warning about such spaces, or an empty string. */
+export function paddingWarning(name: string): string {
+  return isPadded(name) ? "The spaces at the start or end will be part of the name." : "";
+}
+
 /** Returns a warning about a valid name that is probably a mistake, or an empty string. */
 export function nameWarning(name: string): string {
-  if (isPadded(name)) return "The spaces at the start or end will be part of the name.";
+  if (isPadded(name)) return paddingWarning(name);
   return name.startsWith("amq.") ? "AMQP reserves names that start with “amq.”." : "";
 }
 

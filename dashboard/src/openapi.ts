@@ -5,7 +5,7 @@ export type AdminAnswer = {
 };
 
 export type AdminRequest = {
-  op: "declare_queue" | "change_queue" | "declare_topic" | "declare_exchange" | "declare_subscriber" | "declare_namespace" | "delete" | "bind" | "unbind" | "purge" | "remove" | "move" | "redrive" | "show" | "stats" | "overview" | "list" | "explain" | "rewind" | "fork" | "set_schedule" | "run_schedule" | "delete_schedule" | "set_policy" | "delete_policy" | "set_push" | "show_push" | "list_pushes" | "test_push" | "rotate_push" | "delete_push" | "declare_exchange_with" | "check" | "close_connection" | "partial";
+  op: "declare_queue" | "change_queue" | "declare_topic" | "declare_exchange" | "declare_subscriber" | "declare_namespace" | "delete" | "bind" | "unbind" | "purge" | "remove" | "move" | "redrive" | "show" | "stats" | "overview" | "list" | "explain" | "rewind" | "fork" | "set_schedule" | "run_schedule" | "delete_schedule" | "set_policy" | "delete_policy" | "set_push" | "show_push" | "list_pushes" | "test_push" | "rotate_push" | "delete_push" | "declare_exchange_with" | "check" | "close_connection" | "partial" | "set_user" | "show_user" | "list_users" | "delete_user" | "create_token" | "delete_token" | "set_role" | "show_role" | "list_roles" | "delete_role" | "with_owner" | "import_users";
 };
 
 export type Applied = {
@@ -159,6 +159,7 @@ export type History = {
 export type Kind = "direct" | "fanout" | "topic" | "headers" | "hash";
 
 export type Me = {
+  admin: boolean;
   login: boolean;
   may: Array<string>;
   may_all: Array<string>;
@@ -258,6 +259,25 @@ export type NewSchedule = {
   to?: string | null;
   ttl?: string | number | null;
   zone?: string | null;
+};
+
+export type NewToken = {
+  expires_in_ms?: number | null;
+  name?: string;
+  user?: string;
+};
+
+export type NewUser = {
+  add_roles?: Array<string>;
+  disabled?: boolean | null;
+  line?: number | null;
+  name?: string;
+  password?: Secret | null;
+  password_hash?: Secret | null;
+  remove_roles?: Array<string>;
+  roles?: Array<string> | null;
+  tags?: Array<string> | null;
+  token_hashes?: Array<Secret> | null;
 };
 
 export type NodeRole = "leader" | "follower" | "joining" | "peer";
@@ -503,6 +523,18 @@ export type ReplicaStatus = {
   role: NodeRole;
 };
 
+export type Role = {
+  configure?: Array<string>;
+  consume?: Array<string>;
+  impersonate?: boolean;
+  inspect?: Array<string>;
+  name?: string;
+  namespace?: string | null;
+  publish?: Array<string>;
+  rabbitmq?: Array<string> | null;
+  source?: string;
+};
+
 export type Rule = {
   key?: string | null;
 } | {
@@ -547,6 +579,8 @@ export type Schedule = {
   zone: string;
 };
 
+export type Secret = string;
+
 export type Session = {
   channels: Array<Channel>;
   client_id: string;
@@ -589,6 +623,12 @@ export type Stuck = {
   sentence: string;
 };
 
+export type Token = {
+  expires?: number | null;
+  name: string;
+  token?: Secret | null;
+};
+
 export type Transaction = {
   ack?: Array<string>;
   messages?: Array<NewMessage>;
@@ -599,6 +639,16 @@ export type User = {
   name: string;
   roles: Array<string>;
   sessions: number;
+};
+
+export type UserDetails = {
+  disabled: boolean;
+  has_password: boolean;
+  name: string;
+  roles: Array<string>;
+  source: string;
+  tags?: Array<string> | null;
+  tokens: Array<Token>;
 };
 
 export type Users = {

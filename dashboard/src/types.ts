@@ -3,8 +3,9 @@ import type * as Api from "./openapi.ts";
 
 export type {
   Channel, ClusterState, Confirmed, Counted, Disk, Due, Explained, Groups, History, Me, Memory,
-  MovedMessages, Permission, Problem, Purged, Push, PushResponse, Rates, Redriven, Schedule,
-  Session, Settled, User, Worker, Found as Finding, Group as DeadGroup,
+  MovedMessages, NewToken, NewUser, Permission, Problem, Purged, Push, PushResponse, Rates,
+  Redriven, Schedule, Session, Settled, Token, Worker, Found as Finding, Group as DeadGroup,
+  UserDetails as User,
 } from "./openapi.ts";
 
 /** Replaces some fields of a type. */
@@ -32,6 +33,8 @@ export type Consumer = With<Api.Consumer, Required<Pick<Api.Consumer, "settled" 
 
 export type Page<T> = With<Api.Page<T>, Required<Pick<Api.Page<T>, "next">>>;
 export type Redrive = Required<Omit<Api.Redrive, "dry_run">>;
+
+export type Role = Required<Omit<Api.Role, "rabbitmq">> & Pick<Api.Role, "rabbitmq">;
 
 export type Exchange = With<Api.Exchange, { may?: Api.Permission[] }>;
 export type Policy = With<Api.Policy, { settings: Settings }>;

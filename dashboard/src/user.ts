@@ -11,6 +11,7 @@ export const CurrentUser = createContext<Me>({
   may: [],
   may_all: [],
   sees_all: false,
+  admin: false,
 });
 
 /** Checks permissions on a resource or, without one, on at least one name in the namespace. */
@@ -21,6 +22,12 @@ export function useMay(
   // Only the connection that owns an exclusive queue can read or change it.
   const denied: Permission[] = resource?.owner ? ["consume", "configure"] : [];
   return (wanted) => (resource?.may ?? me.may).includes(wanted) && !denied.includes(wanted);
+}
+
+/** Returns true if the user may change users and roles. A broker without users rejects changes. */
+export function useIsAdmin(): boolean {
+  const me = useContext(CurrentUser);
+  return me.admin && me.login;
 }
 
 /** Returns true if the user has a permission on every name in the namespace. */

@@ -15,17 +15,19 @@ export interface Broker {
   stop: () => Promise<void>;
 }
 
-/** Starts the program that COURANT_BIN names. */
-export async function startBroker(config = ""): Promise<Broker> {
+/** Starts the program that COURANT_BIN names. `env` is added to its environment. */
+export async function startBroker(config = "", env: NodeJS.ProcessEnv = {}): Promise<Broker> {
   const program = process.env.COURANT_BIN;
   if (!program) throw new Error("set COURANT_BIN to the path of the courant binary");
   const directory = await mkdtemp(join(tmpdir(), "courant-dashboard-"));
-  await writeFile(join(directory, "courant.toml"), config);
+  // The audit log would otherwise fill the output of the tests.
+  const audit = `audit.file = ${JSON.stringify(join(directory, "audit.log"))}`;
+  await writeFile(join(directory, "courant.toml"), `${audit}\n${config}`);
   const any = "127.0.0.1:0";
   const broker = spawn(program, [
     "serve", "--config", join(directory, "courant.toml"), "--data", join(directory, "data"),
     "--log", "error", "--http", any, "--native", any, "--amqp", any, "--mqtt", "off",
-  ], { stdio: ["ignore", "pipe", "inherit"] });
+  ], { stdio: ["ignore", "pipe", "inherit"], env: { ...process.env, ...env } });
   const ended = new Promise((done) => broker.once("exit", done));
   const listeners: Record<string, string> = {};
   for await (const line of createInterface(broker.stdout)) {

@@ -57,6 +57,7 @@ const PAGES: Record<string, { hash: string; reads: string | RegExp; open?: strin
   consumers: { hash: "#/connections?show=consumers", reads: "report-builder" },
   connections: { hash: "#/connections", reads: "stock-keeper", open: "2 channels" },
   users: { hash: "#/users", reads: /There are no users/ },
+  roles: { hash: "#/users?show=roles", reads: "monitor" },
   storage: { hash: "#/storage", reads: /The disk has enough space/ },
   "cluster-standalone": { hash: "#/cluster", reads: /This broker is standalone/ },
   "not-found": { hash: "#/nowhere", reads: /This page does not exist/ },

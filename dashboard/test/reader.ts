@@ -1,6 +1,6 @@
 /** Drives a real Chromium as a user would. It counts clicks and collects the page's errors. */
 import assert from "node:assert/strict";
-import { mkdirSync, readFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { delimiter, join } from "node:path";
 import { existsSync } from "node:fs";
@@ -57,12 +57,14 @@ async function load(page: Page, url: string, errors: string[]): Promise<void> {
   await page.goto(url);
 }
 
-/** Serves the files of a directory instead of those that are built into the binary. */
+/**
+ * Serves the files of a directory instead of those that are built into the binary. The HTML still
+ * comes from the broker, because an intercepted page may not reach a provider on loopback.
+ */
 async function serve(context: BrowserContext, url: string, directory: string): Promise<void> {
-  for (const name of ["index.html", "app.js", "app.css", "icon.svg"]) {
-    const place = new URL(name === "index.html" ? "./" : name, url).href;
-    await context.route(place, async (route) => {
-      // Keep the broker's headers, which include the content security policy.
+  for (const name of readdirSync(directory).filter((name) => !name.endsWith(".html"))) {
+    await context.route(new URL(name, url).href, async (route) => {
+      // Keep the broker's headers, which include the content type.
       await route.fulfill({ response: await route.fetch(), path: join(directory, name) });
     });
   }

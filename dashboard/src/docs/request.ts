@@ -1,5 +1,7 @@
 /** Builds a request from the form's values, and the equivalent curl command. */
 import { at } from "../api.ts";
+import * as dashboard from "../credentials.ts";
+import { sessionIssuer } from "../sso.ts";
 import { isStream, type Operation, type Parameter } from "./spec.ts";
 
 export interface Credentials {
@@ -31,15 +33,9 @@ export function keyOf(parameter: Parameter): string {
   return `${parameter.in}:${parameter.name}`;
 }
 
-/** Returns the login that the dashboard has stored in this tab, as `user:password`. */
-function dashboardLogin(): string | undefined {
-  const stored = sessionStorage.getItem(`courant-login:${new URL("./", location.href).pathname}`);
-  if (!stored) return undefined;
-  return new TextDecoder().decode(Uint8Array.from(atob(stored), (byte) => byte.charCodeAt(0)));
-}
-
+/** Returns the user or the identity provider of the dashboard's login in this tab. */
 export function dashboardUser(): string | undefined {
-  return dashboardLogin()?.split(":")[0];
+  return sessionIssuer() ?? dashboard.passwordUser();
 }
 
 /** Returns the UTF-8 bytes of a text, one per character, as `btoa` and headers expect them. */
@@ -84,19 +80,20 @@ export function prepare(operation: Operation, draft: Draft, credentials: Credent
   };
 }
 
-function authorization({ kind, user, password, token }: Credentials): string | undefined {
+async function authorization(credentials: Credentials): Promise<string | undefined> {
+  const { kind, user, password, token } = credentials;
   if (kind === "none") return undefined;
   if (kind === "token") return `Bearer ${bytesOf(token)}`;
-  const login = kind === "password" ? `${user}:${password}` : dashboardLogin();
-  return login && `Basic ${btoa(bytesOf(login))}`;
+  if (kind === "password") return `Basic ${btoa(bytesOf(`${user}:${password}`))}`;
+  return dashboard.authorization();
 }
 
-export function send(request: Prepared, signal: AbortSignal): Promise<Response> {
+export async function send(request: Prepared, signal: AbortSignal): Promise<Response> {
   const { method, url, credentials } = request;
   // This header keeps the browser from opening its own login dialog.
   const headers = new Headers({ "X-Requested-With": "XMLHttpRequest" });
   for (const [name, value] of request.headers) headers.append(name, bytesOf(value));
-  const login = authorization(credentials);
+  const login = await authorization(credentials);
   if (login) headers.set("Authorization", login);
   // Unlike a string, bytes get no default content type.
   const body = request.body === null ? null : new TextEncoder().encode(request.body);
@@ -113,7 +110,7 @@ function quoted(word: string): string {
 
 /** Returns the curl command. It prompts for a password, and takes a token from the environment. */
 export function curl({ method, url, headers, body, isStream, credentials }: Prepared): string {
-  const { kind } = credentials;
+  const kind = credentials.kind === "dashboard" && sessionIssuer() ? "token" : credentials.kind;
   const user = kind === "password" ? credentials.user : dashboardUser() ?? "";
   const start = ["curl", isStream && "-N", method !== "GET" && `-X ${method}`, quoted(url)];
   return [

@@ -1,0 +1,34 @@
+/** This tab's login, which is a password or the tokens of an identity provider. */
+import { accessToken, endSession, sessionIssuer, storageKey } from "./sso.ts";
+
+/** Stores a password until the tab is closed. */
+export function logIn(user: string, password: string): void {
+  endSession();
+  const bytes = new TextEncoder().encode(`${user}:${password}`);
+  sessionStorage.setItem(storageKey("login"), btoa(String.fromCharCode(...bytes)));
+}
+
+export function isLoggedIn(): boolean {
+  return passwordUser() !== undefined || sessionIssuer() !== undefined;
+}
+
+export function logOut(): void {
+  sessionStorage.removeItem(storageKey("login"));
+  endSession();
+}
+
+/** Returns the name of the user who has logged in with a password. */
+export function passwordUser(): string | undefined {
+  const stored = sessionStorage.getItem(storageKey("login"));
+  if (!stored) return undefined;
+  const bytes = Uint8Array.from(atob(stored), (byte) => byte.charCodeAt(0));
+  return new TextDecoder().decode(bytes).split(":")[0];
+}
+
+/** Returns the Authorization header. It first refreshes an access token that expires soon. */
+export async function authorization(): Promise<string | undefined> {
+  const token = await accessToken();
+  if (token) return `Bearer ${token}`;
+  const stored = sessionStorage.getItem(storageKey("login"));
+  return stored ? `Basic ${stored}` : undefined;
+}
