@@ -231,7 +231,12 @@ class Settings:
     read_timeout: float
     codecs: Codecs
     tracer: Tracer | None
-    token_source: Callable[[], str | Awaitable[str]] | None = field(default=None, repr=False)
+
+    @property
+    def token_source(self) -> Callable[[], object] | None:
+        """The function that `login` has in place of a token. Each session calls it."""
+        token = self.login.get("token")
+        return token if callable(token) else None
 
     def renewed_tls(self) -> ssl.SSLContext | None:
         """Returns the context for a new connection, after reading the certificate again."""
@@ -259,7 +264,6 @@ class Settings:
             read_timeout=positive(options.get("read_timeout", 30), "read_timeout"),
             codecs=Codecs(options.get("codecs")),
             tracer=options.get("tracer"),
-            token_source=options.get("token_source"),
         )
 
 
@@ -278,6 +282,8 @@ def _login(options: ClientOptions) -> dict[str, object]:
         raise ConfigError(
             f"the credentials, namespace and name exceed {LOGIN_BYTES_MAX:,} bytes in total"
         )
+    if "token_source" in options:
+        login["token"] = options["token_source"]
     return login
 
 

@@ -22,8 +22,7 @@ final class Connection
 
     /** The response so far, while a request is open. */
     public ?Response $response = null;
-    /** Whether the last request failed only because of its token, and is to be repeated once. */
-    public bool $needsRepeat = false;
+    public readonly TokenRenewal $renewal;
 
     private ?Socket $socket = null;
     private ?Watchdog $watchdog = null;
@@ -39,12 +38,10 @@ final class Connection
     private int $written = 0;
     private float $wait = 0;
     private float $active = 0;
-    private bool $isRepeat = false;
-    /** Identifies the token of the last request. */
-    private int $tokenCount = 0;
 
     public function __construct(private readonly Endpoint $endpoint)
     {
+        $this->renewal = new TokenRenewal($endpoint);
     }
 
     /**
@@ -88,8 +85,7 @@ final class Connection
         $this->output = $request->head($this->endpoint, $this->address()) . $request->body;
         [$this->written, $this->wait, $this->active] = [0, $request->wait, Clock::now()];
         [$this->response, $this->reused] = [new Response(), false];
-        [$this->isRepeat, $this->needsRepeat] = [$this->needsRepeat, false];
-        $this->tokenCount = $this->endpoint->tokenCount;
+        $this->renewal->noteRequest();
         $this->watchdog?->reset();
     }
 
@@ -116,7 +112,7 @@ final class Connection
         } elseif ($response->closes || $this->output !== '') {
             $this->close();
         }
-        $this->checkToken($response);
+        $this->renewal->check($response);
         return $response;
     }
 
@@ -153,19 +149,6 @@ final class Connection
     {
         [$this->socket, $this->response, $this->output, $this->reused] = [null, null, '', false];
         $this->watchdog = null;
-    }
-
-    /** Reports the first rejection of a token as a lost connection, which every caller retries. */
-    private function checkToken(Response $response): void
-    {
-        if ($response->status !== 401 || $this->endpoint->options->tokenSource === null) {
-            return;
-        }
-        $this->endpoint->discardToken($this->tokenCount);
-        if (!$this->isRepeat) {
-            $this->needsRepeat = true;
-            throw new ConnectionException('the broker no longer accepts the token');
-        }
     }
 
     /** Closes the connection, so that the next one starts with the next address. */

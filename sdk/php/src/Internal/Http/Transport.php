@@ -98,7 +98,7 @@ final class Transport
                 $this->await($deadline);
             }
         } catch (ConnectionException $error) {
-            return $this->connection->needsRepeat
+            return $this->connection->renewal->needsRepeat
                 ? $this->exchange($request, $deadline)
                 : throw $error;
         }
