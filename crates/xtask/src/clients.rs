@@ -11,9 +11,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use crate::packages;
 use crate::process::{self, Outcome};
 use crate::tools::once;
+use crate::{packages, proto};
 
 const PYTHON: &[&str] = &[
     "celery==5.7.0",
@@ -28,10 +28,13 @@ const PYTHON: &[&str] = &[
 const NODE: &[&str] = &[
     "amqplib@0.10.9",
     "mqtt@5.17.0",
+    "oauth2-mock-server@8.2.3",
     "@types/amqplib@0.10.7",
     "@types/node@20.19.0",
     "typescript@5.9.2",
 ];
+/// Ansible has an environment of its own, because it takes long to install.
+const ANSIBLE: &[&str] = &["ansible==12.3.0", "requests==2.34.2", "pika==1.3.2"];
 /// No client, but linted with them.
 const COLLECTOR: &str = "crates/server/tests/external/collector.py";
 const GRPC_CLIENT: &str = "crates/server/tests/external/grpc_client.py";
@@ -90,20 +93,38 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
     let mut failover = script(python(), "failover.py");
     process::run(failover.arg(&place.binary).current_dir(place.target.join("work")))
         .context("with a cluster behind HAProxy")?;
+    let mut login = script(python(), "login_jwt.py");
+    process::run(login.arg(&place.binary).arg(proto::grpcurl(root)?)).context("with JWTs")?;
     let mut tutorial = script(python(), "first_worker.py");
     process::run(tutorial.arg(&place.binary).arg(root.join(TUTORIAL))).context(TUTORIAL)?;
     Ok(Outcome::Passed)
 }
 
+/// Manages a virtual host, a user and its permissions with Ansible.
+pub(crate) fn ansible(root: &Path) -> Result<Outcome> {
+    packages::install()?;
+    let binary = process::shipped_binary(root)?;
+    let environment = root.join("target/clients/ansible");
+    install_python(&environment, ANSIBLE)?;
+    let mut program = Command::new(environment.join("bin/python"));
+    program.arg("-B").arg(root.join("tests/clients/manage_ansible.py"));
+    process::run(program.arg(binary).arg(environment.join("bin"))).map(process::passed)
+}
+
+/// Creates a virtual environment with these packages.
+fn install_python(environment: &Path, packages: &[&str]) -> Result<()> {
+    once(environment, packages, || {
+        process::run(Command::new("python3").args(["-m", "venv"]).arg(environment))?;
+        let mut pip = Command::new(environment.join("bin/pip"));
+        process::run(pip.args(["install", "--quiet", "--no-compile"]).args(packages))
+    })
+}
+
 impl Place {
     /// Brings the libraries, and the programs beside them: Node looks for libraries from there.
     fn install(&self) -> Result<()> {
-        let (python, work) = (self.target.join("python"), self.target.join("work"));
-        once(&python, PYTHON, || {
-            process::run(Command::new("python3").args(["-m", "venv"]).arg(&python))?;
-            let mut pip = Command::new(python.join("bin/pip"));
-            process::run(pip.args(["install", "--quiet", "--no-compile"]).args(PYTHON))
-        })?;
+        install_python(&self.target.join("python"), PYTHON)?;
+        let work = self.target.join("work");
         std::fs::create_dir_all(&work)?;
         once(&work.join("node_modules"), NODE, || {
             std::fs::write(work.join("package.json"), "{\"private\": true}")?;
@@ -143,7 +164,8 @@ impl Place {
         let mut types = Command::new(work.join("node_modules/.bin/tsc"));
         types.current_dir(&work).args(["--noEmit", "--allowJs", "--checkJs", "--strict"]);
         types.args(["--target", "es2022", "--module", "nodenext", "--skipLibCheck"]);
-        process::run(types.args(["work_amqplib.mjs", "work_mqttjs.mjs"]))
+        types.args(["work_amqplib.mjs", "work_mqttjs.mjs", "expiry_amqplib.mjs", "provider.mjs"]);
+        process::run(&mut types)
     }
 
     fn start(&self, (door, port): (&str, u16), data: &Path) -> Result<Broker> {

@@ -3,7 +3,7 @@
 //! The output is committed. Its first line has a checksum of the source, so that a test can tell
 //! whether it is current without building the compiler.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -48,6 +48,11 @@ pub(crate) fn install(root: &Path) -> Result<()> {
         pip.args(["-m", "pip", "install", "-q", "--no-compile", "--target"]);
         process::run(pip.arg(&directory).args(PYTHON))
     })
+}
+
+/// Installs `grpcurl`, and returns the command that runs it.
+pub(crate) fn grpcurl(root: &Path) -> Result<PathBuf> {
+    Ok(conda(root, "grpc", PROGRAMS)?.unwrap_or_default().join("grpcurl"))
 }
 
 #[cfg(test)]

@@ -7,13 +7,17 @@ use anyhow::Result;
 
 use crate::process::{self, Outcome};
 use crate::steps::Step;
-use crate::{campaigns, clients, counts, dashboard, openapi, packages, sdk, sql, tools};
+use crate::{campaigns, clients, counts, dashboard, openapi, packages, proto, sdk, sql, tools};
 
 pub(crate) const STEPS: &[Step] = &[
     Step {
         name: "packages",
         about: "the system packages, which two steps cannot install at the same time",
-        run: |root| packages::install().and_then(|()| sql::install(root)).map(process::passed),
+        run: |root| {
+            packages::install()?;
+            proto::grpcurl(root)?;
+            sql::install(root).map(process::passed)
+        },
     },
     Step {
         name: "tests",
@@ -45,7 +49,7 @@ pub(crate) const STEPS: &[Step] = &[
 pub(super) fn tests(root: &Path, cargo: &mut Command) -> Result<Outcome> {
     packages::install()?;
     tools::otlp(root)?;
-    crate::proto::install(root)?;
+    proto::install(root)?;
     super::webhooks::install(root)?;
     sql::install(root)?;
     cargo.args(["test", "--locked", "--workspace", "--no-fail-fast", "--test", "external"]);

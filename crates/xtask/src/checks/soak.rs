@@ -9,7 +9,7 @@ use anyhow::Result;
 use super::{containers, external, platforms};
 use crate::process::{self, Outcome, passed};
 use crate::steps::Step;
-use crate::{campaigns, counts, dashboard, debian, fuzz, package, sql};
+use crate::{campaigns, clients, counts, dashboard, debian, fuzz, package, sql};
 
 pub(crate) const STEPS: &[Step] = &[
     Step {
@@ -31,6 +31,7 @@ pub(crate) const STEPS: &[Step] = &[
         about: "instructions per message, also through the broker",
         run: |_| counts::check(counts::Paths::All),
     },
+    Step { name: "ansible", about: "users and permissions with Ansible", run: clients::ansible },
     Step { name: "dashboard", about: "every page in all four layouts", run: dashboard::soak },
     Step {
         name: "fulldisk",
