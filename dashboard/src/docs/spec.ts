@@ -149,6 +149,8 @@ export function exampleOf(original: Schema): unknown {
   const schema = simplified(original);
   const given = schema.examples?.[0] ?? schema.default ?? schema.enum?.[0];
   if (given !== undefined) return given;
+  // A placeholder would replace a value that the request keeps by default, such as a password.
+  if (original.default === null) return null;
   if (schema.oneOf?.[0]) return exampleOf(schema.oneOf[0]);
   switch (typesOf(schema).find((type) => type !== "null")) {
     case "object": {
