@@ -11,6 +11,7 @@ use crate::publisher::Confirm;
 // The numbers of the errors that the client reacts to.
 pub(crate) const BAD_JSON: u16 = 106;
 pub(crate) const LOCKED_OUT: u16 = 302;
+pub(crate) const LOGIN_UNAVAILABLE: u16 = 310;
 pub(crate) const LOG_POISONED: u16 = 700;
 pub(crate) const CLOSING: u16 = 701;
 pub(crate) const NO_LEADER: u16 = 704;

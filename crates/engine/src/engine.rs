@@ -125,6 +125,11 @@ impl Engine {
         let id = id.filter(|id| presence == Presence::Internal || !self.durable.is_deleted(*id));
         let id = id.ok_or(Refusal::NoSuchNamespace)?;
         let space = self.durable.namespaces.get(&id).ok_or(Refusal::NoSuchNamespace)?;
+        let limit = || space.state.limit("max-connections");
+        let connections = self.volatile.usage.connections.of(&id);
+        if presence == Presence::Connection && limit().is_some_and(|max| connections >= max) {
+            return Err(Refusal::TooManySessions);
+        }
         let session = Session::new((id, space.name.clone()), principal, (presence, None));
         self.volatile.add_session(session)
     }
@@ -512,6 +517,15 @@ impl Engine {
         let all = self.queues.all.values();
         let mut all: Vec<_> = all.map(|q| (q.name.clone(), q.id, q.counts())).collect();
         all.sort_unstable_by_key(|(_, id, _)| *id);
+        all
+    }
+
+    /// Like [`Self::queues`], for one namespace.
+    pub fn queues_in(&self, namespace: &str) -> Vec<(Name, QueueId, QueueCounts)> {
+        let mut all = self.queues();
+        all.retain(|(_, id, _)| {
+            self.queue_name(*id).is_some_and(|(of, _)| of.as_str() == namespace)
+        });
         all
     }
 

@@ -20,10 +20,8 @@ const DELEGATED: [u8; 32] = [0; 32];
 const CERTIFICATE: [u8; 32] = [1; 32];
 
 pub(crate) static BUILT_IN: LazyLock<Table> = LazyLock::new(|| {
-    let mut impersonator = RoleOptions::named("impersonator").into_model();
-    impersonator.impersonate = true;
-    let all = RoleOptions::built_in().map(RoleOptions::into_model).into_iter();
-    let roles = all.chain([impersonator]).filter_map(|it| Role::new(it).ok());
+    let roles =
+        RoleOptions::built_in().into_iter().filter_map(|it| Role::new(it.into_model()).ok());
     let roles = roles.map(|it| (it.definition.name.as_str().into(), it)).collect();
     Table { roles, ..Table::default() }
 });
@@ -103,7 +101,9 @@ impl Directory {
     pub(crate) fn describe_role(&self, name: &str) -> Option<model::Role> {
         let (source, table) = self.tables().into_iter().find(|it| it.1.roles.contains_key(name))?;
         let mut role = table.roles[name].definition.clone();
-        source.clone_into(&mut role.source);
+        // The server copies the built-in roles that configured users have into the configuration.
+        let is_built_in = BUILT_IN.roles.get(name).is_some_and(|it| it.definition == role);
+        if is_built_in { "built-in" } else { source }.clone_into(&mut role.source);
         Some(role)
     }
 

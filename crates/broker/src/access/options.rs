@@ -41,17 +41,16 @@ pub struct RoleOptions {
 }
 
 impl RoleOptions {
-    /// Returns the roles `admin` and `monitor`.
-    pub fn built_in() -> [Self; 2] {
+    /// Returns the roles `admin`, `monitor` and `impersonator`.
+    pub fn built_in() -> [Self; 3] {
+        let named = |name: &str| Self { name: name.to_owned(), ..Self::default() };
         // `#` permits only inspecting the broker's internal queues.
-        let all = vec!["#".to_owned(), "$mqtt/*.#".to_owned()];
-        let monitor = Self { inspect: vec!["#".to_owned()], ..Self::named("monitor") };
-        let (name, publish, consume) = ("admin".to_owned(), all.clone(), all.clone());
-        [Self { name, publish, consume, configure: all, ..monitor.clone() }, monitor]
-    }
-
-    pub(super) fn named(name: &str) -> Self {
-        Self { name: name.to_owned(), ..Self::default() }
+        let (all, inspect) = (vec!["#".to_owned(), "$mqtt/*.#".to_owned()], vec!["#".to_owned()]);
+        let (publish, consume, configure) = (all.clone(), all.clone(), all);
+        let admin =
+            Self { publish, consume, configure, inspect: inspect.clone(), ..named("admin") };
+        let impersonator = Self { publish: vec![IMPERSONATE.to_owned()], ..named("impersonator") };
+        [admin, Self { inspect, ..named("monitor") }, impersonator]
     }
 
     /// Converts the role to the form of the admin API.

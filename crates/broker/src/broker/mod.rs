@@ -89,10 +89,6 @@ impl Broker {
         &self.inner.shard
     }
 
-    pub(crate) fn shared_persistent(&self) -> Arc<Persistent> {
-        Arc::clone(&self.inner.persistent)
-    }
-
     pub(crate) fn authenticator(&self) -> &Arc<Authenticator> {
         self.inner.shard.authenticator()
     }
@@ -216,7 +212,12 @@ impl Broker {
         self.inner.shard.auto_declare.load(std::sync::atomic::Ordering::Relaxed)
     }
 
-    /// Returns the MQTT state that outlives connections.
+    /// Like [`Self::persistent`], for any namespace.
+    pub fn persistent_in(&self, namespace: &str) -> Arc<Persistent> {
+        self.inner.persistent.of(namespace)
+    }
+
+    /// Returns the MQTT state of the namespace `/` that outlives connections.
     pub fn persistent(&self) -> &Persistent {
         &self.inner.persistent
     }

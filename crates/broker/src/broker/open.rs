@@ -236,10 +236,10 @@ impl Broker {
             let weak = weak.clone();
             let persistent = Persistent::new(
                 &shard,
-                Box::new(move |name| {
+                Box::new(move |namespace, name| {
                     let broker = Self { inner: weak.upgrade().ok_or(Refusal::Closing)? };
                     broker.internal_session(
-                        "/",
+                        namespace,
                         &Arc::new(Principal::unrestricted(name)),
                         Client::default(),
                     )
@@ -258,6 +258,7 @@ impl Broker {
                 runtime,
             }
         });
+        let _ = inner.shard.mqtt_state.set(Arc::downgrade(&inner.persistent) as Weak<Persistent>);
         let weak = Arc::downgrade(&inner);
         let open_session = move |namespace: &str, owner: Option<(&str, &str)>| {
             let broker = Self { inner: weak.upgrade()? };

@@ -194,7 +194,7 @@ impl Drop for ClientIdGuard {
 }
 
 /// Counts and logs that a user has tried another user's client ID.
-pub(super) fn report_foreign_id(shard: &Shard, client: &Client, user: &str) {
+pub(super) fn report_foreign_id(shard: &Shard, client: &Client, (user, namespace): (&str, &str)) {
     let loss = Loss::Denied { protocol: client.door, permission: "client-id" };
-    shard.losses.note(loss, &client.party(user, "/"), &client.id, 1);
+    shard.losses.note(loss, &client.party(user, namespace), &client.id, 1);
 }

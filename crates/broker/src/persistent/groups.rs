@@ -63,7 +63,7 @@ impl Groups {
         let (session, mut members) = (writer.session(), HashMap::<_, HashSet<_>>::new());
         let queues = {
             let engine = &session.shard.lock().engine;
-            let mut queues = engine.queues();
+            let mut queues = engine.queues_in(&session.reporter.party.namespace);
             let has_groups = queues.iter().any(|(_, id, _)| engine.is_durable_group(*id));
             queues.retain(|(name, ..)| has_groups && name.as_str().starts_with(STATE));
             queues

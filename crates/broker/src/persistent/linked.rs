@@ -14,6 +14,7 @@ use crate::delivery::link::frame::{Fields, event};
 use crate::delivery::link::journal::LinkState;
 use crate::delivery::link::{Hello, calls, decode, encode};
 use crate::delivery::outlet::Tag;
+use crate::error::Refused;
 use crate::message::envelope;
 use crate::session::Session;
 use crate::session::linked::batch::{Received, put_messages, put_outcomes, read_outcome};
@@ -41,7 +42,7 @@ pub trait Adapter: Send + Sync {
     fn group_queues(&self) -> fn(&str) -> Option<String>;
 
     /// Publishes a will in the background.
-    fn leave_will(self: Arc<Self>, will: LeftWill);
+    fn leave_will(self: Arc<Self>, namespace: &str, will: LeftWill);
 }
 
 /// The will of a connection that has ended.
@@ -196,6 +197,13 @@ calls! {
         session.update_client(|it| it.description.checks_topics = true);
     }
 
+    async fn delete_mqtt_state_at(session) -> Result<(), Refused> {
+        session.permit_namespace_deletion()?;
+        let root = session.shard.mqtt_state.get().and_then(Weak::upgrade);
+        let root: Arc<Persistent> = root.and_then(|it| it.downcast().ok()).ok_or(Refusal::Closing)?;
+        Ok(root.of(&session.reporter.party.namespace).delete_all().await?)
+    }
+
     async fn client_counts_at(session) -> Result<ClientCounts, Refusal> {
         session.leader_state().await?.0.client_counts(session).await
     }
@@ -209,7 +217,7 @@ calls! {
 impl Persistent {
     /// Lets the clients of homes in. Call it after [`Wills::recover`](super::Wills::recover).
     pub fn set_adapter(&self, adapter: Weak<dyn Adapter>) {
-        self.adapter.send_replace(Some(adapter));
+        self.common.adapter.send_replace(Some(adapter));
     }
 
     /// Returns true if the broker is the leader of a cluster.
@@ -334,6 +342,16 @@ impl Persistent {
 }
 
 impl Session {
+    /// Deletes the MQTT state of a namespace that is being deleted.
+    #[doc(hidden)]
+    pub async fn delete_mqtt_state(&mut self) -> Result<(), Refused> {
+        match self.delete_mqtt_state_at(0).await {
+            // An earlier release has such state only in `/`.
+            Err(Refusal::NotSupported) => Ok(()),
+            deleted => deleted?,
+        }
+    }
+
     fn linked_client(&mut self) -> Option<&mut LinkedClient> {
         self.resumable.as_mut()?.mqtt_client.as_mut()?.downcast_mut()
     }
@@ -341,7 +359,7 @@ impl Session {
     /// Waits until the leader's adapter has started. Fails if the leader has no MQTT listener.
     async fn leader_state(&mut self) -> Result<(Arc<Persistent>, Arc<dyn Adapter>), Refusal> {
         let persistent = Arc::clone(&self.linked_client().ok_or(Refusal::NotSupported)?.persistent);
-        let mut adapter = persistent.adapter.subscribe();
+        let mut adapter = persistent.common.adapter.subscribe();
         let _ = tokio::time::timeout(ADAPTER_TIMEOUT, adapter.wait_for(Option::is_some)).await;
         let adapter = adapter.borrow().as_ref().map(Weak::upgrade);
         match adapter {
@@ -407,7 +425,10 @@ impl Session {
             && let Ok(wills) = persistent.wills().await
             && let Some(stored) = if will.is_some() { will } else { wills.read(id).await }
         {
-            adapter.leave_will(LeftWill { id, stored, principal, id_guard, is_outage });
+            adapter.leave_will(
+                persistent.namespace(),
+                LeftWill { id, stored, principal, id_guard, is_outage },
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The state of MQTT clients that outlives their connections: sessions, retained messages, wills
 //! and the ownership of client IDs.
 //!
-//! All of it is stored as messages in internal queues of the namespace `/`, whose names begin with
+//! All of it is stored as messages in internal queues of its namespace, whose names begin with
 //! `$mqtt/`. Clients cannot create such names, and role patterns such as `#` do not reach them.
 //! Session records and wills are written even during an alarm, so that consumers can connect and
 //! drain the broker.
@@ -27,6 +27,8 @@ mod wills;
 
 use crate::delivery::client_info::Client;
 use client_ids::report_foreign_id;
+use parking_lot::Mutex;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -53,20 +55,28 @@ pub use wills::{StoredWill, WillDue, WillId, Wills};
 /// The user name of the sessions that write retained messages and wills.
 const WRITER: &str = "mqtt";
 
-/// Opens an unrestricted internal session under a user name.
-type OpenSession = dyn Fn(&str) -> Result<EmbeddedSession, Refusal> + Send + Sync;
+/// Opens an unrestricted internal session in a namespace, under a user name.
+type OpenSession = dyn Fn(&str, &str) -> Result<EmbeddedSession, Refusal> + Send + Sync;
 
-/// The MQTT state of a broker. Each part is loaded on first use.
+/// What the MQTT state of all namespaces has in common.
+struct Common {
+    open_session: Box<OpenSession>,
+    limits: OnceLock<SessionLimits>,
+    /// Set once the adapter has recovered the wills.
+    adapter: watch::Sender<Option<Weak<dyn Adapter>>>,
+}
+
+/// The MQTT state of one namespace. Each part is loaded on first use.
 pub struct Persistent {
     shard: Arc<Shard>,
-    open_session: Box<OpenSession>,
+    namespace: String,
+    common: Arc<Common>,
+    /// The state of `/` holds that of the other namespaces.
+    others: Mutex<HashMap<String, Arc<Self>>>,
     client_ids: Arc<ClientIds>,
     retained: OnceCell<Arc<Retained>>,
     wills: OnceCell<Wills>,
     groups: OnceCell<Arc<Groups>>,
-    limits: OnceLock<SessionLimits>,
-    /// Set once the adapter has recovered the wills.
-    adapter: watch::Sender<Option<Weak<dyn Adapter>>>,
     /// The engine time at which the `$SYS` topics are due.
     sys_due_ms: AtomicU64,
 }
@@ -102,18 +112,76 @@ pub struct SessionTotals {
 
 impl Persistent {
     pub(crate) fn new(shard: &Arc<Shard>, open_session: Box<OpenSession>) -> Self {
-        let (shard, client_ids) = (Arc::clone(shard), Arc::default());
+        let common =
+            Common { open_session, limits: OnceLock::new(), adapter: watch::Sender::new(None) };
+        Self::empty(shard, "/", Arc::new(common))
+    }
+
+    fn empty(shard: &Arc<Shard>, namespace: &str, common: Arc<Common>) -> Self {
         Self {
-            shard,
-            open_session,
-            client_ids,
+            shard: Arc::clone(shard),
+            namespace: namespace.to_owned(),
+            common,
+            others: Mutex::default(),
+            client_ids: Arc::default(),
             retained: OnceCell::new(),
             wills: OnceCell::new(),
             groups: OnceCell::new(),
-            limits: OnceLock::new(),
-            adapter: watch::Sender::new(None),
             sys_due_ms: AtomicU64::new(0),
         }
+    }
+
+    /// Returns the state of any namespace, given that of `/`.
+    pub(crate) fn of(self: &Arc<Self>, namespace: &str) -> Arc<Self> {
+        if namespace == self.namespace {
+            return Arc::clone(self);
+        }
+        let mut others = self.others.lock();
+        if others.len() == others.capacity() && !others.contains_key(namespace) {
+            // A client can name a namespace that does not exist.
+            others.retain(|name, it| {
+                Arc::strong_count(it) > 1
+                    || self.shard.lock().engine.namespace_state(name).is_some()
+            });
+        }
+        let new = || Arc::new(Self::empty(&self.shard, namespace, Arc::clone(&self.common)));
+        Arc::clone(others.entry(namespace.to_owned()).or_insert_with(new))
+    }
+
+    /// Returns the name of the namespace.
+    pub fn namespace(&self) -> &str {
+        &self.namespace
+    }
+
+    /// Returns `/` and the other namespaces that have MQTT state.
+    pub fn namespaces(&self) -> BTreeSet<String> {
+        let all = self.shard.lock().engine.all_queues().into_iter();
+        let internal = all.filter(|(_, name, _)| is_internal(name.as_str()));
+        internal.map(|(namespace, ..)| namespace.to_string()).chain(["/".to_owned()]).collect()
+    }
+
+    /// Deletes the sessions, wills and retained messages.
+    async fn delete_all(&self) -> Result<(), Refusal> {
+        let (mut writer, queues) =
+            (self.open_session(WRITER)?, self.shard.lock().engine.queues_in(&self.namespace));
+        for name in queues.iter().map(|(name, ..)| name.as_str()).filter(|it| is_internal(it)) {
+            writer.session().grant_queues(&[name]);
+            match writer
+                .session()
+                .change(Topology::DeleteQueue { name, if_empty: false, if_unused: false })
+                .await
+            {
+                // A session that is ending deletes its own queues.
+                Err(Refusal::NoSuchQueue | Refusal::QueueExclusive) => {}
+                deleted => deleted?,
+            }
+        }
+        self.retained.get().inspect(|it| it.forget_all());
+        Ok(())
+    }
+
+    fn open_session(&self, user: &str) -> Result<EmbeddedSession, Refusal> {
+        (self.common.open_session)(&self.namespace, user)
     }
 
     /// Returns the clock for the remaining expiry of a message.
@@ -134,7 +202,7 @@ impl Persistent {
     ) -> Result<ClientIdGuard, Refusal> {
         let taken = self.client_ids.take(&client.id, user).await;
         if matches!(taken, Err(Refusal::NotAllowed)) {
-            report_foreign_id(&self.shard, client, user);
+            report_foreign_id(&self.shard, client, (user, &self.namespace));
         }
         taken
     }
@@ -157,18 +225,18 @@ impl Persistent {
         &self,
         queue_of: fn(&str) -> Option<String>,
     ) -> Result<&Arc<Groups>, Refusal> {
-        let load = async || Groups::load((self.open_session)(WRITER)?, queue_of).await;
+        let load = async || Groups::load(self.open_session(WRITER)?, queue_of).await;
         self.groups.get_or_try_init(load).await
     }
 
     /// Sets the limits of sessions. Call it before the MQTT listener starts, and only once.
     pub fn set_session_limits(&self, limits: SessionLimits) {
-        let _ = self.limits.set(limits);
+        let _ = self.common.limits.set(limits);
     }
 
     /// Returns the limits of sessions.
     pub fn session_limits(&self) -> SessionLimits {
-        self.limits.get().copied().unwrap_or_default()
+        self.common.limits.get().copied().unwrap_or_default()
     }
 
     /// Applies the limit on the session expiry to the stored sessions, whose clients may never
@@ -177,8 +245,9 @@ impl Persistent {
         let Some(max_ms) = session::expires_ms(self.session_limits().expiry_max_s) else {
             return Ok(());
         };
-        let mut writer = (self.open_session)(WRITER)?;
-        let (writer, queues) = (writer.session(), self.shard.lock().engine.queues());
+        let mut writer = self.open_session(WRITER)?;
+        let (writer, queues) =
+            (writer.session(), self.shard.lock().engine.queues_in(&self.namespace));
         for name in queues.iter().map(|(name, ..)| name.as_str()) {
             if !name.starts_with(internal::SESSION) && !name.starts_with(internal::STATE) {
                 continue;
@@ -197,7 +266,7 @@ impl Persistent {
 
     /// Returns a session that can change a client's state after its connection has ended.
     pub fn writer_for(&self, state: &ClientState) -> Result<EmbeddedSession, Refusal> {
-        let mut writer = (self.open_session)(WRITER)?;
+        let mut writer = self.open_session(WRITER)?;
         writer.session().grant_queues(&[state.queue(), state.state_queue()]);
         Ok(writer)
     }
@@ -205,7 +274,7 @@ impl Persistent {
     /// Adds up the sessions. This looks at every queue.
     pub fn session_totals(&self) -> SessionTotals {
         let mut totals = SessionTotals::default();
-        let queues = self.shard.lock().engine.queues();
+        let queues = self.shard.lock().engine.queues_in(&self.namespace);
         for (name, _, counts) in queues {
             totals.persistent += u64::from(name.as_str().starts_with(internal::STATE));
             if name.as_str().starts_with(internal::SESSION) {
@@ -217,7 +286,7 @@ impl Persistent {
     }
 
     fn writer(&self, queue: &str) -> Result<EmbeddedSession, Refusal> {
-        let mut writer = (self.open_session)(WRITER)?;
+        let mut writer = self.open_session(WRITER)?;
         writer.session().grant_queues(&[queue]);
         Ok(writer)
     }

@@ -160,6 +160,12 @@ impl Retained {
         Ok(retained)
     }
 
+    /// Removes all messages from memory, after their queue has been deleted.
+    pub(super) fn forget_all(&self) {
+        let mut topics = self.topics.write();
+        *topics = Topics { version: topics.version, ..Topics::default() };
+    }
+
     /// Publishes one message as [`Session::publish_mqtt`] does, and retains it if it is accepted.
     /// An empty payload deletes the topic's retained message. The change is on disk after the
     /// caller's next [`Session::sync_settles`].

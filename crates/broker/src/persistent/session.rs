@@ -190,7 +190,11 @@ impl ClientState {
         if exists == [true; 2] {
             state.load(session).await?;
             if state.owner.as_ref().is_some_and(|(owner, _)| !owner.is_empty() && *owner != user) {
-                report_foreign_id(&session.shard, &session.outbox.client, &user);
+                report_foreign_id(
+                    &session.shard,
+                    &session.outbox.client,
+                    (&user, &session.reporter.party.namespace),
+                );
                 return Err(Refusal::NotAllowed);
             }
         }

@@ -5,7 +5,6 @@ use crate::delivery::outlet::Discard;
 use crate::limits::SHARD;
 use crate::session::Session;
 use crate::shard::Shard;
-use crate::stats::losses::Reporter;
 use courant_engine::{Presence, Principal, Refusal};
 use std::sync::{Arc, Weak};
 
@@ -25,6 +24,12 @@ impl Session {
             let mut state = shard.lock_intact()?;
             let (principal, _, namespace) =
                 state.engine.principal_of(self.id).ok_or(Refusal::Closing)?;
+            let mut reporter = self.reporter.clone();
+            if let Some(other) = &other {
+                let party = Arc::make_mut(&mut reporter.party);
+                party.credential =
+                    format!("chosen by {}", std::mem::replace(&mut party.user, other.name.clone()));
+            }
             let id = state.engine.attach_as(
                 namespace.as_str(),
                 other.unwrap_or(principal),
@@ -33,7 +38,7 @@ impl Session {
             let outbox = Outbox::new(SHARD, outlet, alarms, self.outbox.new_share(), now_ms);
             outbox.belongs_to(Arc::downgrade(shard) as Weak<Shard>, id);
             state.join(id, Arc::clone(&outbox));
-            let reporter = Reporter { last: state.engine.last_denial(id), ..self.reporter.clone() };
+            reporter.last = state.engine.last_denial(id);
             let _ = outbox.reporter.set(reporter.clone());
             (id, reporter, outbox)
         };

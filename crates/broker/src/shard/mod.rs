@@ -81,6 +81,8 @@ pub(crate) struct Shard {
     pub(crate) components: Components,
     pub(crate) pushes: Registry,
     pub(crate) users: users::Users,
+    /// The broker's `Persistent`, which is in a higher layer.
+    pub(crate) mqtt_state: OnceLock<std::sync::Weak<dyn std::any::Any + Send + Sync>>,
     pub(crate) memory_bounds: MemoryBounds,
     pub(crate) pools: Arc<Pools>,
     /// How long publishers wait for a live subscriber that lags.
@@ -155,6 +157,7 @@ impl Shard {
             components: Components::default(),
             pushes: Registry::default(),
             users: users::Users::default(),
+            mqtt_state: OnceLock::new(),
             memory_bounds: MemoryBounds::default(),
             pools: Arc::default(),
             live_wait_ms: AtomicU64::new(LIVE_WAIT_MS),

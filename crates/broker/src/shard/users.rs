@@ -76,9 +76,11 @@ impl Shard {
             }
             None => Refusal::AccessRevoked,
         };
-        if let Some(outbox) = change(self, session, &Arc::new(before.stripped())) {
+        // The error comes first. A client that is told of canceled subscriptions would not restore
+        // them after it has reconnected with a new token.
+        outbox.close(refusal);
+        if change(self, session, &Arc::new(before.stripped())).is_some() {
             self.lock().engine.set_stalled(session, true);
-            outbox.close(refusal);
             outbox.flush();
             revoked.closed += 1;
         }

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use crate::connection::link::Link;
-use crate::error::{ConnectError, LEADER_CHANGED, LOCKED_OUT, NO_LEADER};
+use crate::error::{ConnectError, LEADER_CHANGED, LOCKED_OUT, LOGIN_UNAVAILABLE, NO_LEADER};
 use crate::limits::{NEXT_ADDRESS_AFTER, PAUSE_MIN};
 use crate::options::Options;
 
@@ -25,8 +25,9 @@ pub(crate) async fn connect(options: &Arc<Options>) -> Result<Link, ConnectError
             Ok(link) => return Ok(link),
             Err(error) => error,
         };
-        let is_retried =
-            error.refusal().is_some_and(|it| matches!(it.number, NO_LEADER | LEADER_CHANGED));
+        let is_retried = error
+            .refusal()
+            .is_some_and(|it| matches!(it.number, NO_LEADER | LEADER_CHANGED | LOGIN_UNAVAILABLE));
         if !is_retried || started.elapsed() >= options.timeouts.leader {
             return Err(error);
         }

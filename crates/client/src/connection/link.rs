@@ -94,7 +94,7 @@ impl Link {
             can_keep: false,
             knows_workers: false,
         };
-        request::connect(&mut link.out, CONNECT_REQ, &options.json(is_legacy));
+        request::connect(&mut link.out, CONNECT_REQ, &options.json(is_legacy).await?);
         loop {
             link.turn().await.map_err(|lost| match lost {
                 Lost::Io(error) => ConnectError::Io(error),

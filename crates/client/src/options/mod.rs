@@ -5,7 +5,10 @@ mod environment;
 mod listen;
 mod url;
 
+use std::io;
+use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::str::FromStr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -34,6 +37,7 @@ pub struct Options {
     /// The result of the last successful read of the TLS files.
     pub(crate) last_tls: Arc<Mutex<Option<Arc<rustls::ClientConfig>>>>,
     login: Option<Login>,
+    token_source: Option<TokenSource>,
     namespace: Option<String>,
     client_id: Option<String>,
     pub(crate) window: WindowSize,
@@ -86,6 +90,18 @@ impl std::fmt::Debug for Login {
     }
 }
 
+type NextToken = Pin<Box<dyn Future<Output = io::Result<String>> + Send>>;
+
+/// The function of [`Options::token_source`].
+#[derive(Clone)]
+struct TokenSource(Arc<AssertUnwindSafe<Box<dyn Fn() -> NextToken + Send + Sync>>>);
+
+impl std::fmt::Debug for TokenSource {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("TokenSource(..)")
+    }
+}
+
 /// TLS options.
 #[derive(Clone, Debug, Default)]
 pub struct Tls {
@@ -122,6 +138,7 @@ impl Options {
             identity: None,
             last_tls: Arc::default(),
             login: None,
+            token_source: None,
             namespace: None,
             client_id: None,
             window: WindowSize::default(),
@@ -195,6 +212,19 @@ impl Options {
     #[must_use]
     pub fn login(mut self, login: Login) -> Self {
         self.login = Some(login);
+        self
+    }
+
+    /// Logs in with the token that `source` returns, in place of [`Self::login`]. It is called for
+    /// every connection, so the client reconnects with a new token when a JWT expires. An error
+    /// counts as a failed connection.
+    #[must_use]
+    pub fn token_source<F: Future<Output = io::Result<String>> + Send + 'static>(
+        mut self,
+        source: impl Fn() -> F + Send + Sync + 'static,
+    ) -> Self {
+        let source = Box::new(move || Box::pin(source()) as NextToken);
+        self.token_source = Some(TokenSource(Arc::new(AssertUnwindSafe(source))));
         self
     }
 
@@ -285,12 +315,20 @@ impl Options {
 
     /// Returns the JSON object for the CONNECT frame. `is_legacy` omits the fields that a broker
     /// without the feature list rejects.
-    pub(crate) fn json(&self, is_legacy: bool) -> Vec<u8> {
+    pub(crate) async fn json(&self, is_legacy: bool) -> io::Result<Vec<u8>> {
+        // The client reports an error of this kind, unlike one of the network.
+        let failed = |error| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("cannot get a token: {error}"))
+        };
+        let login = match &self.token_source {
+            Some(TokenSource(source)) => Some(Login::Token((source.0)().await.map_err(failed)?)),
+            None => self.login.clone(),
+        };
         let mut object = Map::new();
         let mut set = |key: &str, value: &str| {
             object.insert(key.to_owned(), Value::from(value));
         };
-        match &self.login {
+        match &login {
             Some(Login::Password { user, password }) => {
                 set("user", user);
                 set("password", password);
@@ -313,7 +351,7 @@ impl Options {
                 object.insert("idle_ms".to_owned(), milliseconds(idle).into());
             }
         }
-        Value::Object(object).to_string().into_bytes()
+        Ok(Value::Object(object).to_string().into_bytes())
     }
 }
 

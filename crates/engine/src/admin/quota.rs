@@ -43,9 +43,14 @@ impl Engine {
     pub(crate) fn room_for_queue(&self, namespace: NamespaceId) -> Result<(), Refusal> {
         let Usage { quotas, queues, .. } = &self.volatile.usage;
         let (there, pending) = (queues.of(&namespace), &self.volatile.pending.queues);
-        within(quotas.queues_per_namespace_max, there, pending.len(), || {
-            count_of(pending, namespace)
-        })
+        let own =
+            self.durable.namespaces.get(&namespace).and_then(|it| it.state.limit("max-queues"));
+        within(
+            quotas.queues_per_namespace_max.min(own.unwrap_or(usize::MAX)),
+            there,
+            pending.len(),
+            || count_of(pending, namespace),
+        )
     }
 
     /// Returns true if one exchange more may be in a namespace.

@@ -42,10 +42,18 @@ pub fn split_label(label: &[u8]) -> (&[u8], Option<&[u8]>) {
 /// The state of a namespace, apart from its contents.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct NamespaceState {
-    /// A JSON object that only the adapters interpret.
+    /// A JSON object. The engine reads only its `limits`.
     pub metadata: Option<String>,
     /// A deleted namespace is hidden from clients, and keeps its ID until it is declared again.
     pub is_deleted: bool,
+}
+
+impl NamespaceState {
+    /// Returns `max-connections` or `max-queues`. A negative value is no limit.
+    pub(crate) fn limit(&self, name: &str) -> Option<usize> {
+        let metadata: serde_json::Value = serde_json::from_str(self.metadata.as_ref()?).ok()?;
+        metadata["limits"][name].as_u64()?.try_into().ok()
+    }
 }
 
 /// A change to one of these definitions.

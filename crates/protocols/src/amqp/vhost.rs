@@ -6,6 +6,8 @@ use serde_json::{Map, Value, json};
 use super::arguments::{parsed, stored};
 
 const DEFAULT_TYPE: &str = "default_queue_type";
+/// The key of the limits, which the engine applies. A declaration cannot change them.
+pub(crate) const LIMITS: &str = "limits";
 
 /// Returns the metadata of the session's virtual host. Empty values are omitted.
 pub(crate) fn metadata(session: &Session) -> Map<String, Value> {
@@ -33,7 +35,7 @@ pub fn vhost_metadata(fields: &Map<String, Value>) -> Map<String, Value> {
         let value = fields.get(key).filter(|it| !empty.contains(it));
         all.extend(value.map(|value| (name.to_owned(), value.clone())));
     }
-    all.retain(|_, value| !empty.contains(value));
+    all.retain(|key, value| key != LIMITS && !empty.contains(value));
     if let Some(Value::String(tags)) = all.get("tags") {
         all["tags"] = tags.split(',').map(str::trim).collect();
     }
@@ -60,8 +62,10 @@ pub(crate) async fn declare(
     }
     let has_effect = defaults_to_quorum(&new);
     let declared = session.declare_namespace_with(name, |old| {
-        if let Some(kind) = parsed(old).remove(DEFAULT_TYPE) {
-            new.entry(DEFAULT_TYPE).or_insert(kind);
+        for (key, value) in
+            parsed(old).into_iter().filter(|it| it.0 == DEFAULT_TYPE || it.0 == LIMITS)
+        {
+            new.entry(key).or_insert(value);
         }
         (!new.is_empty()).then(|| Value::Object(new).to_string())
     });

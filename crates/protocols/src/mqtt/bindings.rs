@@ -10,7 +10,6 @@ use std::sync::Arc;
 use courant::{ALL_TOPICS, BindTo, Name, Refusal, Topology};
 
 use super::handler::Handler;
-use super::handshake::NAMESPACE;
 use super::problem::Problem;
 use super::subscribe::Way;
 use super::topic::{binds, filter_of, key_of};
@@ -34,7 +33,8 @@ impl Handler {
             self.session.routed().allow_hearing(ALL_TOPICS, key_of(filter).as_bytes()).await?;
             return Err(Refusal::NotAllowed);
         } else if parts.is_some() {
-            let namespace = Name::new(NAMESPACE.as_bytes()).map_err(|_| Refusal::BadName)?;
+            let namespace = Name::new(self.door.state().namespace().as_bytes())
+                .map_err(|_| Refusal::BadName)?;
             let deliveries = Arc::clone(&self.deliveries);
             self.session.check_topics_on_delivery(move |user| {
                 let mut state = deliveries.lock();

@@ -20,7 +20,7 @@ use courant::access::ListenerKind;
 use courant::limits::CREDIT_MAX;
 use courant::mode::{OnAlarm, PublishMode};
 use courant::persistent::FOREVER;
-use courant::{Client, Credentials, Principal, Refusal, Refused};
+use courant::{Client, Credentials, Name, Principal, Refusal, Refused};
 use courant_wire::mqtt::packet::{self, Read};
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::{Connect, PacketKind, Value, Version, WireError, reason, reply};
@@ -31,8 +31,6 @@ use std::time::Duration;
 
 /// Bytes of a CONNECT: each of its fields may have 64 KiB, and few have.
 const CONNECT_BYTES_MAX: usize = 256 << 10;
-/// The namespace of clients.
-pub(super) const NAMESPACE: &str = "/";
 /// The longest client ID, in bytes. It is stored with every message that the client publishes.
 const CLIENT_ID_BYTES_MAX: usize = 4096;
 /// Messages that may be on their way to a client that does not say how many: small devices have
@@ -56,7 +54,7 @@ pub(super) async fn accept(
 ) -> Option<Connected> {
     let deadline = ahead(door.door.handshake_within);
     let log = &door.door.gate.log;
-    let (mut reader, writer) = match secure(stream, source, deadline, &door.door).await {
+    let (mut reader, writer) = match secure(stream, source, deadline, &*door.door).await {
         Ok(halves) => halves,
         Err(insecure) => {
             if let Some(Insecure { refused, .. }) = insecure {
@@ -66,7 +64,7 @@ pub(super) async fn accept(
         }
     };
     let writer = Arc::new(writer);
-    let connected = within(deadline, &door.door, async {
+    let connected = within(deadline, &*door.door, async {
         let Some(size) = listen(&mut reader, carry).await? else { return Ok(None) };
         let Read::Packet(packet) = read_first(carry) else {
             return Ok(None);
@@ -235,7 +233,21 @@ async fn open(
     (connect, agreed): (&Connect<'_>, Agreed),
     (source, writer): (IpAddr, &Arc<Writer>),
 ) -> Result<Handler, Problem> {
-    let principal = log_in(door, connect, (source, writer)).await?;
+    // As in `RabbitMQ`, the name `NAMESPACE:USER` selects a namespace, unless a user has that name.
+    let split = connect.user.and_then(|it| it.rsplit_once(':')).filter(|(it, _)| !it.is_empty());
+    let broker = &door.door.gate.broker;
+    let split = split.filter(|_| connect.user.and_then(|it| broker.principal(it)).is_none());
+    let (namespace, user) =
+        split.map_or(("/", connect.user), |(namespace, it)| (namespace, Some(it)));
+    let principal = log_in(door, (user, connect), (source, writer)).await;
+    // A node that has only just loaded its users may have split a name that it should have kept.
+    let is_whole = || split.is_some() && connect.user.and_then(|it| broker.principal(it)).is_some();
+    let principal =
+        principal.map_err(|it| if is_whole() { Refusal::LoginUnavailable.into() } else { it })?;
+    // Some clients send any name with a JWT, also one with a colon.
+    let is_name = principal.beyond_jwt().is_some() && !principal.may_enter(namespace);
+    let namespace = if is_name { "/" } else { namespace };
+    let door = &door.of(namespace);
     let client_id = client_id(door, connect)?;
     let limits = door.state().session_limits();
     let expiry_s = requested_expiry(connect).min(limits.expiry_max_s);
@@ -256,11 +268,12 @@ async fn open(
     let outlet = MqttOutlet::new(
         Arc::clone(writer),
         Arc::clone(&deliveries),
-        (client, &principal),
+        (client, &principal, Name::new(namespace.as_bytes()).map_err(|_| Refusal::BadName)?),
         agreed.clone(),
     );
-    let session = door.door.gate.broker.admit(NAMESPACE, &principal, Box::new(outlet)).await;
-    let mut session = session.map_err(|refusal| not_admitted(refusal, &principal.name))?;
+    let session = broker.admit(namespace, &principal, Box::new(outlet)).await;
+    let mut session =
+        session.map_err(|refusal| not_admitted(refusal, &principal.name, namespace))?;
     *session.publish_mode_mut() = publish_mode();
     let _ = deliveries.reporter.set(session.reporter().clone());
     let lifetime = (expiry_s, limits.max_length);
@@ -310,7 +323,7 @@ fn receive_maximum(connect: &Connect<'_>, version: Version) -> u32 {
 
 async fn log_in(
     door: &MqttDoor,
-    connect: &Connect<'_>,
+    (user, connect): (Option<&str>, &Connect<'_>),
     (source, writer): (IpAddr, &Writer),
 ) -> Result<Arc<Principal>, Problem> {
     if connect.properties.has(id::AUTH_METHOD) {
@@ -322,7 +335,7 @@ async fn log_in(
     let password = connect.password.unwrap_or_default();
     let password = std::str::from_utf8(password).map_err(|_| Refusal::BadCredentials)?;
     let certified = writer.certified();
-    let credentials = match (connect.user, certified.as_deref()) {
+    let credentials = match (user, certified.as_deref()) {
         (None, None) => Credentials::None,
         (user, Some(name)) if user.is_none_or(|user| user == name) => {
             Credentials::Certificate(name)
@@ -330,7 +343,7 @@ async fn log_in(
         (user, _) => Credentials::Password { user: user.unwrap_or_default(), password },
     };
     if certified.is_none()
-        && connect.user.is_none_or(str::is_empty)
+        && user.is_none_or(str::is_empty)
         && password.is_empty()
         && let Some(listener) = writer.anonymous_listener(ListenerKind::Mqtt)
         && let Some(user) = door.door.gate.anonymous_user(listener, source)
@@ -359,13 +372,13 @@ fn client_id(door: &MqttDoor, connect: &Connect<'_>) -> Result<String, Problem> 
     Ok(client_id.to_owned())
 }
 
-/// Explains a denial of the namespace, which an MQTT client cannot choose.
-fn not_admitted(refusal: Refusal, user: &str) -> Problem {
+/// Explains a denial of the namespace.
+fn not_admitted(refusal: Refusal, user: &str, namespace: &str) -> Problem {
     let mut problem = Problem::from(refusal);
     if refusal == Refusal::NotAllowed {
         problem.text = format!(
-            "cannot use namespace {NAMESPACE:?}, which MQTT clients use: user {user:?} has no \
-             permission in it. Give the user a role for this namespace."
+            "cannot use namespace {namespace:?}: user {user:?} has no permission in it. Give the user \
+             a role for it, or select another one with the user name NAMESPACE:USER."
         );
     }
     problem

@@ -37,8 +37,10 @@ use crate::net::input::Input;
 use crate::net::options::NativeOptions;
 use crate::net::socket::Stream;
 use crate::net::source::CountedConnection;
-use courant::persistent::{Adapter, LeftWill};
+use courant::persistent::{Adapter, LeftWill, Persistent};
 use courant::{Broker, Refused};
+use parking_lot::Mutex;
+use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -62,10 +64,13 @@ impl Default for MqttOptions {
     }
 }
 
-/// What all connections share.
+/// What the connections of one namespace share.
 #[derive(Debug)]
 struct MqttDoor {
-    door: Door,
+    door: Arc<Door>,
+    state: Arc<Persistent>,
+    /// The one for `/` accepts all connections, and knows those of the other namespaces.
+    others: Mutex<HashMap<String, Weak<Self>>>,
     /// Limits how many wills are published at a time, because a network failure causes very many.
     will_turns: tokio::sync::Semaphore,
     sys: Sys,
@@ -79,14 +84,35 @@ impl Adapter for MqttDoor {
         if self.is_sharded { share::sharded_queue_of } else { share::queue_of }
     }
 
-    fn leave_will(self: Arc<Self>, left: LeftWill) {
-        will::Will::leave(&self, left);
+    fn leave_will(self: Arc<Self>, namespace: &str, left: LeftWill) {
+        will::Will::leave(&self.of(namespace), left);
     }
 }
 
 impl MqttDoor {
-    fn state(&self) -> &courant::persistent::Persistent {
-        self.door.gate.broker.persistent()
+    fn new(door: Arc<Door>, namespace: &str) -> Arc<Self> {
+        let (broker, will_turns) = (&door.gate.broker, tokio::sync::Semaphore::new(16));
+        let (state, others, sys) =
+            (broker.persistent_in(namespace), Mutex::default(), Sys::default());
+        let last_id = AtomicU64::new(RandomState::new().hash_one(0) % 1_000_000);
+        let is_sharded = broker.partition().is_some_and(|(_, count)| count > 1);
+        Arc::new(Self { door, state, others, will_turns, sys, last_id, is_sharded })
+    }
+
+    /// Returns the one for any namespace, given the one for `/`.
+    fn of(self: &Arc<Self>, namespace: &str) -> Arc<Self> {
+        let mut others = self.others.lock();
+        let known = others.get(namespace).and_then(Weak::upgrade);
+        known.or_else(|| (namespace == "/").then(|| Arc::clone(self))).unwrap_or_else(|| {
+            let new = Self::new(Arc::clone(&self.door), namespace);
+            others.retain(|_, it| it.strong_count() > 0);
+            others.insert(namespace.to_owned(), Arc::downgrade(&new));
+            new
+        })
+    }
+
+    fn state(&self) -> &Persistent {
+        &self.state
     }
 
     /// An id for a client that has none: no other has it now.
@@ -153,25 +179,28 @@ pub async fn listen(broker: Broker, options: MqttOptions) -> io::Result<Listenin
 /// Returns the adapter that serves a listener's connections. This publishes the stored wills, so it
 /// must run once per broker.
 pub(crate) async fn adapter(door: Door) -> Arc<dyn Serve> {
-    let will_turns = tokio::sync::Semaphore::new(16);
-    let last_id = AtomicU64::new(RandomState::new().hash_one(0) % 1_000_000);
-    let is_sharded = door.gate.broker.partition().is_some_and(|(_, count)| count > 1);
-    let door = Arc::new(MqttDoor { door, will_turns, sys: Sys::default(), last_id, is_sharded });
+    let door = MqttDoor::new(Arc::new(door), "/");
     if door.door.gate.broker.is_home() {
         return door;
     }
+    for namespace in door.state().namespaces() {
+        recover(door.of(&namespace)).await;
+    }
+    door.state().set_adapter(Arc::downgrade(&door) as Weak<MqttDoor>);
+    door
+}
+
+/// Publishes the stored wills of a namespace, and starts to update the lifetimes of its sessions.
+async fn recover(door: Arc<MqttDoor>) {
     if let Err(refusal) = will::recover(&door).await {
         tracing::warn!(
             error = %refusal,
             "cannot recover stored wills, so they are not published until the next start"
         );
     }
-    door.state().set_adapter(Arc::downgrade(&door) as Weak<MqttDoor>);
-    let background = Arc::clone(&door);
     crate::task::spawn(async move {
-        let state = background.state();
-        let groups = state.groups(background.group_queues()).await.map(drop);
-        if let Err(refusal) = groups.and(state.limit_session_expiry().await)
+        let groups = door.state().groups(door.group_queues()).await.map(drop);
+        if let Err(refusal) = groups.and(door.state().limit_session_expiry().await)
             && !refusal.is_shutdown()
         {
             tracing::warn!(
@@ -180,5 +209,4 @@ pub(crate) async fn adapter(door: Door) -> Arc<dyn Serve> {
             );
         }
     });
-    door
 }

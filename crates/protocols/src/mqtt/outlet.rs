@@ -115,6 +115,7 @@ pub(super) struct MqttOutlet {
     client: Client,
     /// The permissions of the user when the client connected.
     principal: Arc<Principal>,
+    namespace: Name,
     agreed: Agreed,
     topic: Vec<u8>,
     properties: Vec<u8>,
@@ -155,7 +156,7 @@ impl MqttOutlet {
     pub(super) fn new(
         socket: Arc<Writer>,
         deliveries: Arc<Deliveries>,
-        (client, principal): (Client, &Arc<Principal>),
+        (client, principal, namespace): (Client, &Arc<Principal>, Name),
         agreed: Agreed,
     ) -> Self {
         let principal = principal.of_client(&client.id);
@@ -166,6 +167,7 @@ impl MqttOutlet {
             deliveries,
             client,
             principal,
+            namespace,
             agreed,
             topic,
             properties,
@@ -247,8 +249,7 @@ impl MqttOutlet {
 
     fn may_receive(&self, state: &State, key: &[u8]) -> bool {
         let user = state.permissions.as_ref().map_or(&self.principal, |(user, _)| user);
-        Name::new(super::handshake::NAMESPACE.as_bytes())
-            .is_ok_and(|it| user.may_receive(&it, &String::from_utf8_lossy(key)))
+        user.may_receive(&self.namespace, &String::from_utf8_lossy(key))
     }
 
     /// Drops a message that this client cannot receive.

@@ -5,7 +5,6 @@
 
 use super::MqttDoor;
 use crate::clock::wall_ms;
-use crate::mqtt::handshake::NAMESPACE;
 use courant::Client;
 use courant::persistent::ClientCounts;
 use courant::{
@@ -129,5 +128,5 @@ pub(super) async fn values(door: &MqttDoor) -> Result<Vec<(&'static str, String)
 
 fn internal_session(door: &MqttDoor) -> Result<EmbeddedSession, Refusal> {
     let principal = Arc::new(Principal::unrestricted("mqtt"));
-    door.door.gate.broker.internal_session(NAMESPACE, &principal, Client::default())
+    door.door.gate.broker.internal_session(door.state().namespace(), &principal, Client::default())
 }

@@ -18,7 +18,6 @@ use courant_wire::mqtt::{self, Publish, Version};
 use tokio::sync::SemaphorePermit;
 
 use super::handler::{Handler, PACKET_BYTES_MAX};
-use super::handshake::NAMESPACE;
 use super::message::{PublishProperties, outgoing};
 use super::problem::Problem;
 use super::{MqttDoor, retained, shards, topic};
@@ -52,8 +51,11 @@ impl Will {
         if topic::is_bridge_state(name) {
             return Ok(());
         }
-        let mut session =
-            door.door.gate.broker.internal_session(NAMESPACE, principal, client.clone())?;
+        let mut session = door.door.gate.broker.internal_session(
+            door.state().namespace(),
+            principal,
+            client.clone(),
+        )?;
         let session = session.session();
         if topic::is_reserved(name) {
             session.reporter().denied(courant::Operation::Publish, name);
@@ -94,8 +96,9 @@ impl Will {
         let client =
             Client { id: self.stored.client_id.as_str().into(), door: "mqtt", ..Client::default() };
         let broker = &door.door.gate.broker;
-        let start =
-            |user: &Arc<Principal>| broker.internal_session(NAMESPACE, user, client.clone());
+        let start = |user: &Arc<Principal>| {
+            broker.internal_session(door.state().namespace(), user, client.clone())
+        };
         // The expiry of a JWT is an ordinary way to lose a connection.
         let late = principal.and_then(|it| it.beyond_jwt()).map(Arc::new);
         match principal.map(|it| start(it).or_else(|error| late.as_ref().map_or(Err(error), start)))

@@ -44,7 +44,7 @@ pub(super) fn complete(
     }
     built_in.retain(|role| access.users.iter().any(|user| user.roles.contains(&role.name)));
     if role == SHADOWED_ADMIN && access.users.len() > file_users {
-        let [admin, _] = RoleOptions::built_in();
+        let [admin, ..] = RoleOptions::built_in();
         built_in.push(RoleOptions { name: SHADOWED_ADMIN.to_owned(), ..admin });
     }
     let names = built_in.iter().map(|role| role.name.clone()).collect();

@@ -167,7 +167,7 @@ fn files_that_swell_or_nest_are_refused() {
     faults("a.toml", &format!("data = {deep}"));
     faults("a.yaml", &"- ".repeat(100_000));
     faults("a.yaml", &"? ".repeat(100_000));
-    let long = format!("data = \"{}\"", "x".repeat(2 << 20));
+    let long = format!("data = \"{}\"", "x".repeat(64 << 20));
     assert!(faults("a.toml", &long).contains("longer than"));
     let mut bomb = String::from("a: &a [x, x, x, x, x, x, x, x, x]\n");
     for (name, of) in [("b", "a"), ("c", "b"), ("d", "c"), ("e", "d"), ("f", "e"), ("g", "f")] {

@@ -71,7 +71,7 @@ fn its_data_needs_a_login_and_no_box_of_the_browser_opens() {
     let bearer = format!("Authorization: Bearer {token}");
     let ask = |path| broker.curl(&["-H", &bearer, path]).is(200);
     let me = json!({"user": "ann", "login": true, "namespace": "/", "namespaces": ["/"],
-        "may": ["inspect"], "may_all": ["inspect"], "sees_all": true});
+        "may": ["inspect"], "may_all": ["inspect"], "sees_all": true, "admin": false});
     assert_eq!(ask("/v1/me"), me);
     let users = ask("/v1/users");
     assert_eq!(

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::is_default;
 
@@ -17,6 +17,12 @@ impl fmt::Debug for Secret {
     }
 }
 
+/// Reads a field whose value must not appear in an error.
+fn unquoted<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<T, D::Error> {
+    let expected = "password and password_hash must be strings, and token_hashes a list of strings";
+    T::deserialize(input).map_err(|_| serde::de::Error::custom(expected))
+}
+
 /// The definition of a user. Omitted fields keep their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -26,10 +32,13 @@ pub struct NewUser {
     /// The user's name. A REST route takes it from the path.
     pub name: String,
     /// The new password. An empty one removes the password.
+    #[serde(deserialize_with = "unquoted")]
     pub password: Option<Secret>,
     /// The hash of the new password, as in a configuration file.
+    #[serde(deserialize_with = "unquoted")]
     pub password_hash: Option<Secret>,
     /// Replaces all tokens with those that have these hashes, as in a configuration file.
+    #[serde(deserialize_with = "unquoted")]
     pub token_hashes: Option<Vec<Secret>>,
     /// Replaces all roles.
     pub roles: Option<Vec<String>>,
@@ -102,6 +111,11 @@ pub struct NewToken {
     pub expires_in_ms: Option<u64>,
 }
 
+#[expect(clippy::unnecessary_wraps, reason = "serde needs the type of the field")]
+fn default_namespace() -> Option<String> {
+    Some("/".to_owned())
+}
+
 /// A role. Each permission is a list of name patterns.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -112,7 +126,9 @@ pub struct Role {
     pub name: String,
     /// `stored`, `config` or `built-in`. A request ignores it.
     pub source: String,
-    /// The namespace that the role applies to. If it is null, the role applies to all namespaces.
+    /// The namespace that the role applies to. The default is `/`. If it is null, the role applies
+    /// to all namespaces.
+    #[serde(default = "default_namespace")]
     pub namespace: Option<String>,
     /// The names that the role may publish to.
     pub publish: Vec<String>,

@@ -69,7 +69,10 @@ impl Links {
             Err(refusal) => {
                 if refusal == Refusal::TooManySessions && hello.protocol == "mqtt" {
                     // The client's next attempt then takes the place of its earlier connection.
-                    self.broker.persistent().client_ids().close(&hello.client_id, &hello.user);
+                    self.broker
+                        .persistent_in(&hello.namespace)
+                        .client_ids()
+                        .close(&hello.client_id, &hello.user);
                 }
                 let mut closed = Vec::new();
                 put_closed(&mut closed, refusal, false);
@@ -81,7 +84,7 @@ impl Links {
         if self.transient_queues == TransientQueues::Replicated {
             session.shard.lock().engine.log_transient_queues(session.id);
         }
-        let mqtt_client = Some(LinkedClient::boxed(self.broker.shared_persistent()));
+        let mqtt_client = Some(LinkedClient::boxed(self.broker.persistent_in(&hello.namespace)));
         let resumable = Resumable {
             home: self.home,
             link: id,

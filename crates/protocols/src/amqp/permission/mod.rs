@@ -18,7 +18,7 @@ const SHA256: &str = "rabbit_password_hashing_sha256";
 const HASH_BYTES: usize = 4 + 32;
 
 /// The tags that grant something, each with its built-in role.
-pub(crate) const TAGS: [(&str, &str); 3] =
+pub const TAGS: [(&str, &str); 3] =
     [("administrator", "admin"), ("monitoring", "monitor"), ("impersonator", "impersonator")];
 
 /// The name under which `RabbitMQ` checks permissions for the default exchange.

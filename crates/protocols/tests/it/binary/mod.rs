@@ -426,7 +426,7 @@ async fn who_does_not_begin_with_connect_is_closed() {
         (&b"\x04\0\0\0\x04\0\0\0\x09"[..], "REFUSED 0:0+0 108 Connection"),
         (b"\x05\0\0\0\x05\0\0\0\x09\x02", "REFUSED 0:0+0 110 Connection"),
         (b"\x05\0\0\0\x06\0\0\0\x09\x01{", "REFUSED 0:0+0 106 Connection"),
-        (b"\x05\0\0\x10\x01", "REFUSED 0:0+0 118 Connection"),
+        (b"\x05\0\0\x60\x01", "REFUSED 0:0+0 118 Connection"),
         (b"\x05\0\0\0\x04\0\0\0\x09", "REFUSED 0:0+0 117 Connection"),
         (b"\x05\0\0\0\x12\0\0\0\x09\x01{\"token\":\"x\"}", "REFUSED 9:0+0 3"),
     ] {

@@ -131,7 +131,7 @@ impl Rabbitmq {
                  add --namespace {argument}"
             ));
         }
-        let (configuration, without) = users::configuration(&definitions);
+        let (configuration, without) = users::configuration(&definitions, self.store);
         plan.left_out.extend(without);
         if let Some(file) = &self.users {
             if !self.dry_run {

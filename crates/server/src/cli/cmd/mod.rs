@@ -230,7 +230,7 @@ impl Command {
 fn print_done(json: bool, words: &[(&str, &str)]) -> anyhow::Result<()> {
     if json {
         let kind = |key| {
-            if matches!(key, "messages" | "count") { item::Kind::Count } else { item::Kind::Text }
+            if key == "messages" { item::Kind::Count } else { item::Kind::Text }
         };
         let members = words.iter().map(|(key, value)| (*key, item::json(kind(*key), value)));
         return print(&format!("{}\n", item::object(members)));

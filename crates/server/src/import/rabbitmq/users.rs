@@ -2,14 +2,15 @@
 
 use std::fmt::Write as _;
 
-use courant_protocols::amqp::permission::{password_hash, role, role_name};
+use courant_protocols::amqp::permission::{TAGS, password_hash, role, role_name};
 
 use super::definitions::{Definitions, User};
 use super::limits;
 use crate::import::output::{list, literal};
 
-/// Returns the configuration, and its differences from `RabbitMQ`.
-pub(crate) fn configuration(definitions: &Definitions) -> (String, Vec<String>) {
+/// Returns the configuration, and its differences from `RabbitMQ`. If the users are to be stored,
+/// they keep their tags, and the roles keep their expressions.
+pub(crate) fn configuration(definitions: &Definitions, is_stored: bool) -> (String, Vec<String>) {
     let (mut text, mut notes) = (String::new(), Vec::new());
     let (closed, permissions): (Vec<_>, Vec<_>) =
         definitions.permissions.iter().partition(|it| limits::is_closed(definitions, &it.vhost));
@@ -23,7 +24,7 @@ pub(crate) fn configuration(definitions: &Definitions) -> (String, Vec<String>) 
         let own = permissions.iter().filter(|permission| permission.user == user.name);
         let roles: Vec<_> =
             own.map(|permission| role_name(&permission.user, &permission.vhost)).collect();
-        write_user(user, &roles, &mut text, &mut notes);
+        write_user(user, roles, is_stored, &mut text, &mut notes);
     }
     for permission in permissions {
         let role = role(permission, &definitions.topic_permissions, &mut notes);
@@ -37,13 +38,25 @@ pub(crate) fn configuration(definitions: &Definitions) -> (String, Vec<String>) 
             list(&role.publish),
             consume = list(&role.consume),
         );
+        text.extend(
+            role.rabbitmq.filter(|_| is_stored).map(|it| format!("rabbitmq = {}\n", list(&it))),
+        );
     }
     text.push_str(&limits::section(definitions, &mut notes));
     (text, notes)
 }
 
 /// Appends a user, as a comment if the entry is incomplete or unsafe.
-fn write_user(user: &User, roles: &[String], text: &mut String, notes: &mut Vec<String>) {
+fn write_user(
+    user: &User,
+    mut roles: Vec<String>,
+    is_stored: bool,
+    text: &mut String,
+    notes: &mut Vec<String>,
+) {
+    let tags = tags_of(user);
+    let granted = TAGS.iter().filter(|(tag, _)| is_stored && tags.iter().any(|it| it == tag));
+    roles.extend(granted.map(|it| it.1.to_owned()));
     let (name, hash) = (&user.name, hash_of(user));
     let notes_before = notes.len();
     if hash.is_none() {
@@ -58,7 +71,7 @@ fn write_user(user: &User, roles: &[String], text: &mut String, notes: &mut Vec<
     if name == "guest" {
         notes.push(
             "user guest: RabbitMQ accepts it only from localhost by default, but Courant would \
-             accept it from anywhere. Uncomment it if you need it"
+             accept it from anywhere. It is left out unless you add it"
                 .to_owned(),
         );
     }
@@ -68,9 +81,11 @@ fn write_user(user: &User, roles: &[String], text: &mut String, notes: &mut Vec<
         "{mark}[[users]]\n{mark}name = {}\n{mark}password_hash = {}\n{mark}roles = {}\n",
         literal(name),
         literal(hash.as_deref().unwrap_or("…")),
-        list(roles)
+        list(&roles)
     );
-    if is_tagged(user) {
+    if is_stored {
+        let _ = writeln!(text, "{mark}tags = {}", list(&tags));
+    } else if !tags.is_empty() {
         notes.push(format!(
             "the tags of user {name}: only roles grant permissions. If the user \
                             needs access to all namespaces, add the built-in role admin or \
@@ -85,12 +100,10 @@ fn write_user(user: &User, roles: &[String], text: &mut String, notes: &mut Vec<
     }
 }
 
-fn is_tagged(user: &User) -> bool {
-    match &user.tags {
-        serde_json::Value::Array(tags) => !tags.is_empty(),
-        serde_json::Value::String(tags) => !tags.is_empty(),
-        _ => false,
-    }
+fn tags_of(user: &User) -> Vec<String> {
+    let list = user.tags.as_array().into_iter().flatten().filter_map(serde_json::Value::as_str);
+    let all = list.chain(user.tags.as_str().unwrap_or_default().split(',')).map(str::trim);
+    all.filter(|it| !it.is_empty()).map(str::to_owned).collect()
 }
 
 /// Returns the user's password hash in the format of the configuration.

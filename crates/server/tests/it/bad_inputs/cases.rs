@@ -81,7 +81,7 @@ fn before_connect() -> Vec<Case> {
         stranger("a web browser", "GET / HTTP/1.1\r\nHost: a\r\n\r\n", "ERR 1"),
         stranger("another protocol in text", "HELO example.org\n", "ERR 1"),
         stranger("high bytes before connect", b"\xfe\xff\xc0\xc1\n".as_slice(), "ERR 1"),
-        stranger("a line too long before connect", vec![b'a'; 5000], TOO_LONG),
+        stranger("a line too long before connect", vec![b'a'; 25_000], TOO_LONG),
         stranger("an endless line before connect", vec![b'a'; 300_000], TOO_LONG),
         stranger("a huge size before connect", "PUB queue:bad 16777216\n", "ERR 1|ERR 400"),
     ]

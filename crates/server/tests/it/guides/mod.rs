@@ -42,6 +42,11 @@ fn dashboard() {
 }
 
 #[test]
+fn single_sign_on() {
+    Page::read("docs/guides/single-sign-on.md").run();
+}
+
+#[test]
 fn embedding() {
     Page::read("docs/guides/embedding.md")
         .skip("cargo add --git URL courant")

@@ -12,6 +12,7 @@ mod error;
 mod exchanges;
 mod fields;
 mod health;
+mod limits;
 mod listing;
 mod messages;
 mod node;
@@ -24,7 +25,7 @@ mod vhosts;
 
 use std::sync::Arc;
 
-use axum::routing::{delete, get, post};
+use axum::routing::{delete, get, post, put};
 use axum::{Extension, Router};
 
 use crate::http::erased::erased;
@@ -115,9 +116,13 @@ fn broker() -> Router {
         .route("/api/extensions", get(erased!(node::nothing)))
         .route("/api/parameters", get(erased!(node::nothing)))
         .route("/api/global-parameters", get(erased!(node::nothing)))
-        .route("/api/vhost-limits", get(erased!(node::nothing)))
+        .route("/api/vhost-limits", get(erased!(limits::list)))
         .route("/api/user-limits", get(erased!(node::nothing)))
-        .route("/api/vhost-limits/{vhost}", get(erased!(vhosts::nothing)))
+        .route("/api/vhost-limits/{vhost}", get(erased!(limits::list)))
+        .route(
+            "/api/vhost-limits/{vhost}/{limit}",
+            put(erased!(limits::put)).delete(erased!(limits::delete)),
+        )
         .route("/api/user-limits/{user}", get(erased!(node::nothing)))
         .route("/api/parameters/{component}", get(erased!(node::nothing)))
         .route("/api/parameters/{component}/{vhost}", get(erased!(vhosts::nothing)))

@@ -62,9 +62,20 @@ async fn user(caller: &Caller, name: &str) -> Result<User, Problem> {
 }
 
 fn render(caller: &Caller, user: &User) -> Value {
-    let derived =
-        || caller.connection.gate.broker.principal(&user.name).map_or(&[][..], |it| tags(&it));
-    let tags = user.tags.as_ref().map_or_else(|| json!(derived()), |it| json!(it));
+    // A tool may send these tags back, so they must not grant more than the user has.
+    let is_held = |role: &str| user.roles.iter().any(|it| it == role);
+    let mut tags: Vec<_> = user.tags.iter().flatten().map(String::as_str).collect();
+    tags.retain(|tag| TAGS.iter().all(|it| it.0 != *tag || is_held(it.1)));
+    let implied = TAGS.into_iter().filter(|it| is_held(it.1) && !tags.contains(&it.0));
+    tags.extend(implied.map(|it| it.0).collect::<Vec<_>>());
+    if user.source != "stored" {
+        tags = caller
+            .connection
+            .gate
+            .broker
+            .principal(&user.name)
+            .map_or(tags, |it| self::tags(&it).into());
+    }
     json!({"name": user.name, "tags": tags, "limits": {}, "password_hash": "",
            "hashing_algorithm": "rabbit_password_hashing_sha256"})
 }

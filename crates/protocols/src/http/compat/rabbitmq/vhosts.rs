@@ -12,7 +12,7 @@ use super::error::declared;
 use super::fields::Fields;
 use super::listing::{Listing, Scope, all, merge};
 use super::queues::{self, Conditions, Totals};
-use super::{Answer, NODE, Reply, Status, connections, exchanges, users};
+use super::{Answer, NODE, Reply, Status, connections, exchanges, limits, users};
 use crate::amqp::vhost;
 use crate::http::caller::Caller;
 use crate::http::input::Path;
@@ -84,6 +84,9 @@ pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Status {
     }
     let mut session = found?;
     session.permit_namespace_deletion()?;
+    if vhost::metadata(&session).contains_key(vhost::LIMITS) {
+        limits::permit(&session)?;
+    }
     if name != "/" {
         users::clear_vhost(&caller, &name).await?;
     }
@@ -108,6 +111,7 @@ async fn remove(session: &mut Session, name: &str) -> Status {
         }
         // Clients may have declared their queues again in the meantime.
         empty(session).await?;
+        session.delete_mqtt_state().await?;
     }
     Ok(StatusCode::NO_CONTENT)
 }

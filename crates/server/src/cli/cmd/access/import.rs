@@ -7,8 +7,8 @@ use anyhow::{Context, bail};
 use courant_wire::admin::{NewUser, REQUEST_BYTES_MAX, Request, Role};
 
 use super::{CommonFlags, open};
-use crate::cli::cmd::print_done;
 use crate::cli::endpoint::Endpoint;
+use crate::cli::folder_report::{plural, print};
 use crate::cli::progress::Progress;
 use crate::encoding;
 
@@ -18,7 +18,12 @@ pub(super) async fn file(path: &Path, common: &CommonFlags) -> anyhow::Result<()
     let bytes = std::fs::read(path).with_context(cannot)?;
     let users = parse(encoding::text(&bytes).with_context(cannot)?).with_context(cannot)?;
     store(&common.endpoint, &[], &users).await.with_context(cannot)?;
-    print_done(common.json, &[("imported", "users"), ("count", &users.len().to_string())])
+    let (json, count) = (serde_json::json!({"imported": users.len()}), users.len() as u64);
+    print(&if common.json {
+        format!("{json}\n")
+    } else {
+        format!("imported {}\n", plural(count, "user", "users"))
+    })
 }
 
 fn parse(text: &str) -> anyhow::Result<Vec<NewUser>> {
