@@ -34,18 +34,16 @@ pub(crate) fn payload(text: Option<&RawValue>, base64: Option<&str>) -> Result<V
 }
 
 /// A delivered message.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Received<'a> {
     /// The ID to acknowledge the message with. It is absent for live messages, which need no ack.
-    #[serde(skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub(crate) id: Option<Id>,
     /// The delivery attempt number, starting at 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) attempt: Option<u16>,
     /// `yes` if it has been delivered before, or `maybe` if that could have happened before a
     /// crash.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) redelivered: Option<&'static str>,
     /// The exchange or topic that the message was published to. It is absent if the message was
     /// published directly to a queue.
@@ -55,34 +53,24 @@ pub(crate) struct Received<'a> {
     #[serde(skip_serializing_if = "str::is_empty")]
     pub(crate) key: &'a str,
     /// The payload, if it is valid UTF-8.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) payload: Option<&'a str>,
     /// The payload in base64, if it is not valid UTF-8.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) payload_base64: Option<String>,
     /// The MIME type of the payload.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) content_type: Option<&'a str>,
     /// The encoding of the payload, such as `gzip`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) content_encoding: Option<&'a str>,
     /// An identifier that matches a reply to its request.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) correlation_id: Option<String>,
     /// The destination for a reply.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) reply_to: Option<&'a str>,
     /// The name of the publishing application.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) app_id: Option<&'a str>,
     /// A timestamp set by the publisher, in Unix milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) timestamp: Option<u64>,
     /// The priority that the publisher set.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) priority: Option<u8>,
     /// The ordering key that the publisher set.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) ordering_key: Option<String>,
     #[serde(skip_serializing_if = "Headers::is_empty")]
     #[schema(schema_with = schema::headers)]
@@ -204,6 +192,7 @@ impl<'a> Received<'a> {
 }
 
 /// A message in a queue, with its delivery state.
+#[serde_with::skip_serializing_none]
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Waiting {
     /// The message ID.
@@ -213,14 +202,11 @@ pub(crate) struct Waiting {
     /// `delivered` (unacked) or `leaving` (being moved or dead-lettered).
     state: &'static str,
     /// The time at which a delayed message becomes ready, in Unix milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
     until: Option<u64>,
     /// When the message entered the queue, in milliseconds since 1970. For a queue that is not
     /// durable, this is an estimate.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) enqueued: Option<u64>,
     /// The priority that the publisher set.
-    #[serde(skip_serializing_if = "Option::is_none")]
     priority: Option<u8>,
     /// The number of times that the message was delivered.
     deliveries: u16,

@@ -6,6 +6,7 @@ use super::is_default;
 use crate::envelope::Envelope;
 
 /// A message in a queue, with its delivery state.
+#[serde_with::apply(Option => #[serde(default, skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Message {
     /// The message ID.
@@ -14,14 +15,11 @@ pub struct Message {
     /// `delivered` (unacked) or `leaving` (being moved or dead-lettered).
     pub state: String,
     /// The time at which a delayed message becomes ready, in Unix milliseconds.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub until: Option<u64>,
     /// The time at which the message entered the queue, in Unix milliseconds. A list with `offset`
     /// omits it.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub enqueued: Option<u64>,
     /// The ID of the session that holds an unacked message.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub session: Option<String>,
     /// The number of times that the message was delivered.
     pub deliveries: u16,

@@ -88,6 +88,7 @@ pub struct Applied {
 }
 
 /// An exchange or topic.
+#[serde_with::apply(Option => #[serde(default, skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Exchange {
@@ -100,15 +101,12 @@ pub struct Exchange {
     /// Whether the exchange is deleted when its last binding is removed.
     pub auto_delete: bool,
     /// The exchange that receives the messages that match no binding.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub alternate: Option<String>,
     /// The number of bindings from this exchange.
     pub bindings: u64,
     /// The name of the policy that matches it.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub policy: Option<String>,
     /// The alternate exchange of that policy. It applies if `alternate` is absent.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub policy_alternate: Option<String>,
     /// The user's permissions on the exchange: `publish`, `consume`, `configure` and `inspect`.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -117,10 +115,8 @@ pub struct Exchange {
     #[serde(default, skip_serializing_if = "is_default")]
     pub delayed: bool,
     /// The header that a hash exchange uses instead of the routing key.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub hash_header: Option<String>,
     /// The property that a hash exchange uses instead of the routing key.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub hash_property: Option<String>,
 }
 
@@ -269,6 +265,7 @@ pub struct Worker {
 }
 
 /// A schedule, which publishes a message at recurring times.
+#[serde_with::apply(Option => #[serde(default, skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Schedule {
@@ -290,24 +287,18 @@ pub struct Schedule {
     #[serde(default, skip_serializing_if = "is_default")]
     pub key: String,
     /// The time to live of each message, in milliseconds.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub ttl_ms: Option<u64>,
     /// The next run times, in Unix milliseconds.
     pub next: Vec<u64>,
     /// The time of the last run, in Unix milliseconds.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub ran: Option<u64>,
     /// The reason why the latest run has not been published yet.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub problem: Option<String>,
     /// The user whose permissions it runs with. It is absent if the schedule runs unrestricted.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub owner: Option<String>,
     /// The size of the whole payload. Only an admin list with `offset` returns it.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub bytes: Option<u64>,
     /// The properties and a part of the payload. Only an admin list with `offset` returns them.
-    #[serde(default, skip_serializing_if = "is_default")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<Object>))]
     pub message: Option<Envelope>,
 }

@@ -9,6 +9,7 @@ use super::{Ordered, is_default};
 
 /// The definition of a push subscription. Omitted fields keep their values. A new subscription
 /// requires `url`, and a new webhook also `from`.
+#[serde_with::apply(Option => #[serde(default, skip_serializing_if = "is_default")])]
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -16,31 +17,22 @@ pub struct NewPush {
     /// The name of the subscription.
     pub name: String,
     /// The queue to consume, as `queue:NAME`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub from: Option<String>,
     /// The `https://` or `http://` URL of a webhook, or `tcp://HOST:PORT` for dial-back.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub url: Option<String>,
     /// The maximum number of concurrent requests.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub concurrency: Option<u32>,
     /// The timeout of a request, in milliseconds.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub timeout_ms: Option<u64>,
     /// The maximum number of requests per second, or 0 for no limit.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub rate: Option<u32>,
     /// Replaces all custom headers.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub headers: Option<BTreeMap<String, String>>,
     /// The content type of messages that have none. An empty value removes it.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub content_type: Option<String>,
     /// How the headers of a message are sent: `separate`, `json` or `none`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub message_headers: Option<String>,
     /// A paused subscription sends nothing.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub paused: Option<bool>,
 }
 
@@ -62,6 +54,7 @@ impl fmt::Debug for NewPush {
 }
 
 /// A push subscription, with its state.
+#[serde_with::apply(Option => #[serde(default, skip_serializing_if = "is_default")])]
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
@@ -69,7 +62,6 @@ pub struct Push {
     /// The name of the subscription.
     pub name: String,
     /// The queue that it consumes, as `queue:NAME`. It is absent for dial-back.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub from: Option<String>,
     /// The URL of the endpoint. Its path and query are hidden unless the user may change it.
     pub url: String,
@@ -78,26 +70,21 @@ pub struct Push {
     /// The timeout of a request, in milliseconds.
     pub timeout_ms: u64,
     /// The maximum number of requests per second.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub rate: Option<u32>,
     /// The names of the custom headers, in lowercase. Their values are never returned.
     pub headers: Vec<String>,
     /// The content type of messages that have none.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub content_type: Option<String>,
     /// `json` or `none`. It is absent if the headers of a message are sent separately.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub message_headers: Option<String>,
     /// Whether the subscription is paused.
     pub paused: bool,
     /// The user whose permissions it runs with. It is absent if the subscription runs unrestricted.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub owner: Option<String>,
     /// `starting`, `active`, `paused`, `throttled`, `unreachable`, `denied`, `unauthorized`,
     /// `no_queue` or `stopped`.
     pub state: String,
     /// The cause of that state, and its fix.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub problem: Option<String>,
     /// The number of requests that are waiting for a response.
     pub in_flight: u32,
@@ -109,13 +96,10 @@ pub struct Push {
     /// The latest 10 responses, newest first.
     pub responses: Vec<PushResponse>,
     /// The latest response that was not a success.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub last_failure: Option<PushResponse>,
     /// The time at which the secret was last rotated, in Unix milliseconds.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub rotated: Option<u64>,
     /// The signing secret. Only the request that creates a webhook or rotates its secret gets it.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub secret: Option<String>,
     /// Whether this request has created the subscription.
     #[serde(default, skip_serializing_if = "is_default")]

@@ -9,6 +9,7 @@ use super::{NewPush, NewToken, NewUser, Role, Rule, Settings, is_default};
 use crate::envelope::Envelope;
 
 /// An administrative request. More variants may be added in later releases.
+#[serde_with::apply(Option => #[serde(default, skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "op", rename_all = "snake_case", deny_unknown_fields)]
 #[non_exhaustive]
@@ -56,7 +57,6 @@ pub enum Request {
         /// `queue:NAME`, `topic:NAME` or `exchange:NAME`.
         target: String,
         /// With a topic, the name of one of its durable subscribers.
-        #[serde(default, skip_serializing_if = "is_default")]
         subscriber: Option<String>,
         /// Deletes a queue only if it has no messages.
         #[serde(default, skip_serializing_if = "is_default")]
@@ -104,7 +104,6 @@ pub enum Request {
         /// The message IDs.
         ids: Vec<String>,
         /// The destination. By default, dead letters return to their original queues.
-        #[serde(default, skip_serializing_if = "is_default")]
         to: Option<String>,
         /// The routing key, if the destination is an exchange.
         #[serde(default, skip_serializing_if = "is_default")]
@@ -117,7 +116,6 @@ pub enum Request {
         /// `queue:NAME`, `topic:NAME` or `exchange:NAME`.
         target: String,
         /// With a topic, the name of one of its durable subscribers.
-        #[serde(default, skip_serializing_if = "is_default")]
         subscriber: Option<String>,
     },
     /// Returns the broker's counters.
@@ -126,10 +124,8 @@ pub enum Request {
     Overview {
         /// Ranks the queues by `name`, `ready` (the default), `open`, `bytes`, `oldest`,
         /// `published` or `delivered`.
-        #[serde(default, skip_serializing_if = "is_default")]
         sort: Option<String>,
         /// The number of queues. The default is 20.
-        #[serde(default, skip_serializing_if = "is_default")]
         count: Option<usize>,
     },
     /// Returns one page of a list.
@@ -139,7 +135,6 @@ pub enum Request {
         /// `queue:NAME`, `topic:NAME` or `exchange:NAME`.
         target: String,
         /// The ID of a message in the queue.
-        #[serde(default, skip_serializing_if = "is_default")]
         message: Option<String>,
         /// The routing key, for a topic or exchange.
         #[serde(default, skip_serializing_if = "is_default")]
@@ -150,13 +145,10 @@ pub enum Request {
         /// `queue:NAME`, or `topic:NAME` together with `subscriber`.
         target: String,
         /// With a topic, the name of one of its durable subscribers.
-        #[serde(default, skip_serializing_if = "is_default")]
         subscriber: Option<String>,
         /// Starts with the messages published at or after this time, in Unix milliseconds.
-        #[serde(default, skip_serializing_if = "is_default")]
         since: Option<u64>,
         /// Starts with the message that has this ID. It cannot be combined with `since`.
-        #[serde(default, skip_serializing_if = "is_default")]
         message: Option<String>,
         /// Counts the messages, and changes nothing.
         #[serde(default, skip_serializing_if = "is_default")]
@@ -167,15 +159,12 @@ pub enum Request {
         /// `queue:NAME`, or `topic:NAME` together with `subscriber`.
         target: String,
         /// With a topic, the name of one of its durable subscribers.
-        #[serde(default, skip_serializing_if = "is_default")]
         subscriber: Option<String>,
         /// The name of the new queue.
         name: String,
         /// Starts with the messages published at or after this time, in Unix milliseconds.
-        #[serde(default, skip_serializing_if = "is_default")]
         since: Option<u64>,
         /// Starts with the message that has this ID. It cannot be combined with `since`.
-        #[serde(default, skip_serializing_if = "is_default")]
         message: Option<String>,
     },
     /// Creates or changes a schedule.
@@ -210,10 +199,8 @@ pub enum Request {
     /// Returns one page of push subscriptions.
     ListPushes {
         /// The `next` value of the previous page.
-        #[serde(default, skip_serializing_if = "is_default")]
         after: Option<String>,
         /// The maximum number of items. A page has at most 100.
-        #[serde(default, skip_serializing_if = "is_default")]
         count: Option<usize>,
     },
     /// Sends a test request to the endpoint of a push subscription.
@@ -253,8 +240,10 @@ pub enum Request {
     /// Returns one page of users.
     ListUsers {
         /// The `next` value of the previous page.
+        #[serde_with(skip_apply)]
         after: Option<String>,
         /// The maximum number of items, from 1 to 1,000. The default is 100.
+        #[serde_with(skip_apply)]
         count: Option<usize>,
     },
     /// Deletes a stored user, and closes its connections.
@@ -281,8 +270,10 @@ pub enum Request {
     /// Returns one page of roles.
     ListRoles {
         /// The `next` value of the previous page.
+        #[serde_with(skip_apply)]
         after: Option<String>,
         /// The maximum number of items, from 1 to 1,000. The default is 100.
+        #[serde_with(skip_apply)]
         count: Option<usize>,
     },
     /// Deletes a stored role that no user has.
@@ -375,6 +366,7 @@ pub struct NewExchange {
 }
 
 /// The definition of an exchange, with the options that come from AMQP.
+#[serde_with::apply(Option => #[serde(default, skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -385,19 +377,14 @@ pub struct ExchangeWith {
     #[serde(default, skip_serializing_if = "is_default")]
     pub delayed: bool,
     /// The header that a hash exchange uses instead of the routing key.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub hash_header: Option<String>,
     /// The property that it uses instead: `message_id`, `correlation_id` or `timestamp`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub hash_property: Option<String>,
     /// An alternate exchange that need not exist yet.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub alternate_name: Option<String>,
     /// The `durable` flag that AMQP declarations of the exchange must have.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub amqp_durable: Option<bool>,
     /// AMQP arguments, which are stored and have no effect.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub arguments: Option<serde_json::Map<String, serde_json::Value>>,
 }
 
@@ -444,25 +431,21 @@ impl CloseConnection {
 }
 
 /// Selects the dead letters to redrive, and the rate.
+#[serde_with::apply(Option => #[serde(default, skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Redrive {
     /// The queue that contains the dead letters.
     pub queue: String,
     /// Selects only the messages with this cause, such as `rejected`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub cause: Option<String>,
     /// Selects only the messages for which the last consumer gave exactly this reason.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub error: Option<String>,
     /// Selects only the messages from this original queue, as `queue:NAME`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub from: Option<String>,
     /// Selects only the messages with these IDs.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub ids: Option<Vec<String>>,
     /// The maximum number of messages per second.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub rate: Option<u32>,
     /// Previews the redrive, and moves nothing.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -471,7 +454,6 @@ pub struct Redrive {
     #[serde(default, skip_serializing_if = "is_default")]
     pub wait: bool,
     /// With `wait`, moves the messages to this destination instead of their original queues.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub to: Option<String>,
 }
 
@@ -503,6 +485,7 @@ pub enum Collection {
 }
 
 /// A request for one page of a list.
+#[serde_with::apply(Option => #[serde(default, skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct List {
@@ -510,13 +493,10 @@ pub struct List {
     pub what: Collection,
     /// Lists only the bindings, subscriptions or messages of this `queue:NAME`, `topic:NAME` or
     /// `exchange:NAME`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub of: Option<String>,
     /// The `next` value of the previous page.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub after: Option<String>,
     /// The maximum number of items, from 1 to 1,000. The default is 100.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub count: Option<usize>,
     /// Includes the internal queues, which hold MQTT state.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -525,40 +505,34 @@ pub struct List {
     #[serde(default, skip_serializing_if = "is_default")]
     pub slow: bool,
     /// Returns one message or schedule, with the part of its payload that starts at this byte.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub offset: Option<usize>,
 }
 
 /// The definition of a schedule. Omitted fields keep their values. A new schedule requires `cron`
 /// and `to`.
+#[serde_with::apply(Option => #[serde(default, skip_serializing_if = "is_default")])]
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NewSchedule {
     /// The name of the schedule.
     pub name: String,
     /// A cron expression: minute, hour, day of the month, month and day of the week.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub cron: Option<String>,
     /// The IANA time zone of the cron expression.
-    #[serde(alias = "timezone", default, skip_serializing_if = "is_default")]
+    #[serde(alias = "timezone")]
     pub zone: Option<String>,
     /// How to handle runs that were missed while the broker was down: `once`, `all` or `skip`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub missed: Option<String>,
     /// A paused schedule publishes nothing.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub paused: Option<bool>,
     /// The destination: `queue:NAME`, `topic:NAME` or `exchange:NAME`.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub to: Option<String>,
     /// The routing key. It applies only together with `to`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub key: String,
     /// The time to live of each message in milliseconds, or 0 for no limit.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub ttl_ms: Option<u64>,
     /// The payload and properties of the message.
-    #[serde(default, skip_serializing_if = "is_default")]
     pub message: Option<Envelope>,
 }
 

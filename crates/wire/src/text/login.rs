@@ -6,43 +6,33 @@ use crate::excerpt::Excerpt;
 const IDLE_MS: std::ops::RangeInclusive<u64> = 1_000..=43_200_000;
 
 /// The fields of CONNECT, all of which are optional.
+#[serde_with::skip_serializing_none]
 #[derive(Clone, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Login {
     /// The version of the protocol that the client speaks: `1` or `1.` and anything.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// A display name for the connection.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub client_id: Option<String>,
     /// With `password`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
     /// With `user`.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
     /// Instead of user and password.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
     /// The namespace of all names; `/` if it is not given.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub namespace: Option<String>,
     /// The prefetch limit of the whole session, in messages.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub credit: Option<u32>,
     /// The prefetch limit of the whole session, in body bytes.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub credit_bytes: Option<u64>,
     /// Whether a command without `req:` gets an OK.
     pub verbose: bool,
     /// How long the connection may be silent before the server closes it, in milliseconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_ms: Option<u64>,
     /// Whether a binary CONFIRM marks duplicates.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub duplicates: Option<bool>,
     /// Whether queues and topics are created on first use. `None` leaves that to the server.
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub declare: Option<bool>,
 }
 
