@@ -1,11 +1,4 @@
-//! Helpers for locks and blocking work.
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-/// Takes a lock. A panic elsewhere stops the node, so a poisoned lock needs no handling.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
+//! Runs blocking work outside the async tasks.
 
 /// Runs blocking work on the current runtime's blocking pool. A panic propagates.
 pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {

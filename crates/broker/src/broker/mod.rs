@@ -23,8 +23,9 @@ use crate::shard::Shard;
 use courant_engine::{Principal, Refusal};
 use courant_storage::Recovered;
 use courant_wire::admin as model;
+use parking_lot::Mutex;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use tokio::runtime::Handle;
 
 /// The result of recovery at startup.
@@ -99,12 +100,12 @@ impl Broker {
         {
             crate::options::testing::lose_bits(&mut self.inner.shard.lock().engine);
         }
-        crate::jobs::lock(&self.inner.jobs.compaction).force()
+        self.inner.jobs.compaction.lock().force()
     }
 
     #[cfg(feature = "testing")]
     pub(crate) fn sample(&self) {
-        crate::jobs::lock(&self.inner.jobs.sampler).round();
+        self.inner.jobs.sampler.lock().round();
     }
 
     /// Returns the result of recovery at startup.
@@ -179,13 +180,13 @@ impl Broker {
 
     /// Returns the current limits and quotas.
     pub fn limits(&self) -> Limits {
-        *self.inner.limits.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.inner.limits.lock()
     }
 
     /// Replaces the limits and quotas. Existing resources are kept even if they exceed the new
     /// limits, in which case further ones are rejected.
     pub fn set_limits(&self, limits: Limits) {
-        let mut there = self.inner.limits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut there = self.inner.limits.lock();
         *there = limits;
         self.inner.shard.lock().engine.set_quotas(limits.quotas());
         self.inner.shard.set_limits(&limits);

@@ -24,8 +24,9 @@ use courant_storage::{
     CLUSTER_DIRECTORY, Disk, Memory, MemoryOptions, Progress, RealDisk, Recovered, Store, Urgency,
     Wal, WalOptions,
 };
+use parking_lot::Mutex;
 use std::path::Path;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use tokio::runtime::Handle;
 
 /// The interval between progress messages during recovery.

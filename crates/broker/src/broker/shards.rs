@@ -5,8 +5,9 @@ use crate::delivery::link::{Hello, Permissions};
 use crate::delivery::outlet::{Discard, Outlet};
 use crate::session::Session;
 use courant_engine::{Presence, Principal, Refusal, SessionId};
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
 /// The sessions that own the exclusive queues of connections with other homes. Each ends with the
 /// last link of its connection.
@@ -40,7 +41,7 @@ impl Broker {
         let attach =
             |outlet| self.attach_here(&hello.namespace, &principal, outlet, Presence::Internal);
         let Some(id) = hello.connection else { return Ok((attach(outlet)?, None)) };
-        let mut all = self.inner.connections.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.inner.connections.0.lock();
         let first = match all.get(&id).and_then(Weak::upgrade) {
             Some(first) => first,
             None => Arc::new(attach(Box::new(Discard(hello.client())))?),

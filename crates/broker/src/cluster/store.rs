@@ -10,7 +10,6 @@
 use super::entry::Entry;
 use super::local::{LocalWal, unavailable};
 use crate::clock::Stopwatch;
-use crate::jobs::lock;
 use crate::limits::SHARD;
 use crate::options::Options;
 use bytes::Bytes;
@@ -20,8 +19,9 @@ use courant_storage::{
     OpenBatch, Poison, Purpose, ReadError, Reclaimed, ScanError, Scrubbed, Seq, Space, StartError,
     Store, Ticket, Urgency, Usage, repair_body,
 };
+use parking_lot::Mutex;
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long acks wait to share a proposal.
@@ -118,7 +118,7 @@ impl Shared {
     /// Repairs a body now or later. Returns false if it is corrupt on all nodes.
     fn repair(&self, seq: u64) -> bool {
         match self.read_body(seq, &mut Vec::new()) {
-            Err(ReadError::Io { .. }) => lock(&self.unrepaired).0.push(seq),
+            Err(ReadError::Io { .. }) => self.unrepaired.lock().0.push(seq),
             Err(ReadError::Rotten { .. }) => return false,
             Ok(()) | Err(ReadError::NotFound) => {}
         }
@@ -126,19 +126,19 @@ impl Shared {
     }
 
     fn retry_repairs(&self) {
-        let mut unrepaired = lock(&self.unrepaired);
+        let mut unrepaired = self.unrepaired.lock();
         if unrepaired.0.is_empty() || unrepaired.1.passed_ms() < RETRY_MS {
             return;
         }
         let mut seqs = std::mem::replace(&mut *unrepaired, (Vec::new(), Stopwatch::start())).0;
         drop(unrepaired);
         // Stop at the first one that has to wait again, because each attempt can take seconds.
-        while lock(&self.unrepaired).0.is_empty()
+        while self.unrepaired.lock().0.is_empty()
             && let Some(seq) = seqs.pop()
         {
             self.repair(seq);
         }
-        lock(&self.unrepaired).0.splice(..0, seqs);
+        self.unrepaired.lock().0.splice(..0, seqs);
     }
 
     fn corrupt(&self, cause: &str) -> ReadError {

@@ -10,7 +10,6 @@
 
 use crate::delivery::link::{Hello, Link};
 use crate::jobs::forward::{Forwarding, Moved};
-use crate::jobs::lock;
 use crate::jobs::mover::PAUSE;
 use crate::jobs::parcel::{
     Arrival, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, may_pass,
@@ -23,9 +22,10 @@ use crate::stats::Stats;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Leaving, Name, QueueId, Refusal};
 use foldhash::fast::FixedState;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::BuildHasher;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinSet;
 
@@ -179,7 +179,7 @@ impl Crossing {
     /// to start over are added to `waiting`.
     pub(super) fn advance(&mut self, shard: &Shard, waiting: &mut Vec<Leaving>) {
         while self.calls.try_join_next().is_some() {}
-        let replies = std::mem::take(&mut *lock(&self.replies));
+        let replies = std::mem::take(&mut *self.replies.lock());
         for reply in replies {
             self.note_reply(reply);
         }
@@ -267,7 +267,7 @@ impl Crossing {
             (key.clone(), Arc::clone(&self.replies), std::thread::current());
         let task = async move {
             let reply = tokio::time::timeout(CALL_TIME_MAX, call).await;
-            lock(&replies).push((key, sent, reply.unwrap_or(Err(Refusal::NoLeader)).flatten()));
+            replies.lock().push((key, sent, reply.unwrap_or(Err(Refusal::NoLeader)).flatten()));
             mover.unpark();
         };
         self.calls.spawn_on(task, &self.partition.runtime);

@@ -33,12 +33,13 @@ use crate::shard::Shard;
 use alarm_watch::Watch;
 use compaction::{Bounds, Upkeep};
 use courant_engine::Route;
+use parking_lot::Mutex;
 use redrive::{Deaths, Redrives};
 use sample::{Sampler, Samples};
 use shutdown::Shutdown;
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread::{JoinHandle, Thread};
 use std::time::Duration;
 
@@ -95,7 +96,7 @@ impl Jobs {
         });
         jobs.start_reader()?;
         let compaction = Arc::clone(&jobs.compaction);
-        jobs.repeat("courant-upkeep", compaction::PASS, move |_| lock(&compaction).pass())?;
+        jobs.repeat("courant-upkeep", compaction::PASS, move |_| compaction.lock().pass())?;
         let mut watch = Watch::new(Arc::clone(shard), Arc::clone(budget));
         watch.look();
         jobs.repeat("courant-alarms", alarm_watch::LOOK, move |_| watch.look())?;
@@ -106,9 +107,9 @@ impl Jobs {
         })?;
         let sampler = Arc::clone(&jobs.sampler);
         jobs.spawn("courant-sampler", move |_, shutdown| {
-            lock(&sampler).round();
+            sampler.lock().round();
             while !shutdown.wait(sample::PAUSE) {
-                lock(&sampler).round();
+                sampler.lock().round();
             }
         })?;
         shard.ticks.register(jobs.spawn("courant-ticks", ticks::run)?);
@@ -120,14 +121,14 @@ impl Jobs {
         let (shard, others) = (Arc::clone(&self.shard), Arc::clone(&self.threads));
         let reader = threads::spawn("courant-reader", move || {
             shard.reader.run(&shard);
-            let others = std::mem::take(&mut *lock(&others));
+            let others = std::mem::take(&mut *others.lock());
             for thread in others {
                 let _ = thread.join();
             }
             // The log's own thread cannot do this, because closing waits for that thread.
             let _ = shard.store.close();
         })?;
-        *lock(&self.reader) = Some(reader);
+        *self.reader.lock() = Some(reader);
         Ok(())
     }
 
@@ -140,7 +141,7 @@ impl Jobs {
         let (shard, shutdown) = (Arc::clone(&self.shard), Arc::clone(&self.shutdown));
         let handle = threads::spawn(name, move || job(&shard, &shutdown))?;
         let thread = handle.thread().clone();
-        lock(&self.threads).push(handle);
+        self.threads.lock().push(handle);
         Ok(thread)
     }
 
@@ -161,7 +162,7 @@ impl Jobs {
     /// Stops all jobs and waits until they have ended. Blocks the calling thread.
     pub(crate) fn stop(&self) {
         self.request_stop();
-        let reader = lock(&self.reader).take();
+        let reader = self.reader.lock().take();
         if let Some(reader) = reader {
             let _ = reader.join();
         }
@@ -170,7 +171,7 @@ impl Jobs {
     fn request_stop(&self) {
         self.shutdown.request();
         self.shard.store.begin_close();
-        for handle in lock(&self.threads).iter() {
+        for handle in self.threads.lock().iter() {
             handle.thread().unpark();
         }
         self.shard.reader.close();
@@ -197,8 +198,4 @@ fn check_store(shard: &Shard, is_down: &mut bool) {
         (true, None) => tracing::info!("the database is available again"),
         _ => {}
     }
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

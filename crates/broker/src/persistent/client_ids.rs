@@ -5,10 +5,11 @@ use crate::delivery::link::frame::{event, put};
 use crate::shard::Shard;
 use crate::stats::losses::Loss;
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use courant_engine::Refusal;
+use parking_lot::Mutex;
 use tokio::sync::{Mutex as Turn, OwnedMutexGuard, oneshot};
 
 use crate::delivery::outbox::Outbox;
@@ -55,10 +56,6 @@ pub struct ClientIdGuard {
     _turn: OwnedMutexGuard<()>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl ClientIds {
     /// Takes a client ID, and waits until the connection that used it has ended. Fails without
     /// disturbing that connection if it belongs to another user.
@@ -68,7 +65,7 @@ impl ClientIds {
         user: &str,
     ) -> Result<ClientIdGuard, Refusal> {
         let entry = {
-            let mut entries = lock(&self.entries);
+            let mut entries = self.entries.lock();
             let entry = entries.entry(client_id.into()).or_default();
             if entry.is_foreign(user) {
                 return Err(Refusal::NotAllowed);
@@ -93,26 +90,26 @@ impl ClientIds {
 
     /// Returns true if a connection uses a client ID.
     pub fn is_held(&self, client_id: &str) -> bool {
-        lock(&self.entries).get(client_id).is_some_and(|entry| lock(&entry.holder).is_some())
+        self.entries.lock().get(client_id).is_some_and(|entry| entry.holder.lock().is_some())
     }
 
     /// Closes the connection that uses a client ID, unless it belongs to another user.
     pub(crate) fn close(&self, client_id: &str, user: &str) {
-        let entry = lock(&self.entries).get(client_id).cloned();
+        let entry = self.entries.lock().get(client_id).cloned();
         entry.filter(|it| !it.is_foreign(user)).inspect(|it| it.close_holder());
     }
 
     /// Returns the number of connected clients, and how many of them have a persistent session.
     pub fn connected(&self) -> (u64, u64) {
-        let entries = lock(&self.entries);
+        let entries = self.entries.lock();
         let holders =
-            entries.values().filter_map(|it| lock(&it.holder).as_ref().map(|it| it.is_persistent));
+            entries.values().filter_map(|it| it.holder.lock().as_ref().map(|it| it.is_persistent));
         holders.fold((0, 0), |(all, persistent), is| (all + 1, persistent + u64::from(is)))
     }
 
     /// Removes the entry of a client ID after its delayed will has been published.
     pub fn forget_will(&self, client_id: &str) {
-        let mut entries = lock(&self.entries);
+        let mut entries = self.entries.lock();
         if entries.get(client_id).is_some_and(|entry| Arc::strong_count(entry) == 1) {
             entries.remove(client_id);
         }
@@ -137,11 +134,11 @@ impl Drop for Waiting<'_> {
 
 impl Entry {
     fn is_foreign(&self, user: &str) -> bool {
-        lock(&self.holder).as_ref().is_some_and(|it| !it.user.is_empty() && it.user != user)
+        self.holder.lock().as_ref().is_some_and(|it| !it.user.is_empty() && it.user != user)
     }
 
     fn close_holder(&self) {
-        if let Some(Holder { outbox, .. }) = &*lock(&self.holder) {
+        if let Some(Holder { outbox, .. }) = &*self.holder.lock() {
             if outbox.linked.get().is_some() {
                 // The client's node still needs the link, to store the session.
                 let mut frame = Vec::new();
@@ -159,7 +156,7 @@ impl ClientIdGuard {
     /// Registers the connection that is closed when another one takes the ID.
     pub fn hold(&self, outbox: &Arc<Outbox>, user: &str, is_persistent: bool) {
         let holder = Holder { outbox: Arc::clone(outbox), user: user.to_owned(), is_persistent };
-        *lock(&self.entry.holder) = Some(holder);
+        *self.entry.holder.lock() = Some(holder);
         if self.entry.waiting.load(Ordering::SeqCst) > 0 {
             self.entry.close_holder();
         }
@@ -168,13 +165,13 @@ impl ClientIdGuard {
     /// Registers a delayed will. The receiver completes when the client connects again.
     pub fn leave_will(&self) -> oneshot::Receiver<Reconnect> {
         let (sender, receiver) = oneshot::channel();
-        *lock(&self.entry.will) = Some(sender);
+        *self.entry.will.lock() = Some(sender);
         receiver
     }
 
     /// Tells the delayed will of an earlier connection that the client is back.
     pub fn tell_will(&self, reconnect: Reconnect) {
-        if let Some(will) = lock(&self.entry.will).take() {
+        if let Some(will) = self.entry.will.lock().take() {
             let _ = will.send(reconnect);
         }
     }
@@ -182,11 +179,11 @@ impl ClientIdGuard {
 
 impl Drop for ClientIdGuard {
     fn drop(&mut self) {
-        *lock(&self.entry.holder) = None;
-        let mut entries = lock(&self.all.entries);
+        *self.entry.holder.lock() = None;
+        let mut entries = self.all.entries.lock();
         // The map has one reference, and this guard the other.
         let is_last = Arc::strong_count(&self.entry) <= 2;
-        let has_will = lock(&self.entry.will).as_ref().is_some_and(|will| !will.is_closed());
+        let has_will = self.entry.will.lock().as_ref().is_some_and(|will| !will.is_closed());
         if is_last && !has_will {
             entries.remove(&self.client_id);
         }

@@ -2,8 +2,9 @@
 
 use super::sender::PushSender;
 use super::status::PushStatus;
+use parking_lot::Mutex;
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::watch;
 
 /// The storage format that push subscriptions need.
@@ -26,10 +27,6 @@ pub(crate) struct Registry {
     pub(crate) format_check: OnceLock<FormatCheck>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Registry {
     pub(crate) fn changes(&self) -> watch::Receiver<()> {
         self.changes.subscribe()
@@ -42,25 +39,25 @@ impl Registry {
     }
 
     pub(crate) fn set_sender(&self, sender: &Arc<dyn PushSender>) {
-        *lock(&self.sender) = Some(Arc::downgrade(sender));
+        *self.sender.lock() = Some(Arc::downgrade(sender));
     }
 
     pub(crate) fn sender(&self) -> Option<Arc<dyn PushSender>> {
-        lock(&self.sender).as_ref().and_then(Weak::upgrade)
+        self.sender.lock().as_ref().and_then(Weak::upgrade)
     }
 
     /// Returns the status of a subscription, and creates it if necessary.
     pub(crate) fn status(&self, id: &str) -> Arc<PushStatus> {
-        Arc::clone(lock(&self.statuses).entry(id.to_owned()).or_default())
+        Arc::clone(self.statuses.lock().entry(id.to_owned()).or_default())
     }
 
     /// Returns the status of a subscription, or an empty one if the sender has not asked for it.
     pub(crate) fn peek(&self, id: &str) -> Arc<PushStatus> {
-        lock(&self.statuses).get(id).cloned().unwrap_or_default()
+        self.statuses.lock().get(id).cloned().unwrap_or_default()
     }
 
     /// Drops the statuses of deleted subscriptions, once the sender has let go of them.
     pub(crate) fn prune(&self, exists: impl Fn(&str) -> bool) {
-        lock(&self.statuses).retain(|id, status| exists(id) || Arc::strong_count(status) > 1);
+        self.statuses.lock().retain(|id, status| exists(id) || Arc::strong_count(status) > 1);
     }
 }

@@ -6,7 +6,6 @@
 use super::thread::Key;
 use super::{Definition, Missed, ScheduleChange, message_of, outgoing};
 use crate::error::Refused;
-use crate::jobs::lock;
 use crate::jobs::parcel::{Address, CALL_TIME_MAX, is_unroutable, owner_of};
 use crate::message::destination::{Destination, Target};
 use crate::message::envelope;
@@ -18,10 +17,11 @@ use crate::session::keyed::Sent;
 use crate::session::transaction::{Run, With};
 use courant_engine::Refusal;
 use courant_engine::exchange::ALL_TOPICS;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
@@ -205,7 +205,7 @@ impl Runs {
 
     pub(super) fn next_finished(&mut self) -> Option<Finished> {
         while self.tasks.try_join_next().is_some() {}
-        let finished = lock(&self.finished).pop()?;
+        let finished = self.finished.lock().pop()?;
         self.running.remove(&finished.key);
         Some(finished)
     }
@@ -229,7 +229,7 @@ impl Runs {
             let running = session.session().run_due((&definition, template), run, &mut sent);
             let result = tokio::time::timeout(CALL_TIME_MAX, running).await;
             let result = result.unwrap_or(Err(Refusal::NoLeader));
-            lock(&finished).push(Finished { key, done_ms, sent, result });
+            finished.lock().push(Finished { key, done_ms, sent, result });
             scheduler.unpark();
         };
         self.tasks.spawn_on(task, &self.partition.runtime);

@@ -3,7 +3,6 @@
 use super::messages::Method;
 use super::tls::{Tls, is_wrong_key};
 use super::wire::{self, Lane, Target};
-use crate::sync::lock;
 use futures_util::future::{BoxFuture, Shared};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -12,10 +11,11 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper::http::uri::PathAndQuery;
 use hyper::{Request, Response, Uri};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use parking_lot::Mutex;
 use prost::Message;
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
@@ -59,7 +59,7 @@ impl Channels {
     }
 
     fn connection(&self, address: &str, lane: Lane) -> Attempt {
-        let (mut attempts, key) = (lock(&self.attempts), (address.to_owned(), lane));
+        let (mut attempts, key) = (self.attempts.lock(), (address.to_owned(), lane));
         let is_usable = |attempt: &&Attempt| match (*attempt).clone().now_or_never() {
             Some(result) => result.is_ok_and(|sender| !sender.is_closed()),
             None => true,
@@ -126,7 +126,7 @@ pub(crate) struct Client {
 impl Client {
     /// Makes the next call resolve the address again. Running calls keep their connection.
     pub(crate) fn disconnect(&self, lane: Lane) {
-        lock(&self.channels.attempts).remove(&(self.address.clone(), lane));
+        self.channels.attempts.lock().remove(&(self.address.clone(), lane));
     }
 
     /// Starts a call, and returns once the other node has accepted it.
@@ -187,7 +187,7 @@ impl<Q> futures_util::Stream for Requests<Q> {
     type Item = Q;
 
     fn poll_next(self: std::pin::Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Q>> {
-        lock(&self.0).poll_next_unpin(context)
+        self.0.lock().poll_next_unpin(context)
     }
 }
 

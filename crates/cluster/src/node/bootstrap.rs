@@ -16,7 +16,7 @@ use crate::net::messages::Hello;
 use crate::options::{ClusterOptions, Difference};
 use crate::raft::log::RaftLog;
 use crate::raft::record::Checkpoint;
-use crate::sync::{blocking, lock};
+use crate::sync::blocking;
 use futures_util::future::try_join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -139,7 +139,7 @@ async fn discover(core: &Arc<Core>) -> Result<(), ClusterError> {
         match plan(&core.options, core.has_data, &core.peers.all()) {
             Plan::Wait(reason) => core.wait_for(reason),
             Plan::Misconfigured(reason) => {
-                if lock(&core.waiting).replace(reason.clone()).as_ref() != Some(&reason) {
+                if core.waiting.lock().replace(reason.clone()).as_ref() != Some(&reason) {
                     tracing::error!("{reason}");
                 }
             }

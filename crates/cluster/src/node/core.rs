@@ -8,15 +8,15 @@ use crate::files::{Paths, shards};
 use crate::net::channel::{Channels, Client, Runtimes};
 use crate::net::wire::Target;
 use crate::options::ClusterOptions;
-use crate::sync::lock;
 use courant::cluster::{ClusterClock, Frontend};
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::panic::AssertUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -136,12 +136,12 @@ impl Core {
 
     /// Returns this node's member of a shard. Every node of a cluster has one of shard 0.
     pub(super) fn member(&self, shard: u16) -> Option<Arc<Member>> {
-        lock(&self.slots.get(usize::from(shard))?.member).clone()
+        self.slots.get(usize::from(shard))?.member.lock().clone()
     }
 
     /// Returns this node's members, in the order of their shards.
     pub(super) fn members(&self) -> impl Iterator<Item = Arc<Member>> + '_ {
-        self.slots.iter().filter_map(|slot| lock(&slot.member).clone())
+        self.slots.iter().filter_map(|slot| slot.member.lock().clone())
     }
 
     /// Waits until the node belongs to a cluster, and returns its member of shard 0.
@@ -223,7 +223,7 @@ impl Core {
 
     /// Notes what the node is waiting for, and logs each new reason.
     pub(super) fn wait_for(&self, reason: String) {
-        let mut waiting = lock(&self.waiting);
+        let mut waiting = self.waiting.lock();
         if waiting.as_ref() != Some(&reason) {
             tracing::info!("{reason}");
             *waiting = Some(reason);

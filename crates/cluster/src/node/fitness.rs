@@ -4,7 +4,6 @@ use super::core::Core;
 use super::member::Member;
 use crate::clock;
 use crate::net::messages::Hello;
-use crate::sync::lock;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -28,7 +27,7 @@ pub(super) fn check_syncs(core: &Core, checks: &mut u32) {
     let limit = 3 * (timeout + timeout.min(Duration::from_millis(fastest_ms)));
     let is_overdue = core.members().any(|member| {
         // The WAL syncs much more data at once than the Raft log.
-        let of_wal = lock(&member.machine.syncing).is_some_and(|it| it.elapsed() > 3 * limit);
+        let of_wal = member.machine.syncing.lock().is_some_and(|it| it.elapsed() > 3 * limit);
         of_wal || member.log.sync_times().0 > limit
     });
     *checks = if is_overdue { checks.saturating_add(1) } else { 0 };
@@ -36,12 +35,12 @@ pub(super) fn check_syncs(core: &Core, checks: &mut u32) {
         if !is_stalled(core) {
             tracing::error!("a sync has taken more than {limit:?}. Check this node's disk");
         }
-        *lock(&core.condition.stalled) = Some(clock::now());
+        *core.condition.stalled.lock() = Some(clock::now());
     }
 }
 
 pub(super) fn is_stalled(core: &Core) -> bool {
-    clock::is_within(*lock(&core.condition.stalled), RECOVERY)
+    clock::is_within(*core.condition.stalled.lock(), RECOVERY)
 }
 
 /// Returns how long the node's syncs take.
@@ -67,7 +66,7 @@ pub(super) fn lacks_users(core: &Core) -> bool {
     if !core.condition.is_open.load(Ordering::Relaxed) {
         return false;
     }
-    let (peers, own) = (core.peers.all(), lock(&core.users).clone());
+    let (peers, own) = (core.peers.all(), core.users.lock().clone());
     let voters = core.member(0).map(|it| it.voters()).unwrap_or_default();
     // A new node does not know the voters yet, and counts the nodes that have the data.
     let is_voter = |it: &&Hello| voters.contains(&it.node) || voters.is_empty() && it.applied > 0;

@@ -12,14 +12,15 @@ use crate::bugs::{Bug, Gap};
 use crate::error::ClusterError;
 use crate::net::messages::Method;
 use crate::raft::types::{LeaderId, Payload, lease};
-use crate::sync::{blocking, lock};
+use crate::sync::blocking;
 use bytes::Bytes;
 use courant::cluster::{Frontend, Homes, Proposer};
 use courant::{Broker, OpenError};
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::impls::ProgressResponder;
+use parking_lot::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -294,7 +295,7 @@ impl Term {
 impl Proposer for Term {
     fn propose(&self, mut entry: Bytes) -> bool {
         if Bug::Gap.is_on() {
-            let Some(other) = lock(&self.gap).filter(&entry) else { return true };
+            let Some(other) = self.gap.lock().filter(&entry) else { return true };
             entry = other.into();
         }
         if self.unchecked_bytes.fetch_add(entry.len(), Ordering::Relaxed) >= DISK_CHECK_BYTES {

@@ -8,13 +8,14 @@ use crate::raft::Raft;
 use crate::raft::log::RaftLog;
 use crate::raft::machine::Machine;
 use crate::raft::types::{LeaderId, Metrics, StoredMembership, count};
-use crate::sync::{blocking, lock};
+use crate::sync::blocking;
 use courant::Broker;
 use courant::cluster::Homes;
 use openraft::async_runtime::WatchReceiver as _;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -74,7 +75,7 @@ pub(super) struct Health {
 impl Health {
     /// Notes corruption in the replica that has had `installs` copies. Returns true if it is news.
     pub(super) fn report_corruption(&self, installs: u64) -> bool {
-        lock(&self.corruption).replace(installs) != Some(installs)
+        self.corruption.lock().replace(installs) != Some(installs)
     }
 }
 
@@ -134,7 +135,7 @@ impl Member {
 
     /// Returns true if the replica has corruption that has not been repaired yet.
     pub(super) fn is_corrupt(&self) -> bool {
-        *lock(&self.health.corruption) == Some(self.installs())
+        *self.health.corruption.lock() == Some(self.installs())
     }
 
     pub(super) fn is_disk_low(&self) -> bool {
@@ -154,7 +155,7 @@ impl Member {
 
     /// Returns true if the member has had all of the leader's entries in the last few seconds.
     pub(super) fn is_caught_up(&self) -> bool {
-        clock::is_within(*lock(&self.health.caught_up), Duration::from_secs(3))
+        clock::is_within(*self.health.caught_up.lock(), Duration::from_secs(3))
     }
 
     /// Changes the stored identity.
@@ -162,10 +163,10 @@ impl Member {
         &self,
         change: impl FnOnce(&mut Identity),
     ) -> Result<(), ClusterError> {
-        let (mut identity, paths) = (lock(&self.identity).clone(), self.paths.clone());
+        let (mut identity, paths) = (self.identity.lock().clone(), self.paths.clone());
         change(&mut identity);
         let identity = blocking(move || identity.write(&paths).map(|()| identity)).await?;
-        *lock(&self.identity) = identity;
+        *self.identity.lock() = identity;
         Ok(())
     }
 }

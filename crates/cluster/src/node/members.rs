@@ -11,7 +11,6 @@ use crate::files::identity::show;
 use crate::net::messages::{Hello, Join, Method, Number};
 use crate::net::wire::Target;
 use crate::options::NODES_MAX;
-use crate::sync::lock;
 use openraft::{BasicNode, ChangeMembers};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -29,7 +28,7 @@ pub(super) const LAG_MAX: u64 = 100;
 
 /// Runs until the leader has added a new member to its group.
 pub(super) async fn join(core: &Core, member: &Member) -> Result<(), ClusterError> {
-    while lock(&member.identity).joined.is_none() {
+    while member.identity.lock().joined.is_none() {
         match ask_to_join(core, member).await {
             Ok(index) => member.update_identity(|identity| identity.joined = Some(index)).await?,
             Err(reason) => {
@@ -41,7 +40,7 @@ pub(super) async fn join(core: &Core, member: &Member) -> Result<(), ClusterErro
         }
     }
     if member.shard == 0 {
-        *lock(&core.waiting) = None;
+        *core.waiting.lock() = None;
     }
     Ok(())
 }
@@ -79,7 +78,7 @@ pub(super) async fn promote(core: &Core, member: &Member) -> Result<(), ClusterE
             }
         }
         drop(changing);
-        if lock(&member.identity).founders > 1 && member.voters().len() > 1 {
+        if member.identity.lock().founders > 1 && member.voters().len() > 1 {
             member.update_identity(|identity| identity.founders = 0).await?;
         }
         sleep(POLL).await;
@@ -107,7 +106,7 @@ pub(super) fn is_held(core: &Core) -> bool {
 
 fn founders(core: &Core, member: &Member) -> usize {
     let most = if member.shard == 0 { NODES_MAX } else { core.options.replicas.into() };
-    lock(&member.identity).founders.min(core.options.peers.len()).min(most)
+    member.identity.lock().founders.min(core.options.peers.len()).min(most)
 }
 
 /// Returns the voters that the group should change to, if it should.

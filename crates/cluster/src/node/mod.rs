@@ -50,7 +50,6 @@ use crate::net::channel::{Channels, Runtimes};
 use crate::net::server;
 use crate::net::tls::Tls;
 use crate::options::ClusterOptions;
-use crate::sync::lock;
 use courant::Refused;
 use courant::cluster::{Boxed, Cluster, ClusterStatus, Frontend, Origin, Route, Shards};
 use futures_util::future::join_all;
@@ -157,12 +156,12 @@ impl Node {
     pub fn set_users(&self, description: &str, is_empty: bool) {
         self.core.condition.is_open.store(is_empty, Ordering::Relaxed);
         let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, description.as_bytes());
-        *lock(&self.core.users) = digest.as_ref().to_vec();
+        *self.core.users.lock() = digest.as_ref().to_vec();
     }
 
     /// Sets the settings that the nodes compare.
     pub fn set_settings(&self, settings: BTreeMap<String, String>) {
-        *lock(&self.core.settings) = settings;
+        *self.core.settings.lock() = settings;
     }
 
     /// Fails readiness, hands over its shards, and waits up to `patience` for the consumers that a
@@ -194,7 +193,7 @@ impl Node {
         let mut terms = Vec::new();
         for member in self.core.members() {
             member.raft.runtime_config().elect(false);
-            terms.extend(lock(&member.role.terms).take());
+            terms.extend(member.role.terms.lock().take());
         }
         let _ = timeout(HANDOVER_TIME_MAX, join_all(terms)).await;
     }

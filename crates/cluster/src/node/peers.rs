@@ -6,9 +6,9 @@ use crate::net::channel::Client;
 use crate::net::messages::{Hello, Method, Report};
 use crate::net::wire::Lane;
 use crate::options::{ClusterOptions, Difference};
-use crate::sync::lock;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tonic::{Code, Status};
 
@@ -65,12 +65,12 @@ pub(super) struct Peers(Mutex<BTreeMap<String, Peer>>);
 
 impl Peers {
     pub(super) fn all(&self) -> BTreeMap<String, Peer> {
-        lock(&self.0).clone()
+        self.0.lock().clone()
     }
 
     /// Returns the `Hello` of every node that is online.
     pub(super) fn online(&self) -> Vec<Arc<Hello>> {
-        lock(&self.0).values().filter_map(Peer::online).cloned().collect()
+        self.0.lock().values().filter_map(Peer::online).cloned().collect()
     }
 
     /// Returns the report of a member of any shard if it is online.
@@ -84,7 +84,7 @@ impl Peers {
     }
 
     fn latest(&self, is_wanted: impl Fn(&Report) -> bool) -> Option<Online> {
-        let peers = lock(&self.0);
+        let peers = self.0.lock();
         let found = peers.values().filter_map(Peer::online).filter_map(|hello| {
             let index = hello.reports.iter().position(&is_wanted)?;
             Some(Online { host: Arc::clone(hello), index })
@@ -95,12 +95,12 @@ impl Peers {
     /// Estimates the wall clock of a member of shard 0, even if it is offline.
     pub(super) fn wall_ms(&self, id: u64) -> Option<u64> {
         let is_it = |peer: &&Peer| peer.hello.as_ref().is_some_and(|hello| hello.node == id);
-        lock(&self.0).values().find(is_it)?.wall_ms()
+        self.0.lock().values().find(is_it)?.wall_ms()
     }
 
     /// Forgets all other nodes, and returns those that have not been greeted within `interval`.
     pub(super) fn take_due(&self, addresses: Vec<String>, interval: Duration) -> Vec<String> {
-        let mut peers = lock(&self.0);
+        let mut peers = self.0.lock();
         peers.retain(|address, _| addresses.contains(address));
         let is_due = |address: &String| {
             let peer = peers.entry(address.clone()).or_default();
@@ -126,7 +126,7 @@ impl Peers {
         let result = tokio::time::timeout(OFFLINE_AFTER, client.call(Method::Hello, ())).await;
         let result = result.unwrap_or_else(|_| Err(Status::unavailable("it does not respond")));
         let is_accurate = start.elapsed() <= ACCURATE_WITHIN;
-        let mut peers = lock(&self.0);
+        let mut peers = self.0.lock();
         let peer = peers.entry(address.to_owned()).or_default();
         peer.is_pending = false;
         match result.and_then(|hello| check(hello, address, cluster, options)) {

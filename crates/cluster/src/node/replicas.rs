@@ -13,7 +13,7 @@ use crate::raft::log::RaftLog;
 use crate::raft::machine::{Machine, Setup, StateMachine};
 use crate::raft::record::Checkpoint;
 use crate::raft::{Raft, types};
-use crate::sync::{blocking, lock};
+use crate::sync::blocking;
 use openraft::BasicNode;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -96,7 +96,7 @@ pub(super) async fn start(
     let member =
         Arc::new(Member { shard, id, started, paths, identity, raft, log, machine, health, role });
     let _ = core.cluster.set(cluster);
-    *lock(&core.slot(shard).member) = Some(Arc::clone(&member));
+    *core.slot(shard).member.lock() = Some(Arc::clone(&member));
     activate(core, &member);
     Ok(())
 }
@@ -106,7 +106,7 @@ pub(super) fn activate(core: &Arc<Core>, member: &Arc<Member>) {
     let Some(frontend) = core.frontend.get() else { return };
     core.spawn(&core.runtimes.raft, run(Arc::clone(core), Arc::clone(member)));
     let terms = leader::run(Arc::clone(core), Arc::clone(member), Arc::clone(frontend));
-    *lock(&member.role.terms) = Some(core.spawn(&core.runtimes.clients, terms));
+    *member.role.terms.lock() = Some(core.spawn(&core.runtimes.clients, terms));
 }
 
 /// Runs the tasks of a member until it is removed from its shard, and then deletes the replica.
@@ -137,7 +137,7 @@ async fn run(core: Arc<Core>, member: Arc<Member>) -> Result<(), ClusterError> {
     let _copying = timeout(STEP_TIME_MAX, member.machine.copying.lock()).await;
     close(&member).await;
     delete(&core, member.shard).await?;
-    *lock(&slot.member) = None;
+    *slot.member.lock() = None;
     Ok(())
 }
 
@@ -158,7 +158,7 @@ async fn contradicted(core: &Core, member: &Member) {
 async fn retire(core: &Core, member: &Member) -> Result<(), ClusterError> {
     let (slot, shard) = (core.slot(member.shard), core.label(member.shard));
     let _directory = slot.directory.lock().await;
-    *lock(&slot.member) = None;
+    *slot.member.lock() = None;
     update(&member.role.leading, None);
     update(&member.role.removed, true);
     let _ = timeout(STEP_TIME_MAX, member.raft.shutdown()).await;
@@ -217,7 +217,7 @@ async fn delete(core: &Core, shard: u16) -> Result<(), ClusterError> {
 pub(super) async fn host(core: &Arc<Core>, shard: u64) -> Result<(), Status> {
     let shard = u16::try_from(shard).ok().filter(|it| *it != 0 && core.shards().contains(it));
     let shard = shard.ok_or_else(|| Status::invalid_argument("there is no such shard"))?;
-    let has_joined = |it: Arc<Member>| lock(&it.identity).joined.is_some() && !it.is_removed();
+    let has_joined = |it: Arc<Member>| it.identity.lock().joined.is_some() && !it.is_removed();
     let is_active = core.frontend.get().is_some() && !core.is_stopping();
     if !is_active || !core.member(0).is_some_and(has_joined) {
         return Err(Status::unavailable("the node accepts no replicas at the moment"));

@@ -11,7 +11,6 @@ use crate::net::wire::{Target, WRONG_MEMBER};
 use crate::raft::machine::SnapshotFiles;
 use crate::raft::record;
 use crate::raft::types::Types;
-use crate::sync::lock;
 use futures_util::StreamExt as _;
 use futures_util::future::BoxFuture;
 use openraft::Snapshot;
@@ -126,7 +125,7 @@ impl Joined {
         if !self.member.machine.agrees_with(request.vote.into(), |id| request.rules_out(id)) {
             return Err(stopped("this member has entries that the leader lacks"));
         }
-        *lock(&self.member.health.contacted) = Some(clock::now());
+        *self.member.health.contacted.lock() = Some(clock::now());
         let request = AppendEntriesRequest::<Types>::from(request);
         let previous = request.prev_log_id;
         let response = self.member.raft.append_entries(request).await.map_err(stopped)?;

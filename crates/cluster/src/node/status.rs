@@ -9,7 +9,6 @@ use super::watch::SKEW_MS_MAX;
 use super::{balance, fitness};
 use crate::files::identity::show;
 use crate::net::messages::{Hello, Seat};
-use crate::sync::lock;
 use courant::cluster::{
     ClusterState, ClusterStatus, NodeRole, NodeStatus, ReplicaStatus, ShardStatus,
 };
@@ -49,7 +48,7 @@ pub(super) fn is_settled(core: &Core, shard: u16) -> bool {
 fn without_leader(core: &Core, shard: u16) -> (ClusterState, String) {
     let is_formed = |it: &Member| it.voters().contains(&it.id) && !members::is_forming(core, it);
     let Some(first) = core.member(0).filter(|member| is_formed(member)) else {
-        let reason = lock(&core.waiting).clone();
+        let reason = core.waiting.lock().clone();
         let reason = reason.unwrap_or_else(|| "waiting for all nodes to copy the data".to_owned());
         return (ClusterState::Forming, format!("no leader: {reason}"));
     };
@@ -136,7 +135,7 @@ fn unfit(member: &Member) -> Option<&'static str> {
         None
     } else if member.is_corrupt() {
         Some("the node is repairing its data")
-    } else if lock(&member.health.contacted).is_none() {
+    } else if member.health.contacted.lock().is_none() {
         Some("the node has had no heartbeat from the leader; check that the others can reach it")
     } else {
         (!member.is_caught_up()).then_some("the node is catching up with the leader")
@@ -301,7 +300,7 @@ fn reported(core: &Core, hello: &Hello) -> Vec<String> {
                        recover` on it to read its messages";
         all.push(problem.to_owned());
     }
-    for (key, ours) in &*lock(&core.settings) {
+    for (key, ours) in &*core.settings.lock() {
         if let Some(theirs) = hello.settings.get(key).filter(|theirs| *theirs != ours) {
             all.push(format!(
                 "has {key} = {theirs}, but this node has {ours}; use the same value on all nodes"

@@ -4,7 +4,6 @@ use super::core::Core;
 use super::member::Member;
 use super::{fitness, members};
 use crate::net::messages::{Hello, Leading, Report, Seat};
-use crate::sync::lock;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -14,8 +13,8 @@ pub(super) fn hello(core: &Core) -> Hello {
     let first = reports.first().filter(|report| report.shard == 0).cloned().unwrap_or_default();
     let is_repairing = reports.iter().any(|report| report.is_repairing);
     reports.retain(|_| core.options.is_sharded());
-    let users = lock(&core.users).clone();
-    let settings = lock(&core.settings).clone();
+    let users = core.users.lock().clone();
+    let settings = core.settings.lock().clone();
     let reverted = core.members().flat_map(|member| {
         let (others, term) = (member.log.with_others(|it| it.clone()), member.last_term());
         others.into_iter().filter(|(_, it)| it.is_reverted).map(move |(id, _)| (id, term))

@@ -8,7 +8,6 @@ use crate::bugs::Bug;
 use crate::clock;
 use crate::error::ClusterError;
 use crate::net::wire::Target;
-use crate::sync::lock;
 use openraft::async_runtime::WatchReceiver as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -70,10 +69,10 @@ fn follow_leader(core: &Core, member: &Member) {
     find_leader(core, member.shard);
     let leader = core.leader(member.shard).and_then(|id| core.peers.member(id));
     let is_reached =
-        clock::is_within(*lock(&member.health.contacted), core.options.election_timeout);
+        clock::is_within(*member.health.contacted.lock(), core.options.election_timeout);
     let reported = leader.filter(|it| is_reached && it.leading.is_some());
     if member.is_serving() || reported.is_some_and(|it| member.machine.applied() >= it.applied) {
-        *lock(&member.health.caught_up) = Some(clock::now());
+        *member.health.caught_up.lock() = Some(clock::now());
     }
 }
 
@@ -179,7 +178,7 @@ async fn greet_now(core: &Core, addresses: Vec<String>) {
 
 /// Notes if a leader's membership no longer has this member.
 fn check_membership(core: &Core, member: &Member) {
-    let Some(joined) = lock(&member.identity).joined else { return };
+    let Some(joined) = member.identity.lock().joined else { return };
     let online = core.peers.online();
     let mut leaders = online.iter().filter_map(|it| it.report(member.shard)?.leading.as_ref());
     if leaders.any(|it| it.membership_index >= joined && !it.lags.contains_key(&member.id)) {

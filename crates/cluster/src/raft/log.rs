@@ -10,7 +10,7 @@ use crate::bugs::Bug;
 use crate::clock::{self, Instant};
 use crate::error::ClusterError;
 use crate::options::{SEGMENT_BYTES_MIN, part_of};
-use crate::sync::{blocking, lock};
+use crate::sync::blocking;
 use courant_storage::limits::{FILL_AHEAD_BYTES, RESERVE_BYTES, RESERVE_BYTES_MIN};
 use courant_storage::{
     AppendError, Batch, Disk, Listener, OpenBatch, OpenError, Poison, Purpose, Seq, Space, Store,
@@ -19,11 +19,12 @@ use courant_storage::{
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, RaftLogReader};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, ControlFlow, Range, RangeBounds};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 const SEGMENT_BYTES: u64 = 32 << 20;
@@ -67,7 +68,7 @@ struct Waiting {
 impl Flushes {
     /// Changes the state, and then runs the callbacks that need not wait any longer.
     fn update(&self, change: impl FnOnce(&mut Waiting)) {
-        let mut waiting = lock(&self.0);
+        let mut waiting = self.0.lock();
         change(&mut waiting);
         let Waiting { callbacks, committed, failure, since, took } = &mut *waiting;
         while let Some((_, callback)) = callbacks.pop_front_if(|(ticket, _)| *ticket <= *committed)
@@ -151,7 +152,7 @@ impl RaftLog {
     }
 
     pub(crate) fn state(&self) -> State {
-        lock(&self.0.index).state.clone()
+        self.0.index.lock().state.clone()
     }
 
     /// Reads or changes what is known about the other members. The next checkpoint stores it.
@@ -159,21 +160,21 @@ impl RaftLog {
         &self,
         work: impl FnOnce(&mut BTreeMap<u64, Witnessed>) -> T,
     ) -> T {
-        work(&mut lock(&self.0.index).state.others)
+        work(&mut self.0.index.lock().state.others)
     }
 
     pub(crate) fn last_id(&self) -> Option<LogId> {
-        lock(&self.0.index).last_id()
+        self.0.index.lock().last_id()
     }
 
     /// Returns the number of entries to purge so that the rest takes about `bytes` at most.
     pub(crate) fn excess(&self, bytes: u64) -> u64 {
-        lock(&self.0.index).excess(bytes)
+        self.0.index.lock().excess(bytes)
     }
 
     /// Returns how long the running sync has taken so far, and how long the last one took.
     pub(crate) fn sync_times(&self) -> (Duration, Duration) {
-        let waiting = lock(&self.0.flushes.0);
+        let waiting = self.0.flushes.0.lock();
         (waiting.since.map_or(Duration::ZERO, |then| then.elapsed()), waiting.took)
     }
 
@@ -195,7 +196,7 @@ impl RaftLog {
     /// Returns the reason why the log has failed, if it has. Blocks on disk I/O.
     pub(crate) fn failure(&self) -> Option<Poison> {
         self.0.wal.look_for_loss();
-        lock(&self.0.flushes.0).failure.clone()
+        self.0.flushes.0.lock().failure.clone()
     }
 
     fn try_append(
@@ -222,7 +223,7 @@ impl RaftLog {
     ) -> io::Result<()> {
         loop {
             {
-                let mut index = lock(&self.0.index);
+                let mut index = self.0.index.lock();
                 match self.try_append(Urgency::Now, bytes, &mut |open| fill(&mut index, open)) {
                     Ok(ticket) => {
                         index.note_ticket(ticket, self.0.wal.committed());
@@ -272,7 +273,7 @@ impl RaftLog {
     /// Returns true if [`Self::reclaim`] may find a segment to delete.
     pub(crate) fn has_old_segments(&self) -> bool {
         let origin = self.0.wal.origins().first().map_or(0, |(_, seq)| seq.0);
-        self.0.wal.usage().files > 1 && origin < lock(&self.0.index).origin()
+        self.0.wal.usage().files > 1 && origin < self.0.index.lock().origin()
     }
 
     /// Returns the first entries of a range, up to about [`READ_BYTES`].
@@ -283,7 +284,7 @@ impl RaftLog {
             bytes += slot.batch_bytes + 64;
             before < READ_BYTES
         };
-        lock(&self.0.index).slots(range).take_while(fits).cloned().collect()
+        self.0.index.lock().slots(range).take_while(fits).cloned().collect()
     }
 
     /// Completes entries whose batches are not cached, which blocks on disk I/O.
@@ -374,7 +375,7 @@ impl RaftLogReader<Types> for RaftLog {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {
-        Ok(lock(&self.0.index).state.vote.map(Into::into))
+        Ok(self.0.index.lock().state.vote.map(Into::into))
     }
 }
 
@@ -382,7 +383,7 @@ impl RaftLogStorage<Types> for RaftLog {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<Types>> {
-        let index = lock(&self.0.index);
+        let index = self.0.index.lock();
         Ok(LogState { last_purged_log_id: index.purged(), last_log_id: index.last_id() })
     }
 

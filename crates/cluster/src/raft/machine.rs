@@ -15,7 +15,7 @@ use crate::clock::{self, Instant};
 use crate::error::ClusterError;
 use crate::files::copy::Incoming;
 use crate::files::{self, Paths};
-use crate::sync::{blocking, lock};
+use crate::sync::blocking;
 use courant::OpenError;
 use courant::cluster::{ApplyError, Partition, Peers, Replica, ReplicaHandle};
 use courant_storage::{OpenError as WalError, ScanError};
@@ -23,9 +23,10 @@ use futures_util::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::type_config::alias::SnapshotOf;
 use openraft::{EntryPayload, RaftSnapshotBuilder, Snapshot};
+use parking_lot::Mutex;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 /// The pause before an entry that found no capacity is applied again.
@@ -113,7 +114,7 @@ impl Machine {
             machine.reopen()?;
         }
         let stored = machine.find_stored();
-        lock(&machine.view).stored = stored;
+        machine.view.lock().stored = stored;
         Ok(Arc::new(machine))
     }
 
@@ -135,18 +136,18 @@ impl Machine {
 
     /// Returns the position up to which entries have been applied.
     pub(crate) fn position(&self) -> Checkpoint {
-        lock(&self.view).position.clone()
+        self.view.lock().position.clone()
     }
 
     /// Returns the number of entries that have been applied.
     pub(crate) fn applied(&self) -> u64 {
-        lock(&self.view).position.count()
+        self.view.lock().position.count()
     }
 
     /// Returns false once a leader has lacked the last entry that is known to be committed. Raft
     /// assumes that this cannot happen, so it must not see that leader's entries.
     pub(crate) fn agrees_with(&self, leader: Vote, lacks: impl FnOnce(LogId) -> bool) -> bool {
-        let view = lock(&self.view);
+        let view = self.view.lock();
         let committed = view.position.applied.map(LogId::from).max(view.stored);
         drop(view);
         // A deposed leader may lack it, and Raft rejects its requests.
@@ -159,7 +160,7 @@ impl Machine {
 
     /// Returns `None` while the node has no usable replica.
     pub(crate) fn handle(&self) -> Option<ReplicaHandle> {
-        lock(&self.view).handle.clone()
+        self.view.lock().handle.clone()
     }
 
     /// Returns true while the WAL has no space for committed entries.
@@ -169,13 +170,13 @@ impl Machine {
 
     /// Runs a function on the replica while no entry is being applied. Blocks.
     pub(crate) fn with_replica<T>(&self, work: impl FnOnce(&mut Replica) -> T) -> Option<T> {
-        lock(&self.replica).as_mut().map(work)
+        self.replica.lock().as_mut().map(work)
     }
 
     /// Closes the replica and opens it as a follower. Blocks on disk I/O.
     pub(crate) fn reopen(&self) -> Result<(), ClusterError> {
-        let mut replica = lock(&self.replica);
-        let last_seq = lock(&self.view).position.last_seq;
+        let mut replica = self.replica.lock();
+        let last_seq = self.view.lock().position.last_seq;
         self.open_replica(&mut replica, last_seq)
     }
 
@@ -196,21 +197,21 @@ impl Machine {
     }
 
     fn set_replica(&self, slot: &mut Option<Replica>, replica: Option<Replica>) {
-        lock(&self.view).handle = replica.as_ref().map(|it| it.handle().clone());
+        self.view.lock().handle = replica.as_ref().map(|it| it.handle().clone());
         *slot = replica;
     }
 
     /// Closes the replica for good. Blocks on disk I/O.
     pub(crate) fn close(&self) -> Option<Replica> {
         self.is_closed.store(true, Ordering::Relaxed);
-        let replica = lock(&self.replica).take();
-        lock(&self.view).handle = None;
+        let replica = self.replica.lock().take();
+        self.view.lock().handle = None;
         replica
     }
 
     /// Applies entries in order. Blocks on disk I/O.
     pub(crate) fn apply_all<'e>(&self, entries: impl Iterator<Item = &'e Entry>) -> io::Result<()> {
-        let mut slot = lock(&self.replica);
+        let mut slot = self.replica.lock();
         for entry in entries {
             self.store(&mut slot, entry)?;
             self.advance(entry);
@@ -220,7 +221,7 @@ impl Machine {
 
     /// Applies an entry on the leader if that is possible without waiting.
     fn apply_at_once(&self, entry: &Entry) -> bool {
-        let Ok(mut slot) = self.replica.try_lock() else { return false };
+        let Some(mut slot) = self.replica.try_lock() else { return false };
         let is_stored = match (&entry.payload, slot.as_mut()) {
             (EntryPayload::Normal(Payload(batch)), Some(replica)) => {
                 replica.is_promoted() && replica.apply(batch).is_ok()
@@ -243,7 +244,7 @@ impl Machine {
             }
             // The replica stays as it is, so that its records can be recovered.
             if self.is_diverged.load(Ordering::Relaxed) {
-                lock(&self.view).handle = None;
+                self.view.lock().handle = None;
                 break Ok(());
             }
             match slot.as_mut().map_or(Ok(()), |replica| replica.apply(batch)) {
@@ -264,7 +265,7 @@ impl Machine {
     }
 
     fn advance(&self, entry: &Entry) {
-        let View { position, handle, .. } = &mut *lock(&self.view);
+        let View { position, handle, .. } = &mut *self.view.lock();
         position.advance(entry.log_id.into());
         position.last_seq = handle.as_ref().map_or(position.last_seq, ReplicaHandle::last_seq);
         match &entry.payload {
@@ -280,7 +281,7 @@ impl Machine {
     /// Replaces a corrupt replica with a copy that has at least `covered` entries, and applies the
     /// later ones again. Blocks on disk I/O.
     pub(crate) fn repair(&self, copy: Incoming, covered: u64) -> Result<(), ClusterError> {
-        let mut slot = lock(&self.replica);
+        let mut slot = self.replica.lock();
         self.install(&mut slot, copy)?;
         let mut next = covered;
         loop {
@@ -293,7 +294,7 @@ impl Machine {
             }
         }
         if let Some(replica) = slot.as_ref() {
-            lock(&self.view).position.last_seq = replica.handle().last_seq();
+            self.view.lock().position.last_seq = replica.handle().last_seq();
         }
         Ok(())
     }
@@ -316,12 +317,12 @@ impl Machine {
     pub(crate) async fn checkpoint(&self) -> Option<Checkpoint> {
         let (position, handle) = {
             let _not_copying = self.copying.try_lock().ok()?;
-            let view = lock(&self.view);
+            let view = self.view.lock();
             (view.position.clone(), view.handle.clone()?)
         };
-        *lock(&self.syncing) = Some(clock::now());
+        *self.syncing.lock() = Some(clock::now());
         let synced = blocking(move || handle.sync()).await;
-        *lock(&self.syncing) = None;
+        *self.syncing.lock() = None;
         synced.ok()?;
         self.log.save_checkpoint(&position).await.ok()?;
         self.synced.fetch_max(position.count(), Ordering::Relaxed);
@@ -423,11 +424,11 @@ impl RaftStateMachine<Types> for StateMachine {
         let copy = copy.ok_or_else(|| io::Error::other("the snapshot has no files"))?;
         let (machine, position) = (Arc::clone(&self.0), Checkpoint::of(meta, term_ends));
         let install = move || {
-            let mut slot = lock(&machine.replica);
+            let mut slot = machine.replica.lock();
             machine.install(&mut slot, copy)?;
             // A copy that has arrived corrupt must not pass for a complete one after a restart.
             let last_seq = slot.as_ref().map_or(u64::MAX, |replica| replica.handle().last_seq());
-            lock(&machine.view).position = Checkpoint { last_seq, ..position };
+            machine.view.lock().position = Checkpoint { last_seq, ..position };
             Ok::<_, ClusterError>(machine.position())
         };
         let position = blocking(install).await.map_err(io::Error::other)?;

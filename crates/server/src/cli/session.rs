@@ -5,12 +5,12 @@
 
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use anyhow::anyhow;
 use courant_client::{Client, ConnectError, Lost, Options, RequestError, TlsError};
 use courant_wire::admin::{Answer, Collection, List, Overview, Page, Request};
 use courant_wire::text::{DestinationKind, request};
+use parking_lot::Mutex;
 
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
@@ -102,7 +102,7 @@ impl Session {
                 Err(RequestError::Refused(refusal)) if refusal.name == "shard-unavailable" => {
                     self.accepts_partial.store(true, Ordering::Relaxed);
                     let cause = Some(&refusal.sentence).filter(|it| it.contains(" rejected "));
-                    *self.rejection.lock().unwrap_or_else(PoisonError::into_inner) = cause.cloned();
+                    *self.rejection.lock() = cause.cloned();
                 }
                 Err(error) => return Err(self.admin_failed(error).await),
             }
@@ -115,7 +115,7 @@ impl Session {
 
     /// Describes a result that lacks these shards.
     pub(crate) fn incomplete(&self, missing_shards: &[u16]) -> String {
-        let rejection = self.rejection.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let rejection = self.rejection.lock().take();
         if let Some(sentence) = rejection {
             // A partial result has no causes, so the next read has to ask for a complete one.
             self.accepts_partial.store(false, Ordering::Relaxed);

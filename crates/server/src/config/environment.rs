@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use courant::access::{HashError, hash_password};
+use parking_lot::Mutex;
 
 use super::fault::Fault;
 use super::{admin, options};
@@ -68,7 +69,7 @@ impl Environment {
     /// Hashes a password, and returns the same hash for it on every reload. A new salt would look
     /// like a new credential, which closes the user's connections.
     pub(super) fn password_hash(&self, password: &str) -> Result<String, HashError> {
-        let mut hashes = self.hashes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut hashes = self.hashes.lock();
         if let Some(hash) = hashes.get(password) {
             return Ok(hash.clone());
         }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use courant::access::Revoked;
@@ -17,6 +17,7 @@ use courant_protocols::udp::{self, UdpListener, UdpOptions};
 use courant_protocols::{
     AmqpOptions, HttpOptions, Listening, MqttOptions, NativeOptions, amqp, http, mqtt, native,
 };
+use parking_lot::Mutex;
 
 use crate::config::Settings;
 use crate::serve::tasks::Tasks;
@@ -118,7 +119,7 @@ impl Backend {
         match self {
             Self::Standalone { broker, .. } => vec![broker.clone()],
             Self::Cluster { terms, .. } => {
-                terms.state().brokers.values().chain(terms.home()).cloned().collect()
+                terms.state.lock().brokers.values().chain(terms.home()).cloned().collect()
             }
         }
     }
@@ -143,7 +144,7 @@ impl Backend {
     pub(crate) fn set_settings(&self, settings: &Settings) {
         if let Self::Cluster { node, terms } = self {
             node.set_settings(settings.shared());
-            terms.state().settings = settings.clone();
+            terms.state.lock().settings = settings.clone();
         }
         self.tasks().set_settings(settings);
         for broker in self.brokers() {
@@ -286,15 +287,11 @@ impl Terms {
     fn home(&self) -> Option<&Broker> {
         self.home.as_ref().map(Home::broker)
     }
-
-    fn state(&self) -> MutexGuard<'_, TermState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Frontend for Terms {
     fn prepare(&self, shard: u16, broker: &Broker) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         configure(broker, &state.settings);
         self.logins.lend_to(broker);
         state.brokers.insert(shard, broker.clone());
@@ -307,7 +304,7 @@ impl Frontend for Terms {
 
     fn stop(&self, shard: u16) {
         self.listeners.stop(shard);
-        self.state().brokers.remove(&shard);
+        self.state.lock().brokers.remove(&shard);
         tokio::spawn(self.tasks.stop(shard, async {}));
     }
 

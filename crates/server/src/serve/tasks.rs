@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use courant::Broker;
@@ -14,6 +14,7 @@ use courant_protocols::otlp::{Collector, Exporter, OtlpOptions};
 use courant_protocols::push::{PushOptions, Pusher};
 use courant_sql::{ConnectOptions, Connection, Url};
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 
 use crate::config::{Fault, Settings};
 use crate::sql;
@@ -64,24 +65,20 @@ impl Tasks {
         Ok(Self { settings: settings.clone(), export, state })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets the addresses that push subscriptions must never connect to.
     pub(crate) fn set_own_addresses(&self, addresses: Vec<SocketAddr>) {
-        self.state().own_addresses = addresses;
+        self.state.lock().own_addresses = addresses;
     }
 
     /// Makes a broker check the URLs of push subscriptions, for listeners that accept clients
     /// before [`Self::start`].
     pub(crate) fn prepare(&self, broker: &Broker) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.prepared = state.prepare_pusher(broker);
     }
 
     pub(crate) fn start(&self, shard: u16, broker: &Broker) {
-        let (settings, mut state) = (&self.settings, self.state());
+        let (settings, mut state) = (&self.settings, self.state.lock());
         let pusher = state.prepared.take().or_else(|| state.prepare_pusher(broker));
         if let Some(pusher) = &pusher {
             pusher.begin(&state.own_addresses);
@@ -115,7 +112,8 @@ impl Tasks {
 
     /// Applies reloaded settings, which have been validated.
     pub(crate) fn set_settings(&self, settings: &Settings) {
-        let (Ok(PushOptions { allow, .. }), mut state) = (settings.push(), self.state()) else {
+        let (Ok(PushOptions { allow, .. }), mut state) = (settings.push(), self.state.lock())
+        else {
             return;
         };
         state.pushers().for_each(|pusher| pusher.set_allowlist(allow.clone()));
@@ -124,7 +122,7 @@ impl Tasks {
 
     /// Applies a reloaded certificate to dial-back connections.
     pub(crate) fn set_tls(&self, certificate: Option<&Certificate>, is_required: bool) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.pushers().for_each(|pusher| pusher.set_tls(certificate.cloned(), is_required));
         state.push.native.certificate = certificate.cloned();
         state.push.native.tls_required = is_required;
@@ -132,7 +130,7 @@ impl Tasks {
 
     /// Stops the push subscriptions, so that none dials a consumer whose session is being closed.
     pub(crate) fn stop_pushes(&self) -> impl Future<Output = ()> + use<> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let pushers: Vec<_> =
             state.running.values_mut().filter_map(|it| it.pusher.take()).collect();
         async move {
@@ -146,7 +144,7 @@ impl Tasks {
         shard: u16,
         close: F,
     ) -> impl Future<Output = F::Output> + use<F> {
-        let running = self.state().running.remove(&shard);
+        let running = self.state.lock().running.remove(&shard);
         async move {
             let Some(Running { exporter, pusher, sql, .. }) = running else {
                 return close.await;

@@ -9,7 +9,6 @@ use crate::delivery::link::decode;
 use crate::delivery::link::frame::{self, Reader, Writer, stream};
 use crate::delivery::link::journal::{LinkState, Unacked};
 use crate::delivery::link::stream::Open;
-use crate::jobs::lock;
 use crate::options::partition::Tunnel;
 use crate::session::outcome_log::home_record;
 use crate::shard::Shard;
@@ -17,9 +16,10 @@ use crate::shard::phase::Phase;
 use bytes::Bytes;
 use courant_engine::{HOME_FORMAT, Home, HomeChange, Record, Refusal};
 use futures_util::FutureExt as _;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{sleep, timeout};
@@ -89,10 +89,10 @@ impl Homes {
         };
         let is_open =
             |waiting: &Waiting| joined.iter().any(|it| is_awaited(waiting, it.0, it.1.node));
-        while lock(&self.waiting).as_ref().is_some_and(is_open) {
+        while self.waiting.lock().as_ref().is_some_and(is_open) {
             let _ = timeout(10 * POLL, self.news.notified()).await;
         }
-        let Some(Waiting { mut arrivals, .. }) = lock(&self.waiting).take() else { return };
+        let Some(Waiting { mut arrivals, .. }) = self.waiting.lock().take() else { return };
         let absent = joined.keys().filter(|home| !arrivals.contains_key(home));
         let mut records: Vec<_> = absent.map(|id| home_record(*id, HomeChange::Ended)).collect();
         let (has_absent, mut may_load) = (!records.is_empty(), true);
@@ -207,7 +207,7 @@ impl Homes {
         let is_known =
             self.shard().lock().engine.homes().get(&home).is_some_and(|it| it.node == node);
         let (done, restored) = oneshot::channel();
-        match lock(&self.waiting).as_mut().filter(|_| is_known) {
+        match self.waiting.lock().as_mut().filter(|_| is_known) {
             Some(waiting) => drop(waiting.arrivals.insert(home, Arrival { links, states, done })),
             None if self.shard().phase() > Phase::Serving && is_known => return Err(None),
             None => return Err(Some(stream::ENDED)),
@@ -224,7 +224,7 @@ impl Homes {
         if !is_in_use && check.is_some_and(|check| check(HOME_FORMAT).is_err()) {
             return Err(Some(stream::UNSUPPORTED));
         }
-        lock(&self.waiting).as_mut().map(|it| it.joining.insert(node));
+        self.waiting.lock().as_mut().map(|it| it.joining.insert(node));
         self.news.notify_one();
         drop(shard.phase.subscribe().wait_for(|it| *it >= Phase::Serving).await);
         if shard.phase() != Phase::Serving {

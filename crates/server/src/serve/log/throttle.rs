@@ -2,9 +2,9 @@
 //! starts or stops. The node itself reports the errors that stop Raft.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tracing::callsite::Identifier;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::layer::{Context, Layer};
@@ -24,8 +24,7 @@ impl<S: Subscriber> Layer<S> for Throttle {
         if !about.target().starts_with("openraft") {
             return true;
         }
-        let (mut recent, now) =
-            (self.0.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        let (mut recent, now) = (self.0.lock(), Instant::now());
         recent.retain(|_, (last, _)| last.elapsed() < SILENCE);
         // That module warns only once of a follower that has lost entries.
         let first = if about.target().contains("::progress::") { now } else { now + INTERVAL };

@@ -5,8 +5,10 @@
 //! soon as there is space again.
 
 use std::io::{self, Write};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 /// Bytes that may wait: some thousand lines.
 const WAITING_BYTES_MAX: usize = 1 << 20;
@@ -51,31 +53,25 @@ impl Lines {
         let is_busy = |buffer: &mut Buffer| {
             !buffer.is_idle || !buffer.waiting.is_empty() || buffer.left_out > 0
         };
-        let waited = self.0.1.wait_timeout_while(self.lock(), within, is_busy);
-        drop(waited);
+        self.0.1.wait_while_for(&mut self.0.0.lock(), is_busy, within);
     }
 
     /// Waits for lines and takes them; (lines, how many are missing after them).
     fn take(&self) -> (Vec<u8>, u64) {
-        let mut buffer = self.lock();
+        let mut buffer = self.0.0.lock();
         buffer.is_idle = true;
         self.0.1.notify_all();
         let is_empty = |buffer: &mut Buffer| buffer.waiting.is_empty() && buffer.left_out == 0;
-        let waited = self.0.1.wait_while(buffer, is_empty);
-        let mut buffer = waited.unwrap_or_else(PoisonError::into_inner);
+        self.0.1.wait_while(&mut buffer, is_empty);
         buffer.is_idle = false;
         (std::mem::take(&mut buffer.waiting), std::mem::take(&mut buffer.left_out))
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Buffer> {
-        self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Takes one line at a time, whole; never waits and never fails.
 impl Write for Lines {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let mut buffer = self.lock();
+        let mut buffer = self.0.0.lock();
         // Later lines stay behind the gap.
         if buffer.left_out > 0 || buffer.waiting.len() + line.len() > WAITING_BYTES_MAX {
             buffer.left_out += 1;
@@ -126,7 +122,7 @@ mod tests {
         let line = |number: usize| format!("{number:0>1023}\n");
         lines.write_all(b"first\n").unwrap();
         // The thread holds it until it is read; the buffer fills behind it.
-        while !lines.lock().waiting.is_empty() {
+        while !lines.0.0.lock().waiting.is_empty() {
             std::thread::yield_now();
         }
         for number in 0..1034 {

@@ -6,12 +6,13 @@
 //! need no lock in the database, because only the store's owner can commit messages.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use courant::Broker;
 use courant::persistent::Receipts;
 use courant_sql::{Connection, Statement, Value};
+use parking_lot::Mutex;
 
 use super::settings::Settings;
 use crate::sql::schema;
@@ -22,7 +23,7 @@ pub(in crate::sql) struct Claims(Arc<Mutex<HashMap<String, String>>>);
 
 impl Claims {
     fn claim(&self, receipts_id: &str, outbox: &str) -> Result<()> {
-        let mut claims = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut claims = self.0.lock();
         let first = claims.entry(receipts_id.to_owned()).or_insert_with(|| outbox.to_owned());
         ensure!(
             first.as_str() == outbox,

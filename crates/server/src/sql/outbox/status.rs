@@ -1,10 +1,10 @@
 //! Reports the state of a relay in the log, the metrics and `explain`.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use courant::{Component, Note, Reading};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::message::parse_time;
@@ -64,18 +64,14 @@ impl Status {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Records the start of an attempt to relay a page.
     pub(super) fn begin(&self) {
-        self.lock().trying_since.get_or_insert_with(Instant::now);
+        self.state.lock().trying_since.get_or_insert_with(Instant::now);
     }
 
     /// Records why rows are set aside, if any are.
     pub(super) fn set_row_problem(&self, problem: Option<String>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(problem) = problem.as_ref().filter(|_| state.row_problem.is_none()) {
             let problem = visible::one_line(problem);
             tracing::warn!("outbox {:?} continues with other rows: {problem}", self.outbox);
@@ -85,7 +81,7 @@ impl Status {
 
     /// Records that a page was relayed, and the blocked destinations if all of them are known.
     pub(super) fn succeed(&self, blocked: Option<&BTreeMap<String, String>>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         state.trying_since = None;
         if let Some(blocked) = blocked.filter(|blocked| **blocked != state.blocked) {
             state.blocked.clone_from(blocked);
@@ -102,7 +98,7 @@ impl Status {
 
     /// Records an error that keeps the relay from working.
     pub(super) fn fail(&self, error: String) {
-        let (mut state, now_ms) = (self.lock(), now_ms());
+        let (mut state, now_ms) = (self.state.lock(), now_ms());
         let is_repeated =
             !state.is_up && state.last_error.as_ref().is_some_and(|(last, _)| *last == error);
         if !is_repeated || now_ms.abs_diff(state.error_logged_ms) >= LOG_INTERVAL_MS {
@@ -116,7 +112,7 @@ impl Status {
     }
 
     pub(super) fn set_sync_problem(&self, problem: Option<String>) {
-        let mut state = self.lock();
+        let mut state = self.state.lock();
         if let Some(problem) = problem.as_ref().filter(|_| state.sync_problem.is_none()) {
             let name = &self.outbox;
             tracing::warn!("outbox {name:?} can repeat rows if its database crashes: {problem}");
@@ -125,16 +121,16 @@ impl Status {
     }
 
     pub(super) fn set_counts(&self, counts: Counts) {
-        self.lock().counts = counts;
+        self.state.lock().counts = counts;
     }
 
     pub(super) fn add_published(&self, count: usize) {
-        self.lock().published += count as u64;
+        self.state.lock().published += count as u64;
     }
 
     pub(super) fn add_rejected(&self, rejected: &[(Key, String)]) {
         let Some((Key(id, _), reason)) = rejected.first() else { return };
-        let (mut state, now_ms) = (self.lock(), now_ms());
+        let (mut state, now_ms) = (self.state.lock(), now_ms());
         state.rejected += rejected.len() as u64;
         if now_ms.abs_diff(state.rejection_logged_ms) >= LOG_INTERVAL_MS {
             state.rejection_logged_ms = now_ms;
@@ -187,11 +183,11 @@ impl Component for Status {
     }
 
     fn problem(&self) -> Option<&'static str> {
-        self.lock().is_stuck().then_some(NOT_RELAYING)
+        self.state.lock().is_stuck().then_some(NOT_RELAYING)
     }
 
     fn readings(&self) -> Vec<Reading> {
-        let state = self.lock();
+        let state = self.state.lock();
         let is_up = state.is_up && !state.is_stuck();
         let readings = [
             ("outbox_up", "1 if the outbox is relaying rows", u64::from(is_up)),
@@ -222,7 +218,7 @@ impl Component for Status {
     }
 
     fn notes(&self) -> Vec<Note> {
-        let (state, name) = (self.lock(), &self.outbox);
+        let (state, name) = (self.state.lock(), &self.outbox);
         let mut notes = vec![Note::new(self.health(&state))];
         let Counts { pending, failed, oldest, last_failed } = &state.counts;
         if let Some(oldest) = oldest {
