@@ -108,7 +108,7 @@ impl Listeners {
     }
 
     async fn listen(&self, protocol: Protocol, options: NativeOptions) -> io::Result<Listening> {
-        let port = Port::new(&(&options).into(), self.logins.has_credentials())?;
+        let port = Port::new(&options, self.logins.has_credentials())?;
         let (address, cluster, current) =
             (options.address, Arc::clone(&self.cluster), Current::default());
         let mut home = None;

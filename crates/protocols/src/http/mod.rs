@@ -41,7 +41,8 @@ pub(crate) mod v1;
 
 pub use router::router;
 
-use crate::net::acceptor::{Gate, GateOptions, Listening, Serve};
+use crate::net::acceptor::{Gate, Listening, Serve};
+use crate::net::options::NativeOptions;
 use crate::net::source::SourceCaps;
 use crate::net::tls::Certificate;
 use compat::rabbitmq::Listener;
@@ -143,7 +144,7 @@ pub async fn listen_behind_proxy(
     proxy: ProxyOptions,
     others: &[(&'static str, &Listening)],
 ) -> io::Result<Listening> {
-    let gate = Gate::new(broker, &GateOptions::from(&options))?;
+    let gate = Gate::new(broker, &options.listener())?;
     let others = others.iter().map(|(protocol, it)| (Listener::new(protocol, it), it.door()));
     Listening::begin(adapter(gate, &options, proxy, others.collect()), options.address).await
 }
@@ -169,6 +170,13 @@ fn new_adapter(gate: Gate, options: &HttpOptions, proxy: ProxyOptions, others: O
 pub(crate) type Others = Vec<(Listener, Arc<dyn Serve>)>;
 
 impl HttpOptions {
+    /// Returns the options that HTTP has in common with the other listeners.
+    fn listener(&self) -> NativeOptions {
+        let Self { address, connections_max, per_source, tls_required, .. } = *self;
+        let (certificate, default) = (self.certificate.clone(), NativeOptions::default());
+        NativeOptions { address, connections_max, per_source, certificate, tls_required, ..default }
+    }
+
     fn guards(&self) -> (guard::Allowed, rate::Rate) {
         let allowed = guard::Allowed { hosts: self.hosts.clone(), origins: self.origins.clone() };
         (allowed, rate::Rate::new(self.requests_per_second))
@@ -180,17 +188,5 @@ impl ProxyOptions {
     fn prefix(&self) -> String {
         let base = self.base_path.trim_matches('/');
         if base.is_empty() { String::new() } else { format!("/{base}") }
-    }
-}
-
-impl From<&HttpOptions> for GateOptions {
-    fn from(options: &HttpOptions) -> Self {
-        Self {
-            address: options.address,
-            connections_max: options.connections_max,
-            per_source: options.per_source,
-            certificate: options.certificate.clone(),
-            tls_required: options.tls_required,
-        }
     }
 }

@@ -16,7 +16,7 @@ use super::serve::{self, Counted, Door, Responder};
 use super::{
     HttpOptions, Others, ProxyOptions, caller, forwarded, grpc, health, metrics, node_home,
 };
-use crate::net::acceptor::{Gate, GateOptions, Port, Serve, Work};
+use crate::net::acceptor::{Gate, Port, Serve, Work};
 use crate::net::pipe::FORWARDED_CHUNK_BYTES;
 use crate::net::relay::{self, Current};
 use crate::net::socket::Stream;
@@ -73,7 +73,7 @@ impl NodeListener {
         options: HttpOptions,
         mut proxy: ProxyOptions,
     ) -> std::io::Result<Self> {
-        let port = Port::new(&GateOptions::from(&options), logins.has_credentials())?;
+        let port = Port::new(&options.listener(), logins.has_credentials())?;
         proxy.base_path = proxy.prefix();
         let ((allowed, rate), router) = (options.guards(), node_routes::routes());
         let shared = Rate::new(options.requests_per_second);

@@ -2,7 +2,7 @@
 
 use super::problem::Problem;
 use super::{HttpOptions, ProxyOptions};
-use crate::net::acceptor::{Gate, GateOptions};
+use crate::net::acceptor::Gate;
 use axum::Router;
 use axum::extract::{ConnectInfo, Request};
 use axum::http::StatusCode;
@@ -46,7 +46,7 @@ pub fn router(broker: Broker, options: &HttpOptions) -> io::Result<Router> {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, text));
     }
     let limits = HttpOptions { per_source: options.per_source, ..HttpOptions::default() };
-    let gate = Gate::new(broker, &GateOptions::from(&limits))?;
+    let gate = Gate::new(broker, &limits.listener())?;
     let adapter = super::adapter(gate, options, ProxyOptions::default(), Vec::new());
     Ok(Router::new().fallback(move |request: Request| {
         let adapter = Arc::clone(&adapter);

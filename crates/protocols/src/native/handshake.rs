@@ -217,13 +217,13 @@ fn stranger(source: IpAddr, connect: Option<&Connect>) -> Stranger<'_> {
 pub(crate) async fn begin(
     stream: Stream,
     deadline: Instant,
-    (door, source): (&impl AsRef<Port>, IpAddr),
+    (door, source): (&Port, IpAddr),
 ) -> Option<(Reader, Writer)> {
     match secure(stream, source, deadline, door).await {
         Ok(halves) => Some(halves),
         Err(None) => None,
         Err(Some(Insecure { writer, first, refused })) => {
-            door.as_ref().log.refused(stranger(source, None), refused.refusal);
+            door.log.refused(stranger(source, None), refused.refusal);
             send_refusal(&writer, &refused, &Form::of(first)).await;
             None
         }

@@ -3,32 +3,23 @@
 use crate::net::descriptors::{Descriptor, Holder};
 use crate::net::listener;
 use crate::net::log::ConnectionLog;
+use crate::net::options::NativeOptions;
 use crate::net::proxy::TrustedProxies;
 use crate::net::socket::Stream;
 use crate::net::source::{CountedConnection, SourceCaps, Sources};
 use crate::net::tls::Certificate;
 use courant::{Broker, Refusal, Refused};
+use derive_more::Deref;
 use parking_lot::RwLock;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 const NO_CERTIFICATE: &str = "TLS is required, but no certificate is configured";
-
-/// Options that every door has.
-#[derive(Debug, Clone)]
-pub(crate) struct GateOptions {
-    pub(crate) address: SocketAddr,
-    pub(crate) connections_max: usize,
-    pub(crate) per_source: SourceCaps,
-    pub(crate) certificate: Option<Certificate>,
-    pub(crate) tls_required: bool,
-}
 
 /// The settings and counters of a listener, which can outlive a broker.
 #[derive(Debug)]
@@ -48,45 +39,25 @@ pub(crate) struct Shared {
 }
 
 /// A listener, with the signal that stops its connections.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Deref)]
 pub(crate) struct Port {
+    #[deref(forward)]
     shared: Arc<Shared>,
     /// Becomes true when no more clients are accepted.
     stop: watch::Sender<bool>,
 }
 
 /// A listener together with the broker that serves its clients.
-#[derive(Debug)]
+#[derive(Debug, Deref)]
 pub(crate) struct Gate {
     pub(crate) broker: Broker,
+    #[deref]
     port: Port,
-}
-
-impl Deref for Port {
-    type Target = Shared;
-
-    fn deref(&self) -> &Shared {
-        &self.shared
-    }
-}
-
-impl Deref for Gate {
-    type Target = Port;
-
-    fn deref(&self) -> &Port {
-        &self.port
-    }
-}
-
-impl AsRef<Port> for Port {
-    fn as_ref(&self) -> &Port {
-        self
-    }
 }
 
 impl Gate {
     /// Fails as [`Port::new`] does.
-    pub(crate) fn new(broker: Broker, options: &GateOptions) -> io::Result<Self> {
+    pub(crate) fn new(broker: Broker, options: &NativeOptions) -> io::Result<Self> {
         Ok(Self::on(Port::new(options, broker.has_credentials())?, broker))
     }
 
@@ -111,7 +82,7 @@ impl Gate {
 impl Port {
     /// Rejects unsafe or impossible options: a public address without users, or required TLS
     /// without a certificate.
-    pub(crate) fn new(options: &GateOptions, has_credentials: bool) -> io::Result<Self> {
+    pub(crate) fn new(options: &NativeOptions, has_credentials: bool) -> io::Result<Self> {
         if !options.address.ip().is_loopback() && !has_credentials {
             let text = "a broker without users can listen only on a loopback address. Use \
                         127.0.0.1, or add a user";

@@ -1,14 +1,15 @@
 //! The state that all connections of a native, AMQP or MQTT listener share.
 
-use crate::net::acceptor::{Gate, GateOptions, Port};
+use crate::net::acceptor::Gate;
 use crate::net::options::NativeOptions;
 use courant::Broker;
 use std::io;
 use std::time::Duration;
 
 /// What all connections of the door share.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Deref)]
 pub(crate) struct Door {
+    #[deref]
     pub(crate) gate: Gate,
     /// How long a connection may take to send CONNECT.
     pub(crate) handshake_within: Duration,
@@ -16,28 +17,10 @@ pub(crate) struct Door {
     pub(crate) ping_every: Duration,
 }
 
-impl AsRef<Port> for Door {
-    fn as_ref(&self) -> &Port {
-        &self.gate
-    }
-}
-
-impl From<&NativeOptions> for GateOptions {
-    fn from(options: &NativeOptions) -> Self {
-        Self {
-            address: options.address,
-            connections_max: options.connections_max,
-            per_source: options.per_source,
-            certificate: options.certificate.clone(),
-            tls_required: options.tls_required,
-        }
-    }
-}
-
 impl Door {
     /// Fails if the options are unsafe or contradict each other; see [`Port::new`].
     pub(crate) fn new(broker: Broker, options: &NativeOptions) -> io::Result<Self> {
-        Ok(Self::behind(Gate::new(broker, &options.into())?, options))
+        Ok(Self::behind(Gate::new(broker, options)?, options))
     }
 
     /// Creates the state for a listener that exists already.

@@ -14,12 +14,12 @@ pub(crate) const TLS_FIRST_BYTE: u8 = 0x16;
 /// Waits no longer than that, nor for a door that lets nobody in any more.
 pub(crate) async fn within<T>(
     deadline: Instant,
-    door: &impl AsRef<Port>,
+    door: &Port,
     what: impl Future<Output = T>,
 ) -> Result<T, Refusal> {
     tokio::select! {
         done = timeout_at(deadline, what) => done.map_err(|_| Refusal::HandshakeTimeout),
-        () = door.as_ref().stopped() => Err(Refusal::Closing),
+        () = door.stopped() => Err(Refusal::Closing),
     }
 }
 
@@ -38,14 +38,14 @@ pub(crate) async fn secure(
     stream: Stream,
     source: std::net::IpAddr,
     deadline: Instant,
-    door: &impl AsRef<Port>,
+    door: &Port,
 ) -> Result<(Reader, Writer), Option<Insecure>> {
     let (mut reader, writer) = match stream {
         Stream::Tcp(stream) => stream.into_split(),
         Stream::Secured(halves) => return Ok(*halves),
         Stream::Pipe(pipe) => {
             let writer = Writer::Pipe(pipe.writer);
-            if !pipe.is_tls && door.as_ref().tls().1 {
+            if !pipe.is_tls && door.tls().1 {
                 let refused = Refused::about(Refusal::TlsRequired, "");
                 return Err(Some(Insecure { writer, first: None, refused }));
             }
@@ -57,11 +57,11 @@ pub(crate) async fn secure(
         && within(deadline, door, proxy::has_header(reader.as_ref())).await == Ok(true)
     {
         let stranger = Stranger { source, user: None, client_id: None };
-        door.as_ref().log.refused_because(stranger, Refusal::NotAllowed, Some(proxy::UNTRUSTED));
+        door.log.refused_because(stranger, Refusal::NotAllowed, Some(proxy::UNTRUSTED));
         return Err(None);
     }
-    let (certificate, is_required) = door.as_ref().tls();
-    let is_required = is_required || door.as_ref().is_tls_only(reader.as_ref());
+    let (certificate, is_required) = door.tls();
+    let is_required = is_required || door.is_tls_only(reader.as_ref());
     let byte = first.as_ref().ok().and_then(|first| *first.as_ref().ok()?);
     let refused = match (first, certificate) {
         (Ok(Err(_) | Ok(None)), _) => return Err(None),
@@ -70,7 +70,7 @@ pub(crate) async fn secure(
             return match within(deadline, door, shaken).await {
                 Ok(Ok(halves)) => Ok(halves),
                 Ok(Err(error)) => {
-                    door.as_ref().log.tls_failed(source, &error);
+                    door.log.tls_failed(source, &error);
                     Err(None)
                 }
                 Err(_) => Err(None),

@@ -15,7 +15,7 @@ use courant_protocols::otlp::OtlpOptions;
 use courant_protocols::udp::UdpOptions;
 use courant_protocols::{
     AmqpOptions, Authorities, Certificate, CertificateError, HttpOptions, MqttOptions,
-    NativeOptions, SourceCaps,
+    NativeOptions,
 };
 use tracing_subscriber::filter::LevelFilter;
 
@@ -147,18 +147,10 @@ pub(crate) struct Settings {
     pub(crate) audit_file: Option<PathBuf>,
     /// The address of the native listener.
     pub(crate) native_address: Address,
-    /// The connection limit of each listener.
-    pub(crate) native_connections_max: u64,
-    /// How many connections one source may have.
-    pub(crate) native_per_source: SourceCaps,
-    /// How long a connection may take to send CONNECT.
-    pub(crate) native_handshake_within: Duration,
-    /// The idle time before a connection is pinged.
-    pub(crate) native_ping_every: Duration,
+    /// The limits and timeouts of the listeners. `native()` adds the address and certificate.
+    pub(crate) native: NativeOptions,
     /// Whether native clients create queues and topics on first use by default.
     pub(crate) native_auto_declare: bool,
-    /// Whether plaintext clients are rejected.
-    pub(crate) native_tls_required: bool,
     /// The address of the AMQP listener, unless it is off.
     pub(crate) amqp_address: Option<Address>,
     /// Whether the AMQP handshake reports Courant instead of `RabbitMQ`.
@@ -264,12 +256,8 @@ impl Default for Settings {
             log_format: LogFormat::Human,
             audit_file: None,
             native_address: native.address.into(),
-            native_connections_max: native.connections_max as u64,
-            native_per_source: native.per_source,
-            native_handshake_within: native.handshake_within,
-            native_ping_every: native.ping_every,
+            native,
             native_auto_declare: false,
-            native_tls_required: native.tls_required,
             amqp_address: Some(AmqpOptions::default().address.into()),
             amqp_says_courant: false,
             mqtt_address: Some(MqttOptions::default().address.into()),
@@ -326,11 +314,6 @@ impl Settings {
         Access::with_logins(self.access.clone(), takes_certificates, &self.anonymous.rules())
     }
 
-    /// How many connections one source may have.
-    pub(crate) fn native_per_source(&self) -> SourceCaps {
-        self.native_per_source
-    }
-
     /// Parses the addresses of the trusted proxies.
     pub(crate) fn trusted_proxies(&self) -> Result<TrustedProxies, InvalidProxy> {
         self.proxy_trusted.join(",").parse()
@@ -348,15 +331,7 @@ impl Settings {
 
     /// Returns the options of the native listener.
     pub(crate) fn native(&self, certificate: Option<Certificate>) -> NativeOptions {
-        NativeOptions {
-            address: self.native_address.first,
-            connections_max: size(self.native_connections_max),
-            per_source: self.native_per_source,
-            handshake_within: self.native_handshake_within,
-            ping_every: self.native_ping_every,
-            certificate,
-            tls_required: self.native_tls_required,
-        }
+        NativeOptions { address: self.native_address.first, certificate, ..self.native.clone() }
     }
 
     /// Returns the options of the AMQP listener, which shares those of the native one.
@@ -397,10 +372,10 @@ impl Settings {
     ) -> HttpOptions {
         HttpOptions {
             address,
-            connections_max: size(self.native_connections_max),
-            per_source: self.native_per_source,
+            connections_max: self.native.connections_max,
+            per_source: self.native.per_source,
             certificate,
-            tls_required: self.native_tls_required,
+            tls_required: self.native.tls_required,
             hosts: self.http_hosts.clone(),
             origins: self.http_origins.clone(),
             requests_per_second: self.http_requests_per_second,
@@ -465,7 +440,7 @@ impl Settings {
         match (&self.tls_certificate, &self.tls_key) {
             (Some(_), None) => Some(("tls.key", "must be set together with tls.certificate")),
             (None, Some(_)) => Some(("tls.certificate", "must be set together with tls.key")),
-            (None, None) if self.native_tls_required => {
+            (None, None) if self.native.tls_required => {
                 Some(("native.tls_required", "requires tls.certificate and tls.key"))
             }
             (None, None) if self.mqtt_tls_address.is_some() => {
@@ -483,10 +458,6 @@ impl Settings {
             _ => self.anonymous.conflict(&self.access),
         }
     }
-}
-
-fn size(bytes: u64) -> usize {
-    usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]

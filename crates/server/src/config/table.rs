@@ -64,27 +64,27 @@ pub(crate) const OPTIONS: &[Row] = &[
     .alias("native"),
     Row::restart(
         "native.connections_max",
-        Field::Count(|settings| &mut settings.native_connections_max, 1, 1_000_000),
+        Field::Count(|settings| &mut settings.native.connections_max, 1, 1_000_000),
         "Maximum number of connections per listener. Further connections are rejected",
     ),
     Row::reload(
         "native.connections_per_source_max",
-        Field::Count(|settings| &mut settings.native_per_source.connections_max, 1, 1_000_000),
+        Field::Count(|settings| &mut settings.native.per_source.connections_max, 1, 1_000_000),
         "Maximum number of connections from one IPv4 address or one IPv6 /64 network",
     ),
     Row::reload(
         "native.unauthenticated_per_source_max",
-        Field::Count(|settings| &mut settings.native_per_source.unauthenticated_max, 1, 1_000_000),
+        Field::Count(|settings| &mut settings.native.per_source.unauthenticated_max, 1, 1_000_000),
         "Maximum number of connections from one such source that have not logged in yet",
     ),
     Row::restart(
         "native.handshake_timeout",
-        Field::Time(|settings| &mut settings.native_handshake_within, MS.saturating_mul(10), HOUR),
+        Field::Time(|settings| &mut settings.native.handshake_within, MS.saturating_mul(10), HOUR),
         "How long a new connection may take to complete its handshake before it is closed",
     ),
     Row::restart(
         "native.ping_interval",
-        Field::Time(|settings| &mut settings.native_ping_every, MS.saturating_mul(10), HOUR),
+        Field::Time(|settings| &mut settings.native.ping_every, MS.saturating_mul(10), HOUR),
         "Idle time after which the broker pings a connection. It closes the connection \
          after twice this time",
     ),
@@ -106,7 +106,7 @@ pub(crate) const OPTIONS: &[Row] = &[
     ),
     Row::reload(
         "native.tls_required",
-        Field::Switch(|settings| &mut settings.native_tls_required),
+        Field::Switch(|settings| &mut settings.native.tls_required),
         "Reject plaintext clients on all protocols. By default, a broker with a certificate \
          accepts both TLS and plaintext",
     ),

@@ -63,7 +63,7 @@ impl Banner<'_> {
             }
         }
         rows.extend(self.addresses.udp.map(|address| ("UDP", address.to_string())));
-        let tls = match (&settings.tls_certificate, settings.native_tls_required) {
+        let tls = match (&settings.tls_certificate, settings.native.tls_required) {
             (None, _) => "off",
             (Some(_), false) => "optional",
             (Some(_), true) => "required",
@@ -107,7 +107,7 @@ impl Banner<'_> {
     /// Returns a URL that a browser on this host can open.
     fn dashboard(&self) -> Option<String> {
         let address = self.addresses.http?;
-        let scheme = if self.settings.native_tls_required { "https" } else { "http" };
+        let scheme = if self.settings.native.tls_required { "https" } else { "http" };
         let host = if address.ip().is_unspecified() {
             format!("localhost:{}", address.port())
         } else {
@@ -149,7 +149,7 @@ impl Banner<'_> {
         } else {
             ""
         };
-        let tls = if self.settings.native_tls_required { " --ca CA_FILE" } else { "" };
+        let tls = if self.settings.native.tls_required { " --ca CA_FILE" } else { "" };
         format!("{login}{}{tls}", self.publish_command())
     }
 
@@ -200,7 +200,8 @@ mod tests {
 
     #[test]
     fn the_url_follows_tls_and_the_base_path() {
-        let mut settings = Settings { native_tls_required: true, ..Settings::default() };
+        let mut settings = Settings::default();
+        settings.native.tls_required = true;
         settings.http_proxy.base_path = "/mq".to_owned();
         for is_terminal in [false, true] {
             let text = output("0.0.0.0:7531", &settings, is_terminal);

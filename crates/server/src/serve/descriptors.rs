@@ -11,11 +11,12 @@ pub(crate) fn raise_limit() -> u64 {
 }
 
 /// Raises the limit, sets the budget for sockets, and returns how many `wanted` connections fit.
-pub(crate) fn for_connections(wanted: u64, shards: u64) -> u64 {
+pub(crate) fn for_connections(wanted: usize, shards: u64) -> usize {
     let limit = raise_limit();
     let own = OWN_MAX + PER_SHARD * shards.saturating_sub(1);
     let most = (limit - own.min(limit / 2)).max(1);
     courant_protocols::set_socket_limit(most);
+    let most = usize::try_from(most).unwrap_or(usize::MAX);
     if most < wanted {
         tracing::warn!(
             connections_max = most,

@@ -65,7 +65,7 @@ impl Reload {
 
     /// Applies the certificate to all listeners. Returns false after an error, which it logs.
     fn set_tls(&self, assembly: &Assembly, certificate: Option<&Certificate>) -> bool {
-        let is_required = self.in_force.settings.native_tls_required;
+        let is_required = self.in_force.settings.native.tls_required;
         for broker in assembly.backend().brokers() {
             broker.set_certificate_expiry(certificate.and_then(Certificate::expires_at));
         }
@@ -143,7 +143,7 @@ impl Reload {
             tracing::info!("configuration: certificate reloaded");
         }
         assembly.backend().set_settings(&self.in_force.settings);
-        let caps = self.in_force.settings.native_per_source();
+        let caps = self.in_force.settings.native.per_source;
         assembly.listeners().for_each(|it| it.set_source_caps(caps));
         for line in &differences.changed {
             tracing::info!("configuration: {line}");

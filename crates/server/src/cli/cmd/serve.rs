@@ -73,8 +73,8 @@ impl Serve {
         let no_color = sources.environment.get("NO_COLOR").map(OsString::as_os_str);
         let log = Log::start(settings.log_level, settings.log_format, no_color)?;
         crate::serve::log::open_audit_file(settings.audit_file.as_deref())?;
-        settings.native_connections_max =
-            descriptors::for_connections(settings.native_connections_max, settings.cluster_shards);
+        settings.native.connections_max =
+            descriptors::for_connections(settings.native.connections_max, settings.cluster_shards);
         let (mut signals, mut hangups) = (Signals::listen()?, Hangups::listen()?);
         warnings::before_start(&settings, &sources.environment);
         if settings.storage_standby {

@@ -235,8 +235,8 @@ remotepassword 53cret
         assert_eq!(settings.mqtt_address.unwrap().to_string(), "0.0.0.0:1884");
         assert_eq!(settings.http_address.unwrap().to_string(), "0.0.0.0:9001");
         assert_eq!(settings.mqtt_tls_address.unwrap().to_string(), "0.0.0.0:8883");
-        assert_eq!(settings.native_connections_max, 500);
-        assert!(!settings.native_tls_required);
+        assert_eq!(settings.native.connections_max, 500);
+        assert!(!settings.native.tls_required);
         assert_eq!(settings.tls_certificate, Some(PathBuf::from("/etc/cert.pem")));
         assert!(settings.tls_key.unwrap().is_absolute());
         for left in [
@@ -268,7 +268,7 @@ acl_file acl
 ";
         let acl = "user device-7\ntopic write sensors/7\n";
         let (text, settings) = imported(&[("m.conf", conf), ("acl", acl)]);
-        assert!(settings.native_tls_required && settings.tls_client_certificate_required);
+        assert!(settings.native.tls_required && settings.tls_client_certificate_required);
         assert!(settings.tls_client_authorities.unwrap().ends_with("ca.pem"));
         assert_eq!(settings.mqtt_address.unwrap().to_string(), "0.0.0.0:8883");
         let user = &settings.access.users[0];
