@@ -10,16 +10,11 @@ const CHARACTERS_MIN: usize = 32;
 const FILE_BYTES_MAX: usize = 64 << 10;
 
 /// The secret that a node presents, and possibly a second one that it also accepts.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Secret")]
 pub struct Secret {
     /// The seeds of the Ed25519 keys.
     pub(crate) seeds: Vec<Vec<u8>>,
-}
-
-impl std::fmt::Debug for Secret {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Secret")
-    }
 }
 
 impl Secret {

@@ -50,7 +50,7 @@ impl SubscriptionNames for LinkedNames {
 }
 
 /// A description of a session's client.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 pub struct Client {
     /// The client ID, or empty if the client did not send one.
     pub id: Box<str>,
@@ -59,6 +59,7 @@ pub struct Client {
     /// The client's IP address, or `None` for an in-process session.
     pub source: Option<IpAddr>,
     /// Looks up the names that the client gave its subscriptions.
+    #[debug(skip)]
     pub names: Arc<dyn SubscriptionNames>,
 }
 
@@ -80,17 +81,6 @@ impl SubscriptionNames for NoNames {
 impl Default for Client {
     fn default() -> Self {
         Self { id: Box::default(), door: "embedded", source: None, names: Arc::new(NoNames) }
-    }
-}
-
-impl std::fmt::Debug for Client {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { id, door, source, .. } = self;
-        f.debug_struct("Client")
-            .field("id", id)
-            .field("door", door)
-            .field("source", source)
-            .finish_non_exhaustive()
     }
 }
 

@@ -47,7 +47,8 @@ pub trait Shards: Send + Sync {
 }
 
 /// One shard of a cluster that has several.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("shard {shard} of {count}")]
 pub struct Partition {
     pub(crate) shard: u16,
     pub(crate) count: u16,
@@ -79,11 +80,5 @@ impl Partition {
     /// Returns all shards except this one.
     pub(crate) fn others(&self) -> ShardSet {
         ShardSet::all(self.count).without(self.shard)
-    }
-}
-
-impl std::fmt::Debug for Partition {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "shard {} of {}", self.shard, self.count)
     }
 }

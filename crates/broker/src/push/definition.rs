@@ -11,7 +11,8 @@ const PREFIX: &str = "whsec_";
 const SECRET_BYTES: usize = 32;
 
 /// The key that signs the requests of a webhook. Its `Debug` output does not contain the key.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Secret(..)")]
 pub struct Secret(Vec<u8>);
 
 impl Secret {
@@ -40,12 +41,6 @@ pub(super) fn random<const N: usize>() -> Result<[u8; N], String> {
     getrandom::fill(&mut bytes)
         .map_err(|error| format!("cannot get random bytes from the operating system: {error}"))?;
     Ok(bytes)
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret(..)")
-    }
 }
 
 /// How a webhook sends the headers of a message.

@@ -15,10 +15,10 @@ use courant_engine::Denial;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::exchange::generations::Slots;
 use courant_engine::{Engine, Properties, Publish, QueueId, Refusal, Route, RouteBy, SessionId};
+use derive_more::{Deref, DerefMut};
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use std::hash::BuildHasher;
-use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -203,7 +203,10 @@ impl CachedRoute {
 }
 
 /// The cached routes of a session, indexed by destination ID.
+#[derive(Deref, DerefMut)]
 pub(crate) struct Destinations {
+    #[deref(forward)]
+    #[deref_mut(forward)]
     all: Vec<CachedRoute>,
     /// The encoded publisher. See [`envelope::publisher`].
     publisher: Vec<u8>,
@@ -315,20 +318,6 @@ impl Destinations {
             *number = u32::try_from(leaves).unwrap_or(u32::MAX);
         }
         all.swap_remove(leaves);
-    }
-}
-
-impl Deref for Destinations {
-    type Target = [CachedRoute];
-
-    fn deref(&self) -> &[CachedRoute] {
-        &self.all
-    }
-}
-
-impl DerefMut for Destinations {
-    fn deref_mut(&mut self) -> &mut [CachedRoute] {
-        &mut self.all
     }
 }
 

@@ -8,29 +8,18 @@ use super::phase::Phase;
 use super::state::State;
 use super::{Shard, Touched, flush};
 use courant_engine::Refusal;
-use std::ops::{Deref, DerefMut};
+use derive_more::{Deref, DerefMut};
 use std::sync::atomic::Ordering;
 use std::sync::{MutexGuard, PoisonError};
 
 /// The state of a shard, while its lock is held.
+#[derive(Deref, DerefMut)]
 pub(crate) struct Locked<'a> {
+    #[deref(forward)]
+    #[deref_mut(forward)]
     state: MutexGuard<'a, State>,
     /// Declared last, so that it is dropped after the lock has been released.
     _on_panic: StopOnPanic<'a>,
-}
-
-impl Deref for Locked<'_> {
-    type Target = State;
-
-    fn deref(&self) -> &State {
-        &self.state
-    }
-}
-
-impl DerefMut for Locked<'_> {
-    fn deref_mut(&mut self) -> &mut State {
-        &mut self.state
-    }
 }
 
 struct StopOnPanic<'a>(&'a Shard);

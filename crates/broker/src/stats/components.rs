@@ -77,8 +77,9 @@ impl Note {
 }
 
 /// The components of a broker.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
 pub struct Components {
+    #[debug(skip)]
     all: Mutex<Vec<Weak<dyn Component>>>,
 }
 
@@ -107,11 +108,5 @@ impl Components {
             sentences.extend(notes.map(|note| note.sentence));
         }
         sentences
-    }
-}
-
-impl std::fmt::Debug for Components {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Components").finish_non_exhaustive()
     }
 }

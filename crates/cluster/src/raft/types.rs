@@ -4,7 +4,6 @@ use super::runtime::Patient;
 use crate::clock::ms;
 use bytes::Bytes;
 use openraft::type_config::alias;
-use std::fmt;
 use std::time::Duration;
 
 /// Returns how long Raft accepts entries without a response from a majority.
@@ -13,20 +12,10 @@ pub(crate) fn lease(election_timeout: Duration) -> Duration {
 }
 
 /// A batch of the broker's records. An empty one marks the clean end of a leadership term.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug, derive_more::Display)]
+#[debug("{self}")]
+#[display("{} bytes", _0.len())]
 pub(crate) struct Payload(pub(crate) Bytes);
-
-impl fmt::Display for Payload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} bytes", self.0.len())
-    }
-}
-
-impl fmt::Debug for Payload {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(self, f)
-    }
-}
 
 openraft::declare_raft_types!(pub(crate) Types: D = Payload, R = (), AsyncRuntime = Patient);
 

@@ -57,17 +57,13 @@ pub(super) struct Batches<'a> {
 }
 
 /// The result of handling a frame.
+#[derive(derive_more::From)]
 pub(super) enum Step {
     /// The frame and those that belong to it were handled. They have this many bytes.
     Done(usize),
     /// The frame is invalid.
+    #[from]
     Wrong(Problem),
-}
-
-impl From<Problem> for Step {
-    fn from(problem: Problem) -> Self {
-        Self::Wrong(problem)
-    }
 }
 
 impl Protocol for Handler {

@@ -78,7 +78,7 @@ pub(crate) struct Received<'a> {
 }
 
 /// A message ID with the optional lease of a delivery, serialized as text.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, derive_more::Display)]
 pub(crate) struct Id(Handle);
 
 impl Id {
@@ -120,12 +120,6 @@ impl<'de> Deserialize<'de> for Id {
         }
 
         from.deserialize_str(Text)
-    }
-}
-
-impl std::fmt::Display for Id {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.fmt(f)
     }
 }
 

@@ -4,7 +4,7 @@ use crate::net::protocol::Stop;
 use courant::Refused;
 
 /// The command has had no effect.
-#[derive(Debug)]
+#[derive(Debug, derive_more::From)]
 pub(super) enum Untaken {
     /// It may have to wait, so it runs by itself.
     MayWait,
@@ -12,16 +12,4 @@ pub(super) enum Untaken {
     Invalid(Refused),
     /// Something else has to happen first.
     Stop(Stop),
-}
-
-impl From<Refused> for Untaken {
-    fn from(refused: Refused) -> Self {
-        Self::Invalid(refused)
-    }
-}
-
-impl From<Stop> for Untaken {
-    fn from(stop: Stop) -> Self {
-        Self::Stop(stop)
-    }
 }

@@ -141,14 +141,9 @@ pub enum CertificateError {
 }
 
 /// A chain of certificates and its key, ready to be shown.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Certificate")]
 pub struct Certificate(pub(crate) Arc<ServerConfig>, Option<u64>);
-
-impl std::fmt::Debug for Certificate {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Certificate")
-    }
-}
 
 /// Who signs the certificates of clients.
 #[derive(Debug, Clone)]

@@ -19,7 +19,8 @@ pub(super) enum Scheme {
 pub(super) struct Denied(pub(super) String);
 
 /// A parsed URL. It is displayed as `HOST:PORT`, because its path may contain a token.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Display)]
+#[display("{host}:{port}")]
 pub(super) struct Target {
     pub(super) scheme: Scheme,
     /// An address, or a lowercase ASCII name.
@@ -86,12 +87,6 @@ impl Target {
             Host::Ipv4(address) => Some(address.into()),
             Host::Ipv6(address) => Some(address.into()),
         }
-    }
-}
-
-impl fmt::Display for Target {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.host, self.port)
     }
 }
 

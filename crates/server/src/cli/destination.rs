@@ -18,7 +18,8 @@ pub(crate) const KINDS: &[&str] = &["queue", "topic", "exchange", "namespace"];
 pub(crate) const DEST_HELP: &str = "Queue name, topic:NAME or exchange:NAME";
 
 /// A queue, topic or exchange, its name valid and without escapes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{}:{}", kind.name(), Escaped(name))]
 pub(crate) struct Destination {
     /// The type.
     pub(crate) kind: DestinationKind,
@@ -98,12 +99,6 @@ impl Destination {
     pub(crate) fn is_pattern(&self) -> bool {
         let is_wildcard = |segment| matches!(segment, "*" | "#" | ">");
         self.kind == DestinationKind::Topic && self.name.split('.').any(is_wildcard)
-    }
-}
-
-impl fmt::Display for Destination {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "{}:{}", self.kind.name(), Escaped(&self.name))
     }
 }
 

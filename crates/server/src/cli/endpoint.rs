@@ -72,7 +72,8 @@ struct ConnectionFlags {
 }
 
 /// A broker and the credentials for it.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Endpoint {{ addr: {addr:?}, .. }}")]
 pub(crate) struct Endpoint {
     /// `HOST` or `HOST:PORT`, or several of them separated by commas. It never contains
     /// credentials, so it is safe to print.
@@ -146,12 +147,6 @@ impl Args for Endpoint {
 
     fn augment_args_for_update(command: clap::Command) -> clap::Command {
         ConnectionFlags::augment_args_for_update(command).next_help_heading(None)
-    }
-}
-
-impl std::fmt::Debug for Endpoint {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Endpoint").field("addr", &self.addr).finish_non_exhaustive()
     }
 }
 

@@ -1,7 +1,6 @@
 //! Formats the report about a data directory as text or JSON.
 
 use std::io::{self, Write};
-use std::ops::Deref;
 
 use courant::inspect::{Damage, Fault, Gap, Outcome, QueueDetails, QueueSeen, RecordSeen, Report};
 use courant::persistent::RECEIPTS;
@@ -12,20 +11,13 @@ use crate::cli::item;
 use crate::visible;
 
 /// The report of an inspection, together with the details of its queues.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Deref)]
 pub(crate) struct Contents {
+    #[deref]
     pub(crate) report: Report,
     pub(crate) details: Vec<QueueDetails>,
     /// Whether the data is inside a backup file.
     pub(crate) is_backup: bool,
-}
-
-impl Deref for Contents {
-    type Target = Report;
-
-    fn deref(&self) -> &Report {
-        &self.report
-    }
 }
 
 impl Contents {

@@ -3,8 +3,6 @@
 //! The broker words its errors for all protocols. This module rewords them in terms of `courant`
 //! commands and flags.
 
-use std::fmt;
-
 use courant_client::Refusal;
 use courant_wire::text::DestinationKind;
 
@@ -41,7 +39,8 @@ const PUSH_FLAGS: &[(&str, &str)] = &[
 ];
 
 /// An error that the broker returned.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("error {} {}: {}", refusal.number, refusal.name, self.sentence())]
 pub(crate) struct Refused {
     refusal: Refusal,
     /// The name of the failed command, such as `purge`, if it is known.
@@ -206,13 +205,6 @@ fn with_quoted_name(sentence: &str) -> Option<String> {
     let end = AFTER_NAME.iter().filter_map(|after| rest.rfind(after)).max()?;
     let (name, rest) = rest.split_at(end);
     Some(format!("{kind} \"{name}\"{rest}"))
-}
-
-impl fmt::Display for Refused {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Refusal { number, name, .. } = &self.refusal;
-        write!(formatter, "error {number} {name}: {}", self.sentence())
-    }
 }
 
 impl std::error::Error for Refused {}

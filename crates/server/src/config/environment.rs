@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -39,18 +38,13 @@ const OTHERS: &[&str] = &[
 ];
 
 /// The environment variables.
-#[derive(Clone, Default)]
+#[derive(Clone, Default, derive_more::Debug)]
+// Leaves out the values, which can include a password.
+#[debug("Environment")]
 pub(crate) struct Environment {
     variables: BTreeMap<OsString, OsString>,
     /// The results of [`Self::password_hash`], by password.
     hashes: Arc<Mutex<BTreeMap<String, String>>>,
-}
-
-/// Leaves out the values, which can include a password.
-impl fmt::Debug for Environment {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str("Environment")
-    }
 }
 
 impl Environment {

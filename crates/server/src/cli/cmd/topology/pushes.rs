@@ -27,7 +27,8 @@ const SEPARATE: &str = "separate";
 pub(super) type Pushes = BTreeMap<String, Push>;
 
 /// A push subscription, in the form in which the broker stores it.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Push {{ from: {from:?}, .. }}")]
 pub(super) struct Push {
     /// `queue:` and the unescaped name, or `None` for dial-back.
     pub(super) from: Option<String>,
@@ -57,12 +58,6 @@ pub(super) struct FiledPush {
     message_headers: Option<String>,
     paused: Option<bool>,
     headers: Option<BTreeMap<String, String>>,
-}
-
-impl fmt::Debug for Push {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Push").field("from", &self.from).finish_non_exhaustive()
-    }
 }
 
 impl FiledPush {
