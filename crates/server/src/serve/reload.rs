@@ -21,7 +21,6 @@ use crate::serve::prepared::Prepared;
 use crate::serve::tls_files::TlsFiles;
 
 /// The current configuration, and the sources to reload it from.
-#[derive(Debug)]
 pub(crate) struct Reload {
     sources: Sources,
     in_force: Config,

@@ -30,18 +30,7 @@ impl Signals {
     }
 }
 
-/// Receives SIGHUP from its creation on, so that the signal does not terminate the process.
-#[derive(Debug)]
-pub(crate) struct Hangups(Signal);
-
-impl Hangups {
-    /// Starts to listen.
-    pub(crate) fn listen() -> anyhow::Result<Self> {
-        Ok(Self(signal(SignalKind::hangup()).context("cannot install a handler for SIGHUP")?))
-    }
-
-    /// Waits for one, or for several that came at once. This is cancel safe.
-    pub(crate) async fn wait(&mut self) {
-        self.0.recv().await;
-    }
+/// Receives SIGHUP from now on, so that the signal does not terminate the process.
+pub(crate) fn hangups() -> anyhow::Result<Signal> {
+    signal(SignalKind::hangup()).context("cannot install a handler for SIGHUP")
 }

@@ -25,13 +25,6 @@ impl TlsFiles {
     }
 }
 
-/// Leaves out the contents, which include the private key.
-impl std::fmt::Debug for TlsFiles {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("TlsFiles")
-    }
-}
-
 fn content(path: &Path) -> Option<Vec<u8>> {
     // Reading a pipe would consume its content, or block.
     if !path.is_file() {

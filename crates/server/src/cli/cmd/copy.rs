@@ -57,13 +57,6 @@ pub(crate) struct CopyStore {
     json: bool,
 }
 
-/// Omits the arguments, which can contain passwords.
-impl std::fmt::Debug for CopyStore {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CopyStore").finish_non_exhaustive()
-    }
-}
-
 impl CopyStore {
     /// Copies the store and prints a summary.
     pub(crate) fn run(&self) -> anyhow::Result<()> {

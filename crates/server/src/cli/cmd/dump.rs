@@ -57,13 +57,6 @@ pub(crate) struct Dump {
     common: CommonFlags,
 }
 
-/// Omits the URL, which may contain a password.
-impl std::fmt::Debug for Dump {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Dump").field("queue", &self.queue).finish_non_exhaustive()
-    }
-}
-
 impl Dump {
     /// Copies the messages page by page, and then deletes the rows of earlier dumps.
     pub(crate) async fn run(self) -> Result<()> {

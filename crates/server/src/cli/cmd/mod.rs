@@ -74,7 +74,8 @@ name, %XX stands for any byte, so write a percent sign as %25.
 ";
 
 /// A message broker for work queues, pub/sub and device messaging
-#[derive(Debug, Parser)]
+// `Debug` is not derived, because arguments can contain passwords.
+#[derive(Parser)]
 #[command(name = "courant", version = env!("VERSION_WITH_COMMIT"), arg_required_else_help = true)]
 #[command(after_help = format!("{FIRST_STEPS}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Cli {
@@ -82,7 +83,7 @@ pub(crate) struct Cli {
     command: Command,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Subcommand)]
 enum Command {
     Serve(serve::Serve),
     #[command(visible_alias = "publish")]

@@ -22,7 +22,7 @@ use crate::serve::banner::Banner;
 use crate::serve::descriptors;
 use crate::serve::log::Log;
 use crate::serve::reload::Reload;
-use crate::serve::signals::{Hangups, Signals};
+use crate::serve::signals::{Signals, hangups};
 use crate::serve::tls_files::{self, TlsFiles};
 use crate::serve::warnings;
 
@@ -75,7 +75,7 @@ impl Serve {
         crate::serve::log::open_audit_file(settings.audit_file.as_deref())?;
         settings.native.connections_max =
             descriptors::for_connections(settings.native.connections_max, settings.cluster_shards);
-        let (mut signals, mut hangups) = (Signals::listen()?, Hangups::listen()?);
+        let (mut signals, mut hangups) = (Signals::listen()?, hangups()?);
         warnings::before_start(&settings, &sources.environment);
         if settings.storage_standby {
             // A standby can wait for longer than systemd allows a service to start.
@@ -106,7 +106,7 @@ impl Serve {
                 () = &mut owner => break None,
                 cause = assembly.backend().failed() => break Some(cause),
                 () = &mut announced => {}
-                () = hangups.wait() => reload.run(&assembly),
+                _ = hangups.recv() => reload.run(&assembly),
                 _ = tls_checks.tick() => reload.check_tls_files(&assembly),
             }
         };

@@ -20,14 +20,14 @@ Examples:
 ";
 
 /// Print the definitions of the tables that Courant uses in a SQL database
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Sql {
     #[command(subcommand)]
     what: What,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Subcommand)]
 enum What {
     /// Print the tables of storage.url, an outbox or an inbox
     #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
@@ -47,13 +47,6 @@ struct Schema {
     /// Print the inbox table, in which consumers record the messages that they have processed
     #[arg(long)]
     inbox: bool,
-}
-
-/// Omits the URL, which may contain a password.
-impl std::fmt::Debug for Schema {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.debug_struct("Schema").finish_non_exhaustive()
-    }
 }
 
 impl Sql {

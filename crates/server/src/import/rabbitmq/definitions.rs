@@ -96,15 +96,12 @@ pub(crate) struct Vhost {
 }
 
 /// A setting of a plugin, an operator policy, or the limits of a virtual host.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 pub(crate) struct Parameter {
-    #[serde(default)]
     pub(crate) component: String,
-    #[serde(default)]
     pub(crate) vhost: String,
-    #[serde(default)]
     pub(crate) value: Value,
-    #[serde(default)]
     pub(crate) name: String,
 }
 

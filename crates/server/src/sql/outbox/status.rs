@@ -98,7 +98,7 @@ impl Status {
 
     /// Records an error that keeps the relay from working.
     pub(super) fn fail(&self, error: String) {
-        let (mut state, now_ms) = (self.state.lock(), now_ms());
+        let (mut state, now_ms) = (self.state.lock(), clock::now_ms());
         let is_repeated =
             !state.is_up && state.last_error.as_ref().is_some_and(|(last, _)| *last == error);
         if !is_repeated || now_ms.abs_diff(state.error_logged_ms) >= LOG_INTERVAL_MS {
@@ -130,7 +130,7 @@ impl Status {
 
     pub(super) fn add_rejected(&self, rejected: &[(Key, String)]) {
         let Some((Key(id, _), reason)) = rejected.first() else { return };
-        let (mut state, now_ms) = (self.state.lock(), now_ms());
+        let (mut state, now_ms) = (self.state.lock(), clock::now_ms());
         state.rejected += rejected.len() as u64;
         if now_ms.abs_diff(state.rejection_logged_ms) >= LOG_INTERVAL_MS {
             state.rejection_logged_ms = now_ms;
@@ -169,7 +169,7 @@ impl State {
     }
 
     fn oldest_age_ms(&self) -> Option<u64> {
-        Some(now_ms().saturating_sub(parse_time(&self.counts.oldest.as_ref()?.1)?))
+        Some(clock::now_ms().saturating_sub(parse_time(&self.counts.oldest.as_ref()?.1)?))
     }
 }
 
@@ -249,15 +249,11 @@ impl Component for Status {
             notes.push(Note::new(format!("It can repeat rows if its database crashes: {problem}")));
         }
         if let Some((error, ms)) = state.last_error.as_ref().filter(|_| state.is_up) {
-            let seconds = now_ms().saturating_sub(*ms) / 1000;
+            let seconds = clock::now_ms().saturating_sub(*ms) / 1000;
             notes.push(Note::new(format!("Its last error was {seconds} s ago: {}", end(error))));
         }
         notes
     }
-}
-
-fn now_ms() -> u64 {
-    u64::try_from(clock::now().as_millis()).unwrap_or(u64::MAX)
 }
 
 fn rows(count: u64) -> String {

@@ -115,7 +115,7 @@ impl Backup {
         };
         catch_up(&data).inspect(|problem| warn(problem));
         let part = Part { data: &data, shard, config: config.as_deref() };
-        let now_ms = now_ms();
+        let now_ms = clock::now_ms();
         let output = Output::open(&self.to, now_ms, self.rate)?;
         let earlier = self.earlier(&self.to)?;
         let (json, verdict) = self.write(&part, part.start(now_ms, &earlier)?, output)?;
@@ -225,10 +225,6 @@ impl Part<'_> {
     fn cannot(&self) -> String {
         format!("cannot back up {}", self.data.display())
     }
-}
-
-fn now_ms() -> u64 {
-    u64::try_from(clock::now().as_millis()).unwrap_or(u64::MAX)
 }
 
 fn summary(written: &Written, (data, to): (&Path, Option<&Path>), started: Instant) -> String {

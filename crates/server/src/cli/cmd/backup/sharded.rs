@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 
 use super::each_shard::{EachShard, incomplete};
 use super::output::Output;
-use super::{Backup, Part, catch_up, config_note, now_ms};
+use super::{Backup, Part, catch_up, config_note};
 use crate::cli::folder_report::{plural, print, warn};
 use crate::shards::{self, Shards};
 
@@ -51,7 +51,7 @@ pub(super) fn write(
         }
     });
     // All shards are opened before the first is copied, so that they show nearly the same moment.
-    let (now_ms, mut config_left, mut started) = (now_ms(), config, Vec::new());
+    let (now_ms, mut config_left, mut started) = (crate::clock::now_ms(), config, Vec::new());
     for ((shard, data), (earlier, to)) in chosen.iter().zip(&series) {
         let label = stored.label(*shard);
         let part = Part { data, shard: Some(label), config: config_left.take() };

@@ -472,7 +472,7 @@ mod tests {
     fn parse(words: &[&str]) -> Publish {
         match Cli::try_parse_from(["courant", "pub"].iter().chain(words)).unwrap().command {
             Command::Pub(publish) => publish,
-            other => panic!("{other:?}"),
+            _ => panic!("not the pub command"),
         }
     }
 

@@ -41,14 +41,14 @@ Examples:
 ";
 
 /// Deliver the messages of a queue to a webhook
-#[derive(Debug, Args)]
+#[derive(Args)]
 #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
 pub(crate) struct Push {
     #[command(subcommand)]
     action: Action,
 }
 
-#[derive(Debug, Subcommand)]
+#[derive(Subcommand)]
 enum Action {
     Set(Box<Set>),
     /// List the push subscriptions and their states
@@ -136,12 +136,6 @@ struct Set {
 
     #[command(flatten)]
     common: CommonFlags,
-}
-
-impl std::fmt::Debug for Set {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Set").field("name", &self.name).finish_non_exhaustive()
-    }
 }
 
 impl Push {
