@@ -15,34 +15,58 @@ use courant_storage::limits;
 
 pub(crate) use crate::log::codec::decode::{Scratch, decode, first_target};
 
-/// A message was published to queues.
-pub(crate) const PUBLISHED: u8 = 0x10;
-const SETTLED: u8 = 0x11;
-const RETURNED: u8 = 0x12;
-const ACKED: u8 = 0x13;
-const FORKED: u8 = 0x15;
-const REWOUND: u8 = 0x16;
-const KEY_USED: u8 = 0x17;
-const SCHEDULE_SET: u8 = 0x18;
-const SCHEDULE_ENDED: u8 = 0x19;
-const SCHEDULE_RAN: u8 = 0x1a;
-const DEFINED: u8 = 0x1b;
-const OPENED: u8 = 0x20;
-const BLOCK_RESERVED: u8 = 0x21;
-const NAMESPACE_DECLARED: u8 = 0x22;
-const EXCHANGE_DECLARED: u8 = 0x23;
-const EXCHANGE_DELETED: u8 = 0x24;
-const QUEUE_DECLARED: u8 = 0x25;
-const QUEUE_DELETED: u8 = 0x26;
-const CUT_SHORT: u8 = 0x29;
-const BOUND: u8 = 0x27;
-const UNBOUND: u8 = 0x28;
-const EXCHANGE_BOUND: u8 = 0x2a;
-const EXCHANGE_UNBOUND: u8 = 0x2b;
-const WORKER_BEGUN: u8 = 0x2c;
-const WORKER_ENDED: u8 = 0x2d;
-const QUEUE_CHANGED: u8 = 0x2e;
-const QUEUE_RENAMED: u8 = 0x2f;
+/// Defines the constant of each record type, and the functions `kind` and `name`.
+macro_rules! record_types {
+    ($($constant:ident = $number:literal, $name:literal, $variant:ident;)*) => {
+        $(pub(crate) const $constant: u8 = $number;)*
+
+        /// Returns the type of a record.
+        pub(crate) fn kind(record: &Record<'_>) -> u8 {
+            match record {
+                $(Record::$variant { .. } => $constant,)*
+            }
+        }
+
+        /// Returns the human-readable name of a record type.
+        pub(crate) fn name(kind: u8) -> Option<&'static str> {
+            match kind {
+                $($constant => Some($name),)*
+                _ => None,
+            }
+        }
+    };
+}
+
+// Each row has the stored number, the name in reports, and the variant of `Record`.
+record_types! {
+    PUBLISHED = 0x10, "published", Published;
+    SETTLED = 0x11, "settled", Settled;
+    RETURNED = 0x12, "returned", Returned;
+    ACKED = 0x13, "acked", Acked;
+    FORKED = 0x15, "forked", Forked;
+    REWOUND = 0x16, "rewound", Rewound;
+    KEY_USED = 0x17, "key-used", KeyUsed;
+    SCHEDULE_SET = 0x18, "schedule-set", ScheduleSet;
+    SCHEDULE_ENDED = 0x19, "schedule-ended", ScheduleEnded;
+    SCHEDULE_RAN = 0x1a, "schedule-ran", ScheduleRan;
+    DEFINED = 0x1b, "defined", Defined;
+    OPENED = 0x20, "opened", Opened;
+    BLOCK_RESERVED = 0x21, "block-reserved", BlockReserved;
+    NAMESPACE_DECLARED = 0x22, "namespace-declared", NamespaceDeclared;
+    EXCHANGE_DECLARED = 0x23, "exchange-declared", ExchangeDeclared;
+    EXCHANGE_DELETED = 0x24, "exchange-deleted", ExchangeDeleted;
+    QUEUE_DECLARED = 0x25, "queue-declared", QueueDeclared;
+    QUEUE_DELETED = 0x26, "queue-deleted", QueueDeleted;
+    BOUND = 0x27, "bound", Bound;
+    UNBOUND = 0x28, "unbound", Unbound;
+    CUT_SHORT = 0x29, "cut-short", CutShort;
+    EXCHANGE_BOUND = 0x2a, "exchange-bound", ExchangeBound;
+    EXCHANGE_UNBOUND = 0x2b, "exchange-unbound", ExchangeUnbound;
+    WORKER_BEGUN = 0x2c, "worker-begun", WorkerBegun;
+    WORKER_ENDED = 0x2d, "worker-ended", WorkerEnded;
+    QUEUE_CHANGED = 0x2e, "queue-changed", QueueChanged;
+    QUEUE_RENAMED = 0x2f, "queue-renamed", QueueRenamed;
+}
 
 /// A part of a snapshot's root, in the state lane. The engine defines the types of pages.
 pub(crate) const SNAPSHOT_ROOT: u8 = 0x32;
@@ -74,39 +98,6 @@ pub(crate) const PUBLISHED_BYTES_MAX: usize = PUBLISHED_FIXED
 /// The maximum size of a deduplication key's record and its frame.
 pub(crate) const KEY_USED_BYTES_MAX: usize =
     16 + 3 * 8 + limits::FRAME_HEADER_BYTES + limits::FRAME_ALIGN_BYTES;
-
-/// Returns the type of a record.
-pub(crate) fn kind(record: &Record<'_>) -> u8 {
-    match record {
-        Record::Published { .. } => PUBLISHED,
-        Record::Settled { .. } => SETTLED,
-        Record::Returned { .. } => RETURNED,
-        Record::Acked { .. } => ACKED,
-        Record::Forked { .. } => FORKED,
-        Record::Rewound { .. } => REWOUND,
-        Record::KeyUsed { .. } => KEY_USED,
-        Record::ScheduleSet { .. } => SCHEDULE_SET,
-        Record::ScheduleEnded { .. } => SCHEDULE_ENDED,
-        Record::ScheduleRan { .. } => SCHEDULE_RAN,
-        Record::Defined(_) => DEFINED,
-        Record::Opened { .. } => OPENED,
-        Record::CutShort { .. } => CUT_SHORT,
-        Record::BlockReserved { .. } => BLOCK_RESERVED,
-        Record::NamespaceDeclared { .. } => NAMESPACE_DECLARED,
-        Record::ExchangeDeclared { .. } => EXCHANGE_DECLARED,
-        Record::ExchangeDeleted { .. } => EXCHANGE_DELETED,
-        Record::QueueDeclared { .. } => QUEUE_DECLARED,
-        Record::QueueChanged { .. } => QUEUE_CHANGED,
-        Record::QueueRenamed { .. } => QUEUE_RENAMED,
-        Record::QueueDeleted { .. } => QUEUE_DELETED,
-        Record::Bound { .. } => BOUND,
-        Record::Unbound { .. } => UNBOUND,
-        Record::WorkerBegun { .. } => WORKER_BEGUN,
-        Record::WorkerEnded { .. } => WORKER_ENDED,
-        Record::ExchangeBound { .. } => EXCHANGE_BOUND,
-        Record::ExchangeUnbound { .. } => EXCHANGE_UNBOUND,
-    }
-}
 
 /// The type and version with which a record is written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -184,40 +175,6 @@ fn oldest_version(kind: u8) -> u8 {
         QUEUE_DECLARED | EXCHANGE_DECLARED => 2,
         _ => VERSION,
     }
-}
-
-/// Returns the human-readable name of a record type.
-pub(crate) fn name(kind: u8) -> Option<&'static str> {
-    Some(match kind {
-        PUBLISHED => "published",
-        SETTLED => "settled",
-        RETURNED => "returned",
-        ACKED => "acked",
-        FORKED => "forked",
-        REWOUND => "rewound",
-        KEY_USED => "key-used",
-        SCHEDULE_SET => "schedule-set",
-        SCHEDULE_ENDED => "schedule-ended",
-        SCHEDULE_RAN => "schedule-ran",
-        DEFINED => "defined",
-        OPENED => "opened",
-        BLOCK_RESERVED => "block-reserved",
-        NAMESPACE_DECLARED => "namespace-declared",
-        EXCHANGE_DECLARED => "exchange-declared",
-        EXCHANGE_DELETED => "exchange-deleted",
-        QUEUE_DECLARED => "queue-declared",
-        QUEUE_CHANGED => "queue-changed",
-        QUEUE_RENAMED => "queue-renamed",
-        QUEUE_DELETED => "queue-deleted",
-        CUT_SHORT => "cut-short",
-        BOUND => "bound",
-        UNBOUND => "unbound",
-        WORKER_BEGUN => "worker-begun",
-        WORKER_ENDED => "worker-ended",
-        EXCHANGE_BOUND => "exchange-bound",
-        EXCHANGE_UNBOUND => "exchange-unbound",
-        _ => return None,
-    })
 }
 
 /// Writes the head of a published record.
