@@ -99,6 +99,8 @@ pub use jobs::sample::Rates;
 pub use message::amqp_extension::AmqpExtension;
 pub use message::confirm::{Confirm, ConfirmLevel};
 pub use message::dead_letter::DEAD_LETTER_HEADERS;
+#[doc(hidden)]
+pub use message::dead_letter::Hop;
 pub use message::destination::Destination;
 pub use message::envelope::FirstId;
 #[doc(hidden)]

@@ -63,21 +63,25 @@ impl LastDeath {
 
 /// An entry of the history: all deaths in one queue with one cause.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct Hop {
-    queue: String,
-    cause: String,
-    count: u64,
+pub struct Hop {
+    /// The queue in which the message was dead-lettered.
+    pub queue: String,
+    /// The name of the cause.
+    pub cause: String,
+    /// The number of deaths.
+    pub count: u64,
     /// The time of the first of them, in milliseconds since 1970.
-    time: u64,
+    pub time: u64,
     /// Where the message had been published to.
-    exchange: String,
-    key: String,
+    pub exchange: String,
+    /// The routing key with which it had been published.
+    pub key: String,
     /// The routing keys of its `CC` header.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    cc: Vec<String>,
+    pub cc: Vec<String>,
     /// The exchange before the latest death, if it is not `exchange`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    last_exchange: Option<String>,
+    pub last_exchange: Option<String>,
 }
 
 impl Hop {

@@ -1,38 +1,20 @@
 //! Translates the history of a dead letter into `x-death` and the related headers.
 
-use courant::{AmqpExtension, Header, Value};
+use courant::{AmqpExtension, Header, Hop, Value};
 use courant_wire::amqp::{Field, List, Table, TableWriter};
-use serde::Deserialize;
 
 /// The header in which the broker keeps the history.
 pub(super) const HOPS: &str = "dead-letter-hops";
 const DEATH: &str = "x-death";
 
-/// The deaths of a message in one queue for one cause.
-#[derive(Debug, Deserialize)]
-struct Hop {
-    queue: String,
-    cause: String,
-    count: u64,
-    /// The time of the first one, in milliseconds since 1970.
-    time: u64,
-    exchange: String,
-    key: String,
-    #[serde(default)]
-    cc: Vec<String>,
-    last_exchange: Option<String>,
+fn reason(hop: &Hop) -> &[u8] {
+    AmqpExtension::death_reason(&hop.cause).as_bytes()
 }
 
-impl Hop {
-    fn reason(&self) -> &[u8] {
-        AmqpExtension::death_reason(&self.cause).as_bytes()
-    }
-
-    /// Returns true if an `x-death` entry has the same queue and reason.
-    fn continues(&self, entry: Table<'_>) -> bool {
-        entry.get("queue") == Some(Field::Text(self.queue.as_bytes()))
-            && entry.get("reason") == Some(Field::Text(self.reason()))
-    }
+/// Returns true if an `x-death` entry has the same queue and reason as a hop.
+fn continues(hop: &Hop, entry: Table<'_>) -> bool {
+    entry.get("queue") == Some(Field::Text(hop.queue.as_bytes()))
+        && entry.get("reason") == Some(Field::Text(reason(hop)))
 }
 
 /// The history of a dead letter.
@@ -77,7 +59,7 @@ impl<'a> DeathHistory<'a> {
     ) {
         let first = self.hops.iter().rev().min_by_key(|hop| hop.time);
         let older =
-            self.before.tables().filter(|it| !self.hops.iter().any(|hop| hop.continues(*it)));
+            self.before.tables().filter(|it| !self.hops.iter().any(|hop| continues(hop, *it)));
         table.tables(DEATH, self.hops.iter().map(Ok).chain(older.map(Err)), |table, entry| {
             match entry {
                 Ok(hop) => {
@@ -93,7 +75,7 @@ impl<'a> DeathHistory<'a> {
             let Some(hop) = hop else { continue };
             let latest = hop.last_exchange.as_ref().filter(|_| names == last_names);
             let values =
-                [latest.unwrap_or(&hop.exchange).as_bytes(), hop.queue.as_bytes(), hop.reason()];
+                [latest.unwrap_or(&hop.exchange).as_bytes(), hop.queue.as_bytes(), reason(hop)];
             for (name, text) in names.into_iter().zip(values) {
                 if self.replaces(name.as_bytes()) || !has(name) {
                     table.add(name, Field::Text(text));
@@ -106,11 +88,11 @@ impl<'a> DeathHistory<'a> {
         if let Some(expiration) = expiration {
             table.add("original-expiration", Field::Text(expiration.as_bytes()));
         }
-        let earlier = self.before.tables().find(|entry| hop.continues(*entry));
+        let earlier = self.before.tables().find(|entry| continues(hop, *entry));
         let earlier = earlier.and_then(|entry| entry.get("count")?.whole()).unwrap_or(0);
         let count = i64::try_from(hop.count).unwrap_or(i64::MAX).saturating_add(earlier);
         table.add("count", Field::Int(b'l', count));
-        table.add("reason", Field::Text(hop.reason()));
+        table.add("reason", Field::Text(reason(hop)));
         table.add("queue", Field::Text(hop.queue.as_bytes()));
         table.add("time", Field::Time(hop.time / 1000));
         table.add("exchange", Field::Text(hop.exchange.as_bytes()));
