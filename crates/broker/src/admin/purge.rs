@@ -4,8 +4,7 @@
 use crate::delivery::link::calls;
 use crate::session::Session;
 use courant_engine::Refusal;
-use courant_storage::{Purpose, Ticket, Urgency};
-use std::sync::Arc;
+use courant_storage::{Purpose, Ticket};
 
 impl Session {
     /// Purges the messages that are currently ready in a queue, and returns their number.
@@ -16,12 +15,7 @@ impl Session {
         if let Some(shard) = self.other_shard(queue) {
             return self.purge_at(shard, queue).await?;
         }
-        let (ready, ticket) = loop {
-            match self.begin_purge(queue) {
-                Err(Refusal::TooManyInFlight) => self.log_room().await,
-                begun => break begun?,
-            }
-        };
+        let (ready, ticket) = self.retry_append(|it| it.begin_purge(queue)).await?;
         let audit = self.reporter.audit("purge", format!("queue:{queue}"));
         audit.end(match ticket {
             Some(ticket) => self.outbox.committed(ticket).await,
@@ -36,19 +30,15 @@ impl Session {
 
     /// Atomically admits a purge and writes its record.
     fn begin_purge(&mut self, queue: &str) -> Result<(u64, Option<Ticket>), Refusal> {
-        let shard = Arc::clone(&self.shard);
-        let mut guard = shard.lock();
-        let state = &mut *guard;
-        let mut begun = Ok((0, false));
-        let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
-            begun = state.engine.admit_purge(self.id, queue).map(|(ready, record)| {
+        let mut state = self.shard.lock();
+        let (ticket, (ready, has_to_wait)) =
+            self.shard.append_admitted(Purpose::Upkeep, |open| {
+                let (ready, record) = state.engine.admit_purge(self.id, queue)?;
                 if let Some(record) = &record {
-                    shard.put(open, state.engine.number(), record);
+                    self.shard.put(open, state.engine.number(), record);
                 }
-                (ready, record.is_some())
-            });
-        })?;
-        let (ready, has_to_wait) = begun?;
+                Ok((ready, record.is_some()))
+            })?;
         if has_to_wait {
             state.wait(ticket, &self.outbox);
         }

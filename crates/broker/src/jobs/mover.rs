@@ -21,7 +21,7 @@ use courant_engine::{
     Cause, DeadLetters, Header, Leaving, Properties, Publish, QueueId, Refusal, Value,
     dead_letter_queue,
 };
-use courant_storage::{Purpose, ReadError, Urgency};
+use courant_storage::{Purpose, ReadError};
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
@@ -345,19 +345,15 @@ impl Shard {
 
     /// Creates the dead-letter queue for a message's queue, and waits until it exists.
     fn declare_dead_letter_queue(&self, leaving: &Leaving) -> Result<(), Refusal> {
-        let mut declared = Ok(());
-        let ticket = {
-            let mut guard = self.lock();
-            let engine = &mut guard.engine;
-            self.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
-                declared = engine.declare_dead_letter_queue(leaving.queue).map(|admission| {
-                    if let courant_engine::Admission::Log(record) = &admission {
-                        self.put(open, engine.number(), record);
-                    }
-                });
-            })?
-        };
-        declared?;
+        let mut state = self.lock();
+        let (ticket, ()) = self.append_admitted(Purpose::Upkeep, |open| {
+            let admission = state.engine.declare_dead_letter_queue(leaving.queue)?;
+            if let courant_engine::Admission::Log(record) = &admission {
+                self.put(open, state.engine.number(), record);
+            }
+            Ok(())
+        })?;
+        drop(state);
         self.await_applied(ticket)
     }
 

@@ -270,17 +270,15 @@ impl Session {
         &mut self,
         put: impl Fn(&Shard, &mut Engine, &mut OpenBatch),
     ) -> Result<(), Refusal> {
-        loop {
-            let appended = self.shard.update(|state| {
-                let fill = &mut |open: &mut OpenBatch| put(&self.shard, &mut state.engine, open);
-                let ticket = self.shard.append(Urgency::Now, Purpose::Upkeep, fill)?;
-                state.wait(ticket, &self.outbox);
+        let appended = self.retry_append(|Self { shard, outbox, .. }| {
+            shard.update(|state| {
+                let fill = &mut |open: &mut OpenBatch| put(shard, &mut state.engine, open);
+                let ticket = shard.append(Urgency::Now, Purpose::Upkeep, fill)?;
+                state.wait(ticket, outbox);
                 Ok(ticket)
-            })?;
-            match appended {
-                Err(Refusal::TooManyInFlight) => self.log_room().await,
-                ticket => return self.outbox.committed(ticket?).await,
-            }
-        }
+            })?
+        });
+        let ticket = appended.await?;
+        self.outbox.committed(ticket).await
     }
 }

@@ -18,7 +18,7 @@ use crate::session::publish::Outgoing;
 use crate::session::transaction::{Run, With};
 use calendar::Calendar;
 use courant_engine::{Name, NamespaceId, Properties, Refusal, Schedule};
-use courant_storage::{Purpose, Ticket, Urgency};
+use courant_storage::{Purpose, Ticket};
 use merge::merge;
 use serde::{Deserialize, Serialize};
 use shards::SentChange;
@@ -242,15 +242,11 @@ impl Session {
             template(&definition, &properties, payload)
         };
         let text = serde_json::to_string(&definition).map_err(|_| about(Refusal::BadSchedule))?;
-        let ticket = loop {
-            match self.write_schedule(name, (&text, done_ms), &body) {
-                Err(Refusal::TooManyInFlight) => self.log_room().await,
-                Err(refusal @ Refusal::NamespaceQuota) => {
-                    return Err(Refused::about(refusal, "schedules"));
-                }
-                written => break written.map_err(about)?,
-            }
-        };
+        let written = self.retry_append(|it| it.write_schedule(name, (&text, done_ms), &body));
+        let ticket = written.await.map_err(|refusal| match refusal {
+            Refusal::NamespaceQuota => Refused::about(refusal, "schedules"),
+            _ => about(refusal),
+        })?;
         let audit = self.reporter.audit("set", format!("schedule:{name}"));
         audit.end(self.outbox.committed(ticket).await).map_err(about)?;
         self.shard.scheduler.wake();
@@ -292,17 +288,13 @@ impl Session {
         definition: (&str, u64),
         body: &[u8],
     ) -> Result<Ticket, Refusal> {
-        let shard = Arc::clone(&self.shard);
-        let mut guard = shard.lock();
-        let state = &mut *guard;
-        let mut admitted = Ok(());
+        let mut state = self.shard.lock();
         let purpose = Purpose::Messages { bytes: body.len() + definition.0.len() };
-        let ticket = shard.append(Urgency::Now, purpose, &mut |open| {
-            admitted = state.engine.admit_schedule(self.id, name, definition).map(|record| {
-                shard.put_with_body(open, state.engine.number(), &record, body);
-            });
+        let (ticket, ()) = self.shard.append_admitted(purpose, |open| {
+            let record = state.engine.admit_schedule(self.id, name, definition)?;
+            self.shard.put_with_body(open, state.engine.number(), &record, body);
+            Ok(())
         })?;
-        admitted?;
         state.wait(ticket, &self.outbox);
         Ok(ticket)
     }

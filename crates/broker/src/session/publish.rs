@@ -250,6 +250,19 @@ impl Session {
         }
     }
 
+    /// Repeats `append` for as long as it fails because the WAL has no capacity.
+    pub(crate) async fn retry_append<T>(
+        &mut self,
+        mut append: impl FnMut(&mut Self) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        loop {
+            match append(self) {
+                Err(Refusal::TooManyInFlight) => self.log_room().await,
+                appended => return appended,
+            }
+        }
+    }
+
     /// Waits until the WAL may have capacity again.
     pub(crate) async fn log_room(&self) {
         let room = self.shard.room.notified();

@@ -261,6 +261,17 @@ impl Shard {
         })
     }
 
+    /// Appends what `admit` writes. It runs only if the WAL has capacity.
+    pub(crate) fn append_admitted<T>(
+        &self,
+        purpose: Purpose,
+        mut admit: impl FnMut(&mut OpenBatch) -> Result<T, Refusal>,
+    ) -> Result<(Ticket, T), Refusal> {
+        let mut admitted = Err(Refusal::Closing);
+        let ticket = self.append(Urgency::Now, purpose, &mut |open| admitted = admit(open))?;
+        Ok((ticket, admitted?))
+    }
+
     /// Returns the number of a run's first record, which is the first of its block, or `None` if
     /// the block is out of range.
     pub(crate) fn first_seq(opening: &Record<'_>) -> Option<u64> {

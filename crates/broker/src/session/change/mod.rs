@@ -49,13 +49,7 @@ impl Session {
     /// Makes a change on this shard only.
     pub(crate) async fn change_one(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
         let mut audit = Audit::new(&self.reporter.party);
-        let ticket = loop {
-            match self.begin_change(request, &mut audit) {
-                Err(Refusal::TooManyInFlight) => self.log_room().await,
-                begun => break begun?,
-            }
-        };
-        match ticket {
+        match self.retry_append(|it| it.begin_change(request, &mut audit)).await? {
             Some(ticket) => audit.end(self.outbox.committed(ticket).await),
             None => Ok(()),
         }
@@ -80,28 +74,25 @@ impl Session {
         let Self { shard, id, outbox, touched, resumable, .. } = self;
         shard.update_with(touched, |state| {
             shard.flush_settles(state);
-            let mut has_to_wait = Ok(false);
-            let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
+            let (ticket, has_to_wait) = shard.append_admitted(Purpose::Upkeep, |open| {
                 let (engine, effects) = (&mut state.engine, &mut state.effects);
                 if let Topology::DeclareQueue(name, _) | Topology::DeclareQueueWith(name, _) =
                     request
                 {
                     shard.protect_from_migration(engine, name, open);
                 }
-                has_to_wait = engine.admit_topology(*id, request, effects).map(|admission| {
-                    if let Admission::Log(record) = &admission {
-                        audit.add(engine.audited(record));
-                        shard.put(open, engine.number(), record);
-                        if let Record::QueueDeclared { id, policies, .. } = record
-                            && let Some(link) = resumable.as_ref().filter(|_| policies.exclusive)
-                        {
-                            shard.put(open, engine.number(), &link.owns(*id));
-                        }
+                let admission = engine.admit_topology(*id, request, effects)?;
+                if let Admission::Log(record) = &admission {
+                    audit.add(engine.audited(record));
+                    shard.put(open, engine.number(), record);
+                    if let Record::QueueDeclared { id, policies, .. } = record
+                        && let Some(link) = resumable.as_ref().filter(|_| policies.exclusive)
+                    {
+                        shard.put(open, engine.number(), &link.owns(*id));
                     }
-                    !matches!(admission, Admission::Done)
-                });
+                }
+                Ok(!matches!(admission, Admission::Done))
             })?;
-            let has_to_wait = has_to_wait?;
             if has_to_wait {
                 state.wait(ticket, outbox);
             }
@@ -116,9 +107,9 @@ impl Session {
         admit: impl Fn(&mut Engine, &mut Effects) -> Result<R, Refusal>,
     ) -> Result<bool, Refusal> {
         let mut audit = Audit::new(&self.reporter.party);
-        loop {
-            let shard = &self.shard;
-            let appended = shard.update(|state| {
+        let appended = self.retry_append(|it| {
+            let shard = &it.shard;
+            shard.update(|state| {
                 shard.flush_settles(state);
                 let mut has_any = Ok(false);
                 let ticket = shard.append(Urgency::Now, Purpose::Upkeep, &mut |open| {
@@ -126,25 +117,22 @@ impl Session {
                         let records = Vec::from_iter(records);
                         for record in &records {
                             // The copy of another shard's exchange is not a user's change.
-                            let is_copy = matches!(record, Record::ExchangeDeleted { .. })
-                                || matches!(record, Record::ExchangeDeclared { name, .. } if !self.is_own(name));
+                            let is_copy = match record {
+                                Record::ExchangeDeclared { name, .. } => !it.is_own(name),
+                                _ => matches!(record, Record::ExchangeDeleted { .. }),
+                            };
                             audit.add(state.engine.audited(record).filter(|_| !is_copy));
                             shard.put(open, state.engine.number(), record);
                         }
                         !records.is_empty()
                     });
                 })?;
-                state.wait(ticket, &self.outbox);
+                state.wait(ticket, &it.outbox);
                 Ok((ticket, has_any?))
-            })?;
-            match appended {
-                Err(Refusal::TooManyInFlight) => self.log_room().await,
-                Err(refusal) => return Err(refusal),
-                Ok((ticket, has_any)) => {
-                    return audit.end(self.outbox.committed(ticket).await).map(|()| has_any);
-                }
-            }
-        }
+            })?
+        });
+        let (ticket, has_any) = appended.await?;
+        audit.end(self.outbox.committed(ticket).await).map(|()| has_any)
     }
 
     /// Generates a queue name that is not in use and will never be generated again. In a cluster,
