@@ -28,44 +28,33 @@ pub enum Outcome {
     Leased,
 }
 
-/// The reason why a message was requeued. The numbers are part of the storage format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[repr(u8)]
-pub enum ReturnCause {
+named_enum! {
+    /// The reason why a message was requeued. The numbers are part of the storage format.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[repr(u8)]
+    pub enum ReturnCause;
+
     /// Its consumer nacked it.
-    Nacked = 1,
+    Nacked = 1 => "nacked",
     /// Its consumer did not acknowledge it in time.
-    TimedOut = 2,
+    TimedOut = 2 => "timed-out",
     /// Its consumer's connection was lost while it was that consumer's oldest unacked message.
-    ConsumerLost = 3,
+    ConsumerLost = 3 => "consumer-lost",
     /// It was not attempted: its consumer left, or had not reached it yet.
-    Released = 4,
+    Released = 4 => "released",
     /// Its consumer postponed it. This counts as neither a delivery nor a failed attempt.
-    Snoozed = 5,
+    Snoozed = 5 => "snoozed",
 }
 
 impl ReturnCause {
     /// Returns the cause with this number.
     pub fn from_number(number: u8) -> Option<Self> {
-        [Self::Nacked, Self::TimedOut, Self::ConsumerLost, Self::Released, Self::Snoozed]
-            .into_iter()
-            .find(|cause| *cause as u8 == number)
+        Self::VARIANTS.into_iter().find(|it| *it as u8 == number)
     }
 
     /// Returns true if the requeue counts as a failed attempt.
     pub fn is_failure(self) -> bool {
         !matches!(self, Self::Released | Self::Snoozed)
-    }
-
-    /// Returns the name that is shown to users and in logs.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Nacked => "nacked",
-            Self::TimedOut => "timed-out",
-            Self::ConsumerLost => "consumer-lost",
-            Self::Released => "released",
-            Self::Snoozed => "snoozed",
-        }
     }
 
     #[doc(hidden)]
@@ -142,39 +131,41 @@ impl Verdict {
     }
 }
 
-/// The reason why a message left a queue or a subscription ended. The numbers are part of the
-/// storage format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[repr(u8)]
-pub enum Cause {
+named_enum! {
+    /// The reason why a message left a queue or a subscription ended. The numbers are part of the
+    /// storage format.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[repr(u8)]
+    pub enum Cause;
+
     /// A consumer acknowledged it.
-    Acked = 1,
+    Acked = 1 => "acked",
     /// A consumer rejected it.
-    Rejected = 2,
+    Rejected = 2 => "rejected",
     /// Its queue was deleted.
-    QueueDeleted = 3,
+    QueueDeleted = 3 => "queue-deleted",
     /// It was purged.
-    Purged = 4,
+    Purged = 4 => "purged",
     /// Its TTL expired.
-    Expired = 5,
+    Expired = 5 => "expired",
     /// Its session ended.
-    SessionEnded = 6,
+    SessionEnded = 6 => "session-ended",
     /// Its body in the WAL is corrupt.
-    Corrupt = 7,
+    Corrupt = 7 => "corrupt",
     /// Its queue was full.
-    Overflow = 8,
+    Overflow = 8 => "overflow",
     /// It reached the queue's limit of failed attempts.
-    MaxAttempts = 9,
+    MaxAttempts = 9 => "max-attempts",
     /// The permission to consume was revoked.
-    NotAllowed = 10,
+    NotAllowed = 10 => "not-allowed",
     /// Its queue was deleted because it was unused.
-    Unused = 11,
+    Unused = 11 => "unused",
     /// It was moved to another queue.
-    Moved = 12,
+    Moved = 12 => "moved",
     /// A consumer acknowledged it, and its queue retains it.
-    Retained = 13,
+    Retained = 13 => "retained",
     /// It was retained, and the retention ended.
-    Forgotten = 14,
+    Forgotten = 14 => "forgotten",
 }
 
 impl Cause {
@@ -183,43 +174,7 @@ impl Cause {
 
     /// Returns the cause with this number.
     pub fn from_number(number: u8) -> Option<Self> {
-        Some(match number {
-            1 => Self::Acked,
-            2 => Self::Rejected,
-            3 => Self::QueueDeleted,
-            4 => Self::Purged,
-            5 => Self::Expired,
-            6 => Self::SessionEnded,
-            7 => Self::Corrupt,
-            8 => Self::Overflow,
-            9 => Self::MaxAttempts,
-            10 => Self::NotAllowed,
-            11 => Self::Unused,
-            12 => Self::Moved,
-            13 => Self::Retained,
-            14 => Self::Forgotten,
-            _ => return None,
-        })
-    }
-
-    /// Returns the name that is shown to users and in logs.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Acked => "acked",
-            Self::Rejected => "rejected",
-            Self::QueueDeleted => "queue-deleted",
-            Self::Purged => "purged",
-            Self::Expired => "expired",
-            Self::SessionEnded => "session-ended",
-            Self::Corrupt => "corrupt",
-            Self::Overflow => "overflow",
-            Self::MaxAttempts => "max-attempts",
-            Self::NotAllowed => "not-allowed",
-            Self::Unused => "unused",
-            Self::Moved => "moved",
-            Self::Retained => "retained",
-            Self::Forgotten => "forgotten",
-        }
+        Self::VARIANTS.into_iter().find(|it| *it as u8 == number)
     }
 
     #[doc(hidden)]

@@ -7,6 +7,32 @@
 //! Start with [`record`] (the facts that are logged), [`queue`], [`delivery`] (the life of one
 //! delivery) and [`engine`] (which admits requests and applies records).
 
+/// Defines an enum whose variants have names, from a table with one row per variant.
+///
+/// Each row is `Variant => "name"` or `Variant = number => "name"`. The enum gets `as_str` and the
+/// private constant `VARIANTS`, which is in the order of the rows.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! named_enum {
+    (
+        $(#[$attribute:meta])* pub enum $name:ident;
+        $($(#[$doc:meta])* $variant:ident $(= $number:literal)? => $word:literal,)*
+    ) => {
+        $(#[$attribute])*
+        pub enum $name { $($(#[$doc])* $variant $(= $number)?,)* }
+
+        impl $name {
+            #[allow(dead_code, reason = "not every enum lists its variants")]
+            const VARIANTS: [Self; [$($word),*].len()] = [$(Self::$variant),*];
+
+            /// Returns the name that the protocols and logs use.
+            pub fn as_str(self) -> &'static str {
+                match self { $(Self::$variant => $word,)* }
+            }
+        }
+    };
+}
+
 pub mod access;
 mod admin;
 mod bytes;

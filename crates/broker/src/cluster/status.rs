@@ -90,39 +90,27 @@ pub struct PlacementStatus {
     pub replica_moves: u64,
 }
 
-/// Whether a cluster accepts clients.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub enum ClusterState {
+courant_engine::named_enum! {
+    /// Whether a cluster accepts clients.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    #[non_exhaustive]
+    #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+    pub enum ClusterState;
+
     /// The broker is not part of a cluster.
     #[default]
-    Standalone,
+    Standalone => "standalone",
     /// This node is waiting to create or join the cluster.
-    Forming,
+    Forming => "forming",
     /// There is a leader, and all members are online.
-    Healthy,
+    Healthy => "healthy",
     /// There is a leader, but a member is offline or catching up.
-    Degraded,
+    Degraded => "degraded",
     /// This node reaches a majority, but there is no working leader at the moment.
-    NoLeader,
+    NoLeader => "no-leader",
     /// This node cannot reach a majority of the members.
-    NoMajority,
-}
-
-impl ClusterState {
-    /// Returns the name that JSON uses, such as `no-leader`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Standalone => "standalone",
-            Self::Forming => "forming",
-            Self::Healthy => "healthy",
-            Self::Degraded => "degraded",
-            Self::NoLeader => "no-leader",
-            Self::NoMajority => "no-majority",
-        }
-    }
+    NoMajority => "no-majority",
 }
 
 /// The status of one node. For a node that is offline, the values are the last known ones.
@@ -156,31 +144,21 @@ pub struct NodeStatus {
     pub repairing: bool,
 }
 
-/// The role of a node.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-#[non_exhaustive]
-#[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
-pub enum NodeRole {
+courant_engine::named_enum! {
+    /// The role of a node.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "kebab-case")]
+    #[non_exhaustive]
+    #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+    pub enum NodeRole;
+
     /// The node serves all clients.
-    Leader,
+    Leader => "leader",
     /// The node votes, stores all messages, and forwards its clients to the leader.
-    Follower,
+    Follower => "follower",
     /// The node is copying the data, and does not vote yet.
-    Joining,
+    Joining => "joining",
     /// The node is a configured peer, but not a member.
     #[default]
-    Peer,
-}
-
-impl NodeRole {
-    /// Returns the name that JSON uses, such as `leader`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Leader => "leader",
-            Self::Follower => "follower",
-            Self::Joining => "joining",
-            Self::Peer => "peer",
-        }
-    }
+    Peer => "peer",
 }

@@ -2,27 +2,20 @@
 
 use courant_engine::MessageId;
 
-/// The durability of a message at the time it is confirmed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum ConfirmLevel {
+courant_engine::named_enum! {
+    /// The durability of a message at the time it is confirmed.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum ConfirmLevel;
+
     /// The message is in the broker's memory.
-    Memory,
+    Memory => "memory",
     /// The message has been written to the operating system, but not necessarily synced.
-    Written,
+    Written => "written",
     /// The message has been synced to disk. In a cluster, this would mean on a quorum of nodes.
-    Committed,
+    Committed => "committed",
 }
 
 impl ConfirmLevel {
-    /// Returns the level's name: `memory`, `written` or `committed`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Memory => "memory",
-            Self::Written => "written",
-            Self::Committed => "committed",
-        }
-    }
-
     #[doc(hidden)]
     #[deprecated(note = "use `as_str`")]
     pub fn word(self) -> &'static str {

@@ -43,29 +43,20 @@ pub(super) fn random<const N: usize>() -> Result<[u8; N], String> {
     Ok(bytes)
 }
 
-/// How a webhook sends the headers of a message.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum MessageHeaders {
+courant_engine::named_enum! {
+    /// How a webhook sends the headers of a message.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    #[non_exhaustive]
+    pub enum MessageHeaders;
+
     /// As one HTTP header each.
     #[default]
-    Separate,
+    Separate => "separate",
     /// As a JSON object of limited size in one HTTP header.
-    Json,
+    Json => "json",
     /// Not at all.
-    None,
-}
-
-impl MessageHeaders {
-    /// Returns the keyword that the protocols use.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Separate => "separate",
-            Self::Json => "json",
-            Self::None => "none",
-        }
-    }
+    None => "none",
 }
 
 /// A stored push subscription. Two values are equal if nothing has changed between them. The

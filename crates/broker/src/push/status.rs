@@ -9,101 +9,61 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 /// The number of bytes that are kept of the description of a state.
 const DETAIL_BYTES_MAX: usize = 1024;
 
-/// The state of a push subscription. More variants may be added in later releases.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum PushState {
+courant_engine::named_enum! {
+    /// The state of a push subscription. More variants may be added in later releases.
+    #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+    #[non_exhaustive]
+    pub enum PushState;
+
     /// The sender has not reported yet.
     #[default]
-    Starting,
+    Starting => "starting",
     /// The subscription consumes its queue or, for dial-back, is connected.
-    Active,
+    Active => "active",
     /// A user or a 410 response paused the subscription. The sender need not report this.
-    Paused,
+    Paused => "paused",
     /// The endpoint asked the broker to wait, with 429 or `Retry-After`.
-    Throttled,
+    Throttled => "throttled",
     /// The broker cannot connect, and keeps trying.
-    Unreachable,
+    Unreachable => "unreachable",
     /// The allowlist does not permit the URL.
-    Denied,
+    Denied => "denied",
     /// The owner no longer exists, or may not consume the queue.
-    Unauthorized,
+    Unauthorized => "unauthorized",
     /// The queue does not exist.
-    NoQueue,
+    NoQueue => "no_queue",
     /// No sender is registered. The sender need not report this.
-    Stopped,
+    Stopped => "stopped",
 }
 
 impl PushState {
     /// All variants.
-    pub const ALL: &'static [Self] = &[
-        Self::Starting,
-        Self::Active,
-        Self::Paused,
-        Self::Throttled,
-        Self::Unreachable,
-        Self::Denied,
-        Self::Unauthorized,
-        Self::NoQueue,
-        Self::Stopped,
-    ];
-
-    /// Returns the keyword that the protocols use.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Starting => "starting",
-            Self::Active => "active",
-            Self::Paused => "paused",
-            Self::Throttled => "throttled",
-            Self::Unreachable => "unreachable",
-            Self::Denied => "denied",
-            Self::Unauthorized => "unauthorized",
-            Self::NoQueue => "no_queue",
-            Self::Stopped => "stopped",
-        }
-    }
+    pub const ALL: &'static [Self] = &Self::VARIANTS;
 }
 
-/// The result of a request or connection attempt. More variants may be added in later releases.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum PushOutcome {
+courant_engine::named_enum! {
+    /// The result of a request or connection attempt. More variants may be added in later releases.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[non_exhaustive]
+    pub enum PushOutcome;
+
     /// The status was 2xx, or a dial-back connection was established.
-    Delivered,
+    Delivered => "delivered",
     /// The status was an error or a redirect, or the request timed out. The message was nacked.
-    Failed,
+    Failed => "failed",
     /// The response had a `Courant-Reject` header.
-    Rejected,
+    Rejected => "rejected",
     /// The status was 429, or 503 with `Retry-After`.
-    Throttled,
+    Throttled => "throttled",
     /// The status was 410.
-    Gone,
+    Gone => "gone",
     /// The broker could not connect.
-    Unreachable,
+    Unreachable => "unreachable",
 }
 
 impl PushOutcome {
     /// All variants.
-    pub const ALL: &'static [Self] = &[
-        Self::Delivered,
-        Self::Failed,
-        Self::Rejected,
-        Self::Throttled,
-        Self::Gone,
-        Self::Unreachable,
-    ];
-
-    /// Returns the keyword that the protocols use.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Delivered => "delivered",
-            Self::Failed => "failed",
-            Self::Rejected => "rejected",
-            Self::Throttled => "throttled",
-            Self::Gone => "gone",
-            Self::Unreachable => "unreachable",
-        }
-    }
+    pub const ALL: &'static [Self] = &Self::VARIANTS;
 }
 
 /// A response of the endpoint, or the failure to get one.

@@ -31,33 +31,26 @@ pub(crate) const PUBLISHER: &str = "schedule";
 /// The number of upcoming run times in a report.
 const UPCOMING: usize = 5;
 
-/// How to handle runs that were due while the broker was down. More variants may be added in later
-/// releases.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum Missed {
+courant_engine::named_enum! {
+    /// How to handle runs that were due while the broker was down. More variants may be added in
+    /// later releases.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    #[non_exhaustive]
+    pub enum Missed;
+
     /// Runs once for all missed times.
     #[default]
-    Once,
+    Once => "once",
     /// Runs once for each missed time, up to the last 1,000.
-    All,
+    All => "all",
     /// Skips the missed runs.
-    Skip,
+    Skip => "skip",
 }
 
 impl Missed {
     /// All variants.
-    pub const ALL: [Self; 3] = [Self::Once, Self::All, Self::Skip];
-
-    /// Returns the keyword that the protocols use.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Once => "once",
-            Self::All => "all",
-            Self::Skip => "skip",
-        }
-    }
+    pub const ALL: [Self; 3] = Self::VARIANTS;
 
     #[doc(hidden)]
     #[deprecated(note = "use `as_str`")]

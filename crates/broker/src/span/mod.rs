@@ -11,25 +11,19 @@ pub use context::{TRACEPARENT, TRACESTATE, TraceContext};
 use courant_engine::MessageId;
 use std::net::IpAddr;
 
-/// The operation that a span covers. More variants may be added in later releases.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Step {
+courant_engine::named_enum! {
+    /// The operation that a span covers. More variants may be added in later releases.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub enum Step;
+
     /// From the admission of a message until it is committed or rejected.
-    Publish,
+    Publish => "publish",
     /// From the delivery of a message until it is acked, nacked, rejected or requeued.
-    Deliver,
+    Deliver => "deliver",
 }
 
 impl Step {
-    /// Returns the step's name: `publish` or `deliver`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Publish => "publish",
-            Self::Deliver => "deliver",
-        }
-    }
-
     #[doc(hidden)]
     #[deprecated(note = "use `as_str`")]
     pub fn word(self) -> &'static str {

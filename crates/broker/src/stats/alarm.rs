@@ -18,26 +18,20 @@
 use courant_engine::Refusal;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 
-/// A resource that is running low.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Alarm {
+courant_engine::named_enum! {
+    /// A resource that is running low.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    pub enum Alarm;
+
     /// The memory limit is exceeded.
-    Memory,
+    Memory => "memory",
     /// Free disk space is low.
-    Disk,
+    Disk => "disk",
 }
 
 impl Alarm {
     /// All alarms.
-    pub const ALL: [Self; 2] = [Self::Memory, Self::Disk];
-
-    /// Returns the alarm's name: `memory` or `disk`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Memory => "memory",
-            Self::Disk => "disk",
-        }
-    }
+    pub const ALL: [Self; 2] = Self::VARIANTS;
 
     #[doc(hidden)]
     #[deprecated(note = "use `as_str`")]

@@ -16,32 +16,24 @@ use std::sync::Arc;
 pub use pattern::Pattern;
 pub(crate) use pattern::Scope;
 
-/// An operation on a queue, topic or exchange that requires a permission.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Operation {
+named_enum! {
+    /// An operation on a queue, topic or exchange that requires a permission.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    pub enum Operation;
+
     /// Declare, delete, bind or change settings.
-    Configure = 1,
+    Configure = 1 => "configure",
     /// Publish.
-    Publish = 2,
+    Publish = 2 => "publish",
     /// Subscribe, claim and acknowledge.
-    Consume = 4,
+    Consume = 4 => "consume",
     /// Read counts and settings.
-    Inspect = 8,
+    Inspect = 8 => "inspect",
 }
 
 impl Operation {
     /// All operations.
     pub const ALL: [Self; 4] = [Self::Publish, Self::Consume, Self::Configure, Self::Inspect];
-
-    /// Returns the name of the operation.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Configure => "configure",
-            Self::Publish => "publish",
-            Self::Consume => "consume",
-            Self::Inspect => "inspect",
-        }
-    }
 
     #[doc(hidden)]
     #[deprecated(note = "use `as_str`")]

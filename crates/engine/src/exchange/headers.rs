@@ -22,31 +22,23 @@ use std::collections::BTreeSet;
 /// The maximum size of an encoded filter.
 pub const FILTER_BYTES_MAX: usize = 8192;
 
-/// Selects which headers of a filter must match.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[repr(u8)]
-pub enum HeaderMode {
+named_enum! {
+    /// Selects which headers of a filter must match.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+    #[repr(u8)]
+    pub enum HeaderMode;
+
     /// All headers must match, ignoring those that start with `x-`.
-    All = 1,
+    All = 1 => "all",
     /// At least one header must match, ignoring those that start with `x-`.
-    Any = 2,
+    Any = 2 => "any",
     /// All headers must match, including those that start with `x-`.
-    AllWithX = 3,
+    AllWithX = 3 => "all-with-x",
     /// At least one header must match, including those that start with `x-`.
-    AnyWithX = 4,
+    AnyWithX = 4 => "any-with-x",
 }
 
 impl HeaderMode {
-    /// Returns the name of the mode.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::All => "all",
-            Self::Any => "any",
-            Self::AllWithX => "all-with-x",
-            Self::AnyWithX => "any-with-x",
-        }
-    }
-
     #[doc(hidden)]
     #[deprecated(note = "use `as_str`")]
     pub fn word(self) -> &'static str {
@@ -55,13 +47,11 @@ impl HeaderMode {
 
     /// Returns the mode with this name.
     pub fn from_word(word: &str) -> Option<Self> {
-        (1..=4).filter_map(Self::from_number).find(|mode| mode.as_str() == word)
+        Self::VARIANTS.into_iter().find(|mode| mode.as_str() == word)
     }
 
     fn from_number(number: u8) -> Option<Self> {
-        [Self::All, Self::Any, Self::AllWithX, Self::AnyWithX]
-            .into_iter()
-            .find(|mode| *mode as u8 == number)
+        Self::VARIANTS.into_iter().find(|it| *it as u8 == number)
     }
 
     fn looks_at(self, name: &str) -> bool {

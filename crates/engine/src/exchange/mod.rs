@@ -48,39 +48,29 @@ const INTERNAL: u8 = 1;
 const AUTO_DELETE: u8 = 2;
 const ALTERNATE: u8 = 3;
 
-/// The type of an exchange, which determines how it routes. The numbers are part of the storage
-/// format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[repr(u8)]
-pub enum ExchangeKind {
+named_enum! {
+    /// The type of an exchange, which determines how it routes. The numbers are part of the storage
+    /// format.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[repr(u8)]
+    pub enum ExchangeKind;
+
     /// Routes to the bindings whose key equals the routing key.
-    Direct = 1,
+    Direct = 1 => "direct",
     /// Routes to every binding. A Courant topic is an exchange of this type.
-    Fanout = 2,
+    Fanout = 2 => "fanout",
     /// Routes to the bindings whose pattern matches the routing key.
-    Topic = 3,
+    Topic = 3 => "topic",
     /// Routes to the bindings whose filter matches the message's headers.
-    Headers = 4,
+    Headers = 4 => "headers",
     /// Routes to one binding, chosen by a hash of the routing key in proportion to the weights.
-    Hash = 5,
+    Hash = 5 => "hash",
 }
 
 impl ExchangeKind {
     /// Returns the type with this number.
     pub fn from_number(number: u8) -> Option<Self> {
-        let all = [Self::Direct, Self::Fanout, Self::Topic, Self::Headers, Self::Hash];
-        all.into_iter().find(|kind| *kind as u8 == number)
-    }
-
-    /// Returns the name of the type.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Direct => "direct",
-            Self::Fanout => "fanout",
-            Self::Topic => "topic",
-            Self::Headers => "headers",
-            Self::Hash => "hash",
-        }
+        Self::VARIANTS.into_iter().find(|it| *it as u8 == number)
     }
 
     #[doc(hidden)]
@@ -91,7 +81,7 @@ impl ExchangeKind {
 
     /// Returns the type with this name.
     pub fn from_word(word: &str) -> Option<Self> {
-        (1..=5).filter_map(Self::from_number).find(|kind| kind.as_str() == word)
+        Self::VARIANTS.into_iter().find(|kind| kind.as_str() == word)
     }
 }
 

@@ -3,32 +3,25 @@
 use crate::limits::VISIBILITY_MS_DEFAULT;
 use serde::{Deserialize, Serialize};
 
-/// What a full queue does with a new message. The numbers are part of the storage format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[repr(u8)]
-pub enum Overflow {
+named_enum! {
+    /// What a full queue does with a new message. The numbers are part of the storage format.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+    #[repr(u8)]
+    pub enum Overflow;
+
     /// The message is rejected.
     #[default]
-    Reject = 1,
+    Reject = 1 => "reject",
     /// The publisher waits for a limited time. If the queue is still full, the message is rejected.
-    Block = 2,
+    Block = 2 => "block",
     /// The message is accepted, and the oldest ready messages are dropped.
-    DropOldest = 3,
+    DropOldest = 3 => "drop-oldest",
 }
 
 impl Overflow {
     /// Returns the behavior with this number.
     pub fn from_number(number: u8) -> Option<Self> {
-        [Self::Reject, Self::Block, Self::DropOldest].into_iter().find(|it| *it as u8 == number)
-    }
-
-    /// Returns the keyword that the protocols use.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Reject => "reject",
-            Self::Block => "block",
-            Self::DropOldest => "drop-oldest",
-        }
+        Self::VARIANTS.into_iter().find(|it| *it as u8 == number)
     }
 
     #[doc(hidden)]

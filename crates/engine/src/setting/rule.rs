@@ -25,48 +25,32 @@ const CAPACITY: [&str; 2] = ["max_length", "max_bytes"];
 pub(crate) const DEAD_SUFFIX: &str = "/dead";
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
 
-/// The objects that a policy applies to. The numbers are part of the storage format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
-#[non_exhaustive]
-#[repr(u8)]
-pub enum ApplyTo {
+named_enum! {
+    /// The objects that a policy applies to. The numbers are part of the storage format.
+    /// The names are the same as in `RabbitMQ`.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+    #[non_exhaustive]
+    #[repr(u8)]
+    pub enum ApplyTo;
+
     /// Queues and exchanges.
     #[default]
-    All = 1,
+    All = 1 => "all",
     /// Queues of every type.
-    Queues = 2,
+    Queues = 2 => "queues",
     /// Exchanges.
-    Exchanges = 3,
+    Exchanges = 3 => "exchanges",
     /// Classic and native queues.
-    ClassicQueues = 4,
+    ClassicQueues = 4 => "classic_queues",
     /// Quorum queues.
-    QuorumQueues = 5,
+    QuorumQueues = 5 => "quorum_queues",
     /// Streams, which Courant does not have. Such a policy is stored, but has no effect.
-    Streams = 6,
+    Streams = 6 => "streams",
 }
 
 impl ApplyTo {
     /// All values.
-    pub const ALL: [Self; 6] = [
-        Self::All,
-        Self::Queues,
-        Self::Exchanges,
-        Self::ClassicQueues,
-        Self::QuorumQueues,
-        Self::Streams,
-    ];
-
-    /// Returns the name, which is the same as in `RabbitMQ`.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::All => "all",
-            Self::Queues => "queues",
-            Self::Exchanges => "exchanges",
-            Self::ClassicQueues => "classic_queues",
-            Self::QuorumQueues => "quorum_queues",
-            Self::Streams => "streams",
-        }
-    }
+    pub const ALL: [Self; 6] = Self::VARIANTS;
 
     /// Returns the value with this name.
     pub fn from_word(word: &str) -> Option<Self> {
