@@ -125,9 +125,9 @@ impl Engine {
         let id = id.filter(|id| presence == Presence::Internal || !self.durable.is_deleted(*id));
         let id = id.ok_or(Refusal::NoSuchNamespace)?;
         let space = self.durable.namespaces.get(&id).ok_or(Refusal::NoSuchNamespace)?;
-        let limit = || space.state.limit("max-connections");
         let connections = self.volatile.usage.connections.of(&id);
-        if presence == Presence::Connection && limit().is_some_and(|max| connections >= max) {
+        if presence == Presence::Connection && connections >= self.own_limit(id, "max-connections")
+        {
             return Err(Refusal::TooManySessions);
         }
         let session = Session::new((id, space.name.clone()), principal, (presence, None));
@@ -520,13 +520,20 @@ impl Engine {
         all
     }
 
-    /// Like [`Self::queues`], for one namespace.
+    pub(crate) fn own_limit(&self, namespace: NamespaceId, name: &str) -> usize {
+        let metadata =
+            self.durable.namespaces.get(&namespace).and_then(|it| it.state.metadata.as_deref());
+        metadata
+            .zip(self.volatile.usage.read_limit)
+            .and_then(|(it, read)| read(it, name))
+            .unwrap_or(usize::MAX)
+    }
+
+    /// Like [`Self::queues`], for one namespace and in any order.
     pub fn queues_in(&self, namespace: &str) -> Vec<(Name, QueueId, QueueCounts)> {
-        let mut all = self.queues();
-        all.retain(|(_, id, _)| {
-            self.queue_name(*id).is_some_and(|(of, _)| of.as_str() == namespace)
-        });
-        all
+        let id = self.durable.namespace_names.get(namespace);
+        let all = self.queues.all.values().filter(|queue| Some(&queue.namespace) == id);
+        all.map(|queue| (queue.name.clone(), queue.id, queue.counts())).collect()
     }
 
     /// Every queue with its namespace, and how it is doing.

@@ -137,7 +137,7 @@ catalog! {
     307 OriginNotAllowed "origin-not-allowed" Nothing Changed "requests from the origin {} are not allowed" "add the origin to http.origins" | "requests from this origin are not allowed";
     308 TakenOver "taken-over" Connection Changed "another client connected with the same client ID" "give each client a unique ID";
     309 TargetNotAllowed "target-not-allowed" Nothing Changed "push subscriptions may not connect to {}" "use another URL, or add its host to push.allow in the configuration" | "push subscriptions may not connect to this URL";
-    310 LoginUnavailable "login-unavailable" Connection Later "the broker cannot check credentials at the moment, because too many clients are logging in or it has not loaded its users" "try again shortly";
+    310 LoginUnavailable "login-unavailable" Connection Later "the broker cannot check credentials at the moment, because too many clients are logging in, or it has not loaded its users or the keys of the identity provider" "try again shortly";
     311 PermissionsChanged "permissions-changed" Connection Later "the permissions of the token have changed" "reconnect";
     400 MessageTooLarge "message-too-large" Nothing Changed "the message is too large" "send at most 16 MiB";
     401 TooManyTargets "too-many-targets" Nothing Changed "the message would be routed to too many queues" "spread the bindings across several exchanges";

@@ -48,8 +48,8 @@ pub(crate) struct Authenticator {
     hashing: Hashing,
     /// The brokers that use these users. The lock also serializes changes.
     brokers: Mutex<Vec<Weak<dyn Sessions>>>,
-    /// The time at which a token expires, and its user, for the tokens that have been used.
-    expiries: Mutex<BTreeSet<(u64, String)>>,
+    /// The time at which a token expires, and its digest, for the tokens that have been used.
+    expiries: Mutex<BTreeSet<(u64, [u8; 32])>>,
 }
 
 impl std::fmt::Debug for Authenticator {
@@ -94,6 +94,12 @@ impl Authenticator {
             self.change(|directory| parsed.apply(directory));
             let _ = self.has_copy.set(());
         }
+    }
+
+    /// Runs `work` while no change of users is in progress.
+    pub(crate) fn between_changes<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _turn = self.brokers.lock();
+        work()
     }
 
     /// Changes the users first, so that no new login gets the old permissions, and then the
@@ -163,7 +169,7 @@ impl Authenticator {
         let (directory, digest) = (self.directory(), Digest::of(token.as_bytes()).0);
         let (owner, token) = directory.token(&digest)?;
         let principal = directory.admit(user.unwrap_or(owner), digest)?;
-        token.expires.inspect(|at_ms| self.expect_expiry(*at_ms, owner));
+        token.expires.inspect(|at_ms| self.expect_expiry(*at_ms, digest));
         Some(principal)
     }
 
@@ -189,18 +195,21 @@ impl Authenticator {
                     "denied a JWT"
                 );
             }
-            self.expect_expiry(jwt.claims.expires_ms, user);
+            self.expect_expiry(jwt.claims.expires_ms, digest);
+            if !directory.jwt_keys.iter().any(|it| it.ptr_eq(&jwt.claims.key)) {
+                directory.jwt_keys.push(jwt.claims.key.clone());
+            }
             directory.jwts.insert(digest, jwt);
         }
         self.directory().admit_jwt(digest).ok_or(Refusal::BadCredentials)
     }
 
-    fn expect_expiry(self: &Arc<Self>, at_ms: u64, user: &str) {
+    fn expect_expiry(self: &Arc<Self>, at_ms: u64, digest: [u8; 32]) {
         let mut expiries = self.expiries.lock();
         if expiries.is_empty() {
             tokio::spawn(Self::end_expired(Arc::downgrade(self)));
         }
-        expiries.insert((at_ms, user.to_owned()));
+        expiries.insert((at_ms, digest));
     }
 
     /// Closes the sessions whose tokens expire. Returns when there are no more such tokens.
@@ -209,18 +218,14 @@ impl Authenticator {
             tokio::time::sleep(EXPIRY_INTERVAL).await;
             let this = this.upgrade()?;
             let mut expiries = this.expiries.lock();
-            let later = expiries.split_off(&(wall_ms(), String::new()));
+            let later = expiries.split_off(&(wall_ms(), [0; 32]));
             let (expired, is_last) =
                 (std::mem::replace(&mut *expiries, later), expiries.is_empty());
             drop(expiries);
-            // A JWT also ends with its key.
-            if !expired.is_empty() || !this.directory().jwts.values().all(Jwt::is_valid) {
-                this.change(|directory| {
-                    let ended = directory
-                        .jwts
-                        .extract_if(|_, it| !it.is_valid())
-                        .map(|it| it.1.claims.user);
-                    Some(ended.chain(expired.into_iter().map(|it| it.1)).collect())
+            let has_lost_key = this.directory().jwt_keys.iter().any(|it| it.strong_count() == 0);
+            if has_lost_key || !expired.is_empty() {
+                this.change(|it| {
+                    Some(it.forget_tokens(expired.into_iter().map(|it| it.1), has_lost_key))
                 });
             }
             if is_last {

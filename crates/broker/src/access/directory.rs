@@ -9,10 +9,11 @@ use crate::clock::wall_ms;
 use courant_engine::access::Origin;
 use courant_engine::{Grant, Principal};
 use courant_wire::admin::{self as model, Page};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::any::Any;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::ops::Bound;
-use std::sync::{Arc, LazyLock};
+use std::sync::{Arc, LazyLock, Weak};
 
 /// The credential of a session in which the broker or another node acts for a user.
 const DELEGATED: [u8; 32] = [0; 32];
@@ -40,6 +41,8 @@ pub(crate) struct Directory {
     pub(super) verifier: Option<Arc<dyn TokenVerifier>>,
     /// The verified JWTs by digest, until they expire.
     pub(super) jwts: HashMap<[u8; 32], Jwt>,
+    /// The keys that have signed them.
+    pub(super) jwt_keys: Vec<Weak<dyn Any + Send + Sync>>,
 }
 
 impl Directory {
@@ -154,6 +157,24 @@ impl Directory {
             grants,
             origin: Origin::Jwt(Some(digest)),
         }))
+    }
+
+    /// Removes expired JWTs, and those whose key is gone. Returns the users of all these tokens.
+    pub(super) fn forget_tokens(
+        &mut self,
+        expired: impl Iterator<Item = [u8; 32]>,
+        has_lost_key: bool,
+    ) -> HashSet<String> {
+        let mut users = HashSet::new();
+        for digest in expired {
+            users.extend(self.token(&digest).map(|(user, _)| user.to_owned()));
+            users.extend(self.jwts.remove(&digest).map(|it| it.claims.user));
+        }
+        if has_lost_key {
+            self.jwt_keys.retain(|it| it.strong_count() > 0);
+            users.extend(self.jwts.extract_if(|_, it| !it.is_valid()).map(|it| it.1.claims.user));
+        }
+        users
     }
 
     fn grants(&self, roles: &[String]) -> Arc<[Grant]> {

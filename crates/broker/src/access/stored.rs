@@ -89,9 +89,16 @@ impl Parsed {
             return Some(HashSet::new());
         }
         let (was_open, is_whole) = (directory.is_open(), self.whole.is_some());
-        let user =
-            |it: &Change| if let Change::User(name, _) = it { Some(name.clone()) } else { None };
-        let users: Affected = self.changes.iter().map(user).collect();
+        let mut users = Some(HashSet::new());
+        for change in &self.changes {
+            match change {
+                Change::User(name, _) => users.iter_mut().for_each(|it| it.extend([name.clone()])),
+                // Only a JWT can name a role before it exists.
+                Change::Role(name, _)
+                    if directory.role(name).is_none() && directory.jwts.is_empty() => {}
+                Change::Role(..) => users = None,
+            }
+        }
         directory.version = Some(self.version);
         if let Some(table) = self.whole {
             directory.stored = table;

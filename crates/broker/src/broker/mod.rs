@@ -143,6 +143,17 @@ impl Broker {
         self.authenticator().directory().principal(user)
     }
 
+    /// Returns the principal for a schedule or a push subscription. A new leader can run these
+    /// before it knows its users, when it would take itself for a broker without any.
+    fn principal_of_owner(&self, user: &str) -> Result<Arc<Principal>, Refusal> {
+        let (shard, directory) = (&self.inner.shard, self.authenticator().directory());
+        if directory.version.is_none() || shard.is_replicated() && shard.users.node.get().is_none()
+        {
+            return Err(Refusal::LoginUnavailable);
+        }
+        directory.principal(user).ok_or(Refusal::AccessRevoked)
+    }
+
     /// Returns the listener's anonymous user, if it admits clients from `source`. It must be used
     /// only for a client that has presented no credentials.
     pub fn anonymous_user(&self, listener: ListenerKind, source: IpAddr) -> Option<Arc<Principal>> {

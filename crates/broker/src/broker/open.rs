@@ -179,6 +179,11 @@ impl Broker {
             let mut state = shard.lock();
             state.transient.bytes_max = options.transient_bytes_max;
             state.engine.set_quotas(options.limits.quotas());
+            // As in `RabbitMQ`, a negative value is no limit.
+            state.engine.set_limit_reader(|metadata, name| {
+                let metadata: serde_json::Value = serde_json::from_str(metadata).ok()?;
+                metadata["limits"][name].as_u64()?.try_into().ok()
+            });
             if shard.is_replicated() && !state.engine.homes().is_empty() {
                 state.is_resuming = true;
                 shard.phase.send_replace(Phase::Resuming);
@@ -269,7 +274,7 @@ impl Broker {
                 ..Client::default()
             };
             let principal = match owner {
-                Some((user, _)) => broker.principal(user).ok_or(Refusal::AccessRevoked),
+                Some((user, _)) => broker.principal_of_owner(user),
                 None => Ok(Arc::new(Principal::unrestricted(schedule::PUBLISHER))),
             };
             Some(principal.and_then(|it| broker.internal_session(namespace, &it, client)))

@@ -106,7 +106,7 @@ impl Broker {
 
     fn push_principal(&self, push: &PushDefinition) -> Result<Arc<Principal>, Refusal> {
         match &push.owner {
-            Some(user) => self.principal(user).ok_or(Refusal::AccessRevoked),
+            Some(user) => self.principal_of_owner(user),
             None => Ok(Arc::new(Principal::unrestricted(PUSH))),
         }
     }

@@ -68,16 +68,19 @@ impl Logins {
         !self.authenticator.directory().is_open()
     }
 
-    /// Authenticates a client, as [`Broker::login`] does. A node that knows of no users admits local
-    /// clients even without a copy, so that they can find out why the cluster has no leader.
+    /// Authenticates a client, as [`Broker::login`] does. A node that knows of no users lets local
+    /// clients read even without a copy, so that they can find out why the cluster has no leader.
     pub async fn login(
         &self,
         credentials: &Credentials<'_>,
         source: IpAddr,
+        is_read: bool,
     ) -> Result<Arc<Principal>, Refusal> {
         let is_local =
             matches!(credentials, Credentials::None) && source.to_canonical().is_loopback();
-        if let Some(open) = self.authenticator.directory().open_principal().filter(|_| is_local) {
+        if let Some(open) =
+            self.authenticator.directory().open_principal().filter(|_| is_local && is_read)
+        {
             return Ok(open);
         }
         let now_ms = || self.started.passed_ms();

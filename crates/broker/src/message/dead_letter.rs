@@ -63,6 +63,7 @@ impl LastDeath {
 
 /// An entry of the history: all deaths in one queue with one cause.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
 pub struct Hop {
     /// The queue in which the message was dead-lettered.
     pub queue: String,

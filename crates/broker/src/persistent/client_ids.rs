@@ -56,6 +56,10 @@ pub struct ClientIdGuard {
     _turn: OwnedMutexGuard<()>,
 }
 
+// Earlier releases had these through the standard mutex.
+impl std::panic::UnwindSafe for ClientIds {}
+impl std::panic::RefUnwindSafe for ClientIds {}
+
 impl ClientIds {
     /// Takes a client ID, and waits until the connection that used it has ended. Fails without
     /// disturbing that connection if it belongs to another user.

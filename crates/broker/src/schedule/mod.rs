@@ -16,6 +16,7 @@ use crate::platform::threads;
 use crate::session::Session;
 use crate::session::publish::Outgoing;
 use crate::session::transaction::{Run, With};
+use crate::stats::audit::Audit;
 use calendar::Calendar;
 use courant_engine::{Name, NamespaceId, Properties, Refusal, Schedule};
 use courant_storage::{Purpose, Ticket};
@@ -223,8 +224,8 @@ impl Session {
         let body = if let Some((properties, payload)) = change.message {
             template(&definition, properties, payload)
         } else {
-            let old = match there {
-                Some((_, schedule)) => self.template_of(&schedule).await.map_err(about)?,
+            let old = match &there {
+                Some((_, schedule)) => self.template_of(schedule).await.map_err(about)?,
                 None => Vec::new(),
             };
             let letter = envelope::decode(&old);
@@ -235,12 +236,17 @@ impl Session {
             template(&definition, &properties, payload)
         };
         let text = serde_json::to_string(&definition).map_err(|_| about(Refusal::BadSchedule))?;
+        let is_unchanged = match there.filter(|(_, old)| *old.definition == *text) {
+            Some((_, old)) => self.template_of(&old).await.is_ok_and(|it| it == body),
+            None => false,
+        };
         let written = self.retry_append(|it| it.write_schedule(name, (&text, done_ms), &body));
         let ticket = written.await.map_err(|refusal| match refusal {
             Refusal::NamespaceQuota => Refused::about(refusal, "schedules"),
             _ => about(refusal),
         })?;
-        let audit = self.reporter.audit("set", format!("schedule:{name}"));
+        let mut audit = Audit::new(&self.reporter.party);
+        audit.add((!is_unchanged).then(|| ("set", format!("schedule:{name}"))));
         audit.end(self.outbox.committed(ticket).await).map_err(about)?;
         self.shard.scheduler.wake();
         Ok(())

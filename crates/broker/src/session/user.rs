@@ -20,10 +20,12 @@ impl Session {
 
     /// Continues with the principal of a new login of the same user.
     pub fn renew(&self, new: &Arc<Principal>) -> Result<(), Refusal> {
-        let before = Some(self.principal()?).filter(|it| it.name == new.name);
-        let before = before.ok_or(Refusal::BadCredentials)?;
-        self.shard.update_session(self.id, [&before, new], &mut Revoked::default());
-        Ok(())
+        self.shard.authenticator().between_changes(|| {
+            let before = Some(self.principal()?).filter(|it| it.name == new.name);
+            let before = before.ok_or(Refusal::BadCredentials)?;
+            self.shard.update_session(self.id, [&before, new], &mut Revoked::default());
+            Ok(())
+        })
     }
 
     /// Returns the user whose permissions apply to a schedule or a push subscription that this

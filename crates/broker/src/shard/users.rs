@@ -44,6 +44,10 @@ impl Shard {
         if self.users.node.get().is_some() && self.partition.get().is_some_and(|it| it.shard != 0) {
             return;
         }
+        // A leader is about to get its node's users, and needs no second copy.
+        if self.users.node.get().is_none() && self.is_replicated() {
+            return self.authenticator().update(Update::default());
+        }
         let known = self.authenticator().directory().version;
         let update = Update::after(self.lock().engine.accounts(), known, "", usize::MAX);
         self.authenticator().update(update);

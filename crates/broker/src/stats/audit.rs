@@ -18,6 +18,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The `tracing` target of the entries.
 pub const TARGET: &str = "audit";
 
+/// The most lines that one request writes to the normal log.
+const LOGGED_MAX: usize = 100;
+
 static FILE: Mutex<Option<File>> = Mutex::new(None);
 static FAILURES: AtomicU64 = AtomicU64::new(0);
 
@@ -73,7 +76,7 @@ impl<'a> Entry<'a> {
     }
 
     /// Returns false if there is no file, or if it has failed.
-    pub(crate) fn write_to_file(&self) -> bool {
+    pub fn write_to_file(&self) -> bool {
         let Some(file) = &mut *FILE.lock() else { return false };
         let now = jiff::Timestamp::from_millisecond(crate::clock::wall_ms().cast_signed());
         let line = Line { time: format!("{:.3}", now.unwrap_or_default()), entry: self };
@@ -113,6 +116,12 @@ impl Audit {
 
 impl Drop for Audit {
     fn drop(&mut self) {
+        // The normal log would drop most lines of a large import, and those of other requests too.
+        if self.changes.len() > LOGGED_MAX && FILE.lock().is_none() {
+            let (count, last) = (self.changes.len(), self.changes.pop().unwrap_or_default().1);
+            self.changes =
+                vec![("import", format!("{count} objects, {} to {last}", self.changes[0].1))];
+        }
         for (action, object) in &self.changes {
             Entry::of(&self.party, action, object, self.outcome).write();
         }

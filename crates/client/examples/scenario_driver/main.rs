@@ -156,6 +156,9 @@ fn options(command: &Value) -> Result<Options, Failure> {
     if let Some(token) = text("token") {
         options = options.login(courant_client::Login::Token(token.to_owned()));
     }
+    if let Some(url) = text("token_url").map(str::to_owned) {
+        options = options.token_source(move || fetch_token(url.clone()));
+    }
     if let Some(ca) = text("ca_file") {
         options = options.tls(Tls { ca: Some(ca.into()) });
     }
@@ -166,6 +169,17 @@ fn options(command: &Value) -> Result<Options, Failure> {
         options = options.declare_on_first_use();
     }
     Ok(options)
+}
+
+/// Returns the body of an `http` URL, and fails unless the status is 200.
+async fn fetch_token(url: String) -> std::io::Result<String> {
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    let (host, path) = url.trim_start_matches("http://").split_once('/').unwrap_or_default();
+    let (mut stream, mut response) = (tokio::net::TcpStream::connect(host).await?, String::new());
+    stream.write_all(format!("GET /{path} HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes()).await?;
+    stream.read_to_string(&mut response).await?;
+    let found = response.split_once("\r\n\r\n").filter(|(head, _)| head.get(9..12) == Some("200"));
+    found.map(|(_, body)| body.to_owned()).ok_or(std::io::Error::other("the status is not 200"))
 }
 
 fn buffer_options(command: &Value) -> BufferOptions {

@@ -221,6 +221,7 @@ impl Machine {
 
     /// Applies an entry on the leader if that is possible without waiting.
     fn apply_at_once(&self, entry: &Entry) -> bool {
+        // A panic elsewhere stops the node, so this lock needs no poisoning.
         let Some(mut slot) = self.replica.try_lock() else { return false };
         let is_stored = match (&entry.payload, slot.as_mut()) {
             (EntryPayload::Normal(Payload(batch)), Some(replica)) => {

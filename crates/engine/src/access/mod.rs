@@ -120,10 +120,14 @@ impl Principal {
         Self { name: name.to_owned(), grants: Arc::from([all, internal]), origin: Origin::Process }
     }
 
+    /// Returns true if the user has logged in with a JSON Web Token.
+    pub fn has_jwt(&self) -> bool {
+        matches!(self.origin, Origin::Jwt(_))
+    }
+
     /// If the user has logged in with a JSON Web Token, returns a copy that outlasts the token.
     pub fn beyond_jwt(&self) -> Option<Self> {
-        matches!(self.origin, Origin::Jwt(_))
-            .then(|| Self { origin: Origin::Jwt(None), ..self.clone() })
+        self.has_jwt().then(|| Self { origin: Origin::Jwt(None), ..self.clone() })
     }
 
     /// Returns a copy of this principal without any permissions.

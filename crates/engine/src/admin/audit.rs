@@ -33,7 +33,11 @@ impl Engine {
             Record::QueueDeclared { ref name, ref policies, .. } => {
                 ("declare", queue_object(name.as_str(), policies)?)
             }
-            Record::QueueChanged { id, .. } => ("change", queue(id)?),
+            Record::QueueChanged { id, ref policies }
+                if self.own_settings(id) != Some(policies) =>
+            {
+                ("change", queue(id)?)
+            }
             Record::QueueDeleted { id } => ("delete", queue(id)?),
             Record::Bound { exchange, queue: to, key } => {
                 ("bind", binding(exchange, queue(to), key)?)

@@ -5,7 +5,7 @@ use crate::id::SessionId;
 use crate::name::{ExchangeId, Name, NamespaceId};
 use crate::queue::Queue;
 use crate::refusal::Refusal;
-use crate::state::quota::{Quotas, Usage};
+use crate::state::quota::{LimitReader, Quotas, Usage};
 use std::collections::BTreeMap;
 
 impl Engine {
@@ -26,6 +26,12 @@ impl Engine {
         self.volatile.usage.quotas = quotas;
     }
 
+    /// Lets namespaces have their own `max-connections` and `max-queues`. The function gets the
+    /// metadata of a namespace and the name of a limit.
+    pub fn set_limit_reader(&mut self, read: LimitReader) {
+        self.volatile.usage.read_limit = Some(read);
+    }
+
     /// What the namespace of a session may not have more of, in words: `queues`, `bindings`.
     pub fn used_up(&self, session: SessionId) -> Option<String> {
         let namespace = self.volatile.sessions.get(session.0)?.namespace;
@@ -43,14 +49,10 @@ impl Engine {
     pub(crate) fn room_for_queue(&self, namespace: NamespaceId) -> Result<(), Refusal> {
         let Usage { quotas, queues, .. } = &self.volatile.usage;
         let (there, pending) = (queues.of(&namespace), &self.volatile.pending.queues);
-        let own =
-            self.durable.namespaces.get(&namespace).and_then(|it| it.state.limit("max-queues"));
-        within(
-            quotas.queues_per_namespace_max.min(own.unwrap_or(usize::MAX)),
-            there,
-            pending.len(),
-            || count_of(pending, namespace),
-        )
+        let own = self.own_limit(namespace, "max-queues");
+        within(quotas.queues_per_namespace_max.min(own), there, pending.len(), || {
+            count_of(pending, namespace)
+        })
     }
 
     /// Returns true if one exchange more may be in a namespace.

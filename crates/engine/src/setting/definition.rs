@@ -42,18 +42,10 @@ pub fn split_label(label: &[u8]) -> (&[u8], Option<&[u8]>) {
 /// The state of a namespace, apart from its contents.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
 pub struct NamespaceState {
-    /// A JSON object. The engine reads only its `limits`.
+    /// A JSON object. See [`Engine::set_limit_reader`](crate::Engine::set_limit_reader).
     pub metadata: Option<String>,
     /// A deleted namespace is hidden from clients, and keeps its ID until it is declared again.
     pub is_deleted: bool,
-}
-
-impl NamespaceState {
-    /// Returns `max-connections` or `max-queues`. A negative value is no limit.
-    pub(crate) fn limit(&self, name: &str) -> Option<usize> {
-        let metadata: serde_json::Value = serde_json::from_str(self.metadata.as_ref()?).ok()?;
-        metadata["limits"][name].as_u64()?.try_into().ok()
-    }
 }
 
 /// A change to one of these definitions.

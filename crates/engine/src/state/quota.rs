@@ -44,11 +44,15 @@ impl Default for Quotas {
     }
 }
 
+/// Returns the limit with the given name from the metadata of a namespace.
+pub(crate) type LimitReader = fn(&str, &str) -> Option<usize>;
+
 /// What is on the floor, by whom it counts for.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     /// What is allowed.
     pub(crate) quotas: Quotas,
+    pub(crate) read_limit: Option<LimitReader>,
     pub(crate) sessions: Tally<NamespaceId>,
     pub(crate) users: Tally<String>,
     /// The sessions that are connections of clients.

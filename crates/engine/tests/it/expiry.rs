@@ -157,7 +157,7 @@ fn who_holds_a_message_keeps_it_and_it_expires_when_it_comes_back() {
     bench.settle(got[0].1, Verdict::Ack, NOW + 50);
     bench.settle(got[1].1, Verdict::Nack, NOW + 50);
     bench.expire(NOW + 50);
-    assert!(bench.dispatch(NOW + 50).is_empty());
+    assert_eq!(bench.dispatch(NOW + 50), []);
     let settled = bench.commit();
     assert_eq!(settled[0], (Cause::Acked, vec![(seqs[0], seqs[0])]));
     assert_eq!(settled[1], (Cause::Expired, vec![(seqs[1], seqs[1])]));
@@ -212,7 +212,7 @@ fn what_is_not_in_memory_is_loaded_when_it_is_due() {
     bench.session = attach(&mut bench.engine);
     assert_eq!(bench.engine.next_alarm_ms(), Some(NOW + 10));
     bench.expire(NOW + 9);
-    assert!(bench.effects.wanted.is_empty() as [u64; 0]);
+    assert_eq!(bench.effects.wanted, [] as [u64; 0]);
     for _ in 0..10 {
         bench.expire(NOW + 10);
         for page in std::mem::take(&mut bench.effects.wanted) {

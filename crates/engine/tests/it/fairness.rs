@@ -213,7 +213,7 @@ fn turns_go_round_in_the_order_of_subscribing() {
     let expected: Vec<_> = (0..7).map(|i| (all[i % 3], turn)).collect();
     assert_eq!(hall.step(), expected);
     // Seven turns were taken: the eighth is the second one's, and an idle step costs nobody's.
-    assert!(hall.step().is_empty());
+    assert_eq!(hall.step(), []);
     hall.publish(u64::from(turn) + 1);
     assert_eq!(hall.step(), [(all[1], turn), (all[2], 1)]);
 }

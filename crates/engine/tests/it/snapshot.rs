@@ -171,7 +171,7 @@ fn pages_of_the_last_root_stay_needed_when_their_chunks_are_gone() {
     let last = bench.publish(&[0], 2 * ENTRIES);
     bench.snapshot();
     bench.settle(0, &[(0, last)]);
-    assert!(bench.living().is_empty());
+    assert_eq!(bench.living(), []);
     let mut referred = Vec::new();
     bench.engine.pages(&mut |page| referred.push(page));
     assert_eq!(referred, [1, 2], "opening again would read the old root");
@@ -190,13 +190,13 @@ fn a_restored_queue_is_handed_over_a_chunk_ahead() {
     let options =
         SubscribeOptions { credit: 1, settling: Settling::Auto, ..SubscribeOptions::default() };
     bench.engine.subscribe(bench.session, QueueId(0), options).expect("it is allowed");
-    assert!(bench.dispatch().is_empty());
+    assert_eq!(bench.dispatch(), []);
     assert_eq!(bench.effects.wanted, [1]);
     let newest = bench.publish(&[0], 1);
-    assert!(bench.dispatch().is_empty(), "nothing overtakes what is not there yet");
-    assert!(bench.effects.wanted.is_empty(), "a page is asked for once");
+    assert_eq!(bench.dispatch(), [], "nothing overtakes what is not there yet");
+    assert_eq!(bench.effects.wanted, [], "a page is asked for once");
     bench.engine.page_missed(1);
-    assert!(bench.dispatch().is_empty());
+    assert_eq!(bench.dispatch(), []);
     assert_eq!(bench.effects.wanted, [1], "it is asked for again");
     let mut out = Vec::new();
     for page in [1, 2, 3] {

@@ -46,7 +46,7 @@ impl Handler {
 
     /// Replaces the JWT of the connection. As in `RabbitMQ`, other logins ignore the new secret.
     async fn update_secret(&mut self, secret: &[u8]) -> Result<(), Refusal> {
-        let is_jwt = self.session.principal()?.beyond_jwt().is_some();
+        let is_jwt = self.session.principal()?.has_jwt();
         let Some(source) = self.session.outbox().client().source.filter(|_| is_jwt) else {
             return Ok(());
         };

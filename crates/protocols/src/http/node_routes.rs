@@ -110,7 +110,7 @@ impl<S: Send + Sync> FromRequestParts<S> for User {
         let credentials = common.credentials(&parts.headers, &mut decoded)?;
         let principal = match anonymous_user(&context.logins, &context.port, context.source) {
             Some(user) if matches!(credentials, Credentials::None) => Ok(user),
-            _ => context.logins.login(&credentials, context.source).await,
+            _ => context.logins.login(&credentials, context.source, parts.method.is_safe()).await,
         };
         let principal = principal.inspect_err(|refusal| {
             let user = if let Credentials::Password { user, .. } = credentials {
@@ -137,12 +137,25 @@ impl User {
         change: impl FnOnce() -> F,
     ) -> StatusReply {
         let Self { context, principal, namespace } = self;
-        allow_change(principal).inspect_err(|_| self.log_denial(Operation::Configure))?;
         let (credential, object) = (&context.logins.credential(principal), &format!("node:{node}"));
-        let (user, source, changed) = (&principal.name, Some(context.source), change().await);
+        let (user, source, protocol) = (&principal.name, Some(context.source), "http");
+        let entry = Entry {
+            user,
+            credential,
+            source,
+            protocol,
+            namespace,
+            action,
+            object,
+            outcome: "denied",
+        };
+        allow_change(principal).inspect_err(|_| {
+            self.log_denial(Operation::Configure);
+            entry.write_to_file();
+        })?;
+        let changed = change().await;
         let outcome = changed.as_ref().map_or_else(|it| it.refusal.name(), |()| "ok");
-        Entry { user, credential, source, protocol: "http", namespace, action, object, outcome }
-            .write();
+        Entry { outcome, ..entry }.write();
         Ok(changed.map(|()| axum::Json(context.cluster.status()))?)
     }
 

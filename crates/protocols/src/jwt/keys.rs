@@ -52,8 +52,9 @@ pub(super) struct Issuer {
     trust: Trust,
     saved: Option<PathBuf>,
     current: Mutex<(Fetched, Vec<Arc<Key>>)>,
-    /// Held during a fetch. It has the time from which an unknown key may cause another one.
-    fetching: tokio::sync::Mutex<Instant>,
+    /// Held during a fetch. It has the time from which an unknown key may cause another one, and
+    /// whether the last one has succeeded.
+    fetching: tokio::sync::Mutex<(Instant, bool)>,
     started: Once,
 }
 
@@ -79,7 +80,7 @@ impl Issuer {
         match (&options.jwks_file, &options.jwks_url) {
             (Some(_), Some(_)) => return Err("set either jwks_file or jwks_url, not both".into()),
             (Some(file), _) => {
-                drop(read(file.as_ref()).map_err(|it| format!("cannot read {file}: {it}"))?)
+                drop(read(file.as_ref()).map_err(|it| format!("cannot read {file}: {it}"))?);
             }
             (None, url) => drop(secure(url.as_ref().unwrap_or(&options.issuer))?),
         }
@@ -87,7 +88,7 @@ impl Issuer {
             return Err("roles_claim must be a JSON pointer, such as /realm_access/roles".into());
         }
         let trust = Trust::load(options.ca_file.as_ref().map(Path::new), "jwt.ca_file");
-        let (trust, fetching) = (trust.map_err(|it| it.to_string())?, clock::now().into());
+        let (trust, fetching) = (trust.map_err(|it| it.to_string())?, (clock::now(), false).into());
         let saved = saved.filter(|_| options.jwks_file.is_none());
         Ok(Self {
             options,
@@ -111,8 +112,9 @@ impl Issuer {
     async fn refresh(this: Weak<Self>, repeats: bool) -> Option<()> {
         loop {
             let issuer = this.upgrade()?;
-            let turn = issuer.fetching.lock().await;
-            let pause = if issuer.update().await { REFRESH } else { RETRY };
+            let mut turn = issuer.fetching.lock().await;
+            turn.1 = issuer.update().await;
+            let pause = if turn.1 { REFRESH } else { RETRY };
             drop(turn);
             drop(issuer);
             tokio::time::sleep(repeats.then_some(pause)?).await;
@@ -129,13 +131,14 @@ impl Issuer {
         let known =
             || -> Vec<_> { self.current.lock().1.iter().filter(is_named).cloned().collect() };
         if known().is_empty() {
-            let mut next = self.fetching.lock().await;
+            let (next, is_current) = &mut *self.fetching.lock().await;
             if known().is_empty() && *next <= clock::now() {
                 *next = clock::ahead(RETRY);
-                self.update().await.then_some(())?;
+                *is_current = self.update().await;
             }
+            is_current.then_some(())?;
         }
-        Some(known()).filter(|_| !self.current.lock().1.is_empty())
+        Some(known())
     }
 
     /// Fetches the keys. Returns false if that has failed.

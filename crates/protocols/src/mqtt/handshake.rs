@@ -54,7 +54,7 @@ pub(super) async fn accept(
 ) -> Option<Connected> {
     let deadline = ahead(door.door.handshake_within);
     let log = &door.door.gate.log;
-    let (mut reader, writer) = match secure(stream, source, deadline, &*door.door).await {
+    let (mut reader, writer) = match secure(stream, source, deadline, &door.door).await {
         Ok(halves) => halves,
         Err(insecure) => {
             if let Some(Insecure { refused, .. }) = insecure {
@@ -64,7 +64,7 @@ pub(super) async fn accept(
         }
     };
     let writer = Arc::new(writer);
-    let connected = within(deadline, &*door.door, async {
+    let connected = within(deadline, &door.door, async {
         let Some(size) = listen(&mut reader, carry).await? else { return Ok(None) };
         let Read::Packet(packet) = read_first(carry) else {
             return Ok(None);
@@ -241,12 +241,23 @@ async fn open(
         split.map_or(("/", connect.user), |(namespace, it)| (namespace, Some(it)));
     let principal = log_in(door, (user, connect), (source, writer)).await;
     // A node that has only just loaded its users may have split a name that it should have kept.
-    let is_whole = || split.is_some() && connect.user.and_then(|it| broker.principal(it)).is_some();
-    let principal =
-        principal.map_err(|it| if is_whole() { Refusal::LoginUnavailable.into() } else { it })?;
+    let names_a_user =
+        || split.is_some() && connect.user.and_then(|it| broker.principal(it)).is_some();
+    let principal = principal
+        .map_err(|it| if names_a_user() { Refusal::LoginUnavailable.into() } else { it })?;
     // Some clients send any name with a JWT, also one with a colon.
-    let is_name = principal.beyond_jwt().is_some() && !principal.may_enter(namespace);
-    let namespace = if is_name { "/" } else { namespace };
+    let namespace =
+        if principal.has_jwt() && !principal.may_enter(namespace) { "/" } else { namespace };
+    // This comes before the client ID is taken, which would reveal whether it is in use.
+    if !principal.may_enter(namespace) {
+        let client = Client { door: "mqtt", source: Some(source), ..Client::default() };
+        let denied = broker.internal_session(namespace, &principal, client).err();
+        return Err(not_admitted(
+            denied.unwrap_or(Refusal::NotAllowed),
+            &principal.name,
+            namespace,
+        ));
+    }
     let door = &door.of(namespace);
     let client_id = client_id(door, connect)?;
     let limits = door.state().session_limits();

@@ -101,8 +101,11 @@ impl Will {
         };
         // The expiry of a JWT is an ordinary way to lose a connection.
         let late = principal.and_then(|it| it.beyond_jwt()).map(Arc::new);
-        match principal.map(|it| start(it).or_else(|error| late.as_ref().map_or(Err(error), start)))
-        {
+        let started = principal.map(|it| match (start(it), &late) {
+            (Err(Refusal::AccessRevoked), Some(late)) => start(late),
+            (started, _) => started,
+        });
+        match started {
             None | Some(Err(Refusal::AccessRevoked)) => {
                 let mut session = start(&Arc::new(Principal::unrestricted(&self.stored.user)))?;
                 session.session().reporter().dropped(Refusal::AccessRevoked.name(), topic, 1);

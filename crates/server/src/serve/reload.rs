@@ -159,14 +159,16 @@ impl Reload {
 
 /// Returns the reason why `new` looks like a partly written file.
 fn lost(in_force: &Config, new: &Config) -> Option<&'static str> {
-    let has_users = |config: &Config| !config.settings.is_open();
+    let has_users = |config: &Config| !config.settings.access.users.is_empty();
     let is_own_role = |name: &String| {
         !in_force.built_in_roles.contains(name)
             && in_force.settings.access.roles.iter().any(|role| role.name == *name)
     };
     if new.is_file_blank && !in_force.is_file_blank {
         Some("the file is empty")
-    } else if has_users(in_force) && !has_users(new) {
+    } else if has_users(in_force) && !has_users(new)
+        || new.settings.is_open() && !in_force.settings.is_open()
+    {
         Some("no users are left")
     } else if new.built_in_roles.iter().any(is_own_role) {
         Some("its own admin or monitor role is gone, so users would get the built-in role instead")

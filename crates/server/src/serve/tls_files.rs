@@ -14,7 +14,8 @@ pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// More than a file may contain, so that a longer one needs no complete comparison.
 const FILE_BYTES_MAX: u64 = 2 << 20;
 
-/// The contents of the TLS files at one moment. A file that cannot be read is `None`.
+/// The contents of the TLS files at one moment. A file that cannot be read is `None`. It has no
+/// `Debug`, because it contains the private key.
 #[derive(PartialEq, Eq)]
 pub(crate) struct TlsFiles(Vec<Option<Vec<u8>>>);
 

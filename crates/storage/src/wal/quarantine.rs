@@ -169,9 +169,13 @@ impl Check {
             let found = done.iter().find(|(entry, _)| entry.id == listed.entry.id);
             let mut entries = manifest.segments.iter();
             let Some(place) = entries.position(|entry| entry.name == *name) else { continue };
-            manifest.segments.splice(place..=place, found.map(|(entry, _)| entry.clone()));
-            let names = if found.is_some() { &mut set.rewritten } else { &mut set.removed };
-            names.push(name.clone());
+            manifest.segments.remove(place);
+            if let Some((entry, _)) = found {
+                manifest.segments.insert(place, entry.clone());
+                set.rewritten.push(name.clone());
+            } else {
+                set.removed.push(name.clone());
+            }
         }
         let ends = done.iter().map(|(entry, offset)| Mark { segment: entry.id, offset: *offset });
         Ok((manifest, ends.collect()))

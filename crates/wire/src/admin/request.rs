@@ -240,10 +240,8 @@ pub enum Request {
     /// Returns one page of users.
     ListUsers {
         /// The `next` value of the previous page.
-        #[serde_with(skip_apply)]
         after: Option<String>,
         /// The maximum number of items, from 1 to 1,000. The default is 100.
-        #[serde_with(skip_apply)]
         count: Option<usize>,
     },
     /// Deletes a stored user, and closes its connections.
@@ -270,10 +268,8 @@ pub enum Request {
     /// Returns one page of roles.
     ListRoles {
         /// The `next` value of the previous page.
-        #[serde_with(skip_apply)]
         after: Option<String>,
         /// The maximum number of items, from 1 to 1,000. The default is 100.
-        #[serde_with(skip_apply)]
         count: Option<usize>,
     },
     /// Deletes a stored role that no user has.

@@ -335,7 +335,10 @@ impl Outbox {
     }
 
     pub(crate) fn cancel(&self, tag: Tag, cause: Cause) {
-        lock(&self.inbox).queue.items.push_back(Item::Cancelled(tag, cause));
+        // A client that is being closed restores its subscriptions if it can reconnect.
+        if self.refusal().is_none() {
+            lock(&self.inbox).queue.items.push_back(Item::Cancelled(tag, cause));
+        }
         self.mark();
     }
 

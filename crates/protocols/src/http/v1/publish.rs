@@ -282,7 +282,9 @@ pub(crate) async fn publish_one(
     let outcome = publish(&mut session, &[message]).await.pop().unwrap_or(Err(Refusal::Closing));
     session.forget_destinations();
     let published = outcome.map_err(|refusal| Problem::about(refusal, name))?;
-    caller.keep(session);
+    if published.id.is_some() {
+        caller.keep(session);
+    }
     Ok(published)
 }
 

@@ -28,8 +28,8 @@ fn conflict(sentence: String) -> Refused {
     Refused::new(Refusal::AccessConflict, sentence)
 }
 
-fn invalid(error: impl ToString) -> Refused {
-    Refused::bad_option(error.to_string())
+fn invalid(error: impl std::fmt::Display) -> Refused {
+    Refused::bad_option(format!("{error}"))
 }
 
 /// Fails if a request has added more than `max` users or roles.

@@ -22,10 +22,18 @@ pub(super) fn serves(request: &Request) -> bool {
     use Request as R;
     matches!(
         request,
-        R::SetUser(_) | R::ShowUser { .. } | R::ListUsers { .. } | R::DeleteUser { .. }
-    ) || matches!(request, R::SetRole(_) | R::ShowRole { .. } | R::ListRoles { .. })
-        || matches!(request, R::DeleteRole { .. } | R::CreateToken(_) | R::DeleteToken { .. })
-        || matches!(request, R::ImportUsers { .. })
+        R::SetUser(_)
+            | R::ShowUser { .. }
+            | R::ListUsers { .. }
+            | R::DeleteUser { .. }
+            | R::CreateToken(_)
+            | R::DeleteToken { .. }
+            | R::SetRole(_)
+            | R::ShowRole { .. }
+            | R::ListRoles { .. }
+            | R::DeleteRole { .. }
+            | R::ImportUsers { .. }
+    )
 }
 
 pub(super) async fn run(session: &mut Session, request: &Request) -> Result<Answer, Refused> {

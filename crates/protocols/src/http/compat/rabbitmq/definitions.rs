@@ -140,10 +140,13 @@ async fn import_access(
 ) -> Result<Vec<&'static str>, Problem> {
     let mut counts = [users.len(), permissions.len(), topics.len()];
     let topics = serde_json::from_value::<Vec<_>>(topics.into_iter().map(|it| it.0).collect());
-    let mut note = |section: usize, result: Result<(), Problem>| match result {
-        Err(problem) if problem.status().is_server_error() => Err(problem),
-        Err(problem) => Ok(tracing::warn!(cause = problem.detail, "skipped a definition")),
-        Ok(()) => Ok(counts[section] -= 1),
+    let mut note = |section: usize, result: Result<(), Problem>| {
+        match result {
+            Err(problem) if problem.status().is_server_error() => return Err(problem),
+            Err(problem) => tracing::warn!(cause = problem.detail, "skipped a definition"),
+            Ok(()) => counts[section] -= 1,
+        }
+        Ok(())
     };
     if let Some(topics) = topics.ok().filter(|_| is_allowed) {
         for user in users {

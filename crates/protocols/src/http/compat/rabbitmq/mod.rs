@@ -145,6 +145,8 @@ fn broker() -> Router {
         .route("/api/permissions", get(erased!(users::list_permissions)))
         .route("/api/vhosts/{vhost}/permissions", get(erased!(users::list_permissions)))
         .route("/api/permissions/{vhost}/{user}", permission)
+        .route("/api/users/{user}/topic-permissions", get(erased!(node::nothing)))
+        .route("/api/vhosts/{vhost}/topic-permissions", get(erased!(vhosts::nothing)))
         .route("/api/topic-permissions", get(erased!(node::nothing)))
         .route("/api/topic-permissions/{vhost}/{user}", topic_permission)
 }

@@ -149,6 +149,13 @@ pub(super) async fn set_permission(
     let old = user(caller, &permission.user).await.map_err(missing)?;
     caller.session_in(&permission.vhost).map_err(missing)?;
     let (role, mut new) = (role(&permission, topics, &mut Vec::new()), NewUser::new(old.name));
+    // The user `a@b` in `c` and the user `a` in `b@c` would share a role.
+    if let Some(model::Answer::Role(it)) =
+        find(caller, Request::ShowRole { name: role.name.clone() }).await?
+        && it.namespace != role.namespace
+    {
+        return Err(Problem::bad(format!("role {:?} exists for another virtual host", it.name)));
+    }
     let is_new = !old.roles.contains(&role.name);
     new.add_roles.push(role.name.clone());
     let request = Request::ImportUsers { roles: vec![role], users: vec![new], dry_run: false };

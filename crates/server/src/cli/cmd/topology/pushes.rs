@@ -45,7 +45,8 @@ pub(super) struct Push {
     headers: Option<BTreeMap<String, String>>,
 }
 
-/// A push subscription as a file specifies it.
+/// A push subscription as a file specifies it. It has no `Debug`, because its URL and its headers
+/// can contain secrets.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct FiledPush {
