@@ -99,7 +99,7 @@ impl Amqp {
     fn greet_as(&mut self, user: &str, password: &str) -> Result<()> {
         self.send(&GREETING)?;
         self.expect(id::START)?;
-        self.call(0, MethodId(10, 11), |it| {
+        self.say(0, MethodId(10, 11), |it| {
             it.table(|table| {
                 table.table("capabilities", |table| {
                     for name in [
@@ -115,6 +115,7 @@ impl Amqp {
             .long(format!("\0{user}\0{password}").as_bytes())
             .short(b"en_US")
         })?;
+        self.expect(id::TUNE)?;
         self.say(0, MethodId(10, 31), |it| it.u16(2047).u32(FRAME_MAX).u16(0))
     }
 

@@ -50,6 +50,7 @@ mod http;
 mod http_aliases;
 mod http_conventions;
 mod http_guards;
+mod identity;
 mod import;
 mod import_mosquitto;
 mod inputs;

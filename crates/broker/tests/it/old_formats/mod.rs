@@ -10,6 +10,7 @@ mod listeners;
 mod memory;
 mod policies;
 mod pushes;
+mod users;
 
 use crate::client::{Client, Got, texts, until};
 use courant::inspect::Inspection;
@@ -33,7 +34,8 @@ const BULK: usize = 4_200;
 const LEFT: usize = 10;
 
 /// What is in some fixture, beside every kind: a kind with a field, or with a field of this value.
-const FACTS: [&str; 43] = [
+const FACTS: [&str; 44] = [
+    "defined users-and-roles",
     "defined owns",
     "defined consumed",
     "queue-declared exclusive",
@@ -297,6 +299,7 @@ async fn written() -> BTreeMap<String, Vec<u8>> {
     pushes::write(&broker, "early").await;
     listeners::write(&broker, "early").await;
     as_written::write(&broker, "early").await;
+    users::write(&broker, "early").await;
     let owner = homes::write(&broker, 10).await;
     for _ in 0..2 {
         assert!(tokio::task::block_in_place(|| keep_up(&broker)));
@@ -313,6 +316,7 @@ async fn written() -> BTreeMap<String, Vec<u8>> {
     pushes::write(&broker, "late").await;
     listeners::write(&broker, "late").await;
     as_written::write(&broker, "late").await;
+    users::write(&broker, "late").await;
     let owner = homes::write(&broker, 20).await;
     // Without a close: the next opening says so in a record.
     disk.kill();
@@ -391,6 +395,10 @@ async fn check(files: BTreeMap<String, Vec<u8>>) -> BTreeSet<String> {
     if facts.contains("defined changed-namespace") {
         as_written::check(&broker, "early");
         as_written::check(&broker, "late");
+    }
+    if facts.contains("defined users-and-roles") {
+        users::check(&broker, "early").await;
+        users::check(&broker, "late").await;
     }
     if facts.contains("defined home") {
         homes::check(&broker, [10, 20]);

@@ -8,7 +8,9 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest as _;
 
 use super::native::own_message;
-use super::{Filtered, ID, Needs, Outcome, Reaches, Rule, assert_complete, check, site, source};
+use super::{
+    Administers, Filtered, ID, Needs, Outcome, Reaches, Rule, assert_complete, check, site, source,
+};
 
 /// A row has the method, the path and the body. A name in braces is filled in by [`fill`].
 const ROWS: &[(Rule, &str)] = &[
@@ -59,6 +61,15 @@ const ROWS: &[(Rule, &str)] = &[
     (Needs("inspect"), "GET /v1/stats"),
     (Needs("inspect"), "GET /v1/history"),
     (Needs("inspect"), "GET /v1/users"),
+    (Needs("inspect"), "GET /v1/users/{user}"),
+    (Needs("inspect"), "GET /v1/roles"),
+    (Needs("inspect"), "GET /v1/roles/{role}"),
+    (Administers, "PUT /v1/users/{user} {}"),
+    (Administers, r#"POST /v1/users/{user}/tokens {"name":"t"}"#),
+    (Administers, "DELETE /v1/users/{user}/tokens/{token}"),
+    (Administers, "DELETE /v1/users/{user}"),
+    (Administers, "PUT /v1/roles/{role} {}"),
+    (Administers, "DELETE /v1/roles/{role}"),
     (Needs("inspect"), "GET /metrics"),
     (Needs("inspect"), "GET /v1/cluster"),
     (Needs("configure"), r#"POST /v1/cluster/lead {"node":"n"}"#),
@@ -184,6 +195,8 @@ const MANAGEMENT_ROWS: &[(Rule, &str)] = &[
         r#"PUT /api/exchanges/{vhost}/own-y {"arguments":{"alternate-exchange":"secret-x"}}"#,
     ),
     (Needs("configure"), "PUT /api/vhosts/other"),
+    (Needs("configure"), r#"PUT /api/vhost-limits/{vhost}/{limit} {"value":1000}"#),
+    (Needs("configure"), "DELETE /api/vhost-limits/{vhost}/{limit}"),
     (Needs("configure"), "PUT /api/queues/{vhost}/secret-new"),
     (Needs("configure"), "PUT /api/exchanges/{vhost}/secret-new"),
     (Needs("configure"), "POST /api/bindings/{vhost}/e/own-x/q/secret"),
@@ -226,6 +239,9 @@ fn fill(row: &str, own_id: &str) -> String {
         ("{end}", "source"),
         ("{policy}", "p"),
         ("{user}", ADMIN),
+        ("{role}", "r"),
+        ("{token}", "t"),
+        ("{limit}", "max-queues"),
         ("{node}", "courant@localhost"),
         ("{connection}", "none"),
         ("{channel}", "none"),

@@ -18,6 +18,8 @@ use courant_e2e::binary;
 use courant_e2e::broker::site::{ADMIN, PERMISSIONS, Site, all_on, user};
 use courant_e2e::cluster::{WITHIN, poll};
 
+use crate::identity::{ROOT, root};
+
 /// A message ID that no queue has.
 const ID: &str = "zzzz";
 
@@ -29,11 +31,13 @@ enum Rule {
     /// It is denied to `tenant`, who may do everything with names that begin with `own`, and
     /// nothing else. The error names this permission.
     Reaches(&'static str),
+    /// It is denied to `tenant` and even to `admin`, who lacks a part of the built-in role.
+    Administers,
     /// It works for `tenant`, but shows nothing else.
     Filtered,
 }
 
-use Rule::{Filtered, Needs, Reaches};
+use Rule::{Administers, Filtered, Needs, Reaches};
 
 /// The result of a request: its output, or the text of its denial.
 type Outcome = Result<String, String>;
@@ -59,7 +63,7 @@ fn prepare(start: fn(&str) -> Site, configuration: &str) -> Site {
         user(&format!("no-{missing}"), &others.collect::<Vec<_>>().concat())
     });
     let tenant = user("tenant", &all_on("'own*', 'own*.#'"));
-    let site = start(&format!("{configuration}{}{tenant}", lacking.concat()));
+    let site = start(&format!("{configuration}{}{tenant}{}", lacking.concat(), root()));
     site.declare(
         "DECLARE queue:secret retain:60000\nDECLARE queue:own retain:60000
          DECLARE exchange:secret-x\nDECLARE exchange:own-x\n\
@@ -97,6 +101,7 @@ fn check<R: std::fmt::Debug>(site: &Site, rows: &[(Rule, R)], run: impl Fn(&str,
                 (vec![format!("no-{permission}"), "tenant".to_owned()], permission)
             }
             Reaches(permission) => (vec!["tenant".to_owned()], permission),
+            Administers => (vec![ADMIN.to_owned(), "tenant".to_owned()], "built-in role admin"),
             Filtered => {
                 let outcome = run("tenant", request);
                 if !outcome.as_ref().is_ok_and(|output| !output.contains("secret")) {
@@ -121,8 +126,9 @@ fn check<R: std::fmt::Debug>(site: &Site, rows: &[(Rule, R)], run: impl Fn(&str,
     assert!(faults.is_empty(), "{}", faults.join("\n"));
     assert_eq!(state(site), before);
     site.await_log(&["permission denied", "tenant", "secret"]);
-    for (_, request) in rows {
-        run(ADMIN, request).unwrap_or_else(|error| panic!("{request:?}: {error}"));
+    for (rule, request) in rows {
+        let user = if matches!(rule, Administers) { ROOT } else { ADMIN };
+        run(user, request).unwrap_or_else(|error| panic!("{request:?}: {error}"));
     }
 }
 

@@ -4,7 +4,10 @@ use courant_client::{Destination, Login, Mode, Options, Subscribe, Transaction};
 use courant_e2e::broker::site::{PASSWORD, Site};
 use courant_e2e::client::ClientError;
 
-use super::{Filtered, ID, Needs, Outcome, Reaches, Rule, assert_complete, check, sites, variants};
+use super::{
+    Administers, Filtered, ID, Needs, Outcome, Reaches, Rule, assert_complete, check, sites,
+    variants,
+};
 
 /// The commands of a row are separated by `;`.
 const TEXT: &[(Rule, &str)] = &[
@@ -141,6 +144,10 @@ const BINARY: &[(Rule, (&str, &str))] = &[
     (Needs("inspect"), ("Admin", r#"{"op":"show","target":"queue:secret"}"#)),
     (Needs("configure"), ("Admin", r#"{"op":"set_policy","name":"secret-p","pattern":"own"}"#)),
     (Needs("configure"), ("Admin", r#"{"op":"delete","target":"topic:secret-t"}"#)),
+    (Needs("inspect"), ("Admin", r#"{"op":"list_users"}"#)),
+    (Needs("inspect"), ("Admin", r#"{"op":"show_role","name":"tenant"}"#)),
+    (Administers, ("Admin", r#"{"op":"set_user","name":"new"}"#)),
+    (Administers, ("Admin", r#"{"op":"import_users","roles":[{"name":"new"}]}"#)),
     (Needs("configure"), ("Line", "DELETE queue:secret")),
 ];
 

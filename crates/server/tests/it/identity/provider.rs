@@ -1,0 +1,152 @@
+//! An identity provider on the loopback interface, with discovery and a key set.
+
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::{TcpListener, TcpStream};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{Algorithm, EncodingKey};
+use serde_json::{Value, json};
+
+use super::Login;
+
+/// The length of the PKCS #8 wrapper before an RSA key of 2,048 bits.
+const RSA_WRAPPER_BYTES: usize = 26;
+/// The PKCS #8 wrapper before an Ed25519 seed, in the only version that `jsonwebtoken` reads.
+const ED25519_WRAPPER: &[u8] = b"\x30\x2e\x02\x01\0\x30\x05\x06\x03\x2b\x65\x70\x04\x22\x04\x20";
+
+/// A signing key.
+#[derive(Clone)]
+pub(super) struct Key {
+    id: &'static str,
+    algorithm: Algorithm,
+    private: EncodingKey,
+}
+
+impl Key {
+    pub(super) fn new(id: &'static str, algorithm: Algorithm) -> Self {
+        let generate = |kind| rcgen::KeyPair::generate_for(kind).unwrap().serialize_der();
+        let private = match algorithm {
+            Algorithm::ES256 => EncodingKey::from_ec_der(&generate(&rcgen::PKCS_ECDSA_P256_SHA256)),
+            Algorithm::EdDSA => EncodingKey::from_ed_der(&[ED25519_WRAPPER, &[7; 32]].concat()),
+            Algorithm::HS256 => EncodingKey::from_secret(&[7; 32]).unwrap(),
+            _ => EncodingKey::from_rsa_der(&generate(&rcgen::PKCS_RSA_SHA256)[RSA_WRAPPER_BYTES..]),
+        };
+        Self { id, algorithm, private }
+    }
+
+    fn public(&self) -> Value {
+        let mut jwk = json!(Jwk::from_encoding_key(&self.private, self.algorithm).unwrap());
+        jwk["kid"] = self.id.into();
+        jwk
+    }
+
+    /// Signs claims. The fields of `header` replace the default ones.
+    pub(super) fn sign_with(&self, header: &Value, claims: &Value) -> Login {
+        let header = merged(json!({"alg": self.algorithm, "kid": self.id}), header);
+        let message = [&header, claims].map(|it| BASE64.encode(it.to_string())).join(".");
+        let signature = jsonwebtoken::crypto::sign(message.as_ref(), &self.private, self.algorithm);
+        Login::token("ignored", &format!("{message}.{}", signature.unwrap()))
+    }
+
+    pub(super) fn sign(&self, claims: &Value) -> Login {
+        self.sign_with(&json!({}), claims)
+    }
+}
+
+/// Adds the fields of `changes` to an object, and removes those that are null.
+fn merged(mut object: Value, changes: &Value) -> Value {
+    let fields = object.as_object_mut().unwrap();
+    fields.extend(changes.as_object().unwrap().clone());
+    fields.retain(|_, value| !value.is_null());
+    object
+}
+
+/// Returns the time since 1970.
+pub(super) fn now() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap()
+}
+
+#[derive(Default)]
+struct State {
+    /// The key set, or `None` during an outage.
+    keys: Option<Vec<Value>>,
+    requests: usize,
+}
+
+pub(super) struct Provider {
+    pub(super) issuer: String,
+    /// The key that it publishes at first.
+    pub(super) key: Key,
+    state: Arc<Mutex<State>>,
+}
+
+impl Provider {
+    pub(super) fn start() -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let issuer = format!("http://{}", listener.local_addr().unwrap());
+        let this = Self { issuer, key: Key::new("first", Algorithm::ES256), state: Arc::default() };
+        this.publish(&[&this.key]);
+        let (issuer, state) = (this.issuer.clone(), Arc::clone(&this.state));
+        std::thread::spawn(move || {
+            for stream in listener.incoming().flatten() {
+                respond(&stream, &issuer, &state);
+            }
+        });
+        this
+    }
+
+    /// Replaces the key set.
+    pub(super) fn publish(&self, keys: &[&Key]) {
+        self.state.lock().unwrap().keys = Some(keys.iter().map(|it| it.public()).collect());
+    }
+
+    /// Stops responding. The port stays bound, so that no other test gets it.
+    pub(super) fn stop(&self) {
+        self.state.lock().unwrap().keys = None;
+    }
+
+    pub(super) fn requests(&self) -> usize {
+        self.state.lock().unwrap().requests
+    }
+
+    /// Returns the `[[jwt]]` entry for this provider, with more keys.
+    pub(super) fn entry(&self, more: &str) -> String {
+        format!(
+            "[[jwt]]\nissuer = '{}'\naudience = 'courant'\n{more}\n\
+             roles = {{ staff = ['member'], ops = ['root'], app = ['app'] }}\n",
+            self.issuer
+        )
+    }
+
+    /// Returns the claims of `joe`, who has the role `member` for an hour, with changes.
+    pub(super) fn claims(&self, changes: &Value) -> Value {
+        let (iss, exp) = (&self.issuer, now().as_secs() + 3600);
+        let all = json!({"iss": iss, "aud": "courant", "sub": "joe", "roles": "staff", "exp": exp});
+        merged(all, changes)
+    }
+
+    /// Signs [`Self::claims`] with the first key.
+    pub(super) fn token(&self, changes: &Value) -> Login {
+        self.key.sign(&self.claims(changes))
+    }
+}
+
+fn respond(mut stream: &TcpStream, issuer: &str, state: &Mutex<State>) -> Option<()> {
+    let lines = BufReader::new(stream).lines().map_while(Result::ok);
+    let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+    let mut state = state.lock().unwrap();
+    state.requests += 1;
+    let keys = state.keys.as_ref()?;
+    let body = match head.first()?.split(' ').nth(1)? {
+        "/.well-known/openid-configuration" => {
+            json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys")})
+        }
+        "/keys" => json!({"keys": keys}),
+        _ => return None,
+    };
+    write!(stream, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}").ok()
+}

@@ -1,0 +1,105 @@
+//! A change of a stored user applies to the connections that are open.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use courant_client::{Client, Destination, Options, Subscribe};
+use courant_e2e::broker::site::ADMIN;
+use serde_json::json;
+
+use super::consumers::{Consumers, publish, wait};
+use super::{Login, add_token, add_user, call, done, password_hash, site};
+
+#[test]
+fn a_revoked_credential_loses_its_connections_on_every_protocol() {
+    let site = site("");
+    let at = site.addresses();
+    let mut others = Consumers::connect(at, &add_user(at, "bob", "member"));
+    let new_password = json!({"password_hash": password_hash("new")});
+    for (nth, (request, is_token)) in [
+        ("DELETE /v1/users/NAME", false),
+        ("DELETE /v1/users/NAME", true),
+        (r#"PUT /v1/users/NAME {"disabled":true}"#, false),
+        (r#"PUT /v1/users/NAME {"disabled":true}"#, true),
+        ("DELETE /v1/users/NAME/tokens/main", true),
+        (&format!("PUT /v1/users/NAME {new_password}"), false),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let name = format!("user-{nth}");
+        let password = add_user(at, &name, "member");
+        let login = if is_token { add_token(at, &name, "main") } else { password };
+        let (consumers, revoked) = (Consumers::connect(at, &login), Instant::now());
+        call(at, &request.replace("NAME", &name)).is(204);
+        others.assert_served(request);
+        consumers.assert_closed(revoked);
+        Consumers::assert_denied(at, &login);
+    }
+    done(&site, "courant user set user-2 --enable");
+    assert_eq!(Login::of("user-2").outcome(at), "ok");
+}
+
+#[test]
+fn rotating_a_token_keeps_the_connections_of_other_credentials() {
+    let site = site("");
+    let at = site.addresses();
+    let password = add_user(at, "ann", "member");
+    let mut old = Consumers::connect(at, &add_token(at, "ann", "old"));
+    let mut kept = [password, add_token(at, "ann", "new")].map(|it| Consumers::connect(at, &it));
+    // Setting the same password again, as a deployment tool does, revokes nothing.
+    done(&site, "echo $COURANT_PASSWORD | courant user set ann --password-stdin");
+    old.assert_served("before");
+    let revoked = Instant::now();
+    done(&site, "courant token rm ann old");
+    old.assert_closed(revoked);
+    publish(at, "after");
+    for consumers in &mut kept {
+        consumers.assert_received("before");
+        consumers.assert_received("after");
+    }
+}
+
+#[test]
+fn a_client_with_a_token_source_keeps_its_subscription() {
+    let site = site("");
+    let at = site.addresses();
+    site.declare("DECLARE queue:jobs");
+    add_user(at, "ann", "member");
+    let token = Arc::new(Mutex::new(add_token(at, "ann", "old").secret));
+    let current = Arc::clone(&token);
+    let options = Options::new(at.native.to_string())
+        .token_source(move || std::future::ready(Ok(current.lock().unwrap().clone())));
+    let client = wait(Client::connect(options)).unwrap();
+    let subscribe = Subscribe::new(Destination::queue("jobs").unwrap());
+    let mut subscription = wait(client.subscribe(subscribe)).unwrap();
+    *token.lock().unwrap() = add_token(at, "ann", "new").secret;
+    call(at, "DELETE /v1/users/ann/tokens/old").is(204);
+    site.text(ADMIN).put("queue:jobs", b"job").unwrap();
+    assert_eq!(wait(subscription.next()).unwrap().payload(), "job");
+}
+
+#[test]
+fn an_expired_token_loses_its_connections() {
+    let site = site("");
+    let (at, lifetime) = (site.addresses(), Duration::from_secs(4));
+    add_user(at, "ann", "member");
+    let token = done(&site, &format!("courant token create ann --expires {lifetime:?}"));
+    let (login, expires) = (Login::token("ann", token.trim()), Instant::now() + lifetime);
+    Consumers::connect(at, &login).assert_closed(expires);
+    Consumers::assert_denied(at, &login);
+}
+
+#[test]
+fn a_changed_role_applies_to_open_connections() {
+    let site = site("");
+    site.declare("DECLARE queue:a\nDECLARE queue:b");
+    done(&site, "courant role set worker --consume a");
+    let mut ann = add_user(site.addresses(), "ann", "worker").text(site.addresses()).unwrap();
+    ann.line("SUB queue:a sub_id:a").unwrap();
+    done(&site, "courant role set worker --consume b");
+    assert_eq!(ann.notice().unwrap().field("reason"), Some("not_allowed"));
+    ann.line("SUB queue:b sub_id:b").unwrap();
+    done(&site, "courant user set ann --remove-role worker");
+    assert_eq!(ann.notice().unwrap().field("sub_id"), Some("b"));
+}
