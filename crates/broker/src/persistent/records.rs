@@ -259,8 +259,9 @@ impl Session {
         if self.inspect(name).is_ok() {
             return Ok(());
         }
+        let namespace = self.reporter.party.namespace.clone();
         self.prepare_internal_queue(|shard, engine, open| {
-            shard.put_internal_queue(engine, name, open);
+            shard.put_internal_queue(engine, (namespace.as_str(), name), open);
         })
         .await
     }

@@ -33,7 +33,9 @@ impl Shard {
             })?;
         }
         if !renames.is_empty() {
-            self.append_and_wait(|engine, open| self.put_internal_queue(engine, WILLS, open))?;
+            self.append_and_wait(|engine, open| {
+                self.put_internal_queue(engine, ("/", WILLS), open)
+            })?;
             tracing::info!(queues = renames.len(), "moved MQTT state to internal queues");
         }
         Ok(())
@@ -59,13 +61,18 @@ impl Shard {
     ) {
         let is_state = name.strip_suffix(OLD_STATE_SUFFIX).and_then(old_client_id).is_some();
         if is_state || name == OLD_RETAINED || name == OLD_WILLS {
-            self.put_internal_queue(engine, WILLS, open);
+            self.put_internal_queue(engine, ("/", WILLS), open);
         }
     }
 
     /// Writes the record that creates a shared internal queue, unless the queue exists.
-    pub(crate) fn put_internal_queue(&self, engine: &mut Engine, name: &str, open: &mut OpenBatch) {
-        if let Some(record) = engine.declare_internal(name) {
+    pub(crate) fn put_internal_queue(
+        &self,
+        engine: &mut Engine,
+        (namespace, name): (&str, &str),
+        open: &mut OpenBatch,
+    ) {
+        if let Some(record) = engine.declare_internal_in(namespace, name) {
             self.put(open, engine.number(), &record);
         }
     }

@@ -120,7 +120,7 @@ impl Drop for Audit {
         if self.changes.len() > LOGGED_MAX && FILE.lock().is_none() {
             let (count, last) = (self.changes.len(), self.changes.pop().unwrap_or_default().1);
             self.changes =
-                vec![("import", format!("{count} objects, {} to {last}", self.changes[0].1))];
+                vec![("import", format!("{count} changes, {} to {last}", self.changes[0].1))];
         }
         for (action, object) in &self.changes {
             Entry::of(&self.party, action, object, self.outcome).write();

@@ -62,7 +62,8 @@ impl Engine {
                 Definition::Push(_, name, _) => ("set", format!("push:{name}")),
                 Definition::PushDeleted(_, name) => ("delete", format!("push:{name}")),
                 Definition::Namespace(id, state) => {
-                    let action = if state.is_deleted { "delete" } else { "change" };
+                    let kept = if self.durable.is_deleted(*id) { "declare" } else { "change" };
+                    let action = if state.is_deleted { "delete" } else { kept };
                     (action, format!("namespace:{}", self.namespace_name(*id)?))
                 }
                 _ => return None,

@@ -162,14 +162,16 @@ impl Engine {
     /// Returns the record that creates a shared internal queue, unless it exists or is being
     /// created.
     pub fn declare_internal(&mut self, name: &str) -> Option<Record<'static>> {
-        if self.find_queue(NamespaceId::DEFAULT, name).is_some() {
+        self.declare_internal_in("/", name)
+    }
+
+    /// Like [`Self::declare_internal`], in any namespace.
+    pub fn declare_internal_in(&mut self, namespace: &str, name: &str) -> Option<Record<'static>> {
+        let namespace = *self.durable.namespace_names.get(namespace)?;
+        if self.find_queue(namespace, name).is_some() {
             return None;
         }
-        match self.declare_durable(
-            NamespaceId::DEFAULT,
-            valid(name).ok()?,
-            &QueuePolicies::default(),
-        ) {
+        match self.declare_durable(namespace, valid(name).ok()?, &QueuePolicies::default()) {
             Ok(Admission::Log(record)) => Some(record),
             _ => None,
         }

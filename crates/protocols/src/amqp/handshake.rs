@@ -277,6 +277,10 @@ impl Greeting<'_> {
             Parted::Problem(problem, MethodId(10, 11))
         })?;
         self.about.hears_refusal = true;
+        // A client can send any name with a JWT.
+        if principal.has_jwt() {
+            self.about.user = Some(principal.name.clone());
+        }
         Ok(principal)
     }
 

@@ -114,7 +114,9 @@ impl Issuer {
             let issuer = this.upgrade()?;
             let mut turn = issuer.fetching.lock().await;
             turn.1 = issuer.update().await;
-            let pause = if turn.1 { REFRESH } else { RETRY };
+            // A new node of a cluster has no directory until it has joined.
+            let is_saved = issuer.saved.as_deref().is_none_or(Path::exists);
+            let pause = if turn.1 && is_saved { REFRESH } else { RETRY };
             drop(turn);
             drop(issuer);
             tokio::time::sleep(repeats.then_some(pause)?).await;

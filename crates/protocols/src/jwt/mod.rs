@@ -156,7 +156,8 @@ pub(crate) fn dashboard_providers() -> (Vec<Value>, String) {
     let all = current.all.iter().filter(|it| it.options.dashboard_client_id.is_some());
     let describe = |it: &Arc<Issuer>| {
         let JwtOptions { issuer, dashboard_client_id: id, dashboard_scopes, .. } = &it.options;
-        json!({"issuer": issuer, "client_id": id, "scopes": dashboard_scopes.as_deref().unwrap_or("openid")})
+        let scopes = dashboard_scopes.as_deref().unwrap_or("openid");
+        json!({"issuer": issuer, "client_id": id, "scopes": scopes})
     };
     (all.clone().map(describe).collect(), all.map(|it| it.origins()).collect())
 }

@@ -1,4 +1,4 @@
-//! The handshake of an MQTT connection: CONNECT, authentication, and starting or resuming the
+//! The handshake of an MQTT connection: CONNECT, and starting or resuming the
 //! session.
 
 use super::will::Will;
@@ -6,6 +6,7 @@ use crate::clock::ahead;
 use crate::mqtt::MqttDoor;
 use crate::mqtt::deliveries::Deliveries;
 use crate::mqtt::handler::{Handler, PACKET_BYTES_MAX};
+use crate::mqtt::login::{log_in, not_admitted};
 use crate::mqtt::outlet::{Agreed, MqttOutlet};
 use crate::mqtt::problem::{Problem, connect_code};
 use crate::mqtt::publish::ALIAS_MAX;
@@ -16,11 +17,10 @@ use crate::net::read_buffer::read_more;
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
 use crate::publish::Publisher;
-use courant::access::ListenerKind;
 use courant::limits::CREDIT_MAX;
 use courant::mode::{OnAlarm, PublishMode};
 use courant::persistent::FOREVER;
-use courant::{Client, Credentials, Name, Principal, Refusal, Refused};
+use courant::{Client, Name, Refusal, Refused};
 use courant_wire::mqtt::packet::{self, Read};
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::{Connect, PacketKind, Value, Version, WireError, reason, reply};
@@ -233,31 +233,7 @@ async fn open(
     (connect, agreed): (&Connect<'_>, Agreed),
     (source, writer): (IpAddr, &Arc<Writer>),
 ) -> Result<Handler, Problem> {
-    // As in `RabbitMQ`, the name `NAMESPACE:USER` selects a namespace, unless a user has that name.
-    let split = connect.user.and_then(|it| it.rsplit_once(':')).filter(|(it, _)| !it.is_empty());
-    let broker = &door.door.gate.broker;
-    let split = split.filter(|_| connect.user.and_then(|it| broker.principal(it)).is_none());
-    let (namespace, user) =
-        split.map_or(("/", connect.user), |(namespace, it)| (namespace, Some(it)));
-    let principal = log_in(door, (user, connect), (source, writer)).await;
-    // A node that has only just loaded its users may have split a name that it should have kept.
-    let names_a_user =
-        || split.is_some() && connect.user.and_then(|it| broker.principal(it)).is_some();
-    let principal = principal
-        .map_err(|it| if names_a_user() { Refusal::LoginUnavailable.into() } else { it })?;
-    // Some clients send any name with a JWT, also one with a colon.
-    let namespace =
-        if principal.has_jwt() && !principal.may_enter(namespace) { "/" } else { namespace };
-    // This comes before the client ID is taken, which would reveal whether it is in use.
-    if !principal.may_enter(namespace) {
-        let client = Client { door: "mqtt", source: Some(source), ..Client::default() };
-        let denied = broker.internal_session(namespace, &principal, client).err();
-        return Err(not_admitted(
-            denied.unwrap_or(Refusal::NotAllowed),
-            &principal.name,
-            namespace,
-        ));
-    }
+    let (principal, namespace) = log_in(door, connect, (source, writer)).await?;
     let door = &door.of(namespace);
     let client_id = client_id(door, connect)?;
     let limits = door.state().session_limits();
@@ -282,7 +258,7 @@ async fn open(
         (client, &principal, Name::new(namespace.as_bytes()).map_err(|_| Refusal::BadName)?),
         agreed.clone(),
     );
-    let session = broker.admit(namespace, &principal, Box::new(outlet)).await;
+    let session = door.door.gate.broker.admit(namespace, &principal, Box::new(outlet)).await;
     let mut session =
         session.map_err(|refusal| not_admitted(refusal, &principal.name, namespace))?;
     *session.publish_mode_mut() = publish_mode();
@@ -332,38 +308,6 @@ fn receive_maximum(connect: &Connect<'_>, version: Version) -> u32 {
     connect.properties.number(id::RECEIVE_MAX).unwrap_or(default)
 }
 
-async fn log_in(
-    door: &MqttDoor,
-    (user, connect): (Option<&str>, &Connect<'_>),
-    (source, writer): (IpAddr, &Writer),
-) -> Result<Arc<Principal>, Problem> {
-    if connect.properties.has(id::AUTH_METHOD) {
-        let text =
-            "enhanced authentication is not supported; use a password or a client certificate";
-        return Err(WireError { reason: reason::AUTH_METHOD, text }.into());
-    }
-    let broker = &door.door.gate.broker;
-    let password = connect.password.unwrap_or_default();
-    let password = std::str::from_utf8(password).map_err(|_| Refusal::BadCredentials)?;
-    let certified = writer.certified();
-    let credentials = match (user, certified.as_deref()) {
-        (None, None) => Credentials::None,
-        (user, Some(name)) if user.is_none_or(|user| user == name) => {
-            Credentials::Certificate(name)
-        }
-        (user, _) => Credentials::Password { user: user.unwrap_or_default(), password },
-    };
-    if certified.is_none()
-        && user.is_none_or(str::is_empty)
-        && password.is_empty()
-        && let Some(listener) = writer.anonymous_listener(ListenerKind::Mqtt)
-        && let Some(user) = door.door.gate.anonymous_user(listener, source)
-    {
-        return Ok(user);
-    }
-    Ok(broker.login_on(ListenerKind::Mqtt, &credentials, source).await?)
-}
-
 /// The client's id, or one that nobody has.
 fn client_id(door: &MqttDoor, connect: &Connect<'_>) -> Result<String, Problem> {
     let wrong = |text| Problem::from(WireError { reason: reason::CLIENT_ID, text });
@@ -381,18 +325,6 @@ fn client_id(door: &MqttDoor, connect: &Connect<'_>) -> Result<String, Problem> 
         return Err(wrong("a client ID must not be longer than 4,096 bytes"));
     }
     Ok(client_id.to_owned())
-}
-
-/// Explains a denial of the namespace.
-fn not_admitted(refusal: Refusal, user: &str, namespace: &str) -> Problem {
-    let mut problem = Problem::from(refusal);
-    if refusal == Refusal::NotAllowed {
-        problem.text = format!(
-            "cannot use namespace {namespace:?}: user {user:?} has no permission in it. Give the user \
-             a role for it, or select another one with the user name NAMESPACE:USER."
-        );
-    }
-    problem
 }
 
 /// Explains why a client cannot have its ID or its session.

@@ -16,6 +16,7 @@ mod filters;
 mod handler;
 pub(crate) mod handshake;
 mod live;
+mod login;
 mod message;
 mod outlet;
 mod problem;

@@ -99,11 +99,13 @@ impl Will {
         let start = |user: &Arc<Principal>| {
             broker.internal_session(door.state().namespace(), user, client.clone())
         };
-        // The expiry of a JWT is an ordinary way to lose a connection.
-        let late = principal.and_then(|it| it.beyond_jwt()).map(Arc::new);
-        let started = principal.map(|it| match (start(it), &late) {
-            (Err(Refusal::AccessRevoked), Some(late)) => start(late),
-            (started, _) => started,
+        // A token that expires or is removed is an ordinary way to lose a connection.
+        let started = principal.map(|it| match start(it) {
+            Err(Refusal::AccessRevoked) => {
+                let user = it.beyond_jwt().map(Arc::new).or_else(|| broker.principal(&it.name));
+                start(&user.ok_or(Refusal::AccessRevoked)?)
+            }
+            started => started,
         });
         match started {
             None | Some(Err(Refusal::AccessRevoked)) => {

@@ -27,8 +27,8 @@ const LAYERS: &[(&str, &str)] = &[
     ("cluster", "error clock sync bugs secret options files raft net node offline lib"),
     (
         "protocols",
-        "clock task refusal status subscriptions consumer net publish telemetry amqp jwt native mqtt \
-         http push udp cluster lib",
+        "clock task refusal status subscriptions consumer net publish telemetry amqp jwt native \
+         mqtt http push udp cluster lib",
     ),
 ];
 

@@ -20,7 +20,9 @@ pub(crate) struct RolePage {
 }
 
 /// Get a user
-#[utoipa::path(get, path = "/v1/users/{user}", tag = "users", responses((status = 200, body = User)))]
+#[utoipa::path(
+    get, path = "/v1/users/{user}", tag = "users", responses((status = 200, body = User))
+)]
 pub(crate) async fn show_user(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::ShowUser { name }).await
 }
@@ -87,7 +89,9 @@ pub(crate) async fn list_roles(caller: Caller, Query(page): Query<RolePage>) -> 
 }
 
 /// Get a role
-#[utoipa::path(get, path = "/v1/roles/{role}", tag = "users", responses((status = 200, body = Role)))]
+#[utoipa::path(
+    get, path = "/v1/roles/{role}", tag = "users", responses((status = 200, body = Role))
+)]
 pub(crate) async fn show_role(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::ShowRole { name }).await
 }

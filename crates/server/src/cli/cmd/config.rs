@@ -213,6 +213,9 @@ fn table(config: &Config) -> String {
         let mark = if config.built_in_roles.contains(name) { " (built in)" } else { "" };
         let _ = writeln!(text, "role {name}{mark}: namespace {namespace}; {lists}");
     }
+    for jwt in &config.settings.jwt {
+        let _ = writeln!(text, "jwt {}: audience {}", jwt.issuer, jwt.audience);
+    }
     for outbox in &config.settings.outboxes {
         let [_, rest @ ..] = outbox.shown();
         let rest = rest.iter().filter(|(_, value)| !value.is_empty());

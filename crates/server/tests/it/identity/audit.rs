@@ -112,13 +112,18 @@ fn each_change_has_an_entry_and_an_unchanged_redeclaration_has_none() {
         ("PUT /v1/roles/r {}", "set role:r"),
         (r#"PUT /v1/users/u {"password":"pw"}"#, "set user:u"),
         (r#"PUT /v1/users/u {"disabled":true}"#, "disable user:u"),
+        (r#"PATCH /v1/queues/q {"max_length":9}"#, "change queue:q"),
         (r#"PUT /v1/schedules/s {"cron":"@yearly","to":"queue:q"}"#, "set schedule:s"),
     ] {
         assert_eq!(send(request), [entry]);
         assert_eq!(send(request), [""; 0], "{request} again");
     }
+    assert_eq!(
+        send(r#"PUT /v1/users/u {"roles":["r"]}"#),
+        ["set user:u", "grant role:r -> user:u"]
+    );
+    assert_eq!(send(r#"PUT /v1/users/u {"roles":[]}"#), ["set user:u", "revoke role:r -> user:u"]);
     for (request, entry) in [
-        (r#"PATCH /v1/queues/q {"max_length":9}"#, "change queue:q"),
         (r#"POST /v1/users/u/tokens {"name":"t"}"#, "create token:u/t"),
         ("DELETE /v1/users/u/tokens/t", "delete token:u/t"),
         ("DELETE /v1/users/u", "delete user:u"),

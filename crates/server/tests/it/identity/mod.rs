@@ -6,6 +6,7 @@ mod consumers;
 mod escalation;
 mod imports;
 mod jwt;
+mod namespaces;
 mod provider;
 mod revocation;
 mod secrets;

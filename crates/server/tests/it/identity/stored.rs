@@ -353,3 +353,11 @@ fn an_mqtt_name_selects_a_namespace_unless_a_user_has_that_name() {
     done(&site, "courant pub topic:news default; courant pub topic:news shop --namespace shop");
     assert_eq!(clients.map(|mut it| it.message().unwrap().payload), ["shop", "default"]);
 }
+
+#[test]
+fn taking_access_from_an_unknown_user_fails() {
+    let site = site("");
+    for option in ["--disable", "--enable", "--remove-role member"] {
+        fails(&site, ROOT, &format!("courant user set mailr {option}"), "no-such-user");
+    }
+}

@@ -98,7 +98,18 @@ impl<'a> Changes<'a> {
     }
 
     fn set_user(&mut self, new: &NewUser) -> Result<(), Refused> {
-        let (name, mut user) = (&new.name, self.stored_user(&new.name)?.unwrap_or_default());
+        // A misspelled name in a request that only takes access away must not look like a success.
+        let is_removal = new.disabled.is_some() || !new.remove_roles.is_empty();
+        let is_definition = new.roles.is_some()
+            || new.tags.is_some()
+            || !new.add_roles.is_empty()
+            || new.password_hash.is_some()
+            || new.token_hashes.is_some();
+        let (name, old) = (&new.name, self.stored_user(&new.name)?);
+        let missing = || Refused::about(Refusal::NoSuchUser, name);
+        let mut user = old
+            .or_else(|| (is_definition || !is_removal).then(UserRecord::default))
+            .ok_or_else(missing)?;
         match (&new.password, &new.password_hash) {
             (None, None) => {}
             (None, Some(Secret(hash))) => user.password_hash = Some(hash.clone()),

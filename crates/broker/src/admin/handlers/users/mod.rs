@@ -3,6 +3,9 @@
 mod changes;
 
 use crate::access::credential::PasswordCheck;
+use crate::access::directory::Directory;
+use crate::access::stored::USER;
+use crate::access::table::UserRecord;
 use crate::access::{HashError, hash_password};
 use crate::admin::convert::input;
 use crate::error::Refused;
@@ -91,7 +94,11 @@ async fn change(session: &mut Session, mut request: Request) -> Result<Answer, R
                 .map_err(|it| Refused::new(Refusal::ClusterConflict, failed(it)))?;
         }
         let mut audit = Audit::new(&session.reporter.party);
-        audit.add(entries.iter().map(|entry| audited(&request, entry)));
+        audit.add(
+            entries
+                .iter()
+                .flat_map(|entry| audited(&shard.authenticator().directory(), &request, entry)),
+        );
         let record = Record::Defined(Arc::new(Definition::Accounts(version + 1, entries)));
         audit.end(session.write_records(|_, _| Ok([record.clone()])).await)?;
         shard.load_users();
@@ -117,16 +124,27 @@ pub(super) fn session_of_owner(
     Ok(session.detached_as(Some(principal.of_client(&session.outbox.client.id)))?)
 }
 
-/// Returns the action and the object of a changed entry, for the audit log.
-fn audited(request: &Request, (key, value): &Account) -> (&'static str, String) {
-    let action = match request {
-        Request::CreateToken(new) => return ("create", format!("token:{}/{}", new.user, new.name)),
-        Request::DeleteToken { user, name } => return ("delete", format!("token:{user}/{name}")),
-        Request::SetUser(new) if new.disabled == Some(true) => "disable",
-        _ if value.is_some() => "set",
-        _ => "delete",
+/// Returns the actions and the objects of a changed entry, for the audit log.
+fn audited(
+    directory: &Directory,
+    request: &Request,
+    (key, value): &Account,
+) -> Vec<(&'static str, String)> {
+    let change = match request {
+        Request::CreateToken(new) => ("create", format!("token:{}/{}", new.user, new.name)),
+        Request::DeleteToken { user, name } => ("delete", format!("token:{user}/{name}")),
+        Request::SetUser(new) if new.disabled == Some(true) => ("disable", key.to_string()),
+        _ => (if value.is_some() { "set" } else { "delete" }, key.to_string()),
     };
-    (action, key.to_string())
+    let user = key.strip_prefix(USER).zip(value.as_deref());
+    let Some((name, json)) = user else { return vec![change] };
+    let new = serde_json::from_str::<UserRecord>(json).unwrap_or_default().roles;
+    let old = directory.stored.users.get(name).map_or(&[][..], |it| &it.record.roles);
+    let only_in = |action, roles: &[String], others: &[String]| -> Vec<_> {
+        let roles = roles.iter().filter(|it| !others.contains(it));
+        roles.map(|role| (action, format!("role:{role} -> {key}"))).collect()
+    };
+    [vec![change], only_in("grant", &new, old), only_in("revoke", old, &new)].concat()
 }
 
 /// Checks that the session's user is an administrator.
