@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::error::Error;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Once, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
 use url::Url;
@@ -55,7 +55,7 @@ pub(super) struct Issuer {
     /// Held during a fetch. It has the time from which an unknown key may cause another one, and
     /// whether the last one has succeeded.
     fetching: tokio::sync::Mutex<(Instant, bool)>,
-    started: Once,
+    started: OnceLock<()>,
 }
 
 /// Parses a URL that is safe to fetch keys from.
@@ -90,20 +90,13 @@ impl Issuer {
         let trust = Trust::load(options.ca_file.as_ref().map(Path::new), "jwt.ca_file");
         let (trust, fetching) = (trust.map_err(|it| it.to_string())?, (clock::now(), false).into());
         let saved = saved.filter(|_| options.jwks_file.is_none());
-        Ok(Self {
-            options,
-            trust,
-            saved,
-            current: Mutex::default(),
-            fetching,
-            started: Once::new(),
-        })
+        let (current, started) = Default::default();
+        Ok(Self { options, trust, saved, current, fetching, started })
     }
 
     /// Starts to keep the keys current. If that has been done before, it fetches them once.
     pub(super) fn start(self: &Arc<Self>) {
-        let mut is_first = false;
-        self.started.call_once(|| is_first = true);
+        let is_first = self.started.set(()).is_ok();
         let saved = self.saved.as_deref().filter(|_| is_first).and_then(|it| read(it).ok());
         saved.filter(|it| it.source == self.source()).into_iter().for_each(|it| self.install(it));
         task::spawn(Self::refresh(Arc::downgrade(self), is_first));

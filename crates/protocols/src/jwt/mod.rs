@@ -17,7 +17,7 @@ use keys::Issuer;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, HashMap};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -49,17 +49,12 @@ pub struct JwtOptions {
 }
 
 /// All issuers whose tokens are accepted.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("Issuers")]
 pub struct Issuers {
     all: Vec<Arc<Issuer>>,
     /// When each reason for a denial may be logged again.
     logged: Mutex<HashMap<&'static str, Instant>>,
-}
-
-impl std::fmt::Debug for Issuers {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.all.iter().map(|it| &it.options)).finish()
-    }
 }
 
 impl Issuers {
@@ -73,14 +68,11 @@ impl Issuers {
         let issuer = |(index, one): (usize, &JwtOptions)| {
             let overlaps = |it: &JwtOptions| it.user_prefix.starts_with(&one.user_prefix);
             if options.iter().filter(|it| overlaps(it)).count() > 1 {
-                return Err(
-                    "with several issuers, each needs a user_prefix that no other one begins with"
-                        .into(),
-                );
+                let rule = "each needs a user_prefix that no other one begins with";
+                return Err(format!("with several issuers, {rule}"));
             }
             let known = current.all.iter().find(|it| it.options == *one).cloned();
-            let saved: Option<PathBuf> =
-                directory.map(|it| it.join(format!("jwt-keys-{index}.json")));
+            let saved = directory.map(|it| it.join(format!("jwt-keys-{index}.json")));
             known.map_or_else(|| Issuer::new(one.clone(), saved).map(Arc::new), Ok)
         };
         Ok(Self {

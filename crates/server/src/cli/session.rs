@@ -82,6 +82,22 @@ impl Session {
         }
     }
 
+    /// Returns the items of all pages of a list. `request` asks for the page after a position.
+    pub(crate) async fn all<T>(
+        &self,
+        request: fn(Option<String>) -> Request,
+        page: fn(Answer) -> Option<Page<T>>,
+    ) -> anyhow::Result<Vec<T>> {
+        let (mut all, mut after) = (Vec::new(), None);
+        loop {
+            let answer = self.admin(request(after)).await?;
+            let page = page(answer).ok_or(RequestError::UnexpectedAnswer)?;
+            all.extend(page.items);
+            let Some(next) = page.next else { return Ok(all) };
+            after = Some(next);
+        }
+    }
+
     async fn admin_failed(&self, error: RequestError) -> anyhow::Error {
         match error {
             RequestError::Refused(refusal) if refusal.name == "unknown-verb" => anyhow!(

@@ -7,8 +7,7 @@ pub(super) mod token;
 pub(super) mod user;
 
 use clap::Args;
-use courant_client::RequestError;
-use courant_wire::admin::{Answer, Page, Request};
+use courant_wire::admin::{Answer, Request};
 use serde::Serialize;
 
 use crate::cli::cmd::print_done;
@@ -40,24 +39,6 @@ impl CommonFlags {
     async fn change(&self, request: Request, done: &str, object: String) -> anyhow::Result<()> {
         self.ask(request).await?;
         print_done(self.json, &[(done, &object)])
-    }
-
-    /// Returns the items of all pages of a list.
-    async fn all<T>(
-        &self,
-        request: fn(Option<String>, Option<usize>) -> Request,
-        page: fn(Answer) -> Option<Page<T>>,
-    ) -> anyhow::Result<Vec<T>> {
-        let (session, mut all, mut after) = (open(&self.endpoint).await?, Vec::new(), None);
-        loop {
-            let answer = session.admin(request(after, Some(200))).await?;
-            let page = page(answer).ok_or(RequestError::UnexpectedAnswer)?;
-            all.extend(page.items);
-            after = page.next;
-            if after.is_none() {
-                return Ok(all);
-            }
-        }
     }
 
     /// Prints a table, or one line of JSON for each item.

@@ -3,7 +3,7 @@
 use clap::{Args, Subcommand};
 use courant_wire::admin::{Answer, Request, Role};
 
-use super::{CommonFlags, Named};
+use super::{CommonFlags, Named, open};
 use crate::cli::cmd::COMMON_EXIT_CODES;
 
 const HELP: &str = "\
@@ -81,7 +81,9 @@ impl Roles {
             }
             Action::List(common) => {
                 let page = |it| if let Answer::Roles(page) = it { Some(page) } else { None };
-                let roles = common.all(|after, count| Request::ListRoles { after, count }, page);
+                let session = open(&common.endpoint).await?;
+                let roles =
+                    session.all(|after| Request::ListRoles { after, count: Some(200) }, page);
                 common.print(&roles.await?, ["Role", "Source", "Namespace", "Permissions"], row)
             }
             Action::Remove(Named { name, common }) => {

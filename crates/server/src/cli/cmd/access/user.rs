@@ -7,7 +7,7 @@ use courant::access::{hash_password, new_token};
 use courant_wire::admin::{Answer, NewUser, Request, Secret, User};
 
 use super::password::read_password;
-use super::{CommonFlags, Named, import};
+use super::{CommonFlags, Named, import, open};
 use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::folder_report::print;
 
@@ -108,12 +108,11 @@ impl Users {
             }
             Action::List(common) => {
                 let page = |it| if let Answer::Users(page) = it { Some(page) } else { None };
-                let users = common.all(|after, count| Request::ListUsers { after, count }, page);
-                common.print(
-                    &users.await?,
-                    ["User", "Source", "State", "Password", "Tokens", "Roles"],
-                    row,
-                )
+                let session = open(&common.endpoint).await?;
+                let users =
+                    session.all(|after| Request::ListUsers { after, count: Some(200) }, page);
+                let titles = ["User", "Source", "State", "Password", "Tokens", "Roles"];
+                common.print(&users.await?, titles, row)
             }
             Action::Remove(Named { name, common }) => {
                 let object = format!("user:{name}");

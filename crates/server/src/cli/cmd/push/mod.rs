@@ -260,19 +260,8 @@ async fn open(endpoint: &Endpoint) -> anyhow::Result<Session> {
 
 /// Returns all push subscriptions that the user may see.
 pub(super) async fn all(session: &Session) -> anyhow::Result<Vec<model::Push>> {
-    let (mut all, mut after) = (Vec::new(), None);
-    loop {
-        let Answer::Pushes(page) =
-            session.admin(Request::ListPushes { after, count: None }).await?
-        else {
-            return Err(RequestError::UnexpectedAnswer.into());
-        };
-        all.extend(page.items);
-        after = page.next;
-        if after.is_none() {
-            return Ok(all);
-        }
-    }
+    let page = |it| if let Answer::Pushes(page) = it { Some(page) } else { None };
+    session.all(|after| Request::ListPushes { after, count: None }, page).await
 }
 
 /// Returns a name in the form that the commands print and accept.
