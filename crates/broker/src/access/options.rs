@@ -13,8 +13,8 @@ pub const IMPERSONATE: &str = "$impersonate";
 pub struct UserOptions {
     /// A unique name of 1 to 255 bytes, without control characters.
     pub name: String,
-    /// An argon2 hash in PHC format, as returned by [`hash_password`](super::hash_password), or a Mosquitto hash (`$7$…`
-    /// or `$6$…`).
+    /// An argon2 hash in PHC format, as returned by [`hash_password`](super::hash_password), or
+    /// a Mosquitto hash (`$7$…` or `$6$…`).
     pub password_hash: Option<String>,
     /// The hexadecimal SHA-256 of each token, as returned by [`new_token`](super::new_token).
     pub token_hashes: Vec<String>,

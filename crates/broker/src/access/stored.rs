@@ -58,8 +58,8 @@ impl Change {
 }
 
 impl Update {
-    /// Returns the changes after the version `known`. If they are unknown or have more than `bytes`,
-    /// it returns about that many bytes of all entries instead, starting after `key`.
+    /// Returns the changes after the version `known`. If they are unknown or have more than
+    /// `bytes`, it returns about that many bytes of all entries instead, starting after `key`.
     pub(crate) fn after(accounts: &Accounts, known: Option<u64>, key: &str, bytes: usize) -> Self {
         let size = |(key, value): &Account| key.len() + value.as_deref().map_or(0, str::len);
         let changes = known.and_then(|it| accounts.changed_after(it));

@@ -34,7 +34,7 @@ impl Shard {
         }
         if !renames.is_empty() {
             self.append_and_wait(|engine, open| {
-                self.put_internal_queue(engine, ("/", WILLS), open)
+                self.put_internal_queue(engine, ("/", WILLS), open);
             })?;
             tracing::info!(queues = renames.len(), "moved MQTT state to internal queues");
         }

@@ -70,7 +70,8 @@ impl<'a> Entry<'a> {
             let Self { user, credential, protocol, namespace, action, object, outcome, .. } = self;
             let source = self.source.map(tracing::field::display);
             tracing::info!(
-                target: TARGET, user, credential, source, protocol, namespace, action, object, outcome
+                target: TARGET,
+                user, credential, source, protocol, namespace, action, object, outcome
             );
         }
     }

@@ -147,17 +147,7 @@ impl Definition {
                 put_bytes(out, name.as_bytes());
                 out.push((*is_operator).into());
             }
-            Self::Exchange(id, extras) => {
-                out.push(extras.arguments.as_ref().map_or(EXCHANGE, |_| EXCHANGE_WITH_ARGUMENTS));
-                put_u32(out, id.0);
-                out.push(extras.durable.is_some().into());
-                out.extend(extras.durable.map(u8::from));
-                out.push(extras.is_delayed.into());
-                put_optional(out, extras.alternate.as_ref().map(Name::as_str));
-                put_optional(out, extras.hash_header.as_deref());
-                put_optional(out, extras.hash_property.as_deref());
-                extras.arguments.iter().for_each(|it| put_bytes(out, it.as_bytes()));
-            }
+            Self::Exchange(id, extras) => put_exchange(out, *id, extras),
             Self::Label { binding: (target, exchange, key), label, is_added } => {
                 let (Target::Queue(QueueId(id)) | Target::Exchange(ExchangeId(id))) = *target;
                 out.extend_from_slice(&[LABEL, matches!(target, Target::Exchange(_)).into()]);
@@ -255,6 +245,18 @@ impl Definition {
             _ => return Err(input.bad("unknown definition type")),
         })
     }
+}
+
+fn put_exchange(out: &mut Vec<u8>, id: ExchangeId, extras: &ExchangeExtras) {
+    out.push(extras.arguments.as_ref().map_or(EXCHANGE, |_| EXCHANGE_WITH_ARGUMENTS));
+    put_u32(out, id.0);
+    out.push(extras.durable.is_some().into());
+    out.extend(extras.durable.map(u8::from));
+    out.push(extras.is_delayed.into());
+    put_optional(out, extras.alternate.as_ref().map(Name::as_str));
+    put_optional(out, extras.hash_header.as_deref());
+    put_optional(out, extras.hash_property.as_deref());
+    extras.arguments.iter().for_each(|it| put_bytes(out, it.as_bytes()));
 }
 
 fn put_rule(out: &mut Vec<u8>, rule: &PolicyRule) {

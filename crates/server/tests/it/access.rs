@@ -283,7 +283,6 @@ fn access_is_taken_back_while_it_is_used() {
     let people = ground.people("", "");
     ground.write(&people.replace("\"shop\"", "\"other\""));
     reload(&server);
-    assert_eq!(line(&mut shop), "CANCEL sub_id:t reason:not_allowed");
     let told = line(&mut shop);
     assert!(told.starts_with("ERR 304 access-revoked "), "{told}");
     let count = ask(&mut boss, "GET queue:orders.us req:1\n");

@@ -226,7 +226,8 @@ const GENERAL: &str = "GET /v1/calendar, /openapi.json, /docs, /ping, /api/whoam
     /api/extensions, /api/parameters, /api/global-parameters, /api/vhost-limits, /api/user-limits,
     /api/vhost-limits/{vhost}, /api/user-limits/{user}, /api/parameters/{component},
     /api/parameters/{component}/{vhost},
-    /api/topic-permissions, /api/topic-permissions/{vhost}/{user}";
+    /api/topic-permissions, /api/topic-permissions/{vhost}/{user},
+    /api/users/{user}/topic-permissions, /api/vhosts/{vhost}/topic-permissions";
 
 fn fill(row: &str, own_id: &str) -> String {
     let names = [

@@ -55,9 +55,13 @@ fn a_removed_user_is_closed_everywhere_and_stays_removed() {
     let (removed, mut kept) = (connect(&mut cluster, &ann), connect(&mut cluster, &token));
     let revoked = Instant::now();
     call(at, "DELETE /v1/users/ann").is(204);
-    removed.into_iter().for_each(|it| it.assert_closed(revoked));
+    for it in removed {
+        it.assert_closed(revoked);
+    }
     publish(at, "after");
-    kept.iter_mut().for_each(|it| it.assert_received("after"));
+    for it in &mut kept {
+        it.assert_received("after");
+    }
     drop(kept);
 
     // A node misses a removal and a large import.
@@ -86,7 +90,9 @@ fn a_removed_user_is_closed_everywhere_and_stays_removed() {
     let (removed, at) = (connect(&mut cluster, &token), cluster.leader_of(0));
     let revoked = Instant::now();
     call(cluster[at].addresses, "DELETE /v1/users/bob/tokens/main").is(204);
-    removed.into_iter().for_each(|it| it.assert_closed(revoked));
+    for it in removed {
+        it.assert_closed(revoked);
+    }
 
     cluster.nodes.iter_mut().for_each(Node::kill);
     cluster.start_all();
@@ -99,15 +105,18 @@ fn a_removed_user_is_closed_everywhere_and_stays_removed() {
             ["bad-credentials"; 3]
         );
     }
+    check_logins_without_a_majority(&mut cluster, &bob, &ann);
+}
 
-    // Without shard 0, logins use the copy. A node that has none says so.
+/// Without shard 0, logins use the copy. A node that has none says so.
+fn check_logins_without_a_majority(cluster: &mut Cluster, kept: &Login, removed: &Login) {
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
-    assert_eq!(bob.call(cluster[0].addresses, "GET /v1/cluster").status, 200);
-    assert_eq!(ann.call(cluster[0].addresses, "GET /v1/cluster").status, 401);
+    assert_eq!(kept.call(cluster[0].addresses, "GET /v1/cluster").status, 200);
+    assert_eq!(removed.call(cluster[0].addresses, "GET /v1/cluster").status, 401);
     if soak_seed().is_some() {
         cluster[0].kill();
         cluster[0].start().unwrap();
-        assert_eq!(bob.call(cluster[0].addresses, "GET /v1/cluster").status, 503);
+        assert_eq!(kept.call(cluster[0].addresses, "GET /v1/cluster").status, 503);
     }
 }
 

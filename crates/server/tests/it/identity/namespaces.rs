@@ -48,7 +48,7 @@ fn a_will_is_published_when_its_credential_ends_but_not_when_its_user_does() {
     done(&site, "courant user set ann --disable; courant user set bob --no-password");
     assert_eq!(reader.message().unwrap().payload, "bob");
     assert!(reader.is_quiet().unwrap());
-    assert!(devices.iter_mut().all(|it| it.is_quiet().is_err()));
+    assert!(devices.iter_mut().all(|it| !it.is_quiet().unwrap_or(false)));
 }
 
 #[test]

@@ -56,7 +56,8 @@ fn the_cli_and_the_rest_api_store_the_same() {
          courant role set gone --all-namespaces; courant role rm gone
          echo pw | courant user set d17 --role devices --role member --password-stdin
          courant user set d17 --remove-role member --add-role monitor
-         courant user set off --disable; courant user set gone; courant user rm gone
+         courant user set off; courant user set off --disable
+         courant user set gone; courant user rm gone
          courant token create d17 --name gone; courant token rm d17 gone; } >&2
          courant token create d17",
     );
@@ -68,6 +69,7 @@ fn the_cli_and_the_rest_api_store_the_same() {
         "DELETE /v1/roles/gone",
         r#"PUT /v1/users/d17 {"roles":["devices","member"],"password":"pw"}"#,
         r#"PUT /v1/users/d17 {"remove_roles":["member"],"add_roles":["monitor"]}"#,
+        "PUT /v1/users/off {}",
         r#"PUT /v1/users/off {"disabled":true}"#,
         "PUT /v1/users/gone {}",
         "DELETE /v1/users/gone",
@@ -158,8 +160,12 @@ fn users_survive_a_crash_a_backup_a_snapshot_and_a_copy_to_sqlite() {
     assert_eq!(before.len(), 3);
     let check = |at| {
         assert_eq!(stored(at), before);
-        valid.iter().for_each(|it| drop(it.text(at).unwrap().line("SUB topic:news").unwrap()));
-        invalid.iter().for_each(|it| assert_eq!(it.outcome(at), "bad-credentials", "{it:?}"));
+        for it in &valid {
+            drop(it.text(at).unwrap().line("SUB topic:news").unwrap());
+        }
+        for it in &invalid {
+            assert_eq!(it.outcome(at), "bad-credentials", "{it:?}");
+        }
     };
     site.kill();
     check(site.addresses());
@@ -349,7 +355,9 @@ fn an_mqtt_name_selects_a_namespace_unless_a_user_has_that_name() {
     add_user(at, "shop:eve", "member");
     let mut clients =
         ["shop:ann", "shop:eve"].map(|user| at.mqtt(user, Version::V5, &hello).unwrap());
-    clients.iter_mut().for_each(|it| assert_eq!(it.subscribe("news", 0).unwrap(), 0));
+    for it in &mut clients {
+        assert_eq!(it.subscribe("news", 0).unwrap(), 0);
+    }
     done(&site, "courant pub topic:news default; courant pub topic:news shop --namespace shop");
     assert_eq!(clients.map(|mut it| it.message().unwrap().payload), ["shop", "default"]);
 }

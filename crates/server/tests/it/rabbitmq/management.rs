@@ -92,8 +92,8 @@ fn declarations_and_deletions_have_the_statuses_of_rabbitmq() {
            404 GET /queues/v/plain
            404 GET /exchanges/v/x"#,
     );
-    let error = api.call(400, r#"PUT /users/ann {"password":"pw","tags":""}"#);
-    assert!(error["reason"].as_str().unwrap().contains("configuration file"), "{error}");
+    let error = api.call(401, r#"PUT /users/ann {"password":"pw","tags":""}"#);
+    assert!(error["reason"].as_str().unwrap().contains("the built-in role admin"), "{error}");
 }
 
 /// Terraform replaces an object whose fields differ from those that it declared.

@@ -212,7 +212,8 @@ async fn permission(caller: &Caller, user: &User, vhost: &str) -> Result<Option<
     let is_derived = user.tags.is_none() || user.roles.contains(&name);
     let principal = || caller.connection.gate.broker.principal(&user.name).filter(|_| is_derived);
     Ok(written.or_else(|| derived(&*principal()?, vhost)).map(|[configure, write, read]| {
-        json!({"user": user.name, "vhost": vhost, "configure": configure, "write": write, "read": read})
+        let name = &user.name;
+        json!({"user": name, "vhost": vhost, "configure": configure, "write": write, "read": read})
     }))
 }
 
