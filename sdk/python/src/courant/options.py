@@ -77,6 +77,12 @@ class WorkerOptions(TypedDict, total=False):
 
     #: The number of handlers that run at a time. The default is 1.
     concurrency: int
+    #: Runs the handlers in this many child processes, instead of `concurrency` threads.
+    processes: int
+    #: A child process is replaced after this many jobs. The default is no limit.
+    max_jobs: int
+    #: A child process is replaced after a job if its peak resident memory exceeds this.
+    max_memory_bytes: int
     #: The number of additional messages to prefetch. The default is 0.
     buffer: int
     #: For a topic or exchange, the name of a durable subscriber.

@@ -17,7 +17,13 @@ class OpenTelemetry:
     """Pass `tracer=OpenTelemetry()` to `connect` for a span per published and handled message."""
 
     def __init__(self, provider: trace.TracerProvider | None = None) -> None:
+        self._provider = provider
         self._tracer = trace.get_tracer("courant", __version__, provider)
+
+    def flush(self) -> None:
+        """Exports the finished spans. A worker's child process calls this before it exits."""
+        if flush := getattr(self._provider or trace.get_tracer_provider(), "force_flush", None):
+            flush()
 
     def publishing(self, destination: str) -> dict[str, str]:
         """Records the creation of a message, and returns the headers that carry its context."""

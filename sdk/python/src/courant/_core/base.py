@@ -37,6 +37,9 @@ class BaseClient:
 
     def _spec(self, source: str, handler: Callable[..., Any], options: WorkerOptions) -> WorkerSpec:
         defaults: WorkerOptions = self.config.worker if self.config else {}
+        if "processes" in options:
+            defaults = defaults.copy()
+            defaults.pop("concurrency", None)
         return WorkerSpec(
             source, handler, {**defaults, **options}, self._settings.codecs._has_custom
         )

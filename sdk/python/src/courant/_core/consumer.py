@@ -9,8 +9,11 @@ from __future__ import annotations
 import contextlib
 import functools
 import logging
+import math
+import os
+import sys
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from datetime import timedelta
 from typing import Any
 
@@ -59,6 +62,32 @@ def _snooze_ms(error: BaseException) -> int | None:
     return min(delay, timedelta(days=36_500)) // timedelta(milliseconds=1)
 
 
+def _processes(options: WorkerOptions) -> int:
+    """Returns the number of child processes, or 0 if the handlers run in this process."""
+    if "processes" not in options:
+        return 0
+    if "concurrency" in options:
+        raise ConfigError("each process runs one handler at a time: remove concurrency")
+    if not hasattr(os, "fork"):
+        raise ConfigError("processes requires fork, which this system lacks: use concurrency")
+    if (gevent := sys.modules.get("gevent.monkey")) and gevent.is_module_patched("threading"):
+        raise ConfigError("processes would copy gevent's running greenlets: use concurrency")
+    return integer(options["processes"], "processes", 1, 500)
+
+
+def _recycling_limit(options: Mapping[str, object], name: str) -> float:
+    if name not in options:
+        return math.inf
+    if "processes" not in options:
+        raise ConfigError(f"{name} replaces a child process, so it requires processes")
+    return integer(options[name], name, 1, 1 << 62)
+
+
+def runs_in_child(message: Message) -> bool:
+    """Returns True for the message of a worker with `processes`."""
+    return isinstance(message._consumer, Consumer) and message._consumer.spec.processes > 0
+
+
 class WorkerSpec:
     """The validated arguments of a worker."""
 
@@ -71,7 +100,11 @@ class WorkerSpec:
     ) -> None:
         check_names(options, WorkerOptions)
         self.source, self.invoke = source, handlers.adapt(handler, has_codecs)
-        self.concurrency = integer(options.get("concurrency", 1), "concurrency", 1, 65535)
+        self.processes = _processes(options)
+        self.max_jobs = _recycling_limit(options, "max_jobs")
+        self.max_memory_bytes = _recycling_limit(options, "max_memory_bytes")
+        concurrency = options.get("concurrency", self.processes or 1)
+        self.concurrency = integer(concurrency, "concurrency", 1, 65535)
         self.buffer = integer(options.get("buffer", 0), "buffer", 0, 65535 - self.concurrency)
         self.lease = seconds(options.get("lease", 60), "lease")
         if not 0.1 <= self.lease <= 12 * 3600:
@@ -167,6 +200,10 @@ class Consumer:
     def _is_running(self, message: Message) -> bool:
         return self.running.get(message._id) is message
 
+    def is_out_of_time(self, message: Message) -> bool:
+        """Returns True after the handler's timeout, and after the grace period of a shutdown."""
+        return self._is_grace_over or message in self._overdue
+
     def commit(self, session: Session, message: Message, frames: bytes) -> Flow[None]:
         """Commits a transaction that acks a handler's message, after a reconnect if necessary."""
         if session is not self.session and self._is_running(message) and not message._cancellation:
@@ -187,17 +224,17 @@ class Consumer:
                 self._held.setdefault(message._id, delivery)
             raise
 
-    def finish(self, message: Message, error: BaseException | None) -> None:
-        """Acknowledges a message according to how its handler ended."""
+    def finish(self, message: Message, error: BaseException | Outcome | None) -> None:
+        """Acknowledges a message according to its handler's exception or its child's `failure`."""
         del self.running[message._id]
         delivery = self._held.pop(message._id, None)
         if delivery is not message:
-            outcome = ACK if error is None else self._failure(message, error)
+            outcome = ACK if error is None else self.failure(message, error)
             self._finish_late(message, outcome, delivery)
         elif error is None:
             self._outcomes.acked.append(message)
         else:
-            self._outcomes.send(message, self._failure(message, error))
+            self._outcomes.send(message, self.failure(message, error))
         if not self.waiting:
             self.session.wake()
         elif not self.session.is_lingering:
@@ -230,7 +267,9 @@ class Consumer:
             about = message.attempt, message.id, self.spec.source
             logger.error("attempt %d failed for message %s of %s", *about, exc_info=error)
 
-    def _failure(self, message: Message, error: BaseException) -> Outcome:
+    def failure(self, message: Message, error: BaseException | Outcome) -> Outcome:
+        if isinstance(error, Outcome):
+            return error
         if isinstance(error, Reject) or error is message._decode_error:
             return outcomes.reject(_text(error), keep=not isinstance(error, Reject))
         if (delay := _snooze_ms(error)) is not None:

@@ -9,7 +9,7 @@ from ..message import Message, PublishOptions
 from ..options import Settings
 from . import wire
 from .calls import Flow
-from .consumer import Consumer
+from .consumer import Consumer, runs_in_child
 from .publishing import encode
 from .session import Session
 from .wire import Command
@@ -25,6 +25,11 @@ class Transaction:
         consumer = ack._consumer if ack else None
         if ack and not isinstance(consumer, Consumer):
             raise ConfigError("a transaction can only ack the message of a worker's handler")
+        if ack and runs_in_child(ack):
+            raise ConfigError(
+                "a transaction cannot ack a message of a worker with processes, because the parent "
+                "process has its connection: publish with a dedup key instead, or use concurrency"
+            )
         self._consumer = consumer if isinstance(consumer, Consumer) else None
         self._settings, self._ack = settings, ack
         self._frames: bytearray | None = bytearray()

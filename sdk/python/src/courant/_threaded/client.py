@@ -194,10 +194,32 @@ class Client(BaseClient):
         self, source: str, handler: Callable[..., object], **options: Unpack[WorkerOptions]
     ) -> Worker:
         """Starts a worker in the background, and returns once it has subscribed."""
-        return self._start(self._spec(source, _blocking(handler), options))
+        return self._start(self._new_worker(self._spec(source, _blocking(handler), options)))
 
-    def _start(self, spec: WorkerSpec) -> Worker:
-        worker = Worker(self._new_consumer(spec), self._on_worker_end)
+    def _new_worker(self, spec: WorkerSpec) -> Worker:
+        consumer = self._new_consumer(spec)
+        if not spec.processes:
+            return Worker(consumer, self._on_worker_end)
+        from .processes.worker import ProcessWorker  # noqa: PLC0415 - It requires POSIX.
+
+        worker = ProcessWorker(consumer, self._on_worker_end, lambda: not self._events.empty())
+        worker.on_stop = self.stop
+        return worker
+
+    def _start_registered(self) -> builtins.list[Worker]:
+        """Creates all workers first, so that none forks while the handlers of another run."""
+        unstarted: builtins.list[Worker] = []
+        started = []
+        try:
+            unstarted.extend(map(self._new_worker, self._specs))
+            while unstarted:
+                started.append(self._start(unstarted.pop(0)))
+        finally:
+            for worker in unstarted:
+                worker._release()
+        return started
+
+    def _start(self, worker: Worker) -> Worker:
         self._workers.add(worker)
         worker._start(self._settings.timeout)
         return worker
@@ -219,7 +241,7 @@ class Client(BaseClient):
         workers = builtins.list(self._workers)
         with _on_signals(lambda: events.put("signal")):
             try:
-                workers += map(self._start, self._specs)
+                workers += self._start_registered()
                 while self._workers:
                     event = _next_event(events)
                     if not isinstance(event, Worker) or event._consumer.error:

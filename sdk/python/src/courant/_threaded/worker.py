@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
+import os
 import sys
 import threading
 from collections.abc import Callable
 
 from .._core import django_db
 from .._core.base import CLEANUP_SECONDS
-from .._core.consumer import Consumer
+from .._core.consumer import Consumer, runs_in_child
 from .._core.handlers import check_result
 from .._core.publishing import handled
+from ..errors import ConfigError
 from ..message import Message
 from .link import Link
 
@@ -22,7 +24,7 @@ class Worker:
         self._consumer, self._on_end = consumer, on_end
         self._link = Link(consumer.session)
         self._changed = threading.Condition(self._link.lock)
-        self._ended = threading.Event()
+        self._ended, self._pid = threading.Event(), os.getpid()
         consumer.on_change = self._dispatch
 
     def _start(self, timeout: float) -> None:
@@ -40,8 +42,13 @@ class Worker:
 
         A handler can call this too, in which case it returns at once.
         """
-        self._begin_stop()
         message = handled.get()
+        if message and runs_in_child(message) and self._pid != os.getpid():
+            raise ConfigError(
+                "cannot stop a worker from the handler of a worker with processes, because the "
+                "handler runs in another process: call the client's stop() instead"
+            )
+        self._begin_stop()
         if not message or message._consumer is not self._consumer:
             self._ended.wait()
 
@@ -77,12 +84,15 @@ class Worker:
             link.run(consumer.cleanup_period(), CLEANUP_SECONDS)
             link.close()
         finally:
+            self._release()
             self._ended.set()
             self._on_end(self)
 
+    def _release(self) -> None:
+        """Ends the worker's processes, if it has any."""
+
     def _handle(self) -> None:
         consumer, lock = self._consumer, self._link.lock
-        invoke, tracer = consumer.spec.invoke, consumer.tracer
         message: Message | None = None
         error: BaseException | None = None
         while True:
@@ -93,20 +103,26 @@ class Worker:
                     if consumer.is_stopping:
                         return
                     self._changed.wait()
-            handled.set(message)
-            error = None
-            if django_db.MODULE in sys.modules:
-                django_db.close_connections(old=True, broken=True)
-            try:
-                if tracer is None:
-                    result = invoke(message)
-                else:
-                    with tracer.handling(consumer.spec.source, message):
-                        result = invoke(message)
-                if result is not None:
-                    check_result(result)
-            except BaseException as raised:
-                error = raised
-                consumer.log_failure(message, error)
-            if django_db.MODULE in sys.modules:
-                django_db.close_connections(old=True, broken=False)
+            error = run_handler(consumer, message)
+
+
+def run_handler(consumer: Consumer, message: Message) -> BaseException | None:
+    """Runs one job on this thread, and logs and returns its exception."""
+    handled.set(message)
+    error: BaseException | None = None
+    if django_db.MODULE in sys.modules:
+        django_db.close_connections(old=True, broken=True)
+    try:
+        if consumer.tracer is None:
+            result = consumer.spec.invoke(message)
+        else:
+            with consumer.tracer.handling(consumer.spec.source, message):
+                result = consumer.spec.invoke(message)
+        if result is not None:
+            check_result(result)
+    except BaseException as raised:
+        error = raised
+        consumer.log_failure(message, error)
+    if django_db.MODULE in sys.modules:
+        django_db.close_connections(old=True, broken=False)
+    return error

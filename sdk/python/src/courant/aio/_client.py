@@ -182,6 +182,11 @@ class Client(BaseClient):
         """Starts a worker in the background, and returns once it has subscribed."""
         return await self._start(self._spec(source, handler, options))
 
+    def _spec(self, source: str, handler: Callable[..., Any], options: WorkerOptions) -> WorkerSpec:
+        if "processes" in options:
+            raise ConfigError("courant.aio does not support processes: use courant.connect()")
+        return super()._spec(source, handler, options)
+
     async def _start(self, spec: WorkerSpec) -> Worker:
         worker = Worker(self._new_consumer(spec), self._on_worker_end)
         self._workers.add(worker)

@@ -1,0 +1,1 @@
+"""Runs a blocking worker's handlers in child processes."""

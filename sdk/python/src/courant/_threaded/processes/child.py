@@ -1,0 +1,77 @@
+"""The program of a child process, which runs the handler for one job after another."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import queue
+import resource
+import signal
+import sys
+import threading
+from collections.abc import Callable
+
+from ... import _signals
+from ..._core.consumer import Consumer
+from ...message import Message, received
+from ..link import fork_aware
+from ..publisher import Publisher
+from ..worker import run_handler
+from .channel import CLOSED, Cancel, Channel, Job, Result
+from .template import STOP_SIGNALS, flush_streams
+
+
+def run_child(channel: Channel, consumer: Consumer, wants_stop: Callable[[], bool]) -> None:
+    """Runs jobs until the worker sends None. `consumer` is a copy without a connection."""
+    # A service manager signals all processes, but the worker decides when a job ends. Unlike
+    # SIG_IGN, a function is not passed on to the handler's subprocesses.
+    for number in STOP_SIGNALS:
+        _signals.save(number)
+        signal.signal(number, lambda *_: None)
+    messages: queue.SimpleQueue[Message | None] = queue.SimpleQueue()
+    threading.Thread(
+        target=_receive, args=(channel, consumer, messages), name="courant-jobs", daemon=True
+    ).start()
+    signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
+    while message := messages.get():
+        error = run_handler(consumer, message)
+        _flush_publishers()
+        flush_streams()
+        failure = None if error is None else consumer.failure(message, error)
+        channel.send(Result(failure, message._is_void, wants_stop(), _peak_memory_bytes()))
+    if flush := getattr(consumer.tracer, "flush", None):
+        flush()
+    flush_streams()
+
+
+def _receive(
+    channel: Channel, consumer: Consumer, messages: queue.SimpleQueue[Message | None]
+) -> None:
+    message: Message | None = None
+    try:
+        with contextlib.suppress(*CLOSED):
+            while True:
+                match channel.recv():
+                    case Job(delivery):
+                        message = received(delivery, consumer.session.settings.codecs)
+                        message._consumer = consumer
+                        messages.put(message)
+                    case Cancel(reason) if message:
+                        message._cancel(reason)
+                    case None:
+                        messages.put(None)
+    finally:
+        # The worker has ended, and the template may have been killed with it.
+        os.killpg(0, signal.SIGKILL)
+
+
+def _flush_publishers() -> None:
+    """A later job can kill this process, which must not lose the messages of an acked job."""
+    for each in list(fork_aware):
+        if isinstance(each, Publisher) and each.pending:
+            each.flush()
+
+
+def _peak_memory_bytes() -> int:
+    peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+    return peak if sys.platform == "darwin" else peak * 1024
