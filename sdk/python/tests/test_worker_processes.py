@@ -150,6 +150,18 @@ def test_a_timeout_kills_the_child_and_its_subprocesses(worker: Running) -> None
     assert worker.line() == "replaced"
 
 
+def test_a_timeout_kills_a_child_that_does_not_read_its_job(worker: Running) -> None:
+    worker.start("timeout=2")
+    worker.send(PIDS)
+    child, _ = worker.pids()
+    worker.drain()
+    os.kill(child, signal.SIGSTOP)
+    worker.send("#" * (2 << 20))
+    wait_for(lambda: has_ended(child))
+    worker.send("say('replaced')")
+    assert worker.line() == "replaced"
+
+
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_to_all_processes_lets_jobs_finish(
     worker: Running, tmp_path: Path, number: int
@@ -267,6 +279,30 @@ with transaction.atomic():
 """)
     assert worker.line() == "(0,)"
     assert worker.line() == "committed"
+
+
+def test_a_child_does_not_share_a_django_cache_connection(worker: Running) -> None:
+    setup = """
+from django.conf import settings
+from django.core.cache import cache
+from django.core.cache.backends.dummy import DummyCache
+
+class Cache(DummyCache):
+    opened_by = None
+
+    def get(self, key):
+        self.opened_by = self.opened_by or os.getpid()
+        return self.opened_by
+
+    def close(self):
+        self.opened_by = None
+
+settings.configure(CACHES=dict(default=dict(BACKEND="__main__.Cache")))
+cache.get("key")
+"""
+    worker.start(setup=setup)
+    worker.send("say(cache.get('key') == os.getpid())")
+    assert worker.line() == "True"
 
 
 @pytest.mark.parametrize(

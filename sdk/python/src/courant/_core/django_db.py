@@ -40,7 +40,13 @@ def close_connections(*, old: bool, broken: bool) -> None:
 
 
 def close_before_fork() -> None:
-    """Closes this thread's idle connections, because SQLite's locks do not survive a fork."""
+    """Closes this thread's idle database connections and its cache connections.
+
+    SQLite's locks do not survive a fork, and children that shared a Memcached socket would read
+    each other's responses.
+    """
+    if close_caches := getattr(sys.modules.get("django.core.cache"), "close_caches", None):
+        close_caches()
     if (connections := _connections()) is not None:
         for each in connections.all():
             if each.connection is not None and each.autocommit and not each.in_atomic_block:

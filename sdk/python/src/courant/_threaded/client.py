@@ -202,9 +202,9 @@ class Client(BaseClient):
             return Worker(consumer, self._on_worker_end)
         from .processes.worker import ProcessWorker  # noqa: PLC0415 - It requires POSIX.
 
-        worker = ProcessWorker(consumer, self._on_worker_end, lambda: not self._events.empty())
-        worker.on_stop = self.stop
-        return worker
+        return ProcessWorker(
+            consumer, self._on_worker_end, lambda: not self._events.empty(), self.stop
+        )
 
     def _start_registered(self) -> builtins.list[Worker]:
         """Creates all workers first, so that none forks while the handlers of another run."""

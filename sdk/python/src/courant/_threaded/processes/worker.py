@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import math
+import os
 import signal
 import threading
 import time
@@ -30,6 +31,8 @@ logger = logging.getLogger("courant")
 #: How long a handler can clean up before it is killed. The first retry takes longer.
 PATIENCE_SECONDS = 0.5
 _POLL_SECONDS = 0.05
+#: A job of this size fits in a socket's buffer, so sending it cannot block.
+_SMALL_JOB_BYTES = 4096
 
 
 class _Child:
@@ -39,6 +42,21 @@ class _Child:
         self._template = template
         self.pid, self.channel = template.start_child()
         self.jobs = self.memory_bytes = 0
+
+    def send(self, message: Message, timeout: float) -> None:
+        """Sends a job, and kills a process that is too stuck to read it within `timeout`."""
+        fields = message._flags, message._handle, message.attempt, message._key, message._block
+        job = Job((*fields, message.payload))
+        if len(message._block) + len(message.payload) <= _SMALL_JOB_BYTES:
+            self.channel.send(job)
+            return
+        limit = min(timeout, threading.TIMEOUT_MAX)
+        watchdog = threading.Timer(limit, os.kill, (self.pid, signal.SIGKILL))
+        watchdog.start()
+        try:
+            self.channel.send(job)
+        finally:
+            watchdog.cancel()
 
     def kill(self) -> str:
         """Ends the process if it is still running, and describes how it ended."""
@@ -62,11 +80,15 @@ class ProcessWorker(Worker):
     """A worker with the option `processes`. The constructor forks the template."""
 
     def __init__(
-        self, consumer: Consumer, on_end: Callable[[Worker], object], wants_stop: Callable[[], bool]
+        self,
+        consumer: Consumer,
+        on_end: Callable[[Worker], object],
+        wants_stop: Callable[[], bool],
+        on_stop: Callable[[], object],
     ) -> None:
+        """If `wants_stop` returns True in a child after a job, the parent calls `on_stop`."""
         super().__init__(consumer, on_end)
-        #: Called when a handler has called `Client.stop` in its process.
-        self.on_stop: Callable[[], object] = lambda: None
+        self._on_stop = on_stop
         self._threads: list[threading.Thread] = []
         self._template = Template(lambda channel: run_child(channel, consumer, wants_stop))
 
@@ -123,7 +145,7 @@ class ProcessWorker(Worker):
             if result.is_void:
                 message._is_void = True
             if result.wants_stop:
-                self.on_stop()
+                self._on_stop()
             return result.failure
         ending = child.kill()
         if message._cancellation:
@@ -134,10 +156,9 @@ class ProcessWorker(Worker):
 
     def _exchange(self, child: _Child, message: Message) -> Result | None:
         """Returns None if the child has ended, or has to be killed."""
-        fields = message._flags, message._handle, message.attempt, message._key, message._block
         is_told, kill_at = False, math.inf
         with contextlib.suppress(*CLOSED):
-            child.channel.send(Job((*fields, message.payload)))
+            child.send(message, self._consumer.spec.timeout + PATIENCE_SECONDS)
             while not child.channel.poll(_POLL_SECONDS):
                 if message._cancellation and not is_told:
                     is_told = True
