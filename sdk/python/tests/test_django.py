@@ -102,6 +102,23 @@ assert ready() == 1
     assert output.count("committed, but its message to queue:missing is lost") == 1
 
 
+def test_an_interrupted_send_is_reported(run: Run) -> None:
+    """Gunicorn's timeout raises SystemExit from a signal handler."""
+    output = run("""
+import signal, socket
+silent = socket.create_server(("127.0.0.1", 0))
+settings.COURANT = dict(url=f"courant://127.0.0.1:{silent.getsockname()[1]}")
+signal.signal(signal.SIGALRM, lambda *_: sys.exit(0))
+with atomic():
+    publish_on_commit(queue, 1)
+    transaction.on_commit(lambda: print("continued"))
+    signal.alarm(2)
+""")
+    assert "committed, but its message to" in output
+    assert "SystemExit interrupted the send" in output
+    assert "continued" not in output
+
+
 def test_the_client_follows_the_settings_and_survives_a_fork(run: Run) -> None:
     run("""
 from django.test import override_settings

@@ -68,13 +68,24 @@ def publish_on_commit(
             if not is_deferred:
                 raise
             _report(to, error)
+        except BaseException as error:
+            # Gunicorn ends a request that exceeds its timeout with SystemExit.
+            if is_deferred:
+                _report(to, error)
+            raise
 
     transaction.on_commit(send, using)
 
 
-def _report(to: str, error: Exception) -> None:
-    fate = "may be lost" if getattr(error, "outcome_unknown", False) else "is lost"
-    text = f"the transaction committed, but its message to {to} {fate}: {error}"
+def _report(to: str, error: BaseException) -> None:
+    if isinstance(error, Exception):
+        fate = "may be lost" if getattr(error, "outcome_unknown", False) else "is lost"
+        text = f"the transaction committed, but its message to {to} {fate}: {error}"
+    else:
+        text = (
+            f"the transaction committed, but its message to {to} may be lost, and any later ones "
+            f"are lost: {type(error).__name__} interrupted the send"
+        )
     if _logger.isEnabledFor(logging.ERROR):
         _logger.error("%s", text, exc_info=error)
     else:
