@@ -178,8 +178,11 @@ async fn fetch_token(url: String) -> std::io::Result<String> {
     let (mut stream, mut response) = (tokio::net::TcpStream::connect(host).await?, String::new());
     stream.write_all(format!("GET /{path} HTTP/1.0\r\nHost: {host}\r\n\r\n").as_bytes()).await?;
     stream.read_to_string(&mut response).await?;
-    let found = response.split_once("\r\n\r\n").filter(|(head, _)| head.get(9..12) == Some("200"));
-    found.map(|(_, body)| body.to_owned()).ok_or(std::io::Error::other("the status is not 200"))
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or_default();
+    match head.split(' ').nth(1).unwrap_or_default() {
+        "200" => Ok(body.to_owned()),
+        status => Err(std::io::Error::other(format!("status {status}"))),
+    }
 }
 
 fn buffer_options(command: &Value) -> BufferOptions {

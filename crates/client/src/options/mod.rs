@@ -318,7 +318,7 @@ impl Options {
     pub(crate) async fn json(&self, is_legacy: bool) -> io::Result<Vec<u8>> {
         // The client reports an error of this kind, unlike one of the network.
         let failed = |error| {
-            io::Error::new(io::ErrorKind::InvalidData, format!("cannot get a token: {error}"))
+            io::Error::new(io::ErrorKind::InvalidData, format!("the token source failed: {error}"))
         };
         let login = match &self.token_source {
             Some(TokenSource(source)) => Some(Login::Token((source.0)().await.map_err(failed)?)),
