@@ -5,6 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::is_default;
+use crate::quantity::some_whole;
 
 /// A password, a token or a hash. `Debug` does not print it.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,6 +52,7 @@ pub struct NewUser {
     /// The tags that the `RabbitMQ` API shows. They grant nothing by themselves.
     pub tags: Option<Vec<String>>,
     /// In an import, the line number that an error names.
+    #[serde(deserialize_with = "some_whole")]
     pub line: Option<u64>,
 }
 
@@ -108,6 +110,7 @@ pub struct NewToken {
     /// A name that none of the user's tokens has.
     pub name: String,
     /// The token's lifetime in milliseconds. By default, it never expires.
+    #[serde(deserialize_with = "some_whole")]
     pub expires_in_ms: Option<u64>,
 }
 
@@ -143,5 +146,6 @@ pub struct Role {
     /// The `configure`, `write` and `read` expressions that the `RabbitMQ` API shows. They grant
     /// nothing by themselves.
     #[serde(skip_serializing_if = "is_default")]
+    #[cfg_attr(feature = "openapi", schema(min_items = 3, max_items = 3))]
     pub rabbitmq: Option<[String; 3]>,
 }
