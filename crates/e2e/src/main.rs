@@ -15,7 +15,7 @@ use courant_e2e::campaign;
 use courant_e2e::figures::Figures;
 use courant_e2e::scenario::cluster::{self, join, resize, sandbox, upgrade};
 use courant_e2e::scenario::{
-    abuse, backlog, backup, fulldisk, outages, scale, udp, volume, webhook,
+    abuse, backlog, backup, fulldisk, logins, outages, scale, udp, volume, webhook,
 };
 use courant_e2e::sql;
 use indicatif::{ProgressBar, ProgressStyle};
@@ -38,6 +38,8 @@ enum Campaign {
     Outages(outages::Plan),
     /// What one more costs where there are very many queues, bindings, topics or connections
     Scale(scale::Plan),
+    /// The import of a fleet of users, a start with it, and its logins after a failover
+    Logins(logins::Plan),
     /// Kills, partitions and disk faults in clusters under load, with a history checker
     Cluster(cluster::Plan),
     /// Inject consensus bugs into clusters, and verify that the history checker finds them
@@ -140,6 +142,7 @@ impl Campaign {
             Self::Abuse(plan) => abuse::run(plan, data, &bar("start")),
             Self::Outages(plan) => outages::run(plan, data, &bar("outages")),
             Self::Scale(plan) => scale::run(plan, folder, &bar("scale")),
+            Self::Logins(plan) => logins::run(plan, folder, &bar("logins")),
             Self::Cluster(plan) => cluster::run(plan, folder, &bar("faults")),
             Self::ClusterBugs(plan) => cluster::find_bugs(plan, folder),
             Self::Sql(plan) => sql::faults::run(plan, &bar("faults")),

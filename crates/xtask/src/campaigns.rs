@@ -18,6 +18,7 @@ const NAMES: &[&str] = &[
     "abuse",
     "outages",
     "scale",
+    "logins",
     "cluster",
     "cluster-bugs",
     "cluster-join",

@@ -273,6 +273,16 @@ impl Node {
         Ok(kib.parse::<u64>()? * 1024)
     }
 
+    /// Returns the user and system time of the process, including threads that have ended.
+    pub fn cpu_time(&self) -> Result<Duration> {
+        let pid = self.pid().context("the node is not running")?;
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
+        let fields = stat.rsplit_once(')').context("no process name")?.1.split_whitespace();
+        let ticks: u64 = fields.skip(11).take(2).map(str::parse::<u64>).sum::<Result<_, _>>()?;
+        // Linux reports these times in hundredths of a second.
+        Ok(Duration::from_millis(ticks * 10))
+    }
+
     /// Opens an HTTP connection that logs in as [`Node::user`].
     pub fn http(&self) -> Result<Http> {
         let mut http = Http::connect(self.addresses.http)?;

@@ -5,6 +5,7 @@ pub mod backlog;
 pub mod backup;
 pub mod cluster;
 pub mod fulldisk;
+pub mod logins;
 pub mod memory_group;
 pub mod nginx;
 pub mod outages;

@@ -1,0 +1,180 @@
+//! Measures what a fleet of stored users costs: its import, a start, and its logins.
+//!
+//! The devices `d0`, `d1` and so on have tokens, and the users `p0`, `p1` and so on have argon2
+//! passwords. All of them connect over MQTT.
+
+use std::fmt::Write as _;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, anyhow, ensure};
+use courant_wire::mqtt::{Version, reason};
+use indicatif::ProgressBar;
+use serde_json::json;
+use sha2::{Digest as _, Sha256};
+
+use crate::broker::site::{PASSWORD, all_on, user};
+use crate::cli;
+use crate::cluster::{Cluster, Node};
+use crate::figures::Figures;
+use crate::mqtt::{Hello, Mqtt};
+
+/// The configured user who imports the others.
+const ROOT: &str = "root";
+/// The stored administrator, whose password has an argon2 hash.
+const OPERATOR: &str = "operator";
+/// The number of devices that log in at a time.
+const CLIENTS: usize = 32;
+
+/// The size of the fleet. The limits are meant for the defaults.
+#[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
+pub struct Plan {
+    /// Devices that log in with a token
+    #[arg(long, default_value_t = 100_000)]
+    pub devices: usize,
+    /// Users that log in with a password, all at once
+    #[arg(long, default_value_t = 900)]
+    pub passwords: usize,
+}
+
+/// Measures a standalone broker, and then a cluster of three nodes.
+pub fn run(plan: &Plan, folder: &Path, progress: &ProgressBar) -> Result<Figures> {
+    let (mut figures, devices) = (Figures::default(), folder.join("devices"));
+    let device = |nth| {
+        let hashes = [hex(&Sha256::digest(format!("t{nth}")))];
+        json!({"name": format!("d{nth}"), "token_hashes": hashes, "roles": ["device"]}).to_string()
+    };
+    std::fs::write(&devices, (0..plan.devices).map(device).collect::<Vec<_>>().join("\n"))?;
+
+    let mut standalone = Cluster::new(1);
+    let node = &mut standalone[0];
+    node.peers.clear();
+    configure(node);
+    node.start()?;
+    measure_starts(node, &devices, &mut figures)?;
+    measure_passwords(node, plan.passwords, folder, &mut figures)?;
+    drop(standalone);
+
+    let mut cluster = Cluster::launched(3, configure);
+    let took = import(&cluster[0], &devices)?;
+    figures.time("import into a cluster", took, Some(Duration::from_secs(30)));
+    measure_failover(&mut cluster, plan.devices, progress, &mut figures)?;
+    Ok(figures)
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |mut hex, byte| {
+        let _ = write!(hex, "{byte:02x}");
+        hex
+    })
+}
+
+fn configure(node: &mut Node) {
+    let device = "[[roles]]\nname = 'device'\nnamespace = '/'\npublish = ['d.%u.#']\n";
+    node.configuration = user(ROOT, &all_on("'#', '$mqtt/*.#'")) + device;
+    node.user = Some(ROOT.to_owned());
+}
+
+/// Imports a file of users, and returns how long that took.
+fn import(node: &Node, file: &Path) -> Result<Duration> {
+    let (file, start) = (file.to_string_lossy(), Instant::now());
+    let arguments = ["user", "import", &file, "--user", ROOT, "--password", PASSWORD];
+    cli::run(node.addresses.native, &arguments)?.success()?;
+    Ok(start.elapsed())
+}
+
+/// Connects over MQTT, and returns the reason code.
+fn log_in(address: SocketAddr, user: &str, secret: &str) -> Result<u8> {
+    let hello = Hello { id: user, is_clean: true, will: None, expiry_s: 0 };
+    Ok(Mqtt::raw(address, Version::V5)?.log_in(&hello, user, secret)?.0)
+}
+
+/// Compares a start after `kill -9` before and after the import.
+fn measure_starts(node: &mut Node, devices: &Path, figures: &mut Figures) -> Result<()> {
+    let restart = |node: &mut Node| {
+        node.kill();
+        let start = Instant::now();
+        node.start()?;
+        anyhow::Ok((start.elapsed(), node.peak_resident_bytes()?))
+    };
+    let before = restart(node)?;
+    figures.time("import", import(node, devices)?, Some(Duration::from_secs(30)));
+    let after = restart(node)?;
+    ensure!(log_in(node.addresses.mqtt, "d0", "t0")? == 0, "the first device cannot log in");
+    let (time, bytes) = (after.0.saturating_sub(before.0), after.1.saturating_sub(before.1));
+    figures.time("time added to a start", time, Some(Duration::from_secs(2)));
+    figures.bytes("peak memory added to a start", bytes, Some(100 << 20));
+    Ok(())
+}
+
+/// Times the first login of an administrator over HTTP, while `count` argon2 logins wait.
+fn measure_passwords(
+    node: &Node,
+    count: usize,
+    folder: &Path,
+    figures: &mut Figures,
+) -> Result<()> {
+    let hash = cli::run_with(node.addresses.native, &["user", "hash"], PASSWORD.as_bytes())?;
+    let (hash, file) = (hash.success()?, folder.join("passwords"));
+    let line = |name: &str, role| {
+        json!({"name": name, "password_hash": hash.trim(), "roles": [role]}).to_string() + "\n"
+    };
+    let users: String = (0..count).map(|nth| line(&format!("p{nth}"), "device")).collect();
+    std::fs::write(&file, users + &line(OPERATOR, "admin"))?;
+    import(node, &file)?;
+    let address = node.addresses.mqtt;
+    let (took, codes) = thread::scope(|threads| {
+        let spawn = |nth| threads.spawn(move || log_in(address, &format!("p{nth}"), PASSWORD));
+        let logins: Vec<_> = (0..count).map(spawn).collect();
+        thread::sleep(Duration::from_millis(500));
+        let start = Instant::now();
+        let status = node.addresses.http(OPERATOR)?.call("GET /v1/users/p0", "")?.status;
+        let took = start.elapsed();
+        ensure!(status == 200, "the administrator got status {status}");
+        ensure!(logins.iter().any(|it| !it.is_finished()), "the other logins were already done");
+        let codes = logins.into_iter().map(|it| it.join().map_err(|_| anyhow!("a panic"))?);
+        anyhow::Ok((took, codes.collect::<Result<Vec<_>>>()?))
+    })?;
+    figures.time("administrator's login during argon2 logins", took, Some(Duration::from_secs(1)));
+    let with = |code| codes.iter().filter(|it| **it == code).count();
+    let (accepted, unavailable) = (with(0), with(reason::UNAVAILABLE));
+    figures.count("argon2 logins told to try again", unavailable as u64, None);
+    figures.count("argon2 logins denied", (count - accepted - unavailable) as u64, Some(0));
+    Ok(())
+}
+
+/// Kills the leader, and logs each device in at one of the other nodes.
+fn measure_failover(
+    cluster: &mut Cluster,
+    devices: usize,
+    progress: &ProgressBar,
+    figures: &mut Figures,
+) -> Result<()> {
+    cluster.kill_leader();
+    cluster.wait_ready();
+    let nodes: Vec<_> = cluster.running().into_iter().map(|index| &cluster[index]).collect();
+    let addresses: Vec<_> = nodes.iter().map(|it| it.addresses.mqtt).collect();
+    let cpu = || nodes.iter().map(|it| it.cpu_time()).sum::<Result<Duration>>();
+    let connect_share = |first| {
+        for nth in (first..devices).step_by(CLIENTS) {
+            let address = addresses[nth % addresses.len()];
+            let code = log_in(address, &format!("d{nth}"), &format!("t{nth}"))?;
+            ensure!(code == 0, "device d{nth} got reason code {code:#x}");
+            progress.inc(1);
+        }
+        Ok(())
+    };
+    progress.set_length(devices as u64);
+    let (before, start) = (cpu()?, Instant::now());
+    thread::scope(|threads| {
+        let clients: Vec<_> =
+            (0..CLIENTS).map(|first| threads.spawn(move || connect_share(first))).collect();
+        clients.into_iter().try_for_each(|it| it.join().map_err(|_| anyhow!("a panic"))?)
+    })?;
+    figures.time("token logins after a failover", start.elapsed(), None);
+    let used = cpu()?.saturating_sub(before);
+    figures.time("CPU time of both nodes for these logins", used, Some(Duration::from_secs(20)));
+    Ok(())
+}
