@@ -10,7 +10,7 @@ import courant
 from courant.testing import Broker
 
 SETUP = """
-import os, sys, django, courant
+import os, socket, sys, time, urllib.parse, django, courant
 from courant.django import client, publish_on_commit
 from django.conf import settings
 from django.db import connection, transaction
@@ -29,6 +29,11 @@ def fails(kind, *arguments, **options):
         publish_on_commit(*arguments, **options)
     except kind:
         return True
+
+def use_silent_broker(**options):
+    server = socket.create_server((urllib.parse.urlsplit(os.environ["COURANT_URL"]).hostname, 0))
+    settings.COURANT = dict(url="courant://%s:%d" % server.getsockname(), **options)
+    return server
 """
 
 
@@ -56,7 +61,7 @@ def consume(app: courant.Client, queue: str) -> list[object]:
 
 
 def test_only_committed_messages_are_sent(run: Run, app: courant.Client, queue: str) -> None:
-    run("""
+    output = run("""
 with atomic():
     publish_on_commit(queue, "rolled back")
     transaction.set_rollback(True)
@@ -73,6 +78,50 @@ with atomic(using="other"):
     assert ready() == 2
 """)
     assert consume(app, queue) == [["committed"], "at once", "other"]
+    assert not output
+
+
+def test_a_failed_callback_loses_no_message(run: Run, app: courant.Client, queue: str) -> None:
+    output = run("""
+import contextlib
+with contextlib.suppress(ZeroDivisionError):
+    with atomic():
+        publish_on_commit(queue, "before")
+        transaction.on_commit(lambda: 1 / 0)
+        publish_on_commit(queue, "after")
+        with atomic():
+            publish_on_commit(queue, "savepoint")
+            transaction.set_rollback(True)
+    print("the callback's exception was swallowed")
+with atomic():
+    publish_on_commit(queue, "rolled back")
+    transaction.set_rollback(True)
+""")
+    assert (consume(app, queue), output) == (["before", "after"], "")
+
+
+def test_messages_follow_the_callbacks_before_them(run: Run) -> None:
+    output = run("""
+with atomic():
+    transaction.on_commit(lambda: print(ready()))
+    publish_on_commit(queue, 1)
+    publish_on_commit(queue, 2)
+    transaction.on_commit(lambda: print(ready()))
+""")
+    assert output.split() == ["0", "2"]
+
+
+def test_a_test_case_can_capture_the_messages(run: Run) -> None:
+    run("""
+from django.test import TestCase
+with atomic():
+    publish_on_commit(queue, "not captured")
+    with TestCase.captureOnCommitCallbacks(execute=True) as callbacks:
+        publish_on_commit(queue, 1)
+        publish_on_commit(queue, 2)
+    assert len(callbacks) == ready() == 2
+    transaction.set_rollback(True)
+""")
 
 
 def test_invalid_arguments_fail_at_the_call(run: Run) -> None:
@@ -102,20 +151,31 @@ assert ready() == 1
     assert output.count("committed, but its message to queue:missing is lost") == 1
 
 
+def test_the_messages_of_a_transaction_share_one_timeout(run: Run) -> None:
+    output = run("""
+server = use_silent_broker(timeout=0.5)
+with atomic():
+    for number in range(30):
+        publish_on_commit(queue, number)
+    started = time.monotonic()
+assert 0.5 <= time.monotonic() - started < 10
+""")
+    assert output.count("is lost: no confirm within 0.5 s") == 30
+
+
 def test_an_interrupted_send_is_reported(run: Run) -> None:
     """Gunicorn's timeout raises SystemExit from a signal handler."""
     output = run("""
-import signal, socket
-silent = socket.create_server(("127.0.0.1", 0))
-settings.COURANT = dict(url=f"courant://127.0.0.1:{silent.getsockname()[1]}")
+import signal
+server = use_silent_broker()
 signal.signal(signal.SIGALRM, lambda *_: sys.exit(0))
 with atomic():
     publish_on_commit(queue, 1)
+    publish_on_commit(queue, 2)
     transaction.on_commit(lambda: print("continued"))
     signal.alarm(2)
 """)
-    assert "committed, but its message to" in output
-    assert "SystemExit interrupted the send" in output
+    assert output.count("may be lost: SystemExit interrupted the send") == 2
     assert "continued" not in output
 
 

@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import functools
 import logging
 import sys
-from typing import TYPE_CHECKING
+from collections import deque
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
 
 from django.conf import settings
 from django.core.signals import setting_changed
 from django.db import transaction
 
 from ._core import publishing
+from ._core.calls import Flow
+from ._core.outbox import Outgoing
 from ._threaded.client import Client
 from ._time import Duration
-from .errors import ConfigError
+from .errors import ConfigError, CourantError
 from .message import PublishOptions
 
 if TYPE_CHECKING:
@@ -53,39 +58,81 @@ def publish_on_commit(
     """Publishes a message after the transaction of the database `using` has committed.
 
     The message is validated and encoded now, and discarded if the transaction or savepoint rolls
-    back. A failure after the commit is logged, and a crash there loses the message. Outside a
-    transaction, this publishes at once and raises the errors of `Client.publish`.
+    back. A transaction's messages are sent together, even if another `on_commit` callback raises.
+    A failed send is logged, and a crash after the commit loses the message. Outside a transaction,
+    this publishes at once and raises the errors of `Client.publish`.
     """
     app = client()
     limit, item = app._limit(timeout), publishing.encode(app._settings, to, value, options)
-    is_deferred = transaction.get_connection(using).in_atomic_block
+    connection = transaction.get_connection(using)
+    if connection.in_atomic_block:
+        connection.run_and_clear_commit_hooks = functools.partial(_run_callbacks, connection)
+        connection.on_commit(_Send(app, limit, [(to, item)]))
+    else:
+        connection.on_commit(lambda: app._run(publishing.publish(app._session, item), limit))
 
-    def send() -> None:
+
+def _run_callbacks(connection: Any) -> None:
+    """Runs the callbacks of a committed transaction, and sends its messages even if one raises.
+
+    Django skips the callbacks after one that raises, and has no public hook that always runs.
+    """
+    sends = [entry[1] for entry in connection.run_on_commit if isinstance(entry[1], _Send)]
+    # The last callback sends all messages, so that an outage costs only one timeout.
+    messages = [message for send in sends for message in send.take()]
+    if sends:
+        sends[-1].messages, sends[-1].limit = messages, max(send.limit for send in sends)
+    try:
+        type(connection).run_and_clear_commit_hooks(connection)
+    finally:
+        if sends:
+            sends[-1]()
+
+
+@dataclass
+class _Send:
+    """An `on_commit` callback that publishes its messages once, and reports each that fails."""
+
+    app: Client
+    limit: float
+    messages: list[tuple[str, Outgoing]]
+
+    def take(self) -> list[tuple[str, Outgoing]]:
+        messages, self.messages = self.messages, []
+        return messages
+
+    def __call__(self) -> None:
+        pending = deque(self.take())
+        failures: list[tuple[str, BaseException]] = []
+
+        def publish() -> Flow[None]:
+            calls = [next(publishing.publish(self.app._session, item)) for _, item in pending]
+            for call in calls:
+                try:
+                    yield call
+                except CourantError as error:
+                    failures.append((pending[0][0], error))
+                pending.popleft()
+
         try:
-            app._run(publishing.publish(app._session, item), limit)
-        except Exception as error:
-            # An exception would make Django skip the transaction's other messages and callbacks.
-            if not is_deferred:
-                raise
-            _report(to, error)
+            if pending:
+                self.app._run(publish(), self.limit)
         except BaseException as error:
+            failures.extend((to, error) for to, _ in pending)
             # Gunicorn ends a request that exceeds its timeout with SystemExit.
-            if is_deferred:
-                _report(to, error)
-            raise
-
-    transaction.on_commit(send, using)
+            if not isinstance(error, CourantError):
+                raise
+        finally:
+            for failure in failures:
+                _report(*failure)
 
 
 def _report(to: str, error: BaseException) -> None:
-    if isinstance(error, Exception):
-        fate = "may be lost" if getattr(error, "outcome_unknown", False) else "is lost"
-        text = f"the transaction committed, but its message to {to} {fate}: {error}"
+    if isinstance(error, CourantError):
+        fate = f"{'may be' if error.outcome_unknown else 'is'} lost: {error}"
     else:
-        text = (
-            f"the transaction committed, but its message to {to} may be lost, and any later ones "
-            f"are lost: {type(error).__name__} interrupted the send"
-        )
+        fate = f"may be lost: {type(error).__name__} interrupted the send"
+    text = f"the transaction committed, but its message to {to} {fate}"
     if _logger.isEnabledFor(logging.ERROR):
         _logger.error("%s", text, exc_info=error)
     else:
