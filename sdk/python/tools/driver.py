@@ -14,15 +14,26 @@ from driver_format import (
     emit,
     end_action,
     failure,
+    is_skipped,
     message_arguments,
     numbered,
     publisher_options,
     queue_settings,
     received,
+    rejecting,
     timeout,
     totals,
     worker_options,
 )
+
+
+def middleware(layer: Fields) -> courant.Middleware:
+    def call(message: courant.Message, call_next: courant.CallNext) -> None:
+        if not is_skipped(layer, message):
+            with rejecting(layer):
+                call_next(message)
+
+    return call
 
 
 class Driver:
@@ -72,7 +83,9 @@ class Driver:
         return totals(self.buffered)
 
     def work(self, command: Fields) -> None:
-        @self.app.worker(command["from"], **worker_options(command))
+        layers = [middleware(layer) for layer in command.get("middleware", [])]
+
+        @self.app.worker(command["from"], middleware=layers, **worker_options(command))
         def handle(_: Any, message: courant.Message) -> None:
             action = action_for(command, message)
             try:

@@ -1,5 +1,6 @@
 """Translates between the driver protocol and the SDK's arguments, for both drivers."""
 
+import contextlib
 import json
 import os
 import signal
@@ -127,6 +128,18 @@ def action_for(command: Fields, message: courant.Message) -> Fields:
     if "crash_on" in action and action["crash_on"].encode() == message.payload:
         os.kill(os.getpid(), signal.SIGKILL)
     return action
+
+
+def is_skipped(layer: Fields, message: courant.Message) -> bool:
+    return "skip_on" in layer and bool(layer["skip_on"].encode() == message.payload)
+
+
+@contextlib.contextmanager
+def rejecting(layer: Fields) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:
+        raise courant.Reject(f"{layer['name']}: {error}") from error
 
 
 def end_action(action: Fields) -> None:

@@ -4,6 +4,7 @@ import importlib
 from typing import TYPE_CHECKING
 
 from ._core.admin import BindingRule
+from ._core.middleware import CallNext, Middleware
 from ._core.properties import HeaderValue
 from ._core.sql import Dialect, OutboxOptions
 from ._core.transaction import Transaction
@@ -55,6 +56,7 @@ __all__ = [
     "Binding",
     "BindingRule",
     "BrokerError",
+    "CallNext",
     "Client",
     "ClientOptions",
     "ClosedError",
@@ -73,6 +75,7 @@ __all__ = [
     "HeaderValue",
     "Message",
     "MessageOptions",
+    "Middleware",
     "Outbox",
     "OutboxOptions",
     "PublishOptions",

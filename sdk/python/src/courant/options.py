@@ -6,13 +6,14 @@ import contextlib
 import json
 import os
 import re
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple, Protocol, TypedDict
 from urllib.parse import unquote
 from weakref import WeakKeyDictionary
 
+from ._core.middleware import Middleware
 from ._time import Duration, seconds
 from .codecs import Codec, Codecs
 from .errors import ConfigError, CourantError
@@ -95,6 +96,8 @@ class WorkerOptions(TypedDict, total=False):
     timeout: Duration
     #: How long a shutdown waits for running handlers. The default is 25 s.
     grace: Duration
+    #: Functions `(message, call_next)` that wrap the handler. The first is the outermost.
+    middleware: Sequence[Middleware]
 
 
 class PublisherOptions(TypedDict, total=False):

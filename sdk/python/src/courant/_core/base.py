@@ -21,6 +21,8 @@ CLEANUP_SECONDS = 2.0
 class BaseClient:
     """The settings, the main session and the registered workers of a client."""
 
+    _is_async = False
+
     def __init__(self, url: str | None, options: ClientOptions) -> None:
         #: The configuration file, if the client was created with `from_config`.
         self.config: Config | None = None
@@ -40,9 +42,8 @@ class BaseClient:
         if "processes" in options:
             defaults = defaults.copy()
             defaults.pop("concurrency", None)
-        return WorkerSpec(
-            source, handler, {**defaults, **options}, self._settings.codecs._has_custom
-        )
+        has_codecs = self._settings.codecs._has_custom
+        return WorkerSpec(source, handler, {**defaults, **options}, has_codecs, self._is_async)
 
     def _new_session(self, sender: Sender, idle: float = 60.0) -> Session:
         return Session(self._settings, sender, idle=idle, first_address=self._session.address_index)

@@ -29,7 +29,7 @@ from ..errors import (
 )
 from ..message import Message, received
 from ..options import WorkerOptions, check_names, integer, positive
-from . import handlers, outcomes, wire
+from . import handlers, middleware, outcomes, wire
 from .calls import Call, Condition, Flow
 from .outcomes import ACK, Outcome, Outcomes
 from .session import LOGIN_INTERVAL, LOGIN_PATIENCE, Session, State
@@ -97,9 +97,11 @@ class WorkerSpec:
         handler: Callable[..., Any],
         options: WorkerOptions,
         has_codecs: bool = False,
+        is_async: bool = False,
     ) -> None:
         check_names(options, WorkerOptions)
-        self.source, self.invoke = source, handlers.adapt(handler, has_codecs)
+        self.source, adapted = source, handlers.adapt(handler, has_codecs)
+        self.invoke = middleware.compose(options.get("middleware", ()), adapted, is_async)
         self.processes = _processes(options)
         self.max_jobs = _recycling_limit(options, "max_jobs")
         self.max_memory_bytes = _recycling_limit(options, "max_memory_bytes")

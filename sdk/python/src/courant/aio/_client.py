@@ -57,6 +57,8 @@ def from_config(path: str | os.PathLike[str], **options: Unpack[ClientOptions]) 
 class Client(BaseClient):
     """A connection that renews itself. It belongs to the event loop that first uses it."""
 
+    _is_async = True
+
     def __init__(self, url: str | None = None, **options: Unpack[ClientOptions]) -> None:
         super().__init__(url, options)
         self._link = Link(self._session)
