@@ -5,6 +5,7 @@ import {
   BrokerError,
   CourantError,
   json,
+  type Middleware,
   msgpack,
   type PublishOptions,
   QueueFullError,
@@ -30,6 +31,10 @@ interface Action
   forward?: Destination;
 }
 
+interface Layer extends Optional<"skip_on", string> {
+  name: string;
+}
+
 export interface Command
   extends Sendable,
     Optional<"url" | "config" | "token" | "ca_file" | "cert_file" | "key_file", string>,
@@ -42,6 +47,7 @@ export interface Command
   declare?: boolean;
   messages?: Sendable[];
   actions?: Action[];
+  middleware?: Layer[];
   settings?: Optional<"max_attempts" | "max_length" | "retry_delay_ms", number>;
 }
 
@@ -155,6 +161,7 @@ export class Driver {
       lease: command.lease_ms,
       timeout: command.timeout_ms,
       grace: command.grace_ms,
+      middleware: command.middleware?.map(toMiddleware),
       signal: this.#host.shutdownSignal(),
     });
   }
@@ -185,6 +192,17 @@ export class Driver {
       });
     });
   }
+}
+
+function toMiddleware({ name, skip_on }: Layer): Middleware {
+  return async (job, next) => {
+    if (skip_on !== undefined && skip_on === job.data) return;
+    try {
+      await next();
+    } catch (error) {
+      throw new Reject(`${name}: ${(error as Error).message}`);
+    }
+  };
 }
 
 async function administer(client: Client, command: Command): Promise<unknown> {

@@ -7,6 +7,7 @@ export type * from "./admin/types.js";
 export type { Client } from "./client.js";
 export { type Config, parseConfig } from "./config.js";
 export { type Handler, type Job, Reject, Snooze } from "./consume/job.js";
+export type { Middleware } from "./consume/middleware.js";
 export type { ReceivedMessage } from "./consume/received.js";
 export type { RequestOptions } from "./consume/requester.js";
 export type { SubscribeOptions, Subscription } from "./consume/subscription.js";

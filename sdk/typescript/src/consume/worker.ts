@@ -12,8 +12,12 @@ import type { Reply } from "../wire/replies.js";
 import * as frames from "../wire/requests.js";
 import type { Handler, Job } from "./job.js";
 import { GIVE_BACK, Lease } from "./leases.js";
+import { compose, type Middleware } from "./middleware.js";
 import type { Origin, Publish } from "./origin.js";
 import { Runner } from "./runner.js";
+
+/** Keeps general middleware from widening `T`. `NoInfer` would require TypeScript 5.4. */
+type Uninferred<T> = [T][T extends unknown ? 0 : never];
 
 export interface WorkerOptions<T = unknown> {
   /** The number of handlers that run at the same time (1). */
@@ -38,6 +42,8 @@ export interface WorkerOptions<T = unknown> {
   codec?: Codec | undefined;
   /** Validates the data and determines its type. Messages that fail are dead-lettered. */
   schema?: Schema<T> | undefined;
+  /** Functions that wrap the handler. The first is the outermost. */
+  middleware?: readonly Middleware<Uninferred<T>>[] | undefined;
   /** Called when a job fails, is rejected or is aborted. The default logs a warning. */
   onError?: ((error: Error, job: Job) => void) | undefined;
 }
@@ -64,6 +70,7 @@ const checkOptions = optionCheck<WorkerOptions>("worker", {
   priority: true,
   codec: true,
   schema: true,
+  middleware: true,
   onError: true,
 });
 
@@ -116,7 +123,9 @@ export class Worker implements AsyncDisposable {
     check(this.#origins, handler, options);
     this.#grace = toTimeout("grace", setting("grace") ?? "25s", 0);
     this.#request = { prefetch: concurrency + buffer, visibility: lease, subscriber, priority };
-    this.#runner = new Runner(context, { handler, concurrency, lease, timeout, schema, onError });
+    const runnerOptions = { concurrency, lease, timeout, schema, onError };
+    const chain = compose(options.middleware ?? [], handler);
+    this.#runner = new Runner(context, { handler: chain, ...runnerOptions });
     this.#signal = options.signal;
     this.started = this.#started.promise;
     this.done = this.#done.promise;

@@ -1,0 +1,106 @@
+/** Middleware around a worker's handler. */
+
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import {
+  type Job,
+  type Middleware,
+  Reject,
+  type Schema,
+  type WorkerOptions,
+} from "../src/index.js";
+import { startBroker } from "../src/testing.js";
+import { Deferred } from "../src/time.js";
+
+const broker = await startBroker();
+after(() => broker.stop());
+
+const app = await broker.connect({ logger: { info() {}, warn() {} } });
+const limit = { timeout: 30_000 };
+const passes: Middleware = async (_, next) => {
+  await next();
+};
+
+function fail(): never {
+  throw new Error("broken");
+}
+
+/** Returns the error with which a job fails. */
+async function failure(name: string, handler: () => unknown, middleware: Middleware[]) {
+  const failed = new Deferred<Error>();
+  await app.publish(`queue:${name}`, "");
+  const options = { middleware, onError: failed.resolve };
+  const worker = await app.startWorker(`queue:${name}`, handler, options);
+  return failed.promise.finally(() => worker.stop());
+}
+
+test("the first middleware is outermost, and each can skip or forgive", limit, async () => {
+  const steps: string[] = [];
+  const last = new Deferred();
+  const step = (name: string): Middleware<string> => {
+    return async ({ data }, next) => {
+      steps.push(name);
+      if (data !== `skip ${name}`) await next().catch(() => steps.push("caught"));
+      steps.push(`/${name}`);
+    };
+  };
+  for (const data of ["skip b", "job"]) await app.publish("queue:order", data);
+  const handler = ({ data }: Job<string>) => {
+    steps.push(data);
+    last.resolve();
+    fail();
+  };
+  const middleware = [step("a"), step("b")];
+  const worker = await app.startWorker("queue:order", handler, { middleware });
+  await last.promise;
+  await worker.stop();
+  assert.equal(steps.join(" "), "a b /b /a a b job caught /b /a");
+  const { ready, delayed, unacked } = await app.stats("queue:order");
+  assert.equal(ready + delayed + unacked, 0);
+});
+
+test("middleware can replace the handler's error", limit, async () => {
+  await app.declare("queue:replaced", { maxAttempts: 9 });
+  const rejects: Middleware = (_, next) =>
+    next().catch((error: Error) => Promise.reject(new Reject(`very ${error.message}`)));
+  assert.equal((await failure("replaced", fail, [rejects])).message, "very broken");
+  const dead = new Deferred();
+  await app.startWorker("queue:replaced/dead", () => dead.resolve());
+  await dead.promise;
+});
+
+test("a missing await or a generator does not ack a job", limit, async () => {
+  const forgets: Middleware = async (_, next) => {
+    void next();
+    await new Promise(setImmediate);
+  };
+  const later = () => new Promise((resolve) => setTimeout(resolve, 20)).then(fail);
+  function* lazy() {
+    yield;
+  }
+  assert.equal((await failure("early", fail, [forgets])).message, "broken");
+  assert.equal((await failure("late", later, [forgets])).message, "broken");
+  assert.match((await failure("lazy", () => lazy(), [passes])).message, /generator/);
+  for (const middleware of [passes, [undefined], [lazy]] as Middleware[][]) {
+    await assert.rejects(app.startWorker("queue:lazy", fail, { middleware }), /middleware/);
+  }
+});
+
+test("middleware receives validated data, and leaves its type alone", limit, async () => {
+  const [seen, handled] = [new Deferred<number>(), new Deferred<number>()];
+  const schema: Schema<number> = {
+    "~standard": { validate: (text) => ({ value: Number(text) }) },
+  };
+  await app.publish("queue:typed", "7");
+  await app.startWorker("queue:typed", ({ data }) => handled.resolve(data), {
+    schema,
+    middleware: [passes, ({ data }, next) => next().then(() => seen.resolve(data))],
+  });
+  assert.deepEqual(await Promise.all([seen.promise, handled.promise]), [7, 7]);
+});
+
+/** These assignments must compile. */
+export const widen = (options: WorkerOptions<number>): WorkerOptions => options;
+export const toOptions = <T>(own: Middleware<T>): WorkerOptions<T> => ({
+  middleware: [passes, own],
+});
