@@ -63,6 +63,8 @@ type workSettings struct {
 	concurrency, buffer          int
 	lease, handlerTimeout, grace time.Duration
 	subscriber, key              string
+	// middleware has elements of the type Middleware[T], because a WorkOption is not generic.
+	middleware []any
 }
 
 // Concurrency sets the number of handlers that run at a time. The default is 1.
@@ -130,6 +132,9 @@ func Work[T any](
 ) error {
 	s, err := newWorkSettings(options)
 	if err != nil {
+		return err
+	}
+	if handle, err = compose(s.middleware, handle); err != nil {
 		return err
 	}
 	source, err := parseDestination(from, s.key)

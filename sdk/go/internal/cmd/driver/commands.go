@@ -225,6 +225,9 @@ func (d *driver) work(ctx context.Context, c *command) error {
 	if c.Grace != nil {
 		options = append(options, courant.Grace(c.Grace.duration()))
 	}
+	for _, l := range c.Middleware {
+		options = append(options, courant.Use(l.wrap))
+	}
 	handle := func(ctx context.Context, m *courant.Message[any]) error {
 		emit(object{"event": "started", "message": received(m)})
 		var a action
@@ -234,6 +237,21 @@ func (d *driver) work(ctx context.Context, c *command) error {
 		return a.perform(ctx, d.client, m)
 	}
 	return courant.Work(ctx, d.client, c.From, handle, options...)
+}
+
+type layer struct {
+	Name   string
+	SkipOn string `json:"skip_on"`
+}
+
+func (l layer) wrap(ctx context.Context, m *courant.Message[any], next courant.Handler[any]) error {
+	if l.SkipOn != "" && l.SkipOn == string(m.Payload) {
+		return nil
+	}
+	if err := next(ctx, m); err != nil {
+		return courant.Reject(fmt.Errorf("%s: %w", l.Name, err))
+	}
+	return nil
 }
 
 type action struct {

@@ -42,6 +42,7 @@ type command struct {
 	Lease                  millis  `json:"lease_ms"`
 	Grace                  *millis `json:"grace_ms"`
 	Actions                []action
+	Middleware             []layer
 	Settings               struct {
 		MaxAttempts int64  `json:"max_attempts"`
 		MaxLength   int64  `json:"max_length"`
