@@ -131,6 +131,9 @@ final class Client
      * @param float $grace How long a shutdown waits before it cancels and kills the handlers.
      * @param ?string $subscriber The name of the durable subscriber, which is created if necessary.
      * @param ?callable(): void $onFork Runs in each new child. Open database connections here.
+     * @param list<callable(Message, \Closure(Message): mixed): mixed> $middleware Functions that
+     *     wrap the handler in the child. The first is the outermost. Each calls its second argument
+     *     to run the rest of the chain.
      * @throws ConfigException|BrokerException If retrying cannot help, as for a missing queue.
      */
     public function work(
@@ -143,9 +146,11 @@ final class Client
         float $grace = 25,
         ?string $subscriber = null,
         ?callable $onFork = null,
+        array $middleware = [],
     ): void {
         $onFork = $onFork === null ? null : $onFork(...);
-        $settings = new Settings($handler(...), $concurrency, $buffer, $lease, $timeout, $onFork);
+        $options = [$concurrency, $buffer, $lease, $timeout, $onFork, $middleware];
+        $settings = new Settings($handler(...), ...$options);
         (new Supervisor($this->session))->run((array) $from, $subscriber, $settings, $grace);
     }
 
@@ -156,14 +161,16 @@ final class Client
      * and cron jobs, and needs no extensions.
      *
      * @param callable(Message): mixed $handler
+     * @param list<callable(Message, \Closure(Message): mixed): mixed> $middleware
      */
     public function drain(
         string $from,
         callable $handler,
         float $lease = 300,
         ?string $subscriber = null,
+        array $middleware = [],
     ): int {
-        $settings = new Settings($handler(...), lease: $lease);
+        $settings = new Settings($handler(...), lease: $lease, middleware: $middleware);
         return (new Supervisor($this->session))->drain($from, $subscriber, $settings);
     }
 

@@ -17,7 +17,10 @@ final class CompatibilityTest extends TestCase
         $keys = '/\?string (\$(dedup|ordering) =)/';
         $widened = preg_replace($keys, 'string|int|null $1', $released);
         // It can also gain an optional last parameter.
-        $added = '/, \?(Closure \$tokenSource|Throwable \$previous) = NULL\)/';
+        $added = [
+            '/, \?(Closure \$tokenSource|Throwable \$previous) = NULL\)/',
+            '/, array \$middleware = [^$]*\)/',
+        ];
         $current = [...PublicApi::lines(), ...preg_replace($added, ')', PublicApi::lines())];
         self::assertSame([], array_diff($widened, $current));
     }

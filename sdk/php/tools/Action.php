@@ -10,7 +10,7 @@ use Courant\Message;
 use Courant\Reject;
 use Courant\Snooze;
 
-/** What a scenario's handler does with a message. */
+/** What a scenario's handler and middleware do with a message. */
 final class Action
 {
     /** @param array<string, mixed> $action */
@@ -37,6 +37,21 @@ final class Action
             isset($action['reject']) => throw new Reject($action['reject']),
             isset($action['snooze_ms']) => throw new Snooze($action['snooze_ms'] / 1000),
             default => null,
+        };
+    }
+
+    /** @param array<string, string> $layer */
+    public static function middleware(array $layer): \Closure
+    {
+        return static function (Message $message, \Closure $next) use ($layer): void {
+            if (($layer['skip_on'] ?? null) === $message->payload) {
+                return;
+            }
+            try {
+                $next($message);
+            } catch (\Exception $error) {
+                throw new Reject("{$layer['name']}: {$error->getMessage()}");
+            }
         };
     }
 }

@@ -166,6 +166,7 @@ final class Driver
             'lease' => Fields::seconds($command, 'lease_ms'),
             'timeout' => Fields::seconds($command, 'timeout_ms'),
             'grace' => Fields::seconds($command, 'grace_ms'),
+            'middleware' => array_map(Action::middleware(...), $command['middleware'] ?? []),
         ]));
     }
 

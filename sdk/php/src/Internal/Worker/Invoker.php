@@ -41,7 +41,7 @@ final class Invoker
                 ? array_intersect_key($headers, ['traceparent' => 0, 'tracestate' => 0])
                 : [];
             $endSpan = $session->options->tracer?->startHandler($received->queue, $message);
-            $call = static fn () => self::checkResult($handler($message));
+            $call = static fn () => $handler($message);
             $failure = Publishers::flushAfter($session, $call, $flushWait);
             return $failure === null ? new Verdict('ack') : throw $failure;
         } catch (Snooze $error) {
@@ -54,15 +54,6 @@ final class Invoker
         } finally {
             Session::$trace = $outer;
             $endSpan?->__invoke($error);
-        }
-    }
-
-    private static function checkResult(mixed $result): void
-    {
-        if ($result instanceof \Generator) {
-            throw new \TypeError(
-                'the handler returned a generator, which did not run: iterate it in the handler',
-            );
         }
     }
 

@@ -13,13 +13,18 @@ use Courant\Exception\ConfigException;
  */
 final class Settings
 {
+    /** The handler inside its middleware. */
+    public readonly \Closure $handler;
+
+    /** @param array<mixed> $middleware */
     public function __construct(
-        public readonly \Closure $handler,
+        \Closure $handler,
         public readonly int $concurrency = 1,
         public readonly int $buffer = 0,
         public readonly float $lease = 60,
         public readonly float $timeout = INF,
         public readonly ?\Closure $onFork = null,
+        array $middleware = [],
     ) {
         $problem = match (true) {
             // `stream_select` cannot watch more than 1,024 descriptors.
@@ -34,5 +39,6 @@ final class Settings
         if ($problem !== null) {
             throw new ConfigException("invalid worker: $problem");
         }
+        $this->handler = Chain::compose($middleware, $handler);
     }
 }
