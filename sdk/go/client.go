@@ -71,7 +71,7 @@ func (c *Client) connect(ctx context.Context) error {
 	ctx, cancel := c.limit(ctx)
 	defer cancel()
 	first, err := c.link.dialer.dial(ctx, nil)
-	for attempt := 1; isBrief(err) && sleep(ctx, reconnectDelay(attempt)); attempt++ {
+	for attempt := 1; isTransient(err) && sleep(ctx, reconnectDelay(attempt)); attempt++ {
 		var latest error
 		if first, latest = c.link.dialer.dial(ctx, nil); latest == nil || ctx.Err() == nil {
 			err = latest
@@ -85,8 +85,8 @@ func (c *Client) connect(ctx context.Context) error {
 	return nil
 }
 
-// isBrief reports whether the first login is repeated after err.
-func isBrief(err error) bool {
+// isTransient reports whether the first login is repeated after err.
+func isTransient(err error) bool {
 	return errors.Is(err, ErrNoLeader) || errors.Is(err, ErrLoginUnavailable)
 }
 

@@ -58,7 +58,12 @@ final class BrokerException extends \RuntimeException implements CourantExceptio
     /** Whether the broker as a whole cannot take requests now, so that the client waits for it. */
     public function isUnavailable(): bool
     {
-        $numbers = [self::MEMORY_ALARM, self::TOO_MANY_REQUESTS, self::DISK_FULL, self::NO_LEADER];
-        return in_array($this->number, [self::LOGIN_UNAVAILABLE, ...$numbers], true);
+        return in_array($this->number, [
+            self::LOGIN_UNAVAILABLE,
+            self::MEMORY_ALARM,
+            self::TOO_MANY_REQUESTS,
+            self::DISK_FULL,
+            self::NO_LEADER,
+        ], true);
     }
 }

@@ -21,7 +21,7 @@ export interface LinkListener {
 }
 
 /** The first login is repeated after `login-unavailable`, `no-leader` and `leader-changed`. */
-const BRIEF_ERRORS = [310, 704, 705];
+const TRANSIENT_ERRORS = [310, 704, 705];
 /** A connection that lasted this long resets the reconnect delay. */
 const STABLE_MS = 5000;
 const PATIENCE_MS = 10_000;
@@ -64,7 +64,7 @@ export class Link {
     this.#listeners.push(listener);
   }
 
-  /** Makes the first connection. Tries each address once, or longer after a brief error. */
+  /** Makes the first connection. Tries each address once, or longer after a transient error. */
   async connect(): Promise<void> {
     const started = performance.now();
     for (;;) {
@@ -74,9 +74,9 @@ export class Link {
       const rejection = errors.find(isRejection);
       if (rejection) throw rejection;
       const replies = errors.filter((error) => error instanceof BrokerError);
-      const brief = replies.find(({ number }) => BRIEF_ERRORS.includes(number));
-      const patience = Math.max(this.context.wait, brief ? this.context.timeout : 0);
-      if (performance.now() - started >= patience) throw brief ?? replies[0] ?? this.problem;
+      const transient = replies.find(({ number }) => TRANSIENT_ERRORS.includes(number));
+      const patience = Math.max(this.context.wait, transient ? this.context.timeout : 0);
+      if (performance.now() - started >= patience) throw transient ?? replies[0] ?? this.problem;
       await this.#backOff();
     }
   }

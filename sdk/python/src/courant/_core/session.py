@@ -30,7 +30,7 @@ from .wire import Command, Reply
 logger = logging.getLogger("courant")
 
 #: The errors after which the first login is repeated: `login-unavailable` and `no-leader`.
-BRIEF_ERRORS = (310, 704)
+TRANSIENT_ERRORS = (310, 704)
 #: A cluster node without a leader waits 5 s before it answers CONNECT.
 ELECTION_WAIT = 6.0
 #: The longest that acks and queued messages wait for others to share a write.
@@ -439,7 +439,7 @@ class Session:
             return
         replies = [cause for _, cause in self._failures if isinstance(cause, BrokerError)]
         self._failures, self._rounds = [], self._rounds + 1
-        if self._fails_fast and all(reply.number not in BRIEF_ERRORS for reply in replies):
+        if self._fails_fast and all(reply.number not in TRANSIENT_ERRORS for reply in replies):
             self.close(replies[0] if replies else self.error)
             return
         if self._rejection:
