@@ -520,6 +520,7 @@ impl Engine {
         all
     }
 
+    /// Returns the limit `name` from the metadata of a namespace, or `usize::MAX` if it has none.
     pub(crate) fn own_limit(&self, namespace: NamespaceId, name: &str) -> usize {
         let metadata =
             self.durable.namespaces.get(&namespace).and_then(|it| it.state.metadata.as_deref());

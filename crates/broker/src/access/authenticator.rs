@@ -39,7 +39,8 @@ pub(crate) trait Sessions: Send + Sync {
 
 /// Holds the current users and authenticates clients against them. All brokers of a cluster node
 /// share one.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("Authenticator")]
 pub(crate) struct Authenticator {
     directory: RwLock<Directory>,
     /// Set once the stored users have been loaded.
@@ -50,12 +51,6 @@ pub(crate) struct Authenticator {
     brokers: Mutex<Vec<Weak<dyn Sessions>>>,
     /// The time at which a token expires, and its digest, for the tokens that have been used.
     expiries: Mutex<BTreeSet<(u64, [u8; 32])>>,
-}
-
-impl std::fmt::Debug for Authenticator {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Authenticator")
-    }
 }
 
 impl Authenticator {
@@ -169,7 +164,7 @@ impl Authenticator {
         let (directory, digest) = (self.directory(), Digest::of(token.as_bytes()).0);
         let (owner, token) = directory.token(&digest)?;
         let principal = directory.admit(user.unwrap_or(owner), digest)?;
-        token.expires.inspect(|at_ms| self.expect_expiry(*at_ms, digest));
+        token.expires.inspect(|at_ms| self.schedule_expiry(*at_ms, digest));
         Some(principal)
     }
 
@@ -195,7 +190,7 @@ impl Authenticator {
                     "denied a JWT"
                 );
             }
-            self.expect_expiry(jwt.claims.expires_ms, digest);
+            self.schedule_expiry(jwt.claims.expires_ms, digest);
             if !directory.jwt_keys.iter().any(|it| it.ptr_eq(&jwt.claims.key)) {
                 directory.jwt_keys.push(jwt.claims.key.clone());
             }
@@ -204,7 +199,7 @@ impl Authenticator {
         self.directory().admit_jwt(digest).ok_or(Refusal::BadCredentials)
     }
 
-    fn expect_expiry(self: &Arc<Self>, at_ms: u64, digest: [u8; 32]) {
+    fn schedule_expiry(self: &Arc<Self>, at_ms: u64, digest: [u8; 32]) {
         let mut expiries = self.expiries.lock();
         if expiries.is_empty() {
             tokio::spawn(Self::end_expired(Arc::downgrade(self)));

@@ -38,7 +38,7 @@ pub(crate) struct Directory {
     pub(crate) stored: Table,
     /// The version of the stored users and roles. It is `None` until they have been loaded.
     pub(crate) version: Option<u64>,
-    pub(super) verifier: Option<Arc<dyn TokenVerifier>>,
+    pub(crate) verifier: Option<Arc<dyn TokenVerifier>>,
     /// The verified JWTs by digest, until they expire.
     pub(super) jwts: HashMap<[u8; 32], Jwt>,
     /// The keys that have signed them.
@@ -46,8 +46,8 @@ pub(crate) struct Directory {
 }
 
 impl Directory {
-    /// Returns true if local clients need no credentials. That ends for good with the first stored
-    /// user or role.
+    /// Returns true if local clients need no credentials. Once a user or role has been stored, this
+    /// is always false.
     pub(crate) fn is_open(&self) -> bool {
         self.config.is_empty() && self.verifier.is_none() && self.version.is_none_or(|it| it == 0)
     }

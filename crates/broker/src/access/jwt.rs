@@ -1,4 +1,4 @@
-//! The users that an identity provider vouches for.
+//! Users who log in with a JWT.
 
 use super::table::Role;
 use crate::clock::wall_ms;
@@ -12,6 +12,9 @@ use std::sync::Weak;
 pub trait TokenVerifier: Send + Sync {
     /// Returns the claims of a valid token, and logs why an invalid one is denied.
     fn verify<'a>(&'a self, token: &'a str) -> Boxed<'a, Result<Claims, Refusal>>;
+
+    /// Returns true if a token can have this role.
+    fn grants(&self, role: &str) -> bool;
 }
 
 /// The contents of a valid JWT.

@@ -93,9 +93,10 @@ impl Parsed {
         for change in &self.changes {
             match change {
                 Change::User(name, _) => users.iter_mut().for_each(|it| it.extend([name.clone()])),
-                // Only a JWT can name a role before it exists.
-                Change::Role(name, _)
-                    if directory.role(name).is_none() && directory.jwts.is_empty() => {}
+                // A user gets a role after it is stored, and loses it before it is removed.
+                Change::Role(name, new)
+                    if directory.jwts.is_empty()
+                        && (new.is_none() || directory.role(name).is_none()) => {}
                 Change::Role(..) => users = None,
             }
         }

@@ -6,7 +6,7 @@ use courant_engine::access::Pattern;
 use courant_engine::{Grant, Name, Operation, Operations};
 use courant_wire::admin as model;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 /// A user in the form that `docs/internals/storage-format.md` describes.
@@ -116,24 +116,30 @@ pub(crate) struct Table {
     pub(crate) roles: BTreeMap<Arc<str>, Role>,
     /// The user of each token, and its position among that user's tokens.
     pub(super) tokens: HashMap<[u8; 32], (Arc<str>, usize)>,
+    /// Each role with each of its users.
+    pub(crate) members: BTreeSet<(String, Arc<str>)>,
 }
 
 impl Table {
     /// Adds, replaces or removes a user. An unchanged password stays cached.
     pub(super) fn set_user(&mut self, name: &str, user: Option<User>) {
-        let old = self.users.remove(name);
+        let (old, name) = (self.users.remove(name), Arc::<str>::from(name));
+        for role in old.iter().flat_map(|it| &it.record.roles) {
+            self.members.remove(&(role.clone(), Arc::clone(&name)));
+        }
         for digest in old.iter().flat_map(|it| &it.record.tokens).filter_map(TokenRecord::digest) {
             // The token may have moved to a user who was updated first.
-            if self.tokens.get(&digest).is_some_and(|(owner, _)| **owner == *name) {
+            if self.tokens.get(&digest).is_some_and(|(owner, _)| *owner == name) {
                 self.tokens.remove(&digest);
             }
         }
-        let (Some(mut user), name) = (user, Arc::<str>::from(name)) else { return };
+        let Some(mut user) = user else { return };
         if let Some(old) = old.filter(|old| old.record.password_hash == user.record.password_hash) {
             user.password = old.password;
         }
         let digests = user.record.tokens.iter().filter_map(TokenRecord::digest);
         self.tokens.extend(digests.enumerate().map(|(at, it)| (it, (Arc::clone(&name), at))));
+        self.members.extend(user.record.roles.iter().map(|it| (it.clone(), Arc::clone(&name))));
         self.users.insert(name, user);
     }
 

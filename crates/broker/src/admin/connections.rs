@@ -245,7 +245,7 @@ impl Session {
             outbox.close_by_admin();
             outbox.flush();
         }
-        self.reporter.audit_done("close", format!("connection:{id}"));
+        let _ = self.reporter.audit("close", format!("connection:{id}")).end(Ok(()));
         let (administrator, client) = (&self.reporter.party.user, first.client());
         tracing::info!(
             administrator,

@@ -144,7 +144,7 @@ impl Broker {
     }
 
     /// Returns the principal for a schedule or a push subscription. A new leader can run these
-    /// before it knows its users, when it would take itself for a broker without any.
+    /// before it knows its users, and must not treat the broker as open.
     fn principal_of_owner(&self, user: &str) -> Result<Arc<Principal>, Refusal> {
         let (shard, directory) = (&self.inner.shard, self.authenticator().directory());
         if directory.version.is_none() || shard.is_replicated() && shard.users.node.get().is_none()

@@ -122,7 +122,7 @@ async fn fetch(link: &Link, known: Option<u64>) -> Result<Update, Refusal> {
 }
 
 crate::delivery::link::calls! {
-    /// Waits a while for a version other than `known`, and returns [`Update::after`].
+    /// Waits up to [`POLL_TIME`] for a version other than `known`, and returns [`Update::after`].
     async fn users_after_at(session, known: Option<u64>, key: &str) -> Update {
         let shard = &session.shard;
         let mut changes = shard.users.changes.subscribe();

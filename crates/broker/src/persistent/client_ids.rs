@@ -56,7 +56,7 @@ pub struct ClientIdGuard {
     _turn: OwnedMutexGuard<()>,
 }
 
-// Earlier releases had these through the standard mutex.
+// These traits are part of the released API, and the mutex of `parking_lot` lacks them.
 impl std::panic::UnwindSafe for ClientIds {}
 impl std::panic::RefUnwindSafe for ClientIds {}
 

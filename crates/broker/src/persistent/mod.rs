@@ -58,7 +58,7 @@ const WRITER: &str = "mqtt";
 /// Opens an unrestricted internal session in a namespace, under a user name.
 type OpenSession = dyn Fn(&str, &str) -> Result<EmbeddedSession, Refusal> + Send + Sync;
 
-/// What the MQTT state of all namespaces has in common.
+/// The MQTT state that all namespaces share.
 struct Common {
     open_session: Box<OpenSession>,
     limits: OnceLock<SessionLimits>,

@@ -24,7 +24,7 @@ pub(crate) struct Users {
     /// Notified after a record has changed stored users or roles.
     pub(crate) changes: watch::Sender<()>,
     /// Held from reading a stored user or role until its change has been applied.
-    pub(crate) writing: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) writing: tokio::sync::Mutex<()>,
 }
 
 impl Shard {

@@ -295,11 +295,6 @@ impl Reporter {
         audit
     }
 
-    /// Writes the audit entry of a change that has succeeded.
-    pub(crate) fn audit_done(&self, action: &'static str, object: String) {
-        let _ = self.audit(action, object).end(Ok(()));
-    }
-
     pub(crate) fn count(&self, denial: &Denial, count: u64) {
         let loss =
             Loss::Denied { protocol: self.party.protocol, permission: denial.operation.as_str() };

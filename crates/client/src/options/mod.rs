@@ -316,7 +316,7 @@ impl Options {
     /// Returns the JSON object for the CONNECT frame. `is_legacy` omits the fields that a broker
     /// without the feature list rejects.
     pub(crate) async fn json(&self, is_legacy: bool) -> io::Result<Vec<u8>> {
-        // The client reports an error of this kind, unlike one of the network.
+        // Unlike a network error, an error of this kind is reported to the caller.
         let failed = |error| {
             io::Error::new(io::ErrorKind::InvalidData, format!("the token source failed: {error}"))
         };

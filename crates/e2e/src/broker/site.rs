@@ -114,10 +114,15 @@ impl Site {
     pub fn reload(&self, configuration: &str) {
         let reloads = || self.server().stderr().matches("configuration: reloaded").count();
         let before = reloads();
+        self.reload_without_waiting(configuration);
+        until("the configuration is reloaded", || reloads() > before);
+    }
+
+    /// Replaces the configuration, and sends SIGHUP.
+    pub fn reload_without_waiting(&self, configuration: &str) {
         let text = format!("{configuration}\n{}", user(ADMIN, &all_on("'#'")));
         std::fs::write(self.directory.path().join("courant.toml"), text).expect("a file");
         self.server().signal(Signal::HUP).expect("a signal");
-        until("the configuration is reloaded", || reloads() > before);
     }
 
     /// Returns the addresses of the native, AMQP, MQTT and HTTP listeners.

@@ -126,7 +126,7 @@ impl Principal {
     }
 
     /// If the user has logged in with a JSON Web Token, returns a copy that outlasts the token.
-    pub fn beyond_jwt(&self) -> Option<Self> {
+    pub fn without_jwt_expiry(&self) -> Option<Self> {
         self.has_jwt().then(|| Self { origin: Origin::Jwt(None), ..self.clone() })
     }
 

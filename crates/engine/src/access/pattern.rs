@@ -122,6 +122,12 @@ impl Pattern {
         self.segments.iter().any(|segment| segment.contains("%u") || segment.contains("%c"))
     }
 
+    /// Returns the text of a filled pattern. Returns `None` if that text would match more, because a
+    /// substituted value has a wildcard, `%u` or `%c`.
+    pub fn exact_text(&self) -> Option<String> {
+        Some(self.to_string()).filter(|it| !self.has_blank() && Self::new(it).as_ref() == Ok(self))
+    }
+
     /// Substitutes `%u` and `%c`. Each value stays within one segment, whatever it contains.
     /// Returns `None` if a value cannot be used that way, in which case nothing matches.
     pub(super) fn fill(&self, user: &str, client_id: &str) -> Option<Self> {

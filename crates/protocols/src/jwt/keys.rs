@@ -59,7 +59,7 @@ pub(super) struct Issuer {
 }
 
 /// Parses a URL that is safe to fetch keys from.
-fn secure(text: &str) -> Result<Url, String> {
+fn secure_url(text: &str) -> Result<Url, String> {
     let is_local = |url: &Url| {
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         host == "localhost" || host.parse().is_ok_and(|it: std::net::IpAddr| it.is_loopback())
@@ -82,7 +82,7 @@ impl Issuer {
             (Some(file), _) => {
                 drop(read(file.as_ref()).map_err(|it| format!("cannot read {file}: {it}"))?);
             }
-            (None, url) => drop(secure(url.as_ref().unwrap_or(&options.issuer))?),
+            (None, url) => drop(secure_url(url.as_ref().unwrap_or(&options.issuer))?),
         }
         if options.roles_claim.as_ref().is_some_and(|it| !it.starts_with('/')) {
             return Err("roles_claim must be a JSON pointer, such as /realm_access/roles".into());
@@ -192,7 +192,7 @@ impl Issuer {
             HttpsConnectorBuilder::new().with_tls_config((**self.trust.config().await?).clone());
         let connector = tls.https_or_http().enable_http1().build();
         let client = Client::builder(TokioExecutor::new()).build::<_, Empty<Bytes>>(connector);
-        let response = client.get(secure(url)?.as_str().parse()?).await?;
+        let response = client.get(secure_url(url)?.as_str().parse()?).await?;
         if !response.status().is_success() {
             return Err(format!("{url:?} returned {}", response.status()).into());
         }
@@ -204,7 +204,7 @@ impl Issuer {
     pub(super) fn origins(&self) -> String {
         let urls = [self.options.issuer.clone(), self.current.lock().0.token_endpoint.clone()];
         let origins =
-            urls.iter().filter_map(|it| Some(secure(it).ok()?.origin().ascii_serialization()));
+            urls.iter().filter_map(|it| Some(secure_url(it).ok()?.origin().ascii_serialization()));
         origins
             .filter(|it| !it.contains([';', ',', '\'']))
             .flat_map(|it| [" ".to_owned(), it])

@@ -140,6 +140,10 @@ impl TokenVerifier for Issuers {
             })
         })
     }
+
+    fn grants(&self, role: &str) -> bool {
+        self.all.iter().flat_map(|it| it.options.roles.values().flatten()).any(|it| it == role)
+    }
 }
 
 /// Returns the providers that the dashboard can log in with, and the origins that it must reach.

@@ -70,7 +70,7 @@ impl Default for MqttOptions {
 struct MqttDoor {
     door: Arc<Door>,
     state: Arc<Persistent>,
-    /// The one for `/` accepts all connections, and knows those of the other namespaces.
+    /// The adapters of the other namespaces, if this is that of `/`, which accepts all connections.
     others: Mutex<HashMap<String, Weak<Self>>>,
     /// Limits how many wills are published at a time, because a network failure causes very many.
     will_turns: tokio::sync::Semaphore,
@@ -100,7 +100,7 @@ impl MqttDoor {
         Arc::new(Self { door, state, others, will_turns, sys, last_id, is_sharded })
     }
 
-    /// Returns the one for any namespace, given the one for `/`.
+    /// Returns the adapter of a namespace. `self` must be that of `/`.
     fn of(self: &Arc<Self>, namespace: &str) -> Arc<Self> {
         let mut others = self.others.lock();
         let known = others.get(namespace).and_then(Weak::upgrade);

@@ -102,7 +102,8 @@ impl Will {
         // A token that expires or is removed is an ordinary way to lose a connection.
         let started = principal.map(|it| match start(it) {
             Err(Refusal::AccessRevoked) => {
-                let user = it.beyond_jwt().map(Arc::new).or_else(|| broker.principal(&it.name));
+                let user =
+                    it.without_jwt_expiry().map(Arc::new).or_else(|| broker.principal(&it.name));
                 start(&user.ok_or(Refusal::AccessRevoked)?)
             }
             started => started,

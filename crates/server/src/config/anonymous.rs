@@ -1,6 +1,5 @@
 //! The options that admit clients without credentials.
 
-use courant::AccessOptions;
 use courant::access::{Anonymous, ListenerKind, Networks};
 
 /// The anonymous user of one listener. An empty name turns it off.
@@ -58,9 +57,9 @@ impl AnonymousUsers {
     }
 
     /// Returns the first invalid key, with the reason.
-    pub(super) fn conflict(&self, access: &AccessOptions) -> Option<(&'static str, &'static str)> {
+    pub(super) fn conflict(&self, is_open: bool) -> Option<(&'static str, &'static str)> {
         self.enabled().find_map(|(it, _, [user, networks])| {
-            if access.users.is_empty() {
+            if is_open {
                 return Some((user, "must name a user, but the configuration defines none"));
             }
             let reason = "must list the IP addresses or networks to admit, such as 10.0.0.0/8";

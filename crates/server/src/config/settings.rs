@@ -455,7 +455,7 @@ impl Settings {
             _ if self.tls_client_certificate_required && self.tls_client_authorities.is_none() => {
                 Some(("tls.client_certificate_required", "requires tls.client_ca_file"))
             }
-            _ => self.anonymous.conflict(&self.access),
+            _ => self.anonymous.conflict(self.is_open()),
         }
     }
 }

@@ -87,7 +87,7 @@ impl Settings {
     fn check_user(&self, key: &str, user: Option<&str>) -> Result<(), Fault> {
         let users = &self.access.users;
         match user {
-            None if users.is_empty() => Ok(()),
+            None if self.is_open() => Ok(()),
             None => Err(Fault::invalid(
                 key,
                 "must name the user whose permissions apply, because the broker has users",

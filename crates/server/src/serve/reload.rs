@@ -9,9 +9,9 @@
 //!
 //! The TLS files are also reloaded without a signal when their content changes.
 
-use courant::AccessOptions;
 use courant::access::Revoked;
 use courant::audit::Entry;
+use courant::{AccessOptions, RoleOptions};
 use courant_protocols::Certificate;
 
 use crate::config::{Change, Config, Fault, Faults, OPTIONS, Row, Sources};
@@ -160,17 +160,19 @@ impl Reload {
 /// Returns the reason why `new` looks like a partly written file.
 fn lost(in_force: &Config, new: &Config) -> Option<&'static str> {
     let has_users = |config: &Config| !config.settings.access.users.is_empty();
-    let is_own_role = |name: &String| {
-        !in_force.built_in_roles.contains(name)
-            && in_force.settings.access.roles.iter().any(|role| role.name == *name)
+    let defines = |config: &Config, name: &String| {
+        !config.built_in_roles.contains(name)
+            && config.settings.access.roles.iter().any(|role| role.name == *name)
     };
+    // A stored user or a JWT can have such a role, even if no configured user does.
+    let is_gone = |it: &RoleOptions| defines(in_force, &it.name) && !defines(new, &it.name);
     if new.is_file_blank && !in_force.is_file_blank {
         Some("the file is empty")
     } else if has_users(in_force) && !has_users(new)
         || new.settings.is_open() && !in_force.settings.is_open()
     {
         Some("no users are left")
-    } else if new.built_in_roles.iter().any(is_own_role) {
+    } else if RoleOptions::built_in().iter().any(is_gone) {
         Some("its own admin or monitor role is gone, so users would get the built-in role instead")
     } else {
         None

@@ -130,9 +130,11 @@ fn unsafe_settings_are_rejected() {
     assert!(explain(&mut broker.client(), "udp").is_err());
     let file = broker.folder().join("udp.toml");
     let sensor = user("sensor", "");
+    let provider = "[[jwt]]\nissuer = 'http://127.0.0.1:1'\naudience = 'courant'\n";
     for (text, part) in [
         ("udp.address = '0.0.0.0:7534'".to_owned(), "a broker without users can use only loopback"),
         (format!("{LISTENER}{sensor}"), "udp.user: must name the user"),
+        (format!("{LISTENER}{provider}"), "udp.user: must name the user"),
         (format!("{LISTENER}udp.user = 'nobody'\n{sensor}"), "there is no user \"nobody\""),
         (format!("{LISTENER}udp.from = ['lan']"), "udp.from: \"lan\" is not an IP address"),
     ] {

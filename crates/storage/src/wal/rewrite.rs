@@ -29,7 +29,7 @@ use crate::wal::writer::SealReason;
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
 /// Writes what is needed of some neighbours into one new segment, which stands for all of their
-/// ids. No manifest lists it yet. On an error nothing of it is left.
+/// ids. No manifest lists it yet. On an error, its file is removed.
 pub(crate) fn rewrite(
     directory: &Directory,
     parts: &[&Part],

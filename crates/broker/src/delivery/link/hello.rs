@@ -44,7 +44,7 @@ pub(crate) enum Permissions {
     All,
     /// The process has given the session these namespaces, patterns and operations.
     Granted(Grants),
-    /// A JWT has given them. An earlier release cannot decode this, and so denies the link.
+    /// The grants come from a JWT. An earlier release cannot decode this, and so denies the link.
     Jwt(Grants),
 }
 
@@ -58,15 +58,17 @@ impl Hello {
 
     /// Describes the session of a client.
     pub(crate) fn of(namespace: &str, principal: &Principal, client: &Client) -> Self {
-        let grant = |it: &Grant| (it.namespace.clone(), it.pattern.to_string(), it.operations);
+        let grant =
+            |it: &Grant| Some((it.namespace.clone(), it.pattern.exact_text()?, it.operations));
+        let grants = || principal.grants.iter().filter_map(grant).collect();
         let permissions = match principal.origin {
             Origin::Credential(_) => Permissions::OfUser,
-            Origin::Jwt(_) => Permissions::Jwt(principal.grants.iter().map(grant).collect()),
+            Origin::Jwt(_) => Permissions::Jwt(grants()),
             Origin::Anonymous => Permissions::Anonymous,
             Origin::Process if *principal == Principal::unrestricted(&principal.name) => {
                 Permissions::All
             }
-            Origin::Process => Permissions::Granted(principal.grants.iter().map(grant).collect()),
+            Origin::Process => Permissions::Granted(grants()),
         };
         Self {
             namespace: namespace.to_owned(),

@@ -103,9 +103,11 @@ pub(crate) struct Users {
 /// Requires the inspect permission for everything in all namespaces.
 #[utoipa::path(get, path = "/v1/users", tag = "overview", responses((status = 200, body = Users)))]
 pub(crate) async fn users(caller: Caller) -> Result<Answer<Users>, Problem> {
-    let (session, users) = (caller.session()?, caller.connection.gate.broker.users());
+    let (session, failed) = (caller.session()?, |refusal| Problem::about(refusal, "users"));
+    session.view().and_then(|view| view.allow_everywhere()).map_err(failed)?;
+    let users = caller.connection.gate.broker.users();
     let counts = session.merged_connections(users.iter().map(|it| it.name.clone()).collect()).await;
-    let counts = counts.map_err(|refusal| Problem::about(refusal, "users"))?;
+    let counts = counts.map_err(failed)?;
     let missing_shards = counts.missing_shards();
     let user =
         |(user, sessions): (UserReport, _)| User { name: user.name, roles: user.roles, sessions };

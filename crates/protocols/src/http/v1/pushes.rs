@@ -4,11 +4,11 @@ use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query, Time};
 use crate::http::problem::Problem;
 use crate::http::schema;
-use crate::http::v1::reply::{Page, Reply, run};
+use crate::http::v1::reply::{After, Page, Reply, run};
 use courant_wire::admin::{self as model, Push, PushResponse, Request};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use utoipa::{IntoParams, ToSchema};
+use utoipa::ToSchema;
 
 /// The definition of a push subscription. Omitted fields keep their values. A new subscription
 /// requires `url`, and a new webhook also `from`.
@@ -43,17 +43,6 @@ pub(crate) struct NewPush {
     paused: Option<bool>,
 }
 
-/// The pagination parameters of the list.
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-pub(crate) struct After {
-    /// The `next` value of the previous page.
-    after: Option<String>,
-    /// The maximum number of items on the page. A page has at most 100.
-    #[param(minimum = 1, maximum = 1000, default = 100)]
-    count: Option<usize>,
-}
-
 fn set_paused(name: String, is_paused: bool) -> Request {
     let mut new = model::NewPush::new(name);
     new.paused = Some(is_paused);
@@ -61,6 +50,8 @@ fn set_paused(name: String, is_paused: bool) -> Request {
 }
 
 /// List push subscriptions
+///
+/// A page has at most 100.
 #[utoipa::path(
     get, path = "/v1/pushes", tag = "pushes", params(After),
     responses((status = 200, body = Page<Push>))

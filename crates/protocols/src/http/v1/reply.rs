@@ -17,6 +17,17 @@ use utoipa::{IntoParams, ToSchema};
 
 pub(crate) type Reply = Result<Response, Problem>;
 
+/// The pagination parameters of a list that has no filter.
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct After {
+    /// The `next` value of the previous page.
+    pub(crate) after: Option<String>,
+    /// The maximum number of items on the page.
+    #[param(minimum = 1, maximum = 1000, default = 100)]
+    pub(crate) count: Option<usize>,
+}
+
 /// The pagination parameters of a list.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]

@@ -2,22 +2,8 @@
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query};
-use crate::http::v1::reply::{Page, Reply, run};
+use crate::http::v1::reply::{After, Page, Reply, run};
 use courant_wire::admin::{NewToken, NewUser, Request, Role, Token, User};
-use serde::Deserialize;
-use utoipa::IntoParams;
-
-/// The pagination parameters of the list of roles.
-#[derive(Debug, Deserialize, IntoParams)]
-#[into_params(parameter_in = Query)]
-pub(crate) struct RolePage {
-    /// The `next` value of the previous page.
-    #[param(nullable = false)]
-    after: Option<String>,
-    /// The maximum number of items on the page.
-    #[param(nullable = false, minimum = 1, maximum = 1000, default = 100)]
-    count: Option<usize>,
-}
 
 /// Get a user
 #[utoipa::path(
@@ -81,10 +67,10 @@ pub(crate) async fn delete_token(
 
 /// List roles
 #[utoipa::path(
-    get, path = "/v1/roles", tag = "users", params(RolePage),
+    get, path = "/v1/roles", tag = "users", params(After),
     responses((status = 200, body = Page<Role>))
 )]
-pub(crate) async fn list_roles(caller: Caller, Query(page): Query<RolePage>) -> Reply {
+pub(crate) async fn list_roles(caller: Caller, Query(page): Query<After>) -> Reply {
     run(&caller, Request::ListRoles { after: page.after, count: page.count }).await
 }
 

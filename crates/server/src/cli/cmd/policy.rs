@@ -9,7 +9,7 @@ use courant_wire::text::{DestinationKind, Line};
 use crate::cli::cmd::list::List;
 use crate::cli::cmd::set::value_of;
 use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
-use crate::cli::endpoint::Endpoint;
+use crate::cli::endpoint::{CommonFlags, ListFlags};
 use crate::cli::folder_report::warn;
 use crate::cli::item::Item;
 use crate::cli::session::Session;
@@ -42,20 +42,10 @@ enum Action {
     Set(Set),
     /// List the policies
     #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
-    List(Common),
+    List(ListFlags),
     /// Delete a policy. Its queues return to their own settings
     #[command(visible_alias = "rm", after_help = COMMON_EXIT_CODES)]
     Delete(Named),
-}
-
-#[derive(Debug, Args)]
-struct Common {
-    /// Print JSON
-    #[arg(long)]
-    json: bool,
-
-    #[command(flatten)]
-    endpoint: Endpoint,
 }
 
 #[derive(Debug, Args)]
@@ -68,7 +58,7 @@ struct Named {
     operator: bool,
 
     #[command(flatten)]
-    common: Common,
+    common: CommonFlags,
 }
 
 #[derive(Debug, Args)]
@@ -178,7 +168,9 @@ impl Policies {
                     general.chain(set.settings).map(|(key, value)| (key.to_owned(), value));
                 set.named.change(Some(&options.collect()), "set").await
             }
-            Action::List(Common { json, endpoint }) => List::policies(json, endpoint).run().await,
+            Action::List(ListFlags { json, endpoint }) => {
+                List::policies(json, endpoint).run().await
+            }
             Action::Delete(named) => named.change(None, "deleted").await,
         }
     }

@@ -242,7 +242,7 @@ impl Named {
 impl Next {
     fn run(self) -> anyhow::Result<()> {
         let calendar = Calendar::new(&self.cron, &self.zone).map_err(|why| anyhow!(why))?;
-        let from_ms = self.from.unwrap_or(u64::try_from(clock::now().as_millis())?);
+        let from_ms = self.from.unwrap_or_else(clock::now_ms);
         let times = calendar.upcoming(from_ms, self.count.into());
         if self.json {
             let local: Vec<_> = times.iter().map(|ms| calendar.local(*ms)).collect();

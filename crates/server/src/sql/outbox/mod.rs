@@ -287,10 +287,12 @@ impl Relay {
         STALLED_PAUSE
     }
 
-    /// Returns the current permissions of the outbox's user, or `None` if it does not exist.
+    /// Returns the current permissions of the outbox's user, or `None` if it does not exist. Only a
+    /// broker without users permits an outbox without one.
     fn principal(&self) -> Option<Arc<Principal>> {
         match &self.settings.outbox.user {
             Some(user) => self.broker.principal(user),
+            None if self.broker.has_credentials() => None,
             None => Some(Arc::new(Principal::unrestricted("outbox"))),
         }
     }
@@ -299,8 +301,9 @@ impl Relay {
     fn session(&self) -> Result<(Arc<Principal>, EmbeddedSession), String> {
         let Outbox { name, user, namespace, .. } = &self.settings.outbox;
         let user = user.as_deref().unwrap_or_default();
-        let principal = self.principal().ok_or_else(|| {
-            format!("user {user:?} does not exist. Add the user, or change the outbox's user")
+        let principal = self.principal().ok_or_else(|| match user {
+            "" => "the broker has users, but the outbox has none. Set its user and restart".into(),
+            _ => format!("user {user:?} does not exist. Add the user, or change the outbox's user"),
         })?;
         let client = Client { id: name.as_str().into(), door: "outbox", ..Client::default() };
         match self.broker.internal_session(namespace, &principal, client) {

@@ -1,6 +1,8 @@
 //! No user can raise their own permissions.
 
 use courant_e2e::broker::site::{ADMIN, Site};
+use courant_e2e::mqtt::{Hello, Mqtt};
+use courant_wire::mqtt::Version;
 use serde_json::json;
 
 use super::imports::definitions;
@@ -137,6 +139,7 @@ fn an_owner_lends_only_its_own_permissions() {
     fails(&site, ROOT, &format!("{set} --to own.q --owner none"), "no-such-user");
     done(&site, &format!("{set} --to own.q --owner ann; courant schedule run own.s"));
     assert!(done(&site, "courant schedule ls --json").contains(r#""owner":"ann""#));
+    site.await_log(&[r#"user="root""#, r#"action="delegate" object="user:ann""#]);
     let other = r#"POST /v1/admin {"op":"with_owner","owner":"ann","request":{"op":"stats"}}"#;
     call(site.addresses(), other).is(400);
     let denied = run(&site, ROOT, &format!("{set} --to secret --owner ann"));
@@ -170,4 +173,40 @@ fn a_jwt_owns_nothing_that_outlives_it() {
             assert!(listed.contains(r#""owner":"ann""#), "{listed}");
         }
     }
+}
+
+#[test]
+fn a_wildcard_in_a_name_or_client_id_widens_no_pattern() {
+    let provider = Provider::start();
+    for start in [Site::start, Site::at_follower] {
+        let site = start(&configuration(&provider.entry("")));
+        site.declare("DECLARE queue:user.ann\nDECLARE queue:client.ann");
+        done(&site, "courant role set app --publish 'user.%u' --publish 'client.%c'");
+        let publish = |user, id, queue| {
+            let token = provider.token(&json!({"sub": user, "roles": "app"})).secret;
+            let mut client = Mqtt::raw(site.addresses().mqtt, Version::V5).unwrap();
+            let hello = Hello { id, is_clean: true, will: None, expiry_s: 0 };
+            assert_eq!(client.log_in(&hello, "any", &token).unwrap().0, 0);
+            client.publish_acked((&format!("$queue/{queue}.ann"), "x"), false, &[]).unwrap()
+        };
+        assert_eq!([publish("ann", "a", "user"), publish("bob", "ann", "client")], [0, 0]);
+        for (user, id, queue) in [
+            ("*", "b", "user"),
+            ("#", "c", "user"),
+            ("%c", "ann", "user"),
+            ("bob", "#", "client"),
+            ("bob", "a*", "client"),
+        ] {
+            assert_eq!(publish(user, id, queue), 0x87, "user {user} with client ID {id}");
+        }
+    }
+}
+
+#[test]
+fn a_reload_does_not_replace_a_narrow_role_with_the_built_in_one() {
+    let site = site("[[roles]]\nname = 'monitor'\ninspect = ['own.#']\n");
+    let ann = add_user(site.addresses(), "ann", "monitor");
+    site.reload_without_waiting(&configuration(""));
+    site.await_log(&["its own admin or monitor role is gone"]);
+    ann.call(site.addresses(), "GET /v1/users").is(403);
 }

@@ -44,7 +44,7 @@ fn a_file_can_have_a_bom_crlf_and_empty_lines() {
     let hash = password_hash(PASSWORD);
     let ann = json!({"name": "Änn", "password_hash": hash, "roles": ["member"]});
     write(&site, "users", &format!("\u{feff}{ann}\r\n\r\n  \r\n{}\r\n\r\n", devices(1)));
-    assert!(done(&site, "courant user import users").contains('2'));
+    assert!(done(&site, "courant user import users").contains("imported 2 users"));
     let imported = accounts(at);
     assert_eq!([Login::of("Änn"), Login::token("d0", "t0")].map(|it| it.outcome(at)), ["ok"; 2]);
     done(&site, "courant user import users; : >empty; courant user import empty");
@@ -114,7 +114,8 @@ fn rabbitmq_definitions_store_users_by_cli_and_by_api() {
         assert_eq!(accounts(at), before);
         for _ in 0..2 {
             if is_cli {
-                done(&site, "courant import rabbitmq definitions.json --store");
+                let said = done(&site, "courant import rabbitmq definitions.json --store 2>&1");
+                assert!(said.contains("stored 1 user and 1 role"), "{said}");
             } else {
                 call(at, &format!("POST /api/definitions {document}")).is(204);
             }

@@ -16,7 +16,7 @@ use serde_json::json;
 
 use super::consumers::{Consumers, amqp_consumer, publish};
 use super::provider::{Key, Provider, now};
-use super::{Login, add_user, call, configuration, site};
+use super::{Login, ROOT, add_user, call, configuration, done, fails, site};
 
 /// The lifetime of a token that a test waits for.
 const LIFETIME: Duration = Duration::from_secs(4);
@@ -120,10 +120,12 @@ fn an_invalid_jwt_is_denied_and_the_log_has_the_reason() {
         (provider.token(&json!({"sub": "ann"})), "names a local user"),
     ];
     for (token, reason) in &tokens {
-        let started = Instant::now();
+        let lines = || site.server().stderr().matches(reason).count();
+        let (before, started) = (lines(), Instant::now());
         assert_eq!(token.outcome(at), "bad-credentials", "{reason}");
         assert!(soak_seed().is_none() || started.elapsed() < Duration::from_millis(500));
-        site.await_log(&["denied a JWT", reason]);
+        // Each reason is logged at most once per second.
+        until(reason, || token.outcome(at) == "bad-credentials" && lines() > before);
     }
     for (token, _) in &tokens[2..6] {
         Consumers::assert_denied(at, token);
@@ -266,4 +268,11 @@ fn rabbitmq_scopes_grant_what_they_name_if_they_are_enabled() {
     site.reload(&configuration(&provider.entry("")));
     monitor.call(site.addresses(), "GET /v1/users/root").is(403);
     token.call(site.addresses(), "PUT /v1/queues/own.b {}").is(403);
+}
+
+#[test]
+fn a_role_that_a_provider_grants_cannot_be_removed() {
+    let (_provider, site) = start("");
+    done(&site, "courant role set app; courant role set other; courant role rm other");
+    fails(&site, ROOT, "courant role rm app", "a [[jwt]] entry grants it");
 }

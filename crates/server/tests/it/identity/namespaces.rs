@@ -74,3 +74,19 @@ fn the_limits_of_a_virtual_host_apply_and_survive_its_next_declaration() {
     call(at, r#"PUT /api/vhost-limits/shop/max-connections {"value":-1}"#).is(204);
     connect("second").unwrap();
 }
+
+#[test]
+fn definitions_bring_the_limits_of_their_virtual_hosts() {
+    let site = site("");
+    let at = site.addresses();
+    let closed = serde_json::json!({"max-connections": 0});
+    let of_rabbitmq = serde_json::json!({
+        "vhosts": [{"name": "shop"}],
+        "parameters": [{"component": "vhost-limits", "vhost": "shop", "value": closed}],
+    });
+    call(at, &format!("POST /api/definitions {of_rabbitmq}")).is(204);
+    let exported = call(at, "GET /api/definitions").is(200);
+    call(at, "DELETE /api/vhosts/shop").is(204);
+    call(at, &format!("POST /api/definitions {exported}")).is(204);
+    assert_eq!(call(at, "GET /api/vhost-limits/shop").is(200)[0]["value"], closed);
+}

@@ -115,8 +115,8 @@ impl<'a> Changes<'a> {
             (None, Some(Secret(hash))) => user.password_hash = Some(hash.clone()),
             (Some(Secret(password)), None) if password.is_empty() => user.password_hash = None,
             _ => {
-                let advice = "Use only password_hash, which `courant user hash` prints";
-                return Err(invalid(format!("user {name:?} has a password. {advice}")));
+                let advice = "Use password_hash instead, which `courant user hash` prints";
+                return Err(invalid(format!("cannot import the password of {name:?}. {advice}")));
             }
         }
         if let Some(hashes) = &new.token_hashes {
@@ -211,11 +211,12 @@ impl<'a> Changes<'a> {
         self.check_role(name)?;
         let stored = &self.directory.stored;
         stored.roles.get(name).ok_or_else(|| Refused::about(Refusal::NoSuchRole, name))?;
-        let has_it = |(_, user): &(_, &User)| user.record.roles.iter().any(|it| it == name);
-        if let Some((user, _)) = stored.users.iter().find(has_it) {
-            return Err(conflict(format!(
-                "cannot remove role {name:?}: user {user:?} has it. Take it from its users first"
-            )));
+        let in_use = |cause: &str| Err(conflict(format!("cannot remove role {name:?}: {cause}")));
+        let first = stored.members.range((name.to_owned(), "".into())..).next();
+        if let Some((_, user)) = first.filter(|(role, _)| role == name) {
+            return in_use(&format!("user {user:?} has it. Remove it from its users first"));
+        } else if self.directory.verifier.as_ref().is_some_and(|it| it.grants(name)) {
+            return in_use("a [[jwt]] entry grants it. Remove it from the entry's roles first");
         }
         self.entries.push((format!("{ROLE}{name}").into(), None));
         Ok(())

@@ -79,7 +79,7 @@ async fn change(session: &mut Session, mut request: Request) -> Result<Answer, R
             return Err(Refused::bad_option("specify either password or password_hash, not both"));
         }
     }
-    let _turn = Arc::clone(&shard.users.writing).lock_owned().await;
+    let _turn = shard.users.writing.lock().await;
     // A canceled request may have left a record that is not applied yet.
     session.write_records(|_, _| Ok(Vec::new())).await?;
     shard.load_users();
@@ -121,6 +121,8 @@ pub(super) fn session_of_owner(
     }
     let principal = session.shard.authenticator().directory().principal(owner);
     let principal = principal.ok_or_else(|| Refused::about(Refusal::NoSuchUser, owner))?;
+    // The request's own entry names the owner as its user.
+    session.reporter.audit("delegate", format!("{USER}{owner}")).end(Ok(()))?;
     Ok(session.detached_as(Some(principal.of_client(&session.outbox.client.id)))?)
 }
 

@@ -12,7 +12,7 @@ use super::bindings::{self, Binding};
 use super::fields::Fields;
 use super::listing::Scope;
 use super::policies::{self, OPERATOR_POLICY};
-use super::{Answer, Reply, VERSION, exchanges, queues, translate, users, vhosts};
+use super::{Answer, Reply, VERSION, exchanges, limits, queues, translate, users, vhosts};
 use crate::amqp;
 use crate::http::caller::Caller;
 use crate::http::problem::Problem;
@@ -20,6 +20,8 @@ use crate::http::problem::Problem;
 /// The sections that are imported, in order. Policies come first so that they apply at once.
 const SECTIONS: [&str; 5] = ["parameters", "policies", "exchanges", "queues", "bindings"];
 const ACCESS_SECTIONS: [&str; 3] = ["users", "permissions", "topic_permissions"];
+/// The component of the parameter that holds the limits of a virtual host.
+const VHOST_LIMITS: &str = "vhost-limits";
 
 /// Copies some fields of an object.
 fn pick(object: &Value, keys: &[&str]) -> Value {
@@ -109,18 +111,25 @@ pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fie
         }
     } else {
         for vhost in document.take_list("vhosts")? {
-            vhosts::create(&caller, vhost.required("name")?, &vhost).await?;
+            let (name, metadata) = (vhost.required("name")?, Fields(vhost.object("metadata")?));
+            vhosts::create(&caller, name, &vhost).await?;
+            limits::import(&caller, name, &metadata, amqp::vhost::LIMITS).await?;
         }
     }
     let mut skipped = import_access(&caller, access, only.is_none() && caller.is_admin()).await?;
     for (section, entries) in &sections {
         for (index, entry) in entries.iter().enumerate() {
-            if *section == "parameters" && entry.text("component")? != Some(OPERATOR_POLICY) {
+            let is_applied = |it| it == OPERATOR_POLICY || it == VHOST_LIMITS && caller.is_admin();
+            let component = entry.text("component")?.filter(|_| *section == "parameters");
+            if *section == "parameters" && !component.is_some_and(is_applied) {
                 skipped.push(section);
                 continue;
             }
             let imported = async {
                 let vhost = only.as_deref().map_or_else(|| entry.required("vhost"), Ok)?;
+                if component == Some(VHOST_LIMITS) {
+                    return limits::import(&caller, vhost, entry, "value").await.map(drop);
+                }
                 let kept = current.take().filter(|(name, _)| *name == vhost).map(|(_, it)| it);
                 let session = kept.map_or_else(|| caller.session_in(vhost), Ok)?;
                 import_entry(&mut current.insert((vhost, session)).1, section, entry).await
@@ -132,7 +141,8 @@ pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fie
     Ok(report(&caller, &skipped.join(", ")))
 }
 
-/// Imports users and permissions, if that `is_allowed`. Returns the sections with skipped entries.
+/// Imports users and permissions, if `is_allowed` is true. Returns the sections with skipped
+/// entries.
 async fn import_access(
     caller: &Caller,
     [users, permissions, topics]: [Vec<Fields>; 3],

@@ -35,6 +35,15 @@ pub(super) async fn delete(caller: Caller, Path(limit): Path<(String, String)>) 
     set(&caller, limit, None).await
 }
 
+/// Sets the limits in the field `key` of an entry of a definitions file.
+pub(super) async fn import(caller: &Caller, vhost: &str, entry: &Fields, key: &str) -> Status {
+    let limits = Fields(entry.object(key)?);
+    for limit in limits.0.keys() {
+        set(caller, (vhost.to_owned(), limit.clone()), limits.integer(limit)?).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
 /// Checks that the caller's permissions are not confined to the virtual host that a limit is for.
 pub(super) fn permit(session: &Session) -> Result<(), Problem> {
     let user = session.principal()?;

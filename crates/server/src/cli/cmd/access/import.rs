@@ -1,6 +1,7 @@
 //! Stores many users and roles. The broker checks all of them before the first is stored.
 
 use std::collections::HashMap;
+use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::{Context, bail};
@@ -8,7 +9,7 @@ use courant_wire::admin::{NewUser, REQUEST_BYTES_MAX, Request, Role};
 
 use super::{CommonFlags, open};
 use crate::cli::endpoint::Endpoint;
-use crate::cli::folder_report::{plural, print};
+use crate::cli::folder_report::{plural, print, warn};
 use crate::cli::progress::Progress;
 use crate::encoding;
 
@@ -62,7 +63,14 @@ pub(in crate::cli::cmd) async fn configuration(
     let [roles, users] = ["roles", "users"].map(|key| {
         rest.remove(key).and(lists.remove(key)).unwrap_or(toml::Value::Array(Vec::new()))
     });
-    store(endpoint, &roles.try_into::<Vec<_>>()?, &users.try_into::<Vec<_>>()?).await?;
+    let (roles, users): (Vec<_>, Vec<_>) = (roles.try_into()?, users.try_into()?);
+    store(endpoint, &roles, &users).await?;
+    for user in users.iter().filter(|it| it.roles.iter().flatten().any(|role| role == "admin")) {
+        warn(&format!("user {:?} has the role admin, which can change all users", user.name));
+    }
+    let users = plural(users.len() as u64, "user", "users");
+    let roles = plural(roles.len() as u64, "role", "roles");
+    let _ = writeln!(std::io::stderr(), "stored {users} and {roles}");
     Ok(toml::to_string(&rest)?)
 }
 

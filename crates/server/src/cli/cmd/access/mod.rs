@@ -18,7 +18,7 @@ use crate::cli::table::{Align, Table, terminal_width};
 
 #[derive(Debug, Args)]
 struct Named {
-    /// The name of the user or role
+    /// The name
     name: String,
 
     #[command(flatten)]

@@ -73,7 +73,7 @@ struct Set {
     #[arg(long = "add-role", value_name = "ROLE")]
     add_roles: Vec<String>,
 
-    /// Take a role from the user
+    /// Remove a role from the user
     #[arg(long = "remove-role", value_name = "ROLE")]
     remove_roles: Vec<String>,
 
