@@ -1,6 +1,5 @@
 //! The connection, which adds timeouts, transaction state and error context to a driver.
 
-use std::fmt;
 use std::time::Duration;
 
 use crate::advice::with_advice;
@@ -23,6 +22,8 @@ const POOLER_PROBES: usize = 8;
 ///
 /// Statements are prepared once and cached by their text, except on Turso and behind a PostgreSQL
 /// pooler.
+#[derive(derive_more::Debug)]
+#[debug("Connection {{ url: {url:?}, .. }}")]
 pub struct Connection {
     url: Url,
     timeout: Duration,
@@ -229,11 +230,5 @@ impl Connection {
             return Err(Error::new(ErrorKind::Invalid, "a transaction is already open"));
         }
         Ok(())
-    }
-}
-
-impl fmt::Debug for Connection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Connection").field("url", &self.url).finish_non_exhaustive()
     }
 }

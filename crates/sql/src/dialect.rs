@@ -1,6 +1,6 @@
 //! The supported databases, and the differences in their placeholders and identifiers.
 
-use std::fmt::{self, Write};
+use std::fmt::Write;
 
 use crate::error::{Error, ErrorKind};
 
@@ -8,7 +8,8 @@ use crate::error::{Error, ErrorKind};
 const IDENTIFIER_MAX: usize = 63;
 
 /// A database and its variant of SQL.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display)]
+#[display("{}", self.name())]
 pub enum Dialect {
     /// SQLite, in a local file.
     Sqlite,
@@ -94,12 +95,6 @@ impl Dialect {
         let quote = if self == Self::MySql { '`' } else { '"' };
         let parts: Vec<_> = name.split('.').map(|part| format!("{quote}{part}{quote}")).collect();
         Ok(parts.join("."))
-    }
-}
-
-impl fmt::Display for Dialect {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name())
     }
 }
 

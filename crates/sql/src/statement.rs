@@ -1,11 +1,10 @@
 //! The statements of an atomic batch, and their results.
 
-use std::fmt;
-
 use crate::value::{Row, Value};
 
 /// One statement of a [`Connection::batch`](crate::Connection::batch).
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Statement {{ sql: {sql:?}, .. }}")]
 pub struct Statement {
     pub(crate) sql: String,
     pub(crate) params: Vec<Value>,
@@ -26,12 +25,6 @@ impl Statement {
     /// database's only write lock.
     pub fn guard(sql: impl Into<String>, params: Vec<Value>) -> Self {
         Self { sql: sql.into(), params, is_guard: true }
-    }
-}
-
-impl fmt::Debug for Statement {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Statement").field("sql", &self.sql).finish_non_exhaustive()
     }
 }
 

@@ -10,7 +10,6 @@ mod presence;
 mod schema;
 mod segment;
 
-use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -30,6 +29,8 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(2);
 ///
 /// Its methods block. It has its own runtime and up to five connections, and it can be created,
 /// used and dropped on any thread.
+#[derive(derive_more::Debug)]
+#[debug("SqlTables {{ url: {:?}, .. }}", pool.url())]
 pub struct SqlTables {
     pool: Pool,
     migrate: bool,
@@ -183,12 +184,6 @@ impl Drop for SqlTables {
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }
-    }
-}
-
-impl fmt::Debug for SqlTables {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("SqlTables").field("url", self.pool.url()).finish_non_exhaustive()
     }
 }
 

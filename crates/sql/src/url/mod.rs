@@ -25,7 +25,8 @@ fn invalid(message: impl Into<String>) -> Error {
 /// The location of a database, with its credentials and options.
 ///
 /// `Display` and `Debug` show only the scheme, the user, the host and the database.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
+#[debug("Url({self})")]
 pub struct Url(Arc<Target>);
 
 /// The parts of a URL. It has no `Debug`, because it holds secrets.
@@ -139,11 +140,5 @@ impl fmt::Display for Url {
                 write!(f, "{server}")
             }
         }
-    }
-}
-
-impl fmt::Debug for Url {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Url({self})")
     }
 }
