@@ -4,11 +4,12 @@ use std::fs::OpenOptions;
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
 use rusqlite::types::ValueRef;
 use rusqlite::{ErrorCode, OpenFlags};
 
@@ -79,10 +80,6 @@ impl Sqlite {
         let file = blocking(move || File::open(path, create, wait, &is_wanted)).await?;
         Ok(Self { file: Mutex::new(Some(file)), _waiter: waiter })
     }
-
-    fn file(&mut self) -> &mut Option<File> {
-        self.file.get_mut().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl Driver for Sqlite {
@@ -95,7 +92,7 @@ impl Driver for Sqlite {
             Request::Rollback => Job::Rollback,
         };
         Box::pin(async move {
-            let file = self.file().take().ok_or_else(vanished)?;
+            let file = self.file.get_mut().take().ok_or_else(vanished)?;
             let (file, result) = blocking(move || {
                 let result = file.run(&job);
                 // SQLite continues to write to a deleted file, and those commits are lost.
@@ -103,7 +100,7 @@ impl Driver for Sqlite {
                 Ok((file, result))
             })
             .await?;
-            *self.file() = Some(file);
+            *self.file.get_mut() = Some(file);
             result
         })
     }
@@ -116,7 +113,7 @@ impl Driver for Sqlite {
     }
 
     fn is_closed(&self) -> bool {
-        !self.file.lock().is_ok_and(|file| file.is_some())
+        self.file.lock().is_none()
     }
 }
 
@@ -235,7 +232,7 @@ impl File {
 
 /// Only the owner may read a new file, because it will hold messages and password hashes.
 fn find_or_create(path: &Path, create: bool) -> Result<std::fs::Metadata, Error> {
-    let _creating = CREATING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _creating = CREATING.lock();
     if create && !path.exists() {
         match OpenOptions::new().write(true).create_new(true).mode(0o600).open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {

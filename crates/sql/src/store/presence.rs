@@ -6,8 +6,9 @@
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::error::{Error, ErrorKind};
 
@@ -32,13 +33,9 @@ impl Presence {
         path.into()
     }
 
-    fn held(&self) -> MutexGuard<'_, Option<File>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Takes the shared lock, unless it is already held.
     pub(super) fn enter(&self) -> Result<(), Error> {
-        let mut held = self.held();
+        let mut held = self.held.lock();
         if held.is_some() {
             return Ok(());
         }
@@ -64,7 +61,7 @@ impl Presence {
 
     pub(super) fn leave(&self) {
         // A child process that is just starting may share the descriptor, so closing is not enough.
-        if let Some(file) = self.held().take() {
+        if let Some(file) = self.held.lock().take() {
             let _ = file.unlock();
         }
     }
