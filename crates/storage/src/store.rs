@@ -133,20 +133,18 @@ pub struct Usage {
 /// Who is told what became of the appends. Called on the log thread, never with a lock of the
 /// store held, so it may call the store, except for [`Store::close`].
 pub trait Listener: Send + Sync {
-    /// Everything up to `up_to` was handed to the operating system, not yet synced.
-    fn written(&self, up_to: Ticket);
+    /// Everything up to the ticket was handed to the operating system, not yet synced.
+    fn written(&self, _up_to: Ticket) {}
 
-    /// `batches` are durable: every batch exactly once, in append order. They are in the cache.
-    fn committed(&self, batches: &[Arc<Batch>], up_to: Ticket);
+    /// The batches are durable: every batch exactly once, in append order. They are in the cache.
+    fn committed(&self, _batches: &[Arc<Batch>], _up_to: Ticket) {}
 
     /// There is room again after an append was refused: bytes in flight fell below half of the
     /// limit, or a full disk has room for messages.
-    fn room(&self);
+    fn room(&self) {}
 
     /// The log waits for space, open files or memory, and goes on when there is some.
-    fn delayed(&self, cause: &Poison) {
-        let _ = cause;
-    }
+    fn delayed(&self, _cause: &Poison) {}
 
     /// A write or a sync failed: nothing more is ever committed by this store.
     fn poisoned(&self, cause: &Poison);

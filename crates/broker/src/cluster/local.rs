@@ -11,8 +11,8 @@ use crate::log::snapshot::fetch;
 use crate::options::Options;
 use courant_storage::limits::{RESERVE_BYTES, RESERVE_BYTES_MIN, UPKEEP_BYTES_MAX};
 use courant_storage::{
-    AppendError, Batch, Disk, LaneId, Listener, OpenBatch, Poison, Purpose, ReadError, Recovered,
-    Store, Ticket, Urgency, Wal, WalOptions,
+    AppendError, Disk, LaneId, Listener, OpenBatch, Poison, Purpose, ReadError, Recovered, Store,
+    Urgency, Wal, WalOptions,
 };
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -41,12 +41,6 @@ pub(super) struct LocalWal {
 struct Failure(OnceLock<Poison>);
 
 impl Listener for Failure {
-    fn written(&self, _: Ticket) {}
-
-    fn committed(&self, _: &[Arc<Batch>], _: Ticket) {}
-
-    fn room(&self) {}
-
     fn delayed(&self, cause: &Poison) {
         tracing::error!(%cause, "writes to the write-ahead log are stalled");
     }

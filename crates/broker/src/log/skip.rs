@@ -11,8 +11,8 @@ use courant_engine::Record;
 use courant_engine::limits::SEQ_BLOCK;
 use courant_engine::partition::first_seq;
 use courant_storage::{
-    Batch, FrameMeta, LaneId, Listener, OpenBatch, Poison, Purpose, Recovered, Seq, Store, Ticket,
-    Urgency, Wal, WalOptions,
+    FrameMeta, LaneId, Listener, OpenBatch, Poison, Purpose, Recovered, Seq, Store, Urgency, Wal,
+    WalOptions,
 };
 use std::io;
 use std::ops::Range;
@@ -47,12 +47,6 @@ impl Failure {
 }
 
 impl Listener for Failure {
-    fn written(&self, _: Ticket) {}
-
-    fn committed(&self, _: &[Arc<Batch>], _: Ticket) {}
-
-    fn room(&self) {}
-
     fn delayed(&self, cause: &Poison) {
         self.poisoned(cause);
     }

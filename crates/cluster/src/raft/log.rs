@@ -88,13 +88,9 @@ impl Flushes {
 }
 
 impl Listener for Flushes {
-    fn written(&self, _: Ticket) {}
-
     fn committed(&self, _: &[Arc<Batch>], up_to: Ticket) {
         self.update(|waiting| waiting.committed = up_to);
     }
-
-    fn room(&self) {}
 
     fn delayed(&self, cause: &Poison) {
         tracing::error!(%cause, "writes to the Raft log are stalled");
