@@ -213,10 +213,6 @@ impl Serve for StreamListener {
         &self.port
     }
 
-    fn broker(&self) -> Option<&Broker> {
-        None
-    }
-
     fn serve(self: Arc<Self>, stream: Stream, source: IpAddr, counted: CountedConnection) -> Work {
         let adapter = match &self.home {
             Some((home, adapter)) => home.is_connected().then(|| Arc::clone(adapter)),

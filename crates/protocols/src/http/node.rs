@@ -151,10 +151,6 @@ impl Serve for NodeListener {
         &self.port
     }
 
-    fn broker(&self) -> Option<&Broker> {
-        None
-    }
-
     fn serve(self: Arc<Self>, stream: Stream, source: IpAddr, counted: CountedConnection) -> Work {
         let Stream::Tcp(stream) = stream else { return Box::pin(async {}) };
         Box::pin(async move {

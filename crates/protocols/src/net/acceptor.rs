@@ -160,7 +160,9 @@ pub(crate) trait Serve: Send + Sync + 'static {
     fn port(&self) -> &Port;
 
     /// Returns the broker, unless it changes with the leader of a cluster.
-    fn broker(&self) -> Option<&Broker>;
+    fn broker(&self) -> Option<&Broker> {
+        None
+    }
 
     /// Serves a connection until it ends.
     fn serve(self: Arc<Self>, stream: Stream, source: IpAddr, counted: CountedConnection) -> Work;
