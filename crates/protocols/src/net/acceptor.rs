@@ -172,15 +172,11 @@ pub(crate) trait Serve: Send + Sync + 'static {
 }
 
 /// A door that accepts connections.
+#[derive(derive_more::Debug)]
 pub struct Listening {
+    #[debug(skip)]
     door: Arc<dyn Serve>,
     address: SocketAddr,
-}
-
-impl std::fmt::Debug for Listening {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Listening").field("address", &self.address).finish_non_exhaustive()
-    }
 }
 
 impl Listening {

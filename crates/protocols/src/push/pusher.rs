@@ -57,16 +57,12 @@ impl PushOptions {
 }
 
 /// Runs the push subscriptions of a broker. Dropping it cancels their requests.
+#[derive(derive_more::Debug)]
+#[debug("Pusher {{ .. }}")]
 pub struct Pusher {
     shared: Arc<Shared>,
     stop: oneshot::Sender<Duration>,
     supervisor: JoinHandle<()>,
-}
-
-impl std::fmt::Debug for Pusher {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Pusher").finish_non_exhaustive()
-    }
 }
 
 impl Pusher {
