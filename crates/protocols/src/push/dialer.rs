@@ -46,6 +46,7 @@ impl Resolver for System {
 }
 
 /// Connects to targets under one version of the allowlist.
+#[derive(Clone)]
 pub(super) struct Dialer {
     pub(super) allow: Allowlist,
     /// The addresses of the broker's listeners.

@@ -98,9 +98,7 @@ impl Pusher {
     /// options.
     pub fn begin(&self, own_addresses: &[SocketAddr]) {
         self.shared.settings.send_modify(|settings| {
-            let Dialer { allow, own, trust } = &*settings.dialer;
-            let (allow, own) = (allow.clone(), [own.as_slice(), own_addresses].concat());
-            settings.dialer = Arc::new(Dialer { allow, own, trust: Arc::clone(trust) });
+            Arc::make_mut(&mut settings.dialer).own.extend_from_slice(own_addresses);
         });
         self.shared.has_begun.send_replace(true);
     }
@@ -115,11 +113,9 @@ impl Pusher {
     /// permit, and dial-back connections that it does not permit are closed.
     pub fn set_allowlist(&self, allow: Allowlist) {
         self.shared.settings.send_if_modified(|settings| {
-            let old = Arc::clone(&settings.dialer);
-            let is_new = old.allow != allow;
+            let is_new = settings.dialer.allow != allow;
             if is_new {
-                let (own, trust) = (old.own.clone(), Arc::clone(&old.trust));
-                settings.dialer = Arc::new(Dialer { allow, own, trust });
+                Arc::make_mut(&mut settings.dialer).allow = allow;
             }
             is_new
         });
