@@ -26,20 +26,15 @@ pub(super) const OPERATOR_POLICY: &str = "operator_policy";
 struct IsOperator(bool);
 
 pub(super) fn routes() -> Router {
+    let policy = get(erased!(show)).put(erased!(declare)).delete(erased!(delete));
     let ordinary = Router::new()
         .route("/api/policies", get(erased!(list)))
         .route("/api/policies/{vhost}", get(erased!(list)))
-        .route(
-            "/api/policies/{vhost}/{policy}",
-            get(erased!(show)).put(erased!(declare)).delete(erased!(delete)),
-        );
+        .route("/api/policies/{vhost}/{policy}", policy.clone());
     let operator = Router::new()
         .route("/api/operator-policies", get(erased!(list)))
         .route("/api/operator-policies/{vhost}", get(erased!(list)))
-        .route(
-            "/api/operator-policies/{vhost}/{policy}",
-            get(erased!(show)).put(erased!(declare)).delete(erased!(delete)),
-        );
+        .route("/api/operator-policies/{vhost}/{policy}", policy);
     ordinary.layer(Extension(IsOperator(false))).merge(operator.layer(Extension(IsOperator(true))))
 }
 
