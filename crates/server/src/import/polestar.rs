@@ -136,18 +136,12 @@ pub(crate) fn import(path: &Path, networks: &AnonymousNetworks) -> Result<String
     }
     let mut text =
         format!("# Generated from {} by `courant config import polestar`.\n", one_line(&name));
-    let also_left = match role {
+    match role {
         Role::Hub => hub(&keys, networks, &mut text)?,
-        Role::Publisher => {
-            publisher(&keys, &mut text)?;
-            None
-        }
-        Role::Consumer => {
-            consumer(&keys, &mut text)?;
-            None
-        }
-    };
-    left(&keys, known, also_left, &mut text);
+        Role::Publisher => publisher(&keys, &mut text)?,
+        Role::Consumer => consumer(&keys, &mut text)?,
+    }
+    left(&keys, known, &mut text);
     Ok(text)
 }
 
@@ -178,6 +172,12 @@ impl Keys {
         Err(ImportError::Value { key, what: "another value", expected: "a port number" })
     }
 
+    /// Returns the hub's `readTimeout`, unless it is missing or out of range.
+    fn read_timeout_ms(&self) -> Option<u64> {
+        let ms = self.get("readTimeout")?.to_text().trim().parse::<u64>().ok()?;
+        (20..=7_200_000).contains(&ms).then_some(ms)
+    }
+
     /// A plain value as text; empty if it is not there.
     fn plain(&self, key: &'static str) -> Result<String, ImportError> {
         match self.get(key) {
@@ -191,28 +191,18 @@ impl Keys {
     }
 }
 
-/// Writes a hub's options. Returns a key whose value could not be imported, with the reason.
-fn hub(
-    keys: &Keys,
-    networks: &AnonymousNetworks,
-    text: &mut String,
-) -> Result<Option<(&'static str, &'static str)>, ImportError> {
+/// Writes a hub's options.
+fn hub(keys: &Keys, networks: &AnonymousNetworks, text: &mut String) -> Result<(), ImportError> {
     let port = keys.port("port")?;
     policy(keys, &port, text);
     let ip = keys.plain("ip")?;
     let options = format!("# The hub's ip is {}.\n{}", one_line(&ip), networks.options(&ip, &port));
     let _ = write!(text, "{}\n[native]\n{options}auto_declare = true\n", networks.users());
-    match keys.get("readTimeout").map(|node| node.to_text().trim().parse::<u64>()) {
-        None => Ok(None),
-        Some(Ok(ms @ 20..=7_200_000)) => {
-            text.push_str(
-                "# readTimeout: an idle connection is closed after twice this interval\n",
-            );
-            let _ = writeln!(text, "ping_interval = \"{}ms\"", ms / 2);
-            Ok(None)
-        }
-        Some(_) => Ok(Some(("readTimeout", "must be a number of milliseconds from 20 to 7200000"))),
+    if let Some(ms) = keys.read_timeout_ms() {
+        text.push_str("# readTimeout: an idle connection is closed after twice this interval\n");
+        let _ = writeln!(text, "ping_interval = \"{}ms\"", ms / 2);
     }
+    Ok(())
 }
 
 /// Writes the command that gives all queues the hub's limits.
@@ -268,20 +258,15 @@ fn consumer(keys: &Keys, text: &mut String) -> Result<(), ImportError> {
 }
 
 /// Lists every key that was not imported.
-fn left(
-    keys: &Keys,
-    known: &[(&str, Fate)],
-    also: Option<(&'static str, &'static str)>,
-    text: &mut String,
-) {
+fn left(keys: &Keys, known: &[(&str, Fate)], text: &mut String) {
     let mut lines = String::new();
     for (name, node) in &keys.0 {
         let row = known.iter().find(|(key, _)| is_same_key(name, key));
         let reason = match row {
-            Some((key, _)) if also.is_some_and(|(left, _)| left == *key) => {
-                also.map_or("", |(_, reason)| reason).to_owned()
+            Some((key, _)) if *key == "readTimeout" && keys.read_timeout_ms().is_none() => {
+                "must be a number of milliseconds from 20 to 7200000"
             }
-            Some((_, Left(reason))) => (*reason).to_owned(),
+            Some((_, Left(reason))) => *reason,
             Some((_, Needed | Taken)) => continue,
             None => {
                 // The value of an unknown key may be a secret.
