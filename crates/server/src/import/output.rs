@@ -1,6 +1,14 @@
 //! Writes the strings and comments of a generated configuration.
 
+use std::path::Path;
+
 use crate::visible::one_line;
+
+/// Returns the first line of a configuration that is generated from the file of another broker.
+pub(super) fn title(path: &Path, broker: &str) -> String {
+    let name = one_line(&path.file_name().unwrap_or_default().to_string_lossy());
+    format!("# Generated from {name} by `courant config import {broker}`.\n")
+}
 
 /// Returns a TOML string in which `${VAR}` is still expanded when the configuration is loaded.
 pub(super) fn quoted(text: &str) -> String {

@@ -5,9 +5,8 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use crate::import::listener::AnonymousNetworks;
-use crate::import::output::quoted;
+use crate::import::output::{comments, quoted, title};
 use crate::import::polestar::ImportError;
-use crate::visible::one_line;
 
 /// The reason for skipping the size of a worker pool.
 pub(super) const NO_WORKERS: &str = "Courant has no worker pool to configure";
@@ -18,7 +17,7 @@ pub(super) struct Page {
     port: Option<u16>,
     /// The TOML of each option, by section and name. The top-level section is empty.
     options: BTreeMap<(&'static str, &'static str), String>,
-    skipped: String,
+    skipped: Vec<String>,
 }
 
 /// Returns the URL of a new SQLite file beside the other broker's.
@@ -30,10 +29,7 @@ pub(super) fn sqlite_url(name: &str) -> String {
 
 impl Page {
     pub(super) fn new(path: &Path, from: &str) -> Self {
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
-        let title =
-            format!("# Generated from {} by `courant config import {from}`.\n", one_line(&name));
-        Self { title, port: None, options: BTreeMap::new(), skipped: String::new() }
+        Self { title: title(path, from), port: None, options: BTreeMap::new(), skipped: Vec::new() }
     }
 
     /// Sets an option. If it is set twice, the last value counts.
@@ -65,7 +61,7 @@ impl Page {
 
     /// Notes a key that is not imported. Its value is left out, because it may be a secret.
     pub(super) fn leave(&mut self, key: &str, reason: &str) {
-        let _ = writeln!(self.skipped, "#   {}: {reason}", one_line(key));
+        self.skipped.push(format!("{key}: {reason}"));
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -91,10 +87,7 @@ impl Page {
             text.push_str(&option);
         }
         text.push_str(networks.users());
-        if !skipped.is_empty() {
-            let _ = write!(text, "\n# Not imported:\n{skipped}");
-        }
-        Ok(text)
+        Ok(text + &comments("Not imported", &skipped))
     }
 }
 

@@ -12,6 +12,8 @@ use crate::config::fault::nearest;
 use crate::config::node::Node;
 use crate::config::{Fault, file};
 use crate::import::listener::{AnonymousNetworks, joined};
+use crate::import::output::{comments, title};
+use crate::import::page::NO_WORKERS;
 use crate::visible::one_line;
 
 /// The type of Polestar process that a file configures.
@@ -36,7 +38,6 @@ enum Fate {
 use Fate::{Left, Needed, Taken};
 
 const PER_QUEUE: &str = "this is the queue setting max-length, which a policy can set";
-const NO_WORKERS: &str = "Courant has no worker pool to configure";
 const NO_DIAL: &str =
     "consumers connect to the broker. To have it dial one instead, see courant push set --help";
 const NO_WRITE: &str =
@@ -122,7 +123,6 @@ pub(crate) enum ImportError {
 /// Converts the file at `path` to TOML.
 pub(crate) fn import(path: &Path, networks: &AnonymousNetworks) -> Result<String, ImportError> {
     let keys = Keys(file::read_with(path, json_with_comments)?.table);
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
     let role = keys.role().ok_or(ImportError::Nobody)?;
     let known = match role {
         Role::Hub => HUB,
@@ -134,15 +134,13 @@ pub(crate) fn import(path: &Path, networks: &AnonymousNetworks) -> Result<String
             return Err(ImportError::Missing(key));
         }
     }
-    let mut text =
-        format!("# Generated from {} by `courant config import polestar`.\n", one_line(&name));
+    let mut text = title(path, "polestar");
     match role {
         Role::Hub => hub(&keys, networks, &mut text)?,
         Role::Publisher => publisher(&keys, &mut text)?,
         Role::Consumer => consumer(&keys, &mut text)?,
     }
-    left(&keys, known, &mut text);
-    Ok(text)
+    Ok(text + &comments("Not imported", &left(&keys, known)))
 }
 
 struct Keys(Vec<(String, Node)>);
@@ -258,8 +256,8 @@ fn consumer(keys: &Keys, text: &mut String) -> Result<(), ImportError> {
 }
 
 /// Lists every key that was not imported.
-fn left(keys: &Keys, known: &[(&str, Fate)], text: &mut String) {
-    let mut lines = String::new();
+fn left(keys: &Keys, known: &[(&str, Fate)]) -> Vec<String> {
+    let mut lines = Vec::new();
     for (name, node) in &keys.0 {
         let row = known.iter().find(|(key, _)| is_same_key(name, key));
         let reason = match row {
@@ -272,7 +270,7 @@ fn left(keys: &Keys, known: &[(&str, Fate)], text: &mut String) {
                 // The value of an unknown key may be a secret.
                 let meant = nearest(name, known.iter().map(|(key, _)| *key));
                 let meant = meant.map(|it| format!("; did you mean {it}?")).unwrap_or_default();
-                let _ = writeln!(lines, "#   {}: not a Polestar key{meant}", one_line(name));
+                lines.push(format!("{name}: not a Polestar key{meant}"));
                 continue;
             }
         };
@@ -280,11 +278,9 @@ fn left(keys: &Keys, known: &[(&str, Fate)], text: &mut String) {
             Node::List(_) | Node::Table(_) | Node::Null => node.kind().to_owned(),
             plain => plain.to_text(),
         };
-        let _ = writeln!(lines, "#   {} = {}: {reason}", one_line(name), one_line(&value));
+        lines.push(format!("{name} = {value}: {reason}"));
     }
-    if !lines.is_empty() {
-        let _ = write!(text, "\n# Not imported:\n{lines}");
-    }
+    lines
 }
 
 /// A name as the commands take it.

@@ -17,9 +17,8 @@ use self::listener::{Listener, Selection};
 use self::people::People;
 use self::source::{Rule, Source};
 use crate::config::{Fault, file};
-use crate::import::output::{comments, literal};
+use crate::import::output::{comments, literal, title};
 use crate::import::polestar::ImportError;
-use crate::visible::one_line;
 
 /// The result of an import.
 #[derive(Debug)]
@@ -55,8 +54,7 @@ pub(crate) fn import(path: &Path) -> Result<Imported, ImportError> {
     let main = selection.main().unwrap_or(&source.global);
     let people = people(&source, main, &selection, &mut report)?;
 
-    let name = one_line(&path.file_name().unwrap_or_default().to_string_lossy());
-    let mut text = format!("# Generated from {name} by `courant config import mosquitto`.\n");
+    let mut text = title(path, "mosquitto");
     let limits = [main.connections_max, source.connections_max];
     let connections_max = limits.into_iter().flatten().min();
     if main.has_tls() || connections_max.is_some() {
