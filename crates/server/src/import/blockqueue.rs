@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
 use crate::config::file;
 use crate::config::node::Node;
 use crate::import::listener::AnonymousNetworks;
@@ -112,11 +114,9 @@ fn database(driver: &str, keys: &mut Keys, page: &mut Page) -> Result<(), Import
 }
 
 fn encoded(text: &str) -> String {
-    let encode = |byte: u8| match byte {
-        _ if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) => char::from(byte).into(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(encode).collect()
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+    utf8_percent_encode(text, ESCAPED).to_string()
 }
 
 fn invalid(key: &'static str, expected: &'static str) -> ImportError {
