@@ -111,10 +111,6 @@ impl LinkOutlet {
         Carrier::new(hello.carriers.clone()).add(session.outbox());
         Ok(session)
     }
-
-    fn close(&mut self, refusal: Refusal, is_by_admin: bool) {
-        put_closed(&mut self.out, refusal, is_by_admin);
-    }
 }
 
 /// Appends the frame that ends a link with an error.
@@ -161,11 +157,11 @@ impl Outlet for LinkOutlet {
     }
 
     fn refused(&mut self, refusal: Refusal) {
-        self.close(refusal, false);
+        put_closed(&mut self.out, refusal, false);
     }
 
     fn closed_by_admin(&mut self) {
-        self.close(Refusal::Closing, true);
+        put_closed(&mut self.out, Refusal::Closing, true);
     }
 
     fn bytes(&mut self, bytes: &mut Vec<u8>) {
