@@ -1,16 +1,17 @@
-//! The set of segments. It creates new segments and finds the segment and offset of a frame.
+//! The set of segments. It creates and replaces them, and `lookup.rs` finds the frames in them.
 //!
 //! A segment is created in three steps, each durable before the next: the file with its header, its
 //! directory entry, and the manifest that lists it. Data is written only after that, so a segment
 //! that no manifest has listed is empty.
 
+mod lookup;
+
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
-use crate::batch::Batch;
 use crate::disk::{Disk, File, Space, is_full, is_short, write_full};
-use crate::error::{KeepError, Poison, ReadError};
-use crate::frame::{Frame, LaneId, Seq, origin};
+use crate::error::{KeepError, Poison};
+use crate::frame::{LaneId, Seq};
 use crate::limits::{
     RESERVE_BYTES_MIN, SECTOR_BYTES, SEGMENT_BYTES_ON_SMALL_VOLUME, SEGMENTS_PER_VOLUME,
 };
@@ -20,13 +21,13 @@ use crate::wal::checkpoint;
 use crate::wal::copies::{self, Copies};
 use crate::wal::defect::Defect;
 use crate::wal::handles::Handles;
-use crate::wal::index::{Counts, SegmentIndex};
+use crate::wal::index::SegmentIndex;
 use crate::wal::manifest::{self, Entry, Manifest};
-use crate::wal::reader;
 use crate::wal::reclaim::Part;
 use crate::wal::reserve::{Need, Reserve};
 use crate::wal::segment::{self, Segment, SegmentHeader};
 use crate::wal::summary;
+use lookup::Known;
 
 /// The generation of a segment that has not been rewritten.
 const GENERATION: u64 = 1;
@@ -56,15 +57,6 @@ struct Listed {
     doubts: u64,
     /// Set if a manifest update failed. It is never retried.
     failed: Option<Poison>,
-}
-
-#[derive(Default)]
-struct Known {
-    /// By id.
-    segments: Vec<Indexed>,
-    /// For each lane the segments that have frames of it, by the first seq there.
-    lanes: Vec<(LaneId, Vec<(Seq, u64)>)>,
-    origins: Vec<(LaneId, Seq)>,
 }
 
 /// A segment and what is known of it.
@@ -408,98 +400,6 @@ impl Directory {
         self.disk.sync_folder().map_err(synced("the data directory"))
     }
 
-    /// Indexes frames of a segment, given in append order. Before a segment's first frames, the
-    /// previous segment must be completely indexed.
-    pub(crate) fn note(
-        &self,
-        segment: &Segment,
-        frames: impl Iterator<Item = (LaneId, Seq, u64)>,
-        counts: Counts,
-    ) {
-        self.known_mut().note(segment.id, frames, counts);
-    }
-
-    /// Indexes all frames of the batch at offset `at`.
-    pub(crate) fn note_batch(&self, segment: &Segment, batch: &Batch, at: u64) {
-        let frames = batch.lanes().flat_map(|lane| {
-            let place = move |&(seq, offset): &(Seq, crate::frame::Offset)| {
-                (lane, seq, at + u64::from(offset.0))
-            };
-            batch.entries(lane).iter().map(place)
-        });
-        let lasts = batch.lanes().filter_map(|lane| batch.entries(lane).last());
-        let counts = Counts {
-            frames: batch.len() as u64,
-            frames_bytes: batch.frames_len_bytes() as u64,
-            bodies_bytes: batch.bodies_len_bytes() as u64,
-            last_term: lasts.map(|&(_, at)| batch.frame(at).term).max().unwrap_or(0),
-        };
-        self.note(segment, frames, counts);
-    }
-
-    /// Returns the segment that may hold a frame, and the offset at which to start searching.
-    pub(crate) fn find(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Segment>, u64)> {
-        let known = self.known();
-        let (_, firsts) = known.lanes.iter().find(|(known, _)| *known == lane)?;
-        let above = firsts.partition_point(|&(first, _)| first <= seq);
-        let &(_, id) = firsts.get(above.checked_sub(1)?)?;
-        let indexed = known.segments.get(known.place(id)?)?;
-        let from = indexed.index.find(lane, seq)?;
-        Some((Arc::clone(&indexed.segment), from))
-    }
-
-    /// Reads the body of a frame. A segment that is removed concurrently has already been
-    /// rewritten.
-    pub(crate) fn read(&self, lane: LaneId, seq: Seq, into: &mut Vec<u8>) -> Result<(), ReadError> {
-        loop {
-            let (segment, from) = self.find(lane, seq).ok_or(ReadError::NotFound)?;
-            match self.handles.file(&segment) {
-                Ok(file) => return reader::read_body(&segment, &*file, from, lane, seq, into),
-                Err(_) if !self.has(&segment) => {}
-                Err(error) => return Err(reader::unreadable(&segment, from, error)),
-            }
-        }
-    }
-
-    /// Reports a lane's frames in a range of seqs, segment by segment. A segment that is removed
-    /// concurrently has already been rewritten, so the lookup is repeated.
-    pub(crate) fn heads(
-        &self,
-        lane: LaneId,
-        (first, last): (Seq, Seq),
-        visit: &mut dyn FnMut(Frame<'_>),
-    ) -> Result<(), ReadError> {
-        let mut next = first;
-        while let Some((segment, from, end)) = self.next_with(lane, next).filter(|_| next <= last) {
-            match self.handles.file(&segment) {
-                Ok(file) => {
-                    let upper = last.min(end);
-                    reader::heads(&segment, &*file, from, (lane, next, upper), visit)?;
-                    next = Seq(end.0.saturating_add(1));
-                }
-                Err(_) if !self.has(&segment) => {}
-                Err(error) => return Err(reader::unreadable(&segment, from, error)),
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the first segment with a frame of the lane at or above a seq, the offset at which to
-    /// start searching, and its last seq.
-    fn next_with(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Segment>, u64, Seq)> {
-        let known = self.known();
-        let with = |indexed: &Indexed| {
-            let (_, _, last) = indexed.index.spans().find(|(of, _, _)| *of == lane)?;
-            let from = indexed.index.find(lane, seq).unwrap_or(segment::FIRST_BATCH_AT);
-            (last >= seq).then(|| (Arc::clone(&indexed.segment), from, last))
-        };
-        known.segments.iter().find_map(with)
-    }
-
-    fn has(&self, segment: &Arc<Segment>) -> bool {
-        self.known().segments.iter().any(|indexed| Arc::ptr_eq(&indexed.segment, segment))
-    }
-
     /// Returns the directory or file that recovery needs, if one has disappeared.
     pub(crate) fn lost(&self) -> Option<String> {
         let segments = self.segments();
@@ -509,82 +409,6 @@ impl Directory {
         // A segment that was reclaimed in the meantime is not lost.
         let segment = segments.iter().find(|segment| *segment.name == *lost);
         segment.is_none_or(|segment| self.has(segment)).then_some(lost)
-    }
-}
-
-impl Known {
-    /// Returns the position of a segment in the manifest.
-    fn place(&self, id: u64) -> Option<usize> {
-        self.segments.binary_search_by_key(&id, |known| known.segment.id).ok()
-    }
-
-    fn get_mut(&mut self, id: u64) -> Option<&mut Indexed> {
-        self.place(id).and_then(|at| self.segments.get_mut(at))
-    }
-
-    fn swap(&mut self, is_part: &dyn Fn(u64) -> bool, by: Option<Indexed>) {
-        self.segments.retain(|known| !is_part(known.segment.id));
-        for (_, firsts) in &mut self.lanes {
-            firsts.retain(|&(_, id)| !is_part(id));
-        }
-        let Some(by) = by else { return };
-        for (lane, first, _) in by.index.spans() {
-            if let Some((_, firsts)) = self.lanes.iter_mut().find(|(known, _)| *known == lane) {
-                let at = firsts.partition_point(|&(other, _)| other < first);
-                firsts.insert(at, (first, by.segment.id));
-            }
-        }
-        let at = self.segments.partition_point(|known| known.segment.id < by.segment.id);
-        self.segments.insert(at, by);
-    }
-
-    fn is_below(&self, index: &SegmentIndex) -> bool {
-        index.spans().all(|(lane, _, last)| last < origin(&self.origins, lane))
-    }
-
-    fn set_index(&mut self, id: u64, index: SegmentIndex) {
-        for (lane, first, _) in index.spans() {
-            self.note_first(lane, first, id);
-        }
-        if let Some(indexed) = self.get_mut(id) {
-            indexed.index = Arc::new(index);
-            (indexed.complete, indexed.summed_up) = (true, true);
-        }
-    }
-
-    fn note_first(&mut self, lane: LaneId, first: Seq, segment: u64) {
-        match self.lanes.iter_mut().find(|(known, _)| *known == lane) {
-            Some((_, firsts)) => firsts.push((first, segment)),
-            None => self.lanes.push((lane, vec![(first, segment)])),
-        }
-    }
-
-    fn note(
-        &mut self,
-        segment: u64,
-        frames: impl Iterator<Item = (LaneId, Seq, u64)>,
-        counts: Counts,
-    ) {
-        let Some(at) = self.segments.iter().rposition(|known| known.segment.id == segment) else {
-            return;
-        };
-        let before = at.checked_sub(1).and_then(|before| self.segments.get_mut(before));
-        if let Some(before) = before.filter(|before| !before.complete) {
-            before.complete = true;
-            before.segment.release();
-        }
-        let Some(indexed) = self.segments.get_mut(at) else { return };
-        let index = Arc::make_mut(&mut indexed.index);
-        index.counts.add(counts);
-        let mut firsts = Vec::new();
-        for (lane, seq, at) in frames {
-            if index.note(lane, seq, at) {
-                firsts.push((lane, seq));
-            }
-        }
-        for (lane, first) in firsts {
-            self.note_first(lane, first, segment);
-        }
     }
 }
 
