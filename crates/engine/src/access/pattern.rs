@@ -122,7 +122,7 @@ impl Pattern {
         self.segments.iter().any(|segment| segment.contains("%u") || segment.contains("%c"))
     }
 
-    /// Returns the text of a filled pattern. Returns `None` if that text would match more, because a
+    /// Returns the text of a filled pattern, or `None` if that text would match more, because a
     /// substituted value has a wildcard, `%u` or `%c`.
     pub fn exact_text(&self) -> Option<String> {
         Some(self.to_string()).filter(|it| !self.has_blank() && Self::new(it).as_ref() == Ok(self))
