@@ -133,6 +133,10 @@ impl Authenticator {
                 let local = open.filter(|_| address.to_canonical().is_loopback());
                 local.ok_or(Refusal::CredentialsRequired)
             }
+            // An unset variable in a script yields the hash of an empty secret.
+            Credentials::Token("") | Credentials::Password { password: "", .. } => {
+                Err(Refusal::BadCredentials)
+            }
             Credentials::Token(token) => self.token(None, token).ok_or(Refusal::BadCredentials),
             Credentials::Certificate(user) => {
                 self.directory().certified(user).ok_or(Refusal::BadCredentials)

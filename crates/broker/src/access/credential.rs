@@ -125,11 +125,11 @@ fn hex(bytes: &[u8]) -> String {
 
 /// A SHA-256 digest. Comparisons take constant time.
 #[derive(Clone, Copy)]
-pub(super) struct Digest(pub(super) [u8; 32]);
+pub(crate) struct Digest(pub(crate) [u8; 32]);
 
 impl Digest {
     /// Hashes one byte string, such as a token.
-    pub(super) fn of(bytes: &[u8]) -> Self {
+    pub(crate) fn of(bytes: &[u8]) -> Self {
         Self(Sha256::digest(bytes).into())
     }
 

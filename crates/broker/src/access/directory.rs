@@ -20,7 +20,7 @@ const DELEGATED: [u8; 32] = [0; 32];
 /// The credential of a certificate. Tokens, passwords and anonymous users have digests.
 const CERTIFICATE: [u8; 32] = [1; 32];
 
-pub(crate) static BUILT_IN: LazyLock<Table> = LazyLock::new(|| {
+static BUILT_IN: LazyLock<Table> = LazyLock::new(|| {
     let roles =
         RoleOptions::built_in().into_iter().filter_map(|it| Role::new(it.into_model()).ok());
     let roles = roles.map(|it| (it.definition.name.as_str().into(), it)).collect();

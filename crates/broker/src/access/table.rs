@@ -6,7 +6,7 @@ use courant_engine::access::Pattern;
 use courant_engine::{Grant, Name, Operation, Operations};
 use courant_wire::admin as model;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 /// A user in the form that `docs/internals/storage-format.md` describes.
@@ -116,8 +116,8 @@ pub(crate) struct Table {
     pub(crate) roles: BTreeMap<Arc<str>, Role>,
     /// The user of each token, and its position among that user's tokens.
     pub(super) tokens: HashMap<[u8; 32], (Arc<str>, usize)>,
-    /// Each role with each of its users.
-    pub(crate) members: BTreeSet<(String, Arc<str>)>,
+    /// The number of users that have each role, unless it is zero.
+    pub(crate) members: HashMap<String, usize>,
 }
 
 impl Table {
@@ -125,7 +125,8 @@ impl Table {
     pub(super) fn set_user(&mut self, name: &str, user: Option<User>) {
         let (old, name) = (self.users.remove(name), Arc::<str>::from(name));
         for role in old.iter().flat_map(|it| &it.record.roles) {
-            self.members.remove(&(role.clone(), Arc::clone(&name)));
+            let others = self.members.remove_entry(role).filter(|(_, count)| *count > 1);
+            self.members.extend(others.map(|(role, count)| (role, count - 1)));
         }
         for digest in old.iter().flat_map(|it| &it.record.tokens).filter_map(TokenRecord::digest) {
             // The token may have moved to a user who was updated first.
@@ -139,7 +140,7 @@ impl Table {
         }
         let digests = user.record.tokens.iter().filter_map(TokenRecord::digest);
         self.tokens.extend(digests.enumerate().map(|(at, it)| (it, (Arc::clone(&name), at))));
-        self.members.extend(user.record.roles.iter().map(|it| (it.clone(), Arc::clone(&name))));
+        user.record.roles.iter().for_each(|it| *self.members.entry(it.clone()).or_default() += 1);
         self.users.insert(name, user);
     }
 

@@ -138,10 +138,10 @@ fn measure_passwords(
         anyhow::Ok((took, codes.collect::<Result<Vec<_>>>()?))
     })?;
     figures.time("administrator's login during argon2 logins", took, Some(Duration::from_secs(1)));
-    let with = |code| codes.iter().filter(|it| **it == code).count();
-    let (accepted, unavailable) = (with(0), with(reason::UNAVAILABLE));
-    figures.count("argon2 logins told to try again", unavailable as u64, None);
-    figures.count("argon2 logins denied", (count - accepted - unavailable) as u64, Some(0));
+    let failed = codes.into_iter().filter(|it| *it != 0);
+    let (unavailable, denied): (Vec<_>, Vec<_>) = failed.partition(|it| *it == reason::UNAVAILABLE);
+    figures.count("argon2 logins told to try again", unavailable.len() as u64, None);
+    figures.count("argon2 logins denied", denied.len() as u64, Some(0));
     Ok(())
 }
 

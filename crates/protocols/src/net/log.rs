@@ -125,7 +125,8 @@ impl ConnectionLog {
     ) {
         if self.refused.admit() {
             let Stranger { source, user, client_id } = stranger;
-            let (user, client_id) = (user.map(cut), client_id.map(cut));
+            let user = user.map(|it| if is_like_token(it) { "(a token)" } else { cut(it) });
+            let client_id = client_id.map(cut);
             let reason = End::Refused(refusal).to_string();
             // Tools that block addresses after failed logins match on this text.
             tracing::info!(user, %source, client_id, reason, error, "login refused");
@@ -153,6 +154,11 @@ impl ConnectionLog {
             );
         }
     }
+}
+
+/// Returns true for a generated token or a JWT, which clients send as a user name by mistake.
+fn is_like_token(name: &str) -> bool {
+    name.len() == 64 && name.bytes().all(|it| it.is_ascii_hexdigit()) || name.starts_with("eyJ")
 }
 
 fn cut(name: &str) -> &str {

@@ -95,7 +95,7 @@ impl Settings {
             Some(name) if users.iter().any(|user| user.name == name) => Ok(()),
             Some(name) => Err(Fault::invalid(
                 key,
-                format!("there is no user {name:?}. Add it to [[users]], or name another user"),
+                format!("there is no user {name:?} in [[users]], and a stored one cannot be used"),
             )),
         }
     }

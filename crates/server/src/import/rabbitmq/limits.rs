@@ -18,7 +18,11 @@ fn values<'a>(definitions: &'a Definitions, key: &'a str) -> impl Iterator<Item 
     let parameters = definitions.parameters.iter().filter(|it| it.component == VHOST_LIMITS);
     let parameters = parameters.map(|it| (&it.value, it.vhost.as_str()));
     let vhosts = definitions.vhosts.iter().map(|it| (&it.limits, it.name.as_str()));
-    parameters.chain(vhosts).filter_map(move |(limits, vhost)| {
+    // Courant's own export has them in the metadata.
+    let of_courant = definitions.vhosts.iter();
+    let of_courant =
+        of_courant.filter_map(|it| Some((&it.fields.get("metadata")?["limits"], &*it.name)));
+    parameters.chain(vhosts).chain(of_courant).filter_map(move |(limits, vhost)| {
         Some((u64::try_from(integer(limits.get(key)?)?).ok()?, vhost))
     })
 }
@@ -37,7 +41,7 @@ pub(super) fn section(definitions: &Definitions, notes: &mut Vec<String>) -> Str
         let value = limit.min(LIMIT_MAX);
         let _ = writeln!(lines, "sessions_per_namespace_max = {value}");
         notes.push(format!(
-            "max-connections {limit} of virtual host {vhost}: --users writes \
+            "max-connections {limit} of virtual host {vhost}: only --users imports it, as \
              limits.sessions_per_namespace_max = {value}, which applies to every namespace and \
              also counts AMQP channels"
         ));
@@ -51,7 +55,7 @@ pub(super) fn section(definitions: &Definitions, notes: &mut Vec<String>) -> Str
         let value = counts.into_values().fold(limit, u64::max).clamp(1, LIMIT_MAX);
         let _ = writeln!(lines, "queues_per_namespace_max = {value}");
         notes.push(format!(
-            "max-queues {limit} of virtual host {vhost}: --users writes \
+            "max-queues {limit} of virtual host {vhost}: only --users imports it, as \
              limits.queues_per_namespace_max = {value}, which applies to every namespace"
         ));
     }

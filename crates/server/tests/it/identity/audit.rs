@@ -95,6 +95,27 @@ fn deleting_a_queue_over_each_protocol_writes_one_entry() {
 }
 
 #[test]
+fn each_change_of_a_user_has_an_entry_of_its_own() {
+    let (site, files, _directory) = start("");
+    let tokens = |token| json!({"token_hashes": [super::hash_of(token)]});
+    for (change, entries) in [
+        (json!({"password": "pw"}), &["set password:u"][..]),
+        (json!({"disabled": true}), &["disable user:u"]),
+        (json!({"disabled": false, "password": ""}), &["enable user:u", "delete password:u"]),
+        (json!({"roles": ["member"]}), &["grant role:member -> user:u"]),
+        (json!({"roles": []}), &["revoke role:member -> user:u"]),
+        (tokens("first"), &["create token:u/1"]),
+        (tokens("second"), &["delete token:u/1", "create token:u/1"]),
+    ] {
+        let request = format!("PUT /v1/users/u {change}");
+        call(site.addresses(), &request).is(204);
+        assert_eq!(take_actions(&files), [&["set user:u"], entries].concat());
+        call(site.addresses(), &request).is(204);
+        assert_eq!(take_actions(&files), [""; 0], "{request} again");
+    }
+}
+
+#[test]
 fn each_change_has_an_entry_and_an_unchanged_redeclaration_has_none() {
     let (site, files, _directory) = start("");
     let at = site.addresses();
@@ -110,19 +131,13 @@ fn each_change_has_an_entry_and_an_unchanged_redeclaration_has_none() {
         (r#"POST /v1/bind {"from":"exchange:x","to":"queue:q"}"#, "bind exchange:x -> queue:q []"),
         (r#"PUT /v1/policies/p {"pattern":"^none"}"#, "set policy:p"),
         ("PUT /v1/roles/r {}", "set role:r"),
-        (r#"PUT /v1/users/u {"password":"pw"}"#, "set user:u"),
-        (r#"PUT /v1/users/u {"disabled":true}"#, "disable user:u"),
+        ("PUT /v1/users/u {}", "set user:u"),
         (r#"PATCH /v1/queues/q {"max_length":9}"#, "change queue:q"),
         (r#"PUT /v1/schedules/s {"cron":"@yearly","to":"queue:q"}"#, "set schedule:s"),
     ] {
         assert_eq!(send(request), [entry]);
         assert_eq!(send(request), [""; 0], "{request} again");
     }
-    assert_eq!(
-        send(r#"PUT /v1/users/u {"roles":["r"]}"#),
-        ["set user:u", "grant role:r -> user:u"]
-    );
-    assert_eq!(send(r#"PUT /v1/users/u {"roles":[]}"#), ["set user:u", "revoke role:r -> user:u"]);
     for (request, entry) in [
         (r#"POST /v1/users/u/tokens {"name":"t"}"#, "create token:u/t"),
         ("DELETE /v1/users/u/tokens/t", "delete token:u/t"),

@@ -68,6 +68,7 @@ fn a_bad_line_is_named_and_changes_nothing() {
         r#"{"name":"root"}"#,
         r#"{"name":"d1"}"#,
         &taken,
+        &json!({"name": "x", "token_hashes": [hash_of("")]}).to_string(),
     ];
     // The last file takes several requests.
     for (count, bad) in bad_lines.map(|it| (2, it)).into_iter().chain([(4000, bad_lines[4])]) {
@@ -115,7 +116,7 @@ fn rabbitmq_definitions_store_users_by_cli_and_by_api() {
         for _ in 0..2 {
             if is_cli {
                 let said = done(&site, "courant import rabbitmq definitions.json --store 2>&1");
-                assert!(said.contains("stored 1 user and 1 role"), "{said}");
+                assert!(said.contains("stored 1 user (") && said.contains(" and 1 role"), "{said}");
             } else {
                 call(at, &format!("POST /api/definitions {document}")).is(204);
             }
@@ -140,4 +141,17 @@ fn a_mosquitto_import_stores_users_and_prints_the_rest() {
     let mut ann = site.mqtt("ann", "ann", 0);
     assert!(ann.publish_acked(("sensors/1", "x"), false, &[]).unwrap() < 0x80);
     assert_eq!(ann.publish_acked(("news", "x"), false, &[]).unwrap(), 0x87);
+}
+
+#[test]
+fn an_import_keeps_an_administrator_and_reports_the_limits_of_an_export() {
+    let site = site("");
+    super::add_user(site.addresses(), "ann", "admin");
+    let mut document = definitions("");
+    document["vhosts"][0]["metadata"] = json!({"limits": {"max-queues": 7}});
+    write(&site, "definitions.json", &document.to_string());
+    let ended = super::run(&site, "ann", "courant import rabbitmq definitions.json --store");
+    assert!(ended.stderr.contains(r#""ann" is already an administrator"#), "{ended:?}");
+    assert!(ended.stdout.contains("max-queues 7"), "{ended:?}");
+    assert_eq!(call(site.addresses(), "GET /v1/users/ann").is(200)["roles"], json!(["admin"]));
 }

@@ -6,7 +6,10 @@ use serde_json::json;
 
 use super::consumers::Consumers;
 use super::provider::Provider;
-use super::{Login, add_token, call, configuration, done, hash_of, password_hash, site};
+use super::{
+    Login, ROOT, add_token, add_user, call, configuration, done, fails, hash_of, password_hash,
+    site,
+};
 
 const ROUTES: &str = "v1/users v1/users/ann v1/users/bob v1/users/root v1/roles v1/sessions \
                       v1/subscriptions v1/overview v1/me api/users api/users/ann api/users/bob \
@@ -85,4 +88,17 @@ fn an_error_does_not_repeat_a_secret_of_the_wrong_type() {
             assert!(!error.contains("271828"), "{request}: {error}");
         }
     }
+}
+
+#[test]
+fn a_token_in_place_of_a_name_is_not_repeated() {
+    let site = site("");
+    let at = site.addresses();
+    add_user(at, "ann", "member");
+    let token = add_token(at, "ann", "main").secret;
+    assert_eq!(Login::of(&token).outcome(at), "bad-credentials");
+    site.await_log(&["login refused"]);
+    let line = format!("courant token rm ann {token}");
+    let error = fails(&site, ROOT, &line, "no-such-token");
+    assert!(!(error + &site.server().stderr()).contains(&token));
 }

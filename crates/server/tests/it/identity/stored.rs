@@ -129,7 +129,7 @@ fn the_rabbitmq_api_returns_what_was_written() {
     }
     call(at, r#"PUT /api/permissions/%2F/ann {"configure":"(","write":"","read":""}"#).is(400);
     // A tool sends back the empty hash that it has read.
-    call(at, r#"PUT /api/users/ann {"password_hash":"","tags":[]}"#).is(204);
+    call(at, r#"PUT /api/users/ann {"password_hash":"hidden","tags":[]}"#).is(204);
     assert_eq!(ann.outcome(at), "ok");
     assert_eq!(call(at, "GET /v1/users/ann").is(200)["roles"], json!(["ann@/"]));
     call(at, "DELETE /api/users/ann").is(204);
@@ -368,4 +368,39 @@ fn taking_access_from_an_unknown_user_fails() {
     for option in ["--disable", "--enable", "--remove-role member"] {
         fails(&site, ROOT, &format!("courant user set mailr {option}"), "no-such-user");
     }
+}
+
+#[test]
+fn an_empty_secret_never_logs_in() {
+    let hashes = format!("token_hashes = ['{}']", hash_of(""));
+    let site = site(&format!("[[users]]\nname = 'bob'\n{hashes}\nroles = ['member']\n"));
+    let at = site.addresses();
+    let user = json!({"password_hash": super::password_hash(""), "roles": ["member"]});
+    call(at, &format!("PUT /v1/users/ann {user}")).is(204);
+    for name in ["ann", "bob"] {
+        Login::password(name, "").call(at, "GET /v1/me").is(401);
+    }
+}
+
+#[test]
+fn the_rabbitmq_api_removes_a_password_and_shows_other_roles() {
+    let site = site("");
+    let at = site.addresses();
+    call(at, r#"PUT /api/users/ann {"password":"secret","password_hash":"","tags":""}"#).is(201);
+    done(&site, "courant user set ann --add-role member");
+    call(at, &format!("PUT /api/users/ann {}", call(at, "GET /api/users/ann").is(200))).is(204);
+    assert_eq!(Login::of("ann").outcome(at), "ok");
+    assert_eq!(call(at, "GET /api/users/ann/permissions").is(200)[0]["write"], ".*");
+    call(at, "DELETE /api/permissions/%2F/ann").is(400);
+    call(at, r#"PUT /api/users/ann {"password_hash":""}"#).is(204);
+    assert_eq!(Login::of("ann").outcome(at), "bad-credentials");
+}
+
+#[test]
+fn a_misspelled_role_or_pattern_is_pointed_out() {
+    let site = site("");
+    add_user(site.addresses(), "ann", "member");
+    fails(&site, ROOT, "courant user set ann --remove-role membr", "no-such-role");
+    let said = done(&site, "courant role set r --consume queue:q --publish 'd/%u/#' 2>&1");
+    assert!(said.contains("takes its prefix") && said.contains("is an MQTT filter"), "{said}");
 }

@@ -1,6 +1,7 @@
 //! Checks a request against the current users and roles, and returns the entries to store.
 
-use crate::access::directory::{BUILT_IN, Directory};
+use crate::access::credential::Digest;
+use crate::access::directory::Directory;
 use crate::access::new_token;
 use crate::access::stored::{ROLE, USER};
 use crate::access::table::{Role, TokenRecord, User, UserRecord};
@@ -63,7 +64,9 @@ impl<'a> Changes<'a> {
             Request::DeleteToken { user, name } => {
                 let mut record = this.existing_user(user)?;
                 let at = record.tokens.iter().position(|it| it.name == *name);
-                record.tokens.remove(at.ok_or_else(|| Refused::about(Refusal::NoSuchToken, name))?);
+                // The error omits the name, which may be the token itself.
+                let cause = format!("user {user:?} has no token with this name. List its tokens");
+                record.tokens.remove(at.ok_or(Refused::new(Refusal::NoSuchToken, cause))?);
                 this.store_user(user, record)?;
             }
             Request::SetRole(role) => this.set_role(role)?,
@@ -136,6 +139,11 @@ impl<'a> Changes<'a> {
                  role first"
             )));
         }
+        if let Some(role) =
+            new.remove_roles.iter().find(|it| !exists(it) && !user.roles.contains(it))
+        {
+            return Err(Refused::about(Refusal::NoSuchRole, role));
+        }
         let (disabled, tags) =
             (new.disabled.unwrap_or(user.disabled), new.tags.clone().or(user.tags));
         self.store_user(name, UserRecord { roles, disabled, tags, ..user })
@@ -166,6 +174,9 @@ impl<'a> Changes<'a> {
                 "user {name:?} can have at most {TOKENS_PER_USER_MAX} tokens. Remove unused ones"
             )));
         }
+        if user.record.tokens.iter().any(|it| it.digest() == Some(Digest::of(b"").0)) {
+            return Err(invalid(format!("user {name:?} has the hash of an empty token")));
+        }
         let configured =
             self.directory.config.table.first_duplicate(name, &user, &mut HashSet::new());
         if let Some(at) = configured.or(stored.first_duplicate(name, &user, &mut self.tokens)) {
@@ -179,11 +190,9 @@ impl<'a> Changes<'a> {
 
     /// Fails if a role is not one that requests can change.
     fn check_role(&self, name: &str) -> Result<(), Refused> {
-        let cause = match name {
-            _ if self.directory.config.table.roles.contains_key(name) => {
-                "the configuration defines it"
-            }
-            _ if BUILT_IN.roles.contains_key(name) => "it is built in",
+        let cause = match self.directory.describe_role(name) {
+            Some(role) if role.source == "config" => "the configuration defines it",
+            Some(role) if role.source == "built-in" => "it is built in",
             _ => return Ok(()),
         };
         Err(conflict(format!("cannot change role {name:?}: {cause}. Use another name")))
@@ -212,8 +221,10 @@ impl<'a> Changes<'a> {
         let stored = &self.directory.stored;
         stored.roles.get(name).ok_or_else(|| Refused::about(Refusal::NoSuchRole, name))?;
         let in_use = |cause: &str| Err(conflict(format!("cannot remove role {name:?}: {cause}")));
-        let first = stored.members.range((name.to_owned(), "".into())..).next();
-        if let Some((_, user)) = first.filter(|(role, _)| role == name) {
+        let has_it = |(_, user): &(_, &User)| user.record.roles.iter().any(|it| it == name);
+        if stored.members.contains_key(name)
+            && let Some((user, _)) = stored.users.iter().find(has_it)
+        {
             return in_use(&format!("user {user:?} has it. Remove it from its users first"));
         } else if self.directory.verifier.as_ref().is_some_and(|it| it.grants(name)) {
             return in_use("a [[jwt]] entry grants it. Remove it from the entry's roles first");

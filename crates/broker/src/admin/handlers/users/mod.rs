@@ -5,7 +5,7 @@ mod changes;
 use crate::access::credential::PasswordCheck;
 use crate::access::directory::Directory;
 use crate::access::stored::USER;
-use crate::access::table::UserRecord;
+use crate::access::table::{TokenRecord, UserRecord};
 use crate::access::{HashError, hash_password};
 use crate::admin::convert::input;
 use crate::error::Refused;
@@ -15,6 +15,7 @@ use crate::stats::audit::Audit;
 use changes::Changes;
 use courant_engine::{ACCOUNTS_FORMAT, Account, Definition, Operation, Record, Refusal};
 use courant_wire::admin::{Answer, Request, Secret};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The default number of users or roles on a page.
@@ -132,21 +133,31 @@ fn audited(
     request: &Request,
     (key, value): &Account,
 ) -> Vec<(&'static str, String)> {
-    let change = match request {
-        Request::CreateToken(new) => ("create", format!("token:{}/{}", new.user, new.name)),
-        Request::DeleteToken { user, name } => ("delete", format!("token:{user}/{name}")),
-        Request::SetUser(new) if new.disabled == Some(true) => ("disable", key.to_string()),
-        _ => (if value.is_some() { "set" } else { "delete" }, key.to_string()),
-    };
+    let change = (if value.is_some() { "set" } else { "delete" }, key.to_string());
     let user = key.strip_prefix(USER).zip(value.as_deref());
     let Some((name, json)) = user else { return vec![change] };
-    let new = serde_json::from_str::<UserRecord>(json).unwrap_or_default().roles;
-    let old = directory.stored.users.get(name).map_or(&[][..], |it| &it.record.roles);
-    let only_in = |action, roles: &[String], others: &[String]| -> Vec<_> {
-        let roles = roles.iter().filter(|it| !others.contains(it));
-        roles.map(|role| (action, format!("role:{role} -> {key}"))).collect()
+    let new = facts(name, &serde_json::from_str(json).unwrap_or_default());
+    let old =
+        directory.stored.users.get(name).map(|it| facts(name, &it.record)).unwrap_or_default();
+    let removed = old.difference(&new).map(|(_, action, object, _)| (*action, object.clone()));
+    let added = new.difference(&old).map(|(action, _, object, _)| (*action, object.clone()));
+    let is_token = matches!(request, Request::CreateToken(_) | Request::DeleteToken { .. });
+    Some(change).filter(|_| !is_token).into_iter().chain(removed).chain(added).collect()
+}
+
+/// The actions that add and remove a property of a user, its object, and its hash if it has one.
+type Fact = (&'static str, &'static str, String, Option<String>);
+
+/// Returns the properties of a user that have audit entries of their own.
+fn facts(name: &str, user: &UserRecord) -> BTreeSet<Fact> {
+    let role = |it| ("grant", "revoke", format!("role:{it} -> {USER}{name}"), None);
+    let token = |it: &TokenRecord| {
+        ("create", "delete", format!("token:{name}/{}", it.name), Some(it.hash.clone()))
     };
-    [vec![change], only_in("grant", &new, old), only_in("revoke", old, &new)].concat()
+    let password = |it| ("set", "delete", format!("password:{name}"), Some(it));
+    let disabled = user.disabled.then(|| ("disable", "enable", format!("{USER}{name}"), None));
+    let lists = user.roles.iter().map(role).chain(user.tokens.iter().map(token));
+    lists.chain(user.password_hash.clone().map(password)).chain(disabled).collect()
 }
 
 /// Checks that the session's user is an administrator.

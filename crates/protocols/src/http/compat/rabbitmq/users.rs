@@ -15,6 +15,9 @@ use crate::http::caller::Caller;
 use crate::http::input::Path;
 use crate::http::problem::Problem;
 
+/// The value that is returned for the hash of a stored password. Sending it back changes nothing.
+const HIDDEN: &str = "hidden";
+
 fn tags(user: &Principal) -> &'static [&'static str] {
     if Operation::ALL.into_iter().all(|operation| user.may_everywhere(operation)) {
         &["administrator", "monitoring"]
@@ -76,7 +79,8 @@ fn render(caller: &Caller, user: &User) -> Value {
             .principal(&user.name)
             .map_or(tags, |it| self::tags(&it).into());
     }
-    json!({"name": user.name, "tags": tags, "limits": {}, "password_hash": "",
+    let hash = if user.has_password && user.source == "stored" { HIDDEN } else { "" };
+    json!({"name": user.name, "tags": tags, "limits": {}, "password_hash": hash,
            "hashing_algorithm": "rabbit_password_hashing_sha256"})
 }
 
@@ -96,9 +100,11 @@ pub(super) async fn put(caller: Caller, Path(name): Path<String>, fields: Fields
 /// Creates or changes a user. Without a password or tags, the old ones stay.
 pub(super) async fn set(caller: &Caller, name: &str, fields: &Fields) -> Result<(), Problem> {
     let mut new = NewUser::new(name);
-    new.password = fields.text("password")?.map(|it| Secret(it.to_owned()));
-    // `GET` returns an empty hash, which a tool may send back.
-    if let Some(hash) = fields.text("password_hash")?.filter(|it| !it.is_empty()) {
+    // As in `RabbitMQ`, an empty hash removes the password.
+    let hash = fields.text("password_hash")?.filter(|it| *it != HIDDEN);
+    let password = fields.text("password")?.or(hash.filter(|it| it.is_empty()));
+    new.password = password.map(|it| Secret(it.to_owned()));
+    if let Some(hash) = hash.filter(|it| !it.is_empty()) {
         let hash = password_hash(hash, fields.text("hashing_algorithm")?);
         let invalid = || Problem::bad("password_hash must be a salted SHA-256 hash in Base64");
         new.password_hash = Some(Secret(hash.ok_or_else(invalid)?));
@@ -166,17 +172,21 @@ pub(super) async fn delete_permission(
     caller: Caller,
     Path((vhost, name)): Path<(String, String)>,
 ) -> Status {
-    let existed = clear_permission(&caller, &vhost, &user(&caller, &name).await?.name).await?;
-    existed
-        .then_some(StatusCode::NO_CONTENT)
-        .ok_or_else(|| not_found("the permission of user", &name))
+    let user = user(&caller, &name).await?;
+    if clear_permission(&caller, &vhost, &name).await? {
+        Ok(StatusCode::NO_CONTENT)
+    } else if permission(&caller, &user, &vhost).await?.is_some() {
+        Err(Problem::bad(format!("user {name:?} has this permission from its roles. Remove those")))
+    } else {
+        Err(not_found("the permission of user", &name))
+    }
 }
 
 /// Takes the role of a permission from its user, and deletes it. Returns false if there is none.
 async fn clear_permission(caller: &Caller, vhost: &str, user: &str) -> Result<bool, Problem> {
     let (name, mut new) = (role_name(user, vhost), NewUser::new(user));
     new.remove_roles.push(name.clone());
-    ask(caller, Request::SetUser(new.into())).await?;
+    find(caller, Request::SetUser(new.into())).await?;
     Ok(find(caller, Request::DeleteRole { name }).await?.is_some())
 }
 
@@ -199,8 +209,8 @@ pub(super) async fn reject(_: Caller) -> Problem {
     Problem::new(Refusal::NotSupported, detail.to_owned()).with(StatusCode::BAD_REQUEST)
 }
 
-/// Returns a permission as it was written. For a user that this API does not manage, it is derived
-/// from all roles.
+/// Returns a permission as it was written. For a user that this API does not manage alone, it is
+/// derived from all roles.
 async fn permission(caller: &Caller, user: &User, vhost: &str) -> Result<Option<Value>, Problem> {
     let (name, mut written) = (role_name(&user.name, vhost), None);
     if user.roles.contains(&name)
@@ -209,7 +219,10 @@ async fn permission(caller: &Caller, user: &User, vhost: &str) -> Result<Option<
     {
         written = role.rabbitmq;
     }
-    let is_derived = user.tags.is_none() || user.roles.contains(&name);
+    let own = role_name(&user.name, "");
+    let is_managed = |role: &String| role.starts_with(&own) || TAGS.iter().any(|it| it.1 == role);
+    let is_derived =
+        user.tags.is_none() || user.roles.iter().any(|role| *role == name || !is_managed(role));
     let principal = || caller.connection.gate.broker.principal(&user.name).filter(|_| is_derived);
     Ok(written.or_else(|| derived(&*principal()?, vhost)).map(|[configure, write, read]| {
         let name = &user.name;

@@ -1,6 +1,6 @@
 //! Stores many users and roles. The broker checks all of them before the first is stored.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::Write as _;
 use std::path::Path;
 
@@ -52,7 +52,8 @@ fn parse(text: &str) -> anyhow::Result<Vec<NewUser>> {
     Ok(users)
 }
 
-/// Stores the users and roles of a generated configuration. Returns the rest of it.
+/// Stores the users and roles of a generated configuration. Returns the rest of it. It keeps the
+/// existing administrators, one of whom may be running the import.
 pub(in crate::cli::cmd) async fn configuration(
     endpoint: &Endpoint,
     text: &str,
@@ -63,14 +64,21 @@ pub(in crate::cli::cmd) async fn configuration(
     let [roles, users] = ["roles", "users"].map(|key| {
         rest.remove(key).and(lists.remove(key)).unwrap_or(toml::Value::Array(Vec::new()))
     });
-    let (roles, users): (Vec<_>, Vec<_>) = (roles.try_into()?, users.try_into()?);
+    let (roles, mut users): (Vec<_>, Vec<NewUser>) = (roles.try_into()?, users.try_into()?);
+    let names: HashSet<_> = users.iter().map(|it| it.name.clone()).collect();
+    let mut existing = super::user::all(endpoint).await?;
+    existing.retain(|it| names.contains(&it.name));
+    for admin in existing.extract_if(.., |it| it.roles.iter().any(|role| role == "admin")) {
+        warn(&format!("user {:?} is already an administrator, and stays unchanged", admin.name));
+        users.retain(|it| it.name != admin.name);
+    }
     store(endpoint, &roles, &users).await?;
     for user in users.iter().filter(|it| it.roles.iter().flatten().any(|role| role == "admin")) {
         warn(&format!("user {:?} has the role admin, which can change all users", user.name));
     }
     let users = plural(users.len() as u64, "user", "users");
     let roles = plural(roles.len() as u64, "role", "roles");
-    let _ = writeln!(std::io::stderr(), "stored {users} and {roles}");
+    let _ = writeln!(std::io::stderr(), "stored {users} ({} replaced) and {roles}", existing.len());
     Ok(toml::to_string(&rest)?)
 }
 

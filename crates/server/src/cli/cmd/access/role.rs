@@ -5,6 +5,7 @@ use courant_wire::admin::{Answer, Request, Role};
 
 use super::{CommonFlags, Named, open};
 use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::folder_report::warn;
 
 const HELP: &str = "\
 A role applies to the namespace in --namespace, which is / by default. Repeat an
@@ -74,6 +75,8 @@ impl Roles {
             Action::Set(set) => {
                 let (Named { name, common }, mut role) = (set.named, Role::default());
                 role.namespace = (!set.all_namespaces).then(|| common.endpoint.namespace().into());
+                let lists = [&set.publish, &set.consume, &set.configure, &set.inspect];
+                lists.into_iter().flatten().for_each(|it| warn_of_mistake(it));
                 (role.name, role.impersonate) = (name.clone(), set.impersonate);
                 (role.publish, role.consume) = (set.publish, set.consume);
                 (role.configure, role.inspect) = (set.configure, set.inspect);
@@ -91,6 +94,15 @@ impl Roles {
                 common.change(Request::DeleteRole { name }, "removed", object).await
             }
         }
+    }
+}
+
+/// Warns of a valid pattern that is written like a destination or an MQTT filter.
+fn warn_of_mistake(pattern: &str) {
+    if ["queue:", "topic:", "exchange:"].iter().any(|it| pattern.starts_with(it)) {
+        warn(&format!("the pattern {pattern:?} takes its prefix as part of the name. Omit it"));
+    } else if pattern.ends_with("/#") || pattern.contains("/+") {
+        warn(&format!("the pattern {pattern:?} is an MQTT filter. Write . for / and * for +"));
     }
 }
 

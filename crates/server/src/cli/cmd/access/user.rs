@@ -9,6 +9,7 @@ use courant_wire::admin::{Answer, NewUser, Request, Secret, User};
 use super::password::read_password;
 use super::{CommonFlags, Named, import, open};
 use crate::cli::cmd::COMMON_EXIT_CODES;
+use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
 
 const HELP: &str = "\
@@ -107,12 +108,8 @@ impl Users {
                 common.change(Request::SetUser(new.into()), "set", format!("user:{name}")).await
             }
             Action::List(common) => {
-                let page = |it| if let Answer::Users(page) = it { Some(page) } else { None };
-                let session = open(&common.endpoint).await?;
-                let users =
-                    session.all(|after| Request::ListUsers { after, count: Some(200) }, page);
                 let titles = ["User", "Source", "State", "Password", "Tokens", "Roles"];
-                common.print(&users.await?, titles, row)
+                common.print(&all(&common.endpoint).await?, titles, row)
             }
             Action::Remove(Named { name, common }) => {
                 let object = format!("user:{name}");
@@ -126,6 +123,12 @@ impl Users {
             }
         }
     }
+}
+
+/// Returns all users.
+pub(super) async fn all(endpoint: &Endpoint) -> anyhow::Result<Vec<User>> {
+    let page = |it| if let Answer::Users(page) = it { Some(page) } else { None };
+    open(endpoint).await?.all(|after| Request::ListUsers { after, count: Some(200) }, page).await
 }
 
 fn row(user: &User) -> [String; 6] {
