@@ -22,9 +22,6 @@ pub enum Dialect {
 }
 
 impl Dialect {
-    /// All dialects.
-    pub const ALL: [Self; 4] = [Self::Sqlite, Self::Postgres, Self::MySql, Self::Turso];
-
     /// Returns the product name, such as `PostgreSQL`.
     pub const fn name(self) -> &'static str {
         match self {
@@ -32,24 +29,6 @@ impl Dialect {
             Self::Postgres => "PostgreSQL",
             Self::MySql => "MySQL",
             Self::Turso => "Turso",
-        }
-    }
-
-    /// Returns the most parameters that one statement may have.
-    pub const fn max_parameters(self) -> usize {
-        match self {
-            Self::Sqlite | Self::Turso => 32_766,
-            Self::Postgres => 32_767,
-            Self::MySql => 65_535,
-        }
-    }
-
-    /// Returns the placeholder of the parameter with this number, starting at 1. Only PostgreSQL
-    /// numbers its placeholders, so use each number once and in ascending order.
-    pub fn placeholder(self, number: usize) -> String {
-        match self {
-            Self::Postgres => format!("${number}"),
-            Self::Sqlite | Self::MySql | Self::Turso => "?".to_owned(),
         }
     }
 

@@ -160,20 +160,9 @@ impl Row {
         (!self.get(column).is_null()).then(|| self.text(column)).transpose()
     }
 
-    /// Returns a column that must be binary data, text or `NULL`.
-    pub fn opt_bytes(&self, column: usize) -> Result<Option<&[u8]>, Error> {
-        (!self.get(column).is_null()).then(|| self.bytes(column)).transpose()
-    }
-
     fn mismatch(&self, column: usize, expected: &str) -> Error {
         let (number, found) = (column + 1, self.get(column).type_name());
         let message = format!("column {number} of the result is {found}, not {expected}");
         Error::new(ErrorKind::Invalid, message)
-    }
-}
-
-impl From<Vec<Value>> for Row {
-    fn from(values: Vec<Value>) -> Self {
-        Self(values)
     }
 }

@@ -9,7 +9,6 @@ mod tests;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
-use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -121,14 +120,6 @@ impl Url {
                 server.connect_timeout.unwrap_or(default).saturating_mul(hosts)
             }
         }
-    }
-}
-
-impl FromStr for Url {
-    type Err = Error;
-
-    fn from_str(text: &str) -> Result<Self, Error> {
-        Self::parse(text)
     }
 }
 
