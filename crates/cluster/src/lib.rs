@@ -28,7 +28,7 @@ mod secret;
 mod sync;
 
 pub use error::{ClusterError, ConfigError};
-pub use files::shards::{set_shard_count, shard_count, shard_directory, stored_shards};
+pub use files::shards::{set_shard_count, shard_count, shard_directory};
 pub use node::Node;
 pub use offline::{Recovered, check_place, cluster_id, describe, is_member, recover, request_sync};
 pub use options::ClusterOptions;

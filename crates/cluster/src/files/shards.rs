@@ -75,9 +75,3 @@ pub(crate) fn check_founder(data: &Path, configured: u16) -> Result<(), ClusterE
         _ => Ok(()),
     }
 }
-
-/// Returns the shards whose directories exist, in order. Shard 0 is always among them.
-pub fn stored_shards(data: &Path) -> Result<Vec<u16>, ClusterError> {
-    let is_stored = |shard: &u16| *shard == 0 || shard_directory(data, *shard).is_dir();
-    Ok((0..shard_count(data)?).filter(is_stored).collect())
-}
