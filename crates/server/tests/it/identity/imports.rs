@@ -146,12 +146,15 @@ fn a_mosquitto_import_stores_users_and_prints_the_rest() {
 #[test]
 fn an_import_keeps_an_administrator_and_reports_the_limits_of_an_export() {
     let site = site("");
-    super::add_user(site.addresses(), "ann", "admin");
+    // The role `admin` of this configuration cannot change users.
+    super::add_user(site.addresses(), "ann", ROOT);
+    done(&site, "courant user set ann --add-role admin");
     let mut document = definitions("");
     document["vhosts"][0]["metadata"] = json!({"limits": {"max-queues": 7}});
     write(&site, "definitions.json", &document.to_string());
     let ended = super::run(&site, "ann", "courant import rabbitmq definitions.json --store");
     assert!(ended.stderr.contains(r#""ann" is already an administrator"#), "{ended:?}");
     assert!(ended.stdout.contains("max-queues 7"), "{ended:?}");
-    assert_eq!(call(site.addresses(), "GET /v1/users/ann").is(200)["roles"], json!(["admin"]));
+    let roles = &call(site.addresses(), "GET /v1/users/ann").is(200)["roles"];
+    assert_eq!(*roles, json!([ROOT, "admin"]));
 }
