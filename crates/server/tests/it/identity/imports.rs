@@ -96,7 +96,8 @@ fn many_users_are_imported_listed_and_recovered() {
         assert!(time < empty_time + Duration::from_secs(2), "the start took {time:?}");
         assert!(bytes < empty_bytes + (100 << 20), "{bytes} bytes are resident");
     }
-    assert_eq!(done(&site, "courant user ls --json").matches(r#""stored""#).count(), count);
+    // The whole list is larger than the output that a test keeps.
+    assert_eq!(done(&site, "courant user ls --json | grep -c stored").trim(), count.to_string());
     for nth in [0, count / 2, count - 1] {
         let login = Login::password(&format!("d{nth}"), &format!("t{nth}"));
         assert_eq!(login.outcome(site.addresses()), "ok");
