@@ -126,6 +126,7 @@ crate::delivery::link::calls! {
     async fn users_after_at(session, known: Option<u64>, key: &str) -> Update {
         let shard = &session.shard;
         let mut changes = shard.users.changes.subscribe();
+        shard.users.copies.send_modify(|all| all.extend([(session.id, known)]));
         if Some(shard.lock().engine.accounts().version()) == known {
             let _ = tokio::time::timeout(POLL_TIME, changes.changed()).await;
         }

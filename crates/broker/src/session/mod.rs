@@ -507,6 +507,7 @@ impl Session {
             self.excuse();
         }
         self.end_links(Ending::Close);
+        self.shard.users.copies.send_if_modified(|all| all.remove(&self.id).is_some());
         for (_, held) in self.held.drain() {
             match held {
                 Held::Live(id) => self.shard.router.remove(id),

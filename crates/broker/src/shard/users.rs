@@ -11,9 +11,13 @@ use crate::access::stored::Update;
 use crate::delivery::outbox::Outbox;
 use courant_engine::access::Origin;
 use courant_engine::{Cause, Principal, Refusal, SessionId};
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 use tokio::sync::watch;
+
+/// How long a change of users waits for a node that does not fetch it.
+const COPY_LAG_MAX: Duration = Duration::from_secs(3);
 
 /// The part of a shard that belongs to users.
 #[derive(Default)]
@@ -25,6 +29,8 @@ pub(crate) struct Users {
     pub(crate) changes: watch::Sender<()>,
     /// Held from reading a stored user or role until its change has been applied.
     pub(crate) writing: tokio::sync::Mutex<()>,
+    /// The version of each node's copy, by the session through which it fetches changes.
+    pub(crate) copies: watch::Sender<HashMap<SessionId, Option<u64>>>,
 }
 
 impl Shard {
@@ -51,6 +57,17 @@ impl Shard {
         let known = self.authenticator().directory().version;
         let update = Update::after(self.lock().engine.accounts(), known, "", usize::MAX);
         self.authenticator().update(update);
+    }
+
+    /// Waits until every node has applied the current users, so that a client can use a change at
+    /// any node. A node that takes too long is not awaited again until its next fetch.
+    pub(crate) async fn await_user_copies(&self) {
+        let version = Some(self.lock().engine.accounts().version());
+        let mut copies = self.users.copies.subscribe();
+        let current = copies.wait_for(|all| all.values().all(|it| *it >= version));
+        if tokio::time::timeout(COPY_LAG_MAX, current).await.is_err() {
+            self.users.copies.send_modify(|all| all.retain(|_, it| *it >= version));
+        }
     }
 
     /// Loads the stored users after each change, even if its request has been canceled.

@@ -48,6 +48,7 @@ fn a_removed_user_is_closed_everywhere_and_stays_removed() {
     let [ann, bob, eve] = ["ann", "bob", "eve"].map(|name| add_user(at, name, "member"));
     let token = add_token(at, "bob", "main");
     await_outcome(&mut cluster, &token, "ok");
+    check_that_changes_wait_for_copies(&mut cluster, leader, offline);
     let connect = |cluster: &mut Cluster, login| -> Vec<_> {
         let nodes = cluster.running().into_iter();
         nodes.map(|index| Consumers::connect(cluster[index].addresses, login)).collect()
@@ -106,6 +107,14 @@ fn a_removed_user_is_closed_everywhere_and_stays_removed() {
         );
     }
     check_logins_without_a_majority(&mut cluster, &bob, &ann);
+}
+
+/// A change is in effect on every node when it returns.
+fn check_that_changes_wait_for_copies(cluster: &mut Cluster, leader: usize, follower: usize) {
+    for nth in 0..20 {
+        let user = add_user(cluster[leader].addresses, &format!("new-{nth}"), "member");
+        assert_eq!(user.call(cluster[follower].addresses, "GET /v1/cluster").status, 200);
+    }
 }
 
 /// Without shard 0, logins use the copy. A node that has none says so.

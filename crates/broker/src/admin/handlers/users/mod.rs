@@ -62,7 +62,11 @@ pub(super) async fn run(session: &mut Session, request: &Request) -> Result<Answ
             let role = read()?.describe_role(name);
             Answer::Role(role.ok_or_else(|| Refused::about(Refusal::NoSuchRole, name))?.into())
         }
-        _ => change(session, request.clone()).await?,
+        _ => {
+            let answer = change(session, request.clone()).await?;
+            session.shard.await_user_copies().await;
+            answer
+        }
     })
 }
 
