@@ -61,6 +61,12 @@ impl Directory {
         self.tables().into_iter().find_map(|(_, table)| table.users.get(name))
     }
 
+    /// Returns true if a former local user certainly does not exist. A broker without any users may
+    /// only have been started without its configuration.
+    pub(crate) fn is_removed(&self, name: &str) -> bool {
+        self.version.is_some() && !self.is_open() && self.user(name).is_none()
+    }
+
     pub(crate) fn role(&self, name: &str) -> Option<&Role> {
         self.tables().into_iter().find_map(|(_, table)| table.roles.get(name))
     }

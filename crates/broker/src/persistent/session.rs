@@ -77,6 +77,8 @@ pub(super) enum SessionRecord {
     Client {
         user: String,
         subscriptions: Vec<Filter>,
+        #[serde(default)]
+        has_jwt: bool,
     },
     Subscription(Filter),
     /// The client has received this message under this packet ID.
@@ -122,6 +124,9 @@ pub struct ClientState {
     is_persistent: bool,
     is_resumed: bool,
     owner: Option<(String, MessageId)>,
+    /// The broker cannot know whether such an owner still exists.
+    #[serde(default)]
+    owner_has_jwt: bool,
     /// A subscription from before format 7 has no record of its own until it has been rewritten.
     filters: BTreeMap<String, (FilterOptions, Option<MessageId>)>,
     deliveries: HashMap<u16, StoredDelivery>,
@@ -170,11 +175,12 @@ pub(super) fn queue_settings(expiry_s: u32, max_length: u64) -> QueuePolicies {
 
 impl ClientState {
     /// Resumes a client's session, or replaces it with a new one. The caller must hold the client
-    /// ID. Fails with [`Refusal::NotAllowed`] if the stored session belongs to another user.
+    /// ID. Fails with [`Refusal::NotAllowed`] if the stored session belongs to another user. The
+    /// session of a user who has been removed is replaced.
     pub async fn open(
         session: &mut Session,
         client_id: &str,
-        is_clean: bool,
+        mut is_clean: bool,
         (expiry_s, max_length): (u32, u64),
     ) -> Result<Self, Refusal> {
         let name = name_of(client_id);
@@ -189,14 +195,16 @@ impl ClientState {
         let user = session.reporter.party.user.clone();
         if exists == [true; 2] {
             state.load(session).await?;
-            if state.owner.as_ref().is_some_and(|(owner, _)| !owner.is_empty() && *owner != user) {
-                report_foreign_id(
-                    &session.shard,
-                    &session.outbox.client,
-                    (&user, &session.reporter.party.namespace),
-                );
+        }
+        if let Some((owner, _)) = state.owner.as_ref().filter(|it| !it.0.is_empty() && it.0 != user)
+        {
+            let namespace = &session.reporter.party.namespace;
+            if state.owner_has_jwt || !session.shard.authenticator().directory().is_removed(owner) {
+                report_foreign_id(&session.shard, &session.outbox.client, (&user, namespace));
                 return Err(Refusal::NotAllowed);
             }
+            tracing::warn!(client_id, owner, user, "replacing the MQTT session of a removed user");
+            is_clean = true;
         }
         if exists == [true; 2] && !is_clean {
             (state.is_persistent, state.is_resumed) = (true, true);
@@ -292,7 +300,8 @@ impl ClientState {
             }
             let mut parts = record.payload().splitn(2, |byte| *byte == b'\n');
             match serde_json::from_slice(parts.next().unwrap_or_default()) {
-                Ok(SessionRecord::Client { user, subscriptions }) => {
+                Ok(SessionRecord::Client { user, subscriptions, has_jwt }) => {
+                    self.owner_has_jwt = has_jwt;
                     self.filters.retain(|_, (_, record)| record.is_some());
                     self.filters.extend(
                         subscriptions.into_iter().map(|it| (it.filter, (it.options, None))),
@@ -397,13 +406,15 @@ impl ClientState {
         let old = self.filters.iter().filter(|(_, (_, record))| record.is_none());
         let old: Vec<_> = old.map(|(filter, (options, _))| (filter.clone(), *options)).collect();
         let owner = self.owner.as_ref().map_or("", |(owner, _)| owner);
-        if !self.is_persistent || old.is_empty() && owner == user {
+        let has_jwt = session.principal()?.has_jwt();
+        if !self.is_persistent || old.is_empty() && owner == user && has_jwt == self.owner_has_jwt {
             return Ok(());
         }
         for (filter, options) in old {
             self.subscribe(session, &filter, options).await?;
         }
-        let record = SessionRecord::Client { user: user.clone(), subscriptions: Vec::new() };
+        let record =
+            SessionRecord::Client { user: user.clone(), subscriptions: Vec::new(), has_jwt };
         let id = self.write(session, &record).await?;
         session.published().await?;
         let older = self.owner.replace((user, id));

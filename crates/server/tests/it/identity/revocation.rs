@@ -4,11 +4,14 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use courant_client::{Client, Destination, Options, Subscribe};
-use courant_e2e::broker::site::ADMIN;
+use courant_e2e::broker::site::{ADMIN, Site};
+use courant_e2e::mqtt::{Hello, Mqtt};
+use courant_wire::mqtt::Version;
 use serde_json::json;
 
 use super::consumers::{Consumers, publish, wait};
-use super::{Login, add_token, add_user, call, done, password_hash, site};
+use super::provider::Provider;
+use super::{Login, add_token, add_user, call, configuration, done, password_hash, site};
 
 #[test]
 fn a_revoked_credential_loses_its_connections_on_every_protocol() {
@@ -102,4 +105,37 @@ fn a_changed_role_applies_to_open_connections() {
     ann.line("SUB queue:b sub_id:b").unwrap();
     done(&site, "courant user set ann --remove-role worker");
     assert_eq!(ann.notice().unwrap().field("sub_id"), Some("b"));
+}
+
+#[test]
+fn only_a_removed_user_loses_its_mqtt_client_id() {
+    let provider = Provider::start();
+    for start in [Site::start, Site::at_follower] {
+        let site = start(&configuration(&provider.entry("")));
+        let at = site.addresses();
+        let [ann, bob] = ["ann", "bob"].map(|name| add_user(at, name, "member"));
+        let joe = provider.token(&json!({}));
+        // Returns the reason code, and whether a session was present.
+        let connect = |login: &Login, id| {
+            let mut client = Mqtt::raw(at.mqtt, Version::V5).unwrap();
+            let hello = Hello { id, is_clean: false, will: None, expiry_s: 600 };
+            let result = client.log_in(&hello, &login.user, &login.secret).unwrap();
+            if result.0 == 0 {
+                client.subscribe("news", 1).unwrap();
+                client.disconnect().unwrap();
+            }
+            result
+        };
+        assert_eq!([connect(&ann, "a"), connect(&joe, "j")], [(0, false); 2]);
+        done(&site, "courant user set ann --disable");
+        assert_eq!([connect(&bob, "a").0, connect(&bob, "j").0], [0x87; 2]);
+        done(&site, "courant user rm ann");
+        assert_eq!([connect(&bob, "a"), connect(&bob, "a")], [(0, false), (0, true)]);
+        assert_eq!(connect(&joe, "j"), (0, true));
+        // Its connection closes, but not before the response.
+        let own = add_user(at, "kim", super::ROOT);
+        let ended =
+            super::run(&site, &own.user, "echo new | courant user set kim --password-stdin");
+        assert!(ended.status.success(), "{ended:?}");
+    }
 }
