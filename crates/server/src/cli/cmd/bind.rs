@@ -4,7 +4,7 @@ use clap::{Args, ValueEnum};
 use courant_wire::text::{HeaderForm, Line};
 
 use crate::cli::cmd::header::parse_header;
-use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::cmd::print_done;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::CommonFlags;
 use crate::cli::session::Session;
@@ -28,7 +28,7 @@ Examples:
 
 /// Bind a queue or exchange to an exchange or topic
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Bind {
     /// Exchange name or topic:NAME that the messages come from
     #[arg(value_parser = Destination::parse_source)]

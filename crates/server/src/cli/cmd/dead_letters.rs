@@ -5,7 +5,6 @@ use clap::{Args, Subcommand};
 use courant_wire::admin::{self, Collection, Request};
 use courant_wire::text::DestinationKind;
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::list::Pages;
 use crate::cli::cmd::move_messages::{Done, parse_id};
 use crate::cli::cmd::peek::field_row;
@@ -45,7 +44,7 @@ Examples:
 
 /// Inspect, redrive or delete dead letters
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct DeadLetters {
     #[command(subcommand)]
     what: What,
@@ -54,7 +53,7 @@ pub(crate) struct DeadLetters {
 #[derive(Debug, Subcommand)]
 enum What {
     /// List the dead letters of a queue, or all dead-letter queues
-    #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
+    #[command(name = "ls", visible_alias = "list")]
     List {
         /// Queue name
         #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
@@ -68,7 +67,6 @@ enum What {
     },
     Show(Show),
     /// Move dead letters back to their original queue
-    #[command(after_help = COMMON_EXIT_CODES)]
     Redrive {
         #[command(flatten)]
         chosen: Chosen,
@@ -82,13 +80,11 @@ enum What {
         rate: Option<u32>,
     },
     /// Delete dead letters
-    #[command(after_help = COMMON_EXIT_CODES)]
     Purge(Chosen),
 }
 
 /// Show the details of one dead letter
 #[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
 struct Show {
     /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]

@@ -9,7 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::cli::cmd::arguments::value_name;
 use crate::cli::cmd::policies::Policies;
-use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::cmd::print_done;
 use crate::cli::conflict;
 use crate::cli::destination::{Escaped, parse_name, parse_name_of};
 use crate::cli::endpoint::CommonFlags;
@@ -30,7 +30,7 @@ Examples:
 
 /// Create a queue, exchange, topic, durable subscriber or namespace
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Declare {
     #[command(subcommand)]
     what: What,
@@ -39,7 +39,6 @@ pub(crate) struct Declare {
 #[derive(Debug, Subcommand)]
 enum What {
     /// Create a queue, which delivers each message to one consumer
-    #[command(after_help = COMMON_EXIT_CODES)]
     Queue {
         /// Queue name. If you omit it, the broker generates a name, which is printed
         #[arg(value_parser = parse_name_of("queue"))]
@@ -52,7 +51,6 @@ enum What {
         common: CommonFlags,
     },
     /// Create an exchange, which routes messages to the queues and exchanges bound to it
-    #[command(after_help = COMMON_EXIT_CODES)]
     Exchange {
         /// Exchange name
         #[arg(value_parser = parse_name_of("exchange"))]
@@ -65,7 +63,6 @@ enum What {
         common: CommonFlags,
     },
     /// Create a topic, which delivers each message to all subscribers
-    #[command(after_help = COMMON_EXIT_CODES)]
     Topic {
         /// Topic name
         #[arg(value_parser = parse_name_of("topic"))]
@@ -75,7 +72,6 @@ enum What {
         common: CommonFlags,
     },
     /// Create a durable subscriber, which keeps a topic's messages until they are consumed
-    #[command(after_help = COMMON_EXIT_CODES)]
     Subscriber {
         /// Topic name
         #[arg(value_parser = parse_name_of("topic"))]
@@ -92,7 +88,6 @@ enum What {
         common: CommonFlags,
     },
     /// Create a namespace, which has its own queues, topics and exchanges
-    #[command(after_help = COMMON_EXIT_CODES)]
     Namespace {
         /// Namespace name
         #[arg(value_parser = parse_name_of("namespace"))]

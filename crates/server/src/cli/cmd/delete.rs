@@ -3,7 +3,7 @@
 use clap::Args;
 use courant_wire::text::{DestinationKind, request};
 
-use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::cmd::print_done;
 use crate::cli::destination::{DEST_HELP, Destination, parse_name};
 use crate::cli::endpoint::CommonFlags;
 use crate::cli::session::Session;
@@ -20,7 +20,7 @@ Examples:
 
 /// Delete a queue, exchange, topic or durable subscriber
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Delete {
     #[arg(help = DEST_HELP)]
     #[arg(value_name = "DEST", value_parser = Destination::parse_any)]

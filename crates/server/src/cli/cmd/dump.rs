@@ -9,7 +9,6 @@ use courant_wire::admin::{Answer, Collection, List, Message, Request};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde_json::json;
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::CommonFlags;
 use crate::cli::folder_report::{plural, print, size};
@@ -43,7 +42,7 @@ const PACKET_OVERHEAD_BYTES: usize = 4096;
 
 /// Copy the messages of a queue into a SQL table without consuming them
 #[derive(Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Dump {
     /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]

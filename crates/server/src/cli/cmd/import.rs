@@ -7,7 +7,7 @@ use anyhow::{Context, anyhow, bail};
 use clap::{Args, Subcommand};
 use indicatif::{ProgressBar, ProgressStyle};
 
-use crate::cli::cmd::{COMMON_EXIT_CODES, access};
+use crate::cli::cmd::access;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{plural, print, warn};
 use crate::cli::refused::Refused;
@@ -39,7 +39,7 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// Import queues, exchanges, bindings and users from another broker
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Import {
     #[command(subcommand)]
     from: From,
@@ -55,7 +55,6 @@ enum From {
 ///
 /// Prints a Courant configuration in which users keep their passwords.
 #[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
 struct Mosquitto {
     /// Path of mosquitto.conf
     file: PathBuf,
@@ -70,7 +69,7 @@ struct Mosquitto {
 
 #[derive(Debug, Args)]
 #[command(about = "Import a RabbitMQ definitions file into a running broker")]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 struct Rabbitmq {
     /// Path of the exported definitions.json
     file: PathBuf,

@@ -7,7 +7,6 @@ use clap::{Args, ValueEnum};
 use courant_client::RequestError;
 use courant_wire::admin::{self, Collection, Page};
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::arguments::value_name;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
@@ -46,7 +45,7 @@ Examples:
 
 /// List queues, topics, exchanges, bindings, consumers, connections and more
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct List {
     /// Type of object to list. Workers are the broker's background jobs

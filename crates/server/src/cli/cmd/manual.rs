@@ -8,7 +8,7 @@ use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 use clap_mangen::Man as Page;
 
-use crate::cli::cmd::{COMMON_EXIT_CODES, Cli, reference};
+use crate::cli::cmd::{Cli, reference};
 use crate::cli::folder_report::{unless_left, write_stdout};
 
 const NAME: &str = "courant";
@@ -28,7 +28,7 @@ Examples:
 
 /// Print a shell completion script
 #[derive(Debug, Args)]
-#[command(after_help = format!("{COMPLETIONS_HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = COMPLETIONS_HELP)]
 pub(crate) struct Completions {
     /// Shell to generate the script for
     #[arg(value_enum)]
@@ -37,7 +37,7 @@ pub(crate) struct Completions {
 
 /// Print the manual page of courant or of a command
 #[derive(Debug, Args)]
-#[command(after_help = format!("{MAN_HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = MAN_HELP)]
 pub(crate) struct Man {
     /// Command name, such as "declare queue"
     command: Vec<String>,

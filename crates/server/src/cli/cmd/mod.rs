@@ -78,9 +78,21 @@ name, %XX stands for any byte, so write a percent sign as %25.
 #[derive(Parser)]
 #[command(name = "courant", version = env!("VERSION_WITH_COMMIT"), arg_required_else_help = true)]
 #[command(after_help = format!("{FIRST_STEPS}\n{COMMON_EXIT_CODES}"))]
+#[command(mut_subcommands(with_exit_codes))]
 pub(crate) struct Cli {
     #[command(subcommand)]
     command: Command,
+}
+
+/// Ends the help of a command and its subcommands with the common exit codes, unless the help
+/// lists its own.
+fn with_exit_codes(command: clap::Command) -> clap::Command {
+    let help = match command.get_after_help().map(ToString::to_string) {
+        Some(help) if help.contains("Exit codes:") => help,
+        Some(help) => format!("{help}\n{COMMON_EXIT_CODES}"),
+        None => COMMON_EXIT_CODES.to_owned(),
+    };
+    command.after_help(help).mut_subcommands(with_exit_codes)
 }
 
 #[derive(Subcommand)]

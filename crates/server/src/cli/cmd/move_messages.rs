@@ -6,7 +6,7 @@ use courant_client::RequestError;
 use courant_wire::Handle;
 use courant_wire::admin::{Answer, Moved, Request};
 
-use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::cmd::print_done;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::CommonFlags;
 use crate::cli::folder_report::plural;
@@ -24,7 +24,7 @@ Example:
 
 /// Move messages from a queue to another queue, topic or exchange
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Move {
     /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]

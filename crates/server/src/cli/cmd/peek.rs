@@ -9,7 +9,6 @@ use clap::Args;
 use courant_wire::admin::Collection;
 use courant_wire::text::HeaderForm;
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::list::Pages;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::Endpoint;
@@ -37,7 +36,7 @@ Examples:
 
 /// Show the messages in a queue without consuming them
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Peek {
     /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]

@@ -7,8 +7,8 @@ use courant::{ApplyTo, POLICIES, Policy, PolicyRule, QueuePolicies, QueueType};
 use courant_wire::text::{DestinationKind, Line};
 
 use crate::cli::cmd::list::List;
+use crate::cli::cmd::print_done;
 use crate::cli::cmd::set::value_of;
-use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::endpoint::{CommonFlags, ListFlags};
 use crate::cli::folder_report::warn;
 use crate::cli::item::Item;
@@ -29,7 +29,7 @@ Examples:
 
 /// Apply settings to all queues and exchanges whose names match a pattern
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Policies {
     #[command(subcommand)]
     action: Action,
@@ -38,13 +38,13 @@ pub(crate) struct Policies {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Create or replace a policy
-    #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+    #[command(after_help = HELP)]
     Set(Set),
     /// List the policies
-    #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
+    #[command(name = "ls", visible_alias = "list")]
     List(ListFlags),
     /// Delete a policy. Its queues return to their own settings
-    #[command(visible_alias = "rm", after_help = COMMON_EXIT_CODES)]
+    #[command(visible_alias = "rm")]
     Delete(Named),
 }
 

@@ -4,7 +4,7 @@ use clap::Args;
 use courant_wire::admin::Request;
 
 use crate::cli::cmd::move_messages::{Done, parse_id};
-use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::cmd::print_done;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::CommonFlags;
 use crate::cli::folder_report::{plural, print};
@@ -21,7 +21,7 @@ Examples:
 
 /// Delete the messages in a queue
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Purge {
     /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]

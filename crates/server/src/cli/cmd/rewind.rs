@@ -5,7 +5,7 @@ use courant_wire::admin::Request;
 use courant_wire::text::DestinationKind;
 
 use crate::cli::cmd::move_messages::parse_id;
-use crate::cli::cmd::{COMMON_EXIT_CODES, print_done, usage};
+use crate::cli::cmd::{print_done, usage};
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::CommonFlags;
 use crate::cli::folder_report::{plural, print, warn};
@@ -29,7 +29,7 @@ Examples:
 
 /// Redeliver the acknowledged messages that a queue has retained
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 #[command(group = clap::ArgGroup::new("start").required(true))]
 pub(crate) struct Rewind {
     #[command(flatten)]
@@ -57,7 +57,7 @@ pub(crate) struct Rewind {
 
 /// Copy a queue's messages, including retained ones, into a new queue
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Fork {
     #[command(flatten)]
     of: Of,

@@ -9,8 +9,8 @@ use courant_wire::envelope::Envelope;
 use courant_wire::text::{DestinationKind, Line};
 
 use crate::cli::cmd::list::Pages;
+use crate::cli::cmd::print_done;
 use crate::cli::cmd::push::with_owner;
-use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::{CommonFlags, ListFlags};
 use crate::cli::folder_report::print;
@@ -38,7 +38,7 @@ Examples:
 
 /// Publish messages on a schedule
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Schedule {
     #[command(subcommand)]
     what: What,
@@ -47,7 +47,7 @@ pub(crate) struct Schedule {
 #[derive(Debug, Subcommand)]
 enum What {
     /// List the schedules and their next runs
-    #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
+    #[command(name = "ls", visible_alias = "list")]
     List(ListFlags),
     Set(Box<Set>),
     /// Publish a schedule's message now. This does not affect its next run
@@ -64,7 +64,7 @@ enum What {
 
 /// Create a schedule, or change the specified options of an existing one
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 struct Set {
     /// Schedule name
     #[arg(value_parser = parse_name)]
@@ -111,7 +111,6 @@ struct Set {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
 struct Named {
     /// Schedule name
     #[arg(value_parser = parse_name)]
@@ -123,7 +122,6 @@ struct Named {
 
 /// Show the next run times of a cron expression. This needs no broker
 #[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
 struct Next {
     /// Cron expression, such as '0 6 * * mon-fri'
     #[arg(value_name = "EXPRESSION")]

@@ -4,7 +4,7 @@ use clap::Args;
 use courant::{Policy, PolicyForm, QueuePolicies};
 use courant_wire::text::{DestinationKind, request};
 
-use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::cmd::print_done;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::CommonFlags;
 use crate::cli::session::Session;
@@ -25,7 +25,7 @@ Examples:
 
 /// Change the settings of an existing queue
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Set {
     /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
@@ -92,7 +92,6 @@ pub(super) fn quantity_of(policy: &Policy, typed: &str) -> Result<u64, String> {
 
 /// Pause or resume the deliveries of a queue
 #[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
 pub(crate) struct Pause {
     /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]

@@ -7,7 +7,6 @@ use courant::Policy;
 use courant_wire::admin::Collection;
 use serde_json::Value;
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::list::{Columns, Pages};
 use crate::cli::destination::{DEST_HELP, Destination};
 use crate::cli::endpoint::Endpoint;
@@ -39,7 +38,7 @@ Examples:
 
 /// Show a queue, topic or exchange with its bindings and consumers
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Show {
     #[arg(help = DEST_HELP)]
     #[arg(value_name = "DEST", value_parser = Destination::parse_any)]

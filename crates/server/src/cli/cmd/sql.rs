@@ -4,7 +4,6 @@ use anyhow::Context;
 use clap::{Args, Subcommand};
 use courant_sql::{Dialect, Url};
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::folder_report::print_verbatim;
 use crate::sql::schema;
 
@@ -21,7 +20,7 @@ Examples:
 
 /// Print the definitions of the tables that Courant uses in a SQL database
 #[derive(Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Sql {
     #[command(subcommand)]
     what: What,
@@ -30,7 +29,7 @@ pub(crate) struct Sql {
 #[derive(Subcommand)]
 enum What {
     /// Print the tables of storage.url, an outbox or an inbox
-    #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+    #[command(after_help = HELP)]
     Schema(Schema),
 }
 

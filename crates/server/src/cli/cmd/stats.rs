@@ -10,7 +10,6 @@ use clap::Args;
 use courant_client::RequestError;
 use courant_wire::admin::Request;
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::list::Pages;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{print, print_verbatim, size, warn};
@@ -43,7 +42,7 @@ Examples:
 
 /// Print the broker's counters
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Stats {
     /// Refresh every SECONDS [default: 2]
     #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "2")]

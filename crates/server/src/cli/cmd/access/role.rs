@@ -4,7 +4,6 @@ use clap::{Args, Subcommand};
 use courant_wire::admin::{Answer, Request, Role};
 
 use super::{CommonFlags, Named, open};
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::folder_report::warn;
 
 const HELP: &str = "\
@@ -20,7 +19,7 @@ Examples:
 
 /// Create, list and remove roles
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Roles {
     #[command(subcommand)]
     action: Action,
@@ -29,13 +28,13 @@ pub(crate) struct Roles {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Create or replace a role. The change applies to open connections
-    #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+    #[command(after_help = HELP)]
     Set(Set),
     /// List the roles
-    #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
+    #[command(name = "ls", visible_alias = "list")]
     List(CommonFlags),
     /// Remove a role that no user has
-    #[command(name = "rm", visible_alias = "delete", after_help = COMMON_EXIT_CODES)]
+    #[command(name = "rm", visible_alias = "delete")]
     Remove(Named),
 }
 

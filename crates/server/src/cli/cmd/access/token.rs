@@ -7,7 +7,6 @@ use courant_client::RequestError;
 use courant_wire::admin::{Answer, NewToken, Request, Token};
 
 use super::CommonFlags;
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::folder_report::print;
 use crate::cli::moment::moment_text;
 use crate::quantity::parse_ms;
@@ -24,7 +23,7 @@ Examples:
 
 /// Create, list and remove the tokens of a user
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Tokens {
     #[command(subcommand)]
     action: Action,
@@ -33,7 +32,7 @@ pub(crate) struct Tokens {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Create a token and print it. It cannot be shown again
-    #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+    #[command(after_help = HELP)]
     Create {
         #[command(flatten)]
         of: Owner,
@@ -45,10 +44,10 @@ enum Action {
         expires: Option<u64>,
     },
     /// List the tokens of a user
-    #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
+    #[command(name = "ls", visible_alias = "list")]
     List(Owner),
     /// Remove a token, and close the connections that use it
-    #[command(name = "rm", visible_aliases = ["delete", "revoke"], after_help = COMMON_EXIT_CODES)]
+    #[command(name = "rm", visible_aliases = ["delete", "revoke"])]
     Remove {
         #[command(flatten)]
         of: Owner,

@@ -7,7 +7,6 @@ use clap::Args;
 use courant_load::comparison::{Named, compare};
 use courant_load::report::{FORMAT, Report};
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::folder_report::print;
 
 /// More columns do not fit a terminal.
@@ -27,7 +26,7 @@ Examples:
 
 /// Compare saved benchmark reports
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(super) struct Compare {
     /// Reports written by --save. The first one is the baseline
     #[arg(required = true, num_args = 2..=FILES_MAX, value_name = "FILE.json")]

@@ -13,7 +13,6 @@ use clap::{Args, Subcommand};
 use courant::cluster::{ClusterState, NodeRole};
 use courant_cluster::Secret;
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::folder_report::print;
 use crate::quantity::parse_ms;
 use api::{Api, Target};
@@ -63,7 +62,7 @@ long, the command fails while the moves continue, and you can run it again.
 
 /// Show or change a cluster
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Cluster {
     #[command(subcommand)]
     command: Command,
@@ -72,17 +71,15 @@ pub(crate) struct Cluster {
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Print a new secret for the nodes of a cluster
-    #[command(after_help = COMMON_EXIT_CODES)]
     Secret,
     /// Show the nodes of a cluster and its problems
     #[command(after_help = STATUS_HELP)]
     Status(Status),
     Where(owner::Where),
     /// Make a node the leader (of shard 0, if there are several). Clients may have to reconnect
-    #[command(after_help = COMMON_EXIT_CODES)]
     Lead(Change),
     /// Remove a node from the cluster permanently
-    #[command(after_help = format!("{REMOVE_HELP}\n{COMMON_EXIT_CODES}"))]
+    #[command(after_help = REMOVE_HELP)]
     Remove(Remove),
     Recover(recover::Recover),
 }

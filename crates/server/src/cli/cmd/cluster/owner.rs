@@ -6,7 +6,6 @@ use serde_json::json;
 
 use super::api::{Api, Target};
 use super::report;
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::destination::{DEST_HELP, Destination};
 use crate::cli::folder_report::print;
 use crate::cli::table::pairs;
@@ -26,7 +25,7 @@ Examples:
 
 /// Show the shard that owns a queue, topic or exchange, and its nodes
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(super) struct Where {
     #[arg(value_name = "NAME", value_parser = Destination::parse_any, help = DEST_HELP)]
     name: Destination,

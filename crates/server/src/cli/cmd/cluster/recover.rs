@@ -8,7 +8,7 @@ use clap::Args;
 use courant::cluster::ShardSet;
 use courant_cluster::{Recovered, is_member, shard_directory};
 
-use crate::cli::cmd::{COMMON_EXIT_CODES, check};
+use crate::cli::cmd::check;
 use crate::cli::folder_report::print;
 use crate::cli::table::{Align, Table};
 use crate::shards::{self, Shards};
@@ -38,7 +38,7 @@ const CONSEQUENCE: &str = "Recovery removes this node from its cluster permanent
 
 /// Make a stopped node's data directory standalone after the majority is lost
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(super) struct Recover {
     /// Data directory of the stopped node
     #[arg(long, value_name = "DIR")]

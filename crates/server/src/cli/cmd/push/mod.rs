@@ -12,7 +12,7 @@ use courant_wire::admin::{self as model, Answer, NewPush, Request};
 use serde::Serialize;
 
 use crate::cli::cmd::header::parse_header;
-use crate::cli::cmd::{COMMON_EXIT_CODES, print_done};
+use crate::cli::cmd::print_done;
 use crate::cli::destination::{Destination, Escaped, parse_name_of};
 use crate::cli::endpoint::{CommonFlags, Endpoint, ListFlags};
 use crate::cli::folder_report::print;
@@ -42,7 +42,7 @@ Examples:
 
 /// Deliver the messages of a queue to a webhook
 #[derive(Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Push {
     #[command(subcommand)]
     action: Action,
@@ -52,7 +52,7 @@ pub(crate) struct Push {
 enum Action {
     Set(Box<Set>),
     /// List the push subscriptions and their states
-    #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
+    #[command(name = "ls", visible_alias = "list")]
     List(ListFlags),
     /// Show the options of a push subscription and its latest responses
     Show(Named),
@@ -70,7 +70,6 @@ enum Action {
 }
 
 #[derive(Debug, Args)]
-#[command(after_help = COMMON_EXIT_CODES)]
 struct Named {
     /// Name of the push subscription
     #[arg(value_parser = parse_name_of("push"))]
@@ -82,7 +81,7 @@ struct Named {
 
 /// Create a push subscription, or change the specified options of an existing one
 #[derive(Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 // In all other commands, `--url` is an alias of `--addr`.
 #[command(mut_arg("addr", |addr| addr.visible_alias(Resettable::Reset)))]
 struct Set {

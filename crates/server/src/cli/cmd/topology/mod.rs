@@ -7,7 +7,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use serde_json::json;
 
-use crate::cli::cmd::{COMMON_EXIT_CODES, push};
+use crate::cli::cmd::push;
 use crate::cli::endpoint::{CommonFlags, Endpoint};
 use crate::cli::failure::sentence;
 use crate::cli::folder_report::{plural, print, print_verbatim, warn};
@@ -73,7 +73,7 @@ Examples:
 
 /// Print the queues, exchanges, bindings and other definitions as a topology file
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Export {
     #[command(flatten)]
     endpoint: Endpoint,
@@ -81,7 +81,7 @@ pub(crate) struct Export {
 
 /// Show the changes that a topology file would make
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Compare {
     #[command(flatten)]
     wanted: Wanted,
@@ -89,7 +89,7 @@ pub(crate) struct Compare {
 
 /// Change the broker to match a topology file
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Apply {
     #[command(flatten)]
     wanted: Wanted,
