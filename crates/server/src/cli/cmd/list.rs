@@ -163,8 +163,8 @@ impl List {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant ls").await?;
         let mut pages = Pages::of(self.what.collection(), self.of.as_ref());
-        pages.is_slow = self.slow;
-        pages.with_internal = self.internal;
+        pages.request.slow = self.slow;
+        pages.request.internal = self.internal;
         let mut columns: Option<Columns> = None;
         let width = terminal_width();
         let mut is_empty = true;
@@ -205,27 +205,20 @@ impl List {
 
 /// The pages of one listing.
 #[derive(Debug)]
-pub(crate) struct Pages<'a> {
-    what: Collection,
-    of: Option<&'a Destination>,
-    is_slow: bool,
-    with_internal: bool,
-    after: Option<String>,
+pub(crate) struct Pages {
+    /// The request for the next page.
+    pub(super) request: admin::List,
     is_done: bool,
     /// The shards that [`Self::next_partial`] has left out, in ascending order.
     missing_shards: Vec<u16>,
 }
 
-impl<'a> Pages<'a> {
+impl Pages {
     /// Lists all objects of one type, or only those that belong to `of`.
-    pub(crate) fn of(what: Collection, of: Option<&'a Destination>) -> Self {
-        let (is_slow, with_internal, missing_shards) = (false, false, Vec::new());
-        Self { what, of, is_slow, with_internal, after: None, is_done: false, missing_shards }
-    }
-
-    /// Lists the connections that are or were too slow.
-    pub(crate) fn of_slow_sessions() -> Self {
-        Self { is_slow: true, ..Self::of(Collection::Sessions, None) }
+    pub(crate) fn of(what: Collection, of: Option<&Destination>) -> Self {
+        let of = of.map(Destination::target);
+        let request = admin::List { what, of, count: Some(PAGE), ..admin::List::default() };
+        Self { request, is_done: false, missing_shards: Vec::new() }
     }
 
     /// Returns true if the last page has been received.
@@ -238,7 +231,7 @@ impl<'a> Pages<'a> {
         if self.is_done {
             return Ok(None);
         }
-        let Page { items, next } = session.page(self.request(None)).await?;
+        let Page { items, next } = session.page(self.request.clone()).await?;
         self.advance(next);
         Ok(Some(items))
     }
@@ -260,7 +253,7 @@ impl<'a> Pages<'a> {
         if self.is_done {
             return Ok(None);
         }
-        let (answer, missing) = session.read(admin::Request::List(self.request(None))).await?;
+        let (answer, missing) = session.read(admin::Request::List(self.request.clone())).await?;
         let Page { items, next } = Item::page(answer).ok_or(RequestError::UnexpectedAnswer)?;
         self.missing_shards.extend(missing);
         self.missing_shards.sort_unstable();
@@ -277,7 +270,8 @@ impl<'a> Pages<'a> {
         let mut partial: Option<Item> = None;
         while !self.is_done {
             let offset = partial.as_ref().map_or(0, |item| item.payload.len());
-            let Page { mut items, next } = session.page(self.request(Some(offset))).await?;
+            let request = admin::List { offset: Some(offset), ..self.request.clone() };
+            let Page { mut items, next } = session.page(request).await?;
             let item = match (partial.take(), items.pop()) {
                 (None, Some(item)) => item,
                 (Some(mut item), Some(part)) if part.continues(&item) => {
@@ -305,20 +299,8 @@ impl<'a> Pages<'a> {
     /// Moves to the page that follows a response.
     fn advance(&mut self, next: Option<String>) {
         // The same cursor would return the same page again.
-        self.is_done = next.is_none() || next == self.after;
-        self.after = next;
-    }
-
-    fn request(&self, offset: Option<usize>) -> admin::List {
-        admin::List {
-            what: self.what,
-            of: self.of.map(Destination::target),
-            after: self.after.clone(),
-            count: Some(PAGE),
-            internal: self.with_internal,
-            slow: self.is_slow,
-            offset,
-        }
+        self.is_done = next.is_none() || next == self.request.after;
+        self.request.after = next;
     }
 }
 

@@ -91,11 +91,7 @@ struct Part {
 }
 
 impl Part {
-    async fn ask(
-        session: &Session,
-        what: &'static str,
-        mut pages: Pages<'_>,
-    ) -> anyhow::Result<Self> {
+    async fn ask(session: &Session, what: &'static str, mut pages: Pages) -> anyhow::Result<Self> {
         let mut items = Vec::new();
         while let Some(page) = pages.next(session).await? {
             items.extend(page);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use clap::Args;
 use courant_client::RequestError;
-use courant_wire::admin::Request;
+use courant_wire::admin::{Collection, Request};
 
 use crate::cli::cmd::list::Pages;
 use crate::cli::endpoint::Endpoint;
@@ -105,7 +105,8 @@ impl Stats {
 }
 
 async fn slow_sessions(session: &Session) -> anyhow::Result<Vec<Item>> {
-    let mut pages = Pages::of_slow_sessions();
+    let mut pages = Pages::of(Collection::Sessions, None);
+    pages.request.slow = true;
     let mut found = Vec::new();
     while let Some(page) = pages.next_partial(session).await? {
         found.extend(page);
