@@ -155,12 +155,7 @@ impl Session {
 
     /// Returns the fields of a queue, topic or exchange, without its name.
     pub(crate) async fn show(&self, kind: DestinationKind, name: &str) -> anyhow::Result<Item> {
-        self.object(Request::Show { target: format!("{}:{name}", kind.name()), subscriber: None })
-            .await
-    }
-
-    /// Returns the fields of the object that a request asks for.
-    pub(crate) async fn object(&self, request: Request) -> anyhow::Result<Item> {
+        let request = Request::Show { target: format!("{}:{name}", kind.name()), subscriber: None };
         Ok(Item::single(&self.admin(request).await?).ok_or(RequestError::UnexpectedAnswer)?)
     }
 

@@ -60,12 +60,9 @@ impl Delete {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         Session::once(&self.common.endpoint, "courant delete", |out| self.write(out)).await?;
         let deleted = self.destination.to_string();
-        match &self.subscriber {
-            Some(name) => {
-                print_done(self.common.json, &[("deleted", &deleted), ("subscriber", name)])
-            }
-            None => print_done(self.common.json, &[("deleted", &deleted)]),
-        }
+        let mut words = vec![("deleted", deleted.as_str())];
+        words.extend(self.subscriber.as_deref().map(|name| ("subscriber", name)));
+        print_done(self.common.json, &words)
     }
 
     fn write(&self, out: &mut Vec<u8>) {

@@ -252,8 +252,7 @@ impl Rabbitmq {
         ];
         for (title, lines) in sections {
             if !lines.is_empty() {
-                text.push_str(title);
-                text.push_str(":\n");
+                let _ = writeln!(text, "{title}:");
                 for line in lines {
                     let _ = writeln!(text, "  {}", one_line(line));
                 }

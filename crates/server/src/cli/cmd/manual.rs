@@ -76,7 +76,7 @@ impl Man {
             return unless_left(write_stdout(reference::page().as_bytes()));
         }
         if let Some(directory) = &self.dir {
-            return clap_mangen::generate_to(built(), directory)
+            return clap_mangen::generate_to(Cli::built(), directory)
                 .with_context(|| format!("cannot write to {}", directory.display()));
         }
         let mut text = Vec::new();
@@ -86,7 +86,7 @@ impl Man {
     }
 
     fn page(&self) -> Option<clap::Command> {
-        let mut command = built();
+        let mut command = Cli::built();
         let mut name = NAME.to_owned();
         for word in &self.command {
             command = command.find_subcommand(word)?.clone();
@@ -94,12 +94,6 @@ impl Man {
         }
         Some(command.display_name(name))
     }
-}
-
-fn built() -> clap::Command {
-    let mut command = Cli::command();
-    command.build();
-    command
 }
 
 #[cfg(test)]

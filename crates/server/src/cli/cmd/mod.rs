@@ -153,6 +153,13 @@ enum Command {
 }
 
 impl Cli {
+    /// Returns the complete definition of the commands, with the parts that clap generates.
+    fn built() -> clap::Command {
+        let mut command = Self::command();
+        command.build();
+        command
+    }
+
     /// Parses the command line. Exits the process on invalid usage or after printing help.
     pub(crate) fn read() -> Self {
         Self::read_from(std::env::args_os()).unwrap_or_else(|error| error.exit())
@@ -254,8 +261,7 @@ fn print_done(json: bool, words: &[(&str, &str)]) -> anyhow::Result<()> {
 
 /// Returns a usage error that the parser cannot detect.
 fn usage(command: &str, sentence: &str) -> clap::Error {
-    let mut cli = Cli::command();
-    cli.build();
+    let mut cli = Cli::built();
     let kind = ErrorKind::ArgumentConflict;
     match cli.find_subcommand_mut(command) {
         Some(command) => command.error(kind, sentence),

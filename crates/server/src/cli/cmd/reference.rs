@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use clap::{Arg, Args as _, Command, CommandFactory, Id};
+use clap::{Arg, Args as _, Command, Id};
 
 use crate::cli::cmd::policies::Policies;
 use crate::cli::cmd::{COMMON_EXIT_CODES, Cli};
@@ -13,8 +13,7 @@ const HEAD: &str = include_str!("reference.md");
 
 /// Returns the page.
 pub(super) fn page() -> String {
-    let mut cli = Cli::command();
-    cli.build();
+    let cli = Cli::built();
     let mut page = format!("{HEAD}\n");
     let connection = cli.find_subcommand("ls").into_iter().flat_map(Command::get_arguments);
     options(&mut page, connection.filter(|arg| is_connection(arg)));
