@@ -11,6 +11,7 @@
 use std::collections::VecDeque;
 use std::io::{IoSlice, Write};
 use std::net::Shutdown;
+use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
@@ -154,20 +155,14 @@ pub fn run(
             .into_iter()
             .map(|publisher| scope.spawn(move || publisher.run(window, span)))
             .collect();
-        let published: Vec<_> = publishers
-            .into_iter()
-            .map(|publisher| publisher.join().map_err(|_| anyhow!("a publisher panicked"))?)
-            .collect();
+        let published = join(publishers, "publisher");
         let seconds = clock::since(begun).as_secs_f64();
         let drained = published.iter().all(Result::is_ok).then(|| window.drain());
         let settled = if let Some(Ok(_)) = drained { settle(path) } else { Ok(()) };
         for end in &ends {
             let _ = end.shutdown(Shutdown::Read);
         }
-        let consumed: Vec<_> = consumers
-            .into_iter()
-            .map(|consumer| consumer.join().map_err(|_| anyhow!("a consumer panicked"))?)
-            .collect();
+        let consumed = join(consumers, "consumer");
         ((published, seconds, drained.transpose(), settled), consumed)
     });
     let seconds = clock::since(begun).as_secs_f64();
@@ -183,6 +178,11 @@ pub fn run(
     settled?;
     check(&published, &consumed, bodies.messages() as u64)?;
     sum(published, Ran { messages: arrived, seconds, sent_bytes: 0.0 }, published_seconds)
+}
+
+/// Waits for all threads. A panic becomes an error that names the thread's role.
+fn join<T>(threads: Vec<ScopedJoinHandle<'_, Result<T>>>, role: &str) -> Vec<Result<T>> {
+    threads.into_iter().map(|it| it.join().map_err(|_| anyhow!("a {role} panicked"))?).collect()
 }
 
 /// Combines the results of all publishers.

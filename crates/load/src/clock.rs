@@ -19,7 +19,5 @@ pub(crate) fn wall() -> Duration {
 
 /// Processor time that this process used, all threads together.
 pub(crate) fn cpu() -> Duration {
-    let spent = clock_gettime(ClockId::ProcessCPUTime);
-    let seconds = u64::try_from(spent.tv_sec).unwrap_or_default();
-    Duration::new(seconds, u32::try_from(spent.tv_nsec).unwrap_or_default())
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }

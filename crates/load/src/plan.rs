@@ -56,12 +56,6 @@ pub struct Bench<'a> {
     pub faults: Vec<String>,
 }
 
-impl std::fmt::Debug for Bench<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Bench").field("tag", &self.tag).finish_non_exhaustive()
-    }
-}
-
 impl<'a> Bench<'a> {
     /// Begins a session.
     pub fn open(access: &'a dyn Access, door: Door, watch: &'a Watch) -> Result<Bench<'a>> {

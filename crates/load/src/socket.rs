@@ -50,10 +50,7 @@ pub(crate) fn read(socket: &mut dyn Socket, buffer: &mut [u8]) -> Result<Got> {
 /// Waits until there is something to read, at most until then. Returns true if there is.
 pub(crate) fn is_readable_by(tcp: &TcpStream, until: Instant) -> Result<bool> {
     let left = until.saturating_duration_since(clock::now()).min(Duration::from_secs(1));
-    let timeout = Timespec {
-        tv_sec: i64::try_from(left.as_secs())?,
-        tv_nsec: i64::from(left.subsec_nanos()),
-    };
+    let timeout = Timespec::try_from(left)?;
     let mut polled = [PollFd::new(tcp, PollFlags::IN)];
     match poll(&mut polled, Some(&timeout)) {
         Ok(count) => Ok(count > 0),

@@ -14,7 +14,6 @@ use crate::rivals::server::Server;
 pub const UNCONFIRMED: u64 = 1000;
 
 /// A broker of its own, and how it is spoken to.
-#[derive(Debug)]
 pub struct Own<'a> {
     server: &'a Server,
     control: Control,

@@ -46,9 +46,3 @@ pub struct Place<'a> {
     /// The name of the queue or topic: letters, digits, dots.
     pub name: &'a str,
 }
-
-impl std::fmt::Debug for Place<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_tuple("Place").field(&self.door).field(&self.name).finish()
-    }
-}

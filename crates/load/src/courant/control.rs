@@ -9,7 +9,6 @@ use super::access::{Access, Door};
 use super::link::{Answer, Link};
 
 /// One session, for any thread.
-#[derive(Debug)]
 pub struct Control(Mutex<Link>);
 
 impl Control {

@@ -52,12 +52,6 @@ pub struct Link {
     input: Vec<u8>,
 }
 
-impl std::fmt::Debug for Link {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Link").field("protocol", &self.door).finish_non_exhaustive()
-    }
-}
-
 impl Link {
     /// Connects and starts a session. In the text protocol, a command without `req:` gets an OK
     /// only in a verbose session.

@@ -40,7 +40,6 @@ impl QueueOptions {
 }
 
 /// A declared queue.
-#[derive(Debug)]
 pub struct Queue<'a> {
     place: Place<'a>,
     options: QueueOptions,

@@ -15,7 +15,6 @@ use crate::chunk::{circle, number};
 use crate::socket::Socket;
 
 /// Topics for requests and for the replies to each requester.
-#[derive(Debug)]
 pub struct Requests<'a> {
     place: Place<'a>,
     body_bytes: usize,

@@ -12,7 +12,6 @@ use crate::live::LivePath;
 use crate::socket::Socket;
 
 /// A topic that is there.
-#[derive(Debug)]
 pub struct Topic<'a> {
     place: Place<'a>,
     /// What stands before the size of a message, in text.
