@@ -128,14 +128,11 @@ impl Page {
     }
 
     fn many(list: &[u16]) -> Page {
-        let mut words = Box::new([0; WORDS]);
+        let mut page = Page::Many(Box::new([0; WORDS]));
         for &place in list {
-            let (word, mask) = bit(place);
-            if let Some(word) = words.get_mut(word) {
-                *word |= mask;
-            }
+            page.insert(place);
         }
-        Page::Many(words)
+        page
     }
 
     fn contains(&self, place: u16) -> bool {

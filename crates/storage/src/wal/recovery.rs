@@ -76,8 +76,8 @@ pub(crate) fn open(
     let leftovers = folder::leftovers(&*disk, &manifest, &names)?;
     // The visible manifest may be left from a failed sync. Remove nothing, and write to no segment,
     // until both copies are durable.
-    directory.sync_folder().map_err(|cause| poisoned(&cause))?;
-    directory.change(|_| true).map_err(|error| unkept(&error))?;
+    directory.sync_folder().map_err(unprepared("the data directory"))?;
+    directory.change(|_| true).map_err(unprepared(manifest::NAMES[0]))?;
     for name in leftovers {
         disk.remove(name).map_err(failed("removing", name))?;
     }
@@ -88,14 +88,9 @@ pub(crate) fn open(
     finish(&directory, checkpoint, end, durable, recovered)
 }
 
-fn poisoned(cause: &crate::error::Poison) -> OpenError {
-    let source = io::Error::other(cause.to_string());
-    OpenError::Io { what: "preparing", file: "the data directory".to_owned(), source }
-}
-
-fn unkept(cause: &crate::error::KeepError) -> OpenError {
-    let source = io::Error::other(cause.to_string());
-    OpenError::Io { what: "preparing", file: manifest::NAMES[0].to_owned(), source }
+/// Converts a failure of the directory while recovery prepares `file`.
+fn unprepared<E: ToString>(file: &str) -> impl FnOnce(E) -> OpenError {
+    move |cause| failed("preparing", file)(io::Error::other(cause.to_string()))
 }
 
 /// Initializes a new directory. The manifest is written last, so a directory that a crash left
@@ -108,7 +103,7 @@ fn create(disk: Arc<dyn Disk>, options: WalOptions, names: &[String]) -> Result<
     let file = disk.create(checkpoint::NAME).map_err(failed("creating", checkpoint::NAME))?;
     let checkpoint = CheckpointFile::create(file).map_err(failed("writing", checkpoint::NAME))?;
     let directory = Directory::new(disk, options, Manifest::default(), Copies::none());
-    let segment = directory.prepare_after(0).map_err(|cause| poisoned(&cause))?;
+    let segment = directory.prepare_after(0).map_err(unprepared("the data directory"))?;
     let chain = segment.seed;
     let end = End { segment, offset: FIRST_BATCH_AT, chain };
     let recovered = Recovered { clean: true, ..Recovered::default() };
@@ -184,7 +179,7 @@ impl<'a> Walk<'a> {
                 "the manifest omits a segment that is in use",
             ));
         }
-        let next = self.directory.prepare_after(last).map_err(|cause| poisoned(&cause))?;
+        let next = self.directory.prepare_after(last).map_err(unprepared("the data directory"))?;
         let chain = next.seed;
         Ok(End { segment: next, offset: FIRST_BATCH_AT, chain })
     }
