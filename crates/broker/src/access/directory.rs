@@ -20,6 +20,10 @@ const DELEGATED: [u8; 32] = [0; 32];
 /// The credential of a certificate. Tokens, passwords and anonymous users have digests.
 const CERTIFICATE: [u8; 32] = [1; 32];
 
+/// The sources of the users and roles that requests cannot change.
+pub(crate) const CONFIG_SOURCE: &str = "config";
+pub(crate) const BUILT_IN_SOURCE: &str = "built-in";
+
 static BUILT_IN: LazyLock<Table> = LazyLock::new(|| {
     let roles =
         RoleOptions::built_in().into_iter().filter_map(|it| Role::new(it.into_model()).ok());
@@ -54,7 +58,11 @@ impl Directory {
 
     /// Returns the places to look for a name, in order, each with the name of its source.
     pub(crate) fn tables(&self) -> [(&'static str, &Table); 3] {
-        [("config", &self.config.table), ("stored", &self.stored), ("built-in", &BUILT_IN)]
+        [
+            (CONFIG_SOURCE, &self.config.table),
+            ("stored", &self.stored),
+            (BUILT_IN_SOURCE, &BUILT_IN),
+        ]
     }
 
     pub(crate) fn user(&self, name: &str) -> Option<&User> {
@@ -112,7 +120,7 @@ impl Directory {
         let mut role = table.roles[name].definition.clone();
         // The server copies the built-in roles that configured users have into the configuration.
         let is_built_in = BUILT_IN.roles.get(name).is_some_and(|it| it.definition == role);
-        if is_built_in { "built-in" } else { source }.clone_into(&mut role.source);
+        if is_built_in { BUILT_IN_SOURCE } else { source }.clone_into(&mut role.source);
         Some(role)
     }
 

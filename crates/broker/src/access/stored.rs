@@ -93,10 +93,10 @@ impl Parsed {
         for change in &self.changes {
             match change {
                 Change::User(name, _) => users.iter_mut().for_each(|it| it.extend([name.clone()])),
-                // A user gets a role after it is stored, and loses it before it is removed.
-                Change::Role(name, new)
+                // No session can have this role.
+                Change::Role(name, _)
                     if directory.jwts.is_empty()
-                        && (new.is_none() || directory.role(name).is_none()) => {}
+                        && !directory.stored.users_per_role.contains_key(&**name) => {}
                 Change::Role(..) => users = None,
             }
         }

@@ -117,7 +117,7 @@ pub(crate) struct Table {
     /// The user of each token, and its position among that user's tokens.
     pub(super) tokens: HashMap<[u8; 32], (Arc<str>, usize)>,
     /// The number of users that have each role, unless it is zero.
-    pub(crate) members: HashMap<String, usize>,
+    pub(crate) users_per_role: HashMap<String, usize>,
 }
 
 impl Table {
@@ -125,8 +125,8 @@ impl Table {
     pub(super) fn set_user(&mut self, name: &str, user: Option<User>) {
         let (old, name) = (self.users.remove(name), Arc::<str>::from(name));
         for role in old.iter().flat_map(|it| &it.record.roles) {
-            let others = self.members.remove_entry(role).filter(|(_, count)| *count > 1);
-            self.members.extend(others.map(|(role, count)| (role, count - 1)));
+            let others = self.users_per_role.remove_entry(role).filter(|(_, count)| *count > 1);
+            self.users_per_role.extend(others.map(|(role, count)| (role, count - 1)));
         }
         for digest in old.iter().flat_map(|it| &it.record.tokens).filter_map(TokenRecord::digest) {
             // The token may have moved to a user who was updated first.
@@ -140,7 +140,10 @@ impl Table {
         }
         let digests = user.record.tokens.iter().filter_map(TokenRecord::digest);
         self.tokens.extend(digests.enumerate().map(|(at, it)| (it, (Arc::clone(&name), at))));
-        user.record.roles.iter().for_each(|it| *self.members.entry(it.clone()).or_default() += 1);
+        user.record
+            .roles
+            .iter()
+            .for_each(|it| *self.users_per_role.entry(it.clone()).or_default() += 1);
         self.users.insert(name, user);
     }
 

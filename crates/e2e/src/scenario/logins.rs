@@ -3,7 +3,6 @@
 //! The devices `d0`, `d1` and so on have tokens, and the users `p0`, `p1` and so on have argon2
 //! passwords. All of them connect over MQTT.
 
-use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::thread;
@@ -20,6 +19,7 @@ use crate::cli;
 use crate::cluster::{Cluster, Node};
 use crate::figures::Figures;
 use crate::mqtt::{Hello, Mqtt};
+use crate::stamp::hex;
 
 /// The configured user who imports the others.
 const ROOT: &str = "root";
@@ -62,13 +62,6 @@ pub fn run(plan: &Plan, folder: &Path, progress: &ProgressBar) -> Result<Figures
     figures.time("import into a cluster", took, Some(Duration::from_secs(30)));
     measure_failover(&mut cluster, plan.devices, progress, &mut figures)?;
     Ok(figures)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut hex, byte| {
-        let _ = write!(hex, "{byte:02x}");
-        hex
-    })
 }
 
 fn configure(node: &mut Node) {

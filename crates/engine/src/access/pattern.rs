@@ -125,7 +125,9 @@ impl Pattern {
     /// Returns the text of a filled pattern, or `None` if that text would match more, because a
     /// substituted value has a wildcard, `%u` or `%c`.
     pub fn exact_text(&self) -> Option<String> {
-        Some(self.to_string()).filter(|it| !self.has_blank() && Self::new(it).as_ref() == Ok(self))
+        let is_exact = |text: &str| !self.has_blank() && Self::new(text).as_ref() == Ok(self);
+        // An expression is never filled, and takes long to compile.
+        Some(self.to_string()).filter(|it| self.expression.is_some() || is_exact(it))
     }
 
     /// Substitutes `%u` and `%c`. Each value stays within one segment, whatever it contains.

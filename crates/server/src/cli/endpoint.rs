@@ -86,7 +86,7 @@ pub(crate) struct Endpoint {
     namespace: String,
     /// The namespace of a URL in the environment, which a suggested command would inherit.
     url_namespace: Option<String>,
-    user: Option<String>,
+    pub(crate) user: Option<String>,
     password: Option<String>,
     token: Option<String>,
     tls: bool,

@@ -173,7 +173,7 @@ fn lost(in_force: &Config, new: &Config) -> Option<&'static str> {
     {
         Some("no users are left")
     } else if RoleOptions::built_in().iter().any(is_gone) {
-        Some("its own admin or monitor role is gone, so users would get the built-in role instead")
+        Some("its own admin, monitor or impersonator role is gone, so the built-in one would apply")
     } else {
         None
     }

@@ -240,7 +240,11 @@ fn a_failed_write_is_counted_and_blocks_nothing() {
     assert_eq!(site.count(FAILURES), 0);
     // Writing to a pipe without a reader fails.
     drop(reader);
-    site.declare("DECLARE queue:lost");
-    assert_eq!(site.count(FAILURES), 1);
+    // A process that another test has just forked can still have the reader.
+    let mut names = 0..;
+    until("a write fails", || {
+        site.declare(&format!("DECLARE queue:lost-{}", names.next().unwrap()));
+        site.count(FAILURES) == 1
+    });
     site.await_log(&["audit", "queue:lost"]);
 }

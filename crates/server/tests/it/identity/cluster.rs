@@ -31,6 +31,12 @@ fn start(more: &str) -> Cluster {
     cluster
 }
 
+fn await_leaders(cluster: &mut Cluster) {
+    for shard in 0..cluster.shards() {
+        cluster.leader_of(shard);
+    }
+}
+
 /// Waits until a login has this outcome on every running node.
 fn await_outcome(cluster: &mut Cluster, login: &Login, outcome: &str) {
     for index in cluster.running() {
@@ -67,6 +73,7 @@ fn a_removed_user_is_closed_everywhere_and_stays_removed() {
 
     // A node misses a removal and a large import.
     cluster[offline].kill();
+    await_leaders(&mut cluster);
     let count = if soak_seed().is_some() { 100_000 } else { 10 };
     let file = cluster.directory().join("users");
     std::fs::write(&file, devices(count)).unwrap();
@@ -84,9 +91,7 @@ fn a_removed_user_is_closed_everywhere_and_stays_removed() {
     // The next leader of shard 0 has the users, and its changes reach all nodes.
     let leader = cluster.leader_of(0);
     cluster[leader].kill();
-    for shard in 0..cluster.shards() {
-        cluster.leader_of(shard);
-    }
+    await_leaders(&mut cluster);
     await_outcome(&mut cluster, &token, "ok");
     let (removed, at) = (connect(&mut cluster, &token), cluster.leader_of(0));
     let revoked = Instant::now();
@@ -149,7 +154,7 @@ fn each_change_has_one_audit_entry_and_a_jwt_has_its_permissions_on_every_shard(
     actions.sort();
     assert_eq!(actions, ["declare namespace:n", "set policy:p", "set role:app"]);
 
-    let token = provider.token(&json!({"roles": "app"}));
+    let (token, mut clients) = (provider.token(&json!({"roles": "app"})), Vec::new());
     await_outcome(&mut cluster, &token, "ok");
     for (shard, node) in (0..cluster.shards()).zip(cluster.nodes.iter().cycle()) {
         let [own, other] = ["own", "other"].map(|stem| cluster.name_on(stem, shard));
@@ -157,6 +162,10 @@ fn each_change_has_one_audit_entry_and_a_jwt_has_its_permissions_on_every_shard(
         client.line(&format!("DECLARE queue:{own}")).unwrap();
         let entry = take(&files).into_iter().find(|it| it["outcome"] == "ok").unwrap();
         assert_eq!([&entry["user"], &entry["credential"]], ["joe", "jwt"]);
+        clients.push((client, own, other));
+    }
+    // Denials come last, because their entries can be written after the response.
+    for (mut client, own, other) in clients {
         let request = json!({"op": "set_user", "name": "new", "roles": [ROOT]});
         for denied in [
             format!("DECLARE queue:{other}"),

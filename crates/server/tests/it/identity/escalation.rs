@@ -207,6 +207,6 @@ fn a_reload_does_not_replace_a_narrow_role_with_the_built_in_one() {
     let site = site("[[roles]]\nname = 'monitor'\ninspect = ['own.#']\n");
     let ann = add_user(site.addresses(), "ann", "monitor");
     site.reload_without_waiting(&configuration(""));
-    site.await_log(&["its own admin or monitor role is gone"]);
+    site.await_log(&["its own admin, monitor or impersonator role is gone"]);
     ann.call(site.addresses(), "GET /v1/users").is(403);
 }

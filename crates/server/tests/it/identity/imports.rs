@@ -147,9 +147,7 @@ fn a_mosquitto_import_stores_users_and_prints_the_rest() {
 #[test]
 fn an_import_keeps_an_administrator_and_reports_the_limits_of_an_export() {
     let site = site("");
-    // The role `admin` of this configuration cannot change users.
-    super::add_user(site.addresses(), "ann", ROOT);
-    done(&site, "courant user set ann --add-role admin");
+    let ann = super::add_user(site.addresses(), "ann", ROOT);
     let mut document = definitions("");
     document["vhosts"][0]["metadata"] = json!({"limits": {"max-queues": 7}});
     write(&site, "definitions.json", &document.to_string());
@@ -157,5 +155,8 @@ fn an_import_keeps_an_administrator_and_reports_the_limits_of_an_export() {
     assert!(ended.stderr.contains(r#""ann" is already an administrator"#), "{ended:?}");
     assert!(ended.stdout.contains("max-queues 7"), "{ended:?}");
     let roles = &call(site.addresses(), "GET /v1/users/ann").is(200)["roles"];
-    assert_eq!(*roles, json!([ROOT, "admin"]));
+    assert_eq!(*roles, json!([ROOT]));
+    document["users"] = json!([{"name": "ann", "password_hash": "", "tags": []}]);
+    ann.call(site.addresses(), &format!("POST /api/definitions {document}")).is(204);
+    assert_eq!(ann.outcome(site.addresses()), "ok");
 }

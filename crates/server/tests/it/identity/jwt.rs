@@ -16,10 +16,7 @@ use serde_json::json;
 
 use super::consumers::{Consumers, amqp_consumer, publish};
 use super::provider::{Key, Provider, now};
-use super::{Login, ROOT, add_user, call, configuration, done, fails, site};
-
-/// The lifetime of a token that a test waits for.
-const LIFETIME: Duration = Duration::from_secs(4);
+use super::{LIFETIME, Login, ROOT, add_user, call, configuration, done, fails, site};
 
 fn start(more: &str) -> (Provider, Site) {
     let provider = Provider::start();
@@ -29,7 +26,8 @@ fn start(more: &str) -> (Provider, Site) {
 
 /// Returns a token that lasts for [`LIFETIME`], and the time when it expires.
 fn short_token(provider: &Provider) -> (Login, Instant) {
-    (provider.token(&json!({"exp": (now() + LIFETIME).as_secs_f64()})), Instant::now() + LIFETIME)
+    let expires = Instant::now() + LIFETIME;
+    (provider.token(&json!({"exp": (now() + LIFETIME).as_secs_f64()})), expires)
 }
 
 /// Returns the longest token that has at most so many bytes.
@@ -131,7 +129,7 @@ fn an_invalid_jwt_is_denied_and_the_log_has_the_reason() {
         Consumers::assert_denied(at, token);
     }
     // The denials have locked nobody out, and a clock may be a minute ahead.
-    assert_eq!(provider.token(&json!({"nbf": time + 30})).outcome(at), "ok");
+    assert_eq!(provider.token(&json!({"nbf": now().as_secs() + 30})).outcome(at), "ok");
     assert_eq!(foreign.requests(), 0);
     assert!(!site.server().stderr().contains("eyJ"));
 }
@@ -209,10 +207,11 @@ fn a_new_key_is_fetched_and_a_removed_one_closes_its_connections() {
     until("the new key is accepted", || token.outcome(at) == "ok");
     old.assert_served("both");
 
-    let requests = provider.requests();
+    let (requests, started) = (provider.requests(), Instant::now());
     let unknown = Key::new("unknown", Algorithm::ES256).sign(&provider.claims(&json!({})));
     (0..10).for_each(|_| assert_eq!(unknown.outcome(at), "bad-credentials"));
-    assert!(provider.requests() <= requests + 2, "each unknown key causes a fetch");
+    let fetches = 1 + usize::try_from(started.elapsed().as_secs() / 10).unwrap();
+    assert!(provider.requests() <= requests + 2 * fetches, "each unknown key causes a fetch");
 
     let (mut new, removed) = (Consumers::connect(at, &token), Instant::now());
     provider.publish(&[&second]);

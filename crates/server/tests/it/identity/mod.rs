@@ -27,6 +27,9 @@ use sha2::{Digest as _, Sha256};
 /// [`Site`] may not, because its role lacks the internal queues.
 pub(crate) const ROOT: &str = "root";
 
+/// The lifetime of a token that a test waits for. A busy machine must log in within it.
+const LIFETIME: std::time::Duration = std::time::Duration::from_secs(9);
+
 /// Returns the configuration of [`ROOT`].
 pub(crate) fn root() -> String {
     user(ROOT, &all_on("'#', '$mqtt/*.#'"))

@@ -1,6 +1,7 @@
 //! The MQTT state and the limits of namespaces other than `/`.
 
 use courant_e2e::broker::site::Site;
+use courant_e2e::broker::until;
 use courant_e2e::mqtt::Hello;
 use courant_wire::mqtt::Version;
 
@@ -48,7 +49,9 @@ fn a_will_is_published_when_its_credential_ends_but_not_when_its_user_does() {
     done(&site, "courant user set ann --disable; courant user set bob --no-password");
     assert_eq!(reader.message().unwrap().payload, "bob");
     assert!(reader.is_quiet().unwrap());
-    assert!(devices.iter_mut().all(|it| !it.is_quiet().unwrap_or(false)));
+    for device in &mut devices {
+        until("the device is disconnected", || !device.is_quiet().unwrap_or(false));
+    }
 }
 
 #[test]
@@ -89,4 +92,8 @@ fn definitions_bring_the_limits_of_their_virtual_hosts() {
     call(at, "DELETE /api/vhosts/shop").is(204);
     call(at, &format!("POST /api/definitions {exported}")).is(204);
     assert_eq!(call(at, "GET /api/vhost-limits/shop").is(200)[0]["value"], closed);
+    // A tenant can import its own export, but not the limits in it.
+    let own = r#"{"vhosts":[{"name":"/","metadata":{"limits":{"max-queues":1}}}]}"#;
+    add_user(at, "ann", "member").call(at, &format!("POST /api/definitions {own}")).is(204);
+    assert_eq!(call(at, "GET /api/vhost-limits/%2F").is(200), serde_json::json!([]));
 }

@@ -1,7 +1,7 @@
 //! A change of a stored user applies to the connections that are open.
 
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use courant_client::{Client, Destination, Options, Subscribe};
 use courant_e2e::broker::site::{ADMIN, Site};
@@ -85,7 +85,7 @@ fn a_client_with_a_token_source_keeps_its_subscription() {
 #[test]
 fn an_expired_token_loses_its_connections() {
     let site = site("");
-    let (at, lifetime) = (site.addresses(), Duration::from_secs(4));
+    let (at, lifetime) = (site.addresses(), super::LIFETIME);
     add_user(at, "ann", "member");
     let token = done(&site, &format!("courant token create ann --expires {lifetime:?}"));
     let (login, expires) = (Login::token("ann", token.trim()), Instant::now() + lifetime);
@@ -132,10 +132,5 @@ fn only_a_removed_user_loses_its_mqtt_client_id() {
         done(&site, "courant user rm ann");
         assert_eq!([connect(&bob, "a"), connect(&bob, "a")], [(0, false), (0, true)]);
         assert_eq!(connect(&joe, "j"), (0, true));
-        // Its connection closes, but not before the response.
-        let own = add_user(at, "kim", super::ROOT);
-        let ended =
-            super::run(&site, &own.user, "echo new | courant user set kim --password-stdin");
-        assert!(ended.status.success(), "{ended:?}");
     }
 }

@@ -128,7 +128,8 @@ fn the_rabbitmq_api_returns_what_was_written() {
         call(at, &format!("PUT /api/{path} {all}")).is(400);
     }
     call(at, r#"PUT /api/permissions/%2F/ann {"configure":"(","write":"","read":""}"#).is(400);
-    // A tool sends back the empty hash that it has read.
+    // A tool sends back the placeholder that it has read.
+    call(at, r#"PUT /api/users/copy {"password_hash":"hidden","tags":[]}"#).is(400);
     call(at, r#"PUT /api/users/ann {"password_hash":"hidden","tags":[]}"#).is(204);
     assert_eq!(ann.outcome(at), "ok");
     assert_eq!(call(at, "GET /v1/users/ann").is(200)["roles"], json!(["ann@/"]));
@@ -365,7 +366,7 @@ fn an_mqtt_name_selects_a_namespace_unless_a_user_has_that_name() {
 #[test]
 fn taking_access_from_an_unknown_user_fails() {
     let site = site("");
-    for option in ["--disable", "--enable", "--remove-role member"] {
+    for option in ["--disable", "--enable", "--remove-role member", "--no-password"] {
         fails(&site, ROOT, &format!("courant user set mailr {option}"), "no-such-user");
     }
 }

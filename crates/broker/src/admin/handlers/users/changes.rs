@@ -1,7 +1,7 @@
 //! Checks a request against the current users and roles, and returns the entries to store.
 
 use crate::access::credential::Digest;
-use crate::access::directory::Directory;
+use crate::access::directory::{BUILT_IN_SOURCE, CONFIG_SOURCE, Directory};
 use crate::access::new_token;
 use crate::access::stored::{ROLE, USER};
 use crate::access::table::{Role, TokenRecord, User, UserRecord};
@@ -102,7 +102,9 @@ impl<'a> Changes<'a> {
 
     fn set_user(&mut self, new: &NewUser) -> Result<(), Refused> {
         // A misspelled name in a request that only takes access away must not look like a success.
-        let is_removal = new.disabled.is_some() || !new.remove_roles.is_empty();
+        let is_removal = new.disabled.is_some()
+            || new.password.as_ref().is_some_and(|it| it.0.is_empty())
+            || !new.remove_roles.is_empty();
         let is_definition = new.roles.is_some()
             || new.tags.is_some()
             || !new.add_roles.is_empty()
@@ -191,8 +193,8 @@ impl<'a> Changes<'a> {
     /// Fails if a role is not one that requests can change.
     fn check_role(&self, name: &str) -> Result<(), Refused> {
         let cause = match self.directory.describe_role(name) {
-            Some(role) if role.source == "config" => "the configuration defines it",
-            Some(role) if role.source == "built-in" => "it is built in",
+            Some(role) if role.source == CONFIG_SOURCE => "the configuration defines it",
+            Some(role) if role.source == BUILT_IN_SOURCE => "it is built in",
             _ => return Ok(()),
         };
         Err(conflict(format!("cannot change role {name:?}: {cause}. Use another name")))
@@ -222,7 +224,7 @@ impl<'a> Changes<'a> {
         stored.roles.get(name).ok_or_else(|| Refused::about(Refusal::NoSuchRole, name))?;
         let in_use = |cause: &str| Err(conflict(format!("cannot remove role {name:?}: {cause}")));
         let has_it = |(_, user): &(_, &User)| user.record.roles.iter().any(|it| it == name);
-        if stored.members.contains_key(name)
+        if stored.users_per_role.contains_key(name)
             && let Some((user, _)) = stored.users.iter().find(has_it)
         {
             return in_use(&format!("user {user:?} has it. Remove it from its users first"));

@@ -103,7 +103,7 @@ pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fie
     for section in SECTIONS {
         sections.push((section, document.take_list(section)?));
     }
-    let mut current = None;
+    let (mut current, mut skipped) = (None, Vec::new());
     if let Some(vhost) = &only {
         current = Some((vhost.as_str(), caller.session_in(vhost)?));
         if !amqp::vhost_metadata(&document.0).is_empty() && caller.principal().may_make(vhost) {
@@ -113,10 +113,14 @@ pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fie
         for vhost in document.take_list("vhosts")? {
             let (name, metadata) = (vhost.required("name")?, Fields(vhost.object("metadata")?));
             vhosts::create(&caller, name, &vhost).await?;
-            limits::import(&caller, name, &metadata, amqp::vhost::LIMITS).await?;
+            if caller.is_admin() {
+                limits::import(&caller, name, &metadata, amqp::vhost::LIMITS).await?;
+            } else if metadata.0.contains_key(amqp::vhost::LIMITS) {
+                skipped.push(VHOST_LIMITS);
+            }
         }
     }
-    let mut skipped = import_access(&caller, access, only.is_none() && caller.is_admin()).await?;
+    skipped.extend(import_access(&caller, access, only.is_none() && caller.is_admin()).await?);
     for (section, entries) in &sections {
         for (index, entry) in entries.iter().enumerate() {
             let is_applied = |it| it == OPERATOR_POLICY || it == VHOST_LIMITS && caller.is_admin();
@@ -160,8 +164,10 @@ async fn import_access(
     };
     if let Some(topics) = topics.ok().filter(|_| is_allowed) {
         for user in users {
-            // `RabbitMQ` accepts this well-known user only from localhost.
-            if let Some(name) = user.text("name")?.filter(|it| *it != "guest") {
+            // `RabbitMQ` accepts `guest` only from localhost, and the caller must not lose access.
+            if let Some(name) =
+                user.text("name")?.filter(|it| !["guest", caller.user()].contains(it))
+            {
                 note(0, users::set(caller, name, &user).await)?;
             }
         }

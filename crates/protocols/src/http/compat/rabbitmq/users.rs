@@ -101,10 +101,13 @@ pub(super) async fn put(caller: Caller, Path(name): Path<String>, fields: Fields
 pub(super) async fn set(caller: &Caller, name: &str, fields: &Fields) -> Result<(), Problem> {
     let mut new = NewUser::new(name);
     // As in `RabbitMQ`, an empty hash removes the password.
-    let hash = fields.text("password_hash")?.filter(|it| *it != HIDDEN);
+    let hash = fields.text("password_hash")?;
     let password = fields.text("password")?.or(hash.filter(|it| it.is_empty()));
+    if (hash, password) == (Some(HIDDEN), None) && user(caller, name).await.is_err() {
+        return Err(Problem::bad("a new user cannot have a hidden password_hash. Send a password"));
+    }
     new.password = password.map(|it| Secret(it.to_owned()));
-    if let Some(hash) = hash.filter(|it| !it.is_empty()) {
+    if let Some(hash) = hash.filter(|it| !["", HIDDEN].contains(it)) {
         let hash = password_hash(hash, fields.text("hashing_algorithm")?);
         let invalid = || Problem::bad("password_hash must be a salted SHA-256 hash in Base64");
         new.password_hash = Some(Secret(hash.ok_or_else(invalid)?));

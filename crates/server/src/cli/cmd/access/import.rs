@@ -5,7 +5,7 @@ use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use courant_wire::admin::{NewUser, REQUEST_BYTES_MAX, Request, Role};
+use courant_wire::admin::{NewUser, REQUEST_BYTES_MAX, Request, Role, User};
 
 use super::{CommonFlags, open};
 use crate::cli::endpoint::Endpoint;
@@ -68,7 +68,10 @@ pub(in crate::cli::cmd) async fn configuration(
     let names: HashSet<_> = users.iter().map(|it| it.name.clone()).collect();
     let mut existing = super::user::all(endpoint).await?;
     existing.retain(|it| names.contains(&it.name));
-    for admin in existing.extract_if(.., |it| it.roles.iter().any(|role| role == "admin")) {
+    let is_admin = |it: &mut User| {
+        endpoint.user.as_ref() == Some(&it.name) || it.roles.iter().any(|role| role == "admin")
+    };
+    for admin in existing.extract_if(.., is_admin) {
         warn(&format!("user {:?} is already an administrator, and stays unchanged", admin.name));
         users.retain(|it| it.name != admin.name);
     }
