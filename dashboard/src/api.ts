@@ -1,8 +1,7 @@
 /** Sends requests to the broker with this tab's credentials. */
-import { authorization } from "./credentials.ts";
+import { withLogin } from "./credentials.ts";
 import { describe, type Failure } from "./errors.ts";
 import { parseJson } from "./json.ts";
-import { recover } from "./sso.ts";
 
 /** A failed request. The status is 0 if the broker did not respond or was not contacted. */
 export class ApiError extends Error {
@@ -68,32 +67,24 @@ export async function request<T>(
   path: string,
   body?: unknown,
   signal?: AbortSignal,
-  isRepeated = false,
 ): Promise<T> {
   const headers: Record<string, string> = { "X-Requested-With": "XMLHttpRequest" };
-  const login = await authorization();
-  if (login) headers.Authorization = login;
   if (body !== undefined) headers["Content-Type"] = "application/json";
   const joint = path.includes("?") ? "&" : "?";
   const place = namespace === "/" ? "" : `${joint}namespace=${encodeURIComponent(namespace)}`;
-  const response = await fetch(`v1/${path}${place}`, {
+  const response = await withLogin((login) => fetch(`v1/${path}${place}`, {
     method,
-    headers,
+    headers: login ? { ...headers, Authorization: login } : headers,
     cache: "no-store",
     body: body === undefined ? null : JSON.stringify(body),
     signal: signal ?? null,
-  }).catch((reason: unknown) => {
+  })).catch((reason: unknown) => {
     if (signal?.aborted) throw reason;
     onResponse(false);
     throw new ApiError(0, "Cannot reach the broker. Check that it is running.");
   });
   onResponse(true);
-  if (response.status === 401) {
-    // A slow response can reject a login that the user has already replaced.
-    if (login !== await authorization()) return request(method, path, body, signal, isRepeated);
-    if (await recover(!isRepeated)) return request(method, path, body, signal, true);
-    onLogin();
-  }
+  if (response.status === 401) onLogin();
   const text = await response.text();
   const isJson = response.headers.get("Content-Type")?.includes("json") ?? false;
   const parsed: unknown = isJson && text ? parseJson(text) : undefined;

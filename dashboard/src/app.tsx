@@ -11,6 +11,7 @@ import { showControls } from "./controls.ts";
 import { isLoggedIn, logOut } from "./credentials.ts";
 import { Notes } from "./dialog.tsx";
 import { Login } from "./login.tsx";
+import { CurrentCluster, Outage, useClusterStatus } from "./outage.tsx";
 import { MissingShards } from "./shards.tsx";
 import { finishLogin, keepFresh } from "./sso.ts";
 import { CurrentUser } from "./user.ts";
@@ -149,6 +150,7 @@ function Failed({ problem, signOut }: { problem: string; signOut: () => void }):
 function Frame({ me, signOut, isReachable }: FrameProps): JSX.Element {
   const route = useRoute();
   const [isOpen, setOpen] = useState(false);
+  const cluster = useClusterStatus();
   const [first = "", second] = route.path;
   const entry = PAGES.find((page) => page.path === first);
   const Shown = (second === undefined ? entry?.page : entry?.one) ?? NotFound;
@@ -185,8 +187,11 @@ function Frame({ me, signOut, isReachable }: FrameProps): JSX.Element {
       </header>
       <main>
         {!isReachable && <Problem text={UNREACHABLE} />}
-        <MissingShards />
-        <Shown key={`${first}/${second ?? ""}`} route={route} />
+        <CurrentCluster.Provider value={cluster}>
+          {Shown !== ClusterPage && <Outage />}
+          <MissingShards />
+          <Shown key={`${first}/${second ?? ""}`} route={route} />
+        </CurrentCluster.Provider>
       </main>
     </>
   );

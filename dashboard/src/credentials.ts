@@ -1,5 +1,8 @@
 /** This tab's login, which is a password or the tokens of an identity provider. */
-import { accessToken, endSession, sessionIssuer, storageKey } from "./sso.ts";
+import { accessToken, endSession, recover, sessionIssuer, storageKey } from "./sso.ts";
+
+/** The most times that one request is sent. */
+const ATTEMPTS_MAX = 4;
 
 /** Stores a password until the tab is closed. */
 export function logIn(user: string, password: string): void {
@@ -26,9 +29,26 @@ export function passwordUser(): string | undefined {
 }
 
 /** Returns the Authorization header. It first refreshes an access token that expires soon. */
-export async function authorization(): Promise<string | undefined> {
+async function authorization(): Promise<string | undefined> {
   const token = await accessToken();
   if (token) return `Bearer ${token}`;
   const stored = sessionStorage.getItem(storageKey("login"));
   return stored ? `Basic ${stored}` : undefined;
+}
+
+/**
+ * Calls `send` with the Authorization header, and again if the broker rejects a login that can be
+ * renewed. Repeating is safe, because the broker does not run a request that fails with 401.
+ */
+export async function withLogin(send: (login?: string) => Promise<Response>): Promise<Response> {
+  let isFirstRejection = true;
+  for (let attempt = 1; ; attempt++) {
+    const login = await authorization();
+    const response = await send(login);
+    if (response.status !== 401 || attempt === ATTEMPTS_MAX) return response;
+    // A slow response can reject a login that has already been replaced.
+    if (login !== await authorization()) continue;
+    if (!await recover(isFirstRejection)) return response;
+    isFirstRejection = false;
+  }
 }

@@ -15,14 +15,19 @@ interface Session extends Connection {
 /** A token is refreshed this long before it expires, or halfway if its lifetime is short. */
 const MARGIN_MS = 60_000;
 const RETRY_MS = 5000;
+/** A token states its expiry in whole seconds, so it can expire this much early. */
+const ROUNDING_MS = 1000;
+/** The time for which a navigation postpones refreshes. A page cannot tell if it was canceled. */
+const LEAVING_MS = 10_000;
 /** The lifetime of a token if the provider specifies none. */
 const LIFETIME_S_DEFAULT = 300;
 
 let refreshing: Promise<void> | undefined;
+let leavingUntil = 0;
 let failure = "";
 
 /** Brokers behind one proxy share an origin, but not logins. */
-export function storageKey(name: "login" | "session" | "attempt" | "logout"): string {
+export function storageKey(name: "login" | "session" | "attempt" | "logout" | "muted"): string {
   return `courant-${name}:${new URL(redirectUri()).pathname}`;
 }
 
@@ -34,9 +39,11 @@ function store(session: Session): void {
   sessionStorage.setItem(storageKey("session"), JSON.stringify(session));
 }
 
-function storeTokens({ server, client }: Connection, tokens: Tokens, oldRefresh?: string): void {
-  const lifetime = (tokens.expires_in ?? LIFETIME_S_DEFAULT) * 1000;
-  const expiresAt = Date.now() + lifetime;
+/** The lifetime counts from the request, because the response may have been delayed. */
+function storeTokens(from: Connection, tokens: Tokens, sentAt: number, oldRefresh?: string): void {
+  const { server, client } = from;
+  const lifetime = Math.max(0, (tokens.expires_in ?? LIFETIME_S_DEFAULT) * 1000 - ROUNDING_MS);
+  const expiresAt = sentAt + lifetime;
   const refreshAt = expiresAt - Math.min(MARGIN_MS, lifetime / 2);
   const refresh = tokens.refresh_token ?? oldRefresh;
   store({ server, client, access: tokens.access_token, refresh, refreshAt, expiresAt });
@@ -91,7 +98,8 @@ export async function finishLogin(): Promise<void> {
     return;
   }
   try {
-    storeTokens(attempt, await redeem(attempt, query));
+    const sentAt = Date.now();
+    storeTokens(attempt, await redeem(attempt, query), sentAt);
     sessionStorage.removeItem(storageKey("logout"));
   } catch (problem) {
     failure = `Cannot log in with ${issuerName(attempt.server.issuer)}: ${causeOf(problem)}.`;
@@ -124,8 +132,9 @@ async function refreshOnce(session: Session): Promise<void> {
   // The user can log out while the provider responds.
   const isCurrent = () => stored()?.access === session.access;
   try {
+    const sentAt = Date.now();
     const tokens = await renew(session, session.refresh);
-    if (isCurrent()) storeTokens(session, tokens, session.refresh);
+    if (isCurrent()) storeTokens(session, tokens, sentAt, session.refresh);
   } catch (problem) {
     if (isRejection(problem) || Date.now() >= session.expiresAt) {
       fail(session, `${expired} and cannot be renewed: ${causeOf(problem)}.`);
@@ -146,16 +155,29 @@ function refresh(session: Session): Promise<void> {
 /** Returns the access token. It waits for a refresh only if the token has expired. */
 export async function accessToken(): Promise<string | undefined> {
   const session = stored();
-  if (session && Date.now() >= session.refreshAt) {
-    const done = refresh(session);
-    if (Date.now() >= session.expiresAt) await done;
-  }
+  if (!session) return undefined;
+  if (Date.now() >= session.expiresAt) await refresh(session);
+  else if (Date.now() >= Math.max(session.refreshAt, leavingUntil)) void refresh(session);
   return stored()?.access;
+}
+
+/** Delays a link that replaces the page until the running refresh has finished. */
+function followAfterRefresh(event: MouseEvent): void {
+  const link = event.target instanceof Element ? event.target.closest("a[href]") : null;
+  if (!refreshing || !(link instanceof HTMLAnchorElement)) return;
+  const keepsPage = event.ctrlKey || event.metaKey || event.shiftKey || event.altKey ||
+    link.matches("[href^='#'], [target], [download]");
+  if (keepsPage) return;
+  event.preventDefault();
+  void refreshing.then(() => { location.assign(link.href); });
 }
 
 /** Refreshes the token while the page sends no requests, so that the provider's session lasts. */
 export function keepFresh(): void {
   setInterval(() => void accessToken(), 1000);
+  // A page that unloads during a refresh loses the new refresh token, and the old one is spent.
+  addEventListener("click", followAfterRefresh);
+  addEventListener("beforeunload", () => { leavingUntil = Date.now() + LEAVING_MS; });
 }
 
 /**
@@ -166,9 +188,7 @@ export async function recover(isFirst: boolean): Promise<boolean> {
   const session = stored();
   if (!session) return false;
   const issuer = issuerName(session.server.issuer);
-  // The broker counts whole seconds, so a token can expire up to a second early.
-  const isExpired = Date.now() >= session.expiresAt - 1000;
-  if (isFirst) await refresh(isExpired ? { ...session, expiresAt: 0 } : session);
+  if (isFirst) await refresh(session);
   if (stored()?.access !== session.access) return stored() !== null;
   fail(session, `The broker rejected the access token from ${issuer}. It must be a JWT with the ` +
     "configured audience, and must not name a local user. The broker's log has the reason.");

@@ -4,7 +4,7 @@ import type * as Api from "./openapi.ts";
 export type {
   Channel, ClusterState, Confirmed, Counted, Disk, Due, Explained, Groups, History, Me, Memory,
   MovedMessages, NewToken, NewUser, Permission, Problem, Purged, Push, PushResponse, Rates,
-  Redriven, Schedule, Session, Settled, Token, Worker, Found as Finding, Group as DeadGroup,
+  Redriven, Schedule, Session, Settled, Stuck, Token, Worker, Found as Finding, Group as DeadGroup,
   UserDetails as User,
 } from "./openapi.ts";
 

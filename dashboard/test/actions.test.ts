@@ -138,6 +138,8 @@ test("a queue is purged and deleted, after a confirmation", async () => {
   await reader.click(reader.button("Delete the queue"));
   await reader.reads("Deleted queue purge.");
   await assert.rejects(counts("purge"), /201/);
+  // The queue's page may have polled between the deletion and its response.
+  reader.tolerate(/^404 .*purge/);
   await reader.leave();
 });
 
@@ -240,10 +242,7 @@ test("an unreachable broker is reported, and the last data stays visible", async
 test("a command is copied", async () => {
   const reader = await Reader.open(browser, `${broker.url}/#/users`);
   await reader.page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
-  await reader.click(reader.button("Copy courant user hash"));
-  await reader.reads("Copied");
-  const copied = await reader.page.evaluate(() => navigator.clipboard.readText());
-  assert.equal(copied, "courant user hash");
+  assert.equal(await reader.copy("Copy courant user hash"), "courant user hash");
   await reader.leave();
 });
 

@@ -37,6 +37,8 @@ function cell(reader: Reader, node: Node, text: string): Locator {
 test("the page shows a healthy cluster, and transfers leadership", async () => {
   const reader = await open();
   await logIn(reader, PASSWORD);
+  await reader.click(reader.link("Storage"));
+  await reader.reads(/These figures are from node 127\.0\.0\.1:\d+, the leader/);
   await reader.click(reader.link("Cluster"));
   await reader.reads("The cluster is healthy.");
   await reader.isUsable();
@@ -71,6 +73,7 @@ test("without a leader, a new tab can log in and see the offline nodes", async (
   // The whole dashboard returns without a reload.
   second.start();
   await reader.page.getByRole("heading", { name: "Overview" }).waitFor({ timeout: 30_000 });
+  await reader.reads(`Node ${third.address} is offline.`);
   await reader.go("#/cluster");
   await reader.reads("a node is offline or catching up");
   reader.forgive(/^(401|503) /);

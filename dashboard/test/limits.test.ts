@@ -37,7 +37,9 @@ before(async () => {
   await call("PUT", "queues/plans?namespace=team", "{}");
   for (let n = 0; n < 12; n++) {
     await call("PUT", `queues/idle${n}`, "{}");
-    await call("POST", "publish", `{"messages": [{"to": "queue:idle${n}", "payload": "x"}]}`);
+    // The same ten queues are the first to be stuck and the longest, in every sample.
+    const messages = Array(n < 10 ? 2 : 1).fill({ to: `queue:idle${n}`, payload: "x" });
+    await call("POST", "publish", JSON.stringify({ messages }));
   }
   await call("PUT", "queues/work", '{"max_attempts": 1}');
   const properties = `{"priority": 3, "headers": {"big": ${BIG}, "float": 1.0}}`;
@@ -145,6 +147,37 @@ test("a closed WebSocket is told that an administrator closed it", async (t) => 
   await reader.leave();
 });
 
+test("more bindings than one response holds are routed, paged and searched", async () => {
+  await client.send("DECLARE queue:sink");
+  await client.send("DECLARE exchange:many kind:direct");
+  await client.send("DECLARE exchange:small kind:direct");
+  await client.send("BIND exchange:small queue:sink key:only");
+  await Promise.all(Array.from({ length: 1010 }, (_, index) =>
+    client.send(`BIND exchange:many queue:sink key:k${index}`)));
+  const reader = await logIn("admin", "#/routing");
+  const { page } = reader;
+  const exchange = page.getByRole("combobox", { name: "Exchange" });
+  await reader.reads("Enter a routing key");
+  await reader.reads("too many bindings to draw");
+  assert.doesNotMatch(await page.locator("main").innerText(), /unroutable|no bindings/);
+  await reader.shoot("routing-many");
+  await page.getByLabel("Routing key").fill("k999");
+  await reader.reads("routed to 1 queue");
+  await exchange.selectOption("small");
+  await reader.reads("The message is unroutable.");
+  await page.locator("svg").getByText("only").waitFor();
+
+  await page.goto(`${broker.url}/#/exchanges/many`);
+  await reader.click(reader.button("Next"));
+  await reader.reads("51–100 of 1,010");
+  assert.equal(await page.getByRole("rowheader").count(), 50);
+  await page.getByLabel("Search outgoing bindings").fill("K99");
+  await reader.reads("1–11 of 11");
+  await reader.button("Unbind sink (k999)").waitFor();
+  await reader.shoot("exchange-many");
+  await reader.leave();
+});
+
 // The remaining tests need the broker's first samples, which it takes while the others run.
 test("a user without access to the default namespace lands in their own", async () => {
   const reader = await logIn("team");
@@ -162,10 +195,25 @@ test("a user without access to the default namespace lands in their own", async 
   await lost.leave();
 });
 
-test("the overview says that its list of stuck queues is cut off", async () => {
+test("the overview groups and mutes stuck queues, and says that the list is cut off", async () => {
   const reader = await logIn("admin");
   await reader.page.getByText("At least 10 queues are stuck").waitFor({ timeout: 40_000 });
+  await reader.click(reader.page.getByText(/^10 queues: .* has no consumers/));
+  await reader.click(reader.button(/^Mute idle/));
+  await reader.reads("At least 9 queues are stuck");
+  await reader.isUsable();
   await reader.shoot("overview-many-stuck");
+  await reader.click(reader.button("Mute 9 queues"));
+  await reader.page.reload();
+  await reader.reads("10 stuck queues are muted in this browser.");
+  await reader.reads("so others may be stuck too");
+  // A muted queue returns if it is stuck for another reason.
+  await call("PATCH", "queues/idle0", '{"paused": true}');
+  await reader.page.reload();
+  await reader.button("Mute idle0").waitFor();
+  await reader.click(reader.button("Unmute all"));
+  await reader.reads("At least 10 queues are stuck");
+  await reader.shoot("overview-grouped");
   await reader.click(reader.link("All queues by length"));
   await reader.click(reader.link("idle9"));
   await reader.click(reader.button("Publish"));

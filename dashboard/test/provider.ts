@@ -1,12 +1,12 @@
 /** A real OpenID Connect provider on loopback, which logs in whoever is named on its login page. */
-import { generateKeyPairSync } from "node:crypto";
+import { generateKeyPairSync, sign } from "node:crypto";
 import { once } from "node:events";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import type { AddressInfo } from "node:net";
 import Provider, { type Configuration } from "oidc-provider";
 
-/** The lifetime of an access token, in seconds. */
-const LIFETIME_S = 4;
+/** The lifetime of an access token, in seconds. Tests advance the page's clock to end it. */
+export const LIFETIME_S = 3600;
 
 const KEY = generateKeyPairSync("rsa", { modulusLength: 2048 }).privateKey;
 const LOGIN_PAGE = "<!doctype html><title>Provider</title><link rel=icon href=data:,>" +
@@ -15,6 +15,8 @@ const LOGIN_PAGE = "<!doctype html><title>Provider</title><link rel=icon href=da
 export class IdentityProvider {
   /** The audience of the next access tokens. */
   audience = "courant";
+  /** Makes the next access tokens invalid at once, although `expires_in` is unchanged. */
+  issuesExpired = false;
   /** Makes all requests fail without a response. */
   isDown = false;
   /** The number of refresh tokens that clients have revoked. */
@@ -24,6 +26,8 @@ export class IdentityProvider {
 
   static async start(): Promise<IdentityProvider> {
     const started = new IdentityProvider();
+    // Closing an idle connection could race with its next request.
+    started.#server.keepAliveTimeout = 0;
     await once(started.#server.listen(0, "127.0.0.1"), "listening");
     // The broker fetches the keys when it starts, which is before its own URL is known.
     started.register("http://127.0.0.1/");
@@ -40,6 +44,15 @@ export class IdentityProvider {
     this.#provider.on("grant.revoked", () => { this.revocations += 1; });
   }
 
+  /** Returns a valid access token without a login. */
+  token(): string {
+    const exp = Math.floor(Date.now() / 1000) + LIFETIME_S;
+    const claims = { iss: `http://${this.host}`, aud: "courant", sub: "kim", roles: ["ops"], exp };
+    const text = [{ alg: "RS256", kid: "test" }, claims]
+      .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
+    return `${text}.${sign("sha256", Buffer.from(text), KEY).toString("base64url")}`;
+  }
+
   stop(): void {
     this.#server.close();
     this.#server.closeAllConnections();
@@ -53,13 +66,21 @@ export class IdentityProvider {
         grant_types: ["authorization_code", "refresh_token"],
         redirect_uris: [url],
       }],
-      jwks: { keys: [KEY.export({ format: "jwk" })] },
+      jwks: { keys: [{ ...KEY.export({ format: "jwk" }), kid: "test" }] },
       cookies: { keys: ["test"] },
-      ttl: { Grant: 600, IdToken: 600, Interaction: 600, RefreshToken: 600, Session: 600,
+      ttl: { Grant: 600, IdToken: 86_400, Interaction: 600, RefreshToken: 600, Session: 600,
         AccessToken: LIFETIME_S },
       clientBasedCORS: (_, origin) => origin === new URL(url).origin,
       findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub }) }),
       extraTokenClaims: () => ({ roles: ["ops"] }),
+      formats: {
+        customizers: {
+          jwt: (_context, _token, jwt) => {
+            if (this.issuesExpired) jwt.payload.exp = jwt.payload.iat;
+            return jwt;
+          },
+        },
+      },
       features: {
         devInteractions: { enabled: false },
         revocation: { enabled: true },

@@ -135,6 +135,8 @@ test("a response is shown as text, and the subscription is paused and deleted", 
   await reader.reads("Messages stay in the queue invoices.");
   await reader.click(reader.button("Delete the subscription"));
   await reader.reads("There are no push subscriptions yet.");
+  // The subscription's page may have polled between the deletion and its response.
+  reader.tolerate(/^404 .*\/v1\/pushes\//);
 
   // Dial-back has no queue and no secret.
   await reader.click(reader.button("New push subscription"));

@@ -128,6 +128,29 @@ export class Reader {
     await this.page.getByText(text).filter({ visible: true }).first().waitFor();
   }
 
+  /** Makes the page poll now, which saves the wait for its next poll. */
+  async refresh(): Promise<void> {
+    await this.page.evaluate(() => dispatchEvent(new Event("courant-changed")));
+  }
+
+  /** Clicks a Copy button, and returns the text of the clipboard. */
+  async copy(name: string): Promise<string> {
+    // The confirmation lasts two seconds, so polling for it could miss it on a busy machine.
+    const seen = await this.button(name).evaluateHandle((button) => {
+      const seen = { isCopied: false };
+      new MutationObserver(() => { seen.isCopied ||= button.textContent === "Copied"; })
+        .observe(button, { attributes: true });
+      return seen;
+    });
+    await this.click(this.button(name));
+    const deadline = Date.now() + 30_000;
+    while (!await seen.evaluate(({ isCopied }) => isCopied)) {
+      assert(Date.now() < deadline, `"${name}" was not confirmed`);
+      await this.page.waitForTimeout(50);
+    }
+    return this.page.evaluate(() => navigator.clipboard.readText());
+  }
+
   /** Resizes the window to the height of the page. */
   async fitWindow(): Promise<void> {
     const size = this.page.viewportSize();
@@ -168,6 +191,11 @@ export class Reader {
     const others = this.errors.filter((error) => !what.test(error));
     assert.notEqual(others.length, this.errors.length, `no error matched ${what}`);
     this.errors = others;
+  }
+
+  /** Removes errors that occur only if a poll happens to run at a certain moment. */
+  tolerate(what: RegExp): void {
+    this.errors = this.errors.filter((error) => !what.test(error));
   }
 
   /** Closes the page. Fails if it had unexpected errors. */

@@ -1,6 +1,8 @@
 /** The dashboard on three real nodes with several shards. */
+import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
 import type { Browser } from "playwright-core";
+import type { Cluster as Status } from "../src/types.ts";
 import { PASSWORD, startCluster, type Cluster } from "./cluster.ts";
 import { openBrowser, Reader } from "./reader.ts";
 
@@ -31,6 +33,19 @@ test("the pages show the shards, and name those that are missing from a list", a
   await reader.isUsable();
   await reader.shoot("shards-light-wide");
 
+  await reader.go("#/storage");
+  await reader.reads(/(the least left, among|are from node) 127\.0\.0\.1/);
+  await reader.reads("Counters since startup");
+  assert.equal(await page.getByText("Memory", { exact: true }).count(), 1);
+  await reader.shoot("storage-shards");
+
+  // An AMQP connection creates only the built-in exchanges of its own shard.
+  const items = [{ name: "amq.direct", kind: "direct", bindings: 0 }];
+  await page.route("**/v1/exchanges?*", (route) => route.fulfill({ json: { items, next: null } }));
+  await reader.go("#/routing?from=amq.match");
+  await reader.reads("This built-in exchange has not been used yet");
+  assert.equal(await page.getByRole("option", { name: "amq." }).count(), 5);
+
   // With three nodes, a shard cannot lose its majority alone.
   const json = { items: [], next: null, missing_shards: [1, 2] };
   await page.route("**/v1/sessions?*", (route) => route.fulfill({ json }));
@@ -38,7 +53,14 @@ test("the pages show the shards, and name those that are missing from a list", a
   const notice = page.getByRole("alert").filter({ hasText: "shards 1, 2 did not respond" });
   await notice.waitFor();
   await page.unroute("**/v1/sessions?*");
+  await reader.refresh();
   await notice.waitFor({ state: "detached" });
+
+  const shard = { shard: 2, state: "no-leader" as const, leader: null, term: 1, replicas: [] };
+  const status: Partial<Status> = { state: "no-leader", nodes: [], shards: [shard] };
+  await page.route("**/v1/cluster", (route) => route.fulfill({ json: status }));
+  await reader.refresh();
+  await reader.reads("Shard 2 has no leader");
   reader.forgive(/^(401|503) /);
   await reader.leave();
 });

@@ -1,10 +1,10 @@
-/** Single sign-on through a real identity provider. */
+/** Single sign-on through a real identity provider. No token expires unless a test makes it. */
 import assert from "node:assert/strict";
 import { after, before, describe, test, type TestContext } from "node:test";
 import { setTimeout } from "node:timers/promises";
-import type { Browser } from "playwright-core";
+import type { Browser, Page } from "playwright-core";
 import { startBroker } from "./broker.ts";
-import { IdentityProvider } from "./provider.ts";
+import { IdentityProvider, LIFETIME_S } from "./provider.ts";
 import { openBrowser, Reader } from "./reader.ts";
 
 let browser: Browser;
@@ -37,6 +37,9 @@ async function start(t: TestContext, base = "", scopes = "openid offline_access"
   t.after(broker.stop);
   const url = `${broker.url}${base}/`;
   provider.register(url);
+  // The broker fetches the provider's keys in the background.
+  const headers = { Authorization: `Bearer ${provider.token()}` };
+  await until(async () => (await fetch(`${url}v1/me`, { headers })).ok);
   return { provider, url, reader: await Reader.open(browser, `${url}#/users?show=roles`) };
 }
 
@@ -53,41 +56,87 @@ async function until(isTrue: () => Promise<boolean> | boolean): Promise<void> {
   }
 }
 
+/** Advances the page's clock until the next page load, and makes the page reload its data. */
+function advance(page: Page, seconds: number): Promise<void> {
+  return page.evaluate((ms) => {
+    const now = Date.now;
+    Date.now = () => now() + ms;
+    dispatchEvent(new Event("courant-changed"));
+  }, seconds * 1000);
+}
+
+function storedToken(page: Page): Promise<string | undefined> {
+  return page.evaluate(() => /eyJ[\w.-]+/.exec(JSON.stringify(sessionStorage))?.[0]);
+}
+
+/** Advances the page's clock, and waits until the page has replaced its token. */
+async function refreshAfter(page: Page, seconds: number): Promise<void> {
+  const old = await storedToken(page);
+  await advance(page, seconds);
+  await until(async () => await storedToken(page) !== old);
+  assert(await storedToken(page), "the login has ended");
+}
+
+/** Follows the link to the API reference while a rotated refresh token is on its way. */
+async function leaveDuringRefresh(page: Page): Promise<void> {
+  await page.evaluate((ms) => {
+    const [send, now] = [fetch, Date.now];
+    Date.now = () => now() + ms;
+    window.fetch = async (...request) => {
+      const response = await send(...request);
+      if (!response.url.endsWith("/token")) return response;
+      document.querySelector<HTMLElement>("a[href=docs]")?.click();
+      // A page that waits passes with any delay. One that does not wait has time to unload.
+      await new Promise((done) => window.setTimeout(done, 500));
+      return response;
+    };
+  }, LIFETIME_S * 1000);
+  await page.getByRole("heading", { name: "Courant HTTP API" }).waitFor();
+}
+
 async function checkLogin(t: TestContext, base: string): Promise<void> {
   const setup = await start(t, base);
   const { provider, reader, url } = setup;
   const { page } = reader;
-  const sent = page.waitForRequest((request) => "authorization" in request.headers());
-  const asked = page.waitForRequest(/\/auth\?/);
+  const queries: URLSearchParams[] = [];
+  page.on("request", (request) => {
+    if (request.url().includes("/auth?")) queries.push(new URL(request.url()).searchParams);
+  });
   await logIn(setup);
-  assert.equal(new URL((await asked).url()).searchParams.get("code_challenge_method"), "S256");
+  assert.equal(queries[0]?.get("code_challenge_method"), "S256");
   await reader.reads("monitor");
   assert.equal(page.url(), `${url}#/users?show=roles`);
   reader.forgive(/^401 .*\/v1\/me/);
 
-  const authorization = (await sent).headers().authorization ?? "";
-  assert.match(authorization, /^Bearer ey/);
-  const status = async () => (await fetch(`${url}v1/me`, { headers: { authorization } })).status;
-  await until(async () => await status() === 401);
+  await refreshAfter(page, LIFETIME_S - 50);
   await reader.click(reader.button("New role"));
   await page.getByLabel("Name", { exact: true }).fill("later");
+  const sent = page.waitForRequest(/roles\/later/);
   await reader.click(reader.button("Create the role"));
-  await reader.reads("Created role later.");
+  assert.equal((await sent).headers().authorization, `Bearer ${await storedToken(page) ?? ""}`);
+  await reader.button("Edit later").waitFor();
   // The token was refreshed before the broker rejected a request.
   assert.equal(reader.errors.join(), "");
 
+  await leaveDuringRefresh(page);
+  // The API reference gets a token that has expired by the broker's clock, but not by its own. The
+  // previous page's clock was two lifetimes ahead.
+  provider.issuesExpired = true;
+  await refreshAfter(page, 3 * LIFETIME_S);
+  provider.issuesExpired = false;
   await page.goto(`${url}docs#me`);
   await reader.click(reader.button("Send GET request"));
   await reader.reads(/"user": "kim"/);
+  reader.forgive(/^401 .*\/v1\/me/);
   await reader.reads("Bearer $COURANT_TOKEN");
   await page.goto(url);
   await reader.click(reader.button("Log out"));
   await until(() => provider.revocations > 0);
   assert.doesNotMatch(await page.evaluate(() => JSON.stringify(sessionStorage)), /eyJ/);
-  const again = page.waitForRequest(/\/auth\?/);
   await reader.click(reader.button(`Log in with ${provider.host}`));
-  assert.equal(new URL((await again).url()).searchParams.get("prompt"), "login consent");
-  reader.errors = reader.errors.filter((text) => !text.startsWith("401 "));
+  await reader.button("Continue as kim").waitFor();
+  assert.equal(queries.at(-1)?.get("prompt"), "login consent");
+  reader.tolerate(/^401 /);
   await reader.leave();
 }
 
@@ -112,6 +161,7 @@ async function checkFailures(t: TestContext): Promise<void> {
   await logIn(setup);
   await reader.reads("Longest queues");
   provider.isDown = true;
+  await advance(page, LIFETIME_S);
   await reader.reads(/has expired and cannot be renewed: there is no response/);
   await page.getByLabel("Username").fill("root");
   await page.getByLabel("Password").fill("pw");
@@ -125,13 +175,13 @@ async function checkExpiry(t: TestContext): Promise<void> {
   const setup = await start(t, "", "openid");
   const { reader } = setup;
   await logIn(setup);
-  await reader.click(reader.link("Overview"));
+  await reader.reads("monitor");
+  await advance(reader.page, LIFETIME_S);
   await reader.reads(/Your login with .* has expired\. Log in again\./);
   reader.forgive(/^401 /);
   await reader.leave();
 }
 
-// These tests mostly wait for tokens to expire.
 void describe("single sign-on", { concurrency: 2 }, () => {
   test("a login outlasts its first token, and a logout revokes it", (t) => checkLogin(t, ""));
   test("a login works under a base path", (t) => checkLogin(t, "/mq"));

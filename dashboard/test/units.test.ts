@@ -1,6 +1,7 @@
 /** Unit tests that need no browser: formatting, parsing, URLs and the diagram's layout. */
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { byCause } from "../src/causes.ts";
 import type { Binding } from "../src/types.ts";
 import { at, withQuery } from "../src/api.ts";
 import { daysOf, runsOf, turn } from "../src/calendar.ts";
@@ -144,4 +145,16 @@ test("due times are counted by day, and the broker is not asked for all of them"
   const often = await every(1000);
   assert.equal(often.asked, 14);
   assert(often.more.every(Boolean));
+});
+
+test("any sentence is a cause, regardless of the queue's name and figures", () => {
+  const sentences = {
+    a: "Queue a has 1,200 new problems.",
+    b: 'The policy "p-1" pauses the queue.',
+    c: "Queue c has 7 new problems.",
+    d: 'The policy "p-2" pauses the queue.',
+  };
+  const groups = byCause(Object.entries(sentences).map(([queue, sentence]) =>
+    ({ queue, sentence, command: "" })));
+  assert.deepEqual(groups.map(([, all]) => all.map((one) => one.queue).join()), ["a,c", "b", "d"]);
 });

@@ -62,9 +62,7 @@ async function createToken(reader: Reader, name: string, lifetime: string): Prom
   await field(reader, "Expires after").fill(lifetime);
   await reader.shoot("token-new");
   await reader.click(reader.button("Create the token"));
-  await reader.click(reader.button("Copy the token"));
-  await reader.reads("Copied");
-  const token = await reader.page.evaluate(() => navigator.clipboard.readText());
+  const token = await reader.copy("Copy the token");
   await reader.shoot("token-created");
   await reader.click(reader.button("Done"));
   await reader.page.locator("dialog").waitFor({ state: "detached" });
@@ -159,6 +157,8 @@ test("a user with markup in the name is edited, disabled and deleted", async () 
   await reader.click(reader.button("Delete the user"));
   await reader.link("bob").waitFor();
   assert.equal(await reader.link(EVIL).count(), 0);
+  // The user's page may have polled between the deletion and its response.
+  reader.tolerate(/^404 .*\/v1\/users\//);
   await reader.click(reader.link("Roles"));
   await reader.button(`Delete ${EVIL}`).waitFor();
   await check(reader, "roles-narrow");

@@ -2,6 +2,7 @@
 import { render, type JSX } from "preact";
 import { useEffect, useRef, useState } from "preact/hooks";
 import { showControls } from "../controls.ts";
+import { keepFresh } from "../sso.ts";
 import "./docs.css";
 import { OperationPage } from "./operation.tsx";
 import { capitalized, Method, Prose } from "./parts.tsx";
@@ -139,6 +140,7 @@ function Reference({ api }: { api: Api }): JSX.Element {
 }
 
 showControls();
+keepFresh();
 try {
   render(<Reference api={await loadApi()} />, document.body);
 } catch (error) {

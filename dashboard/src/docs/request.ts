@@ -80,12 +80,11 @@ export function prepare(operation: Operation, draft: Draft, credentials: Credent
   };
 }
 
-async function authorization(credentials: Credentials): Promise<string | undefined> {
-  const { kind, user, password, token } = credentials;
-  if (kind === "none") return undefined;
+/** Returns the Authorization header for credentials that were entered in the form. */
+function authorization({ kind, user, password, token }: Credentials): string | undefined {
   if (kind === "token") return `Bearer ${bytesOf(token)}`;
   if (kind === "password") return `Basic ${btoa(bytesOf(`${user}:${password}`))}`;
-  return dashboard.authorization();
+  return undefined;
 }
 
 export async function send(request: Prepared, signal: AbortSignal): Promise<Response> {
@@ -93,11 +92,15 @@ export async function send(request: Prepared, signal: AbortSignal): Promise<Resp
   // This header keeps the browser from opening its own login dialog.
   const headers = new Headers({ "X-Requested-With": "XMLHttpRequest" });
   for (const [name, value] of request.headers) headers.append(name, bytesOf(value));
-  const login = await authorization(credentials);
-  if (login) headers.set("Authorization", login);
   // Unlike a string, bytes get no default content type.
   const body = request.body === null ? null : new TextEncoder().encode(request.body);
-  return fetch(url, { method, headers, body, signal, cache: "no-store" });
+  const sendAs = (login?: string) => {
+    const all = new Headers(headers);
+    if (login) all.set("Authorization", login);
+    return fetch(url, { method, headers: all, body, signal, cache: "no-store" });
+  };
+  if (credentials.kind === "dashboard") return dashboard.withLogin(sendAs);
+  return sendAs(authorization(credentials));
 }
 
 /** Quotes a word for a shell. Invisible characters are escaped, so the display is exact. */

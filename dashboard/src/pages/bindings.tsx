@@ -3,10 +3,10 @@ import type { ComponentChildren, JSX } from "preact";
 import { useState } from "preact/hooks";
 import { change, withQuery } from "../api.ts";
 import {
-  Card, Empty, Field, NoneVisible, Pending, ResourceLink, Table, Truncated,
+  Card, Empty, Field, NoneVisible, Pending, ResourceLink, Table,
 } from "../components.tsx";
 import { Dialog, notify } from "../dialog.tsx";
-import { nameOf } from "../format.ts";
+import { contains, exact, nameOf } from "../format.ts";
 import { ruleText } from "../graph.ts";
 import { readHeaders } from "../headers.ts";
 import { useList, useLive, type Live } from "../live.ts";
@@ -20,6 +20,9 @@ export const BUILT_IN: Record<string, string> = {
   "amq.match": "headers",
   "amq.topic": "topic",
 };
+
+/** The number of rows on a page. */
+const COUNT = 50;
 
 /** Polls the bindings that start or end at a `queue:NAME` or `exchange:NAME`. */
 export function useBindings(of: string): Live<Page<Binding>> {
@@ -48,36 +51,79 @@ export function Bindings(props: BindingsProps): JSX.Element {
   const close = () => { setDialog(null); };
   const shown = data?.items.filter((one) => one.from === ends.from || one.to === ends.to) ?? [];
   const add = <button class="small" onClick={() => { setDialog("add"); }}>Add binding</button>;
+  return (
+    <Card title={title} side={mayChange && add}>
+      {!data && <Pending problem={problem} />}
+      {data && !data.next && shown.length === 0 && (
+        <Empty><NoneVisible what="bindings here">{children}</NoneVisible></Empty>
+      )}
+      {shown.length > 0 && (
+        <Rows title={title} all={shown} isIncoming={ends.to !== undefined}
+          unbind={mayChange ? setDialog : null} />
+      )}
+      {data?.next && (
+        <p class="hint">This list may be incomplete, because there are too many bindings.</p>
+      )}
+      {dialog === "add" && <AddBinding {...ends} close={close} />}
+      {dialog && dialog !== "add" && <Unbind binding={dialog} close={close} />}
+    </Card>
+  );
+}
+
+interface RowsProps {
+  title: string;
+  all: Binding[];
+  isIncoming: boolean;
+  unbind: ((binding: Binding) => void) | null;
+}
+
+/** The table, with a search and pages if it is long. */
+function Rows({ title, all, isIncoming, unbind }: RowsProps): JSX.Element {
+  const [{ search, page: wanted }, setView] = useState({ search: "", page: 0 });
+  const other = (one: Binding) => isIncoming ? `exchange:${one.from}` : one.to;
+  const found = all.filter((one) => contains(search, nameOf(other(one)), ruleText(one.rule)));
+  const last = Math.max(0, Math.ceil(found.length / COUNT) - 1);
+  // The list can shrink while its last page is shown.
+  const page = Math.min(wanted, last);
+  const start = page * COUNT;
+  const shown = found.slice(start, start + COUNT);
+  const turnTo = (page: number) => { setView({ search, page }); };
+  const label = `Search ${title.toLowerCase()}`;
   const head = (
     <>
-      <th>{ends.to ? "Source exchange" : "Destination"}</th>
+      <th>{isIncoming ? "Source exchange" : "Destination"}</th>
       <th>Matches</th>
       <th><span class="unseen">Actions</span></th>
     </>
   );
   return (
-    <Card title={title} side={mayChange && add}>
-      {!data && <Pending problem={problem} />}
-      {data && shown.length === 0 && (
-        <Empty><NoneVisible what="bindings here">{children}</NoneVisible></Empty>
+    <>
+      {(all.length > COUNT || search) && (
+        <div class="tools">
+          <input type="search" placeholder={label} aria-label={label} value={search}
+            onInput={(event) => { setView({ search: event.currentTarget.value, page: 0 }); }} />
+          <span class="hint breakable" role="status">
+            {found.length === 0
+              ? `No binding matches “${search}”.`
+              : `${exact(start + 1)}–${exact(start + shown.length)} of ${exact(found.length)}`}
+          </span>
+          {last > 0 && (
+            <div class="buttons end">
+              <button disabled={page === 0} onClick={() => { turnTo(page - 1); }}>Previous</button>
+              <button disabled={page === last} onClick={() => { turnTo(page + 1); }}>Next</button>
+            </div>
+          )}
+        </div>
       )}
       {shown.length > 0 && (
         <Table label={title} head={head}>
           {shown.map((one) => (
-            <Row
-              key={JSON.stringify(one)}
-              other={ends.to ? `exchange:${one.from}` : one.to}
-              rule={ruleText(one.rule)}
-              showsType={!ends.to}
-              unbind={mayChange ? () => { setDialog(one); } : null}
-            />
+            <Row key={JSON.stringify(one)} other={other(one)} rule={ruleText(one.rule)}
+              showsType={!isIncoming} unbind={unbind && (() => { unbind(one); })} />
           ))}
         </Table>
       )}
-      {data && <Truncated list={data} />}
-      {dialog === "add" && <AddBinding {...ends} close={close} />}
-      {dialog && dialog !== "add" && <Unbind binding={dialog} close={close} />}
-    </Card>
+    </>
   );
 }
 

@@ -1,7 +1,6 @@
 /** The overview: warnings first, then rates, queue lengths and resource usage. */
 import type { JSX } from "preact";
-import type { Finding, History, Overview, Page as PageOf, Queue } from "../types.ts";
-import { at } from "../api.ts";
+import type { History, Overview, Page as PageOf, Queue } from "../types.ts";
 import { useLive } from "../live.ts";
 import {
   Ago, Card, Count, Empty, Figure, Meter, NoneVisible, Page, Pending, Rate,
@@ -9,13 +8,11 @@ import {
 import { Chart, type Line } from "../chart.tsx";
 import { link } from "../route.ts";
 import { useMayAll } from "../user.ts";
-import { bytes, count, exact, plural, rate, sentence, span } from "../format.ts";
-import { Remedy } from "./findings.tsx";
+import { bytes, count, exact, rate, sentence, span } from "../format.ts";
 import { NewQueueButton } from "./new-queue.tsx";
 import { NoQueues } from "./no-queues.tsx";
+import { StuckQueues } from "./stuck.tsx";
 
-/** The most stuck queues that the broker lists. It does not count the others. */
-const STUCK_MAX = 10;
 /** A queue counts as stuck once two samples have seen it. */
 const DETECTION_MS = 20_000;
 
@@ -72,9 +69,6 @@ function Alarms({ overview }: { overview: Overview }): JSX.Element {
       </p>
     );
   }
-  const isCut = stuck.length >= STUCK_MAX;
-  const title = plural(stuck.length, "queue is stuck", "queues are stuck");
-  const byLength = link(["queues"], { sort: "ready", descending: "true" });
   return (
     <>
       {problems.map((text) => (
@@ -82,31 +76,8 @@ function Alarms({ overview }: { overview: Overview }): JSX.Element {
           {sentence(text)}. {overview.disk && <a href={link(["storage"])}>View storage</a>}
         </p>
       ))}
-      {stuck.length > 0 && (
-        <Card
-          class="alarm"
-          title={isCut ? `At least ${title}` : title}
-          side={isCut && <a href={byLength}>All queues by length</a>}
-        >
-          {isCut && <p class="hint">Only the {STUCK_MAX} longest are listed.</p>}
-          <ul class="stuck">
-            {stuck.map((one) => <Stuck key={one.queue} name={one.queue} finding={one} />)}
-          </ul>
-        </Card>
-      )}
+      <StuckQueues all={stuck} />
     </>
-  );
-}
-
-function Stuck({ name, finding }: { name: string; finding: Finding }): JSX.Element {
-  // The queue carries the permissions that decide which remedy is offered.
-  const { data: queue } = useLive<Queue>(at`queues/${name}`, 15_000);
-  return (
-    <li>
-      <a href={link(["queues", name])}>{name}</a>
-      <span>{finding.sentence}</span>
-      {queue && <Remedy finding={finding} queue={queue} />}
-    </li>
   );
 }
 

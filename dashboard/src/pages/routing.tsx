@@ -2,20 +2,24 @@
 import type { JSX } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { Binding, Exchange, Page as PageOf, Route as Way } from "../types.ts";
-import { request, reason } from "../api.ts";
+import { request, reason, withQuery } from "../api.ts";
 import { draw, edges, reachable, WIDTH, type Edge, type Line, type Picture } from "../graph.ts";
 import { readHeaders } from "../headers.ts";
-import { useLive } from "../live.ts";
+import { useList, useLive } from "../live.ts";
 import { Card, Empty, Field, NoneVisible, Page, Pending, Problem } from "../components.tsx";
 import { link, setQuery, type Route } from "../route.ts";
-import { nameOf, plural } from "../format.ts";
+import { exact, nameOf, plural } from "../format.ts";
+import { useMayAll } from "../user.ts";
+import { BUILT_IN } from "./bindings.tsx";
 import { NewExchangeButton } from "./exchanges.tsx";
 
 /** The most edges in a diagram. Beyond that, only the selected exchange's part is shown. */
 const EDGES_MAX = 120;
+/** The most queues that the result names. */
+const NAMED_MAX = 20;
 
 export function RoutingPage({ route }: { route: Route }): JSX.Element {
-  const exchanges = useLive<PageOf<Exchange>>("exchanges?count=1000", 15_000);
+  const exchanges = useList<Exchange>("exchanges", 15_000);
   const bindings = useLive<PageOf<Binding>>("bindings?count=1000", 15_000);
   const problem = exchanges.problem ?? bindings.problem;
   if (!exchanges.data || !bindings.data) {
@@ -58,13 +62,19 @@ interface TesterProps {
 
 function Tester({ exchanges, all, isComplete, from, messageKey }: TesterProps): JSX.Element {
   const [headers, setHeaders] = useState("");
-  const { way, problem } = useWay(from, messageKey, headers);
+  const exchange = exchanges.find(({ name }) => name === from);
+  // The broker lists a built-in exchange only after its first use on the shard that owns it.
+  const types = new Map(useMayAll("inspect") ? Object.entries(BUILT_IN) : []);
+  for (const { name, kind } of exchanges) types.set(name, kind);
+  const names = [...types.keys()].sort();
+  const type = types.get(from);
+  // amq.topic routes to topics even before it is listed.
+  const isUnused = !exchange && type !== undefined && from !== "amq.topic";
+  const { way, problem } = useWay(isUnused ? null : from, messageKey, headers);
   const steps = way ? edges(way.steps, []) : [];
-  const place = `exchange:${from}`;
-  const isPicture = isComplete && all.length <= EDGES_MAX;
-  const near = reachable(all, place);
-  const kinds = new Map(exchanges.map(({ name, kind }) => [`exchange:${name}`, kind]));
-  const shown = isPicture ? all : near.length <= EDGES_MAX && isComplete ? near : steps;
+  const kinds = new Map([...types].map(([name, kind]) => [`exchange:${name}`, kind]));
+  const input = type === "headers" ? "headers" : "a routing key";
+  const needsInput = type !== "fanout" && way?.isBlank && way.queues.length + way.live === 0;
   return (
     <>
       <div class="tools question">
@@ -73,7 +83,7 @@ function Tester({ exchanges, all, isComplete, from, messageKey }: TesterProps): 
             value={from}
             onChange={(event) => { setQuery({ from: event.currentTarget.value }); }}
           >
-            {exchanges.map(({ name }) => <option key={name} value={name}>{name}</option>)}
+            {names.map((name) => <option key={name} value={name}>{name}</option>)}
           </select>
         </Field>
         <Field label="Routing key">
@@ -83,7 +93,7 @@ function Tester({ exchanges, all, isComplete, from, messageKey }: TesterProps): 
             onInput={(event) => { setQuery({ key: event.currentTarget.value }); }}
           />
         </Field>
-        {exchanges.find(({ name }) => name === from)?.kind === "headers" && (
+        {type === "headers" && (
           <Field label="Headers">
             <textarea
               rows={2}
@@ -95,45 +105,76 @@ function Tester({ exchanges, all, isComplete, from, messageKey }: TesterProps): 
         )}
       </div>
       {problem && <Problem text={problem} />}
-      {way && <Result way={way} />}
-      <Steps of={steps} />
-      <Card class="drawn">
-        {shown.length === 0
-          ? (
-            <Empty action={<a class="button" href={link(["exchanges", from])}>View exchange</a>}>
-              <NoneVisible what="bindings here">This exchange has no bindings.</NoneVisible>
-            </Empty>
-          )
-          : (
-            <Drawing
-              picture={draw(shown)}
-              kinds={kinds}
-              steps={steps}
-              from={place}
-              isLit={way !== null}
-            />
-          )}
-      </Card>
+      {isUnused && (
+        <p class="callout" role="status">
+          This built-in exchange has not been used yet, so it has no bindings.
+        </p>
+      )}
+      {needsInput
+        ? <p class="callout" role="status">Enter {input} to see where a message is routed.</p>
+        : way && <Result way={way} />}
+      {steps.length <= EDGES_MAX && <Steps of={steps} />}
+      {exchange && (
+        <Card class="drawn">
+          <Diagram key={from} exchange={exchange} all={isComplete ? all : null} kinds={kinds}
+            steps={steps} isLit={way !== null && !needsInput} />
+        </Card>
+      )}
     </>
   );
 }
 
+interface DiagramProps extends Omit<DrawingProps, "picture" | "from"> {
+  exchange: Exchange;
+  /** The edges of the namespace, or null if there are too many to load. */
+  all: Edge[] | null;
+}
+
+/** Draws the first of these that fits: the namespace, the exchange's part, the message's route. */
+function Diagram({ exchange, all, ...drawing }: DiagramProps): JSX.Element {
+  const { steps } = drawing;
+  const from = `exchange:${exchange.name}`;
+  const needsOwn = !all && exchange.bindings <= EDGES_MAX;
+  const path = needsOwn ? withQuery("bindings", { of: from }) : null;
+  const { data, problem } = useList<Binding>(path, 15_000);
+  if (path && !data) return <Pending problem={problem} />;
+  const own = edges(data?.items ?? [], [exchange]);
+  const beyond = steps.filter((step) => step.from !== from && step.to !== from);
+  const near = all ? reachable(all, from) : !data || data.next ? null : [...own, ...beyond];
+  const shown = [all, near, steps].find((some) => some && some.length <= EDGES_MAX);
+  if (shown?.length) return <Drawing picture={draw(shown)} from={from} {...drawing} />;
+  return (
+    <Empty action={<a class="button" href={link(["exchanges", exchange.name])}>View exchange</a>}>
+      {near?.length === 0
+        ? <NoneVisible what="bindings here">This exchange has no bindings.</NoneVisible>
+        : shown
+          ? "There are too many bindings to draw, so only the route of a matching message is shown."
+          : `The route has ${exact(steps.length)} bindings, which is too many to draw.`}
+    </Empty>
+  );
+}
+
+interface Tested {
+  /** `isBlank` is true if the tested message had no routing key and no headers. */
+  way: (Way & { isBlank: boolean }) | null;
+  problem: string;
+}
+
 /** Asks the broker how a message would be routed, once the user pauses typing. */
-function useWay(from: string, key: string, headers: string): { way: Way | null; problem: string } {
-  const [way, setWay] = useState<Way | null>(null);
-  const [problem, setProblem] = useState("");
+function useWay(from: string | null, key: string, headers: string): Tested {
+  const [tested, setTested] = useState<Tested & { from: string }>();
   useEffect(() => {
+    if (from === null) return;
     const end = new AbortController();
     const read = async () => {
       const message = { to: `exchange:${from}`, key, headers: readHeaders(headers) };
-      setWay(await request<Way>("POST", "route", message, end.signal));
-      setProblem("");
+      const way = await request<Way>("POST", "route", message, end.signal);
+      setTested({ from, way: { ...way, isBlank: !key && !headers.trim() }, problem: "" });
     };
     const timer = setTimeout(() => {
       read().catch((problem: unknown) => {
         if (end.signal.aborted) return;
-        setWay(null);
-        setProblem(reason(problem));
+        setTested({ from, way: null, problem: reason(problem) });
       });
     }, 150);
     return () => {
@@ -141,7 +182,7 @@ function useWay(from: string, key: string, headers: string): { way: Way | null; 
       end.abort();
     };
   }, [from, key, headers]);
-  return { way, problem };
+  return tested?.from === from ? tested : { way: null, problem: "" };
 }
 
 function Result({ way }: { way: Way }): JSX.Element {
@@ -158,9 +199,10 @@ function Result({ way }: { way: Way }): JSX.Element {
   return (
     <p class="callout" role="status">
       The message is routed to {plural(way.queues.length, "queue")}:{" "}
-      {way.queues.map((name, at) => (
+      {way.queues.slice(0, NAMED_MAX).map((name, at) => (
         <>{at > 0 && ", "}<a href={link(["queues", name])}>{name}</a></>
       ))}
+      {way.queues.length > NAMED_MAX && ` and ${exact(way.queues.length - NAMED_MAX)} more`}
       .{live}
     </p>
   );

@@ -1,10 +1,12 @@
 /** Disk and memory usage, a forecast for the disk, and the broker's counters. */
 import type { JSX } from "preact";
+import { useContext } from "preact/hooks";
 import type { Disk, History, Overview } from "../types.ts";
 import { useLive } from "../live.ts";
 import { Card, Empty, Figure, Meter, Page, Pending, Problem } from "../components.tsx";
 import { Chart } from "../chart.tsx";
 import { bytes, exact, moment, sentence, span } from "../format.ts";
+import { CurrentCluster } from "../outage.tsx";
 import { Workers } from "./workers.tsx";
 
 /** Labels for the counters whose names are not self-explanatory. */
@@ -20,7 +22,6 @@ const LABELS: Record<string, string> = {
   dedup_keys_forgotten: "Deduplication keys evicted",
   denied: "Permission denials",
   disk_alarm_since: "Disk alarm since",
-  disk_free_bytes: "Free disk space",
   disk_full: "Rejected on a full disk",
   live_delivered: "Delivered to live subscribers",
   live_dropped_closed: "Live drops: connection closing",
@@ -38,6 +39,9 @@ const LABELS: Record<string, string> = {
   spans_dropped: "Trace spans dropped",
   transient_alarm_since: "Transient queues full since",
 };
+
+/** The figures at the top replace these. With several shards, `memory_bytes` is a sum of nodes. */
+const OMITTED = new Set(["memory_bytes", "disk_free_bytes"]);
 
 export function StoragePage(): JSX.Element {
   const { data, problem } = useLive<Overview>("overview");
@@ -58,6 +62,7 @@ export function StoragePage(): JSX.Element {
       <p class={`callout ${isTight(disk) ? "bad" : data.problems.length > 0 ? "" : "good"}`}>
         {forecast(disk, history.data)}
       </p>
+      <Source />
       <dl class="figures">
         <Figure label="Free disk space" hint={`of ${bytes(disk.capacity)}`}>
           {bytes(disk.free)}
@@ -83,13 +88,30 @@ export function StoragePage(): JSX.Element {
       {stats.data && (
         <Card title="Counters since startup">
           <dl class="pairs counters">
-            {Object.entries(stats.data).map(([name, value]) => value !== 0 && (
+            {Object.entries(stats.data).map(([name, value]) => value > 0 && !OMITTED.has(name) && (
               <Counter key={name} name={name} value={value} />
             ))}
           </dl>
         </Card>
       )}
     </Page>
+  );
+}
+
+/** States which nodes of a cluster the figures describe. Only leaders report figures. */
+function Source(): JSX.Element | null {
+  const cluster = useContext(CurrentCluster);
+  if (!cluster) return null;
+  const leaders = [...new Set((cluster.shards ?? [cluster]).flatMap((one) => one.leader ?? []))];
+  if (leaders.length === 0) return null;
+  const names = leaders.sort().join(", ");
+  return (
+    <p class="hint breakable">
+      {leaders.length === 1
+        ? `These figures are from node ${names}, the leader.`
+        : "Free disk space and memory are each from the node that has the least left, among " +
+          `${names}. The other figures are totals of all shards, without their replicas.`}
+    </p>
   );
 }
 
