@@ -68,16 +68,6 @@ pub(super) fn position(key: &str) -> Option<usize> {
 }
 
 impl Row {
-    /// Returns an option whose new value takes effect with a restart.
-    pub(super) const fn restart(key: &'static str, field: Field, about: &'static str) -> Self {
-        Self { key, alias: None, field, change: Change::Restart, about }
-    }
-
-    /// Returns an option whose new value takes effect with SIGHUP.
-    pub(super) const fn reload(key: &'static str, field: Field, about: &'static str) -> Self {
-        Self { change: Change::Reload, ..Self::restart(key, field, about) }
-    }
-
     /// Adds a shorter flag.
     pub(super) const fn alias(self, alias: &'static str) -> Self {
         Self { alias: Some(alias), ..self }
