@@ -2,7 +2,7 @@
 
 use courant_protocols::jwt::JwtOptions;
 
-use super::lists::{Cell, Column, List};
+use super::lists::{Cell, Column, List, columns};
 
 pub(super) const JWT: List<JwtOptions> = List {
     name: "jwt",
@@ -12,61 +12,29 @@ pub(super) const JWT: List<JwtOptions> = List {
     unique: Some(("issuer", |it| &it.issuer)),
 };
 
-const KEYS: &[Column<JwtOptions>] = &[
-    Column::new("issuer", Cell::Word(|it| &mut it.issuer), "The exact `iss` claim. Required"),
-    Column::new(
-        "audience",
-        Cell::Word(|it| &mut it.audience),
-        "A value that the `aud` claim must contain. Required",
-    ),
-    Column::new(
-        "jwks_url",
-        Cell::Word(|it| it.jwks_url.get_or_insert_default()),
-        "URL of the keys. By default, it comes from the issuer's discovery document",
-    ),
-    Column::new(
-        "jwks_file",
-        Cell::Word(|it| it.jwks_file.get_or_insert_default()),
-        "File with the keys, instead of a URL",
-    ),
-    Column::new(
-        "ca_file",
-        Cell::Word(|it| it.ca_file.get_or_insert_default()),
-        "CA certificates to trust in addition to the system's",
-    ),
-    Column::new(
-        "user_claim",
-        Cell::Word(|it| it.user_claim.get_or_insert_default()),
-        "Claim with the user's name. The default is `sub`",
-    ),
-    Column::new(
-        "user_prefix",
-        Cell::Text(|it| &mut it.user_prefix),
-        "Text that is put before each user's name. Required with several issuers",
-    ),
-    Column::new(
-        "roles_claim",
-        Cell::Word(|it| it.roles_claim.get_or_insert_default()),
-        "JSON pointer to the claim that selects roles. The default is `/roles`",
-    ),
-    Column::new(
-        "roles",
-        Cell::Lists(|it| &mut it.roles),
-        "The roles for each value of that claim. Those under `*` apply to every token",
-    ),
-    Column::new(
-        "rabbitmq_scopes",
-        Cell::Switch(|it| &mut it.rabbitmq_scopes),
-        "Also accept scopes such as `AUDIENCE.read:VHOST/PATTERN`. The default is `false`",
-    ),
-    Column::new(
-        "dashboard_client_id",
-        Cell::Word(|it| it.dashboard_client_id.get_or_insert_default()),
-        "Public client with which the dashboard logs in",
-    ),
-    Column::new(
-        "dashboard_scopes",
-        Cell::Word(|it| it.dashboard_scopes.get_or_insert_default()),
-        "Scopes that the dashboard requests. The default is `openid`",
-    ),
-];
+const KEYS: &[Column<JwtOptions>] = columns! {
+    "issuer" => Word(issuer),
+        "The exact `iss` claim. Required";
+    "audience" => Word(audience),
+        "A value that the `aud` claim must contain. Required";
+    "jwks_url" => MaybeWord(jwks_url),
+        "URL of the keys. By default, it comes from the issuer's discovery document";
+    "jwks_file" => MaybeWord(jwks_file),
+        "File with the keys, instead of a URL";
+    "ca_file" => MaybeWord(ca_file),
+        "CA certificates to trust in addition to the system's";
+    "user_claim" => MaybeWord(user_claim),
+        "Claim with the user's name. The default is `sub`";
+    "user_prefix" => Text(user_prefix),
+        "Text that is put before each user's name. Required with several issuers";
+    "roles_claim" => MaybeWord(roles_claim),
+        "JSON pointer to the claim that selects roles. The default is `/roles`";
+    "roles" => Lists(roles),
+        "The roles for each value of that claim. Those under `*` apply to every token";
+    "rabbitmq_scopes" => Switch(rabbitmq_scopes),
+        "Also accept scopes such as `AUDIENCE.read:VHOST/PATTERN`. The default is `false`";
+    "dashboard_client_id" => MaybeWord(dashboard_client_id),
+        "Public client with which the dashboard logs in";
+    "dashboard_scopes" => MaybeWord(dashboard_scopes),
+        "Scopes that the dashboard requests. The default is `openid`";
+};

@@ -12,21 +12,24 @@ use super::field::switch;
 use super::node::Node;
 use crate::quantity::{time, time_text};
 
-/// The type of a value, and where it is kept. An entry is accessed only to store a valid value,
-/// so the function can fill an `Option`.
+/// The type of a value, and where it is kept.
 pub(super) enum Cell<T> {
     /// A string, taken as it is. An error never shows the value, so it can be a credential.
     Text(fn(&mut T) -> &mut String),
+    /// A `Text` for an optional field.
+    MaybeText(fn(&mut T) -> &mut Option<String>),
     /// A list of such strings.
     Texts(fn(&mut T) -> &mut Vec<String>),
     /// A table of such lists.
     Lists(fn(&mut T) -> &mut BTreeMap<String, Vec<String>>),
     /// Any plain value, as trimmed text that is not empty.
     Word(fn(&mut T) -> &mut String),
+    /// A `Word` for an optional field.
+    MaybeWord(fn(&mut T) -> &mut Option<String>),
     /// True or false.
     Switch(fn(&mut T) -> &mut bool),
-    /// True or false. If it is true, the function is called.
-    Flag(fn(&mut T)),
+    /// True or false. If it is true, the string is added to the list.
+    Flag(fn(&mut T) -> &mut Vec<String>, &'static str),
     /// A time with a unit, its minimum and its maximum. An error gives the default as an example.
     Time(fn(&mut T) -> &mut Duration, Duration, Duration),
 }
@@ -39,7 +42,10 @@ impl<T: Default> Cell<T> {
         let wrong = |value: &str, allowed: &str| (value.to_owned(), allowed.to_owned());
         match (self, node) {
             (Self::Text(at), Node::Text(_)) => *at(entry) = text,
-            (Self::Text(_), _) => return Err(wrong(node.kind(), "a string in quotes")),
+            (Self::MaybeText(at), Node::Text(_)) => *at(entry) = Some(text),
+            (Self::Text(_) | Self::MaybeText(_), _) => {
+                return Err(wrong(node.kind(), "a string in quotes"));
+            }
             (Self::Texts(at), Node::List(nodes)) => {
                 if !nodes.iter().all(|node| matches!(node, Node::Text(_))) {
                     return Err(wrong("a list with other values", "a list of strings"));
@@ -53,13 +59,17 @@ impl<T: Default> Cell<T> {
                 }
             }
             (Self::Lists(_), _) => return Err(wrong(node.kind(), "a table of lists")),
-            (Self::Word(at), _) if !text.trim().is_empty() => text.trim().clone_into(at(entry)),
-            (Self::Word(_), _) => return Err(wrong(shown, "a non-empty string")),
+            (Self::Word(_) | Self::MaybeWord(_), _) if text.trim().is_empty() => {
+                return Err(wrong(shown, "a non-empty string"));
+            }
+            (Self::Word(at), _) => text.trim().clone_into(at(entry)),
+            (Self::MaybeWord(at), _) => *at(entry) = Some(text.trim().to_owned()),
             (Self::Switch(at), _) => {
                 *at(entry) = switch(&text).ok_or_else(|| wrong(shown, "true or false"))?;
             }
-            (Self::Flag(set), _) => {
-                switch(&text).ok_or_else(|| wrong(shown, "true or false"))?.then(|| set(entry));
+            (&Self::Flag(at, item), _) => {
+                let is_on = switch(&text).ok_or_else(|| wrong(shown, "true or false"))?;
+                at(entry).extend(is_on.then(|| item.to_owned()));
             }
             (&Self::Time(at, least, max), _) => {
                 let value = time(text.trim()).filter(|value| (least..=max).contains(value));
@@ -83,11 +93,20 @@ pub(super) struct Column<T> {
     pub(super) about: &'static str,
 }
 
-impl<T> Column<T> {
-    pub(super) const fn new(name: &'static str, cell: Cell<T>, about: &'static str) -> Self {
-        Self { name, cell, about }
-    }
+/// Builds the [`Column`]s. Each is written `"key" => Type(field), "description";`.
+///
+/// `Type` is a variant of [`Cell`], and `field` is a field of the entry. Any other values of the
+/// variant follow it.
+macro_rules! columns {
+    ($($name:literal => $kind:ident($field:ident $(, $value:expr)*), $about:literal;)*) => {
+        &[$(Column {
+            name: $name,
+            cell: Cell::$kind(|entry| &mut entry.$field $(, $value)*),
+            about: $about,
+        }),*]
+    };
 }
+pub(super) use columns;
 
 /// The description of a list of tables.
 pub(super) struct List<T: 'static> {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use super::field::without_secrets;
-use super::lists::{Cell, Column, List};
+use super::lists::{Cell, Column, List, columns};
 use crate::quantity::time_text;
 
 pub(super) const OUTBOXES: List<Outbox> = List {
@@ -16,43 +16,22 @@ pub(super) const OUTBOXES: List<Outbox> = List {
 };
 
 /// The keys of an entry.
-const KEYS: &[Column<Outbox>] = &[
-    Column::new(
-        "name",
-        Cell::Word(|outbox| &mut outbox.name),
-        "Name in metrics and in `courant explain outbox/NAME`. Required, and unique",
-    ),
-    Column::new(
-        "url",
-        Cell::Word(|outbox| &mut outbox.url),
-        "URL of the application's database. Required. Credentials are never printed",
-    ),
-    Column::new(
-        "table",
-        Cell::Word(|outbox| &mut outbox.table),
-        "Name of the table. The default is `courant_outbox`",
-    ),
-    Column::new(
-        "user",
-        Cell::Word(|outbox| outbox.user.get_or_insert_default()),
-        "User whose permissions apply. Required if the broker has users",
-    ),
-    Column::new(
-        "namespace",
-        Cell::Word(|outbox| &mut outbox.namespace),
-        "Namespace in which messages are published. The default is `/`",
-    ),
-    Column::new(
-        "poll",
-        Cell::Time(|outbox| &mut outbox.poll, Duration::from_millis(1), Duration::from_hours(1)),
-        "Pause between polls of an empty table. The default is `50ms`",
-    ),
-    Column::new(
-        "listen",
-        Cell::Switch(|outbox| &mut outbox.listen),
-        "Also wake up on PostgreSQL's `NOTIFY`. The default is `false`",
-    ),
-];
+const KEYS: &[Column<Outbox>] = columns! {
+    "name" => Word(name),
+        "Name in metrics and in `courant explain outbox/NAME`. Required, and unique";
+    "url" => Word(url),
+        "URL of the application's database. Required. Credentials are never printed";
+    "table" => Word(table),
+        "Name of the table. The default is `courant_outbox`";
+    "user" => MaybeWord(user),
+        "User whose permissions apply. Required if the broker has users";
+    "namespace" => Word(namespace),
+        "Namespace in which messages are published. The default is `/`";
+    "poll" => Time(poll, Duration::from_millis(1), Duration::from_hours(1)),
+        "Pause between polls of an empty table. The default is `50ms`";
+    "listen" => Switch(listen),
+        "Also wake up on PostgreSQL's `NOTIFY`. The default is `false`";
+};
 
 /// One outbox table.
 #[derive(Clone, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use std::path::Path;
 use courant::{RoleOptions, UserOptions};
 
 use super::fault::Fault;
-use super::lists::{Cell, Column, List};
+use super::lists::{Cell, Column, List, columns};
 use super::node::Node;
 
 // `Access` checks that users and roles have unique names.
@@ -18,68 +18,35 @@ pub(super) const ROLES: List<RoleOptions> =
     List { name: "roles", header: "[[…]]", columns: ROLE_KEYS, required: &[], unique: None };
 
 /// Keys of `[[users]]`.
-const USER_KEYS: &[Column<UserOptions>] = &[
-    Column::new(
-        "name",
-        Cell::Text(|user| &mut user.name),
-        "Login name. Required, and must be unique",
-    ),
-    Column::new(
-        "password_hash",
-        Cell::Text(|user| user.password_hash.get_or_insert_default()),
-        "Password hash from `courant user hash`, or one imported from RabbitMQ or Mosquitto",
-    ),
-    Column::new(
-        "token_hashes",
-        Cell::Texts(|user| &mut user.token_hashes),
-        "Token hashes from `courant user token`",
-    ),
-    Column::new(
-        "roles",
-        Cell::Texts(|user| &mut user.roles),
-        "Names of the roles that grant the user's permissions",
-    ),
-];
+const USER_KEYS: &[Column<UserOptions>] = columns! {
+    "name" => Text(name),
+        "Login name. Required, and must be unique";
+    "password_hash" => MaybeText(password_hash),
+        "Password hash from `courant user hash`, or one imported from RabbitMQ or Mosquitto";
+    "token_hashes" => Texts(token_hashes),
+        "Token hashes from `courant user token`";
+    "roles" => Texts(roles),
+        "Names of the roles that grant the user's permissions";
+};
 
 /// Keys of `[[roles]]`.
-const ROLE_KEYS: &[Column<RoleOptions>] = &[
-    Column::new(
-        "name",
-        Cell::Text(|role| &mut role.name),
-        "Name of the role. Required, and must be unique",
-    ),
-    Column::new(
-        "namespace",
-        Cell::Text(|role| role.namespace.get_or_insert_default()),
+const ROLE_KEYS: &[Column<RoleOptions>] = columns! {
+    "name" => Text(name),
+        "Name of the role. Required, and must be unique";
+    "namespace" => MaybeText(namespace),
         "Namespace that the role applies to. If it is omitted, the role applies to all \
-         namespaces",
-    ),
-    Column::new(
-        "publish",
-        Cell::Texts(|role| &mut role.publish),
-        "Name patterns that the role may publish to",
-    ),
-    Column::new(
-        "consume",
-        Cell::Texts(|role| &mut role.consume),
-        "Name patterns that the role may consume from, purge and rewind",
-    ),
-    Column::new(
-        "configure",
-        Cell::Texts(|role| &mut role.configure),
-        "Name patterns that the role may declare, bind and delete",
-    ),
-    Column::new(
-        "inspect",
-        Cell::Texts(|role| &mut role.inspect),
-        "Name patterns whose counts and settings the role may view",
-    ),
-    Column::new(
-        "impersonate",
-        Cell::Flag(|role| role.publish.push(courant::access::IMPERSONATE.to_owned())),
-        "Permits any value in the AMQP property `user_id`. The default is `false`",
-    ),
-];
+         namespaces";
+    "publish" => Texts(publish),
+        "Name patterns that the role may publish to";
+    "consume" => Texts(consume),
+        "Name patterns that the role may consume from, purge and rewind";
+    "configure" => Texts(configure),
+        "Name patterns that the role may declare, bind and delete";
+    "inspect" => Texts(inspect),
+        "Name patterns whose counts and settings the role may view";
+    "impersonate" => Flag(publish, courant::access::IMPERSONATE),
+        "Permits any value in the AMQP property `user_id`. The default is `false`";
+};
 
 /// Reads the roles, and checks their regular expressions.
 pub(super) fn roles(node: &Node, path: &Path, faults: &mut Vec<Fault>) -> Vec<RoleOptions> {

@@ -60,9 +60,9 @@ fn list<T>(page: &mut String, list: &List<T>) {
 fn columns<T>(page: &mut String, columns: &[Column<T>]) {
     for Column { name, cell, about } in columns {
         let value = match cell {
-            Cell::Text(_) | Cell::Word(_) => "string",
+            Cell::Text(_) | Cell::MaybeText(_) | Cell::Word(_) | Cell::MaybeWord(_) => "string",
             Cell::Texts(_) => "list of strings",
-            Cell::Switch(_) | Cell::Flag(_) => "boolean",
+            Cell::Switch(_) | Cell::Flag(..) => "boolean",
             Cell::Lists(_) => "table of lists",
             Cell::Time(..) => "duration",
         };
