@@ -21,18 +21,18 @@ impl Settings {
                 && self.cluster_secret_file.is_none();
             let reason = "must list the addresses of all nodes, because another cluster option is \
                           set. For a standalone broker, remove all cluster options";
-            let fault = Fault::Conflict { key: "cluster.peers", reason };
+            let fault = Fault::invalid("cluster.peers", reason);
             return if is_standalone { Ok(None) } else { Err(fault) };
         }
         if address.is_empty() {
             let reason = "must be set to this node's entry in cluster.peers";
-            return Err(Fault::Conflict { key: "cluster.address", reason });
+            return Err(Fault::invalid("cluster.address", reason));
         }
-        let file = self.cluster_secret_file.as_deref().ok_or(Fault::Conflict {
-            key: "cluster.secret_file",
-            reason: "must be set together with cluster.peers. Create the file once with `courant \
-                     cluster secret`, and copy it to all nodes",
-        })?;
+        let file = self.cluster_secret_file.as_deref().ok_or(Fault::invalid(
+            "cluster.secret_file",
+            "must be set together with cluster.peers. Create the file once with `courant \
+             cluster secret`, and copy it to all nodes",
+        ))?;
         let fault = |error: ConfigError| Fault::Cluster(error.to_string());
         let secret = Secret::read(file).map_err(fault)?;
         let options = ClusterOptions::new(address, self.cluster_listen, peers, secret);

@@ -59,7 +59,7 @@ fn add(
     (name, hash): (&str, String),
     role: &str,
 ) -> Result<(), Fault> {
-    let failed = |reason| Fault::Admin { name: source, reason };
+    let failed = |reason: String| Fault::invalid(source, reason);
     let mut user =
         UserOptions { name: name.to_owned(), password_hash: Some(hash), ..UserOptions::default() };
     // Validating the user alone attributes an error to its source instead of the file.
@@ -80,7 +80,7 @@ fn add(
 
 /// Returns the name and password hash that the environment specifies.
 fn from_environment(environment: &Environment) -> Result<Option<(&str, String)>, Fault> {
-    let failed = |name, reason| Err(Fault::Admin { name, reason });
+    let failed = |name, reason: String| Err(Fault::invalid(name, reason));
     // Unlike other values, a password keeps its spaces and quotes.
     let password = environment.text(PASSWORD)?.filter(|password| !password.is_empty());
     let (name, source, password) =
@@ -118,7 +118,7 @@ fn read_hash(path: &Path, is_needed: bool) -> Result<Option<String>, Fault> {
                  output of `courant user hash` in that file",
                 path.display()
             );
-            Err(Fault::Admin { name, reason })
+            Err(Fault::invalid(name, reason))
         }
         Ok(false) => Ok(None),
         _ => line(path, name).map(Some),
@@ -127,7 +127,7 @@ fn read_hash(path: &Path, is_needed: bool) -> Result<Option<String>, Fault> {
 
 /// Returns the one line that a file contains. `name` is the variable or key that names the file.
 fn line(path: &Path, name: &'static str) -> Result<String, Fault> {
-    let failed = |reason| Fault::Admin { name, reason };
+    let failed = |reason: String| Fault::invalid(name, reason);
     let text = file::text(path).map_err(|fault| failed(fault.to_string()))?;
     match text.trim_end_matches(['\n', '\r']) {
         "" => Err(failed(format!("{} is empty", path.display()))),

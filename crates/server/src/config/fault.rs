@@ -90,18 +90,10 @@ pub(crate) enum Fault {
         /// What is wrong.
         reason: String,
     },
-    /// Options that don't go together.
-    #[error("{key}: {reason}")]
-    Conflict {
-        /// The key in full.
-        key: &'static str,
-        /// What is wrong.
-        reason: &'static str,
-    },
-    /// A value that its component has rejected.
+    /// A value that its component has rejected, or that conflicts with another option.
     #[error("{key}: {}", one_line(reason))]
     Invalid {
-        /// The key in full.
+        /// The key in full, or the variable.
         key: String,
         /// The problem, without any credential.
         reason: String,
@@ -115,14 +107,6 @@ pub(crate) enum Fault {
         name: String,
         /// The older key or variable.
         older: String,
-    },
-    /// An administrator outside the list of users is incomplete or invalid.
-    #[error("{name}: {}", one_line(reason))]
-    Admin {
-        /// The variable or key.
-        name: &'static str,
-        /// The problem, without any credential.
-        reason: String,
     },
     /// A broker without users would be reachable from other hosts.
     #[error(

@@ -287,8 +287,7 @@ impl<'a> Load<'a> {
             let index = options::position(key).filter(|index| origins[*index] == Origin::Default);
             let Some(index) = index else { continue };
             let Some(moved) = Address::resolve(&format!("{host}:{}", address.first.port())) else {
-                self.faults
-                    .push(Fault::Conflict { key: "listen", reason: "cannot resolve the host" });
+                self.faults.push(Fault::invalid("listen", "cannot resolve the host"));
                 return;
             };
             (*address, origins[index]) = (moved, Origin::Listen);
@@ -298,12 +297,12 @@ impl<'a> Load<'a> {
     fn finish(mut self) -> Result<Config, Faults> {
         self.listen();
         if let Some((key, reason)) = self.config.settings.conflict() {
-            self.faults.push(Fault::Conflict { key, reason });
+            self.faults.push(Fault::invalid(key, reason));
         }
         if names_database(&self.config.settings.data) {
             let reason = "must be a directory, but looks like a database URL. For a database, set \
                           storage.url. If this is a path, start it with ./";
-            self.faults.push(Fault::Conflict { key: "data", reason });
+            self.faults.push(Fault::invalid("data", reason));
         }
         let Settings { access, admin_hash_file, .. } = &mut self.config.settings;
         match admin::complete(access, self.environment, admin_hash_file.as_deref()) {

@@ -70,14 +70,14 @@ impl Settings {
 
     fn check_storage(&self) -> Result<(), Fault> {
         match self.storage_url() {
-            Some(_) if !self.cluster_peers.is_empty() => Err(Fault::Conflict {
-                key: "storage.url",
-                reason: "cannot be used with cluster.peers, because each node stores its data in a \
-                         directory. For failover with a database, use storage.standby",
-            }),
+            Some(_) if !self.cluster_peers.is_empty() => Err(Fault::invalid(
+                "storage.url",
+                "cannot be used with cluster.peers, because each node stores its data in a \
+                 directory. For failover with a database, use storage.standby",
+            )),
             Some(url) => Url::parse(url).map(drop).map_err(|it| Fault::invalid("storage.url", it)),
             None if self.storage_standby => {
-                Err(Fault::Conflict { key: "storage.standby", reason: "requires storage.url" })
+                Err(Fault::invalid("storage.standby", "requires storage.url"))
             }
             None => Ok(()),
         }

@@ -57,10 +57,10 @@ impl Config {
             .base_path
             .contains(|it: char| !it.is_ascii_alphanumeric() && !"/-_.~".contains(it))
         {
-            faults.push(Fault::Conflict {
-                key: "http.base_path",
-                reason: "must be a path such as /mq, with only letters, digits and -_.~",
-            });
+            faults.push(Fault::invalid(
+                "http.base_path",
+                "must be a path such as /mq, with only letters, digits and -_.~",
+            ));
         }
         faults.extend(settings.check_components());
         let export = self.export().map_err(|fault| faults.push(fault));
@@ -143,7 +143,7 @@ fn pairs(key: &'static str, list: &[String]) -> Result<Vec<(String, String)>, Fa
     });
     pairs
         .collect::<Option<_>>()
-        .ok_or(Fault::Conflict { key, reason: "each entry must have the form NAME=VALUE" })
+        .ok_or(Fault::invalid(key, "each entry must have the form NAME=VALUE"))
 }
 
 /// Returns the value unchanged if it is not validly encoded, so that `100%` keeps its meaning.
