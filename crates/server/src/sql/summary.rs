@@ -10,9 +10,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use courant::convert::properties::value_out;
+use courant::convert::settings;
 use courant::{
-    Broker, Client, ExchangeKind, HeaderFilter, ListedBinding, ListedExchange, POLICIES,
-    PolicyForm, PolicyValue, Principal, QueueCounts, QueuePolicies, Session, Target,
+    Broker, Client, ExchangeKind, HeaderFilter, ListedBinding, ListedExchange, Principal,
+    QueueCounts, Session, Target,
 };
 use courant_sql::{Connection, ErrorKind, Statement, Url, Value};
 use courant_wire::admin::Ordered;
@@ -142,31 +143,18 @@ async fn queues(session: &mut Session, namespace: &str, writer: &mut Writer<'_>)
             let oldest =
                 sample.queue(name).and_then(|it| it.oldest_ms).filter(|_| counts.ready > 0);
             let applied = session.applied_policies(name).ok();
-            let settings = settings(applied.as_ref().map_or(&queue.policies, |it| &it.settings));
+            let settings =
+                settings::of(applied.as_ref().map_or(&queue.policies, |it| &it.settings));
             let mut row = vec![namespace.into(), name.into()];
             let QueueCounts { ready, delayed, leased, retained, bytes, subscriptions, .. } = counts;
             row.extend([ready, delayed, leased, retained, bytes].map(count));
-            row.extend([subscriptions.into(), time(oldest), settings]);
+            row.extend([subscriptions.into(), time(oldest), json!(settings).to_string().into()]);
             writer.put(hash(&row[..2]), row);
         }
         writer.flush().await?;
         let Some(more) = part.more else { return Ok(()) };
         after = Some(more.to_string());
     }
-}
-
-/// Returns the settings as a JSON object, in the form that the HTTP API uses.
-fn settings(settings: &QueuePolicies) -> Value {
-    let entries = POLICIES.iter().filter_map(|setting| {
-        let value = setting.get(settings)?;
-        let value = match (setting.form, &value) {
-            (PolicyForm::YesNo, _) => json!(value == PolicyValue::Number(1)),
-            (PolicyForm::Word(_), _) | (_, PolicyValue::Text(_)) => json!(setting.text(&value)),
-            (_, PolicyValue::Number(number)) => json!(number),
-        };
-        Some((setting.name.to_owned(), value))
-    });
-    Value::Text(entries.collect::<serde_json::Value>().to_string())
 }
 
 async fn exchanges(session: &mut Session, namespace: &str, writer: &mut Writer<'_>) -> Result<()> {

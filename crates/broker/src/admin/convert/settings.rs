@@ -11,7 +11,7 @@ use serde_json::{Value as Json, json};
 pub(crate) type Change = (&'static Policy, Option<PolicyValue>);
 
 /// Returns all settings of a queue that have a value.
-pub(crate) fn of(settings: &QueuePolicies) -> Settings {
+pub fn of(settings: &QueuePolicies) -> Settings {
     POLICIES.iter().filter_map(|setting| Some(entry(setting, &setting.get(settings)?))).collect()
 }
 
