@@ -8,8 +8,8 @@ use crate::net::log::End;
 use crate::net::protocol::{Next, Protocol};
 use courant::access::ListenerKind;
 use courant::{Credentials, Refusal};
+use courant_wire::amqp::Method;
 use courant_wire::amqp::method::{self, id};
-use courant_wire::amqp::{Method, MethodId};
 
 impl Handler {
     /// Runs a connection method.
@@ -159,7 +159,7 @@ impl Channel {
             Method::Recover { requeue, is_async } => self.recover(requeue, is_async),
             Method::TxCommit => {
                 self.commit().await?;
-                self.answer_with(id::TX_COMMIT_OK);
+                self.respond(id::TX_COMMIT_OK, false, |it| it);
                 Ok(())
             }
             other => self.run_mode(&other),
@@ -175,34 +175,26 @@ impl Channel {
             }
             Method::ConfirmSelect { no_wait } => {
                 self.confirmed.get_or_insert(0);
-                if !no_wait {
-                    self.answer_with(id::CONFIRM_OK);
-                }
+                self.respond(id::CONFIRM_OK, *no_wait, |it| it);
             }
             Method::TxSelect if self.confirmed.is_some() => {
                 return failed("cannot switch from confirm to tx mode");
             }
             Method::TxSelect => {
                 self.transaction.get_or_insert_default();
-                self.answer_with(id::TX_SELECT_OK);
+                self.respond(id::TX_SELECT_OK, false, |it| it);
             }
             Method::TxRollback => {
                 self.roll_back()?;
-                self.answer_with(id::TX_ROLLBACK_OK);
+                self.respond(id::TX_ROLLBACK_OK, false, |it| it);
             }
-            Method::Flow { is_active: true } => {
-                method::write(&mut self.replies, self.number, id::FLOW_OK, |it| it.u8(1));
-                self.reply();
-            }
+            Method::Flow { is_active: true } => self.respond(id::FLOW_OK, false, |it| it.u8(1)),
             Method::Flow { .. } => {
                 let text =
                     "channel.flow with active=false is not supported. Set a prefetch limit instead";
                 return Err(Problem::connection(code::NOT_IMPLEMENTED, text));
             }
-            Method::Access => {
-                method::write(&mut self.replies, self.number, id::ACCESS_OK, |it| it.u16(1));
-                self.reply();
-            }
+            Method::Access => self.respond(id::ACCESS_OK, false, |it| it.u16(1)),
             Method::CancelOk | Method::ChannelCloseOk => {}
             _ => {
                 let text = "this method is only valid on channel 0";
@@ -210,10 +202,5 @@ impl Channel {
             }
         }
         Ok(())
-    }
-
-    fn answer_with(&mut self, id: MethodId) {
-        method::plain(&mut self.replies, self.number, id);
-        self.reply();
     }
 }
