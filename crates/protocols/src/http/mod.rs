@@ -146,24 +146,8 @@ pub async fn listen_behind_proxy(
 ) -> io::Result<Listening> {
     let gate = Gate::new(broker, &options.listener())?;
     let others = others.iter().map(|(protocol, it)| (Listener::new(protocol, it), it.door()));
-    Listening::begin(adapter(gate, &options, proxy, others.collect()), options.address).await
-}
-
-/// Returns the adapter that serves a listener's connections. `others` are the broker's other
-/// listeners, which WebSocket clients can reach.
-fn adapter(gate: Gate, options: &HttpOptions, proxy: ProxyOptions, others: Others) -> Arc<Door> {
-    Arc::new(new_adapter(gate, options, proxy, others))
-}
-
-fn new_adapter(gate: Gate, options: &HttpOptions, proxy: ProxyOptions, others: Others) -> Door {
-    let (mut listeners, mut router) = (Vec::new(), axum::Router::new());
-    for (listener, door) in others {
-        router = router.merge(tunnel::route(listener.protocol, door));
-        listeners.push(listener);
-    }
-    listeners.push(Listener { protocol: "http", port: options.address.port() });
-    let router = router.merge(compat::rabbitmq::routes(listeners.into()));
-    Door::new(gate, options.guards(), proxy, router)
+    let adapter = Door::new(gate, &options, proxy, others.collect());
+    Listening::begin(Arc::new(adapter), options.address).await
 }
 
 /// The other listeners of a broker, with the adapters that serve their WebSocket tunnels.

@@ -99,7 +99,7 @@ impl NodeListener {
     }
 
     fn adapter(&self, gate: Gate, others: Others) -> Arc<Door> {
-        let door = super::new_adapter(gate, &self.options, self.proxy.clone(), others);
+        let door = Door::new(gate, &self.options, self.proxy.clone(), others);
         Arc::new(door.sharing(self.shared.clone()))
     }
 

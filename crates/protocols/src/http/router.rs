@@ -47,7 +47,7 @@ pub fn router(broker: Broker, options: &HttpOptions) -> io::Result<Router> {
     }
     let limits = HttpOptions { per_source: options.per_source, ..HttpOptions::default() };
     let gate = Gate::new(broker, &limits.listener())?;
-    let adapter = super::adapter(gate, options, ProxyOptions::default(), Vec::new());
+    let adapter = Arc::new(super::Door::new(gate, options, ProxyOptions::default(), Vec::new()));
     Ok(Router::new().fallback(move |request: Request| {
         let adapter = Arc::clone(&adapter);
         async move {

@@ -5,7 +5,7 @@ use super::guard::{self, Allowed};
 use super::memory::{self, STREAM_WINDOW_BYTES};
 use super::problem::Problem;
 use super::rate::Rate;
-use super::{ProxyOptions, denial, forwarded, grpc};
+use super::{HttpOptions, Others, ProxyOptions, denial, forwarded, grpc, tunnel};
 use super::{dashboard, health, metrics, openapi, problem};
 use crate::http::compat::{blockqueue, pubsub, rabbitmq};
 use crate::net::acceptor::{Gate, Port, Serve, Work};
@@ -56,20 +56,28 @@ pub(crate) struct Door {
 }
 
 impl Door {
+    /// `others` are the broker's other listeners, which WebSocket clients can reach.
     pub(crate) fn new(
         gate: Gate,
-        (allowed, rate): (Allowed, Rate),
+        options: &HttpOptions,
         mut proxy: ProxyOptions,
-        more: Router,
+        others: Others,
     ) -> Self {
         proxy.base_path = proxy.prefix();
-        let router = openapi::routes()
+        let (mut listeners, mut router) = (Vec::new(), openapi::routes());
+        for (listener, door) in others {
+            router = router.merge(tunnel::route(listener.protocol, door));
+            listeners.push(listener);
+        }
+        listeners.push(rabbitmq::Listener { protocol: "http", port: options.address.port() });
+        let (allowed, rate) = options.guards();
+        let router = router
             .merge(dashboard::routes())
             .merge(health::routes())
             .merge(metrics::routes())
             .merge(blockqueue::routes())
             .merge(pubsub::routes())
-            .merge(more)
+            .merge(rabbitmq::routes(listeners.into()))
             .fallback(problem::no_route)
             .method_not_allowed_fallback(problem::no_method);
         Self { gate: Arc::new(gate), allowed, rate, router, proxy }
