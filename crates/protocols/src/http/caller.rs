@@ -143,11 +143,7 @@ impl Connection {
             gate.broker.login_on(ListenerKind::Http, credentials, self.source).await
         };
         let principal = principal.map_err(|refusal| {
-            let user = match credentials {
-                Credentials::Password { user, .. } => Some(*user),
-                _ => None,
-            };
-            gate.log.refused(Stranger { source: self.source, user, client_id: None }, refusal);
+            gate.log.refused(Stranger::with(self.source, credentials), refusal);
             Problem::about(refusal, "")
         })?;
         self.counted.lock().unwrap_or_else(PoisonError::into_inner).set_logged_in();

@@ -113,15 +113,7 @@ impl<S: Send + Sync> FromRequestParts<S> for User {
             _ => context.logins.login(&credentials, context.source, parts.method.is_safe()).await,
         };
         let principal = principal.inspect_err(|refusal| {
-            let user = if let Credentials::Password { user, .. } = credentials {
-                Some(user)
-            } else {
-                None
-            };
-            context
-                .port
-                .log
-                .refused(Stranger { source: context.source, user, client_id: None }, *refusal);
+            context.port.log.refused(Stranger::with(context.source, &credentials), *refusal);
         })?;
         let namespace = common.namespace.unwrap_or_else(|| "/".to_owned());
         Ok(Self { context, principal, namespace })

@@ -5,8 +5,7 @@
 //!
 //! The field `door` repeats `protocol`, for scripts that read the logs of earlier releases.
 
-use courant::{Client, Outbox, Refusal};
-use std::fmt;
+use courant::{Client, Credentials, Outbox, Refusal};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -19,13 +18,16 @@ pub(crate) const PERIOD: Duration = Duration::from_secs(10);
 const NAME_BYTES_MAX: usize = 255;
 
 /// Why a connection ended.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::Display)]
 pub(crate) enum End {
     /// The client sent QUIT.
+    #[display("quit")]
     Quit,
     /// The client closed the connection, or the network did.
+    #[display("disconnected")]
     Disconnected,
     /// The broker closed it.
+    #[display("{} {}", _0.number(), _0.name())]
     Refused(Refusal),
 }
 
@@ -36,22 +38,23 @@ impl End {
     }
 }
 
-impl fmt::Display for End {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Quit => f.write_str("quit"),
-            Self::Disconnected => f.write_str("disconnected"),
-            Self::Refused(refusal) => write!(f, "{} {}", refusal.number(), refusal.name()),
-        }
-    }
-}
-
 /// A rejected client, with the identity that it claimed.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stranger<'a> {
     pub(crate) source: IpAddr,
     pub(crate) user: Option<&'a str>,
     pub(crate) client_id: Option<&'a str>,
+}
+
+impl<'a> Stranger<'a> {
+    /// Returns a client that is known only by its credentials.
+    pub(crate) fn with(source: IpAddr, credentials: &Credentials<'a>) -> Self {
+        let user = match credentials {
+            Credentials::Password { user, .. } => Some(*user),
+            _ => None,
+        };
+        Self { source, user, client_id: None }
+    }
 }
 
 /// The number of events of one kind in this period, including those that were not logged.
