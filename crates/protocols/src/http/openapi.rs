@@ -9,10 +9,10 @@ use crate::http::v1::websocket;
 use axum::Router;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::routing::get;
+use utoipa::OpenApi;
 use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
 use utoipa::openapi::{OpenApi as Document, Ref, RefOr, Required};
-use utoipa::{Modify, OpenApi};
 use utoipa_axum::router::OpenApiRouter;
 
 /// Returns a router with erased handlers. It uses the macro of `utoipa_axum` for each path.
@@ -53,29 +53,24 @@ macro_rules! routes {
         (name = "users", description = "Manage users, their tokens, and roles."),
         (name = "overview", description = "Monitor the broker, its clients and its users."),
     ),
-    components(schemas(Problem, courant::cluster::ClusterStatus), responses(Refusals)),
-    modifiers(&Common)
+    components(schemas(Problem, courant::cluster::ClusterStatus), responses(Refusals))
 )]
 struct Api;
 
 /// Adds the authentication schemes that every route accepts.
-struct Common;
-
-impl Modify for Common {
-    fn modify(&self, api: &mut Document) {
-        let components = api.components.get_or_insert_default();
-        let ways = [("password", HttpAuthScheme::Basic), ("token", HttpAuthScheme::Bearer)];
-        for (name, way) in ways {
-            let scheme = SecurityScheme::Http(Http::new(way));
-            components.add_security_scheme(name, scheme);
-        }
-        let none: [&str; 0] = [];
-        api.security = Some(vec![
-            SecurityRequirement::default(),
-            SecurityRequirement::new("password", none),
-            SecurityRequirement::new("token", none),
-        ]);
+fn add_security(api: &mut Document) {
+    let components = api.components.get_or_insert_default();
+    let ways = [("password", HttpAuthScheme::Basic), ("token", HttpAuthScheme::Bearer)];
+    for (name, way) in ways {
+        let scheme = SecurityScheme::Http(Http::new(way));
+        components.add_security_scheme(name, scheme);
     }
+    let none: [&str; 0] = [];
+    api.security = Some(vec![
+        SecurityRequirement::default(),
+        SecurityRequirement::new("password", none),
+        SecurityRequirement::new("token", none),
+    ]);
 }
 
 /// Adds the parameters, schemas and descriptions that all operations share.
@@ -203,6 +198,7 @@ pub(crate) fn routes() -> Router {
         .merge(documented_routes())
         .merge(routes! { sse::of_subscriber; }.layer(sent_events))
         .split_for_parts();
+    add_security(&mut api);
     complete(&mut api);
     let mut json = serde_json::to_value(&api).unwrap_or_default();
     annotations::add(&mut json);

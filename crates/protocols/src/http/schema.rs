@@ -123,23 +123,21 @@ pub(crate) fn some_id() -> Schema {
 
 /// A list of message IDs.
 pub(crate) fn ids() -> Schema {
-    let max = Some(crate::http::schema::SETTLE_MAX);
-    ArrayBuilder::new().items(RefOr::T(id())).max_items(max).build().into()
+    ArrayBuilder::new().items(RefOr::T(id())).max_items(Some(SETTLE_MAX)).build().into()
 }
 
 /// A list of message IDs with the leases of their deliveries.
 pub(crate) fn claims() -> Schema {
     let pattern = concat!("^", number!(14), r"\.", number!(11), "$");
     let id = text(pattern, "A message ID with the lease of its claim.").build();
-    let max = Some(crate::http::schema::SETTLE_MAX);
-    ArrayBuilder::new().items(RefOr::T(id.into())).max_items(max).build().into()
+    ArrayBuilder::new().items(RefOr::T(id.into())).max_items(Some(SETTLE_MAX)).build().into()
 }
 
 /// A list of message IDs, or null.
 pub(crate) fn some_ids() -> Schema {
-    let max = Some(crate::http::schema::SETTLE_MAX);
     let kinds = SchemaType::from_iter([Type::Array, Type::Null]);
-    ArrayBuilder::new().schema_type(kinds).items(RefOr::T(id())).max_items(max).build().into()
+    let ids = ArrayBuilder::new().schema_type(kinds).items(RefOr::T(id()));
+    ids.max_items(Some(SETTLE_MAX)).build().into()
 }
 
 const TIME: &str = "^[0-9]{1,6}(ms|s|m|h)?$";
@@ -180,16 +178,9 @@ pub(crate) fn property(row: &Row) -> ObjectBuilder {
     }
 }
 
-/// The time to live of a message.
-pub(crate) fn ttl() -> Schema {
-    let time = some_time(text(TIME, "The time to live, such as `20s`."));
-    time.minimum(Some(0)).build().into()
-}
-
-/// The delay before a delivery.
-pub(crate) fn delay() -> Schema {
-    let time = some_time(text(TIME, "The delivery delay, such as `20s`."));
-    time.minimum(Some(0)).build().into()
+/// A duration, or null. `annotations.rs` describes each field that uses it.
+pub(crate) fn duration() -> Schema {
+    some_time(text(TIME, "")).minimum(Some(0)).build().into()
 }
 
 /// The duration of an extended lease.

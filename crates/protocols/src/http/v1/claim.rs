@@ -170,9 +170,9 @@ pub(crate) struct Verdicts {
     nack: Vec<Id>,
     #[schema(schema_with = schema::ids)]
     snooze: Vec<Id>,
-    #[schema(schema_with = schema::delay)]
+    #[schema(schema_with = schema::duration)]
     delay: Option<Time>,
-    #[schema(schema_with = schema::delay)]
+    #[schema(schema_with = schema::duration)]
     fallback_delay: Option<Time>,
     #[schema(schema_with = schema::some_text)]
     reason: Option<String>,

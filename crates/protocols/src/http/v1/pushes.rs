@@ -24,7 +24,7 @@ pub(crate) struct NewPush {
     /// The maximum number of concurrent requests. The default is 8.
     #[schema(minimum = 1, maximum = 1024)]
     concurrency: Option<u32>,
-    #[schema(schema_with = schema::ttl)]
+    #[schema(schema_with = schema::duration)]
     timeout: Option<Time>,
     /// The timeout of a request in milliseconds, as an alternative to `timeout`.
     #[schema(minimum = 100, maximum = 1_800_000)]

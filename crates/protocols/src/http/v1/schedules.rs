@@ -51,7 +51,7 @@ pub(crate) struct NewSchedule {
     to: Option<String>,
     #[schema(schema_with = schema::key)]
     key: String,
-    #[schema(schema_with = schema::ttl)]
+    #[schema(schema_with = schema::duration)]
     ttl: Option<Time>,
     #[schema(schema_with = schema::payload)]
     payload: Option<Box<RawValue>>,
