@@ -4,11 +4,8 @@
 use courant::Refusal;
 use courant_wire::mqtt::reason::{
     ADMINISTRATIVE, BANNED, BUSY, CREDENTIALS, KEEP_ALIVE, MALFORMED, NOT_AUTHORIZED, QUOTA,
-    SHUTTING_DOWN, TAKEN_OVER, TOO_LARGE, TOPIC, UNSPECIFIED,
+    SHUTTING_DOWN, TAKEN_OVER, TOO_LARGE, TOPIC, UNAVAILABLE, UNSPECIFIED,
 };
-
-/// The MQTT reason code that asks the client to try again later.
-const SERVER_UNAVAILABLE: u8 = 0x88;
 
 /// How the protocols report an error.
 #[derive(Debug, Clone, Copy)]
@@ -108,7 +105,7 @@ statuses! {
     OriginNotAllowed        403 PermissionDenied   403 Channel    UNSPECIFIED;
     TakenOver               400 InvalidArgument    320 Connection TAKEN_OVER;
     TargetNotAllowed        403 PermissionDenied   320 Connection UNSPECIFIED;
-    LoginUnavailable        503 Unavailable        320 Connection SERVER_UNAVAILABLE;
+    LoginUnavailable        503 Unavailable        320 Connection UNAVAILABLE;
     PermissionsChanged      503 Unavailable        320 Connection ADMINISTRATIVE;
     MessageTooLarge         413 ResourceExhausted  406 Channel    TOO_LARGE;
     TooManyTargets          409 FailedPrecondition 406 Channel    UNSPECIFIED;
@@ -139,7 +136,7 @@ statuses! {
     Closing                 503 Unavailable        320 Connection SHUTTING_DOWN;
     BodyUnreadable          503 Unavailable        506 Channel    UNSPECIFIED;
     DiskFull                507 ResourceExhausted  506 Channel    QUOTA;
-    NoLeader                503 Unavailable        320 Connection SERVER_UNAVAILABLE;
+    NoLeader                503 Unavailable        320 Connection UNAVAILABLE;
     LeaderChanged           503 Unavailable        320 Connection SHUTTING_DOWN;
     NoSuchNode              404 NotFound           320 Connection UNSPECIFIED;
     ClusterConflict         409 FailedPrecondition 320 Connection UNSPECIFIED;

@@ -56,27 +56,18 @@ pub(super) fn has_route(path: &str) -> bool {
 
 pub(super) fn routes() -> Router {
     let [livez, readyz, cluster] = health::PATHS;
+    let probe = |check: fn(&Context) -> Response| {
+        get(move |Extension(it): Extension<Context>| std::future::ready(check(&it)))
+    };
     dashboard::routes()
-        .route(
-            livez,
-            get(async |Extension(it): Extension<Context>| health::answer(it.cluster.failure())),
-        )
-        .route(readyz, get(async |Extension(it): Extension<Context>| health::answer(it.problems())))
-        .route(
-            cluster,
-            get(async |Extension(it): Extension<Context>| health::answer(it.cluster.unready())),
-        )
+        .route(livez, probe(|it| health::answer(it.cluster.failure())))
+        .route(readyz, probe(|it| health::answer(problems(&*it.cluster, &it.brokers))))
+        .route(cluster, probe(|it| health::answer(it.cluster.unready())))
         .route(METRICS, get(cluster_metrics))
         .route(STATUS, get(async |user: User| user.status().map(axum::Json)))
         .route(LEAD, post(lead))
         .route(REMOVE, post(remove))
         .method_not_allowed_fallback(problem::no_method)
-}
-
-impl Context {
-    fn problems(&self) -> Vec<String> {
-        problems(&*self.cluster, &self.brokers)
-    }
 }
 
 /// Returns the reasons why a node is not ready, each once.

@@ -125,19 +125,6 @@ pub(crate) struct Listen {
     key: String,
 }
 
-async fn live(caller: Caller, name: &str, key: &str) -> Result<Response, Problem> {
-    let format = Arc::new(Events::default());
-    let (mailbox, outlet) = Mailbox::new(Arc::clone(&format), caller.client());
-    let mut session = caller.attach(outlet)?;
-    let frames = Arc::new(LiveFrames::new(format, 0));
-    let to = Subscribed::Live(name, key.as_bytes(), frames);
-    let begun = session.subscribe(to, 0, SubscribeOptions::default()).await;
-    begun.map_err(|refusal| Problem::about(refusal, name))?;
-    let connection = Arc::clone(&caller.connection);
-    let (taken, left) = (Vec::new(), None);
-    Ok(Stream { mailbox, _session: session, connection, taken, left }.answer())
-}
-
 /// Stream the messages of a topic
 ///
 /// Streams new messages as server-sent events, with at-most-once delivery. Messages that are
@@ -152,7 +139,16 @@ pub(crate) async fn of_topic(
     Path(topic): Path<String>,
     Query(listen): Query<Listen>,
 ) -> Result<Response, Problem> {
-    live(caller, &topic, &listen.key).await
+    let format = Arc::new(Events::default());
+    let (mailbox, outlet) = Mailbox::new(Arc::clone(&format), caller.client());
+    let mut session = caller.attach(outlet)?;
+    let frames = Arc::new(LiveFrames::new(format, 0));
+    let to = Subscribed::Live(&topic, listen.key.as_bytes(), frames);
+    let begun = session.subscribe(to, 0, SubscribeOptions::default()).await;
+    begun.map_err(|refusal| Problem::about(refusal, &topic))?;
+    let connection = Arc::clone(&caller.connection);
+    let (taken, left) = (Vec::new(), None);
+    Ok(Stream { mailbox, _session: session, connection, taken, left }.answer())
 }
 
 /// Stream the messages of a durable subscriber
