@@ -1,7 +1,5 @@
 //! The frame type numbers, in one table for commands and one for replies.
 
-use std::fmt;
-
 use crate::named_enum::named_enum;
 
 macro_rules! kinds {
@@ -32,12 +30,6 @@ macro_rules! kinds {
                     $($number => Some(Self::$variant),)*
                     _ => None,
                 }
-            }
-        }
-
-        impl fmt::Display for $name {
-            fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-                formatter.write_str(self.name())
             }
         }
     };

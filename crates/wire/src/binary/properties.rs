@@ -4,8 +4,6 @@
 //! checks that the lengths are consistent and skips unknown properties, because a newer server may
 //! add some. On both sides, iterating afterward cannot fail.
 
-use std::fmt;
-
 use super::body::{Body, push_str16, push_str32};
 use super::error::WireError;
 use crate::limits::{Limits, MS_MAX};
@@ -46,12 +44,6 @@ impl Tag {
     /// The one with that number.
     pub fn of(number: u8) -> Option<Self> {
         Self::ALL.into_iter().find(|tag| tag.number() == number)
-    }
-}
-
-impl fmt::Display for Tag {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(self.name())
     }
 }
 

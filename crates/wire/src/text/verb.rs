@@ -54,9 +54,3 @@ impl Verb {
         1 << self as u32
     }
 }
-
-impl std::fmt::Display for Verb {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(self.name())
-    }
-}
