@@ -20,18 +20,7 @@ const PAGE_MAX: usize = 100;
 pub(super) type Binding<'a, 'r> = (Resource<'a>, Resource<'a>, &'r BindingRule<'a>);
 
 impl Session {
-    /// Creates or replaces a policy, which then applies to present and future queues and exchanges.
-    /// This needs the configure permission for every name in the namespace.
-    ///
-    /// In a sharded cluster, this returns once every shard applies the policy. If a shard is
-    /// unavailable, it fails, but that shard still gets the policy later.
-    pub async fn set_policy(&mut self, rule: PolicyRule) -> Result<(), Refused> {
-        if self.is_sharded() {
-            return Box::pin(self.set_policy_everywhere(rule)).await;
-        }
-        self.set_local_policy(rule).await
-    }
-
+    /// Sets a policy on this shard only.
     pub(super) async fn set_local_policy(&mut self, rule: PolicyRule) -> Result<(), Refused> {
         let (id, rule) = (self.id, Arc::new(rule));
         let invalid = |refusal, problem| Refused {
@@ -55,25 +44,6 @@ impl Session {
         let written =
             self.write_records(|engine, _| Ok(vec![engine.admit_policy(id, &rule)?])).await;
         written.map(drop).map_err(|refusal| self.explained(refusal, &rule.name))
-    }
-
-    /// Deletes a policy or an operator policy. Returns false if it does not exist.
-    pub async fn delete_policy(&mut self, name: &str, is_operator: bool) -> Result<bool, Refused> {
-        if self.is_sharded() {
-            return Box::pin(self.delete_policy_everywhere(name, is_operator)).await;
-        }
-        self.delete_local_policy(name, is_operator).await
-    }
-
-    pub(super) async fn delete_local_policy(
-        &mut self,
-        name: &str,
-        is_operator: bool,
-    ) -> Result<bool, Refused> {
-        let id = self.id;
-        let written =
-            self.write_records(|engine, _| engine.admit_policy_deletion(id, name, is_operator));
-        written.await.map_err(|refusal| self.explained(refusal, name))
     }
 
     /// Lists the policies by name, and then the operator policies. This needs the inspect

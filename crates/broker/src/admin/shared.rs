@@ -97,7 +97,12 @@ impl Session {
         done.map_err(|refusal| self.explained(refusal, name))
     }
 
-    pub(super) async fn set_policy_everywhere(&mut self, rule: PolicyRule) -> Result<(), Refused> {
+    /// Creates or replaces a policy, which then applies to present and future queues and exchanges.
+    /// This needs the configure permission for every name in the namespace.
+    ///
+    /// In a sharded cluster, this returns once every shard applies the policy. If a shard is
+    /// unavailable, it fails, but that shard still gets the policy later.
+    pub async fn set_policy(&mut self, rule: PolicyRule) -> Result<(), Refused> {
         let name = rule.name.clone();
         match self.check_alternate_policy(&rule).await {
             Err(Refusal::CrossShard) => return Err(Refused::distant_policy(&name)),
@@ -107,11 +112,8 @@ impl Session {
         self.spread_policies(&name, "saved").await
     }
 
-    pub(super) async fn delete_policy_everywhere(
-        &mut self,
-        name: &str,
-        is_operator: bool,
-    ) -> Result<bool, Refused> {
+    /// Deletes a policy or an operator policy. Returns false if it does not exist.
+    pub async fn delete_policy(&mut self, name: &str, is_operator: bool) -> Result<bool, Refused> {
         let deleted = self.delete_policy_at(0, name, is_operator).await;
         let existed = deleted.map_err(|refusal| Refused::about(refusal, name))??;
         // An earlier attempt may have deleted it on shard 0 only.
@@ -297,7 +299,10 @@ calls! {
     }
 
     async fn delete_policy_at(session, name: &str, is_operator: bool) -> Result<bool, Refused> {
-        session.delete_local_policy(name, is_operator).await
+        let id = session.id;
+        let written =
+            session.write_records(|engine, _| engine.admit_policy_deletion(id, name, is_operator));
+        written.await.map_err(|refusal| session.explained(refusal, name))
     }
 
     async fn copy_policies_at(session) -> Result<(), Refusal> {
