@@ -224,16 +224,12 @@ impl Session {
         let body = if let Some((properties, payload)) = change.message {
             template(&definition, properties, payload)
         } else {
-            let old = match &there {
+            let body = match &there {
                 Some((_, schedule)) => self.template_of(schedule).await.map_err(about)?,
                 None => Vec::new(),
             };
-            let letter = envelope::decode(&old);
-            let mut headers = Vec::new();
-            let said = letter.as_ref().map_or(&b""[..], |letter| letter.properties);
-            let properties = envelope::decode_properties(said, &mut headers);
-            let payload = letter.as_ref().map_or(&b""[..], |letter| letter.payload);
-            template(&definition, &properties, payload)
+            let (old, mut headers) = (ScheduleMessage { body }, Vec::new());
+            template(&definition, &old.properties(&mut headers), old.payload())
         };
         let text = serde_json::to_string(&definition).map_err(|_| about(Refusal::BadSchedule))?;
         let is_unchanged = match there.filter(|(_, old)| *old.definition == *text) {

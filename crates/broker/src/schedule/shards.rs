@@ -10,7 +10,6 @@ use crate::jobs::parcel::{Address, CALL_TIME_MAX, is_unroutable, owner_of};
 use crate::message::destination::{Destination, Target};
 use crate::message::envelope;
 use crate::options::partition::Partition;
-use crate::platform::threads;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
 use crate::session::keyed::Sent;
@@ -244,12 +243,9 @@ impl Session {
         sent: &mut Sent,
     ) -> Result<(), Refusal> {
         // The schedule can have changed while this run waited for its turn.
-        let current = self.schedule(run.name.as_str())?;
-        if current.is_none_or(|(_, schedule)| schedule.template != template) {
-            return Err(Refusal::NoSuchSchedule);
-        }
-        let shard = Arc::clone(&self.shard);
-        let body = threads::blocking(move || shard.body_of(template, true)).await?;
+        let current = self.schedule(run.name.as_str())?.filter(|(_, it)| it.template == template);
+        let (_, schedule) = current.ok_or(Refusal::NoSuchSchedule)?;
+        let body = self.template_of(&schedule).await?;
         self.run_across((definition, &body), run, sent).await
     }
 }
