@@ -50,16 +50,16 @@ impl Moved<'_> {
         resolve(RouteBy { more_keys: how.more_keys, properties: Some(&seen), is_forwarded: true })
     }
 
+    /// Encodes everything but the payload.
+    pub(super) fn envelope(&self) -> Vec<u8> {
+        let mut out = Vec::new();
+        envelope::encode_moved(&mut out, self.name, self.publisher, self.first, self.properties);
+        out
+    }
+
     /// Returns the envelope, the total size, and the size of the payload.
     fn encode(&self) -> Result<(Vec<u8>, (u32, u32)), Refusal> {
-        let mut envelope = Vec::new();
-        envelope::encode_moved(
-            &mut envelope,
-            self.name,
-            self.publisher,
-            self.first,
-            self.properties,
-        );
+        let envelope = self.envelope();
         let size = size_of_message(envelope.len(), self.payload.len())?;
         Ok((envelope, (size, u32::try_from(self.payload.len()).unwrap_or(size))))
     }

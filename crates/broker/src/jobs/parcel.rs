@@ -91,14 +91,7 @@ impl Parcel {
     }
 
     fn of(moved: &Moved<'_>, key: &[u8]) -> Self {
-        let mut head = Vec::new();
-        envelope::encode_moved(
-            &mut head,
-            moved.name,
-            moved.publisher,
-            moved.first,
-            moved.properties,
-        );
+        let head = moved.envelope();
         let mut body = Vec::with_capacity(head.len() + moved.payload.len());
         envelope::put_envelope(&mut body, &head, moved.is_transient);
         body.extend_from_slice(moved.payload);
