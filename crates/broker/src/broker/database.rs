@@ -79,7 +79,7 @@ impl Broker {
             }
             let store: Arc<dyn Store> = Arc::new(store);
             let _context = runtime.enter();
-            Self::begin(&store, None, Some(recovered), options).map_err(|error| {
+            Self::begin(&store, None, Some(recovered), None, options).map_err(|error| {
                 let error = in_database(&*store, error);
                 store.abandon();
                 let _ = store.close();

@@ -102,7 +102,7 @@ impl Broker {
         }
         let (wal, recovered) = open_wal(&disk, options.wal())?;
         let store: Arc<dyn Store> = Arc::new(wal);
-        Self::begin(&store, Some(disk), Some(recovered), options)
+        Self::begin(&store, Some(disk), Some(recovered), None, options)
     }
 
     /// Creates a broker that keeps all data in memory until it is closed. Requires a tokio runtime.
@@ -119,11 +119,7 @@ impl Broker {
             ..MemoryOptions::default()
         };
         let store: Arc<dyn Store> = Arc::new(Memory::bounded(bounds));
-        Self::resume(
-            &store,
-            Resumed { partition, ..Self::recover(&store, None, None, &options)? },
-            options,
-        )
+        Self::begin(&store, None, None, partition, options)
     }
 
     /// Recovers a store that has been opened. Without a `disk`, the store keeps the clock itself.
@@ -131,17 +127,9 @@ impl Broker {
         store: &Arc<dyn Store>,
         disk: Option<Arc<dyn Disk>>,
         log: Option<Recovered>,
+        partition: Option<Partition>,
         options: Options,
     ) -> Result<Self, OpenError> {
-        Self::resume(store, Self::recover(store, disk, log, &options)?, options)
-    }
-
-    fn recover(
-        store: &Arc<dyn Store>,
-        disk: Option<Arc<dyn Disk>>,
-        log: Option<Recovered>,
-        options: &Options,
-    ) -> Result<Resumed, OpenError> {
         Handle::try_current().map_err(|_| OpenError::NoRuntime)?;
         let watch = Stopwatch::start();
         let (engine, replayed) = recovery::replay(&**store, SHARD, options.chunk_bytes_max)?;
@@ -150,7 +138,8 @@ impl Broker {
             None => Clock::start_in(options.clocks(), Arc::clone(store), replayed.last_stamp_ms),
         };
         let was_clean = log.as_ref().is_none_or(|log| log.clean);
-        Ok(Resumed { engine, replayed, clock, was_clean, log, watch, partition: None })
+        let resumed = Resumed { engine, replayed, clock, was_clean, log, watch, partition };
+        Self::resume(store, resumed, options)
     }
 
     /// Starts a new term with the state that recovery or a follower has built.
