@@ -13,7 +13,7 @@ use crate::broker::open::Resumed;
 use crate::clock::{Clock, ClusterClock, Stopwatch};
 use crate::delivery::outbox::Outbox;
 use crate::error::OpenError;
-use crate::jobs::compaction::{self, Bounds, Upkeep};
+use crate::jobs::compaction::{self, Upkeep};
 use crate::jobs::shutdown::Shutdown;
 use crate::limits::SHARD;
 use crate::log::recovery::{self, Replay};
@@ -109,12 +109,10 @@ impl Replica {
         let clock = Clock::start(options.clocks(), Some(disk), replayed.last_stamp_ms);
         let shard = Arc::new(Shard::new(SHARD, engine, replayed.last_seq, store, clock));
         let shutdown = Arc::<Shutdown>::default();
-        let Options { segment_bytes, chunk_bytes_max, .. } = options;
-        let bounds = Bounds { segment_bytes, chunk_bytes_max };
-        let upkeep = Upkeep::new(Arc::clone(&shard), Arc::clone(&shutdown), bounds, &replayed);
+        let upkeep = Upkeep::new(Arc::clone(&shard), Arc::clone(&shutdown), &options, &replayed);
         let (of, until) = (Arc::clone(&shard), Arc::clone(&shutdown));
         let compaction = threads::spawn("courant-upkeep", move || compact(upkeep, &of, &until))?;
-        let replay = Replay::new(SHARD, chunk_bytes_max, replayed);
+        let replay = Replay::new(SHARD, options.chunk_bytes_max, replayed);
         let follower = Some(Follower { replay, shutdown, compaction });
         let handle = ReplicaHandle { shared, shard };
         Ok(Self { handle, options, was_clean: recovered.clean, follower })

@@ -18,6 +18,7 @@ use crate::clock::Stopwatch;
 use crate::jobs::shutdown::Shutdown;
 use crate::log::recovery::Replayed;
 use crate::log::snapshot::{Writing, fetch, state_lane};
+use crate::options::Options;
 use crate::shard::Shard;
 use crate::shard::ack_batch::KEPT_BYTES;
 use crate::stats::Stats;
@@ -64,18 +65,12 @@ const SCRUB_RETRY_MS: u64 = 10_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct GivenUp;
 
-/// The size limits that compaction works with.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Bounds {
-    pub(crate) segment_bytes: u64,
-    pub(crate) chunk_bytes_max: u64,
-}
-
 /// The state of the compaction thread.
 pub(crate) struct Upkeep {
     shard: Arc<Shard>,
     shutdown: Arc<Shutdown>,
-    bounds: Bounds,
+    segment_bytes: u64,
+    chunk_bytes_max: u64,
     /// The next free seq of the state lane.
     next_page: u64,
     /// The counts of appended bytes and freeing records at this run's last snapshot.
@@ -100,14 +95,15 @@ impl Upkeep {
     pub(crate) fn new(
         shard: Arc<Shard>,
         shutdown: Arc<Shutdown>,
-        bounds: Bounds,
+        options: &Options,
         replayed: &Replayed,
     ) -> Self {
         let now = Stopwatch::start();
         Self {
             shard,
             shutdown,
-            bounds,
+            segment_bytes: options.segment_bytes,
+            chunk_bytes_max: options.chunk_bytes_max,
             next_page: replayed.next_page,
             appended: 0_u64.wrapping_sub(replayed.bytes),
             freeing: None,
@@ -188,7 +184,7 @@ impl Upkeep {
         }
         // On a small volume, segments are smaller than configured.
         let segment_bytes = match usage.segment_bytes {
-            0 => self.bounds.segment_bytes,
+            0 => self.segment_bytes,
             bytes => bytes,
         };
         // As the disk fills, snapshots come sooner. The one that has to fit into the reserve is
@@ -419,7 +415,7 @@ impl Upkeep {
     }
 
     fn evict(&self) {
-        let left = self.shard.lock().engine.evict(self.bounds.chunk_bytes_max);
+        let left = self.shard.lock().engine.evict(self.chunk_bytes_max);
         Stats::set(&self.shard.stats.chunk_bytes, left);
     }
 

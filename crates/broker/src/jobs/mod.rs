@@ -31,7 +31,7 @@ use crate::options::Options;
 use crate::platform::threads;
 use crate::shard::Shard;
 use alarm_watch::Watch;
-use compaction::{Bounds, Upkeep};
+use compaction::Upkeep;
 use courant_engine::Route;
 use parking_lot::Mutex;
 use redrive::{Deaths, Redrives};
@@ -77,9 +77,7 @@ impl Jobs {
     ) -> io::Result<Arc<Self>> {
         let shutdown = Arc::<Shutdown>::default();
         let samples = Arc::<Samples>::default();
-        let Options { segment_bytes, chunk_bytes_max, .. } = *options;
-        let bounds = Bounds { segment_bytes, chunk_bytes_max };
-        let compaction = Upkeep::new(Arc::clone(shard), Arc::clone(&shutdown), bounds, replayed);
+        let compaction = Upkeep::new(Arc::clone(shard), Arc::clone(&shutdown), options, replayed);
         let sampler = Sampler::new(Arc::clone(shard), Arc::clone(&samples));
         // If a thread cannot be started, dropping this value stops the earlier ones.
         let jobs = Arc::new(Self {
