@@ -20,22 +20,23 @@ use serde::{Deserialize, Serialize};
 /// The most batches of messages that one request searches for matching dead letters.
 const SEARCHED_MAX: usize = 10;
 
-/// A type of resource that can be listed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
-pub enum Collection {
-    Queues,
+courant_engine::named_enum! {
+    /// A type of resource that can be listed.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+    #[allow(missing_docs)]
+    pub enum Collection;
+    Queues => "queues",
     /// Exchanges, including topics.
-    Exchanges,
-    Bindings,
-    Subscriptions,
-    Sessions,
+    Exchanges => "exchanges",
+    Bindings => "bindings",
+    Subscriptions => "subscriptions",
+    Sessions => "sessions",
     /// Background operations.
-    Workers,
-    Namespaces,
+    Workers => "workers",
+    Namespaces => "namespaces",
     /// The messages of one queue. Listing has no side effects and requires the consume permission.
-    Messages,
-    Schedules,
+    Messages => "messages",
+    Schedules => "schedules",
 }
 
 /// A request for one page of a list.
@@ -232,17 +233,7 @@ impl Session {
 impl Collection {
     /// Returns the name of the collection in the protocols.
     pub fn name(self) -> &'static str {
-        match self {
-            Self::Queues => "queues",
-            Self::Exchanges => "exchanges",
-            Self::Bindings => "bindings",
-            Self::Subscriptions => "subscriptions",
-            Self::Sessions => "sessions",
-            Self::Workers => "workers",
-            Self::Namespaces => "namespaces",
-            Self::Messages => "messages",
-            Self::Schedules => "schedules",
-        }
+        self.as_str()
     }
 }
 
