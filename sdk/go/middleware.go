@@ -10,6 +10,9 @@ import (
 // without calling it to skip the handler. The worker treats the result of the outermost middleware
 // as that of a [Handler]. A panic passes through the chain, so a middleware can recover it.
 //
+// A middleware that calls next in another goroutine must wait for its result or return an error,
+// because returning nil acks the message even if the handler is still running.
+//
 // Middleware does not run for a message whose payload cannot be decoded.
 type Middleware[T any] func(ctx context.Context, m *Message[T], next Handler[T]) error
 

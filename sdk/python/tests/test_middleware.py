@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from conftest import program, wait_for
+from conftest import DEADLINE, program, wait_for
 
 import courant
 from courant import CallNext, Message, Middleware
@@ -89,9 +89,9 @@ def test_order_errors_and_skipping(
         app.publish(queue, job)
     source = COMMON + (ASYNC if mode == "asyncio" else BLOCKING)
     with program(source, broker.url, queue, mode) as worker:
-        broker.drain(queue)
+        broker.drain(queue, DEADLINE)
         worker.terminate()
-        assert worker.communicate()[0].splitlines() == STEPS
+        assert worker.communicate(timeout=DEADLINE)[0].splitlines() == STEPS
     dead: list[Message] = []
 
     def keep(message: Message) -> None:
@@ -99,7 +99,7 @@ def test_order_errors_and_skipping(
 
     with app.start_worker(f"{queue}/dead", keep):
         wait_for(lambda: dead)
-        broker.drain(f"{queue}/dead")
+        broker.drain(f"{queue}/dead", DEADLINE)
     assert [(each.data, "replaced by inner" in str(each.headers)) for each in dead] == [
         ("bad", True)
     ]
@@ -166,3 +166,33 @@ def test_code_that_did_not_run_fails_the_attempt() -> None:
         asyncio.run(compose([awaits], yields, True)(job))
     with pytest.raises(TypeError, match="generator"):
         compose([passes], yields, False)(job)
+
+
+@pytest.mark.parametrize("outcome", [type(None), KeyError, asyncio.CancelledError])
+def test_a_handler_that_outlives_its_middleware_decides_the_outcome(outcome: type) -> None:
+    tasks: list[asyncio.Task[None]] = []
+    returned, released = asyncio.Event(), asyncio.Event()
+
+    async def detaches(message: Message, call_next: CallNext) -> None:
+        tasks.append(asyncio.create_task(call_next(message)))
+        await asyncio.sleep(0)
+        returned.set()
+
+    async def handler(_: Message) -> None:
+        await released.wait()
+        if outcome is KeyError:
+            raise KeyError
+
+    async def main() -> None:
+        chain: Callable[..., Any] = compose([detaches], handler, True)
+        job = asyncio.create_task(chain("job"))
+        await returned.wait()
+        assert not job.done()
+        if outcome is asyncio.CancelledError:
+            job.cancel()
+        else:
+            released.set()
+        results = await asyncio.gather(job, *tasks, return_exceptions=True)
+        assert list(map(type, results)) == [outcome, outcome]
+
+    asyncio.run(asyncio.wait_for(main(), DEADLINE))

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
+import { compose } from "../src/consume/middleware.js";
 import {
   type Job,
   type Middleware,
@@ -84,6 +85,30 @@ test("a missing await or a generator does not ack a job", limit, async () => {
   for (const middleware of [passes, [undefined], [lazy]] as Middleware[][]) {
     await assert.rejects(app.startWorker("queue:lazy", fail, { middleware }), /middleware/);
   }
+});
+
+const detached: Record<string, Middleware> = {
+  finally: (_, next) => void next().finally(() => {}),
+  catch: (_, next) => void next().catch(() => {}),
+  race: (_, next) => Promise.race([next(), Promise.resolve()]),
+};
+for (const [name, middleware] of Object.entries(detached)) {
+  test(`a handler that outlives its middleware decides the outcome: ${name}`, limit, async () => {
+    const run = async (end: () => unknown) =>
+      compose([middleware], () => new Promise(setImmediate).then(end))({} as Job);
+    const steps: string[] = [];
+    await run(() => steps.push("finished"));
+    assert.deepEqual(steps, ["finished"]);
+    await assert.rejects(run(fail), /broken/);
+  });
+}
+
+test("finally does not hide a failure that precedes the middleware's return", limit, async () => {
+  const lingers: Middleware = async (_, next) => {
+    void next().finally(() => {});
+    await new Promise(setImmediate);
+  };
+  await assert.rejects(async () => compose([lingers], fail)({} as Job), /broken/);
 });
 
 test("middleware receives validated data, and leaves its type alone", limit, async () => {

@@ -27,14 +27,20 @@ export function compose(middleware: readonly Middleware[], handler: Handler): Ha
 function wrap(inner: Handler, middleware: Middleware): Handler {
   return async (job) => {
     const calls: Call[] = [];
+    const running = new Set<Call>();
     const result = await middleware(job, () => {
       const call = new Call((resolve) => resolve(inner(job)));
-      call.preventUnhandledRejection();
-      calls.push(call);
+      running.add(call);
+      call.track(calls, () => running.delete(call));
       return call;
     });
     // A missing `await` must not ack a job that is still running or has failed.
-    for (const call of calls) if (!call.isAwaited) await call;
+    const unfinished = new Set(running);
+    const errors: unknown[] = [];
+    for (const call of calls) {
+      if (unfinished.has(call) || !call.isAwaited) await call.wait((error) => errors.push(error));
+    }
+    if (errors.length > 0) throw errors[0];
     return checked(result, "a middleware");
   };
 }
@@ -45,9 +51,13 @@ function checked(result: unknown, what: string): unknown {
   return result;
 }
 
-/** The result of `next`. `await`, `catch` and `finally` all call `then` on a subclass. */
+/**
+ * The result of `next`, or a promise derived from it, to which its error moves. `await`, `catch`
+ * and `finally` all call `then` on a subclass.
+ */
 class Call extends Promise<unknown> {
   isAwaited = false;
+  #calls: Call[] | undefined;
 
   // biome-ignore lint/suspicious/noThenProperty: This class is a promise.
   override then<A, B>(
@@ -55,10 +65,20 @@ class Call extends Promise<unknown> {
     onError?: ((error: unknown) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
     this.isAwaited = true;
-    return super.then(onResult, onError);
+    const derived = super.then(onResult, onError);
+    if (this.#calls) (derived as Promise<unknown> as Call).track(this.#calls);
+    return derived;
   }
 
-  preventUnhandledRejection(): void {
-    super.then(undefined, () => {});
+  /** Adds this promise and those derived from it to `calls`, and prevents unhandled rejections. */
+  track(calls: Call[], onEnd: () => void = () => {}): void {
+    this.#calls = calls;
+    calls.push(this);
+    super.then(onEnd, onEnd);
+  }
+
+  /** Like `catch`, but the result is not tracked. */
+  wait(onError: (error: unknown) => void): Promise<unknown> {
+    return super.then(undefined, onError);
   }
 }

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import inspect
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from ..errors import ConfigError
@@ -74,20 +74,13 @@ def _wrap(middleware: Middleware, inner: CallNext) -> CallNext:
 
 
 def _wrap_async(middleware: Callable[..., Any], inner: CallNext) -> CallNext:
-    """A missing `await` fails the attempt, because it would ack a job that has not run."""
+    # Blocking programs do not pay for the import of asyncio.
+    from .async_calls import AsyncCalls  # noqa: PLC0415
 
     async def call(message: Message) -> object:
-        calls: list[Coroutine[Any, Any, object]] = []
-
-        def call_next(message: Message) -> object:
-            calls.append(inner(message))
-            return calls[-1]
-
-        result = await middleware(message, call_next)
-        for each in calls:
-            if inspect.getcoroutinestate(each) == inspect.CORO_CREATED:
-                each.close()
-                raise TypeError("the handler did not run: await call_next(message) in middleware")
+        calls = AsyncCalls(inner)
+        result = await middleware(message, calls.call_next)
+        await calls.finish()
         return result
 
     return _awaited(call)
