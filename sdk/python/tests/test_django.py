@@ -10,7 +10,7 @@ import courant
 from courant.testing import Broker
 
 SETUP = """
-import os, socket, sys, time, urllib.parse, django, courant
+import os, signal, socket, sys, threading, time, urllib.parse, django, courant
 from courant.django import client, publish_on_commit
 from django.conf import settings
 from django.db import connection, transaction
@@ -34,6 +34,24 @@ def use_silent_broker(**options):
     server = socket.create_server((urllib.parse.urlsplit(os.environ["COURANT_URL"]).hostname, 0))
     settings.COURANT = dict(url="courant://%s:%d" % server.getsockname(), **options)
     return server
+
+def exit_after(wait):
+    handled = []
+
+    def exit_once(*_):
+        if not handled:
+            handled.append(True)
+            sys.exit(0)
+
+    def interrupt():
+        kept_open = wait()
+        # Python misses a signal that arrives just before the main thread blocks.
+        while not handled:
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGALRM)
+            time.sleep(0.05)
+
+    signal.signal(signal.SIGALRM, exit_once)
+    threading.Thread(target=interrupt).start()
 """
 
 
@@ -166,17 +184,27 @@ assert 0.5 <= time.monotonic() - started < 10
 def test_an_interrupted_send_is_reported(run: Run) -> None:
     """Gunicorn's timeout raises SystemExit from a signal handler."""
     output = run("""
-import signal
 server = use_silent_broker()
-signal.signal(signal.SIGALRM, lambda *_: sys.exit(0))
+exit_after(server.accept)
 with atomic():
     publish_on_commit(queue, 1)
     publish_on_commit(queue, 2)
     transaction.on_commit(lambda: print("continued"))
-    signal.alarm(2)
 """)
     assert output.count("may be lost: SystemExit interrupted the send") == 2
     assert "continued" not in output
+
+
+def test_an_interruption_withdraws_all_unsent_messages(run: Run) -> None:
+    run("""
+import contextlib
+server = use_silent_broker()
+exit_after(server.accept)
+with contextlib.suppress(SystemExit), atomic():
+    for number in range(3):
+        publish_on_commit(queue, number)
+assert not client()._session.outbox.waiting
+""")
 
 
 def test_the_client_follows_the_settings_and_survives_a_fork(run: Run) -> None:

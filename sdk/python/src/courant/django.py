@@ -106,13 +106,19 @@ class _Send:
         failures: list[tuple[str, BaseException]] = []
 
         def publish() -> Flow[None]:
-            calls = [next(publishing.publish(self.app._session, item)) for _, item in pending]
-            for call in calls:
-                try:
-                    yield call
-                except CourantError as error:
-                    failures.append((pending[0][0], error))
-                pending.popleft()
+            try:
+                calls = [next(publishing.publish(self.app._session, item)) for _, item in pending]
+                for call in calls:
+                    try:
+                        yield call
+                    except CourantError as error:
+                        failures.append((pending[0][0], error))
+                    pending.popleft()
+            finally:
+                # After an interruption, later messages must not be sent without the current one.
+                for _, item in pending:
+                    if item.call:
+                        item.call.give_up()
 
         try:
             if pending:
