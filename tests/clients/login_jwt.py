@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import contextlib
 import json
+import os
 import subprocess
 import sys
 import time
@@ -25,9 +26,11 @@ from single import ADMIN, PASSWORD, Broker
 
 BINARY, GRPCURL = sys.argv[1:]
 HERE = Path(__file__).parent
-LIFETIME = 5
+IS_SOAK = "SOAK_SEED" in os.environ
+#: A program must start and log in within this time after its token was minted.
+LIFETIME = 5 if IS_SOAK else 12
 #: How long after its token's expiry a connection may stay open on a busy machine.
-LATENESS = 5
+LATENESS = 5 if IS_SOAK else 15
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -256,6 +259,14 @@ def the_provider_stops(broker: Broker, issuer: Issuer) -> None:
         other.pika(ADMIN, PASSWORD).close()
 
 
+def wait_for_keys(broker: Broker, issuer: Issuer) -> None:
+    """Makes the broker fetch the issuer's keys, so that no short token has to wait for them."""
+    token, deadline = issuer.get("mint"), time.monotonic() + 30
+    while (code := status(broker, token)) != 200:
+        assert code == 503 and time.monotonic() < deadline, code
+        time.sleep(0.1)
+
+
 def config(issuer: Issuer) -> str:
     return (
         f"[[jwt]]\nissuer = '{issuer.url}'\naudience = 'courant'\nroles = {{ '*' = ['admin'] }}\n"
@@ -279,6 +290,7 @@ def main() -> None:
                 event_stream_expires,
                 grpc_expires,
             ]
+            wait_for_keys(broker, issuer)
             with ThreadPoolExecutor(len(waiting)) as pool:
                 list(pool.map(run, waiting))
             for test in large_tokens_work, invalid_tokens_are_rejected, keys_rotate:

@@ -6,7 +6,8 @@
 //   control?ACTION                                applies an action, if any, and returns counters
 //
 // The actions are `rotate`, which replaces the key, and `mint-down`, `mint-up`, `keys-down` and
-// `keys-up`, which start and end an outage of `mint` or of the standard paths.
+// `keys-up`, which start and end an outage of `mint` or of the standard paths. After
+// `mint-long`, `mint` ignores `seconds`, and its tokens last for an hour.
 
 import { createServer } from "node:http";
 import { OAuth2Issuer, OAuth2Service } from "oauth2-mock-server";
@@ -22,6 +23,7 @@ async function newService(url, algorithm) {
 class Realm {
   counters = { minted: 0, mint_failures: 0 };
   isMintDown = false;
+  isMintLong = false;
   areKeysDown = false;
 
   /** @param {string} url */
@@ -36,7 +38,7 @@ class Realm {
     /** @param {number} padding */
     const build = (padding) =>
       issuer.buildToken({
-        expiresIn: Number(query.get("seconds") ?? 3600),
+        expiresIn: this.isMintLong ? 3600 : Number(query.get("seconds") ?? 3600),
         scopesOrTransform(_, payload) {
           const aud = query.get("audience") ?? "courant";
           Object.assign(payload, { sub: "alice", aud, padding: "x".repeat(padding) });
@@ -51,6 +53,7 @@ class Realm {
   async control(action) {
     if (action === "rotate") await (this.service = newService(this.url, "RS256"));
     else if (/^mint-(up|down)$/.test(action)) this.isMintDown = action === "mint-down";
+    else if (action === "mint-long") this.isMintLong = true;
     else if (/^keys-(up|down)$/.test(action)) this.areKeysDown = action === "keys-down";
     else if (action) throw new Error(`unknown action ${action}`);
     return JSON.stringify(this.counters);

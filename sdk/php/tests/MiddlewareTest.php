@@ -52,6 +52,8 @@ final class MiddlewareTest extends WorkerCase
 
     public function testMiddlewareDoesNotHideAGenerator(): void
     {
+        // Without a retry, `drain` cannot claim the job again after a stall.
+        $this->app->admin->changeQueue('q', new QueueSettings(maxAttempts: 1));
         $this->app->publish('queue:q', 'job');
         $passes = function (Message $message, \Closure $next): void {
             $next($message);

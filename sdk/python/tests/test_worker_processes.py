@@ -4,6 +4,7 @@ import contextlib
 import os
 import signal
 import subprocess
+import threading
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -35,6 +36,8 @@ def job(code: str, message: courant.Message):
 app.run()
 """
 PIDS = "say(os.getpid(), os.getppid())"
+#: A worker's timeout also applies to the jobs that must succeed, so it has to outlast a stall.
+TIMEOUT = "timeout=6"
 
 
 class Running:
@@ -51,8 +54,14 @@ class Running:
             self.app.publish(self.queue, job)
 
     def line(self) -> str:
+        """Returns the next line. A silent worker is killed, which ends its children too."""
         assert self.process.stdout
-        return self.process.stdout.readline().strip()
+        watchdog = threading.Timer(DEADLINE, self.process.kill)
+        watchdog.start()
+        try:
+            return self.process.stdout.readline().strip()
+        finally:
+            watchdog.cancel()
 
     def pids(self) -> list[int]:
         return [int(word) for word in self.line().split()]
@@ -89,8 +98,9 @@ def has_ended(pid: int) -> bool:
 
 def test_a_handler_that_holds_the_gil_keeps_its_lease(worker: Running) -> None:
     worker.app.declare(f"{worker.queue}/dead")
-    worker.start("lease=2")
-    worker.send("hold_gil(3); say(message.redelivered)", "say('next')")
+    # The worker can stall for two thirds of its lease.
+    worker.start("lease=8")
+    worker.send("hold_gil(9); say(message.redelivered)", "say('next')")
     assert [worker.line(), worker.line()] == ["False", "next"]
     worker.drain()
     assert worker.app.stats(f"{worker.queue}/dead").ready == 0
@@ -141,7 +151,7 @@ def test_children_are_recycled(worker: Running) -> None:
 
 
 def test_a_timeout_kills_the_child_and_its_subprocesses(worker: Running) -> None:
-    worker.start("timeout=2")
+    worker.start(TIMEOUT)
     worker.send("say(os.getpid(), subprocess.Popen(['sleep', '60']).pid); hold_gil(60)")
     pids = worker.pids()
     wait_for(lambda: all(map(has_ended, pids)))
@@ -151,7 +161,7 @@ def test_a_timeout_kills_the_child_and_its_subprocesses(worker: Running) -> None
 
 
 def test_a_timeout_kills_a_child_that_does_not_read_its_job(worker: Running) -> None:
-    worker.start("timeout=2")
+    worker.start(TIMEOUT)
     worker.send(PIDS)
     child, _ = worker.pids()
     worker.drain()

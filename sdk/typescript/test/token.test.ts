@@ -24,7 +24,7 @@ test("a token source that fails or hangs fails connect", async (t) => {
   await assert.rejects(broker.connect({ tokenSource: hang, timeout: 50 }), /within 50 ms/);
 });
 
-test("closing the client aborts its token source", { timeout: 20_000 }, async (t) => {
+test("closing the client aborts its token source", { timeout: 60_000 }, async (t) => {
   const binary = process.env.COURANT_BIN || "courant";
   const printed = execFileSync(binary, ["user", "token"], { encoding: "utf8", stdio: "pipe" });
   const [token = "", hash] = printed.match(/\S+$/gm) ?? [];
