@@ -101,12 +101,9 @@ impl Broker {
             let principal = current.ok_or(Refusal::AccessRevoked)?.of_client(&client.id);
             if !principal.may_enter(namespace) {
                 let loss = Loss::Denied { protocol: client.door, permission: "any" };
-                self.inner.shard.losses.note(
-                    loss,
-                    &client.party(&principal.name, namespace),
-                    namespace,
-                    1,
-                );
+                let credential = self.authenticator().directory().credential(&principal);
+                let party = Party { credential, ..client.party(&principal.name, namespace) };
+                self.inner.shard.losses.note(loss, &party, namespace, 1);
                 return Err(Refusal::NotAllowed);
             }
             match self.inner.shard.home_streams.get() {

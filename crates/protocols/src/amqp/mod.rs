@@ -115,7 +115,8 @@ impl Serve for AmqpDoor {
                 // Some clients wait for the end of the stream before they close theirs.
                 writer.shutdown();
             }
-            read_out(&mut reader).await;
+            let is_revoked = end == End::Refused(courant::Refusal::AccessRevoked);
+            read_out(&mut reader, if is_revoked { LINGER / 4 } else { LINGER }).await;
             writer.close();
         })
     }
@@ -129,7 +130,7 @@ impl Serve for AmqpDoor {
 /// Reads until the client confirms the close or closes its end. Closing the socket earlier would
 /// reset a client that is still writing, and it would miss the last frames. This also applies after
 /// the client's own `connection.close`, which in amqplib overtakes the frames of the channels.
-async fn read_out(reader: &mut Reader) {
+async fn read_out(reader: &mut Reader, patience: Duration) {
     let mut answer = Vec::new();
     method::plain(&mut answer, 0, method::id::CLOSE_OK);
     let rest = async {
@@ -139,7 +140,7 @@ async fn read_out(reader: &mut Reader) {
             rest.drain(..rest.len().saturating_sub(answer.len()));
         }
     };
-    let _ = tokio::time::timeout(LINGER, rest).await;
+    let _ = tokio::time::timeout(patience, rest).await;
 }
 
 /// Starts the AMQP listener.

@@ -126,15 +126,19 @@ pub(super) fn charge(body: Body, bytes: usize) -> Body {
     }
     let mut reservation = user().output();
     reservation.set(bytes);
-    paced(body, Some(reservation))
+    paced(body, Some(reservation), std::future::pending())
 }
 
-/// Passes a body on in copied pieces, and drops it if the client stops reading. This takes a task,
-/// because a connection that cannot write neither polls nor drops its body.
-pub(super) fn paced(mut body: Body, reservation: Option<Reservation>) -> Body {
+/// Passes a body on in copied pieces, and drops it if the client stops reading or `abort` completes.
+/// This takes a task, because a connection that cannot write neither polls nor drops its body.
+pub(super) fn paced(
+    mut body: Body,
+    reservation: Option<Reservation>,
+    abort: impl Future<Output = ()> + Send + 'static,
+) -> Body {
     // `None` marks the regular end.
     let (sender, mut receiver) = mpsc::channel(2);
-    crate::task::spawn(async move {
+    let copy = async move {
         let _reservation = reservation;
         let send = |frame| sender.send_timeout(frame, WRITE_PATIENCE);
         loop {
@@ -148,6 +152,12 @@ pub(super) fn paced(mut body: Body, reservation: Option<Reservation>) -> Body {
             for piece in data.chunks(PIECE_BYTES) {
                 send(Some(Frame::data(Bytes::copy_from_slice(piece)))).await.ok()?;
             }
+        }
+    };
+    crate::task::spawn(async move {
+        tokio::select! {
+            _ = copy => {}
+            () = abort => {}
         }
     });
     Body::new(StreamBody::new(futures_util::stream::poll_fn(move |context| {

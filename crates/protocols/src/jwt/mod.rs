@@ -95,7 +95,7 @@ impl Issuers {
         if token.len() > JWT_BYTES_MAX {
             return Err(denied("it is longer than 16 KiB"));
         }
-        let unsupported = "it is malformed, or is not signed with RSA, ECDSA or EdDSA";
+        let unsupported = "it is malformed, or is not signed with RSA, ES256, ES384 or EdDSA";
         let header = jsonwebtoken::decode_header(token).ok();
         let header = header
             .filter(|it| it.alg.family() != AlgorithmFamily::Hmac)

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::time::{Instant, Sleep};
+use tokio::time::{Instant, Sleep, sleep};
 
 use crate::clock;
 use crate::net::log::End;
@@ -23,6 +23,8 @@ const DISCARD_MAX: Duration = Duration::from_secs(2);
 const QUIET: Duration = Duration::from_millis(250);
 /// When the broker stops, a client that sends nothing for this long counts as idle.
 const IDLE: Duration = Duration::from_millis(20);
+/// How long an HTTP connection stays open while nothing can be written to it.
+const WRITE_PATIENCE: Duration = Duration::from_mins(1);
 
 /// Discards input until its end, a pause or the deadline.
 #[derive(Debug)]
@@ -34,7 +36,7 @@ struct Discard {
 impl Discard {
     /// `first` is the longest wait for the first input.
     fn new(first: Duration) -> Self {
-        Self { quiet: Box::pin(tokio::time::sleep(first)), deadline: clock::ahead(DISCARD_MAX) }
+        Self { quiet: Box::pin(sleep(first)), deadline: clock::ahead(DISCARD_MAX) }
     }
 
     fn poll(
@@ -72,16 +74,33 @@ pub(crate) async fn close(reader: &mut Reader, writer: &Writer, end: End) {
     }
 }
 
-/// A stream whose shutdown also discards the remaining input, for the HTTP server.
+/// A stream whose shutdown also discards the remaining input, for the HTTP server. That server has
+/// no write timeout of its own, so this adds one.
 #[derive(Debug)]
 pub(crate) struct Lingering<S> {
     stream: S,
     discard: Option<Discard>,
+    /// The deadline of a write that is waiting.
+    blocked: Option<Pin<Box<Sleep>>>,
 }
 
 impl<S> Lingering<S> {
     pub(crate) fn new(stream: S) -> Self {
-        Self { stream, discard: None }
+        Self { stream, discard: None, blocked: None }
+    }
+
+    /// Returns the result of a write, or an error if it has been waiting for too long.
+    fn limit(
+        &mut self,
+        written: Poll<io::Result<usize>>,
+        context: &mut Context<'_>,
+    ) -> Poll<io::Result<usize>> {
+        if written.is_ready() {
+            self.blocked = None;
+            return written;
+        }
+        let timer = self.blocked.get_or_insert_with(|| Box::pin(sleep(WRITE_PATIENCE)));
+        timer.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 }
 
@@ -101,7 +120,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        let written = Pin::new(&mut self.stream).poll_write(context, bytes);
+        self.limit(written, context)
     }
 
     fn poll_write_vectored(
@@ -109,7 +129,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
         context: &mut Context<'_>,
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        self.limit(written, context)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -121,7 +142,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { stream, discard } = self.get_mut();
+        let Self { stream, discard, .. } = self.get_mut();
         if discard.is_none() {
             ready!(Pin::new(&mut *stream).poll_shutdown(context))?;
         }
@@ -129,5 +150,25 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Lingering<S> {
             Pin::new(&mut *stream).poll_read(context, buffer)
         };
         discard.get_or_insert_with(|| Discard::new(QUIET)).poll(context, read).map(Ok)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt as _;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    #[tokio::test]
+    async fn a_write_fails_only_when_the_client_has_stopped_reading() {
+        let (near, mut far) = tokio::io::duplex(1);
+        let mut near = Lingering::new(near);
+        assert!(near.write_all(b"ab").now_or_never().is_none());
+        far.read_u8().await.unwrap();
+        near.write_all(b"b").await.unwrap();
+        assert!(near.blocked.is_none(), "progress ends the wait");
+        assert!(near.write_all(b"c").now_or_never().is_none());
+        near.blocked.as_mut().unwrap().as_mut().reset(clock::now());
+        assert_eq!(near.write_all(b"c").await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }
 }

@@ -159,9 +159,11 @@ impl ConnectionLog {
     }
 }
 
-/// Returns true for a generated token or a JWT, which clients send as a user name by mistake.
+/// Returns true if a name may contain a token or a JWT, which clients send there by mistake. In
+/// Base64, 256 bits have 43 characters.
 fn is_like_token(name: &str) -> bool {
-    name.len() == 64 && name.bytes().all(|it| it.is_ascii_hexdigit()) || name.starts_with("eyJ")
+    let mut words = name.split(|it: char| !it.is_ascii_alphanumeric() && !"+/-_".contains(it));
+    name.starts_with("eyJ") || words.any(|word| word.len() >= 43)
 }
 
 fn cut(name: &str) -> &str {

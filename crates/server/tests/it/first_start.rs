@@ -113,7 +113,7 @@ fn a_configured_role_keeps_its_meaning() {
 
     write(directory.path(), "a.toml", &user("ann", "admin"));
     server.signal(Signal::HUP).unwrap();
-    logged(&server, "would get the built-in role");
+    logged(&server, "the built-in one would apply");
     assert_fails(&run_as(&server, "ann", "declare queue r"), "300");
 }
 

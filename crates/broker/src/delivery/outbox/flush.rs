@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// The time after which a client that neither reads nor acks is disconnected.
 const WRITE_PATIENCE: Duration = Duration::from_secs(30);
+/// How long a client whose access was revoked may take to read the error.
+const REVOKED_PATIENCE: Duration = Duration::from_millis(750);
 
 impl Outbox {
     /// Encodes the pending data and writes it to the client. This never blocks. If another thread
@@ -155,9 +157,26 @@ impl Outbox {
                 let writable = pipe.outlet.writable();
                 let this = Arc::clone(self);
                 // The writer exists only while the socket is full.
-                self.runtime.spawn(async move { this.write_when_ready(writable).await });
+                self.runtime.spawn(async move {
+                    tokio::select! {
+                        biased;
+                        () = Arc::clone(&this).write_when_ready(writable) => {}
+                        () = this.cut_off() => this.lose(&mut lock(&this.pipe)),
+                    }
+                });
             }
         }
+    }
+
+    /// Completes shortly after the session's access has been revoked, and otherwise never. Whatever
+    /// the client has not read by then must be discarded.
+    #[doc(hidden)]
+    pub async fn cut_off(&self) {
+        self.closed().await;
+        if self.refusal() != Some(Refusal::AccessRevoked) {
+            return std::future::pending().await;
+        }
+        tokio::time::sleep(REVOKED_PATIENCE).await;
     }
 
     async fn write_when_ready(

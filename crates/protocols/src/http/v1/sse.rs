@@ -72,7 +72,7 @@ impl Format for Events {
 struct Stream {
     mailbox: Mailbox,
     /// Keeps the session open while the client is connected.
-    _session: Session,
+    session: Session,
     connection: Arc<Connection>,
     taken: Vec<u8>,
     /// The number of messages until the stream ends.
@@ -102,6 +102,8 @@ impl Stream {
     }
 
     fn answer(self) -> Response {
+        let outbox = Arc::clone(self.session.outbox());
+        let cut_off = async move { outbox.cut_off().await };
         let stream = futures_util::stream::unfold(self, |mut stream| async move {
             stream.next().await.map(|bytes| (Ok::<_, Infallible>(bytes), stream))
         });
@@ -111,7 +113,7 @@ impl Stream {
             // Some proxies buffer responses by default.
             (HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no")),
         ];
-        (headers, memory::paced(Body::from_stream(stream), None)).into_response()
+        (headers, memory::paced(Body::from_stream(stream), None, cut_off)).into_response()
     }
 }
 
@@ -148,7 +150,7 @@ pub(crate) async fn of_topic(
     begun.map_err(|refusal| Problem::about(refusal, &topic))?;
     let connection = Arc::clone(&caller.connection);
     let (taken, left) = (Vec::new(), None);
-    Ok(Stream { mailbox, _session: session, connection, taken, left }.answer())
+    Ok(Stream { mailbox, session, connection, taken, left }.answer())
 }
 
 /// Stream the messages of a durable subscriber
@@ -194,5 +196,5 @@ pub(crate) async fn of_subscriber(
     session.begin_deliveries();
     let connection = Arc::clone(&caller.connection);
     let (taken, left) = (Vec::new(), Some(UNACKNOWLEDGED_MAX));
-    Ok(Stream { mailbox, _session: session, connection, taken, left }.answer())
+    Ok(Stream { mailbox, session, connection, taken, left }.answer())
 }

@@ -5,11 +5,13 @@ use std::time::Instant;
 
 use courant_client::{Client, Destination, Options, Subscribe};
 use courant_e2e::broker::site::{ADMIN, Site};
+use courant_e2e::broker::until;
 use courant_e2e::mqtt::{Hello, Mqtt};
+use courant_e2e::random::soak_seed;
 use courant_wire::mqtt::Version;
 use serde_json::json;
 
-use super::consumers::{Consumers, publish, wait};
+use super::consumers::{Consumers, amqp_consumer, publish, wait};
 use super::provider::Provider;
 use super::{Login, add_token, add_user, call, configuration, done, password_hash, site};
 
@@ -133,4 +135,26 @@ fn only_a_removed_user_loses_its_mqtt_client_id() {
         assert_eq!([connect(&bob, "a"), connect(&bob, "a")], [(0, false), (0, true)]);
         assert_eq!(connect(&joe, "j"), (0, true));
     }
+}
+
+#[test]
+fn a_client_that_does_not_read_is_cut_off() {
+    let site = site("");
+    let (at, ann) = (site.addresses(), add_user(site.addresses(), "ann", "member"));
+    let (_amqp, mut sse) = (amqp_consumer(at, &ann).unwrap(), ann.http(at));
+    assert_eq!(sse.call("GET /v1/topics/news/events", "").unwrap().status, 200);
+    publish(at, &"x".repeat(7_000_000));
+    // The broker's end of a connection has the listener's port, and the state 01 is ESTABLISHED.
+    let has_amqp_socket = || {
+        let local = format!(": 0100007F:{:04X} ", at.amqp.port());
+        let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
+        sockets.lines().any(|it| it.contains(&local) && it.contains(" 01 "))
+    };
+    let has_session = || done(&site, "courant ls connections --json").contains(r#""ann""#);
+    until("both are connected", || has_amqp_socket() && has_session());
+    let revoked = Instant::now();
+    call(at, "DELETE /v1/users/ann").is(204);
+    until("both have ended", || !has_amqp_socket() && !has_session());
+    // A short run only excludes that the write timeout is the cause.
+    assert!(revoked.elapsed().as_secs() < if soak_seed().is_some() { 2 } else { 20 });
 }

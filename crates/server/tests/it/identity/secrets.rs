@@ -96,8 +96,10 @@ fn a_token_in_place_of_a_name_is_not_repeated() {
     let at = site.addresses();
     add_user(at, "ann", "member");
     let token = add_token(at, "ann", "main").secret;
-    assert_eq!(Login::of(&token).outcome(at), "bad-credentials");
-    site.await_log(&["login refused"]);
+    for name in [&token, &format!("Bearer {token}"), &format!("ann:{token}"), "last"] {
+        assert_eq!(Login::of(name).outcome(at), "bad-credentials");
+    }
+    site.await_log(&["login refused", "last"]);
     let line = format!("courant token rm ann {token}");
     let error = fails(&site, ROOT, &line, "no-such-token");
     assert!(!(error + &site.server().stderr()).contains(&token));

@@ -72,7 +72,7 @@ pub(in crate::cli::cmd) async fn configuration(
         endpoint.user.as_ref() == Some(&it.name) || it.roles.iter().any(|role| role == "admin")
     };
     for admin in existing.extract_if(.., is_admin) {
-        warn(&format!("user {:?} is already an administrator, and stays unchanged", admin.name));
+        warn(&format!("user {:?} is already an administrator, and keeps its login", admin.name));
         users.retain(|it| it.name != admin.name);
     }
     store(endpoint, &roles, &users).await?;
