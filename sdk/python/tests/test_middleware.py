@@ -196,3 +196,23 @@ def test_a_handler_that_outlives_its_middleware_decides_the_outcome(outcome: typ
         assert list(map(type, results)) == [outcome, outcome]
 
     asyncio.run(asyncio.wait_for(main(), DEADLINE))
+
+
+def test_a_middleware_that_fails_leaves_no_handler_running() -> None:
+    tasks: list[asyncio.Task[None]] = []
+
+    async def fails(message: Message, call_next: CallNext) -> None:
+        tasks.append(asyncio.create_task(call_next(message)))
+        await asyncio.sleep(0)
+        raise KeyError
+
+    async def handler(_: Message) -> None:
+        await asyncio.Event().wait()
+
+    async def main() -> None:
+        chain: Callable[..., Any] = compose([fails], handler, True)
+        with pytest.raises(KeyError):
+            await chain("job")
+        assert tasks[0].cancelled()
+
+    asyncio.run(asyncio.wait_for(main(), DEADLINE))

@@ -45,13 +45,14 @@ class AsyncCalls:
                 call.close()
                 raise TypeError("the handler did not run: await call_next(message) in middleware")
         while pending := list(self._running):
-            try:
-                await asyncio.wait(pending)
-            except asyncio.CancelledError:
-                for task in self._running.values():
-                    task.cancel()
-                await asyncio.wait(pending)
-                raise
+            await asyncio.wait(pending)
             for ended in pending:
                 if (error := ended.result()) is not None:
                     raise error
+
+    async def cancel(self) -> None:
+        """Ends the calls that are still running, so that none runs beside the job's retry."""
+        for task in self._running.values():
+            task.cancel()
+        if self._running:
+            await asyncio.wait(list(self._running))

@@ -79,8 +79,11 @@ def _wrap_async(middleware: Callable[..., Any], inner: CallNext) -> CallNext:
 
     async def call(message: Message) -> object:
         calls = AsyncCalls(inner)
-        result = await middleware(message, calls.call_next)
-        await calls.finish()
+        try:
+            result = await middleware(message, calls.call_next)
+            await calls.finish()
+        finally:
+            await calls.cancel()
         return result
 
     return _awaited(call)
