@@ -69,10 +69,9 @@ impl Directory {
         self.tables().into_iter().find_map(|(_, table)| table.users.get(name))
     }
 
-    /// Returns true if a former local user certainly does not exist. A broker without any users may
-    /// only have been started without its configuration.
+    /// Returns true if the stored users have been loaded, and no user has this name.
     pub(crate) fn is_removed(&self, name: &str) -> bool {
-        self.version.is_some() && !self.is_open() && self.user(name).is_none()
+        self.version > Some(0) && self.user(name).is_none()
     }
 
     pub(crate) fn role(&self, name: &str) -> Option<&Role> {

@@ -78,7 +78,7 @@ pub(super) enum SessionRecord {
         user: String,
         subscriptions: Vec<Filter>,
         #[serde(default)]
-        has_jwt: bool,
+        is_stored: bool,
     },
     Subscription(Filter),
     /// The client has received this message under this packet ID.
@@ -124,9 +124,9 @@ pub struct ClientState {
     is_persistent: bool,
     is_resumed: bool,
     owner: Option<(String, MessageId)>,
-    /// The broker cannot know whether such an owner still exists.
+    /// Only the absence of a stored user proves that an administrator has removed it.
     #[serde(default)]
-    owner_has_jwt: bool,
+    is_owner_stored: bool,
     /// A subscription from before format 7 has no record of its own until it has been rewritten.
     filters: BTreeMap<String, (FilterOptions, Option<MessageId>)>,
     deliveries: HashMap<u16, StoredDelivery>,
@@ -176,7 +176,7 @@ pub(super) fn queue_settings(expiry_s: u32, max_length: u64) -> QueuePolicies {
 impl ClientState {
     /// Resumes a client's session, or replaces it with a new one. The caller must hold the client
     /// ID. Fails with [`Refusal::NotAllowed`] if the stored session belongs to another user. The
-    /// session of a user who has been removed is replaced.
+    /// session of a stored user who has been removed is replaced.
     pub async fn open(
         session: &mut Session,
         client_id: &str,
@@ -199,7 +199,9 @@ impl ClientState {
         if let Some((owner, _)) = state.owner.as_ref().filter(|it| !it.0.is_empty() && it.0 != user)
         {
             let namespace = &session.reporter.party.namespace;
-            if state.owner_has_jwt || !session.shard.authenticator().directory().is_removed(owner) {
+            if !state.is_owner_stored
+                || !session.shard.authenticator().directory().is_removed(owner)
+            {
                 report_foreign_id(&session.shard, &session.outbox.client, (&user, namespace));
                 return Err(Refusal::NotAllowed);
             }
@@ -300,8 +302,8 @@ impl ClientState {
             }
             let mut parts = record.payload().splitn(2, |byte| *byte == b'\n');
             match serde_json::from_slice(parts.next().unwrap_or_default()) {
-                Ok(SessionRecord::Client { user, subscriptions, has_jwt }) => {
-                    self.owner_has_jwt = has_jwt;
+                Ok(SessionRecord::Client { user, subscriptions, is_stored }) => {
+                    self.is_owner_stored = is_stored;
                     self.filters.retain(|_, (_, record)| record.is_some());
                     self.filters.extend(
                         subscriptions.into_iter().map(|it| (it.filter, (it.options, None))),
@@ -406,17 +408,20 @@ impl ClientState {
         let old = self.filters.iter().filter(|(_, (_, record))| record.is_none());
         let old: Vec<_> = old.map(|(filter, (options, _))| (filter.clone(), *options)).collect();
         let owner = self.owner.as_ref().map_or("", |(owner, _)| owner);
-        let has_jwt = session.principal()?.has_jwt();
-        if !self.is_persistent || old.is_empty() && owner == user && has_jwt == self.owner_has_jwt {
+        let is_stored = session.shard.authenticator().directory().stored.users.contains_key(&*user);
+        if !self.is_persistent
+            || old.is_empty() && owner == user && is_stored == self.is_owner_stored
+        {
             return Ok(());
         }
         for (filter, options) in old {
             self.subscribe(session, &filter, options).await?;
         }
         let record =
-            SessionRecord::Client { user: user.clone(), subscriptions: Vec::new(), has_jwt };
+            SessionRecord::Client { user: user.clone(), subscriptions: Vec::new(), is_stored };
         let id = self.write(session, &record).await?;
         session.published().await?;
+        self.is_owner_stored = is_stored;
         let older = self.owner.replace((user, id));
         self.remove(session, older.map(|(_, id)| id)).await
     }

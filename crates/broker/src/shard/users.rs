@@ -66,14 +66,17 @@ impl Shard {
         let mut copies = self.users.copies.subscribe();
         let current = copies.wait_for(|all| all.values().all(|it| *it >= version));
         if tokio::time::timeout(COPY_LAG_MAX, current).await.is_err() {
+            tracing::warn!("a node is slow to apply a change of users; check the cluster's status");
             self.users.copies.send_modify(|all| all.retain(|_, it| *it >= version));
         }
     }
 
     /// Loads the stored users after each change, even if its request has been canceled.
     pub(crate) async fn follow_users(this: Weak<Self>, mut changes: watch::Receiver<()>) {
-        while changes.changed().await.is_ok() {
-            this.upgrade().inspect(|it| it.load_users());
+        while let (Ok(()), Some(shard)) = (changes.changed().await, this.upgrade()) {
+            // A request that revokes its own credential must first learn that it has committed.
+            let _turn = shard.users.writing.lock().await;
+            shard.load_users();
         }
     }
 

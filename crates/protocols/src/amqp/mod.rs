@@ -53,6 +53,8 @@ pub use vhost::{defaults_to_quorum, vhost_metadata};
 
 /// How long a client may take to close its end after the broker has closed the connection.
 const LINGER: Duration = Duration::from_secs(2);
+/// Replaces [`LINGER`] after a revocation, which must end the connection within 2 seconds.
+const REVOKED_LINGER: Duration = Duration::from_millis(500);
 
 /// The options of the AMQP listener.
 #[derive(Debug, Clone)]
@@ -116,7 +118,7 @@ impl Serve for AmqpDoor {
                 writer.shutdown();
             }
             let is_revoked = end == End::Refused(courant::Refusal::AccessRevoked);
-            read_out(&mut reader, if is_revoked { LINGER / 4 } else { LINGER }).await;
+            read_out(&mut reader, if is_revoked { REVOKED_LINGER } else { LINGER }).await;
             writer.close();
         })
     }

@@ -129,7 +129,7 @@ pub(super) fn charge(body: Body, bytes: usize) -> Body {
     paced(body, Some(reservation), std::future::pending())
 }
 
-/// Passes a body on in copied pieces, and drops it if the client stops reading or `abort` completes.
+/// Passes a body on in copied pieces, and drops it on `abort` or if the client stops reading.
 /// This takes a task, because a connection that cannot write neither polls nor drops its body.
 pub(super) fn paced(
     mut body: Body,

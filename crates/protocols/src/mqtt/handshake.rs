@@ -330,7 +330,11 @@ fn client_id(door: &MqttDoor, connect: &Connect<'_>) -> Result<String, Problem> 
 /// Explains why a client cannot have its ID or its session.
 fn no_session(refusal: Refusal) -> Problem {
     let (refusal, text) = match refusal {
-        Refusal::NotAllowed => (refusal, "this client ID belongs to another user. Use another ID"),
+        Refusal::NotAllowed => (
+            refusal,
+            "this client ID belongs to another user. Use another ID. If that user was removed, \
+             delete its queue $mqtt/session/ID",
+        ),
         Refusal::NotSupported => (
             Refusal::NoLeader,
             "the cluster's leader has no mqtt listener. Enable the same listeners on all nodes",

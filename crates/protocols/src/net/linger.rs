@@ -23,8 +23,8 @@ const DISCARD_MAX: Duration = Duration::from_secs(2);
 const QUIET: Duration = Duration::from_millis(250);
 /// When the broker stops, a client that sends nothing for this long counts as idle.
 const IDLE: Duration = Duration::from_millis(20);
-/// How long an HTTP connection stays open while nothing can be written to it.
-const WRITE_PATIENCE: Duration = Duration::from_mins(1);
+/// How long an HTTP connection stays open while its client neither reads nor sends.
+const BLOCKED_WRITE_MAX: Duration = Duration::from_mins(1);
 
 /// Discards input until its end, a pause or the deadline.
 #[derive(Debug)]
@@ -99,7 +99,7 @@ impl<S> Lingering<S> {
             self.blocked = None;
             return written;
         }
-        let timer = self.blocked.get_or_insert_with(|| Box::pin(sleep(WRITE_PATIENCE)));
+        let timer = self.blocked.get_or_insert_with(|| Box::pin(sleep(BLOCKED_WRITE_MAX)));
         timer.as_mut().poll(context).map(|()| Err(io::ErrorKind::TimedOut.into()))
     }
 }
@@ -110,7 +110,13 @@ impl<S: AsyncRead + Unpin> AsyncRead for Lingering<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
+        // A consumer on a WebSocket can ack for a long time without reading.
+        if let Some(timer) = self.blocked.as_mut().filter(|_| buffer.filled().len() > before) {
+            timer.as_mut().reset(clock::ahead(BLOCKED_WRITE_MAX));
+        }
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -168,6 +174,10 @@ mod tests {
         near.write_all(b"b").await.unwrap();
         assert!(near.blocked.is_none(), "progress ends the wait");
         assert!(near.write_all(b"c").now_or_never().is_none());
+        near.blocked.as_mut().unwrap().as_mut().reset(clock::now());
+        far.write_u8(0).await.unwrap();
+        near.read_u8().await.unwrap();
+        assert!(near.blocked.as_ref().unwrap().deadline() > clock::now(), "input extends the wait");
         near.blocked.as_mut().unwrap().as_mut().reset(clock::now());
         assert_eq!(near.write_all(b"c").await.unwrap_err().kind(), io::ErrorKind::TimedOut);
     }

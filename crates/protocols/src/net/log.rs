@@ -160,10 +160,11 @@ impl ConnectionLog {
 }
 
 /// Returns true if a name may contain a token or a JWT, which clients send there by mistake. In
-/// Base64, 256 bits have 43 characters.
+/// Base64, 256 bits have 43 characters of mixed case, and in hexadecimal 64.
 fn is_like_token(name: &str) -> bool {
     let mut words = name.split(|it: char| !it.is_ascii_alphanumeric() && !"+/-_".contains(it));
-    name.starts_with("eyJ") || words.any(|word| word.len() >= 43)
+    let is_random = |word: &str| word.len() >= 64 || word.contains(char::is_uppercase);
+    name.starts_with("eyJ") || words.any(|word| word.len() >= 43 && is_random(word))
 }
 
 fn cut(name: &str) -> &str {

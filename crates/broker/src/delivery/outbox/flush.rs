@@ -161,7 +161,7 @@ impl Outbox {
                     tokio::select! {
                         biased;
                         () = Arc::clone(&this).write_when_ready(writable) => {}
-                        () = this.cut_off() => this.lose(&mut lock(&this.pipe)),
+                        () = this.revocation_deadline() => this.lose(&mut lock(&this.pipe)),
                     }
                 });
             }
@@ -171,7 +171,7 @@ impl Outbox {
     /// Completes shortly after the session's access has been revoked, and otherwise never. Whatever
     /// the client has not read by then must be discarded.
     #[doc(hidden)]
-    pub async fn cut_off(&self) {
+    pub async fn revocation_deadline(&self) {
         self.closed().await;
         if self.refusal() != Some(Refusal::AccessRevoked) {
             return std::future::pending().await;

@@ -103,7 +103,7 @@ impl Stream {
 
     fn answer(self) -> Response {
         let outbox = Arc::clone(self.session.outbox());
-        let cut_off = async move { outbox.cut_off().await };
+        let abort = async move { outbox.revocation_deadline().await };
         let stream = futures_util::stream::unfold(self, |mut stream| async move {
             stream.next().await.map(|bytes| (Ok::<_, Infallible>(bytes), stream))
         });
@@ -113,7 +113,7 @@ impl Stream {
             // Some proxies buffer responses by default.
             (HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no")),
         ];
-        (headers, memory::paced(Body::from_stream(stream), None, cut_off)).into_response()
+        (headers, memory::paced(Body::from_stream(stream), None, abort)).into_response()
     }
 }
 

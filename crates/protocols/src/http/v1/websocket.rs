@@ -218,7 +218,7 @@ pub(crate) async fn run(mut socket: Socket, mailbox: &Mailbox, client: &mut impl
         end = send_all(&mut socket.writer, mailbox, &has_sent) => end,
         end = denial::scope(receive_all(&mut socket.reader, client, &has_sent)) => end,
         () = abandoned => None,
-        () = outbox.cut_off() => None,
+        () = outbox.revocation_deadline() => None,
     };
     let Some((code, reason)) = end else { return false };
     socket.close(code, reason).await;

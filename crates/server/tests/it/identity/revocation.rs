@@ -143,7 +143,6 @@ fn a_client_that_does_not_read_is_cut_off() {
     let (at, ann) = (site.addresses(), add_user(site.addresses(), "ann", "member"));
     let (_amqp, mut sse) = (amqp_consumer(at, &ann).unwrap(), ann.http(at));
     assert_eq!(sse.call("GET /v1/topics/news/events", "").unwrap().status, 200);
-    publish(at, &"x".repeat(7_000_000));
     // The broker's end of a connection has the listener's port, and the state 01 is ESTABLISHED.
     let has_amqp_socket = || {
         let local = format!(": 0100007F:{:04X} ", at.amqp.port());
@@ -152,9 +151,21 @@ fn a_client_that_does_not_read_is_cut_off() {
     };
     let has_session = || done(&site, "courant ls connections --json").contains(r#""ann""#);
     until("both are connected", || has_amqp_socket() && has_session());
+    publish(at, &"x".repeat(7_000_000));
     let revoked = Instant::now();
     call(at, "DELETE /v1/users/ann").is(204);
     until("both have ended", || !has_amqp_socket() && !has_session());
     // A short run only excludes that the write timeout is the cause.
     assert!(revoked.elapsed().as_secs() < if soak_seed().is_some() { 2 } else { 20 });
+}
+
+#[test]
+fn changing_ones_own_password_reports_success() {
+    let site = site("");
+    let mut login = add_user(site.addresses(), "ann", super::ROOT);
+    for password in (0..100).map(|nth| nth.to_string()) {
+        let user = json!({"password_hash": password_hash(&password)});
+        login.call(site.addresses(), &format!("PUT /v1/users/ann {user}")).is(204);
+        login.secret = password;
+    }
 }

@@ -130,6 +130,8 @@ fn the_rabbitmq_api_returns_what_was_written() {
     call(at, r#"PUT /api/permissions/%2F/ann {"configure":"(","write":"","read":""}"#).is(400);
     // A tool sends back the placeholder that it has read.
     call(at, r#"PUT /api/users/copy {"password_hash":"hidden","tags":[]}"#).is(400);
+    call(at, r#"PUT /api/users/copy {"password_hash":""}"#).is(201);
+    call(at, "DELETE /api/users/copy").is(204);
     call(at, r#"PUT /api/users/ann {"password_hash":"hidden","tags":[]}"#).is(204);
     assert_eq!(ann.outcome(at), "ok");
     assert_eq!(call(at, "GET /v1/users/ann").is(200)["roles"], json!(["ann@/"]));

@@ -103,7 +103,10 @@ pub(super) async fn set(caller: &Caller, name: &str, fields: &Fields) -> Result<
     // As in `RabbitMQ`, an empty hash removes the password.
     let hash = fields.text("password_hash")?;
     let password = fields.text("password")?.or(hash.filter(|it| it.is_empty()));
-    if (hash, password) == (Some(HIDDEN), None) && user(caller, name).await.is_err() {
+    let show = Request::ShowUser { name: name.to_owned() };
+    // Other callers get their error from the change itself.
+    let is_new = caller.is_admin() && find(caller, show).await?.is_none();
+    if is_new && (hash, password) == (Some(HIDDEN), None) {
         return Err(Problem::bad("a new user cannot have a hidden password_hash. Send a password"));
     }
     new.password = password.map(|it| Secret(it.to_owned()));
@@ -112,7 +115,7 @@ pub(super) async fn set(caller: &Caller, name: &str, fields: &Fields) -> Result<
         let invalid = || Problem::bad("password_hash must be a salted SHA-256 hash in Base64");
         new.password_hash = Some(Secret(hash.ok_or_else(invalid)?));
     }
-    new.tags = fields.words("tags")?;
+    new.tags = fields.words("tags")?.or_else(|| is_new.then(Vec::new));
     for ((tag, role), tags) in TAGS.into_iter().zip(new.tags.iter().cycle()) {
         let is_set = tags.iter().any(|it| it == tag);
         if is_set { &mut new.add_roles } else { &mut new.remove_roles }.push(role.to_owned());
