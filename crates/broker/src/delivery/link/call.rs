@@ -40,7 +40,9 @@ impl<R> Clone for Request<R> {
 
 /// Encodes a value. A failure is a bug, and is logged.
 pub(crate) fn encode(value: &impl Serialize) -> Option<Vec<u8>> {
-    let encoded = rmp_serde::to_vec_named(value);
+    // Most values fit, so the buffer need not grow step by step.
+    let mut out = Vec::with_capacity(256);
+    let encoded = rmp_serde::encode::write_named(&mut out, value).map(|()| out);
     encoded.inspect_err(|error| tracing::error!(%error, "cannot encode a value for a shard")).ok()
 }
 
