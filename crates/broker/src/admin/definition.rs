@@ -157,11 +157,9 @@ impl Session {
     /// Like [`Self::binding_labels`], on the shard of the binding's destination.
     pub(super) async fn labels_on_owner(
         &mut self,
-        binding @ (from, to, rule): Binding<'_, '_>,
+        (from, to, rule): Binding<'_, '_>,
     ) -> Result<Option<Vec<Arc<[u8]>>>, Refused> {
-        let Some(shard) = self.other_shard(to.name()) else {
-            return Ok(self.binding_labels(binding));
-        };
+        let shard = self.owner(to.name());
         let Ok(key) = rule.key() else { return Ok(None) };
         let labels = self.binding_labels_at(shard, from.name(), to.bind_to(), Bytes::new(&key));
         labels.await.map_err(|refusal| Refused::about(refusal, to.name()))
@@ -173,30 +171,10 @@ impl Session {
         label: &[u8],
         is_added: bool,
     ) -> Result<(), Refused> {
-        let (exchange, target, key) = (from.name(), to.bind_to(), &rule.key()?[..]);
-        let written = match self.other_shard(to.name()) {
-            None => self.write_label((exchange, target, key), (label, is_added)).await,
-            Some(shard) => {
-                let (key, label) = (Bytes::new(key), Bytes::new(label));
-                let written = self.write_label_at(shard, exchange, target, key, label, is_added);
-                written.await.and_then(|written| written)
-            }
-        };
-        written.map_err(|refusal| self.explained(refusal, to.name()))
-    }
-
-    async fn write_label(
-        &mut self,
-        binding: (&str, BindTo<'_>, &[u8]),
-        mut change: (&[u8], bool),
-    ) -> Result<(), Refusal> {
-        if let (label, Some(_)) = split_label(change.0)
-            && self.written_format_or_warn(binding.0).is_err()
-        {
-            change.0 = label;
-        }
-        let id = self.id;
-        self.write_records(|engine, _| engine.admit_label(id, binding, change)).await.map(drop)
+        let (shard, key) = (self.owner(to.name()), rule.key()?);
+        let (key, label) = (Bytes::new(&key), Bytes::new(label));
+        let written = self.write_label_at(shard, from.name(), to.bind_to(), key, label, is_added);
+        written.await.flatten().map_err(|refusal| self.explained(refusal, to.name()))
     }
 
     /// Names the quota or the permission that an error is about. This also reports a denial.
@@ -243,6 +221,11 @@ calls! {
         label: &Bytes,
         is_added: bool,
     ) -> Result<(), Refusal> {
-        session.write_label((exchange, to, &key[..]), (&label[..], is_added)).await
+        let label = match split_label(&label[..]) {
+            (plain, Some(_)) if session.written_format_or_warn(exchange).is_err() => plain,
+            _ => &label[..],
+        };
+        let (id, binding, change) = (session.id, (exchange, to, &key[..]), (label, is_added));
+        session.write_records(|engine, _| engine.admit_label(id, binding, change)).await.map(drop)
     }
 }

@@ -44,9 +44,6 @@ impl Session {
         exchange: &str,
         to: BindTo<'_>,
     ) -> Result<Option<ExchangeKind>, Refusal> {
-        if !self.is_sharded() {
-            return Ok(self.exchange_kind(exchange, to));
-        }
         // Only the destination's shard knows whether a queue is the session's own.
         let (BindTo::Queue(name) | BindTo::Exchange(name)) = to;
         let shard = self.owner(name);
@@ -165,19 +162,13 @@ impl Routed<'_> {
 
     /// See [`Session::used_up`]. This checks the quotas of the shard that owns `name`.
     pub async fn used_up(self, name: &str) -> Option<String> {
-        match self.0.other_shard(name) {
-            None => self.0.used_up(),
-            Some(shard) => self.0.look_up_used_quota(shard).await.ok()?,
-        }
+        self.0.look_up_used_quota(self.0.owner(name)).await.ok()?
     }
 
     /// See [`Session::namespace_metadata`]. A node's home asks the leader.
     #[doc(hidden)]
     pub async fn namespace_metadata(self) -> Option<String> {
-        if self.0.is_at_home() {
-            return self.0.look_up_namespace_metadata(0).await.ok()?;
-        }
-        self.0.namespace_metadata()
+        self.0.look_up_namespace_metadata(self.0.local_shard()).await.ok()?
     }
 
     /// See [`Session::trace`]. The result has the part of the destination's shard first.

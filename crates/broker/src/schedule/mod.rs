@@ -251,17 +251,8 @@ impl Session {
     /// Returns the message that a schedule publishes. Requires the configure permission for the
     /// schedule.
     pub async fn schedule_message(&mut self, name: &str) -> Result<ScheduleMessage, Refusal> {
-        let body = match self.other_shard(name) {
-            Some(shard) => self.schedule_message_at(shard, name).await??.into_vec(),
-            None => self.schedule_message_here(name).await?,
-        };
+        let body = self.schedule_message_at(self.owner(name), name).await??.into_vec();
         Ok(ScheduleMessage { body })
-    }
-
-    async fn schedule_message_here(&self, name: &str) -> Result<Vec<u8>, Refusal> {
-        self.shard.lock().engine.namespace_for(self.id, name)?;
-        let (_, schedule) = self.schedule(name)?.ok_or(Refusal::NoSuchSchedule)?;
-        self.template_of(&schedule).await
     }
 
     async fn template_of(&self, schedule: &Schedule) -> Result<Vec<u8>, Refusal> {

@@ -71,7 +71,9 @@ crate::delivery::link::calls! {
     }
 
     pub(super) async fn schedule_message_at(session, name: &str) -> Result<ByteBuf, Refusal> {
-        session.schedule_message_here(name).await.map(ByteBuf::from)
+        session.shard.lock().engine.namespace_for(session.id, name)?;
+        let (_, schedule) = session.schedule(name)?.ok_or(Refusal::NoSuchSchedule)?;
+        session.template_of(&schedule).await.map(ByteBuf::from)
     }
 
     pub(super) async fn end_schedule_at(session, name: &str) -> Result<(), Refusal> {
