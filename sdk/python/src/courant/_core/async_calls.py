@@ -42,7 +42,6 @@ class AsyncCalls:
         """Fails if a call has not started. Waits for running calls, and raises the first error."""
         for call in self._calls:
             if inspect.getcoroutinestate(call) == inspect.CORO_CREATED:
-                call.close()
                 raise TypeError("the handler did not run: await call_next(message) in middleware")
         while pending := list(self._running):
             await asyncio.wait(pending)
@@ -52,6 +51,9 @@ class AsyncCalls:
 
     async def cancel(self) -> None:
         """Ends the calls that are still running, so that none runs beside the job's retry."""
+        for call in self._calls:
+            if inspect.getcoroutinestate(call) == inspect.CORO_CREATED:
+                call.close()
         for task in self._running.values():
             task.cancel()
         if self._running:
