@@ -42,15 +42,28 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "Broker {{ $labels.instance }} found corruption in its stored data"
-      # A dead-letter queue normally has no consumers.
+      # The broker leaves out dead-letter queues and delay queues, which need no consumers.
       - alert: CourantQueueWithoutConsumer
-        expr: courant_queue_ready{queue!~".+/dead"} > 0 and courant_queue_consumers == 0
+        expr: |
+          courant_queue_ready{queue!~".+/dead"}
+          and ignoring (cause) courant_queue_stuck{cause="no-consumers"}
         for: 30m
         labels: { severity: warning }
         annotations:
           summary: >-
             Queue {{ $labels.queue }} in namespace {{ $labels.namespace }} has no consumers
             (ready messages: {{ $value | printf "%.0f" }})
+      # A pause is deliberate, and the other excluded causes have their own alerts.
+      - alert: CourantQueueStuck
+        expr: |
+          max without (cause) (
+            max_over_time(courant_queue_stuck{cause!~"paused|no-consumers|growing|discarding"}[2m])
+          )
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: >-
+            Queue {{ $labels.queue }} in namespace {{ $labels.namespace }} is stuck
       - alert: CourantQueueGrows
         expr: courant_queue_ready > 10000 and deriv(courant_queue_ready[30m]) > 0
         for: 30m

@@ -126,28 +126,30 @@ tests:
             exp_annotations:
               summary: "Broker b found corruption in its stored data"
 
-  - name: polled, empty and dead-letter queues need no subscription
+  - name: the broker's diagnosis decides which queues are stuck
     interval: 1m
     input_series:
       - series: 'courant_queue_ready{instance="a", namespace="shop", queue="orders"}'
         values: "7x60"
-      - series: 'courant_queue_consumers{instance="a", namespace="shop", queue="orders"}'
-        values: "0x60"
-      - series: 'courant_queue_ready{instance="a", namespace="shop", queue="polled"}'
-        values: "7x60"
-      - series: 'courant_queue_subscriptions{instance="a", namespace="shop", queue="polled"}'
-        values: "0x60"
-      - series: 'courant_queue_consumers{instance="a", namespace="shop", queue="polled"}'
+      - series: 'courant_queue_stuck{instance="a", namespace="shop", queue="orders", cause="no-consumers"}'
         values: "1x60"
-      - series: 'courant_queue_ready{instance="a", namespace="shop", queue="empty"}'
-        values: "0x60"
-      - series: 'courant_queue_consumers{instance="a", namespace="shop", queue="empty"}'
-        values: "0x60"
-      - series: 'courant_queue_ready{instance="a", namespace="shop", queue="orders/dead"}'
+      - series: 'courant_queue_ready{instance="a", namespace="shop", queue="wait"}'
         values: "7x60"
-      - series: 'courant_queue_consumers{instance="a", namespace="shop", queue="orders/dead"}'
+      - series: 'courant_queue_consumers{instance="a", namespace="shop", queue="wait"}'
         values: "0x60"
+      - series: 'courant_queue_stuck{instance="a", namespace="shop", queue="held", cause="paused"}'
+        values: "1x60"
+      - series: 'courant_queue_stuck{instance="a", namespace="shop", queue="jobs", cause="failing"}'
+        values: "1x9"
+      - series: 'courant_queue_stuck{instance="a", namespace="shop", queue="jobs", cause="looping"}'
+        values: "_x10 1x50"
     alert_rule_test:
+      - eval_time: 20m
+        alertname: CourantQueueStuck
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, namespace: shop, queue: jobs }
+            exp_annotations:
+              summary: "Queue jobs in namespace shop is stuck"
       - { eval_time: 20m, alertname: CourantQueueWithoutConsumer, exp_alerts: [] }
       - eval_time: 40m
         alertname: CourantQueueWithoutConsumer

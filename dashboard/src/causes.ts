@@ -5,7 +5,11 @@ import type { Stuck } from "./types.ts";
 export function causeOf({ queue, sentence }: Stuck): string {
   const subject = `Queue ${queue} `;
   const general = sentence.startsWith(subject) ? sentence.replace(subject, "The queue ") : sentence;
-  return general.replaceAll(/"[^"]*"|\b\d+([.,]\d+)*\b/g, (it) => it.startsWith('"') ? it : "N");
+  // A message's ID, the last reason and the unit of a duration change while the cause stays.
+  const stable = general.replace(/^Message \S+/, "A message")
+    .replace(/ The last (reason|failure) .*/, "")
+    .replace(/\d+ (second|minute|hour|day)s?\b/, "N minutes");
+  return stable.replaceAll(/"[^"]*"|\b\d+([.,]\d+)*\b/g, (it) => it.startsWith('"') ? it : "N");
 }
 
 /** Returns each cause with its queues, in the order of the list. */

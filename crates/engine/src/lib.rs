@@ -15,18 +15,18 @@
 #[macro_export]
 macro_rules! named_enum {
     (
-        $(#[$attribute:meta])* pub enum $name:ident;
+        $(#[$attribute:meta])* $vis:vis enum $name:ident;
         $($(#[$doc:meta])* $variant:ident $(= $number:literal)? => $word:literal,)*
     ) => {
         $(#[$attribute])*
-        pub enum $name { $($(#[$doc])* $variant $(= $number)?,)* }
+        $vis enum $name { $($(#[$doc])* $variant $(= $number)?,)* }
 
         impl $name {
             #[allow(dead_code, reason = "not every enum lists its variants")]
             const VARIANTS: [Self; [$($word),*].len()] = [$(Self::$variant),*];
 
             /// Returns the name that the protocols and logs use.
-            pub fn as_str(self) -> &'static str {
+            $vis fn as_str(self) -> &'static str {
                 match self { $(Self::$variant => $word,)* }
             }
         }
@@ -102,6 +102,7 @@ pub use message::{Header, MessageId, Properties, Value};
 pub use name::{ExchangeId, Name, NameError, NamespaceId, QueueId};
 pub use publish::cache_warming::AHEAD;
 pub use publish::capacity::{NoRoom, PartialRoute};
+pub use queue::failures::{Failures, Repeated};
 pub use queue::page::{Cold, LoadError, Page, PageError};
 pub use queue::totals::Totals;
 pub use queue::{

@@ -49,7 +49,7 @@ export function StuckQueues({ all }: { all: Stuck[] }): JSX.Element {
   const title = plural(active.length, "queue is stuck", "queues are stuck");
   const cut = isCut && (
     <p class="hint">
-      Only the {STUCK_MAX} longest stuck queues are listed
+      Only the {STUCK_MAX} most urgent stuck queues are listed
       {muted.length > 0 && ", including muted ones, so others may be stuck too"}.{" "}
       <a href={link(["queues"], { sort: "ready", descending: "true" })}>All queues by length</a>
     </p>

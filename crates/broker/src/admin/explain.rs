@@ -54,9 +54,9 @@ pub(super) fn plural(count: u64, one: &str, many: &str) -> String {
     format!("{count} {}", if count == 1 { one } else { many })
 }
 
-/// Formats the time that remains until `then_ms`.
-fn until(then_ms: u64, now_ms: u64) -> String {
-    let seconds = then_ms.saturating_sub(now_ms).div_ceil(1000);
+/// Formats a duration in a unit that suits it.
+pub(super) fn duration(ms: u64) -> String {
+    let seconds = ms.div_ceil(1000);
     match seconds {
         0..=119 => plural(seconds, "second", "seconds"),
         120..=7199 => format!("{} minutes", (seconds + 30) / 60),
@@ -72,8 +72,8 @@ impl Session {
         typed(kind, name, owner.as_ref().map_or("/", |(_, namespace)| namespace.as_str()))
     }
 
-    /// Returns a command that reads a queue's messages, or nothing if it would be denied.
-    fn if_readable(&self, queue: &str, command: String) -> String {
+    /// Returns a command or a text that reveals a queue's messages, if the user may read them.
+    pub(super) fn if_readable(&self, queue: &str, command: String) -> String {
         let found = self.shard.lock().engine.queue_of(self.id, Operation::Consume, queue);
         if found == Err(Refusal::NotAllowed) { String::new() } else { command }
     }
@@ -103,8 +103,11 @@ impl Session {
             return Some(Finding::new(sentence, command));
         }
         let mut finding = full(name, &place, queue)?;
-        // The lower limit applies, so raising the queue's own would not help.
-        if ["max_length", "max_bytes"].iter().any(|it| self.source_of(name, it).is_some()) {
+        // The lower limit applies, so raising the queue's own would not help. An AMQP client could
+        // not declare the queue again with its old limit.
+        if queue.policies.follows_rabbitmq()
+            || ["max_length", "max_bytes"].iter().any(|it| self.source_of(name, it).is_some())
+        {
             finding.command = format!("courant show {place}");
         }
         Some(finding)
@@ -141,16 +144,21 @@ impl Session {
         let sentence = format!(
             "The queue has {messages}, {delayed} delayed, {leased} unacked, and {consumers}."
         );
-        let mut findings = vec![Finding::new(sentence, "")];
+        let mut findings = Vec::from_iter(self.explain_alarms());
+        findings.extend(self.explain_troubles(name).await?);
+        findings.push(Finding::new(sentence, ""));
         findings.extend(self.explain_pushes(name).await);
-        if ready == 0 && leased > 0 {
+        if leased > 0 {
             findings.extend(self.explain_unacked(name, leased));
         }
         findings.extend(self.explain_deliveries(name, &queue).await);
-        findings.extend(self.explain_alarms());
+        findings.extend(self.explain_dead(name, queue.policies.dead_letters())?);
         findings.extend(self.explain_full(name, &queue));
         findings.extend(explain_retained(&queue.counts));
         findings.extend(self.explain_components(name).await);
+        // The troubles can include some of the later findings.
+        let mut seen = std::collections::HashSet::new();
+        findings.retain(|it| seen.insert(it.sentence.clone()));
         Ok(findings)
     }
 
@@ -187,34 +195,30 @@ impl Session {
             return Some(Finding::new(sentence, format!("courant show {place}")));
         }
         if queue.policies.paused {
-            let command = format!("courant resume {place}");
-            return Some(Finding::new(
-                "No messages are delivered because the queue is paused.",
-                command,
-            ));
+            let sentence = "No messages are delivered because the queue is paused.";
+            return Some(Finding::new(sentence, format!("courant resume {place}")));
         }
         if counts.ready == 0 && counts.delayed > 0 {
             let now_ms = self.now_ms();
             let waiting = self.look(name).await;
             let times = waiting.iter().filter_map(|message| match message.state {
-                MessageState::Delayed(due_ms) => Some(due_ms),
+                MessageState::Delayed(due_ms) => Some(due_ms.saturating_sub(now_ms)),
                 _ => None,
             });
             // The time is unknown if the user may not browse the queue.
-            let next = times
-                .min()
-                .map(|due_ms| format!(" The next one is due in {}.", until(due_ms, now_ms)));
+            let next = times.min().map(|ms| format!(" The next one is due in {}.", duration(ms)));
             let all = if counts.leased > 0 { "All other" } else { "All" };
             let sentence = format!("{all} messages are delayed.{}", next.unwrap_or_default());
             return Some(Finding::new(sentence, states));
         }
-        if counts.ready == 0 {
-            let listing = self.if_readable(name, format!("courant dlq ls {place}"));
-            let kept = self.inspect(&dead_letter_queue(name)).map_or(0, |it| it.ready);
-            return explain_dead(&place, queue, kept, listing);
-        }
-        if counts.subscriptions == 0 && self.shard.lock().engine.is_polled(self.id, name) {
+        let sampled = self.current_row(name).ok()?.queue;
+        if counts.ready == 0 || counts.subscriptions == 0 && sampled.is_polled {
             return None;
+        }
+        if counts.subscriptions == 0 && sampled.waits_by_design {
+            let sentence =
+                "The queue has no consumers. Its messages are dead-lettered when they expire.";
+            return Some(Finding::new(sentence, ""));
         }
         if counts.subscriptions == 0 {
             let sentence = "No messages are delivered because the queue has no consumers.";
@@ -229,6 +233,11 @@ impl Session {
                             processing their messages or not acknowledging them.";
             return Some(Finding::new(sentence, subscriptions));
         }
+        if queue.policies.single_active && consumers.iter().any(SubscriptionReport::is_busy) {
+            let sentence = "The single active consumer has reached its prefetch limit. A standby \
+                            gets messages only after that consumer disconnects.";
+            return Some(Finding::new(sentence, subscriptions));
+        }
         if consumers.iter().all(|consumer| consumer.is_stalled) {
             let sentence = "The consumers are not reading from their connections.";
             return Some(Finding::new(sentence, subscriptions));
@@ -240,6 +249,35 @@ impl Session {
             return Some(Finding::new(sentence, states));
         }
         None
+    }
+
+    /// Describes the messages that a queue has dead-lettered, and those that it has discarded.
+    fn explain_dead(&self, name: &str, to: DeadLetters<'_>) -> Result<Vec<Finding>, Refusal> {
+        let (place, mut all) = (self.typed("queue", name), Vec::new());
+        let sampled = self.current_row(name)?.queue;
+        let (left, discarded) = (sampled.counts.left, sampled.failures.discarded);
+        let causes = [Cause::MaxAttempts, Cause::Rejected, Cause::Expired, Cause::Overflow];
+        let dead = causes.map(|it| left.of(it)).iter().sum::<u64>().saturating_sub(discarded);
+        let since_start = |verb, count| {
+            let messages = plural(count, "message", "messages");
+            format!("Since the broker started, the queue has {verb} {messages}")
+        };
+        if discarded > 0 {
+            let sentence = since_start("discarded", discarded) + " without an ack.";
+            all.push(Finding::new(sentence, format!("courant show {place}")));
+        }
+        let kept = self.inspect(&dead_letter_queue(name)).map_or(0, |it| it.ready);
+        let sentence = if dead > 0 && to != DeadLetters::None {
+            since_start("dead-lettered", dead) + "."
+        } else {
+            let kept = plural(kept, "failed message", "failed messages");
+            format!("Its dead-letter queue holds {kept}.")
+        };
+        let is_routed = kept == 0 && matches!(to, DeadLetters::To(it) if !it.starts_with("queue:"));
+        let verb = if is_routed { "show" } else { "dlq ls" };
+        let command = self.if_readable(name, format!("courant {verb} {place}"));
+        all.extend((dead + kept > 0).then(|| Finding::new(sentence, command)));
+        Ok(all)
     }
 
     /// Returns the first messages of a queue, or none if this session may not browse it.
@@ -290,7 +328,7 @@ impl Session {
         }
         findings.push(match message.state {
             MessageState::Delayed(due_ms) => {
-                let time = until(due_ms, self.now_ms());
+                let time = duration(due_ms.saturating_sub(self.now_ms()));
                 Finding::new(format!("The message is delayed. It is due in {time}."), "")
             }
             MessageState::Blocked => {
@@ -388,30 +426,6 @@ fn published_by((user, client_id): (&str, &str)) -> Option<Finding> {
     let names: Vec<_> = names.map(|(kind, name)| format!("{kind} {name}")).collect();
     let sentence = || format!("The message was published by {}.", names.join(", "));
     (!names.is_empty()).then(|| Finding::new(sentence(), ""))
-}
-
-/// Returns a finding about the messages that an empty queue has dead-lettered or dropped.
-/// `kept` is the length of `NAME/dead`, and `listing` is the command that lists its dead letters.
-fn explain_dead(place: &str, queue: &ListedQueue, kept: u64, listing: String) -> Option<Finding> {
-    if kept > 0 && queue.policies.dead_letters() == DeadLetters::None {
-        let kept = plural(kept, "failed message", "failed messages");
-        return Some(Finding::new(format!("Its dead-letter queue holds {kept}."), listing));
-    }
-    let causes = [Cause::MaxAttempts, Cause::Rejected, Cause::Expired, Cause::Overflow];
-    let dead: u64 = causes.into_iter().map(|cause| queue.counts.left.of(cause)).sum();
-    if dead == 0 {
-        return None;
-    }
-    let messages = plural(dead, "message", "messages");
-    if queue.policies.dead_letters() == DeadLetters::None {
-        let sentence = format!(
-            "Since the broker started, the queue has discarded {messages} without an ack. It has \
-             no dead-letter destination."
-        );
-        return Some(Finding::new(sentence, format!("courant show {place}")));
-    }
-    let sentence = format!("Since the broker started, the queue has dead-lettered {messages}.");
-    Some(Finding::new(sentence, listing))
 }
 
 /// Returns a finding if a queue has reached its length or size limit.

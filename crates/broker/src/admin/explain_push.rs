@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use courant_engine::ListedPush;
 
-use crate::admin::explain::Finding;
+use crate::admin::explain::{Finding, duration};
 use crate::push::{PushOutcome, PushReport, PushResponse, PushState};
 use crate::session::Session;
 
@@ -31,6 +31,19 @@ impl Session {
             findings.extend(of_responses(&push, &place, now_ms));
         }
         findings
+    }
+
+    /// Describes the first of a queue's push subscriptions on this shard that does not work.
+    pub(super) fn explain_failing_push(&self, queue: &str) -> Option<Finding> {
+        self.pushes_of(queue).iter().find_map(|push| {
+            let place = self.typed("push", &push.name);
+            let has_failed = || Some(push.responses.first()?.outcome != PushOutcome::Delivered);
+            match push.state {
+                PushState::Active if !has_failed()? => None,
+                PushState::Active => of_responses(push, &place, self.shard.clock.wall_ms()),
+                _ => Some(of_state(push, &place)),
+            }
+        })
     }
 
     /// Returns the first visible subscriptions of a queue among those that this shard stores.
@@ -92,13 +105,7 @@ fn describe(response: &PushResponse, now_ms: u64) -> String {
         Some(status) => format!("got the status {status}"),
         None => "got no response".to_owned(),
     };
-    let seconds = now_ms.saturating_sub(response.at_ms) / 1000;
-    let ago = match seconds {
-        0..=1 => "just now".to_owned(),
-        2..=119 => format!("{seconds} seconds ago"),
-        120..=7199 => format!("{} minutes ago", seconds / 60),
-        _ => format!("{} hours ago", seconds / 3600),
-    };
+    let ago = duration(now_ms.saturating_sub(response.at_ms)) + " ago";
     match response.text.as_str() {
         "" => format!("{result} ({ago})."),
         text => format!("{result} ({ago}), with the text {text:?}."),

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use courant_engine::internal::is_internal;
 use courant_engine::{Name, QueueCounts, Round};
 
-use crate::jobs::sample::Sample;
+use crate::jobs::sample::diagnosis::Trouble;
+use crate::jobs::sample::{Row, Sample};
 use crate::shard::Shard;
 use crate::stats::histogram::Histogram;
 use crate::stats::losses::Loss;
@@ -30,6 +31,10 @@ pub struct QueueMetrics {
     pub consumers: u64,
     /// The age of its oldest ready message in milliseconds, or 0 if it has none.
     pub oldest_age_ms: u64,
+    /// The failed attempts since the broker started, including rejects.
+    pub failed: u64,
+    /// The reasons why the queue was stuck at the latest sample, such as `no-consumers`.
+    pub stuck: Vec<&'static str>,
 }
 
 /// The state of the broker for monitoring, in addition to its [counters](crate::StatsSnapshot).
@@ -76,6 +81,8 @@ impl Metrics {
                     published: queue.totals.published,
                     delivered: queue.totals.delivered,
                     acked: queue.totals.acked,
+                    failed: queue.failures.attempts,
+                    stuck: row.into_iter().flat_map(Row::troubles).map(Trouble::as_str).collect(),
                     consumers: u64::from(queue.counts.subscriptions.max(queue.is_polled.into())),
                     oldest_age_ms: since_ms.map_or(0, |since_ms| now_ms.saturating_sub(since_ms)),
                 });

@@ -16,6 +16,7 @@ pub(crate) mod explain;
 pub(crate) mod explain_components;
 pub(crate) mod explain_publishing;
 mod explain_push;
+mod explain_trouble;
 pub(crate) mod handlers;
 mod list;
 pub(crate) mod lookups;

@@ -98,7 +98,7 @@ pub struct Overview {
     pub disk: Option<Volume>,
     /// The memory usage, or `None` without the inspect permission for the whole namespace.
     pub memory: Option<Memory>,
-    /// The stuck queues with the most ready messages.
+    /// The most urgent stuck queues.
     pub stuck: Vec<Stuck>,
 }
 
@@ -274,6 +274,10 @@ impl View {
         self.principal.may_with_any(self.namespace_name.as_str())
     }
 
+    pub(super) fn urgency(&self, name: &str) -> u64 {
+        self.sample.find(self.namespace, name).and_then(Row::urgency).unwrap_or(0)
+    }
+
     /// Returns a queue, or `None` if it is not visible or was created after the latest sample.
     pub fn queue(&self, name: &str) -> Option<FoundQueue> {
         let row = self.sample.find(self.namespace, name).filter(|_| self.sees(name));
@@ -326,16 +330,6 @@ impl History {
         let missing = std::iter::repeat_n(None, max.saturating_sub(points.len()));
         let points = missing.chain(points.into_iter().map(Some)).collect();
         Self { step_ms: u64::try_from(step.as_millis()).unwrap_or(u64::MAX), end_ms, points }
-    }
-}
-
-impl Row {
-    /// Returns true if the queue is full, or had messages in the previous round and delivered none.
-    fn is_stuck(&self, sample: &Sample) -> bool {
-        let has_waited = self.queue.oldest.is_some_and(|seq| seq < sample.next_seq_before);
-        !self.is_dead
-            && (has_waited && self.rates.delivered == 0.0 && !self.queue.is_polled
-                || self.queue.is_full)
     }
 }
 
@@ -429,19 +423,16 @@ impl Session {
         Ok(overview)
     }
 
-    /// Explains why each stuck queue is stuck, starting with the fullest.
+    /// Returns the troubles of the most urgent queues, unless they have recovered by now.
     async fn stuck(&mut self, view: &View) -> Vec<Stuck> {
-        let mut rows: Vec<_> = view.rows().filter(|row| row.is_stuck(&view.sample)).collect();
-        rows.sort_by_key(|row| Reverse(row.queue.counts.ready));
-        let mut stuck = Vec::new();
-        for row in rows.into_iter().take(STUCK_MAX) {
-            let name = row.queue.name.as_str();
-            let Ok(queue) = self.effective_queue(name) else { continue };
-            let finding = match self.explain_deliveries(name, &queue).await {
-                Some(finding) if queue.counts.ready > 0 => Some(finding),
-                _ => self.explain_full(name, &queue),
-            };
-            stuck.extend(finding.map(|finding| Stuck { queue: name.to_owned(), finding }));
+        let rows = view.rows().filter_map(|row| Some((Reverse(row.urgency()?), &row.queue.name)));
+        let (mut rows, mut stuck) = (rows.collect::<Vec<_>>(), Vec::new());
+        rows.sort_unstable();
+        for (_, name) in rows.into_iter().take(STUCK_MAX) {
+            let all = self.explain_troubles(name.as_str()).await.unwrap_or_default().into_iter();
+            let all =
+                all.reduce(|it, next| Finding::new(it.sentence + " " + &next.sentence, it.command));
+            stuck.extend(all.map(|finding| Stuck { queue: name.to_string(), finding }));
         }
         stuck
     }

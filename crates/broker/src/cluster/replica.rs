@@ -302,6 +302,8 @@ impl Promotion {
         let Self { store, peers, resumed, options } = self;
         let broker =
             Broker::resume(&store, resumed, options).inspect_err(|_| drop(store.close()))?;
+        let cluster = Arc::clone(&peers);
+        let _ = broker.shard().cluster_problems.set(Box::new(move || cluster.problems()));
         let check = move |format: u32| peers.check_format(format);
         let _ = broker.shard().pushes.format_check.set(Box::new(check));
         Ok(broker)

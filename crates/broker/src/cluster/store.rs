@@ -60,6 +60,11 @@ pub trait Peers: Send + Sync {
         Ok(())
     }
 
+    /// Returns the problems of the cluster and its nodes, each with a fix.
+    fn problems(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     /// Returns the number of shards, which share the node's disk.
     fn shards(&self) -> u16 {
         1

@@ -6,7 +6,7 @@
 //! | `courant-upkeep` | Writes snapshots, reclaims space and scrubs (`compaction.rs`) |
 //! | `courant-alarms` | Checks memory and disk space (`alarm_watch.rs`) |
 //! | `courant-folder` | Checks that the store is still there, and retries failed reads |
-//! | `courant-sampler` | Samples all queues for the dashboard (`sample.rs`) |
+//! | `courant-sampler` | Samples all queues for the dashboard (`sample/`) |
 //! | `courant-ticks` | Checks deadlines and purges queues (`ticks.rs`) |
 //! | `courant-mover` | Moves dead letters (`mover.rs`), also to other shards (`crossing.rs`) |
 //! | `courant-schedules` | Publishes scheduled messages (`schedule/`, through [`Jobs::spawn`]) |

@@ -361,7 +361,7 @@ impl Shard {
     fn drop_leaving(&self, leaving: &Leaving, reason: &'static str) {
         let _ = self.update(|state| {
             state.report_drop(self, leaving.queue, reason);
-            state.engine.end_leaving(leaving, &mut state.effects);
+            state.engine.discard_leaving(leaving, &mut state.effects);
         });
     }
 }

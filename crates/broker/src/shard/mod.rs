@@ -79,6 +79,8 @@ pub(crate) struct Shard {
     pub(crate) losses: Arc<Losses>,
     pub(crate) alarms: Arc<Alarms>,
     pub(crate) components: Components,
+    /// Returns the problems of the cluster's nodes. It is not set on a standalone broker.
+    pub(crate) cluster_problems: OnceLock<Box<dyn Fn() -> Vec<String> + Send + Sync>>,
     pub(crate) pushes: Registry,
     pub(crate) users: users::Users,
     /// The broker's `Persistent`, which is in a higher layer.
@@ -155,6 +157,7 @@ impl Shard {
             stats,
             alarms: Arc::default(),
             components: Components::default(),
+            cluster_problems: OnceLock::new(),
             pushes: Registry::default(),
             users: users::Users::default(),
             mqtt_state: OnceLock::new(),

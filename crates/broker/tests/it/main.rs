@@ -11,6 +11,7 @@ mod client;
 mod crash;
 mod decay;
 mod defects;
+mod diagnosis;
 mod embedded;
 mod failed_reads;
 mod full_disk;

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The time when a test begins, in milliseconds.
 const NOW: u64 = 1_700_000_000_000;
 
-fn open(disk: &SimDisk, boot_ms: fn() -> u64) -> Broker {
+pub(crate) fn open(disk: &SimDisk, boot_ms: fn() -> u64) -> Broker {
     let clocks = Clocks { wall_ms: || NOW, boot_ms, boot_id: 1 };
     let testing = Testing { clocks: Some(clocks), ..Testing::default() };
     let options = Options { testing, ..Options::default() };
@@ -24,7 +24,7 @@ fn open(disk: &SimDisk, boot_ms: fn() -> u64) -> Broker {
 }
 
 /// So many seconds later everything is looked at.
-fn pass(broker: &Broker, clock: &AtomicU64, seconds: u64) {
+pub(crate) fn pass(broker: &Broker, clock: &AtomicU64, seconds: u64) {
     clock.fetch_add(seconds * 1000, Ordering::SeqCst);
     sample(broker);
 }
@@ -102,9 +102,9 @@ async fn what_does_not_move_is_said_to_be_stuck_and_how_long_it_waits() {
     pass(&broker, &CLOCK, 60);
     let overview = client.session.overview().await.unwrap();
     let stuck: Vec<_> = overview.stuck.iter().map(|it| it.queue.as_str()).collect();
-    assert_eq!(stuck, ["many", "few", "full"]);
-    assert!(overview.stuck[0].finding.sentence.contains("no consumer"), "{:?}", overview.stuck);
-    assert!(overview.stuck[2].finding.sentence.contains("is full"), "{:?}", overview.stuck);
+    assert_eq!(stuck, ["full", "many", "few"]);
+    assert!(overview.stuck[1].finding.sentence.contains("no consumer"), "{:?}", overview.stuck);
+    assert!(overview.stuck[0].finding.sentence.contains("is full"), "{:?}", overview.stuck);
     assert_eq!(overview.oldest, Some(("few".to_owned(), NOW)));
     drop(client);
     broker.close().await.unwrap();

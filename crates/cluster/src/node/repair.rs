@@ -172,6 +172,10 @@ impl Peers for Others {
             || self.health.is_majority_low.load(Ordering::Relaxed)
     }
 
+    fn problems(&self) -> Vec<String> {
+        self.core.upgrade().map(|core| super::status::report(&core).problems).unwrap_or_default()
+    }
+
     fn shards(&self) -> u16 {
         self.shards
     }

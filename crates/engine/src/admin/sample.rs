@@ -4,12 +4,15 @@ use crate::access::Principal;
 use crate::consume::moving::dead_letter_queue;
 use crate::engine::Engine;
 use crate::id::SessionId;
-use crate::limits::LOOKED_AT_MAX;
+use crate::limits::{CREDIT_MAX, LOOKED_AT_MAX};
 use crate::name::{Name, NamespaceId, QueueId};
 use crate::queue::chunks::{Next, Position};
+use crate::queue::failures::Failures;
 use crate::queue::totals::Totals;
 use crate::queue::{DeadLetters, Overflow, Queue, QueueCounts};
+use crate::refusal::Refusal;
 use crate::state::route::Publish;
+use crate::state::subscription::Subscription;
 use std::sync::Arc;
 
 /// Messages that are looked at to find the one that waits.
@@ -17,9 +20,12 @@ const WAITING_MAX: usize = 64;
 
 /// A queue that was polled this recently counts as having a consumer.
 const POLLED_WITHIN_MS: u64 = 60_000;
+/// Consumers that have extended a lease this recently count as running long jobs.
+const EXTENDED_WITHIN_MS: u64 = 300_000;
 
 /// A queue as a round sees it.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub struct SampledQueue {
     /// Its number.
     pub id: QueueId,
@@ -38,6 +44,18 @@ pub struct SampledQueue {
     pub is_full: bool,
     /// Whether a consumer has polled it within the last minute.
     pub is_polled: bool,
+    /// Whether it is paused.
+    pub is_paused: bool,
+    /// Whether messages wait by design: for `key_rate`, or to expire into another queue.
+    pub waits_by_design: bool,
+    /// Whether a long wait for an ack is normal, because leases are extended or no work waits.
+    pub has_long_jobs: bool,
+    /// About how many of its messages have been delivered and returned.
+    pub returned: usize,
+    /// Whether `dead_letter` names a queue or an exchange of this shard that does not exist.
+    pub lacks_dead_letter_destination: bool,
+    /// Its failures.
+    pub failures: Failures,
 }
 
 /// How far a round has come.
@@ -59,7 +77,7 @@ impl Engine {
         let found = self.names_behind(*space, after.as_ref().map(Name::as_str), LOOKED_AT_MAX);
         for id in found.values() {
             if let Some(queue) = self.queues.get(*id) {
-                see(queue.sampled(self.volatile.now_ms), &self.dead_letters_of(queue));
+                see(self.sampled(queue), &self.dead_letters_of(queue));
             }
         }
         if found.len() == LOOKED_AT_MAX {
@@ -71,10 +89,72 @@ impl Engine {
         next.is_some()
     }
 
+    /// Returns the ID of a queue. This checks no permission.
+    pub fn queue_id(&self, namespace: &str, name: &str) -> Option<QueueId> {
+        self.find_queue(*self.durable.namespace_names.get(namespace)?, name)
+    }
+
+    /// Samples one queue that a session may inspect.
+    pub fn sample_queue(&self, session: SessionId, name: &str) -> Result<SampledQueue, Refusal> {
+        let queue = self.queues.get(self.queue_seen(session, name)?);
+        Ok(self.sampled(queue.ok_or(Refusal::NoSuchQueue)?))
+    }
+
+    fn sampled(&self, queue: &Queue) -> SampledQueue {
+        let (now_ms, counts, namespace) = (self.volatile.now_ms, queue.counts(), queue.namespace);
+        let is_within = |at_ms: u64, ms| at_ms > 0 && now_ms.saturating_sub(at_ms) <= ms;
+        let consumer = queue.consumers.all.first();
+        let consumer = consumer.and_then(|id| self.volatile.subscriptions.get(id.0));
+        // Celery raises its prefetch limit for each task that it holds until a later time.
+        let wants_more = |it: &Subscription| {
+            let is_limited = it.is_counted() || it.credit.messages_max < CREDIT_MAX;
+            is_limited && it.credit.has_room() && counts.ready == 0
+        };
+        let target = queue.dead_letter_destination();
+        let missing = match target {
+            Some(Publish::Queue(name)) if self.find_queue(namespace, name).is_none() => Some(name),
+            Some(Publish::Exchange(name, _)) if !name.starts_with("amq.") => {
+                self.find_exchange(namespace, name).is_none().then_some(name)
+            }
+            _ => None,
+        };
+        let missing = missing.filter(|name| self.owns_name(namespace, name));
+        // Messages that expire into a queue which nobody consumes are not merely delayed.
+        let is_dead_end = |id| {
+            let next = self.queues.get(id);
+            next.is_some_and(|it| {
+                it.consumers.all.is_empty() && it.polled_ms == 0 && !it.only_expires()
+            })
+        };
+        let is_delay =
+            target.filter(|_| queue.only_expires() && missing.is_none()).is_some_and(|to| {
+                let route = self.resolve_in(namespace, to, &[], true);
+                !route.is_ok_and(|it| it.reach() > 0 && it.queues().all(is_dead_end))
+            });
+        SampledQueue {
+            id: queue.id,
+            namespace,
+            name: queue.name.clone(),
+            counts,
+            totals: queue.totals,
+            oldest: if counts.ready == 0 { None } else { queue.longest_waiting(now_ms) },
+            is_full: queue.is_full(0) && queue.policies.overflow != Overflow::DropOldest
+                || queue.is_full_of_dead_letters,
+            is_polled: is_within(queue.polled_ms, POLLED_WITHIN_MS),
+            is_paused: queue.policies.paused,
+            waits_by_design: consumer.map_or(is_delay, |_| queue.policies.key_rate.is_some()),
+            has_long_jobs: consumer.is_some_and(|it| it.is_worker || wants_more(it))
+                || is_within(queue.extended_ms, EXTENDED_WITHIN_MS),
+            returned: queue.returned(),
+            lacks_dead_letter_destination: missing.is_some(),
+            failures: queue.failures(now_ms),
+        }
+    }
+
     /// Returns the queues that hold the dead letters of another one.
     fn dead_letters_of(&self, queue: &Queue) -> Vec<QueueId> {
         let route = |to| self.resolve_in(queue.namespace, to, &[], true).ok();
-        let route = queue.dead_letter_destination().and_then(route);
+        let route = queue.failure_destination().and_then(route);
         let mut found: Vec<_> = route.map(|route| route.queues().collect()).unwrap_or_default();
         if queue.keeps_failures() {
             let own = self.find_queue(queue.namespace, &dead_letter_queue(queue.name.as_str()));
@@ -89,13 +169,12 @@ impl Engine {
     pub fn dead_letter_destinations(&self, session: SessionId) -> Vec<Publish<'_>> {
         let namespace = self.volatile.sessions.get(session.0).map(|who| who.namespace);
         let queues = self.queues.all.values().filter(|queue| Some(queue.namespace) == namespace);
-        queues.filter_map(Queue::dead_letter_destination).collect()
+        queues.filter_map(Queue::failure_destination).collect()
     }
 
     /// Returns true if a consumer has polled the queue within the last minute.
     pub fn is_polled(&self, session: SessionId, name: &str) -> bool {
-        let queue = self.queue_seen(session, name).ok().and_then(|id| self.queues.get(id));
-        queue.is_some_and(|queue| queue.is_polled(self.volatile.now_ms))
+        self.sample_queue(session, name).is_ok_and(|it| it.is_polled)
     }
 
     /// The number that the next message gets.
@@ -123,13 +202,14 @@ impl Engine {
 impl Queue {
     /// Returns the destination in the `dead_letter` setting. A queue that only lets messages expire
     /// is a way to delay them, so it has none.
+    fn failure_destination(&self) -> Option<Publish<'_>> {
+        self.dead_letter_destination().filter(|_| !self.only_expires())
+    }
+
+    /// Returns the destination in the `dead_letter` setting, whatever its purpose is.
     fn dead_letter_destination(&self) -> Option<Publish<'_>> {
         let policies = &self.policies;
-        let is_delay = policies.message_ttl_ms.is_some() && policies.max_attempts.is_none();
-        let to = match policies.dead_letters() {
-            DeadLetters::To(to) if !is_delay => to,
-            _ => return None,
-        };
+        let DeadLetters::To(to) = policies.dead_letters() else { return None };
         let key = policies.dead_letter_key.as_deref().unwrap_or(self.name.as_str());
         Some(match to.split_once(':') {
             Some(("topic", name)) => Publish::Topic(name),
@@ -138,29 +218,6 @@ impl Queue {
             Some((_, name)) => Publish::Queue(name),
             None => Publish::Queue(to),
         })
-    }
-
-    fn sampled(&self, now_ms: u64) -> SampledQueue {
-        let counts = self.counts();
-        let oldest = if counts.ready == 0 { None } else { self.longest_waiting(now_ms) };
-        let (id, namespace, name) = (self.id, self.namespace, self.name.clone());
-        let is_full = self.is_full(0) && self.policies.overflow != Overflow::DropOldest
-            || self.is_full_of_dead_letters;
-        let is_polled = self.is_polled(now_ms);
-        SampledQueue {
-            id,
-            namespace,
-            name,
-            counts,
-            totals: self.totals,
-            oldest,
-            is_full,
-            is_polled,
-        }
-    }
-
-    fn is_polled(&self, now_ms: u64) -> bool {
-        self.polled_ms > 0 && now_ms.saturating_sub(self.polled_ms) <= POLLED_WITHIN_MS
     }
 
     /// The first message that is free and not about to wait for its time.

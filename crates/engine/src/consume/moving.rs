@@ -133,6 +133,12 @@ impl Engine {
         self.queues.edit(leaving.queue, |queue| queue.end_leaving(leaving, effects));
     }
 
+    /// Like [`Self::end_leaving`], for a message that reaches no other queue.
+    pub fn discard_leaving(&mut self, leaving: &Leaving, effects: &mut Effects) {
+        self.queues.edit(leaving.queue, Queue::note_discarded);
+        self.end_leaving(leaving, effects);
+    }
+
     /// Takes a message that nobody holds, in order to move it. `None` if a part of the queue has to
     /// be loaded first: ask again once what is in [`Effects::wanted`] was installed.
     pub fn take_to_move(

@@ -240,6 +240,7 @@ impl Engine {
             let deadline_ms = now_ms.saturating_add(ms);
             volatile.leases.extend(lease, deadline_ms);
             subscription.set_alarm(id, deadline_ms, &mut volatile.alarms);
+            self.queues.edit(subscription.queue, |queue| queue.extended_ms = now_ms);
             return true;
         }
         if verdict == Verdict::DEAD_LETTER
@@ -324,6 +325,9 @@ impl Engine {
         let done = self.queues.edit(open.queue, |queue| {
             queue.leased = queue.leased.saturating_sub(1);
             queue.leased_bytes = queue.leased_bytes.saturating_sub(open.taken.size.into());
+            if !open.is_unread {
+                queue.note_unhandled(open.taken.seq, outcome, text, now_ms);
+            }
             match outcome {
                 Outcome::Gone(cause) => {
                     queue.reject(open.taken, cause, (ReturnCause::Nacked, text), effects);

@@ -18,6 +18,7 @@ pub mod chunks;
 pub(crate) mod consumers;
 mod disuse;
 pub(crate) mod expiry;
+pub(crate) mod failures;
 pub(crate) mod fair;
 pub mod leases;
 pub mod left;
@@ -200,6 +201,10 @@ pub(crate) struct Queue {
     pub(crate) polled_ms: u64,
     /// What left it otherwise than by being handled; made when the first does.
     left: Option<Box<Left>>,
+    /// Created at the first failure.
+    failures: Option<Box<failures::Failures>>,
+    /// When a consumer last extended a lease; 0 if none has.
+    pub(crate) extended_ms: u64,
     /// The page that was asked for last; 0 if it arrived.
     asked: u64,
     pub(crate) name: Name,
@@ -255,6 +260,8 @@ impl Queue {
             totals: Totals::default(),
             polled_ms: 0,
             left: None,
+            failures: None,
+            extended_ms: 0,
             owner: None,
             source: None,
         }

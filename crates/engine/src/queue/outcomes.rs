@@ -15,6 +15,11 @@ use crate::record::{Back, Record, SeqRange};
 /// Stands for the number of failed attempts of a message that a consumer rejected.
 const REJECTED: u16 = u16::MAX;
 
+/// Returns true for the causes that dead-letter a message if it has a destination.
+fn is_death(cause: Cause) -> bool {
+    matches!(cause, Cause::Rejected | Cause::Expired | Cause::Overflow | Cause::MaxAttempts)
+}
+
 impl Queue {
     /// A message that was handed over was not handled: it goes back into its place, unless it
     /// failed too often. It waits for `delay_ms`, or for as long as the queue says.
@@ -148,7 +153,7 @@ impl Queue {
 
     #[inline(never)]
     fn becomes_dead_letter(&self, seq: u64, cause: Cause) -> bool {
-        matches!(cause, Cause::Rejected | Cause::Expired | Cause::Overflow | Cause::MaxAttempts)
+        is_death(cause)
             && (self.policies.dead_letters() != DeadLetters::None
                 || self.past_of(seq).attempts.failed == REJECTED && self.keeps_failures())
     }
@@ -186,6 +191,9 @@ impl Queue {
             self.note_settling(entry.size);
             self.needs(Need::Mover);
         } else {
+            if is_death(cause) {
+                self.note_discarded();
+            }
             self.note_dropped(cause, 1, effects);
             self.end(entry, cause, effects);
         }

@@ -267,7 +267,7 @@ fn counter((name, value, help): (&str, u64, &str)) -> Metric {
 /// The name, help text and value of a metric that each queue has.
 type PerQueue = (&'static str, &'static str, fn(&QueueMetrics) -> u64);
 
-const PER_QUEUE: [PerQueue; 9] = [
+const PER_QUEUE: [PerQueue; 10] = [
     ("queue_ready", "Messages that are ready for delivery.", |it| it.counts.ready),
     ("queue_open", "Messages that are delivered but unacked.", |it| it.counts.leased),
     ("queue_bytes", "Bytes of all messages in the queue.", |it| it.counts.bytes),
@@ -280,6 +280,7 @@ const PER_QUEUE: [PerQueue; 9] = [
     ("queue_published_total", "Messages that entered the queue.", |it| it.published),
     ("queue_delivered_total", "Deliveries, including redeliveries.", |it| it.delivered),
     ("queue_acked_total", "Messages that were acknowledged.", |it| it.acked),
+    ("queue_failed_total", "Failed attempts, including rejects.", |it| it.failed),
     ("queue_oldest_message_age_seconds", "Age of the oldest ready message.", |it| it.oldest_age_ms),
 ];
 
@@ -298,10 +299,15 @@ fn queues(all: &mut Vec<Metric>, mut queues: Vec<QueueMetrics>, queues_max: usiz
         let scale = if name.ends_with("_seconds") { 1000 } else { 1 };
         all.push(Metric { scale, ..Metric::new(name, help, samples) });
     }
+    let with_cause = |labels: &Labels, cause: &str| -> Labels {
+        labels.iter().cloned().chain([("cause", cause.to_owned())]).collect()
+    };
+    let stuck = queues
+        .iter()
+        .flat_map(|(labels, queue)| queue.stuck.iter().map(|cause| (with_cause(labels, cause), 1)));
+    all.push(Metric::new("queue_stuck", "1 for each reason why the queue is stuck.", stuck));
     let left = queues.iter().flat_map(|(labels, queue)| {
-        queue.counts.left.iter().map(|(cause, count)| {
-            (labels.iter().cloned().chain([("cause", cause.as_str().to_owned())]).collect(), count)
-        })
+        queue.counts.left.iter().map(|(cause, count)| (with_cause(labels, cause.as_str()), count))
     });
     all.push(Metric::new("queue_left_total", "Messages that left the queue without an ack.", left));
 }

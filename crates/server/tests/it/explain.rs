@@ -1,8 +1,11 @@
 //! Ten situations in which somebody waits for a message, or to get rid of one: `courant explain`
 //! names the cause, and the command that helps.
 
+use crate::push_admin::Endpoint;
+use courant_e2e::broker::site::{ADMIN, PASSWORD, Site, user};
 use courant_e2e::broker::{Broker, until};
 use courant_e2e::client::Client;
+use courant_e2e::cluster::Cluster;
 
 fn put(client: &mut Client, head: &str, body: &str) {
     client.put(head, body.as_bytes()).unwrap_or_else(|error| panic!("{head}: {error}"));
@@ -163,5 +166,72 @@ fn a_user_who_cannot_read_messages_is_not_told_to() {
     let (broker, (_folder, token)) = broker_of("viewer", grants);
     broker.done(&format!("pub queue:q x --declare --token {token}"));
     let said = broker.done(&format!("explain queue:q --token {token}"));
-    assert!(said.ends_with("the queue has no consumers.\n"), "{said}");
+    assert!(said.contains("the queue has no consumers.") && !said.contains("courant "), "{said}");
+}
+
+fn run_as(site: &Site, user: &str, line: &str) -> String {
+    let line = format!("export COURANT_USER={user} COURANT_PASSWORD={PASSWORD}; {line}");
+    site.shell(&line).success().unwrap()
+}
+
+#[test]
+fn the_advice_ends_a_loop_and_keeps_the_message() {
+    let directory = tempfile::tempdir().unwrap();
+    let sql = format!("storage.url = 'sqlite:{}/db'\n", directory.path().display());
+    let viewer = user("viewer", "inspect = ['#']");
+    for site in [Site::start(&(sql + &viewer)), Site::at_follower(&viewer)] {
+        let mut client = site.text(ADMIN);
+        client.line("DECLARE queue:q").unwrap();
+        let id = client.publish("queue:q", b"poison").unwrap();
+        put(&mut client, "queue:q", "next");
+        client.line("SUB queue:q sub_id:s credit:1").unwrap();
+        let mut nack = || {
+            let handle = client.message().unwrap().handle.unwrap();
+            client.line(&format!("NACK msg_id:{handle} reason:card-4711 confirm:synced")).unwrap();
+        };
+        (0..12).for_each(|_| nack());
+        let [said, seen] = [ADMIN, "viewer"].map(|it| run_as(&site, it, "courant explain q"));
+        let cause = format!("Message {id} has been requeued 12 times");
+        assert!(said.starts_with(&cause) && said.contains("card-4711"), "{said}");
+        assert!(seen.starts_with(&cause) && !seen.contains("card-4711"), "{seen}");
+        let moved = run_as(&site, ADMIN, &format!("! courant mv q {id} --to queue:q 2>&1"));
+        assert!(moved.contains("courant pause"), "{moved}");
+        run_as(&site, ADMIN, said.lines().nth(1).unwrap());
+        nack();
+        assert_eq!(client.message().unwrap().body, b"next");
+        until("it is kept", || run_as(&site, ADMIN, "courant peek q/dead || true") == "poison\n");
+    }
+}
+
+#[test]
+fn a_failing_webhook_is_listed_only_for_users_who_may_inspect_its_queue() {
+    // The port is taken, but nothing listens on it.
+    let (endpoint, closed) = (Endpoint::start(), tokio::net::TcpSocket::new_v4().unwrap());
+    closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let down = closed.local_addr().unwrap();
+    let allow = endpoint.allowlist().replace("']", &format!("', '{down}']"));
+    let site = Site::start(&(allow + &user("other", "inspect = ['other']")));
+    site.declare("DECLARE queue:q");
+    assert!(run_as(&site, ADMIN, "courant explain").starts_with("No problems"));
+    let set = format!("courant push set p --from q --url {}/fail", endpoint.url());
+    run_as(&site, ADMIN, &(set + " -H 'Authorization: Bearer x'"));
+    (0..5).for_each(|_| put(&mut site.text(ADMIN), "queue:q", "job"));
+    run_as(&site, ADMIN, "courant pub queue:r job --declare");
+    run_as(&site, ADMIN, &format!("courant push set down --from r --url http://{down}"));
+    until("both queues are stuck", || site.count("courant_queue_stuck") >= 2);
+    until("both causes are named", || {
+        let said = run_as(&site, ADMIN, "courant explain");
+        said.contains("status 500") && said.contains(r#"r: The push subscription "down" cannot"#)
+    });
+    assert!(run_as(&site, "other", "courant explain").starts_with("No problems"));
+}
+
+#[test]
+fn an_offline_node_is_named() {
+    let mut cluster = Cluster::sharded_with(3, 2, |_| {});
+    let leaders = [0, 1].map(|shard| cluster.leader_of(shard));
+    let offline = (0..3).find(|it| !leaders.contains(it)).unwrap();
+    cluster[offline].kill();
+    let problem = format!("Cluster: {} is offline", cluster[offline].cluster_address);
+    until("it is named", || cluster.run(leaders[1], "explain").stdout.contains(&problem));
 }

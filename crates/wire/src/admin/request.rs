@@ -132,7 +132,7 @@ pub enum Request {
     List(List),
     /// Explains what a queue or message is waiting for, or how a message would be routed.
     Explain {
-        /// `queue:NAME`, `topic:NAME` or `exchange:NAME`.
+        /// `queue:NAME`, `topic:NAME` or `exchange:NAME`. If it is empty, the whole broker.
         target: String,
         /// The ID of a message in the queue.
         message: Option<String>,

@@ -43,6 +43,7 @@ pub(super) fn is_routed_by_home(session: &Session, request: &Request) -> bool {
     use Request as R;
     session.shards().len() > 1
         && !is_nameless(request)
+        && !matches!(request, R::Explain { target, .. } if target.is_empty())
         && matches!(
             request,
             R::DeclareQueue { .. }

@@ -49,7 +49,9 @@ pub(super) async fn explain(
     message: Option<&str>,
     key: &str,
 ) -> Result<Answer, Refused> {
-    let found = if let Resource::Queue(name) = input::resource(target, None)? {
+    let found = if target.is_empty() && message.is_none() {
+        Box::pin(session.explain_broker()).await?
+    } else if let Resource::Queue(name) = input::resource(target, None)? {
         let found = explain_queue(session, name, message.map(input::id).transpose()?).await;
         found.map_err(|refused| match (refused.refusal, message) {
             (Refusal::NoSuchMessage, Some(id)) => Refused::about(refused.refusal, id),

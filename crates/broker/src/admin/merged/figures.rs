@@ -45,7 +45,7 @@ pub(crate) struct OverviewPart {
     /// The overview, without its problems and stuck queues.
     sums: Overview,
     problems: Vec<String>,
-    /// The stuck queues, each with its number of ready messages.
+    /// The stuck queues, each with its urgency.
     stuck: Vec<(u64, Stuck)>,
     top: Vec<FoundQueue>,
 }
@@ -135,8 +135,7 @@ impl Session {
     ) -> Result<OverviewPart, Refusal> {
         let view = self.view()?;
         let problems = sums.problems.drain(..).map(str::to_owned).collect();
-        let ready = |stuck: &Stuck| view.queue(&stuck.queue).map_or(0, |it| it.counts.ready);
-        let stuck = sums.stuck.drain(..).map(|stuck| (ready(&stuck), stuck)).collect();
+        let stuck = sums.stuck.drain(..).map(|stuck| (view.urgency(&stuck.queue), stuck)).collect();
         Ok(OverviewPart { sums, problems, stuck, top })
     }
 

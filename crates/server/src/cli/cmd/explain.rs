@@ -4,7 +4,6 @@ use clap::Args;
 use courant_client::RequestError;
 use courant_wire::admin::{Answer, Request};
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::move_messages::parse_id;
 use crate::cli::destination::{DEST_HELP, Destination};
 use crate::cli::endpoint::Endpoint;
@@ -15,6 +14,9 @@ use crate::cli::suggested::Suggestions;
 use crate::visible::one_line;
 
 const HELP: &str = "\
+Without DEST, the command lists the problems of the cluster and the broker, and the
+stuck queues of the namespace.
+
 For a queue, the command explains what its messages, consumers and publishers are
 waiting for. With MSG_ID, it explains the state of that message. For a topic or
 exchange, it shows where a message with the routing key would go. Each finding can
@@ -22,6 +24,7 @@ be followed by a suggested command. The names `udp` and `outbox/NAME` select the
 listener and an outbox.
 
 Examples:
+  courant explain
   courant explain orders
   courant explain orders 4000002
   courant explain exchange:logs --key app.web
@@ -29,11 +32,11 @@ Examples:
 
 /// Explain why a queue or message is stuck, or how a message would be routed
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Explain {
     #[arg(help = DEST_HELP)]
     #[arg(value_name = "DEST", value_parser = Destination::parse_any)]
-    destination: Destination,
+    destination: Option<Destination>,
 
     /// ID of a message in the queue
     #[arg(value_name = "MSG_ID", value_parser = parse_id)]
@@ -41,6 +44,7 @@ pub(crate) struct Explain {
 
     /// Routing key, for a topic or exchange
     #[arg(short, long, visible_alias = "routing-key", allow_hyphen_values = true)]
+    #[arg(requires = "destination")]
     key: Option<String>,
 
     /// Print one JSON object per finding
@@ -55,7 +59,8 @@ impl Explain {
     /// Prints the broker's findings.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.endpoint, "courant explain").await?;
-        let (target, key) = (self.destination.target(), self.key.unwrap_or_default());
+        let target = self.destination.map(|it| it.target()).unwrap_or_default();
+        let key = self.key.unwrap_or_default();
         let request = Request::Explain { target, message: self.message, key };
         let Answer::Findings { findings } = session.admin(request).await? else {
             return Err(RequestError::UnexpectedAnswer.into());

@@ -102,7 +102,10 @@ impl Done {
             None => Ok(()),
             Some(first) => {
                 let left = plural(self.refused.len() as u64, "message was", "messages were");
-                anyhow::bail!("{left} not {word}. The first error: {first}")
+                let advice = "\nIf a consumer holds the message, run `courant pause QUEUE`, \
+                              and try again once it is requeued";
+                let advice = if first.ends_with("no-such-message") { advice } else { "" };
+                anyhow::bail!("{left} not {word}. The first error: {first}{advice}")
             }
         }
     }

@@ -4,13 +4,17 @@
 //! A round holds the shard's lock for at most 1,000 queues at a time. Beyond [`IDLE_MAX`] queues,
 //! those that are empty and idle are omitted.
 
+pub(crate) mod diagnosis;
+
 use crate::jobs::history::{History, Point};
 use crate::log::codec::{self, Scratch};
+use crate::push::{PushState, stored};
 use crate::shard::Shard;
 use crate::stats::Stats;
 use courant_engine::internal::is_internal;
 use courant_engine::{Name, NamespaceId, QueueId, Record, Round, SampledQueue, Totals};
 use courant_storage::{LaneId, Seq};
+use diagnosis::Trend;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet};
@@ -76,9 +80,17 @@ pub(crate) struct Row {
     pub(crate) since_ms: Option<u64>,
     /// Whether it holds dead letters of other queues.
     pub(crate) is_dead: bool,
+    /// Whether one of its push subscriptions cannot connect.
+    is_unreachable: bool,
+    pub(crate) trend: Trend,
 }
 
 impl Row {
+    /// A consumer without a prefetch limit holds the whole backlog as unacked messages.
+    fn backlog(&self) -> u64 {
+        self.queue.counts.ready + self.queue.counts.leased
+    }
+
     fn is_idle(&self) -> bool {
         let counts = &self.queue.counts;
         counts.bytes == 0 && counts.subscriptions == 0 && self.rates == Rates::default()
@@ -99,12 +111,27 @@ pub(crate) struct Sample {
     /// The rates of the whole broker, including live deliveries.
     pub(crate) rates: Rates,
     totals: Totals,
-    /// The next sequence number at this round, and at the one before it.
-    next_seq: u64,
-    pub(crate) next_seq_before: u64,
 }
 
 impl Sample {
+    /// Returns the row for a later state of a queue. It keeps the rates of this sample.
+    pub(crate) fn continued(&self, queue: SampledQueue, now_ms: u64) -> Row {
+        let known = self.find(queue.namespace, queue.name.as_str());
+        self.next_row(known.filter(|known| known.queue.id == queue.id), queue, now_ms)
+    }
+
+    fn next_row(&self, known: Option<&Row>, queue: SampledQueue, now_ms: u64) -> Row {
+        let start_ms = if self.time_ms > 0 { self.time_ms } else { now_ms };
+        Row {
+            rates: known.map(|known| known.rates).unwrap_or_default(),
+            since_ms: queue.oldest.and(known).and_then(|known| known.since_ms),
+            is_dead: known.is_some_and(|known| known.is_dead),
+            is_unreachable: known.is_some_and(|known| known.is_unreachable),
+            trend: Trend::of(&queue, known, start_ms, now_ms),
+            queue,
+        }
+    }
+
     /// Returns this sample with the current queues and counts, unless there are too many queues.
     pub(crate) fn with_current_counts(&self, shard: &Shard) -> Option<Self> {
         let (mut round, mut rows, mut has_more) = (Round::default(), Vec::new(), true);
@@ -114,14 +141,10 @@ impl Sample {
                 return None;
             }
             has_more = shard.lock().engine.sample(&mut round, &mut |queue, letters| {
-                let known = self.find(queue.namespace, queue.name.as_str());
-                let known = known.filter(|known| known.queue.id == queue.id);
-                let rates = known.map(|known| known.rates).unwrap_or_default();
-                let since_ms = queue.oldest.and(known).and_then(|known| known.since_ms);
                 seen += 1;
                 dead.extend(letters);
                 if !is_internal(queue.name.as_str()) {
-                    rows.push(Row { queue, rates, since_ms, is_dead: false });
+                    rows.push(self.continued(queue, self.time_ms));
                 }
             });
         }
@@ -238,12 +261,13 @@ impl Sampler {
             return;
         }
 
-        let (next_seq, next_seq_before) = (shard.lock().engine.next_seq(), before.next_seq);
-        let mut sample = Sample { time_ms, next_seq, next_seq_before, ..Sample::default() };
+        let mut sample = Sample { time_ms, ..Sample::default() };
         sample.rows.reserve(before.rows.len());
         let dead = self.see_queues(&before, &mut sample);
+        let unreachable = self.queues_of_unreachable_pushes();
         for row in &mut sample.rows {
             row.is_dead = dead.contains(&row.queue.id);
+            row.is_unreachable = unreachable.contains(&row.queue.id);
         }
         let stats = &shard.stats;
         sample.totals = Totals {
@@ -259,6 +283,14 @@ impl Sampler {
         self.note(&before, sample);
     }
 
+    fn queues_of_unreachable_pushes(&self) -> HashSet<QueueId> {
+        let all: Vec<_> = self.shard.lock().engine.pushes().collect();
+        let all = all.iter().filter_map(|(space, name, push)| stored::decode(space, name, push));
+        all.filter(|push| self.shard.pushes.peek(&push.id).lock().state == PushState::Unreachable)
+            .filter_map(|push| self.shard.lock().engine.queue_id(&push.namespace, &push.queue?))
+            .collect()
+    }
+
     /// Samples every queue. Returns those that hold dead letters of other queues.
     fn see_queues(&mut self, before: &Sample, sample: &mut Sample) -> HashSet<QueueId> {
         let passed_ms = sample.time_ms.saturating_sub(before.time_ms);
@@ -271,15 +303,19 @@ impl Sampler {
                 dead.extend(letters);
             });
             for queue in found.drain(..) {
-                let mut row =
-                    Row { queue, rates: Rates::default(), since_ms: None, is_dead: false };
-                while earlier.next_if(|one| one.place() < row.place()).is_some() {}
-                let known = earlier.next_if(|one| one.place() == row.place());
-                let known = known.filter(|known| known.queue.id == row.queue.id);
+                let place = (queue.namespace, &queue.name);
+                while earlier.next_if(|one| one.place() < place).is_some() {}
+                let known = earlier.next_if(|one| one.place() == place);
+                let known = known.filter(|known| known.queue.id == queue.id);
+                let mut row = before.next_row(known, queue, sample.time_ms);
                 let totals = known.map(|known| known.queue.totals).unwrap_or_default();
                 if before.time_ms > 0 {
                     row.rates = Rates::between(&totals, &row.queue.totals, passed_ms);
                 }
+                let is_growing = row.rates.published > 2.0 * row.rates.settled
+                    && row.backlog() > known.map_or(0, Row::backlog);
+                let rounds = &mut row.trend.growing_rounds;
+                *rounds = if is_growing { *rounds + 1 } else { 0 };
                 row.since_ms = match known {
                     Some(known) if known.queue.oldest == row.queue.oldest => known.since_ms,
                     _ => None,

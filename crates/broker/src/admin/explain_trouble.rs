@@ -1,0 +1,153 @@
+//! Describes the troubles that the diagnosis finds, each with a safe next step.
+
+use crate::admin::convert::object::message_id;
+use crate::admin::explain::{Finding, duration, plural};
+use crate::admin::overview::{STUCK_MAX, SortBy, Stuck};
+use crate::error::Refused;
+use crate::jobs::sample::diagnosis::{Outcomes, Trouble};
+use crate::jobs::sample::{Rates, Row};
+use crate::session::Session;
+use courant_engine::{DeadLetters, ListedQueue, MessageId, Refusal, Repeated, ReturnCause};
+
+impl Session {
+    /// Describes the problems of the cluster and the broker, and the stuck queues of the namespace.
+    pub(super) async fn explain_broker(&mut self) -> Result<Vec<Finding>, Refused> {
+        let (overview, _) = self.merged_overview(SortBy::Name, 0).await?.value;
+        let (sees_all, mut all) = (self.view()?.sees_all(), Vec::new());
+        for problem in
+            self.shard.cluster_problems.get().filter(|_| sees_all).iter().flat_map(|it| it())
+        {
+            all.push(Finding::new(format!("Cluster: {problem}."), "courant cluster status"));
+        }
+        all.extend(overview.problems.iter().map(|it| Finding::new(format!("Broker: {it}."), "")));
+        for Stuck { queue, finding: Finding { sentence, command } } in &overview.stuck {
+            all.push(Finding::new(format!("{queue}: {sentence}"), command));
+        }
+        if overview.stuck.len() == STUCK_MAX {
+            all.push(Finding::new("Less urgent queues may be stuck too.", ""));
+        } else if all.is_empty() {
+            let queues = plural(overview.queues, "queue", "queues");
+            let sentence = format!("No problems were found in the {queues} that you can inspect.");
+            all.push(Finding::new(sentence, ""));
+        }
+        Ok(all)
+    }
+
+    /// Returns the current state of a queue of this shard, with its recent past.
+    pub(super) fn current_row(&self, name: &str) -> Result<Row, Refusal> {
+        let sample = self.jobs.samples.last();
+        let queue = self.shard.lock().engine.sample_queue(self.id, name)?;
+        Ok(sample.continued(queue, self.now_ms()))
+    }
+
+    /// Describes the troubles of a queue of this shard, the main one first.
+    pub(super) async fn explain_troubles(&mut self, name: &str) -> Result<Vec<Finding>, Refusal> {
+        let (row, queue) = (self.current_row(name)?, self.effective_queue(name)?);
+        let mut all = Vec::new();
+        for trouble in row.troubles() {
+            // A push subscription that does not work looks like a missing or failing consumer.
+            if all.is_empty() && trouble.is_about_consumers() {
+                all.extend(self.explain_failing_push(name));
+            }
+            all.extend(match trouble {
+                Trouble::Paused | Trouble::NoConsumers | Trouble::Blocked => {
+                    // The details can require the consume permission.
+                    let vague = || Finding::new("Messages are ready, but none is delivered.", "");
+                    Some(self.explain_deliveries(name, &queue).await.unwrap_or_else(vague))
+                }
+                Trouble::Full => self.explain_full(name, &queue),
+                Trouble::Looping => self.explain_loop(&row, &queue),
+                _ => Some(self.explain_outcomes(trouble, &row, &queue)),
+            });
+        }
+        Ok(all)
+    }
+
+    fn explain_outcomes(&self, trouble: Trouble, row: &Row, queue: &ListedQueue) -> Finding {
+        let (name, counts) = (row.queue.name.as_str(), &row.queue.counts);
+        let Outcomes { ms, acked, failed, timeouts, discarded } = row.recent();
+        let (place, lately) = (self.typed("queue", name), format!("In the last {}", duration(ms)));
+        let has_subscribers = counts.subscriptions > 0;
+        let sentence = match trouble {
+            Trouble::Failing if acked == 0 => format!(
+                "The last {} deliveries have all failed.{}",
+                row.queue.failures.in_a_row,
+                self.last_reason(row)
+            ),
+            Trouble::Failing => format!(
+                "Deliveries are failing. {lately}, {failed} failed and {acked} succeeded.{}",
+                self.last_reason(row)
+            ),
+            Trouble::TimingOut => format!(
+                "Leases are expiring. {lately}, {timeouts} expired and {acked} ended with an ack. \
+                 Restart consumers that hang, or give slow ones a longer lease."
+            ),
+            Trouble::NotAcking => format!(
+                "The consumers hold {}, but have acknowledged none for {}. Restart any that hang.",
+                plural(counts.leased, "message", "messages"),
+                duration(row.trend.unfinished_ms())
+            ),
+            Trouble::Growing => {
+                let Rates { published, settled, .. } = row.rates;
+                format!(
+                    "The backlog is growing: {published:.1} messages arrive per second, and \
+                     consumers finish {settled:.1}. Add consumers, or make them faster."
+                )
+            }
+            Trouble::Unreachable => "Messages wait until the endpoint is reachable.".to_owned(),
+            Trouble::Discarding => format!(
+                "Messages are being lost. {lately}, {discarded} expired, overflowed or failed, and \
+                 reached no dead-letter queue."
+            ),
+            _ => format!(
+                "The dead-letter destination {:?} does not exist, so messages that expire or \
+                 overflow are lost. Create it, or change dead_letter.",
+                queue.policies.dead_letter.as_deref().unwrap_or_default()
+            ),
+        };
+        let command = match trouble {
+            Trouble::Failing if row.queue.returned > 0 => {
+                self.if_readable(name, format!("courant peek {place} --verbose"))
+            }
+            Trouble::TimingOut | Trouble::NotAcking | Trouble::Growing if has_subscribers => {
+                format!("courant ls consumers {place}")
+            }
+            _ => format!("courant show {place}"),
+        };
+        Finding::new(sentence, command)
+    }
+
+    fn explain_loop(&self, row: &Row, queue: &ListedQueue) -> Option<Finding> {
+        let Repeated { seq, returns, cause, .. } = row.queue.failures.repeated?;
+        let (name, mut limited) = (row.queue.name.as_str(), queue.policies.clone());
+        let id = message_id(MessageId { shard: self.shard.number, seq });
+        let (how, reason) = match cause {
+            ReturnCause::Nacked => ("nack it", self.last_reason(row)),
+            ReturnCause::TimedOut => ("let its lease expire", String::new()),
+            _ => ("hang, crash or disconnect while they hold it", String::new()),
+        };
+        // A limit is safe only if the message then has somewhere to go.
+        let is_safe = limited.options.max_attempts.replace(5).is_none()
+            && limited.durable
+            && limited.dead_letters() != DeadLetters::None;
+        let place = self.typed("queue", name);
+        // Without a delay, an outage that fails every message would dead-letter the whole backlog.
+        let delay = if limited.retry_delay_ms.is_none() { " retry-delay=10s" } else { "" };
+        let (advice, command) = if is_safe {
+            let advice = " Set max_attempts to dead-letter every message that keeps failing.";
+            (advice, format!("courant set {place} max-attempts=5{delay}"))
+        } else {
+            ("", self.if_readable(name, format!("courant explain {place} {id}")))
+        };
+        let cause = format!("Message {id} has been requeued {returns} times, because consumers");
+        Some(Finding::new(format!("{cause} {how}.{reason}{advice}"), command))
+    }
+
+    /// Quotes the latest reason, which can contain data of a message, to a user who may consume.
+    fn last_reason(&self, Row { queue, .. }: &Row) -> String {
+        match &*queue.failures.reason {
+            "" => String::new(),
+            it => self.if_readable(queue.name.as_str(), format!(" The last reason was {it:?}.")),
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! The failures of a queue since the broker started, from which it is diagnosed.
+
+use super::Queue;
+use crate::delivery::{Outcome, ReturnCause};
+
+/// The most bytes of a consumer's reason that are kept.
+const REASON_BYTES_MAX: usize = 200;
+/// The longest pause between two returns of a message that is in a loop.
+const LOOP_PAUSE_MS_MAX: u64 = 120_000;
+
+/// Running totals, and the details of the latest failures.
+#[derive(Debug, Clone, Default)]
+pub struct Failures {
+    /// The failed attempts, including rejects.
+    pub attempts: u64,
+    /// Those of them whose lease has expired.
+    pub timeouts: u64,
+    /// Those of them that came after the latest ack.
+    pub in_a_row: u64,
+    /// The queue's number of acks when `in_a_row` was counted.
+    acked: u64,
+    /// The messages that failed, expired or overflowed, and reached no other queue.
+    pub discarded: u64,
+    /// The start of the reason for the latest nack or reject. It can be empty.
+    pub reason: String,
+    /// The message that has been returned most often of late.
+    pub repeated: Option<Repeated>,
+}
+
+/// A message that consumers return again and again.
+#[derive(Debug, Clone, Copy)]
+pub struct Repeated {
+    /// Its sequence number.
+    pub seq: u64,
+    /// The number of its returns without a long pause.
+    pub returns: u64,
+    /// The cause of the latest one.
+    pub cause: ReturnCause,
+    at_ms: u64,
+}
+
+impl Queue {
+    /// Counts a delivery that is about to end without an ack.
+    pub(crate) fn note_unhandled(&mut self, seq: u64, outcome: Outcome, reason: &str, now_ms: u64) {
+        let cause = match outcome {
+            Outcome::Ready(ReturnCause::Snoozed) | Outcome::Leased => return,
+            Outcome::Ready(cause) => cause,
+            Outcome::Gone(_) => ReturnCause::Nacked,
+        };
+        let deliveries = |seq| self.past_of(seq).attempts.deliveries;
+        let first = Repeated { seq, returns: 1, cause, at_ms: now_ms };
+        let repeated = match self.repeated(now_ms) {
+            Some(it) if it.seq == seq => Repeated { returns: it.returns + 1, ..first },
+            Some(it) if deliveries(it.seq) > deliveries(seq) => it,
+            _ => first,
+        };
+        let in_a_row = self.failures_in_a_row() + u64::from(cause.is_failure());
+        let failures = self.failures.get_or_insert_default();
+        (failures.in_a_row, failures.acked) = (in_a_row, self.totals.acked);
+        failures.repeated = Some(repeated);
+        failures.attempts += u64::from(cause.is_failure());
+        failures.timeouts += u64::from(cause == ReturnCause::TimedOut);
+        if cause == ReturnCause::Nacked {
+            reason[..reason.floor_char_boundary(REASON_BYTES_MAX)].clone_into(&mut failures.reason);
+        }
+    }
+
+    #[cold]
+    pub(crate) fn note_discarded(&mut self) {
+        self.failures.get_or_insert_default().discarded += 1;
+    }
+
+    /// Returns the repeated message, unless it has left the queue or has stopped returning.
+    fn repeated(&self, now_ms: u64) -> Option<Repeated> {
+        let it = self.failures.as_ref()?.repeated?;
+        let is_recent = now_ms.saturating_sub(it.at_ms) <= LOOP_PAUSE_MS_MAX;
+        (is_recent && self.past_of(it.seq).attempts.deliveries > 0).then_some(it)
+    }
+
+    fn failures_in_a_row(&self) -> u64 {
+        self.failures
+            .as_ref()
+            .filter(|it| it.acked == self.totals.acked)
+            .map_or(0, |it| it.in_a_row)
+    }
+
+    pub(crate) fn failures(&self, now_ms: u64) -> Failures {
+        let all = self.failures.as_deref().cloned().unwrap_or_default();
+        Failures { repeated: self.repeated(now_ms), in_a_row: self.failures_in_a_row(), ..all }
+    }
+
+    /// Returns about how many of its messages have been delivered and returned.
+    pub(crate) fn returned(&self) -> usize {
+        self.past.len().max(self.stored.past.len())
+    }
+
+    /// Returns true if its messages leave only by expiring, which is a way to delay them.
+    pub(crate) fn only_expires(&self) -> bool {
+        let has_ttl = self.policies.message_ttl_ms.is_some() || !self.dues.is_unused();
+        has_ttl && self.policies.max_attempts.is_none() && self.totals.settled == 0
+    }
+}
