@@ -252,7 +252,8 @@ impl Client {
         let sub = self.inner.last_sub.fetch_add(1, Ordering::Relaxed) + 1;
         let inbox = Arc::new(Inbox::new(&subscribe));
         // Create this first, so that dropping it unsubscribes if the caller stops waiting.
-        let origin = Origin { client: self.clone(), queue: subscribe.queue() };
+        let origin =
+            Origin { client: self.clone(), queue: subscribe.queue(), has_results: false.into() };
         let subscription = Subscription::new(origin, sub, Arc::clone(&inbox));
         let command = |answer| Command::Subscribe { sub, subscribe, inbox, answer };
         self.request_of_task(command).await?;
@@ -295,7 +296,11 @@ impl Client {
         queue: &Destination,
         count: u16,
     ) -> Result<Vec<Message>, RequestError> {
-        let origin = Origin { client: self.clone(), queue: Some(queue.name().to_owned()) };
+        let origin = Origin {
+            client: self.clone(),
+            queue: Some(queue.name().to_owned()),
+            has_results: false.into(),
+        };
         let origin = Arc::new(origin);
         let (queue, count) = (queue.clone(), count.clamp(1, CLAIM_MAX));
         let taken = self.request_of_task(|answer| Command::Claim { queue, count, answer }).await?;

@@ -72,20 +72,30 @@ impl Message {
     /// Decodes the payload as JSON, `MessagePack` or a string, according to its content type. A
     /// payload without a content type is decoded as JSON.
     pub fn data<T: DeserializeOwned>(&self) -> Result<T, CodecError> {
-        let content_type = self.content_type().unwrap_or(JSON);
-        let essence = content_type.split(';').next().unwrap_or_default();
-        let essence = essence.trim().to_ascii_lowercase();
-        match (essence.split('/').next(), essence.rsplit(['/', '+']).next()) {
-            (_, Some("json")) => self.json(),
-            (_, Some("msgpack" | "x-msgpack" | "vnd.msgpack")) => self.msgpack(),
-            (Some("text"), _) => {
-                let text = StrDeserializer::<serde::de::value::Error>::new(self.text()?);
-                T::deserialize(text).map_err(|it| CodecError::decode("text", it))
-            }
-            _ => {
-                let cause = format!("the content type {content_type:?} has no codec");
-                Err(CodecError::decode("the payload", cause))
-            }
+        decode(self.content_type(), self.payload())
+    }
+}
+
+/// Decodes a payload according to its content type. See [`Message::data`].
+pub(crate) fn decode<T: DeserializeOwned>(
+    kind: Option<&str>,
+    bytes: &[u8],
+) -> Result<T, CodecError> {
+    let content_type = kind.unwrap_or(JSON);
+    let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
+    match (essence.split('/').next(), essence.rsplit(['/', '+']).next()) {
+        (_, Some("json")) => {
+            serde_json::from_slice(bytes).map_err(|it| CodecError::decode("JSON", it))
+        }
+        (_, Some("msgpack" | "x-msgpack" | "vnd.msgpack")) => from_msgpack(bytes),
+        (Some("text"), _) => {
+            let text = std::str::from_utf8(bytes).map_err(|it| CodecError::decode("text", it))?;
+            let text = StrDeserializer::<serde::de::value::Error>::new(text);
+            T::deserialize(text).map_err(|it| CodecError::decode("text", it))
+        }
+        _ => {
+            let cause = format!("the content type {content_type:?} has no codec");
+            Err(CodecError::decode("the payload", cause))
         }
     }
 }

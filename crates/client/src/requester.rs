@@ -108,7 +108,10 @@ impl Requester {
             }
         };
         let delivered = delivered.map_err(|_| PublishError::Closed)?;
-        Ok(Message::new(delivered, Arc::new(Origin { client: client.clone(), queue: None })))
+        Ok(Message::new(
+            delivered,
+            Arc::new(Origin { client: client.clone(), queue: None, has_results: false.into() }),
+        ))
     }
 
     /// Returns the reply-to address. Creates the subscription and the exchange if necessary,

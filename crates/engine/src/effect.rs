@@ -1,8 +1,8 @@
 //! The actions that the engine asks its caller to perform. Buffers are reused, and deliveries are
 //! grouped into runs.
 
-use crate::delivery::{Cause, Lease};
-use crate::id::SubscriptionId;
+use crate::delivery::{Cause, Lease, Outcome};
+use crate::id::{SessionId, SubscriptionId};
 use crate::name::QueueId;
 use crate::name::{Name, NamespaceId};
 use crate::slab::Key;
@@ -64,6 +64,38 @@ pub struct Dropped {
     pub count: u64,
 }
 
+/// Messages with nearby sequence numbers that left a queue in the same way.
+///
+/// This is a bitmap, because a range would also cover the messages of other queues.
+#[derive(Debug, Clone, Copy)]
+pub struct Departures {
+    /// Their sequence numbers divided by 64.
+    pub block: u64,
+    /// One bit for the remainder of each sequence number.
+    pub members: u64,
+    /// The queue.
+    pub queue: QueueId,
+    /// Why they left.
+    pub cause: Cause,
+    /// Whether they entered another queue.
+    pub is_moved: bool,
+}
+
+/// A delivery that counted as a failed attempt.
+#[derive(Debug, Clone)]
+pub struct FailedDelivery {
+    /// The message's sequence number.
+    pub seq: u64,
+    /// Its queue.
+    pub queue: QueueId,
+    /// How the delivery ended.
+    pub outcome: Outcome,
+    /// The consumer's session.
+    pub session: Option<SessionId>,
+    /// The start of the consumer's reason.
+    pub reason: String,
+}
+
 /// What one or more steps of the engine ask for, in order.
 #[derive(Debug, Default)]
 pub struct Effects {
@@ -82,11 +114,26 @@ pub struct Effects {
     pub left: Vec<(Cause, u64)>,
     /// The part of `left` that is gone for good, by queue.
     pub dropped: Vec<Dropped>,
+    /// All messages that left queues.
+    pub departures: Vec<Departures>,
+    /// The failed attempts.
+    pub failures: Vec<FailedDelivery>,
     /// Records for something that was gone already.
     pub noops: u64,
 }
 
 impl Effects {
+    /// Notes that a message has left a queue, either for another queue or for good.
+    #[inline]
+    pub fn note_departure(&mut self, queue: QueueId, seq: u64, cause: Cause, is_moved: bool) {
+        let (block, members) = (seq / 64, 1 << (seq % 64));
+        let key = (block, queue, cause, is_moved);
+        match self.departures.last_mut() {
+            Some(it) if (it.block, it.queue, it.cause, it.is_moved) == key => it.members |= members,
+            _ => self.departures.push(Departures { block, members, queue, cause, is_moved }),
+        }
+    }
+
     /// Counts messages that left otherwise than by being handled.
     pub(crate) fn note_left(&mut self, cause: Cause, count: u64) {
         match self.left.iter_mut().find(|(known, _)| *known == cause) {
@@ -110,6 +157,8 @@ impl Effects {
         self.wanted.clear();
         self.left.clear();
         self.dropped.clear();
+        self.departures.clear();
+        self.failures.clear();
         self.noops = 0;
     }
 

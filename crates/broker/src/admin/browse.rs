@@ -20,6 +20,8 @@ use std::sync::Arc;
 
 /// The most message bytes that one call returns, unless a single message is larger.
 const SHOWN_BYTES_MAX: u64 = 8 << 20;
+/// The most bytes of a payload that a list or a search shows.
+pub(super) const PREVIEW_BYTES_MAX: usize = 1024;
 /// The largest gap between sequence numbers whose times are read in one pass over the WAL.
 const GAP_MAX: u64 = 64;
 
@@ -74,6 +76,12 @@ impl BrowsedMessage {
         envelope::decode(&self.body).map_or(("", ""), |it| envelope::names_of(it.publisher))
     }
 
+    /// Returns the ID that was confirmed to the publisher.
+    pub fn first_id(&self) -> MessageId {
+        let properties = envelope::decode(&self.body).map(|it| it.properties);
+        properties.and_then(envelope::stored_first_id).map_or(self.id, |it| it.id)
+    }
+
     /// Returns true if this is a dead letter that matches the filter.
     pub(crate) fn died(&self, how: &Died<'_>) -> bool {
         LastDeath::read(&self.body).is_some_and(|death| how.takes(&death))
@@ -108,7 +116,8 @@ impl Session {
         if let Some(shard) = self.other_shard(queue) {
             return self.browse_at(shard, queue, after, count).await?;
         }
-        let (mut messages, has_more) = self.browse_more(queue, after, count, false).await?;
+        let after = after.map_or(0, |id| id.seq);
+        let (mut messages, next) = self.browse_more(queue, after, count, false).await?;
         if self.is_sharded() {
             let state = self.shard.lock();
             for message in &mut messages {
@@ -117,7 +126,7 @@ impl Session {
                 }
             }
         }
-        Ok((messages, has_more))
+        Ok((messages, next.is_some()))
     }
 
     /// Returns when each of the browsed messages entered its queue, in milliseconds since 1970.
@@ -141,15 +150,15 @@ impl Session {
         messages.iter().map(time).collect()
     }
 
-    /// Like `browse` for a queue of this shard, but can include retained messages.
+    /// Like `browse` for a queue of this shard, but can include retained messages. It also returns
+    /// the next value of `after`, if there may be more.
     pub(crate) async fn browse_more(
         &mut self,
         queue: &str,
-        after: Option<MessageId>,
+        after: u64,
         count: usize,
         with_retained: bool,
-    ) -> Result<(Vec<BrowsedMessage>, bool), Refusal> {
-        let after = after.map_or(0, |id| id.seq);
+    ) -> Result<(Vec<BrowsedMessage>, Option<u64>), Refusal> {
         let part = self.see(queue, (after, count), with_retained).await?;
         let Part { messages: seen, has_more, is_durable } = part;
         let mut bytes = 0;
@@ -158,7 +167,7 @@ impl Session {
             bytes <= SHOWN_BYTES_MAX
         };
         let some = seen.iter().take_while(fits).count().max(1).min(seen.len());
-        let has_more = has_more || some < seen.len();
+        let next = seen[..some].last().map(|it| it.seq).filter(|_| has_more || some < seen.len());
         let bytes = seen[..some].iter().map(|seen| seen.size as usize).sum();
         let _memory = self.outbox.reserve(bytes).await?;
         let shard = Arc::clone(&self.shard);
@@ -168,7 +177,7 @@ impl Session {
                 seen[..some].iter().filter_map(|seen| shard.show(seen, is_durable).transpose());
             shown.collect::<Result<_, _>>()
         };
-        Ok((threads::blocking(show).await?, has_more))
+        Ok((threads::blocking(show).await?, next))
     }
 
     /// Like `browse_more`, but omits the bodies, which might require disk reads.

@@ -310,8 +310,7 @@ impl Session {
         if let Some(shard) = self.other_shard(queue) {
             return self.explain_message_at(shard, queue, id).await?;
         }
-        let before = MessageId { seq: id.seq.saturating_sub(1), ..id };
-        let (found, _) = self.browse_more(queue, Some(before), 1, true).await?;
+        let (found, _) = self.browse_more(queue, id.seq.saturating_sub(1), 1, true).await?;
         let place = self.typed("queue", queue);
         let message = found.into_iter().find(|message| message.id == id);
         let message = message.ok_or(Refusal::NoSuchMessage)?;

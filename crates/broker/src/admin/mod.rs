@@ -17,6 +17,8 @@ pub(crate) mod explain_components;
 pub(crate) mod explain_publishing;
 mod explain_push;
 mod explain_trouble;
+pub(crate) mod find;
+pub(crate) mod follow;
 pub(crate) mod handlers;
 mod list;
 pub(crate) mod lookups;

@@ -278,7 +278,10 @@ impl Shard {
         let own: Vec<Header<'_>> = letter.own_headers().collect();
         let (to, name, headers) = if let Some(to) = to {
             let to = to.publish(letter.envelope.key);
-            (to, name_of(to), letter.properties.headers)
+            let source = self.lock().engine.queue_name(leaving.queue).map(|it| it.1.clone());
+            let stays = source.is_some_and(|it| to == Publish::Queue(it.as_str()));
+            let original = (letter.envelope.exchange, letter.envelope.key);
+            (to, if stays { original } else { name_of(to) }, letter.properties.headers)
         } else {
             let (queue, exchange, key) = letter.past().ok_or(Refusal::NotDeadLetter)?;
             (Publish::Queue(queue), (exchange.as_bytes(), key.as_bytes()), &own[..])

@@ -91,6 +91,8 @@ impl Shard {
             let is_logged = self.put_moved(state, (route, Once::Origin(origin)), moved, how)?;
             if !is_logged || origin.is_none() {
                 state.engine.end_leaving(leaving, &mut state.effects);
+            } else {
+                state.effects.note_departure(queue, seq, cause, true);
             }
             Ok(())
         })?
@@ -157,6 +159,9 @@ impl Shard {
             admitted = state.engine.admit(size);
         }
         let seq = admitted?;
+        if let Some(first) = moved.first {
+            state.history.note_new_seq(first.id.seq, seq, now_ms);
+        }
         if let Some(key) = key {
             state.engine.note_key(UsedKey { seq, ..key }, now_ms, is_logged);
         }

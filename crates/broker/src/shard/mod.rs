@@ -139,7 +139,8 @@ impl Shard {
         let term = engine.term();
         let routes = Counters::default();
         routes.follow(engine.generations());
-        let state = State::new(engine, applied_seq);
+        let mut state = State::new(engine, applied_seq);
+        state.history.started_ms = clock.now_ms();
         let stats = Arc::default();
         // In a cluster, anything short of a commit is lost when the leader changes.
         let confirm_floor = store.local().map_or(ConfirmLevel::Memory, |_| ConfirmLevel::Committed);

@@ -16,15 +16,17 @@ use crate::shard::unread::{Unread, suspend};
 use crate::shard::{Shard, Touched, touch};
 use crate::stats::Stats;
 use crate::stats::histogram::Histogram;
+use crate::stats::history::History;
 use crate::stats::timeline::Timeline;
-use courant_engine::Dropped;
 use courant_engine::internal::holds_records;
 use courant_engine::internal::is_internal;
+use courant_engine::{Cause, Dropped};
 use courant_engine::{
     Delivery, Effects, Engine, Name, NamespaceId, Refusal, SessionId, SubscriptionId,
 };
 use courant_engine::{PartialRoute, QueueId, Route};
 use courant_storage::{Batch, Seq, Ticket};
+use courant_wire::admin::RESULTS_SUFFIX;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -63,6 +65,7 @@ pub(crate) struct State {
     /// Schedules that were set or deleted since their job last looked.
     pub(crate) changed_schedules: Vec<(NamespaceId, Name)>,
     pub(crate) timeline: Timeline,
+    pub(crate) history: History,
     pub(crate) time_in_queue: Histogram,
     pub(crate) confirm_latency: Histogram,
     /// Appends that are not committed yet, each with its start and its number of messages.
@@ -237,6 +240,9 @@ impl State {
         if !self.effects.dropped.is_empty() {
             self.report_drops(shard);
         }
+        if !self.effects.departures.is_empty() || !self.effects.failures.is_empty() {
+            self.remember_events(shard.clock.now_ms());
+        }
         let Self { effects, transient, .. } = self;
         for seq in effects.freed.drain(..) {
             transient.free(seq);
@@ -253,11 +259,21 @@ impl State {
         effects.clear();
     }
 
+    fn remember_events(&mut self, now_ms: u64) {
+        self.effects.departures.iter().for_each(|it| self.history.note_departures(it, now_ms));
+        for failed in std::mem::take(&mut self.effects.failures) {
+            let outbox = failed.session.and_then(|it| self.outbox_of(it));
+            let name = outbox.map(|it| format!("{} ({})", it.client.id, it.client.door));
+            self.history.note_failure(failed, name.unwrap_or_default().trim(), now_ms);
+        }
+    }
+
     #[cold]
     fn report_drops(&self, shard: &Shard) {
         for Dropped { namespace, queue, cause, count } in &self.effects.dropped {
-            // An expired retained message or a deleted session record is not a lost delivery.
+            // Old results, retained messages and session records are not lost deliveries.
             if !holds_records(queue.as_str())
+                && (*cause != Cause::Expired || !queue.as_str().ends_with(RESULTS_SUFFIX))
                 && let Some(namespace) = self.engine.namespace_name(*namespace)
             {
                 shard.losses.dropped_by_queue(

@@ -4,6 +4,7 @@ pub(crate) mod alarm;
 pub mod audit;
 pub(crate) mod components;
 pub(crate) mod histogram;
+pub(crate) mod history;
 pub(crate) mod losses;
 pub(crate) mod timeline;
 

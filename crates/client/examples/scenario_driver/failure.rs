@@ -3,7 +3,8 @@
 use std::fmt::Display;
 
 use courant_client::{
-    CodecError, ConnectError, PublishError, Refusal, ReplyError, RequestError, Retry, WorkerError,
+    CodecError, ConnectError, PublishError, Refusal, ReplyError, RequestError, ResultError, Retry,
+    WorkerError,
 };
 use serde_json::{Value, json};
 
@@ -89,6 +90,16 @@ impl From<WorkerError> for Failure {
         match error {
             WorkerError::Subscribe(error) => error.into(),
             error => Self::connection(error),
+        }
+    }
+}
+
+impl From<ResultError> for Failure {
+    fn from(error: ResultError) -> Self {
+        match error {
+            ResultError::NoResult(it) => Self(json!({ "kind": "no_result", "state": it.state })),
+            ResultError::Request(error) => error.into(),
+            error => Self::config(error),
         }
     }
 }

@@ -9,8 +9,8 @@ mod work;
 use std::time::Duration;
 
 use courant_client::{
-    BufferOptions, BufferedPublisher, Client, Destination, EnqueueError, Mode, NewMessage, Options,
-    QueueSettings, Subscribe, Tls, Transaction, WhenFull,
+    BufferOptions, BufferedPublisher, Client, Destination, EnqueueError, Handle, Mode, NewMessage,
+    Options, QueueSettings, Subscribe, Tls, Transaction, WhenFull,
 };
 use serde_json::{Value, json};
 
@@ -83,7 +83,19 @@ impl Driver {
 
 async fn administer(client: &Client, op: &str, command: &Value) -> Result<Value, Failure> {
     let to = || destination(&command["to"]);
+    let handle = Handle::parse(command["id"].as_str().unwrap_or_default().as_bytes());
+    let id = handle.map(|it| it.id).map_err(Failure::config);
     match op {
+        "status" => {
+            let status = client.job_status(id?).await?;
+            let events: Vec<_> = status.events.into_iter().map(|it| it.event).collect();
+            return Ok(json!({ "state": status.state, "events": events }));
+        }
+        "cancel" => return Ok(json!({ "canceled": client.cancel(id?).await? })),
+        "job_result" => {
+            let within = duration(&command["timeout_ms"]).unwrap_or(Duration::from_secs(30));
+            return Ok(json!({ "data": client.result::<Value>(id?, within).await? }));
+        }
         "declare" if command["to"].as_str().is_some_and(|to| to.starts_with("topic:")) => {
             client.declare_topic(to()?.name()).await?;
         }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use courant_client::{
-    Client, CodecError, FromJob, Job, JobError, NewMessage, Reject, Snooze, Worker, shutdown_signal,
+    Client, CodecError, FromJob, Handler, Job, JobError, NewMessage, Next, Reject, Snooze, Worker,
+    shutdown_signal,
 };
 use serde_json::{Value, json};
 
@@ -50,7 +51,20 @@ pub(crate) async fn run(client: &Client, command: &Value) -> Result<(), Failure>
         println!("{}", json!({ "event": "finished" }));
         Ok(())
     };
+    let layers = command["middleware"].as_array().cloned().unwrap_or_default();
+    let handler = handler.with_middleware(async move |job, next| {
+        let wrap = |next, layer| Box::pin(apply(layer, job.clone(), next)) as Next;
+        layers.into_iter().rev().fold(next, wrap).await
+    });
     Ok(worker.until(shutdown_signal().map_err(Failure::config)?).run(handler).await?)
+}
+
+async fn apply(layer: Value, job: Job, next: Next) -> Result<(), JobError> {
+    if layer["skip_on"].as_str().is_some_and(|text| job.payload() == text) {
+        return Ok(());
+    }
+    let name = layer["name"].as_str().unwrap_or_default();
+    next.await.map_err(|error| Reject::new(format!("{name}: {error}")).into())
 }
 
 async fn perform(client: &Client, job: &Job, action: &Value) -> Result<(), JobError> {
@@ -71,6 +85,9 @@ async fn perform(client: &Client, job: &Job, action: &Value) -> Result<(), JobEr
     }
     if let Some(text) = action["reply"].as_str() {
         job.reply(NewMessage::text(text)).await?;
+    }
+    if let Some(value) = action.get("complete") {
+        job.complete(NewMessage::json(value)?).await?;
     }
     if let Some(reason) = action["fail"].as_str() {
         return Err(reason.into());

@@ -24,11 +24,13 @@ pub struct Job(Arc<State>);
 struct State {
     message: Message,
     is_cancelled: AtomicBool,
+    /// Whether the handler is acking the message together with a result, or has done so.
+    is_complete: AtomicBool,
 }
 
 impl Job {
     pub(super) fn new(message: Message) -> Self {
-        Self(Arc::new(State { message, is_cancelled: AtomicBool::new(false) }))
+        Self(Arc::new(State { message, is_cancelled: false.into(), is_complete: false.into() }))
     }
 
     /// Returns true if the worker has canceled the handler, after losing the lease, after a timeout
@@ -38,6 +40,14 @@ impl Job {
     /// thread, such as `spawn_blocking`, which should check this method.
     pub fn is_cancelled(&self) -> bool {
         self.0.is_cancelled.load(Ordering::Acquire)
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.0.is_complete.load(Ordering::Acquire)
+    }
+
+    pub(super) fn set_complete(&self, is_complete: bool) {
+        self.0.is_complete.store(is_complete, Ordering::Release);
     }
 
     pub(super) fn cancel(&self) {
@@ -177,7 +187,28 @@ impl FromJob for Job {
 pub trait Handler<Arguments = ()>: Clone + Send + 'static {
     /// Handles one message.
     fn handle(self, job: Job) -> impl Future<Output = Result<(), JobError>> + Send;
+
+    /// Wraps the handler in middleware, which runs the handler by awaiting [`Next`]. The middleware
+    /// that is added last is the outermost.
+    ///
+    /// ```
+    /// # use courant_client::{Handler, JobError};
+    /// # async fn resize(_: String) -> Result<(), JobError> { Ok(()) }
+    /// let handler = resize.with_middleware(async |job, next| {
+    ///     next.await.inspect_err(|error| eprintln!("attempt {}: {error}", job.attempt()))
+    /// });
+    /// ```
+    fn with_middleware<F, Fut>(self, middleware: F) -> impl Handler<(Job,)>
+    where
+        F: FnOnce(Job, Next) -> Fut + Clone + Send + 'static,
+        Fut: Future<Output = Result<(), JobError>> + Send,
+    {
+        move |job: Job| middleware(job.clone(), Box::pin(async move { self.handle(job).await }))
+    }
 }
+
+/// The inner middleware and the handler. They do not run unless this future is awaited.
+pub type Next = std::pin::Pin<Box<dyn Future<Output = Result<(), JobError>> + Send>>;
 
 impl<F, Fut, A> Handler<(A,)> for F
 where

@@ -2,6 +2,7 @@
 //!
 //! This file has the options and the life cycle. `pool` runs the handlers and keeps their leases.
 
+mod control;
 mod handler;
 mod outcomes;
 mod pool;
@@ -16,7 +17,10 @@ use courant_wire::binary::Retry;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-pub use self::handler::{Data, FromJob, Handler, Job, JobError, Json, MsgPack, Reject, Snooze};
+pub use self::control::ResultError;
+pub use self::handler::{
+    Data, FromJob, Handler, Job, JobError, Json, MsgPack, Next, Reject, Snooze,
+};
 use self::pool::Pool;
 use crate::client::Client;
 use crate::destination::Destination;

@@ -21,6 +21,8 @@ use crate::trace::TraceContext;
 
 /// The longest interval at which the pool checks for overdue handlers.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// The longest interval between renewals, which are how the pool learns that a job was canceled.
+const RENEW_EVERY_MAX: Duration = Duration::from_secs(5);
 /// How long a retry waits for the canceled handler of its message.
 const STOP_WITHIN: Duration = Duration::from_secs(10);
 /// The pause before the pool asks the broker to store its outcomes.
@@ -108,7 +110,7 @@ impl Pool {
             handlers: JoinSet::new(),
             renewals: JoinSet::new(),
             sync: JoinSet::new(),
-            renewal_timer: timer(settings.lease / 3),
+            renewal_timer: timer(RENEW_EVERY_MAX.min(settings.lease / 3)),
             check_timer: timer(CHECK_EVERY.min(settings.lease)),
         }
     }
@@ -199,7 +201,7 @@ impl Pool {
                     let _ = job.snooze(0).await;
                 }
                 self.waiting.retain(|job| !is_lost(job));
-                let running = self.running.values_mut();
+                let running = self.running.values_mut().filter(|it| !it.job.is_complete());
                 running.filter(|it| it.held().is_some_and(is_lost)).for_each(Running::cancel);
             }
             Event::Synced(Some(before)) => self.outcomes.note_stored(before),
@@ -309,6 +311,7 @@ impl Pool {
         let Some(Running { job, delivery, .. }) = self.running.remove(&id) else { return };
         let (outcome, old) = (result.map_err(|JobError(failure)| failure), job.handle());
         match delivery {
+            _ if job.is_complete() => {}
             Delivery::Held(held) => self.report(&held, outcome).await,
             Delivery::Awaited(_) => self.outcomes.note_lost(Identity::of(&job), outcome, old),
             Delivery::Canceled(_) => {}

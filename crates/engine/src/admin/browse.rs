@@ -6,12 +6,14 @@ use crate::delivery::Attempts;
 use crate::effect::Effects;
 use crate::engine::Engine;
 use crate::id::SessionId;
-use crate::name::QueueId;
+use crate::internal::holds_records;
+use crate::name::{Name, QueueId};
 use crate::queue::Queue;
 use crate::queue::chunks::{Entry, Next, Position};
 use crate::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 /// The state of a message in a queue. Future releases may add states.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -107,6 +109,26 @@ impl Engine {
             effects.wanted.push(absent.page);
         }
         Ok((found, !matches!(next, Next::None)))
+    }
+
+    /// Returns the name of a queue, if the session may read its messages.
+    pub fn readable_queue(&self, session: SessionId, id: QueueId) -> Option<&Name> {
+        let (who, queue) = (self.volatile.sessions.get(session.0)?, self.queues.get(id)?);
+        let is_open = who.namespace == queue.namespace && !who.is_shut_out(session.0, queue);
+        let name = queue.name.as_str();
+        (is_open && !holds_records(name) && who.may(Operation::Consume, name))
+            .then_some(&queue.name)
+    }
+
+    /// Returns the readable queues that may contain one of these messages.
+    pub fn queues_with(&self, session: SessionId, seqs: RangeInclusive<u64>) -> Vec<Name> {
+        let has_any = |it: &&Queue| match it.stored.chunks.at_or_after(*seqs.start()) {
+            Next::Entry(entry) => entry.seq <= *seqs.end(),
+            Next::Cold(absent) => absent.seq_min <= *seqs.end(),
+            Next::None => false,
+        };
+        let all = self.queues.all.values().filter(has_any);
+        all.filter_map(|it| self.readable_queue(session, it.id).cloned()).collect()
     }
 
     /// What is held is with a consumer, or leaves.

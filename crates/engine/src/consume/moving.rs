@@ -130,13 +130,14 @@ impl Engine {
     /// A message that leaves has nowhere to go, or is in another queue by now without a record that
     /// says so: it goes for good.
     pub fn end_leaving(&mut self, leaving: &Leaving, effects: &mut Effects) {
-        self.queues.edit(leaving.queue, |queue| queue.end_leaving(leaving, effects));
+        let is_moved = leaving.cause != Cause::Purged;
+        self.queues.edit(leaving.queue, |queue| queue.end_leaving(leaving, is_moved, effects));
     }
 
     /// Like [`Self::end_leaving`], for a message that reaches no other queue.
     pub fn discard_leaving(&mut self, leaving: &Leaving, effects: &mut Effects) {
         self.queues.edit(leaving.queue, Queue::note_discarded);
-        self.end_leaving(leaving, effects);
+        self.queues.edit(leaving.queue, |queue| queue.end_leaving(leaving, false, effects));
     }
 
     /// Takes a message that nobody holds, in order to move it. `None` if a part of the queue has to
@@ -281,9 +282,10 @@ impl Queue {
         }
     }
 
-    fn end_leaving(&mut self, leaving: &Leaving, effects: &mut Effects) {
+    fn end_leaving(&mut self, leaving: &Leaving, is_moved: bool, effects: &mut Effects) {
         if let Some(entry) = self.leaving_entry(leaving.seq) {
             self.unsettle(entry.size);
+            effects.note_departure(self.id, entry.seq, leaving.cause, is_moved);
             self.end(entry, leaving.cause, effects);
         }
     }

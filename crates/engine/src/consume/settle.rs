@@ -1,12 +1,13 @@
 //! Acks, nacks, rejects and lease timeouts, and the records that they produce.
 
 use crate::delivery::{Cause, Handle, Lease, Outcome, ReturnCause, Selector, Verdict, outcome};
-use crate::effect::Effects;
+use crate::effect::{Effects, FailedDelivery};
 use crate::engine::Engine;
 use crate::id::{SessionId, SubscriptionId};
 use crate::limits::{STEP_MESSAGES_MAX, TTL_MS_MAX, VISIBILITY_MS_MAX};
 use crate::name::QueueId;
 use crate::queue::Need;
+use crate::queue::failures::REASON_BYTES_MAX;
 use crate::queue::leases::Open;
 use crate::record::Record;
 use crate::refusal::Refusal;
@@ -15,6 +16,9 @@ use crate::state::volatile::VolatileState;
 
 /// Longest text of a consumer that is kept with a message, in bytes.
 const TEXT_BYTES_MAX: usize = 512;
+
+/// The most failed attempts of a message that are reported, so that a loop hides no other failure.
+const REPORTED_ATTEMPTS_MAX: u16 = 25;
 
 /// As much of a text as is kept.
 pub fn excerpt(text: &str) -> &str {
@@ -325,8 +329,15 @@ impl Engine {
         let done = self.queues.edit(open.queue, |queue| {
             queue.leased = queue.leased.saturating_sub(1);
             queue.leased_bytes = queue.leased_bytes.saturating_sub(open.taken.size.into());
-            if !open.is_unread {
-                queue.note_unhandled(open.taken.seq, outcome, text, now_ms);
+            if !open.is_unread && outcome != Outcome::Gone(Cause::Purged) {
+                let (seq, session) = (open.taken.seq, holder.map(|it| SessionId(it.session)));
+                queue.note_unhandled(seq, outcome, text, now_ms);
+                let is_failure = !matches!(outcome, Outcome::Ready(why) if !why.is_failure());
+                if is_failure && open.taken.attempts.failed < REPORTED_ATTEMPTS_MAX {
+                    let reason = text[..text.floor_char_boundary(REASON_BYTES_MAX)].to_owned();
+                    let failed = FailedDelivery { seq, queue: queue.id, outcome, session, reason };
+                    effects.failures.push(failed);
+                }
             }
             match outcome {
                 Outcome::Gone(cause) => {

@@ -125,6 +125,35 @@ impl Engine {
         Ok(found.into_iter().collect())
     }
 
+    /// Deletes a message, even if a consumer holds it. Returns whether it was in the queue, or
+    /// `None` if the pages in [`Effects::wanted`] have to be installed first.
+    pub fn cancel_message(&mut self, id: QueueId, seq: u64, effects: &mut Effects) -> Option<bool> {
+        match self.find_waiting(id, seq) {
+            Next::Entry(entry) => Some(
+                self.queues.edit(id, |it| it.take_out(entry, Cause::Purged, effects)).is_some(),
+            ),
+            Next::Cold(absent) => {
+                effects.wanted.push(absent.page);
+                None
+            }
+            Next::None => {
+                let held = self.volatile.leases.of_queue(id).find(|(held, ..)| *held == seq);
+                let closing = Outcome::Gone(Cause::Purged).into();
+                Some(held.is_some_and(|(_, by, lease)| self.close((by, lease), &closing, effects)))
+            }
+        }
+    }
+
+    /// Ends the delay of a retry, which keeps its attempts and its turn. Returns false if the
+    /// message is not waiting for a retry.
+    pub fn end_retry_delay(&mut self, queue: QueueId, seq: u64, effects: &mut Effects) -> bool {
+        let Next::Entry(entry) = self.find_waiting(queue, seq) else { return false };
+        // A delay of 0 would not be written to the WAL.
+        let (waiting, snooze) = ((queue, entry, Lease::NONE), (Verdict::Snooze(1), ""));
+        let due_ms = self.queues.get(queue).map_or(0, |it| it.past_of(seq).not_before_ms);
+        due_ms > self.volatile.now_ms && self.reschedule(waiting, snooze, effects).is_ok()
+    }
+
     fn may_settle_in(&self, session: SessionId, queue: QueueId) -> Result<(), Refusal> {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
@@ -183,8 +212,8 @@ impl Engine {
         (is_old && is_delayed).then(|| end_ms == claim_end_ms(end_ms, lease))
     }
 
-    /// Extends or ends the delay of a deferred claim. No attempt fails.
-    fn reschedule_claim(
+    /// Extends or ends the delay of a deferred claim or a retry. No attempt fails.
+    fn reschedule(
         &mut self,
         (queue, entry, lease): (QueueId, Entry, Lease),
         (verdict, text): (Verdict, &str),
@@ -218,7 +247,7 @@ impl Engine {
             // The job is done, whoever did it.
             (Outcome::Gone(Cause::Acked), _) => Cause::Acked,
             (Outcome::Gone(cause), None | Some(true)) => cause,
-            (_, Some(true)) => return self.reschedule_claim(waiting, (verdict, text), effects),
+            (_, Some(true)) => return self.reschedule(waiting, (verdict, text), effects),
             (Outcome::Ready(_), _) => return Ok(()),
             _ => return Err(Refusal::NotOpen),
         };

@@ -4,7 +4,7 @@ use super::Queue;
 use crate::delivery::{Outcome, ReturnCause};
 
 /// The most bytes of a consumer's reason that are kept.
-const REASON_BYTES_MAX: usize = 200;
+pub(crate) const REASON_BYTES_MAX: usize = 200;
 /// The longest pause between two returns of a message that is in a loop.
 const LOOP_PAUSE_MS_MAX: u64 = 120_000;
 

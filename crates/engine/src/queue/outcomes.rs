@@ -181,6 +181,7 @@ impl Queue {
         }
         if cause == Cause::Acked {
             self.totals.acked += 1;
+            effects.note_departure(self.id, entry.seq, cause, false);
             self.end(entry, cause, effects);
             return;
         }
@@ -195,6 +196,7 @@ impl Queue {
                 self.note_discarded();
             }
             self.note_dropped(cause, 1, effects);
+            effects.note_departure(self.id, entry.seq, cause, false);
             self.end(entry, cause, effects);
         }
     }

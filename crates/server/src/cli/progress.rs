@@ -19,9 +19,15 @@ impl Progress {
         Self::with("{percent:>3} %  {wide_bar}  {eta} left")
     }
 
-    fn with(line: &str) -> Self {
+    /// Creates a bar from an indicatif template.
+    pub(crate) fn with(line: &str) -> Self {
         let style = ProgressStyle::with_template(line).unwrap_or(ProgressStyle::default_bar());
         Self(ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear))
+    }
+
+    /// Hides the bar while `print` runs.
+    pub(crate) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
+        self.0.suspend(print)
     }
 
     /// Updates the completed and total bytes.

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Binding, Consumer, Exchange, Message, Namespace, Ordered, Overview, Policy, Push, PushResponse,
-    Queue, Role, Schedule, Session, Token, User, Worker, is_default,
+    Binding, Consumer, Exchange, Found, Message, MessageStatus, Namespace, Ordered, Overview,
+    Policy, Push, PushResponse, Queue, Role, Schedule, Session, Token, User, Worker, is_default,
 };
 
 /// The answer to a successful request. More variants may be added in later releases.
@@ -19,7 +19,7 @@ pub enum Answer {
         /// The name of the queue.
         name: String,
     },
-    /// The result of a purge, rewind or fork.
+    /// The result of a purge, rewind, fork, cancel or retry.
     Count {
         /// The number of messages that were affected.
         messages: u64,
@@ -89,6 +89,10 @@ pub enum Answer {
     Role(Box<Role>),
     /// A page of roles.
     Roles(Page<Role>),
+    /// A page of a search.
+    Found(Found),
+    /// The status of a message.
+    MessageStatus(Box<MessageStatus>),
     /// An answer from a newer broker.
     #[serde(other)]
     Unknown,

@@ -1,4 +1,4 @@
-//! A message in a queue, as a list returns it.
+//! A message in a queue, as lists and searches return it.
 
 use serde::{Deserialize, Serialize};
 
@@ -44,4 +44,113 @@ pub struct Message {
     pub bytes: u64,
     /// The properties, and the first 1,024 bytes of the payload or the part that `offset` selects.
     pub message: Envelope,
+}
+
+/// The end of the name of a queue that stores the results of another queue's jobs.
+pub const RESULTS_SUFFIX: &str = "/results";
+/// The size limit of a job's result.
+pub const RESULT_BYTES_MAX: usize = 1 << 20;
+
+/// A request for one page of a search.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Find {
+    /// The text to search for. Letter case matters.
+    pub text: String,
+    /// The part of each message to search.
+    #[serde(default)]
+    pub by: FindBy,
+    /// Searches only the queue with this name.
+    pub queue: Option<String>,
+    /// Selects only the messages in this state.
+    pub state: Option<String>,
+    /// The `next` value of the previous page.
+    pub after: Option<String>,
+}
+
+/// The part of a message that a search examines.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum FindBy {
+    /// A part of any text below, of the routing key, or of the reason for the last failure.
+    #[default]
+    Any,
+    /// The current ID, or the first one.
+    Id,
+    /// The correlation ID.
+    CorrelationId,
+    /// The deduplication key.
+    DedupKey,
+    /// The ordering key.
+    OrderingKey,
+    /// The value of any header, or `NAME=VALUE`.
+    Header,
+    /// A part of the payload.
+    Body,
+    /// The stored result of the job with this ID, with its complete payload.
+    Result,
+}
+
+/// One page of a search.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct Found {
+    /// The matching messages. An empty page is not necessarily the last one.
+    pub items: Vec<FoundMessage>,
+    /// The number of messages that were examined for this page.
+    pub scanned: u64,
+    /// The value of `after` for the next page. It is null on the last page.
+    pub next: Option<String>,
+}
+
+/// A message, and the queue that contains it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub struct FoundMessage {
+    /// The name of the queue.
+    pub queue: String,
+    /// The ID that was confirmed to the publisher.
+    pub first_id: String,
+    /// The message. Its state can also be `dead` or `retained`.
+    #[serde(flatten)]
+    pub listed: Message,
+}
+
+/// Where a message is, and what has happened to it.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MessageStatus {
+    /// The state of the first copy, or else `acked`, `canceled`, `discarded` or `unknown`.
+    pub state: String,
+    /// The copies that are in queues, the unfinished ones first.
+    pub copies: Vec<FoundMessage>,
+    /// The events that the broker remembers, oldest first.
+    pub events: Vec<MessageEvent>,
+    /// The time back to which the broker remembers events, in Unix milliseconds.
+    pub since: u64,
+    /// The job's stored result, if it was requested and exists.
+    pub result: Option<FoundMessage>,
+}
+
+impl MessageStatus {
+    /// Returns true if a consumer may still handle the message.
+    pub fn is_pending(&self) -> bool {
+        !matches!(&*self.state, "dead" | "acked" | "canceled" | "discarded" | "unknown")
+    }
+}
+
+/// One event in the life of a message.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MessageEvent {
+    /// The time in Unix milliseconds. For an ack, it can be up to one second too late.
+    pub time: u64,
+    /// The queue that contained the message.
+    pub queue: String,
+    /// `failed`, `dead_lettered`, `moved`, `acked`, `canceled` or `discarded`.
+    pub event: String,
+    /// The cause, such as `nacked` or `expired`. It can be empty.
+    pub cause: String,
+    /// The consumer of a failed attempt, if it is known.
+    pub consumer: String,
+    /// The start of the reason that this consumer gave.
+    pub reason: String,
 }

@@ -21,7 +21,10 @@ mod user;
 
 pub use crate::ordered::Ordered;
 pub use answer::{Answer, Counts, Finding, Moved, NotMoved, Page, Redriven, RedrivenTo};
-pub use message::Message;
+pub use message::{
+    Find, FindBy, Found, FoundMessage, Message, MessageEvent, MessageStatus, RESULT_BYTES_MAX,
+    RESULTS_SUFFIX,
+};
 pub use object::{
     Applied, Binding, Channel, Consumer, Exchange, Namespace, Policy, Queue, Rates, Rule, Schedule,
     Session, Worker,

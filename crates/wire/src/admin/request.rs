@@ -5,7 +5,7 @@ use std::fmt;
 use serde::de::value::MapDeserializer;
 use serde::{Deserialize, Serialize};
 
-use super::{NewPush, NewToken, NewUser, Role, Rule, Settings, is_default};
+use super::{Find, NewPush, NewToken, NewUser, Role, Rule, Settings, is_default};
 use crate::envelope::Envelope;
 
 /// An administrative request. More variants may be added in later releases.
@@ -296,6 +296,32 @@ pub enum Request {
         /// Checks the request, and changes nothing.
         #[serde(default)]
         dry_run: bool,
+    },
+    /// Searches the messages of all queues that the user may consume from.
+    Find(Find),
+    /// Returns the state and the recent events of a message, wherever it is.
+    MessageStatus {
+        /// The ID that was confirmed to the publisher, or the current one.
+        id: String,
+        /// Considers only the queue with this name.
+        queue: Option<String>,
+        /// Also returns the stored result of a finished job.
+        #[serde(default, skip_serializing_if = "is_default")]
+        result: bool,
+    },
+    /// Deletes a message wherever it is, even if a consumer holds it.
+    Cancel {
+        /// The ID that was confirmed to the publisher, or the current one.
+        id: String,
+        /// Considers only the queue with this name.
+        queue: Option<String>,
+    },
+    /// Makes a delayed message ready, or redrives a dead letter.
+    Retry {
+        /// The ID that was confirmed to the publisher, or the current one.
+        id: String,
+        /// Considers only the queue with this name.
+        queue: Option<String>,
     },
 }
 

@@ -110,6 +110,8 @@ async fn execute_again(session: &mut Session, request: &Request) -> Result<Answe
         | R::Stats
         | R::Overview { .. }
         | R::Explain { .. }
+        | R::Find(_)
+        | R::MessageStatus { .. }
         | R::Partial { .. }
         | R::ShowPush { .. }
         | R::ListPushes { .. } => session.execute(request).await,

@@ -1,6 +1,7 @@
 //! Returns one page of a list.
 
 use super::{at_leader, objects};
+use crate::admin::browse::PREVIEW_BYTES_MAX;
 use crate::admin::convert::fields::{self, Record};
 use crate::admin::convert::{input, object};
 use crate::admin::list::{self, Item, ListRequest};
@@ -13,8 +14,6 @@ use std::ops::Range;
 
 /// The default number of items on a page.
 const COUNT_DEFAULT: usize = 100;
-/// The most bytes of a payload that a list shows.
-const PREVIEW_BYTES_MAX: usize = 1024;
 /// The most bytes of a payload that a list with `offset` shows.
 const PART_BYTES_MAX: usize = 1 << 20;
 

@@ -157,6 +157,15 @@ async fn run_other(session: &mut Session, request: &Request) -> Result<Answer, R
         Request::Explain { target, message, key } => {
             monitoring::explain(session, target, message.as_deref(), key).await
         }
+        Request::Find(find) => session.find(find).await.map(Answer::Found),
+        Request::MessageStatus { id, queue, result } => {
+            let status = session.message_status(id, queue.as_deref(), *result).await?;
+            Ok(Answer::MessageStatus(Box::new(status)))
+        }
+        Request::Cancel { id, queue } | Request::Retry { id, queue } => {
+            let is_cancel = matches!(request, Request::Cancel { .. });
+            session.control_message(id, queue.as_deref(), is_cancel).await.map(count)
+        }
         Request::Purge { queue } => messages::purge(session, queue).await.map(count),
         Request::Remove { queue, ids: named } => {
             let answer = messages::remove(session, queue, &ids(named)?).await?;

@@ -10,7 +10,7 @@ use crate::error::Refused;
 use crate::message::destination::Destination;
 use crate::session::Session;
 use courant_engine::{MessageId, Refusal};
-use courant_wire::admin::{self as model, Answer, Request};
+use courant_wire::admin::{self as model, Answer, FoundMessage, Request};
 
 /// The default number of queues in an overview.
 const QUEUES_SHOWN: usize = 20;
@@ -53,15 +53,30 @@ pub(super) async fn explain(
         Box::pin(session.explain_broker()).await?
     } else if let Resource::Queue(name) = input::resource(target, None)? {
         let found = explain_queue(session, name, message.map(input::id).transpose()?).await;
-        found.map_err(|refused| match (refused.refusal, message) {
-            (Refusal::NoSuchMessage, Some(id)) => Refused::about(refused.refusal, id),
-            _ => refused,
-        })?
+        match (found, message) {
+            (Err(it), Some(id)) if it.refusal == Refusal::NoSuchMessage => {
+                follow(session, id).await?
+            }
+            (found, _) => found?,
+        }
     } else {
         explain_publishing(session, input::destination(target, key.as_bytes())?).await?
     };
     let finding = |Finding { sentence, command }| model::Finding { sentence, command };
     Ok(Answer::Findings { findings: found.into_iter().map(finding).collect() })
+}
+
+/// Explains a message that has moved on, or fails with its outcome.
+async fn follow(session: &mut Session, id: &str) -> Result<Vec<Finding>, Refused> {
+    let status = Box::pin(session.message_status(id, None, false)).await?;
+    let Some(FoundMessage { queue, listed, .. }) = status.copies.first() else {
+        let (state, advice) = (status.state, "`courant status` shows its events");
+        let sentence = format!("message {id} is in no queue, and its state is {state}; {advice}");
+        return Err(Refused { refusal: Refusal::NoSuchMessage, sentence });
+    };
+    let sentence = format!("The message is now in queue {queue}, with the ID {}.", listed.id);
+    let rest = explain_queue(session, queue, Some(input::id(&listed.id)?)).await?;
+    Ok([vec![Finding::new(sentence, "")], rest].concat())
 }
 
 pub(super) async fn explain_queue(

@@ -12,6 +12,8 @@ const FILES: &[Serve] = &[
     crate::admin::explain::serve,
     crate::admin::explain_components::serve,
     crate::admin::explain_publishing::serve,
+    crate::admin::find::serve,
+    crate::admin::follow::serve,
     crate::admin::handlers::at_leader::serve,
     crate::admin::lookups::serve,
     crate::admin::merged::calls::serve,

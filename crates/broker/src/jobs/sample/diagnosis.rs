@@ -3,6 +3,7 @@
 
 use super::Row;
 use courant_engine::{Repeated, SampledQueue};
+use courant_wire::admin::RESULTS_SUFFIX;
 
 /// Recent outcomes are those of the last one to two such periods.
 const PERIOD_MS: u64 = 30_000;
@@ -118,7 +119,10 @@ impl Row {
 
     /// Returns the troubles of the queue, each cause before its effects.
     pub(crate) fn troubles(&self) -> impl Iterator<Item = Trouble> + use<> {
-        let Self { queue, trend, is_dead, .. } = self;
+        let Self { queue, trend, .. } = self;
+        // Nobody is expected to consume dead letters or stored results.
+        let is_archive = self.is_dead
+            || queue.name.as_str().ends_with(RESULTS_SUFFIX) && queue.totals.delivered == 0;
         let (counts, Outcomes { acked, discarded, .. }) = (&queue.counts, self.recent());
         let has_consumers = counts.subscriptions > 0 || queue.is_polled;
         let is_waiting =
@@ -129,12 +133,12 @@ impl Row {
         let is_looping = failure == Some(Trouble::Looping);
         let is_blocked = is_neglected && counts.subscriptions > 0 && counts.leased == 0;
         let is_growing = has_consumers && self.backlog() >= MANY && trend.growing_rounds >= 3;
-        let is_discarding = discarded >= 5 && discarded * 10 >= acked && !is_dead;
+        let is_discarding = discarded >= 5 && discarded * 10 >= acked && !is_archive;
         let all = [
             (is_waiting && queue.is_paused).then_some(Trouble::Paused),
             (self.is_unreachable && counts.bytes > 0).then_some(Trouble::Unreachable),
             is_looping.then_some(Trouble::Looping),
-            (is_neglected && !has_consumers && !is_dead).then_some(Trouble::NoConsumers),
+            (is_neglected && !has_consumers && !is_archive).then_some(Trouble::NoConsumers),
             failure.filter(|_| !is_looping),
             is_blocked.then_some(Trouble::Blocked),
             (is_growing && !queue.is_paused).then_some(Trouble::Growing),

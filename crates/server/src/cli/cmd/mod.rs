@@ -26,6 +26,7 @@ mod declare;
 mod delete;
 mod dump;
 mod explain;
+mod find;
 mod get;
 mod header;
 mod health;
@@ -104,6 +105,16 @@ enum Command {
     Sub(subscribe::Subscribe),
     Get(get::Get),
     Peek(peek::Peek),
+    Find(find::Find),
+    /// Show where a message is and what has happened to it
+    #[command(after_help = "Example:\n  courant status 4000002\n")]
+    Status(find::ById),
+    /// Deliver a delayed message now, or redrive a dead letter
+    #[command(after_help = "Example:\n  courant retry 4000002 4000007\n")]
+    Retry(find::ById),
+    /// Delete a message wherever it is, and stop an SDK's handler that is running it
+    #[command(after_help = "Example:\n  courant cancel 4000002 4000007\n")]
+    Cancel(find::ById),
     Dump(dump::Dump),
     Declare(declare::Declare),
     Delete(delete::Delete),
@@ -200,6 +211,10 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Fork(fork) => run_client(fork.run()),
         Command::Schedule(schedule) => run_client(schedule.run()),
         Command::Push(push) => run_client(push.run()),
+        Command::Find(find) => run_client(find.run()),
+        Command::Status(ids) => run_client(ids.status()),
+        Command::Retry(ids) => run_client(ids.change(false)),
+        Command::Cancel(ids) => run_client(ids.change(true)),
         Command::Move(moves) => run_client(moves.run()),
         Command::DeadLetters(letters) => run_client(letters.run()),
         Command::List(list) => run_client(list.run()),

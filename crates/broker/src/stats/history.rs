@@ -1,0 +1,121 @@
+//! The recent events of a shard's messages, in bounded memory. A restart forgets them.
+//!
+//! Failures and new IDs are kept apart from departures, so that a high rate of acks does not
+//! displace them. `docs/decisions/following-messages.md` has the design.
+
+use courant_engine::effect::{Departures, FailedDelivery};
+use courant_engine::{Cause, QueueId, delivery::Outcome};
+use courant_wire::admin::MessageEvent;
+use std::collections::BTreeMap;
+
+/// The most bytes of a consumer's name that are kept.
+const CONSUMER_BYTES_MAX: usize = 80;
+
+/// A map of two generations. When the newer one has `MAX` entries, the older one is dropped.
+struct Recent<K, V, const MAX: usize> {
+    maps: [BTreeMap<(u64, Option<K>), V>; 2],
+    /// When each generation began, or 0 for the first one.
+    starts_ms: [u64; 2],
+}
+
+impl<K, V, const MAX: usize> Default for Recent<K, V, MAX> {
+    fn default() -> Self {
+        Self { maps: Default::default(), starts_ms: [0; 2] }
+    }
+}
+
+impl<K: Ord, V: Default, const MAX: usize> Recent<K, V, MAX> {
+    fn entry(&mut self, number: u64, key: K, now_ms: u64) -> &mut V {
+        if self.maps[1].len() >= MAX {
+            self.maps[0] = std::mem::take(&mut self.maps[1]);
+            self.starts_ms = [self.starts_ms[1], now_ms];
+        }
+        self.maps[1].entry((number, Some(key))).or_default()
+    }
+
+    fn of(&self, number: u64) -> impl Iterator<Item = (&K, &V)> {
+        let range = move || (number, None)..(number.saturating_add(1), None);
+        let all = self.maps.iter().flat_map(move |map| map.range(range()));
+        all.filter_map(|((_, key), value)| Some((key.as_ref()?, value)))
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct History {
+    /// Maps a block, a period, a queue, a cause and `is_moved` to the members and the latest time.
+    departures: Recent<(u64, QueueId, Cause, bool), (u64, u64), 60_000>,
+    /// The failures of each message, by their running number.
+    failures: Recent<(u64, QueueId), MessageEvent, 8_000>,
+    failure_count: u64,
+    /// The later sequence numbers of each moved message, by its first one.
+    new_seqs: Recent<u64, (), 30_000>,
+    pub(crate) started_ms: u64,
+}
+
+impl History {
+    pub(crate) fn note_departures(&mut self, it: &Departures, now_ms: u64) {
+        let period = if it.cause == Cause::Acked { now_ms - now_ms % 1000 } else { now_ms };
+        let key = (period, it.queue, it.cause, it.is_moved);
+        let (members, time_ms) = self.departures.entry(it.block, key, now_ms);
+        (*members, *time_ms) = (*members | it.members, now_ms);
+    }
+
+    pub(crate) fn note_failure(&mut self, it: FailedDelivery, consumer: &str, now_ms: u64) {
+        self.failure_count += 1;
+        let cause = if let Outcome::Ready(why) = it.outcome { why.as_str() } else { "rejected" };
+        let consumer = consumer[..consumer.floor_char_boundary(CONSUMER_BYTES_MAX)].to_owned();
+        *self.failures.entry(it.seq, (self.failure_count, it.queue), now_ms) =
+            MessageEvent { consumer, reason: it.reason, ..event(now_ms, "failed", cause) };
+    }
+
+    pub(crate) fn note_new_seq(&mut self, first: u64, new: u64, now_ms: u64) {
+        self.new_seqs.entry(first, new, now_ms);
+    }
+
+    pub(crate) fn new_seqs(&self, first: u64) -> impl Iterator<Item = u64> {
+        self.new_seqs.of(first).map(|(seq, ())| *seq)
+    }
+
+    /// Returns the events of one sequence number. They lack the names of their queues.
+    pub(crate) fn events(&self, seq: u64) -> impl Iterator<Item = (QueueId, MessageEvent)> {
+        let own = self.departures.of(seq / 64).filter(move |(_, it)| it.0 >> (seq % 64) & 1 == 1);
+        let departures = own.map(|(&(_, queue, cause, is_moved), &(_, time_ms))| {
+            let (name, cause) = match (cause, is_moved) {
+                (Cause::Acked, _) => ("acked", ""),
+                (Cause::Purged, _) => ("canceled", ""),
+                (Cause::Moved, true) => ("moved", ""),
+                (_, true) => ("dead_lettered", cause.as_str()),
+                (_, false) => ("discarded", cause.as_str()),
+            };
+            (queue, event(time_ms, name, cause))
+        });
+        self.failures.of(seq).map(|((_, queue), it)| (*queue, it.clone())).chain(departures)
+    }
+
+    /// Returns the time back to which the end of every message is known.
+    pub(crate) fn since_ms(&self) -> u64 {
+        self.started_ms.max(self.departures.starts_ms[0]).max(self.new_seqs.starts_ms[0])
+    }
+}
+
+fn event(time: u64, event: &str, cause: &str) -> MessageEvent {
+    MessageEvent { time, event: event.into(), cause: cause.into(), ..MessageEvent::default() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn old_departures_are_forgotten_and_the_horizon_follows() {
+        let mut history = History::default();
+        for block in 0..130_000 {
+            let (queue, cause) = (QueueId(1), Cause::Acked);
+            let it = Departures { block, members: 0b10, queue, cause, is_moved: false };
+            history.note_departures(&it, block);
+        }
+        assert_eq!(history.since_ms(), 60_000);
+        let count = |seq| history.events(seq).count();
+        assert_eq!([59_999 * 64 + 1, 60_000 * 64, 60_000 * 64 + 1].map(count), [0, 0, 1]);
+    }
+}

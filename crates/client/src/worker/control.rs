@@ -1,0 +1,111 @@
+//! The status, the cancellation and the stored result of a job.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use courant_wire::MessageId;
+use courant_wire::admin::{Answer, MessageStatus, RESULT_BYTES_MAX, RESULTS_SUFFIX, Request};
+use courant_wire::binary::{Property, Retry};
+use serde::de::DeserializeOwned;
+
+use super::handler::{Job, JobError, Reject};
+use crate::payload::{CodecError, decode};
+use crate::{Client, Destination, NewMessage, QueueSettings, RequestError, Transaction};
+
+/// The reason that [`Client::result`] has no result to return.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ResultError {
+    /// The job has ended without a stored result, or is unknown.
+    #[error("the job has no result; its state is {}", .0.state)]
+    NoResult(Box<MessageStatus>),
+    /// A request has failed, or the job did not end in time.
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// The result does not have the requested type.
+    #[error(transparent)]
+    Codec(#[from] CodecError),
+}
+
+impl Client {
+    /// Returns the state and the recent events of the message that was confirmed with this ID.
+    pub async fn job_status(&self, id: MessageId) -> Result<MessageStatus, RequestError> {
+        status(self, id, None, false).await
+    }
+
+    /// Deletes a job, and returns false if it was in no queue. A worker that is running the job
+    /// cancels its handler within 5 seconds.
+    pub async fn cancel(&self, id: MessageId) -> Result<bool, RequestError> {
+        let answer = self.admin(Request::Cancel { id: id.to_string(), queue: None }).await?;
+        Ok(matches!(answer, Answer::Count { messages: 1.. }))
+    }
+
+    /// Waits for the value that a handler passes to [`Job::complete`], and decodes it like
+    /// [`Message::data`](crate::Message::data). The wait survives a lost connection.
+    pub async fn result<T: DeserializeOwned>(
+        &self,
+        id: MessageId,
+        timeout: Duration,
+    ) -> Result<T, ResultError> {
+        let poll = async {
+            let mut pause = Duration::from_millis(20);
+            loop {
+                match status(self, id, None, true).await {
+                    Ok(it) if it.is_pending() => {}
+                    Err(RequestError::Refused(it)) if it.retry == Retry::Later => {}
+                    Err(RequestError::Unknown | RequestError::TimedOut) => {}
+                    ended => return ended,
+                }
+                tokio::time::sleep(pause).await;
+                pause = Duration::from_secs(1).min(pause * 2);
+            }
+        };
+        let mut status =
+            tokio::time::timeout(timeout, poll).await.or(Err(RequestError::TimedOut))??;
+        let result = status.result.take().ok_or_else(|| ResultError::NoResult(Box::new(status)))?;
+        Ok(decode(result.listed.message.content_type.as_deref(), &result.listed.message.payload)?)
+    }
+}
+
+impl Job {
+    /// Acks the job and stores a result of at most 1 MiB for [`Client::result`], in one transaction.
+    /// The worker then ignores what the handler returns.
+    ///
+    /// The result goes to the queue `QUEUE/results`, which is created with a TTL of 24 hours.
+    pub async fn complete(&self, result: impl Into<NewMessage>) -> Result<(), JobError> {
+        let (client, result) = (&self.origin.client, result.into());
+        let (id, queue) = self.id().zip(self.queue()).ok_or("a result requires a named queue")?;
+        if result.body().len() > RESULT_BYTES_MAX {
+            return Err(Reject::new("the result exceeds the limit of 1 MiB").into());
+        }
+        let copy = status(client, id, Some(queue), false).await?.copies.pop();
+        let first_id = copy.ok_or("the job is no longer in its queue")?.first_id;
+        let (name, mut both) = (format!("{queue}{RESULTS_SUFFIX}"), Transaction::new());
+        let result = result.with(Property::CorrelationId(first_id.as_bytes()));
+        both.publish(&Destination::queue(&name)?, result)?;
+        both.ack(self);
+        if !self.origin.has_results.load(Ordering::Relaxed) {
+            // An existing queue can have other settings. If it is missing, the commit reports that.
+            let settings = QueueSettings::new().message_ttl(Duration::from_hours(24));
+            let _ = client.declare_queue(&name, settings.set("dead_letter", "none")).await;
+        }
+        self.set_complete(true);
+        let done = client.commit(both).await;
+        self.origin.has_results.store(done.is_ok(), Ordering::Relaxed);
+        self.set_complete(done.is_ok());
+        Ok(done.map(drop)?)
+    }
+}
+
+async fn status(
+    client: &Client,
+    id: MessageId,
+    queue: Option<&str>,
+    result: bool,
+) -> Result<MessageStatus, RequestError> {
+    let (id, queue) = (id.to_string(), queue.map(str::to_owned));
+    match client.admin(Request::MessageStatus { id, queue, result }).await? {
+        Answer::MessageStatus(status) => Ok(*status),
+        _ => Err(RequestError::UnexpectedAnswer),
+    }
+}

@@ -1,0 +1,167 @@
+//! `courant find`, `status`, `cancel` and `retry`, which work without the name of a queue.
+
+use clap::Args;
+use courant_client::RequestError;
+use courant_wire::admin::{self as model, Answer, FindBy, FoundMessage, Request};
+
+use crate::cli::cmd::move_messages::parse_id;
+use crate::cli::cmd::print_done;
+use crate::cli::destination::Destination;
+use crate::cli::endpoint::CommonFlags;
+use crate::cli::folder_report::{plural, print, print_verbatim, warn};
+use crate::cli::item::{Kind, shown};
+use crate::cli::progress::Progress;
+use crate::cli::session::Session;
+use crate::cli::table::{Align, Table, pairs, terminal_width};
+
+const HELP: &str = "\
+Scans all queues that you may consume from, and fails if nothing matches.
+
+Examples:
+  courant find 1234
+  courant find tenant=acme --by header --queue orders
+";
+
+#[derive(Debug, Args)]
+struct Scope {
+    /// Consider only this queue
+    #[arg(long, value_parser = |text: &str| Destination::parse_queue(text).map(|it| it.name))]
+    queue: Option<String>,
+
+    #[command(flatten)]
+    common: CommonFlags,
+}
+
+/// Search for messages by ID, key, header or body text
+#[derive(Debug, Args)]
+#[command(after_help = HELP)]
+pub(crate) struct Find {
+    /// Text to search for. Letter case matters
+    text: String,
+
+    /// One of any, id, correlation-id, dedup-key, ordering-key, header and body
+    #[arg(long, value_name = "PART", default_value = "any")]
+    #[arg(value_parser = |it: &str| serde_json::from_value::<FindBy>(it.replace('-', "_").into()))]
+    by: FindBy,
+
+    /// Stop after N matches
+    #[arg(short = 'n', long, value_name = "N", default_value_t = 100)]
+    count: usize,
+
+    #[command(flatten)]
+    scope: Scope,
+}
+
+impl Find {
+    pub(crate) async fn run(self) -> anyhow::Result<()> {
+        let Self { text, by, count, scope: Scope { queue, common } } = self;
+        let session = Session::open(&common.endpoint, "courant find").await?;
+        let mut find = model::Find { text, by, queue, state: None, after: None };
+        let mut table = message_table();
+        let (progress, mut scanned, mut found) = (Progress::with("{human_pos} scanned"), 0, 0);
+        loop {
+            let Answer::Found(mut page) = session.admin(Request::Find(find.clone())).await? else {
+                return Err(RequestError::UnexpectedAnswer.into());
+            };
+            page.items.truncate(count - found);
+            let mut text = String::new();
+            if common.json {
+                text.extend(page.items.iter().map(|it| format!("{}\n", serde_json::json!(it))));
+            } else if !page.items.is_empty() {
+                table.write(&mut text, &Vec::from_iter(page.items.iter().map(message_row)));
+            }
+            progress.suspend(|| print_verbatim(&text))?;
+            (scanned, found) = (scanned + page.scanned, found + page.items.len());
+            progress.show(scanned, 0);
+            find.after = page.next;
+            if found == count {
+                warn("stopped at the limit of --count; there may be more matches");
+            }
+            if find.after.is_none() || found == count {
+                let scanned = plural(scanned, "queued message", "queued messages");
+                anyhow::ensure!(
+                    found > 0,
+                    "no match in {scanned}. For an ID, try `courant status`"
+                );
+                return Ok(());
+            }
+        }
+    }
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ById {
+    /// IDs that the publishers got, or current IDs
+    #[arg(value_name = "MSG_ID", required = true, value_parser = parse_id)]
+    ids: Vec<String>,
+
+    #[command(flatten)]
+    scope: Scope,
+}
+
+impl ById {
+    /// Prints the state, the copies and the events of each message.
+    pub(crate) async fn status(self) -> anyhow::Result<()> {
+        let Scope { queue, common } = self.scope;
+        let session = Session::open(&common.endpoint, "courant status").await?;
+        let time = |ms: u64| shown(Kind::Time, &ms.to_string());
+        for id in self.ids {
+            let (name, queue) = (format!("Message {id}"), queue.clone());
+            let request = Request::MessageStatus { id, queue, result: false };
+            let Answer::MessageStatus(it) = session.admin(request).await? else {
+                return Err(RequestError::UnexpectedAnswer.into());
+            };
+            if common.json {
+                print_verbatim(&format!("{}\n", serde_json::json!(it)))?;
+                continue;
+            }
+            let mut parts = vec![pairs([(&*name, it.state), ("History since", time(it.since))])];
+            if !it.copies.is_empty() {
+                parts.push(message_table().text(it.copies.iter().map(message_row)));
+            }
+            if !it.events.is_empty() {
+                let titles = ["TIME", "QUEUE", "EVENT", "CAUSE", "CONSUMER", "REASON"];
+                let events = it.events.into_iter();
+                let rows = events.map(|it| {
+                    [time(it.time), it.queue, it.event, it.cause, it.consumer, it.reason]
+                });
+                parts.push(Table::new(titles.map(|it| (it, Align::Left))).text(rows));
+            }
+            print(&parts.join("\n"))?;
+        }
+        Ok(())
+    }
+
+    /// Cancels or else retries the messages, and fails if one of them did not change.
+    pub(crate) async fn change(self, is_cancel: bool) -> anyhow::Result<()> {
+        let Scope { queue, common } = self.scope;
+        let session = Session::open(&common.endpoint, "courant").await?;
+        let (word, mut unchanged) = (if is_cancel { "canceled" } else { "retried" }, Vec::new());
+        for name in &self.ids {
+            let (id, queue) = (name.clone(), queue.clone());
+            let request = if is_cancel {
+                Request::Cancel { id, queue }
+            } else {
+                Request::Retry { id, queue }
+            };
+            match session.count(request).await? {
+                0 => unchanged.push(name.as_str()),
+                _ => print_done(common.json, &[(word, name)])?,
+            }
+        }
+        let (ids, state) =
+            (unchanged.join(" "), if is_cancel { "queued" } else { "delayed or dead" });
+        anyhow::ensure!(ids.is_empty(), "not {state}, so not {word}: {ids}. See `courant status`");
+        Ok(())
+    }
+}
+
+fn message_table() -> Table {
+    let titles = ["ID", "QUEUE", "STATE", "ID IN QUEUE", "LAST FAILURE", "BODY"];
+    Table::new(titles.map(|it| (it, Align::Left))).fitted(terminal_width())
+}
+
+fn message_row(FoundMessage { queue, first_id, listed }: &FoundMessage) -> [String; 6] {
+    let body = String::from_utf8_lossy(&listed.message.payload).into_owned();
+    [first_id, queue, &listed.state, &listed.id, &listed.reason, &body].map(String::clone)
+}
