@@ -51,11 +51,12 @@ impl From<Receipt> for Confirm {
 }
 
 /// The options of a publisher. They are the defaults for messages that do not set their own.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, smart_default::SmartDefault)]
 pub struct PublisherOptions {
     /// The limits on unconfirmed messages.
     pub window: WindowSize,
     /// The durability level at which the broker confirms a message.
+    #[default(Level::Committed)]
     pub level: Level,
     /// Marks messages as transient, so they are not guaranteed to survive a broker restart.
     pub is_transient: bool,
@@ -63,21 +64,8 @@ pub struct PublisherOptions {
     pub is_mandatory: bool,
     /// Whether to resend unconfirmed messages after a disconnect, which can cause duplicates. If
     /// false, those messages fail with [`PublishError::Unknown`].
+    #[default(true)]
     pub is_sent_again: bool,
-}
-
-impl Default for PublisherOptions {
-    /// Returns options that use the default window, confirm once a message is on disk, and resend
-    /// after a disconnect.
-    fn default() -> Self {
-        Self {
-            window: WindowSize::default(),
-            level: Level::Committed,
-            is_transient: false,
-            is_mandatory: false,
-            is_sent_again: true,
-        }
-    }
 }
 
 impl PublisherOptions {

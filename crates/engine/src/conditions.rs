@@ -13,11 +13,14 @@ use serde::{Deserialize, Serialize};
 pub const NEVER: u64 = u64::MAX;
 
 /// What the record of a message says of its delivery. Times are milliseconds since 1970.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, smart_default::SmartDefault,
+)]
 pub struct Conditions {
     /// When it was admitted.
     pub admitted_ms: u64,
     /// From when on nobody gets it any more; [`NEVER`] if its publisher did not say.
+    #[default(NEVER)]
     pub deadline_ms: u64,
     /// Before that nobody gets it; 0 if its publisher did not say.
     pub not_before_ms: u64,
@@ -27,19 +30,6 @@ pub struct Conditions {
     pub priority: u8,
     /// The bytes in front of the body, or 0 if none of the message's queues counts bodies only.
     pub head_bytes: u32,
-}
-
-impl Default for Conditions {
-    fn default() -> Self {
-        Self {
-            admitted_ms: 0,
-            deadline_ms: NEVER,
-            not_before_ms: 0,
-            key: 0,
-            priority: 0,
-            head_bytes: 0,
-        }
-    }
 }
 
 impl Conditions {

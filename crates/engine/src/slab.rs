@@ -18,16 +18,10 @@ struct Slot<T> {
 }
 
 /// A vector of reusable slots.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub struct Slab<T> {
     slots: Vec<Slot<T>>,
     free: Vec<u32>,
-}
-
-impl<T> Default for Slab<T> {
-    fn default() -> Self {
-        Self { slots: Vec::new(), free: Vec::new() }
-    }
 }
 
 impl<T> Slab<T> {

@@ -26,18 +26,14 @@ pub struct Memory {
 }
 
 /// Bounds of a [`Memory`].
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, smart_default::SmartDefault)]
 pub struct MemoryOptions {
     /// All that it may ever hold.
+    #[default(BYTES_MAX)]
     pub bytes_max: usize,
     /// Appends are refused as full above this many bytes that wait for their commit.
+    #[default(IN_FLIGHT_BYTES_MAX)]
     pub in_flight_bytes_max: usize,
-}
-
-impl Default for MemoryOptions {
-    fn default() -> MemoryOptions {
-        MemoryOptions { bytes_max: BYTES_MAX, in_flight_bytes_max: IN_FLIGHT_BYTES_MAX }
-    }
 }
 
 const BYTES_MAX: usize = 1 << 30;

@@ -7,7 +7,7 @@ use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// The entries of a map, in the order in which they are written.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, smart_default::SmartDefault)]
 pub struct Ordered<T>(pub Vec<(String, T)>);
 
 impl<T> Ordered<T> {
@@ -30,12 +30,6 @@ impl<T> Ordered<T> {
     pub fn sort(&mut self) {
         let unique: std::collections::BTreeMap<_, _> = self.0.drain(..).collect();
         self.0.extend(unique);
-    }
-}
-
-impl<T> Default for Ordered<T> {
-    fn default() -> Self {
-        Self(Vec::new())
     }
 }
 

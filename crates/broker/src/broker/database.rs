@@ -12,22 +12,18 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 /// The options of a broker that stores its data in a database.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, smart_default::SmartDefault)]
 #[non_exhaustive]
 pub struct SqlOptions {
     /// Whether missing tables are created. The default is true.
+    #[default(true)]
     pub migrate: bool,
     /// Whether to wait until the broker that owns the database stops, instead of failing. The
     /// default is false.
     pub standby: bool,
     /// How long an unavailable database is retried before the broker stops. The default is 30 s.
+    #[default(OUTAGE_MAX)]
     pub outage_max: Duration,
-}
-
-impl Default for SqlOptions {
-    fn default() -> Self {
-        Self { migrate: true, standby: false, outage_max: OUTAGE_MAX }
-    }
 }
 
 impl Broker {

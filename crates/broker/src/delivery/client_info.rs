@@ -50,16 +50,18 @@ impl SubscriptionNames for LinkedNames {
 }
 
 /// A description of a session's client.
-#[derive(Clone, derive_more::Debug)]
+#[derive(Clone, derive_more::Debug, smart_default::SmartDefault)]
 pub struct Client {
     /// The client ID, or empty if the client did not send one.
     pub id: Box<str>,
     /// The name of the client's protocol.
+    #[default("embedded")]
     pub door: &'static str,
     /// The client's IP address, or `None` for an in-process session.
     pub source: Option<IpAddr>,
     /// Looks up the names that the client gave its subscriptions.
     #[debug(skip)]
+    #[default(Arc::new(NoNames))]
     pub names: Arc<dyn SubscriptionNames>,
 }
 
@@ -75,12 +77,6 @@ struct NoNames;
 impl SubscriptionNames for NoNames {
     fn name_of(&self, _: Tag) -> Option<Box<[u8]>> {
         None
-    }
-}
-
-impl Default for Client {
-    fn default() -> Self {
-        Self { id: Box::default(), door: "embedded", source: None, names: Arc::new(NoNames) }
     }
 }
 

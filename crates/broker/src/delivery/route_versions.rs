@@ -4,15 +4,11 @@
 use courant_engine::exchange::generations::{GENERATIONS, Generations, Slots};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+#[derive(smart_default::SmartDefault)]
 pub(crate) struct Counters {
+    #[default([const { AtomicU64::new(0) }; GENERATIONS])]
     each: [AtomicU64; GENERATIONS],
     changes: AtomicU64,
-}
-
-impl Default for Counters {
-    fn default() -> Self {
-        Self { each: [const { AtomicU64::new(0) }; GENERATIONS], changes: AtomicU64::new(0) }
-    }
 }
 
 impl Counters {

@@ -55,11 +55,13 @@ struct Letter {
 }
 
 /// The dead letters for one shard and namespace.
+#[derive(smart_default::SmartDefault)]
 struct Lane {
     /// The source queue and the group of each dead letter, by its number.
     pending: BTreeMap<u64, (QueueId, u64)>,
     /// The groups that wait for capacity.
     paused: HashSet<u64>,
+    #[default(Instant::now())]
     paused_at: Instant,
     /// Whether the last call left dead letters behind. The paused groups then wait until those
     /// have had their turn.
@@ -68,6 +70,7 @@ struct Lane {
     is_calling: bool,
     /// Whether a dead letter may be ready to be sent.
     has_news: bool,
+    #[default(Instant::now())]
     used_at: Instant,
     /// The time of the first of the calls that have failed in a row, and whether that was logged.
     down: Option<(Instant, bool)>,
@@ -169,7 +172,7 @@ impl Crossing {
         group: u64,
     ) {
         for shard in shards.iter() {
-            let lane = self.lanes.entry((shard, namespace.clone())).or_insert_with(Lane::new);
+            let lane = self.lanes.entry((shard, namespace.clone())).or_default();
             lane.pending.insert(number, (queue, group));
             lane.has_news = true;
         }
@@ -378,20 +381,6 @@ impl Letter {
 }
 
 impl Lane {
-    fn new() -> Self {
-        Self {
-            pending: BTreeMap::new(),
-            paused: HashSet::new(),
-            paused_at: Instant::now(),
-            is_cut: false,
-            link: None,
-            is_calling: false,
-            has_news: false,
-            used_at: Instant::now(),
-            down: None,
-        }
-    }
-
     /// Resumes the paused groups if that is due. Returns true if a call should be started.
     fn is_ready(&mut self) -> bool {
         if self.is_calling || self.down.is_some() && self.used_at.elapsed() < PAUSE {

@@ -12,42 +12,34 @@ use courant_engine::Quotas;
 use courant_engine::limits::{EXCHANGES_MAX, QUEUES_MAX};
 
 /// Limits that [`Broker::set_limits`](crate::Broker::set_limits) can change while the broker runs.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, smart_default::SmartDefault)]
 pub struct Limits {
     /// The maximum number of concurrent sessions in one namespace.
+    #[default(SESSIONS_MAX)]
     pub sessions_per_namespace_max: usize,
     /// The maximum number of concurrent sessions of one user, across all namespaces.
+    #[default(SESSIONS_MAX)]
     pub sessions_per_user_max: usize,
     /// The maximum number of queues in one namespace.
+    #[default(QUEUES_MAX)]
     pub queues_per_namespace_max: usize,
     /// The maximum number of exchanges in one namespace, including topics.
+    #[default(EXCHANGES_MAX)]
     pub exchanges_per_namespace_max: usize,
     /// The maximum number of bindings in one namespace.
+    #[default(BINDINGS_PER_NAMESPACE_MAX)]
     pub bindings_per_namespace_max: usize,
     /// The most memory that the broker holds for one connection, in bytes.
+    #[default(default_or_part(MEMORY_PER_CONNECTION_MAX_BYTES, 4))]
     pub memory_per_connection_max_bytes: u64,
     /// The most memory that the broker holds for one namespace, in bytes.
+    #[default(MEMORY_PER_NAMESPACE_MAX_BYTES)]
     pub memory_per_namespace_max_bytes: u64,
     /// The memory usage in bytes above which the memory alarm blocks publishers.
+    #[default(percent_bytes(SHARE_PERCENT))]
     pub memory_max_bytes: u64,
     /// The free bytes on the data directory's volume below which the disk alarm blocks publishers.
     pub disk_free_min_bytes: u64,
-}
-
-impl Default for Limits {
-    fn default() -> Self {
-        Self {
-            sessions_per_namespace_max: SESSIONS_MAX,
-            sessions_per_user_max: SESSIONS_MAX,
-            queues_per_namespace_max: QUEUES_MAX,
-            exchanges_per_namespace_max: EXCHANGES_MAX,
-            bindings_per_namespace_max: BINDINGS_PER_NAMESPACE_MAX,
-            memory_per_connection_max_bytes: default_or_part(MEMORY_PER_CONNECTION_MAX_BYTES, 4),
-            memory_per_namespace_max_bytes: MEMORY_PER_NAMESPACE_MAX_BYTES,
-            memory_max_bytes: percent_bytes(SHARE_PERCENT),
-            disk_free_min_bytes: 0,
-        }
-    }
 }
 
 impl Limits {

@@ -34,19 +34,15 @@ const PLAIN_ID_BYTES_MAX: usize = 234;
 const RECORDS_MAX: u64 = 1_000_000;
 
 /// The limits of persistent sessions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, smart_default::SmartDefault)]
 #[non_exhaustive]
 pub struct SessionLimits {
     /// The most seconds for which a session outlives its connection.
+    #[default(FOREVER)]
     pub expiry_max_s: u32,
     /// The `max_length` of a new session's queue.
+    #[default(LENGTH_MAX)]
     pub max_length: u64,
-}
-
-impl Default for SessionLimits {
-    fn default() -> Self {
-        Self { expiry_max_s: FOREVER, max_length: LENGTH_MAX }
-    }
 }
 
 /// The options of a subscription.

@@ -53,21 +53,17 @@ pub(crate) struct Identity {
     pub(crate) key: PathBuf,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, smart_default::SmartDefault)]
 pub(crate) struct Timeouts {
+    #[default(Duration::from_secs(10))]
     pub(crate) dial: Duration,
+    #[default(Duration::from_secs(30))]
     pub(crate) leader: Duration,
+    #[default(Duration::from_secs(30))]
     pub(crate) read: Duration,
     pub(crate) write: Option<Duration>,
     pub(crate) request: Option<Duration>,
     idle: Option<Duration>,
-}
-
-impl Default for Timeouts {
-    fn default() -> Self {
-        let [dial, leader, read] = [10, 30, 30].map(Duration::from_secs);
-        Self { dial, leader, read, write: None, request: None, idle: None }
-    }
 }
 
 /// The credentials that the client authenticates with.
@@ -110,19 +106,14 @@ pub struct Tls {
 }
 
 /// Limits on unconfirmed messages. Publishing waits while the window is full.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, smart_default::SmartDefault)]
 pub struct WindowSize {
     /// The maximum number of messages, at least 1.
+    #[default(8192)]
     pub messages: u32,
     /// The maximum total size in bytes, including properties. A larger message is sent on its own.
+    #[default(32 * 1024 * 1024)]
     pub bytes: u32,
-}
-
-impl Default for WindowSize {
-    /// Returns a window of 8,192 messages and 32 MiB.
-    fn default() -> Self {
-        Self { messages: 8192, bytes: 32 * 1024 * 1024 }
-    }
 }
 
 impl Options {

@@ -77,16 +77,11 @@ fn slot(bits: u64) -> u8 {
 }
 
 /// The counters.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub struct Generations {
+    #[default([0; GENERATIONS])]
     each: [u64; GENERATIONS],
     changes: u64,
-}
-
-impl Default for Generations {
-    fn default() -> Self {
-        Self { each: [0; GENERATIONS], changes: 0 }
-    }
 }
 
 impl Generations {

@@ -104,14 +104,8 @@ pub(crate) fn mix(mut bits: u64) -> u64 {
 }
 
 /// Endpoints with their weights.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct Weights<T>(BTreeMap<T, u32>);
-
-impl<T> Default for Weights<T> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
-}
 
 impl<T: Endpoint> Weights<T> {
     /// Adds a binding: the weights of several to one endpoint add up.

@@ -223,17 +223,11 @@ fn file_under(name: &str, value: Option<&Value<'_>>, out: &mut Vec<u8>) -> bool 
 }
 
 /// Endpoints by filter.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct Filters<T> {
     filed: HashMap<Box<[u8]>, BTreeSet<(Key, T)>, FixedState>,
     /// Filters that want nothing and get everything.
     always: BTreeSet<(Key, T)>,
-}
-
-impl<T> Default for Filters<T> {
-    fn default() -> Self {
-        Self { filed: HashMap::default(), always: BTreeSet::new() }
-    }
 }
 
 impl<T: Endpoint> Filters<T> {

@@ -3,14 +3,8 @@
 use std::collections::BTreeMap;
 
 /// How many of something each of many has; who has none is not in it.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct Tally<K>(pub(crate) BTreeMap<K, usize>);
-
-impl<K> Default for Tally<K> {
-    fn default() -> Self {
-        Self(BTreeMap::new())
-    }
-}
 
 impl<K: Ord + Clone> Tally<K> {
     /// One more.

@@ -23,19 +23,13 @@ pub(crate) enum Step<'a> {
 }
 
 /// Endpoints by pattern. Each node is the trie of the steps that follow it.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct Trie<T> {
     literals: HashMap<Box<[u8]>, Trie<T>, FixedState>,
     one: Option<Box<Trie<T>>>,
     any: Option<Box<Trie<T>>>,
     /// What the pattern that ends here leads to, and how often: `a.>` and `a.*.#` are one pattern.
     ends: Tally<T>,
-}
-
-impl<T> Default for Trie<T> {
-    fn default() -> Self {
-        Self { literals: HashMap::default(), one: None, any: None, ends: Tally::default() }
-    }
 }
 
 impl<T> Trie<T> {
@@ -161,20 +155,16 @@ fn remove_from<T: Endpoint>(slot: &mut Option<Box<Trie<T>>>, rest: &[Step<'_>], 
 }
 
 /// Where a match is after some segments of the key.
+#[derive(smart_default::SmartDefault)]
 struct Matching<'t, T> {
+    #[default(Vec::with_capacity(4))]
     now: Vec<&'t Trie<T>>,
+    #[default(Vec::with_capacity(4))]
     next: Vec<&'t Trie<T>>,
     /// Nodes behind a `#`: whatever comes, the match is still there.
     staying: Vec<&'t Trie<T>>,
     /// Their addresses.
     is_staying: HashSet<usize, FixedState>,
-}
-
-impl<T> Default for Matching<'_, T> {
-    fn default() -> Self {
-        let (now, next, staying) = (Vec::with_capacity(4), Vec::with_capacity(4), Vec::new());
-        Self { now, next, staying, is_staying: HashSet::default() }
-    }
 }
 
 impl<'t, T> Matching<'t, T> {

@@ -159,22 +159,17 @@ impl Columns {
 }
 
 /// What is known of the rare columns of a chunk without looking at its entries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, smart_default::SmartDefault)]
 pub(crate) struct Outline {
     /// Which there are.
     pub(crate) mask: u8,
     /// The least deadline; [`NEVER`] if there is none.
+    #[default(NEVER)]
     pub(crate) earliest: u64,
     /// The priorities of its entries.
     pub(crate) priorities: Priorities,
     /// When its first entry was admitted; 0 if that is not known.
     pub(crate) begun_ms: u64,
-}
-
-impl Default for Outline {
-    fn default() -> Self {
-        Self { mask: 0, earliest: NEVER, priorities: Priorities::default(), begun_ms: 0 }
-    }
 }
 
 /// An entry of a chunk that forgot the others.
@@ -236,8 +231,9 @@ impl Retained {
 }
 
 /// Up to [`CHUNK_ENTRIES`] messages that came one after another.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct Chunk {
+    #[default(Entries::Cold)]
     pub(crate) entries: Entries,
     pub(crate) alive: u32,
     /// Entries, dead ones included; while it grows its columns know.
@@ -252,9 +248,12 @@ pub(crate) struct Chunk {
     pub(crate) page: u64,
     pub(crate) outline: Outline,
     /// When the floor looks at its deadlines next; see `expiry.rs`.
+    #[default(NEVER)]
     pub(crate) due: u64,
+    #[default([0; WORDS])]
     pub(crate) bits: Bits,
     /// Who is held. Nothing is said of the dead.
+    #[default([0; WORDS])]
     held: Bits,
     /// Who is kept although it was handled; they are among the living and the held.
     pub(crate) retained: Option<Box<Retained>>,
@@ -268,22 +267,7 @@ impl Chunk {
     /// An empty chunk that grows; the first message comes at distance 0.
     pub(crate) fn growing(capacity: usize) -> Self {
         let rows = Vec::with_capacity(capacity);
-        Self {
-            bits: [0; WORDS],
-            held: [0; WORDS],
-            alive: 0,
-            len: 0,
-            bytes: 0,
-            last_delta: 0,
-            page_len: 0,
-            page: 0,
-            outline: Outline::default(),
-            due: NEVER,
-            retained: None,
-            lender: None,
-            is_pinned: false,
-            entries: Entries::Growing(Columns { rows, rare: None }),
-        }
+        Self { entries: Entries::Growing(Columns { rows, rare: None }), ..Self::default() }
     }
 
     pub(crate) fn is_growing(&self) -> bool {

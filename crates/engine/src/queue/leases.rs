@@ -32,16 +32,12 @@ pub(crate) struct Open {
 }
 
 /// First and last open delivery of one subscription.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, smart_default::SmartDefault)]
 pub(crate) struct OpenList {
+    #[default(NIL)]
     first: u32,
+    #[default(NIL)]
     last: u32,
-}
-
-impl Default for OpenList {
-    fn default() -> Self {
-        Self { first: NIL, last: NIL }
-    }
 }
 
 /// All open deliveries of a shard.

@@ -224,20 +224,15 @@ impl Stored {
 }
 
 /// What a queue does about the messages that it keeps.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct Retention {
     /// Before that none is kept that could be forgotten.
     from: Position,
     /// When the next is to be forgotten; [`NEVER`] if nobody knows, or none is.
+    #[default(NEVER)]
     pub(crate) at_ms: u64,
     /// Bytes of those whose record is on its way.
     leaving_bytes: u64,
-}
-
-impl Default for Retention {
-    fn default() -> Self {
-        Self { from: Position::default(), at_ms: NEVER, leaving_bytes: 0 }
-    }
 }
 
 impl From<Cause> for Fate {

@@ -32,11 +32,15 @@ impl Overflow {
 }
 
 /// The basic settings of a queue. `None` means that a limit or feature is off.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, smart_default::SmartDefault,
+)]
 pub struct QueueOptions {
     /// Whether the queue and its messages survive a restart.
+    #[default(true)]
     pub durable: bool,
     /// How long a delivery may stay unacked before the message is requeued.
+    #[default(VISIBILITY_MS_DEFAULT)]
     pub visibility_ms: u64,
     /// Whether only the declaring session may use the queue, which is deleted when that session
     /// ends. Cannot be combined with `durable`.
@@ -51,6 +55,7 @@ pub struct QueueOptions {
     /// The maximum size of one message's body, in bytes.
     pub max_message_bytes: Option<u32>,
     /// What happens when `max_length` or `max_bytes` is reached.
+    #[default(Overflow::Reject)]
     pub overflow: Overflow,
     /// How long a message may stay in the queue, in milliseconds. If the message's own deadline is
     /// earlier, that applies.
@@ -60,24 +65,6 @@ pub struct QueueOptions {
     pub expires_ms: Option<u64>,
     /// After this many failed attempts, a message leaves the queue instead of being requeued.
     pub max_attempts: Option<u16>,
-}
-
-impl Default for QueueOptions {
-    fn default() -> Self {
-        Self {
-            durable: true,
-            visibility_ms: VISIBILITY_MS_DEFAULT,
-            exclusive: false,
-            auto_delete: false,
-            max_length: None,
-            max_bytes: None,
-            max_message_bytes: None,
-            overflow: Overflow::Reject,
-            message_ttl_ms: None,
-            expires_ms: None,
-            max_attempts: None,
-        }
-    }
 }
 
 impl QueueOptions {

@@ -61,7 +61,7 @@ pub const DEDUP_WINDOW_MS: u64 = 300_000;
 /// let mut policies = QueuePolicies::from(QueueOptions::default());
 /// policies.retry_delay_ms = Some(1000);
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, smart_default::SmartDefault)]
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "each is a policy")]
 pub struct QueuePolicies {
@@ -70,8 +70,10 @@ pub struct QueuePolicies {
     /// How long a message is delayed after a failed attempt. With `None`, it is ready immediately.
     pub retry_delay_ms: Option<u64>,
     /// How the retry delay grows.
+    #[default(Backoff::Fixed)]
     pub retry_backoff: Backoff,
     /// The upper limit of an exponential retry delay.
+    #[default(RETRY_DELAY_MAX_MS)]
     pub retry_delay_max_ms: u64,
     /// Whether each delay is shortened by up to half, to spread out retries.
     pub retry_jitter: bool,
@@ -88,8 +90,10 @@ pub struct QueuePolicies {
     /// Whether delivery is paused.
     pub paused: bool,
     /// The highest effective priority. Higher ones are treated as this one, and 0 means FIFO order.
+    #[default(PRIORITY_DEFAULT_MAX)]
     pub max_priority: u8,
     /// How long a deduplication key is remembered. 0 disables deduplication.
+    #[default(DEDUP_WINDOW_MS)]
     pub dedup_window_ms: u64,
     /// How long messages are retained after they were admitted, even if they are acknowledged.
     pub retain_ms: Option<u64>,
@@ -120,36 +124,7 @@ pub struct QueuePolicies {
 
 impl From<QueueOptions> for QueuePolicies {
     fn from(options: QueueOptions) -> Self {
-        Self {
-            options,
-            retry_delay_ms: None,
-            retry_backoff: Backoff::Fixed,
-            retry_delay_max_ms: RETRY_DELAY_MAX_MS,
-            retry_jitter: false,
-            dead_letter: None,
-            dead_letter_key: None,
-            single_active: false,
-            paused: false,
-            max_priority: PRIORITY_DEFAULT_MAX,
-            dedup_window_ms: DEDUP_WINDOW_MS,
-            retain_ms: None,
-            retain_bytes: None,
-            fair_share: false,
-            key_concurrency: None,
-            key_rate: None,
-            key_weights: None,
-            queue_type: QueueType::Native,
-            amqp_overflow: AmqpOverflow::Unset,
-            consumer_timeout_ms: None,
-            arguments: None,
-            explicit: 0,
-        }
-    }
-}
-
-impl Default for QueuePolicies {
-    fn default() -> Self {
-        QueueOptions::default().into()
+        Self { options, ..Self::default() }
     }
 }
 

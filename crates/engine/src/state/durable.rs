@@ -35,14 +35,16 @@ pub(crate) struct Namespace {
 }
 
 /// What records say of everything but messages.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct DurableState {
     pub(crate) term: u64,
     pub(crate) block: u64,
     /// Messages below may have been handed over without a trace of it.
     pub(crate) suspect_below: u64,
+    #[default(root().map(|it| (NamespaceId::DEFAULT, Namespace::new(it))).collect())]
     pub(crate) namespaces: BTreeMap<NamespaceId, Namespace>,
     /// Which namespace a name means.
+    #[default(root().map(|it| (it, NamespaceId::DEFAULT)).collect())]
     pub(crate) namespace_names: BTreeMap<Name, NamespaceId>,
     pub(crate) exchanges: BTreeMap<ExchangeId, Exchange>,
     /// Of how many exchanges each is the alternate.
@@ -52,7 +54,9 @@ pub(crate) struct DurableState {
     pub(crate) policies: PolicyRules,
     /// Bindings of durable queues and of exchanges.
     pub(crate) bindings: Bindings,
+    #[default(1)]
     pub(crate) next_namespace: u32,
+    #[default(1)]
     pub(crate) next_exchange: u32,
     pub(crate) next_queue: u32,
     pub(crate) next_worker: u32,
@@ -73,48 +77,16 @@ pub(crate) struct DurableState {
     pub(crate) has_home_format: bool,
 }
 
-impl Default for DurableState {
-    fn default() -> Self {
-        let mut namespaces = BTreeMap::new();
-        let mut namespace_names = BTreeMap::new();
-        if let Ok(name) = Name::new(b"/") {
-            namespace_names.insert(name.clone(), NamespaceId::DEFAULT);
-            namespaces.insert(NamespaceId::DEFAULT, Namespace::new(name));
-        }
-        Self {
-            term: 0,
-            block: 0,
-            suspect_below: 0,
-            namespaces,
-            namespace_names,
-            exchanges: BTreeMap::new(),
-            alternates: BTreeMap::new(),
-            named_alternates: Tally::default(),
-            policies: PolicyRules::default(),
-            bindings: Bindings::default(),
-            next_namespace: 1,
-            next_exchange: 1,
-            next_queue: 0,
-            next_worker: 0,
-            workers: BTreeMap::new(),
-            used_keys: UsedKeys::default(),
-            schedules: BTreeMap::new(),
-            pushes: BTreeMap::new(),
-            accounts: Accounts::default(),
-            last_seq: 0,
-            homes: BTreeMap::new(),
-            consumed: BTreeSet::new(),
-            has_written_format: false,
-            has_home_format: false,
-        }
-    }
-}
-
 impl Namespace {
     pub(crate) fn new(name: Name) -> Self {
         let state = NamespaceState::default();
         Self { name, state, exchanges: BTreeMap::new(), queues: BTreeMap::new() }
     }
+}
+
+/// Yields the name of the default namespace.
+fn root() -> impl Iterator<Item = Name> {
+    Name::new(b"/").into_iter()
 }
 
 impl DurableState {

@@ -22,28 +22,21 @@ pub enum Settling {
 }
 
 /// The options of a subscription.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, smart_default::SmartDefault,
+)]
 pub struct SubscribeOptions {
     /// The prefetch limit: the maximum number of unacked deliveries.
+    #[default(CREDIT_DEFAULT)]
     pub credit: u32,
     /// The maximum total size of unacked deliveries in bytes, or `None` for no limit. A larger
     /// message is delivered only when nothing else is unacked.
     pub credit_bytes: Option<u64>,
     /// The acknowledgment mode.
+    #[default(Settling::Manual)]
     pub settling: Settling,
     /// How long a delivery may stay unacked. `None` uses the queue's setting.
     pub visibility_ms: Option<u64>,
-}
-
-impl Default for SubscribeOptions {
-    fn default() -> Self {
-        Self {
-            credit: CREDIT_DEFAULT,
-            credit_bytes: None,
-            settling: Settling::Manual,
-            visibility_ms: None,
-        }
-    }
 }
 
 impl SubscribeOptions {

@@ -57,22 +57,16 @@ const LINGER: Duration = Duration::from_secs(2);
 const REVOKED_LINGER: Duration = Duration::from_millis(500);
 
 /// The options of the AMQP listener.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, smart_default::SmartDefault)]
 pub struct AmqpOptions {
     /// The address to listen on.
+    #[default(SocketAddr::from(([127, 0, 0, 1], 5672)))]
     pub address: SocketAddr,
     /// The options that are shared with the native listener. Their address is ignored.
     pub common: NativeOptions,
     /// Whether the broker identifies itself as Courant instead of `RabbitMQ`. Some clients behave
     /// differently if it does.
     pub says_courant: bool,
-}
-
-impl Default for AmqpOptions {
-    fn default() -> Self {
-        let address = SocketAddr::from(([127, 0, 0, 1], 5672));
-        Self { address, common: NativeOptions::default(), says_courant: false }
-    }
 }
 
 /// The state that all connections share.

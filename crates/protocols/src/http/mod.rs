@@ -53,11 +53,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The options of the HTTP listener.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, smart_default::SmartDefault)]
 pub struct HttpOptions {
     /// The address to listen on.
+    #[default(SocketAddr::from(([127, 0, 0, 1], 7531)))]
     pub address: SocketAddr,
     /// The maximum number of open connections.
+    #[default(16_384)]
     pub connections_max: usize,
     /// The connection limits for one source address.
     pub per_source: SourceCaps,
@@ -76,41 +78,18 @@ pub struct HttpOptions {
     pub requests_per_second: u64,
 }
 
-impl Default for HttpOptions {
-    fn default() -> Self {
-        Self {
-            address: SocketAddr::from(([127, 0, 0, 1], 7531)),
-            connections_max: 16_384,
-            per_source: SourceCaps::default(),
-            certificate: None,
-            tls_required: false,
-            hosts: Vec::new(),
-            origins: Vec::new(),
-            requests_per_second: 0,
-        }
-    }
-}
-
 /// Settings for an HTTP listener behind a reverse proxy or a load balancer.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, smart_default::SmartDefault)]
 #[non_exhaustive]
 pub struct ProxyOptions {
     /// A path prefix such as `/mq` under which all routes are also served. Empty means none.
     pub base_path: String,
     /// How long a connection may be idle. Keep it above the idle timeout of the load balancer.
+    #[default(std::time::Duration::from_secs(75))]
     pub idle_timeout: std::time::Duration,
     /// The most concurrent requests on one HTTP/2 connection, from 1 to 8,000.
+    #[default(1024)]
     pub streams_max: u64,
-}
-
-impl Default for ProxyOptions {
-    fn default() -> Self {
-        Self {
-            base_path: String::new(),
-            idle_timeout: std::time::Duration::from_secs(75),
-            streams_max: 1024,
-        }
-    }
 }
 
 /// Starts the HTTP listener.

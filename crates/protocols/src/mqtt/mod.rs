@@ -50,19 +50,13 @@ use std::sync::{Arc, Weak};
 use sys::Sys;
 
 /// Options of the MQTT door.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, smart_default::SmartDefault)]
 pub struct MqttOptions {
     /// Where it listens.
+    #[default(SocketAddr::from(([127, 0, 0, 1], 1883)))]
     pub address: SocketAddr,
     /// What it has in common with the native door; the address there means nothing here.
     pub common: NativeOptions,
-}
-
-impl Default for MqttOptions {
-    fn default() -> Self {
-        let address = SocketAddr::from(([127, 0, 0, 1], 1883));
-        Self { address, common: NativeOptions::default() }
-    }
 }
 
 /// What the connections of one namespace share.

@@ -26,16 +26,11 @@ const EVERY: Duration = Duration::from_secs(10);
 pub(super) struct Listener;
 
 /// What is known since the start.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(super) struct Sys {
+    #[default(wall_ms())]
     started_ms: u64,
     listener: Turn<Weak<Listener>>,
-}
-
-impl Default for Sys {
-    fn default() -> Self {
-        Self { started_ms: wall_ms(), listener: Turn::default() }
-    }
 }
 
 /// Sees that the values are published as long as the answer is held.

@@ -6,34 +6,24 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Options of the native door.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, smart_default::SmartDefault)]
 pub struct NativeOptions {
     /// Where it listens.
+    #[default(SocketAddr::from(([127, 0, 0, 1], 7530)))]
     pub address: SocketAddr,
     /// Connections at a time.
+    #[default(16_384)]
     pub connections_max: usize,
     /// How many of them one source may have: an IPv4 address, or 64 bits of an IPv6 address.
     pub per_source: SourceCaps,
     /// How long a connection may take to send CONNECT.
+    #[default(Duration::from_secs(10))]
     pub handshake_within: Duration,
     /// A connection that is silent for so long is sent a PING; after twice that it is closed.
+    #[default(Duration::from_secs(15))]
     pub ping_every: Duration,
     /// What is shown to clients that want TLS; without one they are refused.
     pub certificate: Option<Certificate>,
     /// Whether clients without TLS are refused.
     pub tls_required: bool,
-}
-
-impl Default for NativeOptions {
-    fn default() -> Self {
-        Self {
-            address: SocketAddr::from(([127, 0, 0, 1], 7530)),
-            connections_max: 16_384,
-            per_source: SourceCaps::default(),
-            handshake_within: Duration::from_secs(10),
-            ping_every: Duration::from_secs(15),
-            certificate: None,
-            tls_required: false,
-        }
-    }
 }

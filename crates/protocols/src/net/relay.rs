@@ -14,16 +14,10 @@ use tokio::sync::mpsc::{Receiver, Sender};
 pub(crate) const HALF_CLOSED_MAX: Duration = Duration::from_secs(10);
 
 /// Holds an adapter for the current term of each shard that this node leads.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct Current<T: ?Sized> {
     adapters: RwLock<BTreeMap<u16, Arc<T>>>,
     turns: AtomicUsize,
-}
-
-impl<T: ?Sized> Default for Current<T> {
-    fn default() -> Self {
-        Self { adapters: RwLock::default(), turns: AtomicUsize::new(0) }
-    }
 }
 
 impl<T: ?Sized> Current<T> {

@@ -13,18 +13,14 @@ use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
 /// How many connections one source may have.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, smart_default::SmartDefault)]
 pub struct SourceCaps {
     /// Connections at a time.
+    #[default(16_384)]
     pub connections_max: usize,
     /// Those of them whose CONNECT was not accepted yet.
+    #[default(1_000)]
     pub unauthenticated_max: usize,
-}
-
-impl Default for SourceCaps {
-    fn default() -> Self {
-        Self { connections_max: 16_384, unauthenticated_max: 1_000 }
-    }
 }
 
 #[derive(Debug, Default)]

@@ -10,7 +10,7 @@ type Short<T> = SmallVec<[T; 4]>;
 
 /// Messages that go to the broker together. `T` is the receipt of a command, and `D` holds the
 /// properties of a message.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct Batch<'a, T, D> {
     /// Their properties are in `described`.
     pub(super) messages: Short<Outgoing<'a>>,
@@ -39,13 +39,6 @@ pub(crate) struct Scratch<'s> {
     /// The properties of each message that has any, and the end of its headers.
     properties: Vec<(Properties<'s>, usize)>,
     messages: Vec<Outgoing<'s>>,
-}
-
-impl<T, D> Default for Batch<'_, T, D> {
-    fn default() -> Self {
-        let (messages, commands) = (Short::new(), Short::new());
-        Self { messages, described: Vec::new(), commands, reported: 0, wants_ids: false }
-    }
 }
 
 impl<'a, T: Copy, D: Describe> Batch<'a, T, D> {

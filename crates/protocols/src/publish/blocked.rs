@@ -7,7 +7,7 @@ use courant::{ConfirmLevel, DestinationId, Outgoing, Properties};
 use std::collections::VecDeque;
 
 /// The messages that wait, in order, and their commands.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(super) struct Blocked<T> {
     /// The payloads, which are freed together when the last message has left.
     payloads: Vec<u8>,
@@ -70,21 +70,6 @@ impl Describe for StoredProperties<'_> {
     fn describe<'s>(&'s self, draft: &mut Draft<'s, '_>) {
         draft.properties = courant::split_properties(self.encoded, draft.headers);
         draft.timing = self.timing;
-    }
-}
-
-impl<T> Default for Blocked<T> {
-    fn default() -> Self {
-        Self {
-            payloads: Vec::new(),
-            details: Vec::new(),
-            messages: VecDeque::new(),
-            timings: VecDeque::new(),
-            commands: VecDeque::new(),
-            reported: 0,
-            wants_ids: false,
-            reservation: None,
-        }
     }
 }
 

@@ -25,7 +25,7 @@ pub(crate) type Outcome = Result<Published, Refusal>;
 ///
 /// Each message is reported exactly once. Its report can come from a later call, so a reply must
 /// depend only on the [`Report`] and on the state of the connection.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct Publisher<T> {
     blocked: Option<Box<Blocked<T>>>,
     last: LastDestination,
@@ -38,12 +38,6 @@ struct LastDestination {
     kind: u8,
     name: Vec<u8>,
     key: Vec<u8>,
-}
-
-impl<T> Default for Publisher<T> {
-    fn default() -> Self {
-        Self { blocked: None, last: LastDestination::default() }
-    }
 }
 
 impl<T: Copy> Publisher<T> {

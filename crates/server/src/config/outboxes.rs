@@ -34,33 +34,22 @@ const KEYS: &[Column<Outbox>] = columns! {
 };
 
 /// One outbox table.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, smart_default::SmartDefault)]
 pub(crate) struct Outbox {
     pub(crate) name: String,
     /// The database's URL, which may contain a password.
     pub(crate) url: String,
+    #[default("courant_outbox")]
     pub(crate) table: String,
     /// The user whose permissions apply.
     pub(crate) user: Option<String>,
+    #[default("/")]
     pub(crate) namespace: String,
     /// The pause between polls of an empty table.
+    #[default(Duration::from_millis(50))]
     pub(crate) poll: Duration,
     /// Whether notifications from the database end that pause.
     pub(crate) listen: bool,
-}
-
-impl Default for Outbox {
-    fn default() -> Self {
-        Self {
-            name: String::new(),
-            url: String::new(),
-            table: "courant_outbox".to_owned(),
-            user: None,
-            namespace: "/".to_owned(),
-            poll: Duration::from_millis(50),
-            listen: false,
-        }
-    }
 }
 
 impl Outbox {

@@ -94,29 +94,19 @@ impl fmt::Display for Address {
 }
 
 /// The settings of the UDP listener.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, smart_default::SmartDefault)]
 pub(crate) struct Udp {
     /// The address of the UDP listener, unless it is off.
     pub(crate) address: Option<SocketAddr>,
     /// The user whose permissions apply to datagrams, or empty.
     pub(crate) user: String,
+    #[default("/")]
     pub(crate) namespace: String,
     /// The networks from which datagrams are accepted.
+    #[default(UdpOptions::LOOPBACK.map(str::to_owned).into())]
     pub(crate) from: Vec<String>,
     /// The most datagrams per second, or 0.
     pub(crate) rate: u64,
-}
-
-impl Default for Udp {
-    fn default() -> Self {
-        Self {
-            address: None,
-            user: String::new(),
-            namespace: "/".to_owned(),
-            from: UdpOptions::LOOPBACK.map(str::to_owned).into(),
-            rate: 0,
-        }
-    }
 }
 
 /// The settings of push subscriptions.
@@ -129,38 +119,48 @@ pub(crate) struct Push {
 }
 
 /// All settings of a broker.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, smart_default::SmartDefault)]
 #[expect(clippy::struct_excessive_bools, reason = "each is an independent option")]
 pub(crate) struct Settings {
     /// The data directory.
+    #[default(PathBuf::from("./courant-data"))]
     pub(crate) data: PathBuf,
     /// The host of the listeners that have no address of their own.
+    #[default(NativeOptions::default().address.ip().to_string())]
     pub(crate) listen: String,
     /// The file with the password hash of the user `admin`.
     pub(crate) admin_hash_file: Option<PathBuf>,
     /// How long a shutdown waits for consumers.
+    #[default(DRAIN)]
     pub(crate) drain: Duration,
     /// The log level.
+    #[default(LevelFilter::INFO)]
     pub(crate) log_level: LevelFilter,
     /// The log format.
+    #[default(LogFormat::Human)]
     pub(crate) log_format: LogFormat,
     pub(crate) audit_file: Option<PathBuf>,
     /// The address of the native listener.
+    #[default(NativeOptions::default().address.into())]
     pub(crate) native_address: Address,
     /// The limits and timeouts of the listeners. `native()` adds the address and certificate.
     pub(crate) native: NativeOptions,
     /// Whether native clients create queues and topics on first use by default.
     pub(crate) native_auto_declare: bool,
     /// The address of the AMQP listener, unless it is off.
+    #[default(Some(AmqpOptions::default().address.into()))]
     pub(crate) amqp_address: Option<Address>,
     /// Whether the AMQP handshake reports Courant instead of `RabbitMQ`.
     pub(crate) amqp_says_courant: bool,
+    #[default(Some(MqttOptions::default().address.into()))]
     pub(crate) mqtt_address: Option<Address>,
     pub(crate) mqtt_tls_address: Option<Address>,
     /// The limit on the session expiry, or zero for none.
     pub(crate) mqtt_session_expiry_max: Duration,
+    #[default(SessionLimits::default().max_length)]
     pub(crate) mqtt_session_max_length: u64,
     /// The address of the HTTP listener, unless it is off.
+    #[default(Some(HttpOptions::default().address.into()))]
     pub(crate) http_address: Option<Address>,
     /// Names by which the broker may be called there.
     pub(crate) http_hosts: Vec<String>,
@@ -184,16 +184,20 @@ pub(crate) struct Settings {
     /// The database that stores the log, or empty for the data directory.
     pub(crate) storage_url: String,
     /// Whether the broker creates and upgrades its tables.
+    #[default(true)]
     pub(crate) storage_migrate: bool,
     /// Whether the broker waits for the database's current owner to stop.
     pub(crate) storage_standby: bool,
     /// How long an unreachable database is retried.
+    #[default(Duration::from_secs(30))]
     pub(crate) storage_outage_max: Duration,
     /// The options of the broker, except for its memory limit, which can be a percentage.
     pub(crate) broker: Options,
     /// Bytes in memory above which publishers wait.
+    #[default(Share::Percent(memory::SHARE_PERCENT))]
     pub(crate) limits_memory_max_bytes: Share,
     /// How long publishers wait for a live subscriber that lags.
+    #[default(Duration::from_millis(courant::limits::LIVE_WAIT_MS))]
     pub(crate) limits_live_wait: Duration,
     /// The cluster addresses of all nodes, or none for a standalone broker.
     pub(crate) cluster_peers: Vec<String>,
@@ -204,8 +208,10 @@ pub(crate) struct Settings {
     /// The file with the secret that the nodes share.
     pub(crate) cluster_secret_file: Option<PathBuf>,
     /// The number of shards in the cluster.
+    #[default(1)]
     pub(crate) cluster_shards: u64,
     /// The number of replicas of each shard other than shard 0.
+    #[default(3)]
     pub(crate) cluster_replicas: u64,
     pub(crate) failover: Failover,
     /// The collector of OpenTelemetry; empty if there is none.
@@ -227,79 +233,13 @@ pub(crate) struct Settings {
 const DRAIN: Duration = Duration::from_secs(4);
 
 /// The settings for a cluster's leader changes.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, smart_default::SmartDefault)]
 pub(crate) struct Failover {
+    #[default(Duration::from_secs(1))]
     pub(crate) election_timeout: Duration,
+    #[default(true)]
     pub(crate) keep_connections: bool,
     pub(crate) transient_queues: TransientQueues,
-}
-
-impl Default for Failover {
-    fn default() -> Self {
-        Self {
-            election_timeout: Duration::from_secs(1),
-            keep_connections: true,
-            transient_queues: TransientQueues::default(),
-        }
-    }
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        let native = NativeOptions::default();
-        Self {
-            data: PathBuf::from("./courant-data"),
-            listen: native.address.ip().to_string(),
-            admin_hash_file: None,
-            drain: DRAIN,
-            log_level: LevelFilter::INFO,
-            log_format: LogFormat::Human,
-            audit_file: None,
-            native_address: native.address.into(),
-            native,
-            native_auto_declare: false,
-            amqp_address: Some(AmqpOptions::default().address.into()),
-            amqp_says_courant: false,
-            mqtt_address: Some(MqttOptions::default().address.into()),
-            mqtt_tls_address: None,
-            mqtt_session_expiry_max: Duration::ZERO,
-            mqtt_session_max_length: SessionLimits::default().max_length,
-            http_address: Some(HttpOptions::default().address.into()),
-            http_hosts: Vec::new(),
-            http_origins: Vec::new(),
-            http_proxy: ProxyOptions::default(),
-            proxy_trusted: Vec::new(),
-            http_requests_per_second: 0,
-            tls_certificate: None,
-            tls_key: None,
-            tls_client_authorities: None,
-            tls_client_certificate_required: false,
-            udp: Udp::default(),
-            anonymous: AnonymousUsers::default(),
-            push: Push::default(),
-            storage_url: String::new(),
-            storage_migrate: true,
-            storage_standby: false,
-            storage_outage_max: Duration::from_secs(30),
-            broker: Options::default(),
-            limits_memory_max_bytes: Share::Percent(memory::SHARE_PERCENT),
-            limits_live_wait: Duration::from_millis(courant::limits::LIVE_WAIT_MS),
-            cluster_peers: Vec::new(),
-            cluster_address: String::new(),
-            cluster_listen: None,
-            cluster_secret_file: None,
-            cluster_shards: 1,
-            cluster_replicas: 3,
-            failover: Failover::default(),
-            otel_endpoint: String::new(),
-            otel_headers: Vec::new(),
-            otel_attributes: Vec::new(),
-            otel: OtlpOptions::default(),
-            access: AccessOptions::default(),
-            outboxes: Vec::new(),
-            jwt: Vec::new(),
-        }
-    }
 }
 
 impl Settings {

@@ -40,37 +40,29 @@ pub const OUTAGE_MAX: Duration = Duration::from_secs(30);
 const LEASE: Duration = Duration::from_secs(10);
 
 /// The options of a [`TableStore`].
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, smart_default::SmartDefault)]
 pub struct TableOptions {
     /// Whether missing tables are created.
+    #[default(true)]
     pub migrate: bool,
     /// Whether to wait for a running owner to stop, instead of failing.
     pub standby: bool,
     /// How long a failed call is retried before the store stops.
+    #[default(OUTAGE_MAX)]
     pub outage_max: Duration,
     /// The time without a renewal after which an owner is replaced. The owner renews ten times in
     /// this period. All users of a database must agree on it, so only tests change it.
+    #[default(LEASE)]
     pub lease: Duration,
     /// The size of a segment in a large store. A small store uses an eighth of it.
+    #[default(limits::SEGMENT_BYTES)]
     pub segment_bytes: u64,
     /// The limit on uncommitted bytes, above which appends are rejected.
+    #[default(limits::IN_FLIGHT_BYTES_MAX)]
     pub in_flight_bytes_max: usize,
     /// The memory for the most recent batches. Rows that were read take up to half as much again.
+    #[default(limits::CACHE_BYTES_MAX)]
     pub cache_bytes_max: usize,
-}
-
-impl Default for TableOptions {
-    fn default() -> TableOptions {
-        TableOptions {
-            migrate: true,
-            standby: false,
-            outage_max: OUTAGE_MAX,
-            lease: LEASE,
-            segment_bytes: limits::SEGMENT_BYTES,
-            in_flight_bytes_max: limits::IN_FLIGHT_BYTES_MAX,
-            cache_bytes_max: limits::CACHE_BYTES_MAX,
-        }
-    }
 }
 
 impl TableOptions {

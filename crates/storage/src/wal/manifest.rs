@@ -33,22 +33,16 @@ const ENTRIES_AT: usize = 56;
 const NAME_BYTES_MAX: usize = 255;
 
 /// All segments, by id, and the origins, by lane.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, smart_default::SmartDefault)]
 pub(crate) struct Manifest {
     /// Who reads the folder has to know this version.
+    #[default(FIRST_VERSION)]
     pub(crate) version: u32,
     pub(crate) generation: u64,
     /// No frame that was given up had a higher term.
     pub(crate) term: u64,
     pub(crate) segments: Vec<Entry>,
     pub(crate) origins: Vec<(LaneId, Seq)>,
-}
-
-impl Default for Manifest {
-    fn default() -> Self {
-        let (segments, origins) = (Vec::new(), Vec::new());
-        Self { version: FIRST_VERSION, generation: 0, term: 0, segments, origins }
-    }
 }
 
 /// One segment.

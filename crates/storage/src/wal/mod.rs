@@ -69,44 +69,35 @@ pub use quarantine::SetAside;
 pub use repair::repair_body;
 
 /// How a log is laid out and driven. All fields have defaults.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, smart_default::SmartDefault)]
 pub struct WalOptions {
     /// Size of a segment; less on a small volume.
+    #[default(limits::SEGMENT_BYTES)]
     pub segment_bytes: u64,
     /// Space held back for the log on a full disk; less on a small volume.
+    #[default(limits::RESERVE_BYTES)]
     pub reserve_bytes: u64,
     /// Zeros kept written ahead of the writing point by a thread; 0: no thread, no filling.
+    #[default(limits::FILL_AHEAD_BYTES)]
     pub fill_ahead_bytes: u64,
     /// Appends are refused as full above this many bytes that wait for their commit.
+    #[default(limits::IN_FLIGHT_BYTES_MAX)]
     pub in_flight_bytes_max: usize,
     /// Memory for the tail of the log.
+    #[default(limits::CACHE_BYTES_MAX)]
     pub cache_bytes_max: usize,
     /// A `Soon` append is written at most this long after it was made.
+    #[default(limits::WRITE_DELAY_MS)]
     pub write_delay_ms: u64,
     /// A `Soon` append is synced at most this long after it was written.
+    #[default(limits::SYNC_DELAY_MS)]
     pub sync_delay_ms: u64,
     /// A seal is written when nothing was committed for this long.
+    #[default(limits::SEAL_DELAY_MS)]
     pub seal_delay_ms: u64,
     /// Known wrong behaviour, to show that the tests catch it.
     #[cfg(any(test, feature = "testing"))]
     pub defect: Option<Defect>,
-}
-
-impl Default for WalOptions {
-    fn default() -> WalOptions {
-        WalOptions {
-            segment_bytes: limits::SEGMENT_BYTES,
-            reserve_bytes: limits::RESERVE_BYTES,
-            fill_ahead_bytes: limits::FILL_AHEAD_BYTES,
-            in_flight_bytes_max: limits::IN_FLIGHT_BYTES_MAX,
-            cache_bytes_max: limits::CACHE_BYTES_MAX,
-            write_delay_ms: limits::WRITE_DELAY_MS,
-            sync_delay_ms: limits::SYNC_DELAY_MS,
-            seal_delay_ms: limits::SEAL_DELAY_MS,
-            #[cfg(any(test, feature = "testing"))]
-            defect: None,
-        }
-    }
 }
 
 /// A torn tail that was dropped: written, never confirmed as durable.

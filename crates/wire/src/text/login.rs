@@ -7,7 +7,9 @@ const IDLE_MS: std::ops::RangeInclusive<u64> = 1_000..=43_200_000;
 
 /// The fields of CONNECT, all of which are optional.
 #[serde_with::skip_serializing_none]
-#[derive(Clone, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
+#[derive(
+    Clone, PartialEq, Eq, serde::Deserialize, serde::Serialize, smart_default::SmartDefault,
+)]
 #[serde(deny_unknown_fields, default)]
 pub struct Login {
     /// The version of the protocol that the client speaks: `1` or `1.` and anything.
@@ -27,6 +29,7 @@ pub struct Login {
     /// The prefetch limit of the whole session, in body bytes.
     pub credit_bytes: Option<u64>,
     /// Whether a command without `req:` gets an OK.
+    #[default(true)]
     pub verbose: bool,
     /// How long the connection may be silent before the server closes it, in milliseconds.
     pub idle_ms: Option<u64>,
@@ -60,25 +63,6 @@ pub enum LoginError {
     /// A password without a user, a user without a password, or a token combined with either.
     #[error("CONNECT takes either user and password, or token")]
     Credentials,
-}
-
-impl Default for Login {
-    fn default() -> Self {
-        Self {
-            version: None,
-            client_id: None,
-            user: None,
-            password: None,
-            token: None,
-            namespace: None,
-            credit: None,
-            credit_bytes: None,
-            verbose: true,
-            idle_ms: None,
-            duplicates: None,
-            declare: None,
-        }
-    }
 }
 
 impl Login {

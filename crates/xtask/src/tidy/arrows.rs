@@ -31,8 +31,31 @@ const DEV_ARROWS: &[(&str, &[&str])] =
 
 /// Pure leaf → the only packages it may ship with: no runtime, file, clock or chance among them.
 const PURE: &[(&str, &[&str])] = &[
-    ("engine", &["fancy-regex", "hashbrown", "foldhash", "serde", "serde_bytes", "thiserror"]),
-    ("wire", &["base64", "memchr", "serde", "serde_json", "serde_with", "thiserror", "utoipa"]),
+    (
+        "engine",
+        &[
+            "fancy-regex",
+            "hashbrown",
+            "foldhash",
+            "serde",
+            "serde_bytes",
+            "smart-default",
+            "thiserror",
+        ],
+    ),
+    (
+        "wire",
+        &[
+            "base64",
+            "memchr",
+            "serde",
+            "serde_json",
+            "serde_with",
+            "smart-default",
+            "thiserror",
+            "utoipa",
+        ],
+    ),
 ];
 
 /// Checks every manifest.

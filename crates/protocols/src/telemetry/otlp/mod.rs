@@ -13,20 +13,16 @@ pub use crate::telemetry::otlp::worker::Exporter;
 use std::time::Duration;
 
 /// What is sent.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, smart_default::SmartDefault)]
 #[non_exhaustive]
 pub struct OtlpOptions {
     /// Whether spans are.
+    #[default(true)]
     pub has_traces: bool,
     /// How often metrics are; zero: never.
+    #[default(Duration::from_secs(15))]
     pub metrics_every: Duration,
     /// Attributes of the resource. Of two with one name the later counts, and each counts before
     /// the broker's own `service.name` and `service.version`.
     pub attributes: Vec<(String, String)>,
-}
-
-impl Default for OtlpOptions {
-    fn default() -> Self {
-        Self { has_traces: true, metrics_every: Duration::from_secs(15), attributes: Vec::new() }
-    }
 }

@@ -33,15 +33,11 @@ enum Step {
 
 /// A request under construction. The JSON is written directly, because blobs are most of it and
 /// their Base64 needs no escaping.
+#[derive(smart_default::SmartDefault)]
 pub(super) struct Plan {
+    #[default(START.to_owned())]
     json: String,
     steps: Vec<Step>,
-}
-
-impl Default for Plan {
-    fn default() -> Self {
-        Self { json: START.to_owned(), steps: Vec::new() }
-    }
 }
 
 fn quoted(text: &str) -> String {
