@@ -75,13 +75,14 @@ pub struct BufferStats {
 }
 
 /// The options of a [`BufferedPublisher`].
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 pub struct BufferOptions {
     pub(crate) queue_size: usize,
     pub(crate) when_full: WhenFull,
     rate: u32,
     max_retries: u32,
     connections: usize,
+    #[debug(skip)]
     on_error: Arc<dyn Fn(Failed) + Send + Sync>,
 }
 
@@ -97,19 +98,6 @@ impl Default for BufferOptions {
                 tracing::error!(%to, %error, "a buffered message was not published");
             }),
         }
-    }
-}
-
-impl fmt::Debug for BufferOptions {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("BufferOptions")
-            .field("queue_size", &self.queue_size)
-            .field("when_full", &self.when_full)
-            .field("rate", &self.rate)
-            .field("max_retries", &self.max_retries)
-            .field("connections", &self.connections)
-            .finish_non_exhaustive()
     }
 }
 

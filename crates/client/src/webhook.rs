@@ -87,17 +87,11 @@ pub fn verify_webhook<N: AsRef<str>, V: AsRef<[u8]>>(
 /// assert_eq!(verified, Err(WebhookError::Header("webhook-timestamp")));
 /// # Ok::<(), WebhookError>(())
 /// ```
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 pub struct WebhookVerifier {
+    #[debug(skip)]
     keys: Vec<hmac::Key>,
     tolerance: Duration,
-}
-
-impl fmt::Debug for WebhookVerifier {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut fields = formatter.debug_struct("WebhookVerifier");
-        fields.field("tolerance", &self.tolerance).finish_non_exhaustive()
-    }
 }
 
 impl WebhookVerifier {

@@ -11,7 +11,8 @@ use std::sync::Arc;
 use thiserror::Error;
 
 /// A validated name of a namespace, exchange, queue, topic or subscriber.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[debug("{_0:?}")]
 pub struct Name(Arc<str>);
 
 /// The reason why a name is invalid.
@@ -82,12 +83,6 @@ pub(crate) fn in_namespace<'a, T>(
 impl fmt::Display for Name {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
-    }
-}
-
-impl fmt::Debug for Name {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Debug::fmt(&*self.0, f)
     }
 }
 

@@ -6,7 +6,9 @@
 use std::fmt;
 
 /// A printable beginning of some bytes; `Copy`, and never on the heap.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug, derive_more::Display)]
+#[debug("\"{self}\"")]
+#[display("{}{}", self.as_str(), if *cut { "…" } else { "" })]
 pub struct Excerpt {
     bytes: [u8; Self::BYTES_MAX],
     length: u8,
@@ -55,19 +57,6 @@ impl From<&[u8]> for Excerpt {
         }
         excerpt.cut = seen.len() < bytes.len();
         excerpt
-    }
-}
-
-impl fmt::Display for Excerpt {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(self.as_str())?;
-        if self.cut { formatter.write_str("…") } else { Ok(()) }
-    }
-}
-
-impl fmt::Debug for Excerpt {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "\"{self}\"")
     }
 }
 

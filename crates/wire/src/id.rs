@@ -49,7 +49,8 @@ pub enum IdError {
 }
 
 /// The ID of a message, which is never reused in a data directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Display)]
+#[display("{}", Handle::from(*self))]
 pub struct MessageId {
     /// The shard that admitted the message.
     pub shard: u16,
@@ -81,12 +82,6 @@ impl MessageId {
             shard: u16::from_le_bytes([low, high]),
             seq: u64::from_le_bytes([s0, s1, s2, s3, s4, s5, s6, s7]),
         }
-    }
-}
-
-impl fmt::Display for MessageId {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Handle::from(*self).fmt(formatter)
     }
 }
 

@@ -32,11 +32,12 @@ const NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5LW5vYm9keQ\
                       $AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 /// The credentials that a client presents to log in.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
 pub enum Credentials<'a> {
     /// No credentials.
     None,
     /// A user name and password.
+    #[debug("Password of {user:?}")]
     Password {
         /// The user's name.
         user: &'a str,
@@ -44,21 +45,12 @@ pub enum Credentials<'a> {
         password: &'a str,
     },
     /// A token, which also identifies the user.
+    #[debug("Token")]
     Token(&'a str),
     /// The user name from a CA-signed client certificate. The caller must have verified the
     /// certificate.
+    #[debug("Certificate of {_0:?}")]
     Certificate(&'a str),
-}
-
-impl fmt::Debug for Credentials<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::None => f.write_str("None"),
-            Self::Password { user, .. } => write!(f, "Password of {user:?}"),
-            Self::Token(_) => f.write_str("Token"),
-            Self::Certificate(user) => write!(f, "Certificate of {user:?}"),
-        }
-    }
 }
 
 /// The reason why a password hash is invalid or could not be created.
@@ -93,18 +85,13 @@ pub fn hash_password(password: &str) -> Result<String, HashError> {
 }
 
 /// A newly generated token and its hash.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq, derive_more::Debug)]
 pub struct NewToken {
     /// The token to give to the client. The broker does not store it.
+    #[debug(skip)]
     pub token: String,
     /// The hash to store in [`UserOptions`](super::UserOptions).
     pub hash: String,
-}
-
-impl fmt::Debug for NewToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NewToken").field("hash", &self.hash).finish_non_exhaustive()
-    }
 }
 
 /// Generates a random token.

@@ -7,11 +7,12 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 const NETWORK: u128 = !0 << 64;
 
 /// An IPv4 address or an IPv6 /64 network, which is the usual allocation for one customer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display)]
 pub enum Source {
     /// An IPv4 address.
     V4(Ipv4Addr),
     /// The first address of an IPv6 /64 network.
+    #[display("{_0}/64")]
     V6(Ipv6Addr),
 }
 
@@ -20,15 +21,6 @@ impl From<IpAddr> for Source {
         match address.to_canonical() {
             IpAddr::V4(address) => Self::V4(address),
             IpAddr::V6(address) => Self::V6(Ipv6Addr::from_bits(address.to_bits() & NETWORK)),
-        }
-    }
-}
-
-impl fmt::Display for Source {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::V4(address) => address.fmt(f),
-            Self::V6(network) => write!(f, "{network}/64"),
         }
     }
 }

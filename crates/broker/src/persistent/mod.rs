@@ -67,6 +67,8 @@ struct Common {
 }
 
 /// The MQTT state of one namespace. Each part is loaded on first use.
+#[derive(derive_more::Debug)]
+#[debug("Persistent {{ .. }}")]
 pub struct Persistent {
     shard: Arc<Shard>,
     namespace: String,
@@ -79,12 +81,6 @@ pub struct Persistent {
     groups: OnceCell<Arc<Groups>>,
     /// The engine time at which the `$SYS` topics are due.
     sys_due_ms: AtomicU64,
-}
-
-impl std::fmt::Debug for Persistent {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Persistent").finish_non_exhaustive()
-    }
 }
 
 /// The clock to which the deadlines of messages refer. It can differ from the wall clock.

@@ -67,9 +67,10 @@ pub(crate) struct Timeouts {
 }
 
 /// The credentials that the client authenticates with.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
 pub enum Login {
     /// A user name and password.
+    #[debug("Login(..)")]
     Password {
         /// The user name.
         user: String,
@@ -77,26 +78,16 @@ pub enum Login {
         password: String,
     },
     /// An access token.
+    #[debug("Login(..)")]
     Token(String),
-}
-
-impl std::fmt::Debug for Login {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("Login(..)")
-    }
 }
 
 type NextToken = Pin<Box<dyn Future<Output = io::Result<String>> + Send>>;
 
 /// The function of [`Options::token_source`].
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("TokenSource(..)")]
 struct TokenSource(Arc<AssertUnwindSafe<Box<dyn Fn() -> NextToken + Send + Sync>>>);
-
-impl std::fmt::Debug for TokenSource {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("TokenSource(..)")
-    }
-}
 
 /// TLS options.
 #[derive(Clone, Debug, Default)]

@@ -61,11 +61,21 @@ pub const DEDUP_WINDOW_MS: u64 = 300_000;
 /// let mut policies = QueuePolicies::from(QueueOptions::default());
 /// policies.retry_delay_ms = Some(1000);
 /// ```
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, smart_default::SmartDefault)]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    smart_default::SmartDefault,
+    derive_more::Deref,
+)]
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "each is a policy")]
 pub struct QueuePolicies {
     /// The basic settings.
+    #[deref]
     pub options: QueueOptions,
     /// How long a message is delayed after a failed attempt. With `None`, it is ready immediately.
     pub retry_delay_ms: Option<u64>,
@@ -125,14 +135,6 @@ pub struct QueuePolicies {
 impl From<QueueOptions> for QueuePolicies {
     fn from(options: QueueOptions) -> Self {
         Self { options, ..Self::default() }
-    }
-}
-
-impl Deref for QueuePolicies {
-    type Target = QueueOptions;
-
-    fn deref(&self) -> &QueueOptions {
-        &self.options
     }
 }
 

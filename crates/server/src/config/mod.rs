@@ -55,30 +55,23 @@ use people::{ROLES, USERS};
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// Where a value came from.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
 pub(crate) enum Origin {
     /// It was not set.
+    #[display("default")]
     Default,
     /// A file of the configuration.
+    #[display("{}", _0.display())]
     File(PathBuf),
     /// A variable of the environment.
+    #[display("environment {_0}")]
     Variable(String),
     /// A flag of the command line.
+    #[display("flag --{_0}")]
     Flag(String),
     /// An address that follows from the `listen` option.
+    #[display("listen")]
     Listen,
-}
-
-impl fmt::Display for Origin {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Default => formatter.write_str("default"),
-            Self::Listen => formatter.write_str("listen"),
-            Self::File(path) => write!(formatter, "{}", path.display()),
-            Self::Variable(name) => write!(formatter, "environment {name}"),
-            Self::Flag(name) => write!(formatter, "flag --{name}"),
-        }
-    }
 }
 
 /// The settings, and where each came from.

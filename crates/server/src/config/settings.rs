@@ -51,7 +51,8 @@ impl Share {
 }
 
 /// The address of a listener: one socket address, or all those of a host name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
+#[display("{shown}")]
 pub(crate) struct Address {
     /// As it is shown: a name is not replaced by its addresses.
     shown: String,
@@ -84,12 +85,6 @@ impl Address {
 impl From<SocketAddr> for Address {
     fn from(first: SocketAddr) -> Self {
         Self { shown: first.to_string(), first, others: Vec::new() }
-    }
-}
-
-impl fmt::Display for Address {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(&self.shown)
     }
 }
 

@@ -23,7 +23,7 @@ const STEPS: u64 = 70;
 const ALL_BYTES: usize = 64 << 10;
 
 /// The outcomes of the corruption tests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, derive_more::AddAssign)]
 pub struct Counts {
     /// Bytes that were changed, one at a time.
     pub flips: u64,
@@ -37,17 +37,6 @@ pub struct Counts {
     pub found_by_reads: u64,
     /// Directories that lost nothing.
     pub whole: u64,
-}
-
-impl std::ops::AddAssign for Counts {
-    fn add_assign(&mut self, other: Counts) {
-        self.flips += other.flips;
-        self.cuts += other.cuts;
-        self.refused += other.refused;
-        self.reported += other.reported;
-        self.found_by_reads += other.found_by_reads;
-        self.whole += other.whole;
-    }
 }
 
 /// Corrupts one directory at every `stride`-th position, starting with `first`.

@@ -18,7 +18,7 @@ const SMALL_VOLUME_EVERY: u64 = 5;
 const SUBSETS: u64 = 2;
 
 /// What happened in a run.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, derive_more::AddAssign)]
 pub struct Counts {
     /// Distinct states that were opened.
     pub states: u64,
@@ -32,17 +32,6 @@ pub struct Counts {
     pub failed: u64,
     /// The operations that the workloads performed.
     pub done: Done,
-}
-
-impl std::ops::AddAssign for Counts {
-    fn add_assign(&mut self, other: Counts) {
-        self.states += other.states;
-        self.cut_openings += other.cut_openings;
-        self.confirmed += other.confirmed;
-        self.faults += other.faults;
-        self.failed += other.failed;
-        self.done += other.done;
-    }
 }
 
 /// Runs one workload and tests all of its possible power losses.

@@ -18,7 +18,7 @@ use crate::suite::{Failure, Watch, cases, ensure};
 use crate::wal::{Defect, Recovered, Wal, WalOptions};
 
 /// The outcomes of the corruption tests.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, derive_more::AddAssign)]
 pub struct Counts {
     /// Directories that could not be opened.
     pub refused: u64,
@@ -28,15 +28,6 @@ pub struct Counts {
     pub torn: u64,
     /// Directories that lost nothing.
     pub harmless: u64,
-}
-
-impl std::ops::AddAssign for Counts {
-    fn add_assign(&mut self, other: Counts) {
-        self.refused += other.refused;
-        self.rotten_bodies += other.rotten_bodies;
-        self.torn += other.torn;
-        self.harmless += other.harmless;
-    }
 }
 
 /// The contents of the directory before it was damaged.

@@ -34,7 +34,7 @@ pub(super) struct Work {
 }
 
 /// Counts of operations, which show that a workload covers enough.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, derive_more::AddAssign)]
 pub struct Done {
     /// Appends that were accepted.
     pub appends: u64,
@@ -52,34 +52,18 @@ pub struct Done {
     pub openings: u64,
 }
 
-impl std::ops::AddAssign for Done {
-    fn add_assign(&mut self, other: Done) {
-        self.appends += other.appends;
-        self.full += other.full;
-        self.kept_up += other.kept_up;
-        self.raised += other.raised;
-        self.removed += other.removed;
-        self.rewritten += other.rewritten;
-        self.openings += other.openings;
-    }
-}
-
 struct Open {
     wal: Wal,
     watch: Arc<Watch>,
 }
 
 /// Why a workload ended early: the log, or the oracle.
+#[derive(derive_more::From)]
 pub(super) enum End {
     /// The WAL reported that it failed or could not be opened.
     Failed,
+    #[from]
     Wrong(String),
-}
-
-impl From<String> for End {
-    fn from(what: String) -> End {
-        End::Wrong(what)
-    }
 }
 
 /// Uses small segments, so that a workload has many.

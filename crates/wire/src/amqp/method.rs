@@ -9,14 +9,9 @@ use std::fmt;
 const METHOD: &str = "method arguments";
 
 /// The class ID and method ID of a method.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, derive_more::Display)]
+#[display("{_0}.{_1}")]
 pub struct MethodId(pub u16, pub u16);
-
-impl fmt::Display for MethodId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}.{}", self.0, self.1)
-    }
-}
 
 /// Named method IDs.
 pub mod id {

@@ -8,7 +8,13 @@ const IDLE_MS: std::ops::RangeInclusive<u64> = 1_000..=43_200_000;
 /// The fields of CONNECT, all of which are optional.
 #[serde_with::skip_serializing_none]
 #[derive(
-    Clone, PartialEq, Eq, serde::Deserialize, serde::Serialize, smart_default::SmartDefault,
+    Clone,
+    PartialEq,
+    Eq,
+    serde::Deserialize,
+    serde::Serialize,
+    smart_default::SmartDefault,
+    derive_more::Debug,
 )]
 #[serde(deny_unknown_fields, default)]
 pub struct Login {
@@ -19,23 +25,30 @@ pub struct Login {
     /// With `password`.
     pub user: Option<String>,
     /// With `user`.
+    #[debug(skip)]
     pub password: Option<String>,
     /// Instead of user and password.
+    #[debug(skip)]
     pub token: Option<String>,
     /// The namespace of all names; `/` if it is not given.
     pub namespace: Option<String>,
     /// The prefetch limit of the whole session, in messages.
+    #[debug(skip)]
     pub credit: Option<u32>,
     /// The prefetch limit of the whole session, in body bytes.
+    #[debug(skip)]
     pub credit_bytes: Option<u64>,
     /// Whether a command without `req:` gets an OK.
     #[default(true)]
     pub verbose: bool,
     /// How long the connection may be silent before the server closes it, in milliseconds.
+    #[debug(skip)]
     pub idle_ms: Option<u64>,
     /// Whether a binary CONFIRM marks duplicates.
+    #[debug(skip)]
     pub duplicates: Option<bool>,
     /// Whether queues and topics are created on first use. `None` leaves that to the server.
+    #[debug(skip)]
     pub declare: Option<bool>,
 }
 
@@ -101,18 +114,5 @@ impl Login {
     /// of these fields may expect an OK without fields.
     pub fn wants_features(&self) -> bool {
         self.idle_ms.is_some() || self.duplicates.is_some() || self.declare.is_some()
-    }
-}
-
-impl std::fmt::Debug for Login {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter
-            .debug_struct("Login")
-            .field("version", &self.version)
-            .field("client_id", &self.client_id)
-            .field("user", &self.user)
-            .field("namespace", &self.namespace)
-            .field("verbose", &self.verbose)
-            .finish_non_exhaustive()
     }
 }

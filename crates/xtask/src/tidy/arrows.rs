@@ -34,6 +34,7 @@ const PURE: &[(&str, &[&str])] = &[
     (
         "engine",
         &[
+            "derive_more",
             "fancy-regex",
             "hashbrown",
             "foldhash",
@@ -47,6 +48,7 @@ const PURE: &[(&str, &[&str])] = &[
         "wire",
         &[
             "base64",
+            "derive_more",
             "memchr",
             "serde",
             "serde_json",

@@ -35,7 +35,8 @@ pub enum PolicyForm {
 }
 
 /// The description of one queue setting.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, derive_more::Debug)]
+#[debug("{name}")]
 pub struct Policy {
     /// The name that all protocols, files and commands use.
     pub name: &'static str,
@@ -236,12 +237,6 @@ impl PartialEq for Policy {
 }
 
 impl Eq for Policy {}
-
-impl fmt::Debug for Policy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.name)
-    }
-}
 
 impl QueuePolicies {
     /// Returns true if every setting is within its range and no settings conflict.
