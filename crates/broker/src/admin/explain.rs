@@ -365,17 +365,11 @@ impl Session {
 }
 
 calls! {
-    async fn explain_queue_at(session, name: &str) -> Result<Vec<Finding>, Refusal> {
-        session.explain_queue(name).await
-    }
+    async fn explain_queue_at(session, name: &str) -> Result<Vec<Finding>, Refusal>
+        = explain_queue.await;
 
-    async fn explain_message_at(
-        session,
-        queue: &str,
-        id: MessageId,
-    ) -> Result<Vec<Finding>, Refusal> {
-        session.explain_message(queue, id).await
-    }
+    async fn explain_message_at(session, queue: &str, id: MessageId)
+        -> Result<Vec<Finding>, Refusal> = explain_message.await;
 }
 
 impl SubscriptionReport {

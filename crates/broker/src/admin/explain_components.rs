@@ -37,7 +37,5 @@ impl Session {
 }
 
 calls! {
-    async fn component_notes_at(session, name: &str) -> Vec<Finding> {
-        session.local_component_notes(name)
-    }
+    async fn component_notes_at(session, name: &str) -> Vec<Finding> = local_component_notes;
 }

@@ -110,9 +110,7 @@ impl Session {
 }
 
 calls! {
-    async fn reach_at(session, to: Destination<'_>) -> Result<Reach, Refusal> {
-        session.reach_of(to)
-    }
+    async fn reach_at(session, to: Destination<'_>) -> Result<Reach, Refusal> = reach_of;
 }
 
 fn denied(to: Destination<'_>) -> Finding {

@@ -47,7 +47,5 @@ impl Session {
 }
 
 calls! {
-    async fn purge_at(session, queue: &str) -> Result<u64, Refusal> {
-        session.purge(queue).await
-    }
+    async fn purge_at(session, queue: &str) -> Result<u64, Refusal> = purge.await;
 }

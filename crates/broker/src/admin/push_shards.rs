@@ -38,14 +38,11 @@ pub(crate) enum PushReply {
 }
 
 crate::delivery::link::calls! {
-    async fn push_at(session, wanted: PushRequest<'_>) -> Result<PushReply, Refused> {
-        session.serve_push(wanted).await
-    }
+    async fn push_at(session, wanted: PushRequest<'_>) -> Result<PushReply, Refused>
+        = serve_push.await;
 
     /// Returns one shard's subscriptions of a queue.
-    async fn pushes_of_at(session, queue: &str) -> Vec<PushReport> {
-        session.pushes_of(queue)
-    }
+    async fn pushes_of_at(session, queue: &str) -> Vec<PushReport> = pushes_of;
 
     /// Checks that a subscription of another shard can consume a queue.
     async fn check_push_queue_at(session, queue: &str) -> Result<(), Refusal> {

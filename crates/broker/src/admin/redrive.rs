@@ -128,9 +128,8 @@ crate::delivery::link::calls! {
     }
 
     /// Returns the destinations of one shard's dead letters.
-    async fn dead_letter_destinations_at(session, max: usize) -> Vec<Address> {
-        session.dead_letter_destinations(max)
-    }
+    async fn dead_letter_destinations_at(session, max: usize) -> Vec<Address>
+        = dead_letter_destinations;
 
     /// Groups the dead letters of one shard.
     async fn dead_letters_at(session, destinations: Vec<Address>)

@@ -105,15 +105,11 @@ impl Session {
 }
 
 calls! {
-    async fn rewind_at(session, queue: &str, since: Since) -> Result<u64, Refusal> {
-        session.rewind(queue, since).await
-    }
+    async fn rewind_at(session, queue: &str, since: Since) -> Result<u64, Refusal> = rewind.await;
 
-    async fn preview_rewind_at(session, queue: &str, since: Since) -> Result<u64, Refusal> {
-        session.preview_rewind(queue, since).await
-    }
+    async fn preview_rewind_at(session, queue: &str, since: Since) -> Result<u64, Refusal>
+        = preview_rewind.await;
 
-    async fn fork_at(session, queue: &str, since: Since, name: &str) -> Result<u64, Refusal> {
-        session.fork(queue, since, name).await
-    }
+    async fn fork_at(session, queue: &str, since: Since, name: &str) -> Result<u64, Refusal>
+        = fork.await;
 }

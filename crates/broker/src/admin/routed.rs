@@ -233,17 +233,12 @@ calls! {
         has_subscribers(session, topic)
     }
 
-    async fn look_up_has_exchange(session, name: &str) -> bool {
-        session.has_exchange(name)
-    }
+    async fn look_up_has_exchange(session, name: &str) -> bool = has_exchange;
 
-    async fn look_up_is_missing(session, what: Destination<'_>, operation: Operation) -> bool {
-        session.is_missing(what, operation)
-    }
+    async fn look_up_is_missing(session, what: Destination<'_>, operation: Operation) -> bool
+        = is_missing;
 
-    async fn look_up_exchange(session, name: &str) -> Result<ListedExchange, Refusal> {
-        session.exchange(name)
-    }
+    async fn look_up_exchange(session, name: &str) -> Result<ListedExchange, Refusal> = exchange;
 
     async fn look_up_queue_difference(
         session,
@@ -261,25 +256,16 @@ calls! {
         session.exchange_difference(name, options).map(str::to_owned)
     }
 
-    async fn look_up_source_kind(
-        session,
-        exchange: &str,
-        to: BindTo<'_>,
-    ) -> Result<Option<ExchangeKind>, Refusal> {
-        session.source_kind(exchange, to).await
-    }
+    async fn look_up_source_kind(session, exchange: &str, to: BindTo<'_>)
+        -> Result<Option<ExchangeKind>, Refusal> = source_kind.await;
 
     async fn look_up_hearing(session, exchange: &str, key: &Bytes) -> Result<(), Refusal> {
         session.allow_hearing(exchange, &key[..])
     }
 
-    async fn look_up_namespace_metadata(session) -> Option<String> {
-        session.namespace_metadata()
-    }
+    async fn look_up_namespace_metadata(session) -> Option<String> = namespace_metadata;
 
-    async fn look_up_used_quota(session) -> Option<String> {
-        session.used_up()
-    }
+    async fn look_up_used_quota(session) -> Option<String> = used_up;
 
     async fn look_up_original(
         session,

@@ -294,9 +294,8 @@ calls! {
         session.shard.lock().engine.namespace_state(name).cloned()
     }
 
-    async fn set_policy_at(session, rule: PolicyRule) -> Result<(), Refused> {
-        session.set_local_policy(rule).await
-    }
+    async fn set_policy_at(session, rule: PolicyRule) -> Result<(), Refused>
+        = set_local_policy.await;
 
     async fn delete_policy_at(session, name: &str, is_operator: bool) -> Result<bool, Refused> {
         let id = session.id;
@@ -305,9 +304,7 @@ calls! {
         written.await.map_err(|refusal| session.explained(refusal, name))
     }
 
-    async fn copy_policies_at(session) -> Result<(), Refusal> {
-        session.copy_policies().await
-    }
+    async fn copy_policies_at(session) -> Result<(), Refusal> = copy_policies.await;
 
     async fn policies_after_at(
         session,

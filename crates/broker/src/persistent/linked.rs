@@ -188,9 +188,7 @@ calls! {
         Ok(())
     }
 
-    pub(super) async fn topic_keys_at(session, queue: &str) -> BTreeSet<String> {
-        session.topic_keys(queue)
-    }
+    pub(super) async fn topic_keys_at(session, queue: &str) -> BTreeSet<String> = topic_keys;
 
     pub(super) async fn check_topics_at(session) -> () {
         session.check_topics_on_delivery(drop);

@@ -76,13 +76,11 @@ crate::delivery::link::calls! {
         session.template_of(&schedule).await.map(ByteBuf::from)
     }
 
-    pub(super) async fn end_schedule_at(session, name: &str) -> Result<(), Refusal> {
-        session.end_schedule(name).await
-    }
+    pub(super) async fn end_schedule_at(session, name: &str) -> Result<(), Refusal>
+        = end_schedule.await;
 
-    pub(super) async fn run_schedule_at(session, name: &str) -> Result<(), Refused> {
-        session.run_schedule(name).await
-    }
+    pub(super) async fn run_schedule_at(session, name: &str) -> Result<(), Refused>
+        = run_schedule.await;
 
     /// Checks on its owner that a destination exists.
     async fn probe_destination_at(session, to: Address) -> Result<(), Refusal> {

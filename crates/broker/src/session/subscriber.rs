@@ -24,14 +24,8 @@ crate::delivery::link::calls! {
     }
 
     /// Runs [`Session::delete_subscriber`] on the topic's shard.
-    async fn delete_subscriber_at(
-        session,
-        topic: &str,
-        name: &str,
-        conditions: (bool, bool),
-    ) -> Result<(), Refusal> {
-        session.delete_subscriber(topic, name, conditions).await
-    }
+    async fn delete_subscriber_at(session, topic: &str, name: &str, conditions: (bool, bool))
+        -> Result<(), Refusal> = delete_subscriber.await;
 
     /// Runs [`Session::join_group_queue`] on the queue's shard.
     async fn join_group_at(

@@ -29,9 +29,7 @@ crate::delivery::link::calls! {
     }
 
     /// Returns a shard's counters.
-    pub(crate) async fn stats_at(session) -> Result<StatsPart, Refusal> {
-        session.stats_part()
-    }
+    pub(crate) async fn stats_at(session) -> Result<StatsPart, Refusal> = stats_part;
 
     /// Returns a shard's overview and its highest queues.
     pub(crate) async fn overview_at(
@@ -55,14 +53,11 @@ crate::delivery::link::calls! {
     }
 
     /// Returns a shard's history.
-    pub(crate) async fn history_at(session) -> Result<History, Refusal> {
-        session.history()
-    }
+    pub(crate) async fn history_at(session) -> Result<History, Refusal> = history;
 
     /// Returns the history of a queue.
-    pub(crate) async fn queue_history_at(session, queue: &str) -> Result<History, Refusal> {
-        session.history_of(queue)
-    }
+    pub(crate) async fn queue_history_at(session, queue: &str) -> Result<History, Refusal>
+        = history_of;
 
     /// Counts the connections that each of these users has on a shard.
     pub(crate) async fn connections_at(session, users: Vec<String>) -> Result<Vec<usize>, Refusal> {
@@ -70,12 +65,9 @@ crate::delivery::link::calls! {
     }
 
     /// Returns the totals of a shard's queues.
-    pub(crate) async fn totals_at(session) -> Result<StoredTotals, Refusal> {
-        session.stored_totals()
-    }
+    pub(crate) async fn totals_at(session) -> Result<StoredTotals, Refusal> = stored_totals;
 
     /// Closes a connection whose home is a shard.
-    pub(crate) async fn close_connection_at(session, id: &str) -> Result<bool, Refusal> {
-        session.close_connection(id)
-    }
+    pub(crate) async fn close_connection_at(session, id: &str) -> Result<bool, Refusal>
+        = close_connection;
 }

@@ -102,13 +102,20 @@ impl Partition {
 ///   returns `Result<Reply, Refusal>`, whose error means that the link has failed.
 /// - `request::name(arguments)`, for `Session::gather` and links without a session.
 ///
+/// In place of a body, `= method;` or `= method.await;` passes the arguments to that method of
+/// the session.
+///
 /// `Session` must be in scope. It also generates `serve`, which `cluster/link/dispatch.rs` must
 /// list.
 macro_rules! calls {
+    (@body $session:ident $arguments:tt $body:block) => { $body };
+    (@body $session:ident $arguments:tt $method:ident $($wait:tt)?) => {
+        $session.$method $arguments $(.$wait)?
+    };
     ($(
         $(#[$meta:meta])*
         $vis:vis async fn $name:ident($session:ident $(, $argument:ident: $type:ty)* $(,)?)
-            -> $reply:ty $body:block
+            -> $reply:ty $($body:block)? $(= $method:ident $(.$wait:tt)?;)?
     )*) => {
         #[allow(dead_code, reason = "a method may be called only through its request")]
         #[allow(clippy::pedantic, clippy::too_many_arguments, clippy::type_complexity)]
@@ -150,7 +157,11 @@ macro_rules! calls {
                     async fn body_of_call(
                         $session: &mut Session,
                         $($argument: $type),*
-                    ) -> $reply $body
+                    ) -> $reply {
+                        $crate::delivery::link::calls!(
+                            @body $session ($($argument),*) $($body)? $($method $($wait)?)?
+                        )
+                    }
 
                     fn handler_of_call<'a>(
                         session: &'a mut Session,

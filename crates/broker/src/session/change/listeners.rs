@@ -36,19 +36,12 @@ crate::delivery::link::calls! {
     }
 
     /// Records a listener of the exchange with this name and ID.
-    pub(crate) async fn add_listener(
-        session,
-        name: &str,
-        original: ExchangeId,
-        listener: u16,
-    ) -> Result<(), Refusal> {
-        session.record_listener(name, original, listener).await
-    }
+    pub(crate) async fn add_listener(session, name: &str, original: ExchangeId, listener: u16)
+        -> Result<(), Refusal> = record_listener.await;
 
     /// Records a listener of `amq.topic`.
-    pub(crate) async fn add_topic_listener(session, listener: u16) -> Result<(), Refusal> {
-        session.record_topic_listener(listener).await
-    }
+    pub(crate) async fn add_topic_listener(session, listener: u16) -> Result<(), Refusal>
+        = record_topic_listener.await;
 
     /// Deletes the copy of an exchange. Returns false if `if_unused` has kept it.
     pub(crate) async fn drop_copy(session, name: &str, if_unused: bool) -> Result<bool, Refusal> {

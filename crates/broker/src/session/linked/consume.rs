@@ -29,13 +29,8 @@ pub(crate) struct Taken(Delivery, ByteBuf);
 
 calls! {
     /// Applies the settings of the home's session.
-    async fn configure_at(
-        session,
-        credit: (Option<u32>, Option<u64>),
-        counts_every_return: bool,
-    ) -> () {
-        session.configure(credit, counts_every_return);
-    }
+    async fn configure_at(session, credit: (Option<u32>, Option<u64>), counts_every_return: bool)
+        -> () = configure;
 
     /// Applies [`Session::deliver_as_stream`].
     async fn deliver_as_stream_at(session) -> () {

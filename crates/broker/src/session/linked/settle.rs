@@ -60,13 +60,8 @@ calls! {
     }
 
     /// Acknowledges the messages of a queue up to `last`.
-    pub(crate) async fn acknowledge_up_to_at(
-        session,
-        queue: &str,
-        last: MessageId,
-    ) -> Result<(), Refusal> {
-        session.acknowledge_up_to(queue, last).await
-    }
+    pub(crate) async fn acknowledge_up_to_at(session, queue: &str, last: MessageId)
+        -> Result<(), Refusal> = acknowledge_up_to.await;
 }
 
 fn seq_of(selector: Selector) -> u64 {
