@@ -5,7 +5,6 @@
 //! [`WhenFull`] applies. One more task per connection collects the confirms.
 
 use std::collections::VecDeque;
-use std::fmt;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -75,30 +74,24 @@ pub struct BufferStats {
 }
 
 /// The options of a [`BufferedPublisher`].
-#[derive(Clone, derive_more::Debug)]
+#[derive(Clone, derive_more::Debug, smart_default::SmartDefault)]
 pub struct BufferOptions {
+    #[default(1000)]
     pub(crate) queue_size: usize,
+    #[default(WhenFull::Block)]
     pub(crate) when_full: WhenFull,
     rate: u32,
+    #[default(3)]
     max_retries: u32,
+    #[default(1)]
     connections: usize,
     #[debug(skip)]
+    #[default(Arc::new(log_failure))]
     on_error: Arc<dyn Fn(Failed) + Send + Sync>,
 }
 
-impl Default for BufferOptions {
-    fn default() -> Self {
-        Self {
-            queue_size: 1000,
-            when_full: WhenFull::Block,
-            rate: 0,
-            max_retries: 3,
-            connections: 1,
-            on_error: Arc::new(|Failed { to, error, .. }| {
-                tracing::error!(%to, %error, "a buffered message was not published");
-            }),
-        }
-    }
+fn log_failure(Failed { to, error, .. }: Failed) {
+    tracing::error!(%to, %error, "a buffered message was not published");
 }
 
 impl BufferOptions {

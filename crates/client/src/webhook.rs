@@ -1,6 +1,5 @@
 //! Verifies the requests of a push subscription, which are signed as Standard Webhooks specifies.
 
-use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use aws_lc_rs::{constant_time, hmac};

@@ -32,7 +32,7 @@ named_enum! {
     /// The reason why a message was requeued. The numbers are part of the storage format.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     #[repr(u8)]
-    pub enum ReturnCause;
+    pub enum ReturnCause: from_number, word;
 
     /// Its consumer nacked it.
     Nacked = 1 => "nacked",
@@ -47,20 +47,9 @@ named_enum! {
 }
 
 impl ReturnCause {
-    /// Returns the cause with this number.
-    pub fn from_number(number: u8) -> Option<Self> {
-        Self::VARIANTS.into_iter().find(|it| *it as u8 == number)
-    }
-
     /// Returns true if the requeue counts as a failed attempt.
     pub fn is_failure(self) -> bool {
         !matches!(self, Self::Released | Self::Snoozed)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub fn word(self) -> &'static str {
-        self.as_str()
     }
 }
 
@@ -136,7 +125,7 @@ named_enum! {
     /// storage format.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     #[repr(u8)]
-    pub enum Cause;
+    pub enum Cause: from_number, word;
 
     /// A consumer acknowledged it.
     Acked = 1 => "acked",
@@ -171,17 +160,6 @@ named_enum! {
 impl Cause {
     /// The number of causes. They are numbered from 1.
     pub const COUNT: usize = 14;
-
-    /// Returns the cause with this number.
-    pub fn from_number(number: u8) -> Option<Self> {
-        Self::VARIANTS.into_iter().find(|it| *it as u8 == number)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
 }
 
 /// Returns the effect of a verdict on a leased delivery.

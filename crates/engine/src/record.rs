@@ -325,32 +325,14 @@ impl<'a> Targets<'a> {
     }
 }
 
-/// What a worker does. The numbers are part of the log's format.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[repr(u8)]
-pub enum WorkerKind {
+crate::named_enum! {
+    /// What a worker does. The numbers are part of the log's format.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+    #[repr(u8)]
+    pub enum WorkerKind: from_number, word;
+
     /// Takes the ready messages out of a queue.
-    Purge = 1,
-}
-
-impl WorkerKind {
-    /// The kind with that number.
-    pub fn from_number(number: u8) -> Option<Self> {
-        (number == Self::Purge as u8).then_some(Self::Purge)
-    }
-
-    /// A word for people.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Purge => "purge",
-        }
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
+    Purge = 1 => "purge",
 }
 
 /// The first message with a deduplication key.

@@ -127,10 +127,8 @@ pub fn run(
     watch: &Watch,
     mark: Mark<'_>,
 ) -> Result<AnsweredRun> {
-    let mut publishers = Vec::new();
-    for number in 0..load.publishers {
-        publishers.push(Publisher::new(path, load, number)?);
-    }
+    let publishers = (0..load.publishers).map(|number| Publisher::new(path, load, number));
+    let publishers = publishers.collect::<Result<Vec<_>>>()?;
     let (mut consumers, mut ends) = (Vec::new(), Vec::new());
     for _ in 0..load.consumers {
         let consumer = path.consumer()?;

@@ -92,10 +92,8 @@ impl LiveLoad {
 
 /// Runs the load. Copies count as messages.
 pub fn run(path: &dyn LivePath, load: &LiveLoad, watch: &Watch, mark: Mark<'_>) -> Result<Ran> {
-    let mut publishers = Vec::new();
-    for _ in 0..load.publishers {
-        publishers.push(path.publisher()?);
-    }
+    let mut publishers =
+        (0..load.publishers).map(|_| path.publisher()).collect::<Result<Vec<_>>>()?;
     let (mut subscribers, mut ends) = (Vec::new(), Vec::new());
     for _ in 0..load.subscribers {
         let subscriber = path.subscriber()?;

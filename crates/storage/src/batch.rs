@@ -84,36 +84,25 @@ impl Lanes {
 }
 
 /// Frames being collected, already in their form on disk except for checksums and chain.
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub struct OpenBatch {
+    #[default(vec![0; BATCH_HEADER_BYTES])]
     bytes: Vec<u8>,
     lanes: Lanes,
     frames: u32,
     /// Where the last frame ends; beyond it is padding.
+    #[default(BATCH_HEADER_BYTES)]
     frames_end: usize,
     bodies_len_bytes: usize,
     /// The data directory format that is required to read its frames.
     folder_version: u32,
 }
 
-impl Default for OpenBatch {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl OpenBatch {
     /// An empty batch.
     #[must_use]
     pub fn new() -> OpenBatch {
-        OpenBatch {
-            bytes: vec![0; BATCH_HEADER_BYTES],
-            lanes: Lanes::default(),
-            frames: 0,
-            frames_end: BATCH_HEADER_BYTES,
-            bodies_len_bytes: 0,
-            folder_version: 0,
-        }
+        OpenBatch::default()
     }
 
     /// Declares that an added frame requires this format. The data directory is upgraded to it

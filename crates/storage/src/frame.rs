@@ -246,10 +246,6 @@ impl<'a> Fields<'a> {
         &mut self,
         mut item: impl FnMut(&mut Self) -> Option<T>,
     ) -> Option<Vec<T>> {
-        let mut items = Vec::new();
-        for _ in 0..self.u32()? {
-            items.push(item(self)?);
-        }
-        Some(items)
+        (0..self.u32()?).map(|_| item(self)).collect()
     }
 }

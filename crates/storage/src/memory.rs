@@ -5,8 +5,10 @@
 //! disk. It reclaims only whole batches that have no live frames.
 
 use std::ops::ControlFlow;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::RwLock;
 
 use crate::batch::{Batch, OpenBatch};
 use crate::error::{AppendError, CloseError, KeepError, Poison, ReadError, ScanError, StartError};
@@ -93,16 +95,8 @@ impl Memory {
 }
 
 impl Content {
-    fn kept(&self) -> RwLockReadGuard<'_, Kept> {
-        self.kept.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn kept_mut(&self) -> RwLockWriteGuard<'_, Kept> {
-        self.kept.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn find(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Batch>, Offset)> {
-        self.kept().found.find(lane, seq)
+        self.kept.read().found.find(lane, seq)
     }
 }
 
@@ -139,7 +133,7 @@ struct MemorySink {
 
 impl Sink for MemorySink {
     fn write(&mut self, batch: &mut OpenBatch) -> Result<(), Poison> {
-        let held = self.content.kept().held_bytes;
+        let held = self.content.kept.read().held_bytes;
         self.in_flight_bytes += batch.len_bytes();
         if held + self.in_flight_bytes > self.bytes_max {
             // Not as on a full disk, which may get room: here nothing can be settled any more.
@@ -154,7 +148,7 @@ impl Sink for MemorySink {
     }
 
     fn committed(&mut self, batches: &[Arc<Batch>]) {
-        let mut kept = self.content.kept_mut();
+        let mut kept = self.content.kept.write();
         for batch in batches {
             kept.keep(batch);
         }
@@ -200,7 +194,7 @@ impl Store for Memory {
         (first, last): (Seq, Seq),
         visit: &mut dyn FnMut(Frame<'_>),
     ) -> Result<(), ReadError> {
-        let batches = self.content.kept().batches.clone();
+        let batches = self.content.kept.read().batches.clone();
         for batch in &batches {
             for &(seq, at) in batch.entries(lane) {
                 if (first..=last).contains(&seq) {
@@ -212,7 +206,7 @@ impl Store for Memory {
     }
 
     fn scan(&self, visit: &mut dyn FnMut(Frame<'_>) -> ControlFlow<()>) -> Result<(), ScanError> {
-        let kept = self.content.kept();
+        let kept = self.content.kept.read();
         let (batches, origins) = (kept.batches.clone(), kept.origins.clone());
         drop(kept);
         for batch in &batches {
@@ -227,11 +221,11 @@ impl Store for Memory {
     }
 
     fn origins(&self) -> Vec<(LaneId, Seq)> {
-        self.content.kept().origins.clone()
+        self.content.kept.read().origins.clone()
     }
 
     fn raise_origins(&self, origins: &[(LaneId, Seq)]) -> Result<(), KeepError> {
-        let mut kept = self.content.kept_mut();
+        let mut kept = self.content.kept.write();
         for &(lane, origin) in origins {
             raise(&mut kept.origins, lane, origin);
         }
@@ -249,7 +243,7 @@ impl Store for Memory {
         if !done {
             return Ok(Reclaimed::default());
         }
-        let mut kept = self.content.kept_mut();
+        let mut kept = self.content.kept.write();
         let used_bytes = kept.held_bytes as u64;
         kept.drop_dead(&live);
         let freed_bytes = used_bytes - kept.held_bytes as u64;

@@ -14,8 +14,10 @@
 //! - The current segment always has space for the few records that a restart writes, so recovery
 //!   succeeds on a completely full disk.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use parking_lot::Mutex;
 
 use crate::disk::Disk;
 use crate::limits::{FRAME_ROOM_BYTES_MAX, OPENING_BYTES, RESTART_BYTES, UPKEEP_BYTES_MAX};
@@ -46,6 +48,7 @@ struct Figures {
 }
 
 /// The room for appends.
+#[derive(smart_default::SmartDefault)]
 pub(crate) struct Room {
     /// To be asked for the exceptional message that fits into nothing prepared; without it there is
     /// always room.
@@ -54,8 +57,11 @@ pub(crate) struct Room {
     /// Largest append for upkeep.
     upkeep_bytes_max: u64,
     figures: Mutex<Figures>,
+    #[default(AtomicU64::new(u64::MAX))]
     messages_bytes: AtomicU64,
+    #[default(AtomicU64::new(u64::MAX))]
     upkeep_bytes: AtomicU64,
+    #[default(AtomicU64::new(u64::MAX))]
     restart_bytes: AtomicU64,
     is_full: AtomicBool,
 }
@@ -63,16 +69,7 @@ pub(crate) struct Room {
 impl Room {
     /// Room without end.
     pub(crate) fn endless() -> Room {
-        Room {
-            disk: None,
-            segment_bytes: 0,
-            upkeep_bytes_max: 0,
-            figures: Mutex::default(),
-            messages_bytes: AtomicU64::new(u64::MAX),
-            upkeep_bytes: AtomicU64::new(u64::MAX),
-            restart_bytes: AtomicU64::new(u64::MAX),
-            is_full: AtomicBool::new(false),
-        }
+        Room::default()
     }
 
     /// Room on a disk that ends; none until the first figures.
@@ -135,7 +132,7 @@ impl Room {
 
     /// What upkeep may still take of a full disk; `None` while it is not full.
     pub(crate) fn left_bytes(&self) -> Option<u64> {
-        self.is_full().then(|| self.figures().left_bytes())
+        self.is_full().then(|| self.figures.lock().left_bytes())
     }
 
     /// The segment in use has so many bytes left.
@@ -167,15 +164,11 @@ impl Room {
         self.state(|figures| figures.reserve = held);
     }
 
-    fn figures(&self) -> MutexGuard<'_, Figures> {
-        self.figures.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn state(&self, change: impl FnOnce(&mut Figures)) {
         if self.disk.is_none() {
             return;
         }
-        let mut figures = self.figures();
+        let mut figures = self.figures.lock();
         change(&mut figures);
         self.messages_bytes.store(figures.for_messages(), Ordering::Release);
         self.upkeep_bytes.store(figures.for_upkeep(), Ordering::Release);

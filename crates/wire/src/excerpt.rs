@@ -3,8 +3,6 @@
 //! It is a copy, so it can outlive the read buffer. It has no control characters or invalid UTF-8,
 //! and at most [`Excerpt::BYTES_MAX`] bytes plus a truncation mark.
 
-use std::fmt;
-
 /// A printable beginning of some bytes; `Copy`, and never on the heap.
 #[derive(Clone, Copy, PartialEq, Eq, derive_more::Debug, derive_more::Display)]
 #[debug("\"{self}\"")]

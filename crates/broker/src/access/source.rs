@@ -1,6 +1,5 @@
 //! The network source of a connection.
 
-use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The bits of an IPv6 address that are the customer's network.

@@ -289,10 +289,8 @@ pub(super) fn read_place(text: &str) -> Option<BindingPlace> {
     let exchange = Name::new(parts.next()?.as_bytes()).ok()?;
     let Some(hex) = parts.next() else { return Some(BindingPlace { exchange, at: None }) };
     let (pairs, []) = hex.as_bytes().as_chunks::<2>() else { return None };
-    let mut key = Vec::new();
-    for pair in pairs {
-        key.push(u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?);
-    }
+    let key = pairs.iter().map(|it| u8::from_str_radix(std::str::from_utf8(it).ok()?, 16).ok());
+    let key = key.collect::<Option<Vec<_>>>()?;
     let target = parts.next()?;
     let target = if let Some(number) = target.strip_prefix('q') {
         Target::Queue(QueueId(number.parse().ok()?))

@@ -185,10 +185,7 @@ impl Partition {
     /// Runs a step on all shards except shard 0, in parallel. Returns the first that has failed.
     async fn run_on_the_rest(&self, namespace: &str, step: Step) -> Result<(), (u16, Refusal)> {
         let shards = ShardSet::all(self.count).without(0);
-        let mut steps = Vec::new();
-        for shard in shards.iter() {
-            steps.push(self.run_step(shard, namespace, step.clone()));
-        }
+        let steps = shards.iter().map(|shard| self.run_step(shard, namespace, step.clone()));
         let results = join_all(steps).await;
         shards.iter().zip(results).try_for_each(|(shard, result)| result.map_err(|it| (shard, it)))
     }

@@ -12,8 +12,10 @@ use courant_storage::Batch;
 const LARGE_BYTES: usize = 2048;
 
 /// The encoding end of an outbox.
+#[derive(smart_default::SmartDefault)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts about a client")]
 pub(crate) struct Pipe {
+    #[default(Box::new(Discard(Client::default())))]
     pub(crate) outlet: Box<dyn Outlet>,
     /// Swapped with the inbox's; empty between flushes.
     pub(crate) queue: Queue,
@@ -42,21 +44,7 @@ pub(crate) struct Pipe {
 
 impl Pipe {
     pub(crate) fn new(outlet: Box<dyn Outlet>) -> Self {
-        Self {
-            outlet,
-            queue: Queue::default(),
-            waiting: Queue::default(),
-            waiting_bytes: 0,
-            gated_bytes: 0,
-            sent_runs: 0,
-            memory: None,
-            is_loading: false,
-            has_waiter: false,
-            has_writer: false,
-            has_reader: false,
-            is_gone: false,
-            is_ending: false,
-        }
+        Self { outlet, ..Self::default() }
     }
 
     /// Drops the outlet, and with it the socket and its buffers.

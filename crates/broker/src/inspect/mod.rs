@@ -450,9 +450,8 @@ impl Living {
     fn new(log: &Checked) -> Self {
         let mut places = BTreeMap::new();
         for (at, segment) in log.segments.iter().enumerate() {
-            for span in &segment.lanes {
-                places.insert((span.lane.0, span.first.0), (span.last.0, at));
-            }
+            places
+                .extend(segment.lanes.iter().map(|it| ((it.lane.0, it.first.0), (it.last.0, at))));
         }
         let now_ms = (Clocks::of_machine().wall_ms)();
         Self { bytes: vec![0; log.segments.len()], places, seqs: Seqs::default(), now_ms }

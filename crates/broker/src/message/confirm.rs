@@ -5,7 +5,7 @@ use courant_engine::MessageId;
 courant_engine::named_enum! {
     /// The durability of a message at the time it is confirmed.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-    pub enum ConfirmLevel;
+    pub enum ConfirmLevel: word;
 
     /// The message is in the broker's memory.
     Memory => "memory",
@@ -13,14 +13,6 @@ courant_engine::named_enum! {
     Written => "written",
     /// The message has been synced to disk. In a cluster, this would mean on a quorum of nodes.
     Committed => "committed",
-}
-
-impl ConfirmLevel {
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
 }
 
 /// The confirmation that the broker has accepted a message.

@@ -87,11 +87,8 @@ async fn call<R: DeserializeOwned>(
 
 impl ShardReceipts {
     pub(super) async fn open(partition: Partition, queue: String) -> Result<Self, Refusal> {
-        let mut calls = Vec::new();
-        for shard in 0..partition.count {
-            calls.push(call(&partition, shard, request::open_receipts_at(&queue)));
-        }
-        let opened = try_join_all(calls).await?;
+        let open = |shard| call(&partition, shard, request::open_receipts_at(&queue));
+        let opened = try_join_all((0..partition.count).map(open)).await?;
         let (mut tokens, mut stored) = (Vec::new(), HashMap::<_, ShardSet>::new());
         for (shard, (token, rows)) in (0..partition.count).zip(opened) {
             tokens.push(token);

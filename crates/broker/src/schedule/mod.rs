@@ -38,7 +38,7 @@ courant_engine::named_enum! {
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
     #[non_exhaustive]
-    pub enum Missed;
+    pub enum Missed: from_word, word;
 
     /// Runs once for all missed times.
     #[default]
@@ -52,17 +52,6 @@ courant_engine::named_enum! {
 impl Missed {
     /// All variants.
     pub const ALL: [Self; 3] = Self::VARIANTS;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
-
-    /// Parses a protocol keyword.
-    pub fn from_word(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|missed| missed.as_str() == word)
-    }
 }
 
 /// The settings with which to create or change a schedule.

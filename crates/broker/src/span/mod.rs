@@ -15,20 +15,12 @@ courant_engine::named_enum! {
     /// The operation that a span covers. More variants may be added in later releases.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
     #[non_exhaustive]
-    pub enum Step;
+    pub enum Step: word;
 
     /// From the admission of a message until it is committed or rejected.
     Publish => "publish",
     /// From the delivery of a message until it is acked, nacked, rejected or requeued.
     Deliver => "deliver",
-}
-
-impl Step {
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
 }
 
 /// The publishing or delivery of one message, as a span of a trace.

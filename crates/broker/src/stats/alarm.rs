@@ -21,7 +21,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 courant_engine::named_enum! {
     /// A resource that is running low.
     #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-    pub enum Alarm;
+    pub enum Alarm: word;
 
     /// The memory limit is exceeded.
     Memory => "memory",
@@ -32,12 +32,6 @@ courant_engine::named_enum! {
 impl Alarm {
     /// All alarms.
     pub const ALL: [Self; 2] = Self::VARIANTS;
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
 
     fn bit(self) -> u8 {
         1 << self as u8

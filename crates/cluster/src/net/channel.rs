@@ -60,9 +60,8 @@ impl Channels {
 
     fn connection(&self, address: &str, lane: Lane) -> Attempt {
         let (mut attempts, key) = (self.attempts.lock(), (address.to_owned(), lane));
-        let is_usable = |attempt: &&Attempt| match (*attempt).clone().now_or_never() {
-            Some(result) => result.is_ok_and(|sender| !sender.is_closed()),
-            None => true,
+        let is_usable = |attempt: &&Attempt| {
+            (*attempt).clone().now_or_never().is_none_or(|it| it.is_ok_and(|it| !it.is_closed()))
         };
         if let Some(attempt) = attempts.get(&key).filter(is_usable) {
             return attempt.clone();

@@ -66,10 +66,7 @@ pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
 async fn take_steps(core: &Arc<Core>, steps: &[Step], calm: Duration) -> bool {
     watch::greet_all(core).await;
     let confirmed = survey(core, &View::of(core)).plan(calm).steps;
-    let mut taken = Vec::new();
-    for step in confirmed.iter().filter(|step| steps.contains(step)) {
-        taken.push(take(core, step));
-    }
+    let taken = confirmed.iter().filter(|step| steps.contains(step)).map(|step| take(core, step));
     !join_all(taken).await.contains(&false)
 }
 

@@ -169,10 +169,7 @@ pub(super) async fn greet_all(core: &Core) {
 }
 
 async fn greet_now(core: &Core, addresses: Vec<String>) {
-    let mut greetings = Vec::new();
-    for address in &addresses {
-        greetings.push(greet(core, address));
-    }
+    let greetings = addresses.iter().map(|address| greet(core, address));
     let _ = tokio::time::timeout(2 * TICK, futures_util::future::join_all(greetings)).await;
 }
 

@@ -19,7 +19,7 @@ pub(crate) use pattern::Scope;
 named_enum! {
     /// An operation on a queue, topic or exchange that requires a permission.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-    pub enum Operation;
+    pub enum Operation: word;
 
     /// Declare, delete, bind or change settings.
     Configure = 1 => "configure",
@@ -34,12 +34,6 @@ named_enum! {
 impl Operation {
     /// All operations.
     pub const ALL: [Self; 4] = [Self::Publish, Self::Consume, Self::Configure, Self::Inspect];
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
 }
 
 /// A set of operations.

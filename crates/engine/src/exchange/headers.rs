@@ -26,7 +26,7 @@ named_enum! {
     /// Selects which headers of a filter must match.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
     #[repr(u8)]
-    pub enum HeaderMode;
+    pub enum HeaderMode: from_word, word;
 
     /// All headers must match, ignoring those that start with `x-`.
     All = 1 => "all",
@@ -39,17 +39,6 @@ named_enum! {
 }
 
 impl HeaderMode {
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
-
-    /// Returns the mode with this name.
-    pub fn from_word(word: &str) -> Option<Self> {
-        Self::VARIANTS.into_iter().find(|mode| mode.as_str() == word)
-    }
-
     fn from_number(number: u8) -> Option<Self> {
         Self::VARIANTS.into_iter().find(|it| *it as u8 == number)
     }

@@ -53,7 +53,7 @@ named_enum! {
     /// format.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
     #[repr(u8)]
-    pub enum ExchangeKind;
+    pub enum ExchangeKind: from_word, from_number, word;
 
     /// Routes to the bindings whose key equals the routing key.
     Direct = 1 => "direct",
@@ -65,24 +65,6 @@ named_enum! {
     Headers = 4 => "headers",
     /// Routes to one binding, chosen by a hash of the routing key in proportion to the weights.
     Hash = 5 => "hash",
-}
-
-impl ExchangeKind {
-    /// Returns the type with this number.
-    pub fn from_number(number: u8) -> Option<Self> {
-        Self::VARIANTS.into_iter().find(|it| *it as u8 == number)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
-
-    /// Returns the type with this name.
-    pub fn from_word(word: &str) -> Option<Self> {
-        Self::VARIANTS.into_iter().find(|kind| kind.as_str() == word)
-    }
 }
 
 /// The options with which a client declares an exchange.

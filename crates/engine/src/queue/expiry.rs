@@ -54,9 +54,8 @@ pub(crate) struct Loads {
 impl Loads {
     /// A page could not be had: it is asked for again.
     pub(crate) fn missed(&mut self, page: u64) {
-        for (chunk, _) in self.asked.extract_if(.., |(_, asked)| *asked == page) {
-            self.waiting.push_back(chunk);
-        }
+        let asked = self.asked.extract_if(.., |(_, asked)| *asked == page);
+        self.waiting.extend(asked.map(|(chunk, _)| chunk));
     }
 }
 

@@ -7,7 +7,7 @@ named_enum! {
     /// What a full queue does with a new message. The numbers are part of the storage format.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
     #[repr(u8)]
-    pub enum Overflow;
+    pub enum Overflow: from_number, word;
 
     /// The message is rejected.
     #[default]
@@ -16,19 +16,6 @@ named_enum! {
     Block = 2 => "block",
     /// The message is accepted, and the oldest ready messages are dropped.
     DropOldest = 3 => "drop-oldest",
-}
-
-impl Overflow {
-    /// Returns the behavior with this number.
-    pub fn from_number(number: u8) -> Option<Self> {
-        Self::VARIANTS.into_iter().find(|it| *it as u8 == number)
-    }
-
-    #[doc(hidden)]
-    #[deprecated(note = "use `as_str`")]
-    pub fn word(self) -> &'static str {
-        self.as_str()
-    }
 }
 
 /// The basic settings of a queue. `None` means that a limit or feature is off.

@@ -3,7 +3,6 @@
 use crate::limits::PRIORITY_DEFAULT_MAX;
 use crate::setting::QueueOptions;
 use serde::{Deserialize, Serialize};
-use std::ops::Deref;
 use std::sync::Arc;
 
 /// How the delay before a retry grows. The numbers are part of the storage format.

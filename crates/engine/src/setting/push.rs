@@ -1,7 +1,6 @@
 //! A push subscription, as the engine stores it.
 
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::sync::Arc;
 
 use crate::name::Name;

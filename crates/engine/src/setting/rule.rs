@@ -31,7 +31,7 @@ named_enum! {
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
     #[non_exhaustive]
     #[repr(u8)]
-    pub enum ApplyTo;
+    pub enum ApplyTo: from_word;
 
     /// Queues and exchanges.
     #[default]
@@ -51,11 +51,6 @@ named_enum! {
 impl ApplyTo {
     /// All values.
     pub const ALL: [Self; 6] = Self::VARIANTS;
-
-    /// Returns the value with this name.
-    pub fn from_word(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|it| it.as_str() == word)
-    }
 
     /// Returns true if this includes queues of a type, or exchanges for `None`.
     fn includes(self, queue: Option<QueueType>) -> bool {

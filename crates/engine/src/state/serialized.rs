@@ -76,9 +76,8 @@ pub(crate) fn by_setting<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 ) -> Result<BTreeMap<&'static str, T>, D::Error> {
     let map = BTreeMap::<String, T>::deserialize(deserializer)?;
     map.into_iter()
-        .map(|(name, value)| match Policy::find(&name) {
-            Some(policy) => Ok((policy.name, value)),
-            None => Err(unknown_setting(&name)),
+        .map(|(name, value)| {
+            Policy::find(&name).map(|it| (it.name, value)).ok_or_else(|| unknown_setting(&name))
         })
         .collect()
 }

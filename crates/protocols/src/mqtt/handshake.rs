@@ -128,15 +128,21 @@ pub(crate) async fn reject(reader: &mut Reader, writer: &Writer, refused: &Refus
     let mut carry = Vec::new();
     let _ = listen(reader, &mut carry).await;
     let Read::Packet(packet) = read_first(&carry) else { return };
-    let version = Version::of(packet.body).unwrap_or(Version::V311);
-    let Some(code) = connect_code(version, Problem::from(refused.refusal).reason) else { return };
-    let (connect, mut text) = (Connect::read(packet.body).ok(), Vec::new());
-    let bytes_max = connect.and_then(|it| it.properties.number(id::PACKET_BYTES_MAX));
-    let bytes_max = bytes_max.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
-    property::put(&mut text, id::REASON, Value::Text(Problem::excerpt(&refused.sentence)));
-    if let Some(out) = connack((version, bytes_max), (false, code), [&text, &[]]) {
+    let reason = Problem::from(refused.refusal).reason;
+    if let Some(out) = rejection(packet.body, reason, &refused.sentence) {
         writer.send(&out).await;
     }
+}
+
+/// Returns the CONNACK that rejects the CONNECT with this body, if the client can receive one.
+fn rejection(body: &[u8], reason: u8, sentence: &str) -> Option<Vec<u8>> {
+    let version = Version::of(body).unwrap_or(Version::V311);
+    let code = connect_code(version, reason)?;
+    let (connect, mut text) = (Connect::read(body).ok(), Vec::new());
+    let bytes_max = connect.and_then(|it| it.properties.number(id::PACKET_BYTES_MAX));
+    let bytes_max = bytes_max.and_then(|it| usize::try_from(it).ok()).unwrap_or(usize::MAX);
+    property::put(&mut text, id::REASON, Value::Text(Problem::excerpt(sentence)));
+    connack((version, bytes_max), (false, code), [&text, &[]])
 }
 
 /// Tells a client that it is not let in, and why.
@@ -156,12 +162,7 @@ async fn part(
         problem.refusal,
         Some(&problem.text),
     );
-    let version = connect.and_then(Version::of).unwrap_or(Version::V311);
-    let Some(code) = connect.and_then(|_| connect_code(version, problem.reason)) else { return };
-    let bytes_max = about.map_or(usize::MAX, |it| agree(door, &it, false).packet_bytes_max);
-    let mut text = Vec::new();
-    property::put(&mut text, id::REASON, Value::Text(Problem::excerpt(&problem.text)));
-    if let Some(out) = connack((version, bytes_max), (false, code), [&text, &[]]) {
+    if let Some(out) = connect.and_then(|body| rejection(body, problem.reason, &problem.text)) {
         let _ = tokio::time::timeout(REASON_WITHIN, writer.send(&out)).await;
     }
 }

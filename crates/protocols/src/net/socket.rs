@@ -288,9 +288,7 @@ impl TlsConnection {
     fn decrypt(&self, connection: &mut Connection) -> io::Result<()> {
         let opened = connection.process_new_packets();
         let sent = self.finish(connection);
-        if let Err(error) = opened {
-            return Err(io::Error::new(ErrorKind::InvalidData, error));
-        }
+        opened.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
         match sent {
             Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
             _ => Ok(()),

@@ -210,14 +210,8 @@ pub(crate) fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> O
 }
 
 /// All errors of a configuration, displayed one per line.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Display)]
+#[display("{}", _0.iter().map(Fault::to_string).collect::<Vec<_>>().join("\n"))]
 pub(crate) struct Faults(pub(crate) Vec<Fault>);
-
-impl fmt::Display for Faults {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let lines: Vec<_> = self.0.iter().map(Fault::to_string).collect();
-        formatter.write_str(&lines.join("\n"))
-    }
-}
 
 impl std::error::Error for Faults {}

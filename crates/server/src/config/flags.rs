@@ -83,10 +83,7 @@ fn flag(option: &'static Row, key: &'static str) -> Arg {
         "" => arg,
         section => arg.help_heading(format!("Options in [{section}]")),
     };
-    match option.alias {
-        Some(alias) => arg.visible_alias(alias),
-        None => arg,
-    }
+    arg.visible_aliases(option.alias)
 }
 
 impl FromArgMatches for Flags {

@@ -32,7 +32,6 @@ mod settings;
 mod table;
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::path::{Path, PathBuf};
 
 pub(crate) use environment::Environment;

@@ -3,7 +3,6 @@
 
 use courant_protocols::http::ProxyOptions;
 use courant_protocols::{InvalidProxy, TrustedProxies};
-use std::fmt;
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -138,10 +138,7 @@ impl Assembly {
         tokio::join!(udp, self.backend.tasks().stop_pushes());
         let grace = GRACE.saturating_sub(drained + start.elapsed()).max(GRACE_MIN);
         let listeners = std::iter::once(self.native).chain(self.amqp).chain(self.mqtt);
-        let mut stopping = JoinSet::new();
-        for listener in listeners.chain(self.http) {
-            stopping.spawn(listener.stop(grace));
-        }
+        let stopping: JoinSet<_> = listeners.chain(self.http).map(|it| it.stop(grace)).collect();
         let stopped = timeout(grace + Duration::from_secs(1), stopping.join_all());
         if tokio::join!(stopped, self.backend.step_down()).0.is_err() {
             tracing::warn!("timed out while waiting for a listener to close its connections");

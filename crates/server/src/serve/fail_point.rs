@@ -18,12 +18,13 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use clap::ValueEnum;
 use courant::{Broker, OpenError, Options};
 use courant_storage::{Disk, File, RealDisk, Space};
 
 const VARIABLE: &str = "COURANT_FAIL_POINT";
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Action {
     KillBefore,
     KillWithin,
@@ -31,7 +32,7 @@ enum Action {
     Skip,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Step {
     Create,
     Write,
@@ -42,7 +43,7 @@ enum Step {
     SyncFolder,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum What {
     Segment,
     Manifest,
@@ -50,6 +51,7 @@ enum What {
     Index,
     Reserve,
     Folder,
+    #[value(skip)]
     Other,
 }
 
@@ -109,32 +111,11 @@ impl FromStr for FailPoint {
 
 fn parse(text: &str) -> Option<FailPoint> {
     let mut words = text.split_whitespace();
-    let action = match words.next()? {
-        "kill-before" => Action::KillBefore,
-        "kill-within" => Action::KillWithin,
-        "kill-after" => Action::KillAfter,
-        "skip" => Action::Skip,
-        _ => return None,
-    };
-    let step = match words.next()? {
-        "create" => Step::Create,
-        "write" => Step::Write,
-        "sync" => Step::Sync,
-        "set-len" => Step::SetLen,
-        "rename" => Step::Rename,
-        "remove" => Step::Remove,
-        "sync-folder" => Step::SyncFolder,
-        _ => return None,
-    };
+    let action = Action::from_str(words.next()?, false).ok()?;
+    let step = Step::from_str(words.next()?, false).ok()?;
     let what = match words.next()? {
         "any" => None,
-        "segment" => Some(What::Segment),
-        "manifest" => Some(What::Manifest),
-        "checkpoint" => Some(What::Checkpoint),
-        "index" => Some(What::Index),
-        "reserve" => Some(What::Reserve),
-        "folder" => Some(What::Folder),
-        _ => return None,
+        word => Some(What::from_str(word, false).ok()?),
     };
     let n = words.next()?.parse().ok().filter(|n| *n > 0)?;
     let is_whole = words.next().is_none();

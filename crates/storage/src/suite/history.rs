@@ -8,7 +8,9 @@
 //! - Nothing else is found.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::batch::Batch;
 use crate::error::{Poison, ReadError};
@@ -172,12 +174,8 @@ impl History {
         Arc::new(History { disk: disk.clone(), told: Mutex::default() })
     }
 
-    fn told(&self) -> MutexGuard<'_, (Vec<Event>, Expected)> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn push(&self, event: Event) {
-        let mut told = self.told();
+        let mut told = self.told.lock();
         let (events, expected) = &mut *told;
         expected.take(&event);
         events.push(event);
@@ -186,13 +184,13 @@ impl History {
 
     /// What is expected after all that happened until now.
     pub(super) fn expected(&self) -> Expected {
-        self.told().1.clone()
+        self.told.lock().1.clone()
     }
 
     /// What is expected at every note, from 0 on.
     pub(super) fn at_each_note(&self) -> Vec<Expected> {
         let mut all = vec![Expected::default()];
-        for event in &self.told().0 {
+        for event in &self.told.lock().0 {
             let mut next = all.last().cloned().unwrap_or_default();
             next.take(event);
             all.push(next);

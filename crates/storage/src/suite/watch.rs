@@ -1,7 +1,9 @@
 //! A listener that records every notification and checks the contract of [`Listener`].
 
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 use crate::batch::Batch;
 use crate::error::Poison;
@@ -43,18 +45,11 @@ impl Watch {
         Arc::new(Watch { timeout: Some(Duration::from_secs(2)), ..Watch::default() })
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Waits until `until` holds; `Err` when it takes far too long or the contract was broken.
     fn wait(&self, what: &str, until: impl Fn(&Seen) -> bool) -> Result<(), String> {
-        let seen = self.seen();
+        let mut seen = self.seen.lock();
         let waiting = |seen: &mut Seen| !until(seen) && seen.breach.is_none();
-        let (seen, _) = self
-            .changed
-            .wait_timeout_while(seen, self.timeout.unwrap_or(PATIENCE), waiting)
-            .unwrap_or_else(PoisonError::into_inner);
+        self.changed.wait_while_for(&mut seen, waiting, self.timeout.unwrap_or(PATIENCE));
         match &seen.breach {
             Some(breach) => Err(breach.clone()),
             None if until(&seen) => Ok(()),
@@ -65,13 +60,13 @@ impl Watch {
     /// Waits until `ticket` is committed, or the store is poisoned.
     pub fn wait_committed(&self, ticket: Ticket) -> Result<(), String> {
         self.wait("a commit", |seen| seen.committed >= ticket || seen.poison.is_some())?;
-        self.seen().poison.as_ref().map_or(Ok(()), |cause| Err(cause.to_string()))
+        self.seen.lock().poison.as_ref().map_or(Ok(()), |cause| Err(cause.to_string()))
     }
 
     /// Waits until `ticket` is written, or the store is poisoned.
     pub fn wait_written(&self, ticket: Ticket) -> Result<(), String> {
         self.wait("a write", |seen| seen.written >= ticket || seen.poison.is_some())?;
-        self.seen().poison.as_ref().map_or(Ok(()), |cause| Err(cause.to_string()))
+        self.seen.lock().poison.as_ref().map_or(Ok(()), |cause| Err(cause.to_string()))
     }
 
     /// Waits until the store signals that it has capacity.
@@ -82,59 +77,58 @@ impl Watch {
     /// Waits until the store fails, and returns the cause.
     pub fn wait_poison(&self) -> Result<Poison, String> {
         self.wait("poison", |seen| seen.poison.is_some())?;
-        self.seen().poison.clone().ok_or_else(|| "the store did not report a failure".to_owned())
+        let poison = self.seen.lock().poison.clone();
+        poison.ok_or_else(|| "the store did not report a failure".to_owned())
     }
 
     /// Returns all committed frames, in the order in which they were reported.
     #[must_use]
     pub fn frames(&self) -> Vec<(LaneId, Seq)> {
-        self.seen().frames.clone()
+        self.seen.lock().frames.clone()
     }
 
     /// Returns the last ticket that was reported as committed.
     #[must_use]
     pub fn committed(&self) -> Ticket {
-        self.seen().committed
+        self.seen.lock().committed
     }
 
     /// Returns the reason why the store failed, if it did.
     #[must_use]
     pub fn poison(&self) -> Option<Poison> {
-        self.seen().poison.clone()
+        self.seen.lock().poison.clone()
     }
 
     /// Pauses the WAL thread after its next write.
     pub fn hold(&self) {
-        self.seen().held = true;
+        self.seen.lock().held = true;
     }
 
     /// Resumes the WAL thread.
     pub fn release(&self) {
-        self.seen().held = false;
+        self.seen.lock().held = false;
         self.changed.notify_all();
     }
 
     /// Returns an error if the store violated the listener contract.
     pub fn breach(&self) -> Result<(), String> {
-        self.seen().breach.clone().map_or(Ok(()), Err)
+        self.seen.lock().breach.clone().map_or(Ok(()), Err)
     }
 }
 
 impl Listener for Watch {
     fn written(&self, up_to: Ticket) {
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         if up_to < seen.written {
             seen.breach = Some(format!("the written position moved back to {up_to:?}"));
         }
         seen.written = up_to;
         self.changed.notify_all();
-        while seen.held {
-            seen = self.changed.wait(seen).unwrap_or_else(PoisonError::into_inner);
-        }
+        self.changed.wait_while(&mut seen, |seen| seen.held);
     }
 
     fn committed(&self, batches: &[Arc<Batch>], up_to: Ticket) {
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         for batch in batches {
             let before = seen.frames.len() as u64;
             seen.frames.extend(batch.frames().map(|(_, frame)| (frame.lane, frame.seq)));
@@ -154,12 +148,12 @@ impl Listener for Watch {
     }
 
     fn room(&self) {
-        self.seen().rooms += 1;
+        self.seen.lock().rooms += 1;
         self.changed.notify_all();
     }
 
     fn poisoned(&self, cause: &Poison) {
-        let mut seen = self.seen();
+        let mut seen = self.seen.lock();
         if seen.poison.is_some() {
             seen.breach = Some("the store reported its failure twice".to_owned());
         }

@@ -48,10 +48,8 @@ pub(crate) fn refuse_foreign(names: &[String]) -> Result<(), OpenError> {
     // A new volume has `lost+found`. A cluster node keeps its other shards in `shards`.
     let others = [LOCK_NAME, CLUSTER_DIRECTORY, "lost+found", "shards"];
     let is_ours = |name: &&String| is_wal_file(name) || others.contains(&name.as_str());
-    match names.iter().find(|name| !is_ours(name)) {
-        Some(file) => Err(OpenError::Foreign { file: file.clone() }),
-        None => Ok(()),
-    }
+    let foreign = names.iter().find(|name| !is_ours(name));
+    foreign.map_or(Ok(()), |file| Err(OpenError::Foreign { file: file.clone() }))
 }
 
 /// Opens the checkpoint of a directory that has a manifest.

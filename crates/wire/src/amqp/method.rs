@@ -4,7 +4,6 @@ use super::WireError;
 use super::fields::{Fields, put_long, put_short};
 use super::frame::{self, FrameKind};
 use super::table::{Table, TableWriter};
-use std::fmt;
 
 const METHOD: &str = "method arguments";
 

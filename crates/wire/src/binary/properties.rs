@@ -153,10 +153,8 @@ impl<'a> Property<'a> {
     /// Reads the value that stands behind a tag.
     fn parse(tag: Tag, value: &'a [u8]) -> Result<Self, WireError> {
         let text = || std::str::from_utf8(value).map_err(|_| WireError::NotUtf8 { tag });
-        let number = || match value.try_into() {
-            Ok(bytes) => Ok(u64::from_be_bytes(bytes)),
-            Err(_) => Err(WireError::BadProperty { tag }),
-        };
+        let number =
+            || value.try_into().map(u64::from_be_bytes).map_err(|_| WireError::BadProperty { tag });
         Ok(match tag {
             Tag::ContentType => Self::ContentType(text()?),
             Tag::ContentEncoding => Self::ContentEncoding(text()?),

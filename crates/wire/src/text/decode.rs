@@ -262,9 +262,8 @@ fn with_destination<'a>(
     destination: Destination<'a>,
     options: Options<'a>,
 ) -> Result<Command<'a>, WireError> {
-    let conflict = |key: Key, other: &'static str| match options.get(key) {
-        Some(_) => Err(WireError::Conflict { verb, key, other }),
-        None => Ok(()),
+    let conflict = |key: Key, other: &'static str| {
+        options.get(key).map_or(Ok(()), |_| Err(WireError::Conflict { verb, key, other }))
     };
     match verb {
         Verb::Sub => {

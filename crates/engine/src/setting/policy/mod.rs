@@ -9,7 +9,6 @@ use crate::limits::{ARGUMENTS_BYTES_MAX, PRIORITY_DEFAULT_MAX};
 use crate::setting::home::HOME_FORMAT;
 use crate::setting::policies::{Backoff, QueuePolicies, weights_in};
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::sync::Arc;
 
 pub use crate::setting::policy::table::POLICIES;

@@ -6,7 +6,7 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use courant::backup::{Archive, Series, ShardLabel};
 use courant::inspect::{Fault, Inspection, Outcome, SetAside};
@@ -153,9 +153,7 @@ impl Check {
             return Ok(());
         }
         let (places, directory) = (report.log.faults.len() as u64, path.display());
-        if places == 0 {
-            bail!("{directory} is corrupt: its queues cannot be recovered");
-        }
+        ensure!(places != 0, "{directory} is corrupt: its queues cannot be recovered");
         bail!("{directory} is corrupt in {}", plural(places, "place", "places"));
     }
 }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use clap::parser::ValueSource;
 use hyper::Method;
@@ -86,9 +86,7 @@ impl Health {
         } else {
             self.check_http(&sources).await?
         };
-        if !problems.is_empty() {
-            bail!("{}", problems.join("; "));
-        }
+        ensure!(problems.is_empty(), "{}", problems.join("; "));
         print("ok\n")
     }
 

@@ -228,10 +228,8 @@ impl Rabbitmq {
         let counts = plan.counts();
         let policies = plan.steps.iter().filter(|step| step.is_policy()).count();
         if self.json {
-            let mut object = serde_json::Map::new();
-            for (what, count) in counts {
-                object.insert(what.to_owned(), count.into());
-            }
+            let counts = counts.into_iter().map(|(what, count)| (what.to_owned(), count.into()));
+            let mut object: serde_json::Map<_, _> = counts.collect();
             object.insert("policy_count".to_owned(), policies.into());
             object.insert("policies".to_owned(), plan.policies.clone().into());
             object.insert("left_out".to_owned(), plan.left_out.clone().into());

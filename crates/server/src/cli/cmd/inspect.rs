@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, ensure};
 use clap::Args;
 use courant::inspect::{Inspection, QueueDetails, QueueSeen, RecordSeen, Report};
 use serde_json::Value;
@@ -64,9 +64,7 @@ impl Inspect {
             check::warn_of_one_shard(&self.folder);
             return self.show_one(&self.folder);
         };
-        if self.records {
-            bail!("--records lists the records of one shard. Select it with --shard");
-        }
+        ensure!(!self.records, "--records lists the records of one shard. Select it with --shard");
         let mut each = EachShard::new(&shards, self.json);
         for (shard, path) in &shards.present {
             each.run(*shard, || Ok((self.show(path)?, Ok(()))))?;
@@ -200,10 +198,8 @@ fn queues(text: &mut String, report: &Contents) {
 }
 
 fn lanes(report: &Report) -> Vec<[String; 3]> {
-    let mut lasts = std::collections::BTreeMap::new();
-    for span in report.log.segments.iter().flat_map(|segment| &segment.lanes) {
-        lasts.insert(span.lane.0, span.last.0);
-    }
+    let spans = report.log.segments.iter().flat_map(|segment| &segment.lanes);
+    let lasts: std::collections::BTreeMap<_, _> = spans.map(|it| (it.lane.0, it.last.0)).collect();
     let origins = &report.log.origins;
     let rows = lasts.into_iter().map(|(of, last)| {
         let origin = origins.iter().find(|(known, _)| known.0 == of);

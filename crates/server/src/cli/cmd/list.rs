@@ -189,9 +189,7 @@ impl List {
             print(&text)?;
         }
         print(&columns.as_ref().map(Columns::footer).unwrap_or_default())?;
-        if !pages.missing_shards.is_empty() {
-            anyhow::bail!(session.incomplete(&pages.missing_shards));
-        }
+        anyhow::ensure!(pages.missing_shards.is_empty(), session.incomplete(&pages.missing_shards));
         if is_empty && self.of.is_none() {
             session.warn_if_restricted(&self.endpoint).await;
         }
@@ -353,14 +351,10 @@ impl Columns {
     /// All fields of `items`, or as many as fit into `width`.
     pub(crate) fn of(what: &str, items: &[Item], width: Option<usize>) -> Self {
         let always = if what == "queues" { QUEUE_COLUMNS } else { &[] };
-        let mut keys: Vec<String> = always.iter().map(|key| (*key).to_owned()).collect();
-        for (key, _) in items.iter().flat_map(Item::iter) {
-            if !keys.iter().any(|known| known == key) {
-                keys.push(key.to_owned());
-            }
-        }
+        let found = items.iter().flat_map(Item::iter).map(|(key, _)| key);
+        let keys: std::collections::BTreeSet<_> = always.iter().copied().chain(found).collect();
+        let mut keys: Vec<_> = keys.into_iter().map(str::to_owned).collect();
         let first = first_columns(what);
-        keys.sort();
         keys.sort_by_key(|key| first.iter().position(|first| first == key).unwrap_or(first.len()));
         let rest = width.is_none().then(|| (String::new(), Align::Left));
         let label = if what == "messages" { message_heading } else { heading };

@@ -129,10 +129,9 @@ pub(super) async fn publish(
         }
     }
     let headers: Vec<_> = messages.iter().map(Message::headers).collect();
-    let mut properties = Vec::with_capacity(messages.len());
-    for (message, headers) in messages.iter().zip(&headers) {
-        properties.push(Properties { headers, ..message.properties });
-    }
+    let pairs = messages.iter().zip(&headers);
+    let properties: Vec<_> =
+        pairs.map(|(it, headers)| Properties { headers, ..it.properties }).collect();
     let mut pending = Vec::with_capacity(messages.len());
     for (message, properties) in messages.iter().zip(&properties) {
         let (to, payload) = (session.destination(message.to), message.payload);

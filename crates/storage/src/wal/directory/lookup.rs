@@ -29,7 +29,7 @@ impl Directory {
         frames: impl Iterator<Item = (LaneId, Seq, u64)>,
         counts: Counts,
     ) {
-        self.known_mut().note(segment.id, frames, counts);
+        self.known.write().note(segment.id, frames, counts);
     }
 
     /// Indexes all frames of the batch at offset `at`.
@@ -52,7 +52,7 @@ impl Directory {
 
     /// Returns the segment that may hold a frame, and the offset at which to start searching.
     pub(crate) fn find(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Segment>, u64)> {
-        let known = self.known();
+        let known = self.known.read();
         let (_, firsts) = known.lanes.iter().find(|(known, _)| *known == lane)?;
         let above = firsts.partition_point(|&(first, _)| first <= seq);
         let &(_, id) = firsts.get(above.checked_sub(1)?)?;
@@ -100,7 +100,7 @@ impl Directory {
     /// Returns the first segment with a frame of the lane at or above a seq, the offset at which to
     /// start searching, and its last seq.
     fn next_with(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Segment>, u64, Seq)> {
-        let known = self.known();
+        let known = self.known.read();
         let with = |indexed: &Indexed| {
             let (_, _, last) = indexed.index.spans().find(|(of, _, _)| *of == lane)?;
             let from = indexed.index.find(lane, seq).unwrap_or(segment::FIRST_BATCH_AT);
@@ -110,7 +110,7 @@ impl Directory {
     }
 
     pub(super) fn has(&self, segment: &Arc<Segment>) -> bool {
-        self.known().segments.iter().any(|indexed| Arc::ptr_eq(&indexed.segment, segment))
+        self.known.read().segments.iter().any(|indexed| Arc::ptr_eq(&indexed.segment, segment))
     }
 }
 

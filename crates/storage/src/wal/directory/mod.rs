@@ -7,7 +7,9 @@
 mod lookup;
 
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, RwLock};
 
 use crate::disk::{Disk, File, Space, is_full, is_short, write_full};
 use crate::error::{KeepError, Poison};
@@ -100,59 +102,47 @@ impl Directory {
         self.room.is_bounded()
     }
 
-    fn known(&self) -> RwLockReadGuard<'_, Known> {
-        self.known.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn known_mut(&self) -> RwLockWriteGuard<'_, Known> {
-        self.known.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Adds a segment from the manifest. Segments must be added in ID order.
     pub(crate) fn add(&self, segment: Arc<Segment>) {
         let index = Arc::default();
         let indexed = Indexed { segment, index, complete: false, summed_up: false };
-        self.known_mut().segments.push(indexed);
+        self.known.write().segments.push(indexed);
     }
 
     /// Adds the index of a full segment without scanning it. Segments must be added in ID order.
     pub(crate) fn add_index(&self, segment: &Segment, index: SegmentIndex) {
-        self.known_mut().set_index(segment.id, index);
+        self.known.write().set_index(segment.id, index);
     }
 
     /// Marks a segment as full and completely indexed.
     pub(crate) fn complete(&self, segment: &Segment) {
-        if let Some(indexed) = self.known_mut().get_mut(segment.id) {
+        if let Some(indexed) = self.known.write().get_mut(segment.id) {
             indexed.complete = true;
         }
     }
 
     /// All segments, by id.
     pub(crate) fn segments(&self) -> Vec<Arc<Segment>> {
-        self.known().segments.iter().map(|indexed| Arc::clone(&indexed.segment)).collect()
+        self.known.read().segments.iter().map(|indexed| Arc::clone(&indexed.segment)).collect()
     }
 
     /// Returns the full segments whose frames are all below their lanes' origins, by ID.
     pub(crate) fn below_origins(&self) -> Vec<Indexed> {
-        let known = self.known();
+        let known = self.known.read();
         let below = |indexed: &&Indexed| indexed.complete && known.is_below(&indexed.index);
         known.segments.iter().filter(below).cloned().collect()
     }
 
     /// The origins, by lane.
     pub(crate) fn origins(&self) -> Vec<(LaneId, Seq)> {
-        self.known().origins.clone()
+        self.known.read().origins.clone()
     }
 
     /// Returns the segment after the one with `id`, if it exists.
     pub(crate) fn after(&self, id: u64) -> Option<Arc<Segment>> {
-        let known = self.known();
+        let known = self.known.read();
         let last = known.segments.last().filter(|last| last.segment.id > id)?;
         Some(Arc::clone(&last.segment))
-    }
-
-    fn listed(&self) -> MutexGuard<'_, Listed> {
-        self.listed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the segment after the one with `id`, and creates it if necessary. The call can be
@@ -180,7 +170,7 @@ impl Directory {
     }
 
     fn prepare(&self, id: u64, bytes: u64) -> Result<Arc<Segment>, Poison> {
-        let mut listed = self.listed();
+        let mut listed = self.listed.lock();
         if let Some(next) = self.after(id) {
             return Ok(next);
         }
@@ -270,7 +260,7 @@ impl Directory {
 
     /// Returns the generation for a merged segment, given the highest generation of its parts.
     pub(crate) fn generation_above(&self, highest: u64) -> u64 {
-        highest + 1 + self.listed().doubts
+        highest + 1 + self.listed.lock().doubts
     }
 
     /// Changes the manifest durably. `change` returns whether it changed anything.
@@ -278,7 +268,7 @@ impl Directory {
         &self,
         change: impl FnOnce(&mut Manifest) -> bool,
     ) -> Result<(), KeepError> {
-        let mut listed = self.listed();
+        let mut listed = self.listed.lock();
         if let Some(cause) = &listed.failed {
             return Err(KeepError::Poisoned(cause.clone()));
         }
@@ -299,7 +289,7 @@ impl Directory {
                 }
             });
         }
-        self.known_mut().origins.clone_from(&listed.manifest.origins);
+        self.known.write().origins.clone_from(&listed.manifest.origins);
         Ok(())
     }
 
@@ -334,13 +324,13 @@ impl Directory {
 
     /// Prevents all further changes to the manifest.
     pub(crate) fn poison(&self, cause: Poison) -> KeepError {
-        self.listed().failed.get_or_insert(cause.clone());
+        self.listed.lock().failed.get_or_insert(cause.clone());
         KeepError::Poisoned(cause)
     }
 
     /// Returns true if no segment stands between two.
     pub(crate) fn are_neighbours(&self, one: &Segment, next: &Segment) -> bool {
-        let known = self.known();
+        let known = self.known.read();
         known.place(one.id).zip(known.place(next.id)).is_some_and(|(one, next)| one + 1 == next)
     }
 
@@ -359,12 +349,12 @@ impl Directory {
             !parts.is_empty()
         });
         if let (Err(_), Some(Indexed { segment, .. })) = (&changed, &by) {
-            let mut listed = self.listed();
+            let mut listed = self.listed.lock();
             listed.doubtful.push(Arc::clone(&segment.name));
             listed.doubts += 1;
         }
         changed?;
-        self.known_mut().swap(&is_part, by);
+        self.known.write().swap(&is_part, by);
         for part in parts {
             let name = &part.segment().name;
             // A file that cannot be removed now is unlisted, and the next recovery removes it.
@@ -385,7 +375,7 @@ impl Directory {
             let Some(end) = segment.sealed_at() else { continue };
             segment.trim(end);
             if summary::write(&*self.disk, segment, index, end)
-                && let Some(indexed) = self.known_mut().get_mut(segment.id)
+                && let Some(indexed) = self.known.write().get_mut(segment.id)
             {
                 indexed.summed_up = true;
             }

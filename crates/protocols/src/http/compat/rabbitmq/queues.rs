@@ -53,17 +53,13 @@ pub(super) struct Activity {
 
 impl Activity {
     fn add(&mut self, details: &Details) {
-        let Some(courant::QueueActivity { published, delivered, acked, rates, .. }) =
-            details.activity
-        else {
-            return;
-        };
-        self.published += published;
-        self.delivered += delivered;
-        self.acked += acked;
-        self.rates.published += rates.published;
-        self.rates.delivered += rates.delivered;
-        self.rates.settled += rates.settled;
+        let Some(more) = details.activity else { return };
+        self.published += more.published;
+        self.delivered += more.delivered;
+        self.acked += more.acked;
+        self.rates.published += more.rates.published;
+        self.rates.delivered += more.rates.delivered;
+        self.rates.settled += more.rates.settled;
     }
 
     pub(super) fn render(&self) -> Value {

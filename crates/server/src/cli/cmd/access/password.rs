@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use rustix::termios::{
     LocalModes, OptionalActions, SpecialCodeIndex, Termios, tcgetattr, tcsetattr,
 };
@@ -30,9 +30,7 @@ pub(super) fn read_password() -> anyhow::Result<String> {
     if line.last().is_some_and(|last| Some(*last) == interrupt) {
         bail!("interrupted");
     }
-    if line.len() > LINE_BYTES_MAX {
-        bail!("the password is longer than {LINE_BYTES_MAX} bytes");
-    }
+    ensure!(line.len() <= LINE_BYTES_MAX, "the password is longer than {LINE_BYTES_MAX} bytes");
     let password = encoding::text(&line).context("cannot read the password")?;
     let password = password.trim_end_matches(['\n', '\r']);
     if password.is_empty() {

@@ -1,6 +1,6 @@
 //! Runs an offline command on each shard of a directory, and combines the results.
 
-use anyhow::bail;
+use anyhow::ensure;
 use serde_json::{Value, json};
 
 use crate::cli::failure::{Coded, sentence};
@@ -51,9 +51,7 @@ impl<'a> EachShard<'a> {
                 "shards": self.results});
             print(&format!("{json}\n"))?;
         }
-        if !self.failures.is_empty() {
-            bail!("{}", self.failures.join("; "));
-        }
+        ensure!(self.failures.is_empty(), "{}", self.failures.join("; "));
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::builder::ValueParser;
 use clap::parser::ValueSource;
 use clap::{Args, Subcommand, ValueEnum};
@@ -393,9 +393,7 @@ fn check_output(path: &Path) -> anyhow::Result<()> {
     if folder.is_some_and(|folder| !folder.is_dir()) {
         bail!("cannot write {}: its directory does not exist", path.display());
     }
-    if path.is_dir() {
-        bail!("cannot write {}: it is a directory", path.display());
-    }
+    ensure!(!path.is_dir(), "cannot write {}: it is a directory", path.display());
     Ok(())
 }
 

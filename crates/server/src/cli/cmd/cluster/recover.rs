@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use courant::cluster::ShardSet;
 use courant_cluster::{Recovered, is_member, shard_directory};
@@ -159,14 +159,10 @@ fn summary(node: &Recovered) -> String {
 
 pub(super) fn confirm(consequence: &str) -> anyhow::Result<()> {
     let stdin = io::stdin();
-    if !stdin.is_terminal() {
-        bail!("nothing was changed. {consequence}. To confirm, add --yes");
-    }
+    ensure!(stdin.is_terminal(), "nothing was changed. {consequence}. To confirm, add --yes");
     let _ = write!(io::stderr(), "\n{consequence}.\nType yes to continue: ");
     let mut answer = String::new();
     stdin.lock().read_line(&mut answer).context("cannot read the confirmation")?;
-    if !answer.trim().eq_ignore_ascii_case("yes") {
-        bail!("canceled, and nothing was changed");
-    }
+    ensure!(answer.trim().eq_ignore_ascii_case("yes"), "canceled, and nothing was changed");
     Ok(())
 }

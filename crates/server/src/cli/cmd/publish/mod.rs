@@ -16,7 +16,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
 use courant_client::{Bytes, Confirm, Event, NewMessage, Property, PublishError, Sent, WindowSize};
 use courant_wire::Limits;
@@ -224,9 +224,7 @@ impl Publish {
         } else {
             String::new()
         };
-        if counts.returned > 0 {
-            bail!("{}", counts.back(&why));
-        }
+        ensure!(counts.returned == 0, "{}", counts.back(&why));
         if is_shown {
             let _ = writeln!(io::stderr(), "{}", one_line(&counts.outcome(&why)));
         }
