@@ -7,6 +7,7 @@ import {
   json,
   type Middleware,
   msgpack,
+  NoResultError,
   type PublishOptions,
   QueueFullError,
   Reject,
@@ -29,6 +30,7 @@ interface Action
   extends Optional<"sleep_ms" | "block_ms" | "snooze_ms", number>,
     Optional<"crash_on" | "reply" | "fail" | "reject", string> {
   forward?: Destination;
+  complete?: unknown;
 }
 
 interface Layer extends Optional<"skip_on", string> {
@@ -42,6 +44,7 @@ export interface Command
     Optional<"queue_size" | "rate" | "max_retries" | "connections" | "keys", number>,
     Optional<"concurrency" | "buffer" | "lease_ms" | "grace_ms", number> {
   op: string;
+  id: string;
   from: Destination;
   count: number;
   declare?: boolean;
@@ -106,6 +109,14 @@ export class Driver {
         });
       case "request":
         return describe(await this.#client.request(to, ...toMessage(command)));
+      case "status": {
+        const { state, events } = await this.#client.jobStatus(command.id);
+        return { state, events: events.map(({ event }) => event) };
+      }
+      case "cancel":
+        return { canceled: await this.#client.cancel(command.id) };
+      case "job_result":
+        return describe(await this.#client.result(command.id, { timeout: command.timeout_ms }));
       case "subscribe":
         return this.#subscribe(command);
       case "publisher":
@@ -176,6 +187,7 @@ export class Driver {
     if (action.block_ms) block(action.block_ms);
     if (action.forward) await this.#host.forward(this.#client, job, action.forward, "forwarded");
     if (action.reply !== undefined) await job.reply(action.reply);
+    if (action.complete !== undefined) await job.complete(action.complete, { codec: json });
     if (action.fail !== undefined) throw new Error(action.fail);
     if (action.reject !== undefined) throw new Reject(action.reject);
     if (action.snooze_ms !== undefined) throw new Snooze(action.snooze_ms);
@@ -291,6 +303,9 @@ function describeBytes(bytes: Uint8Array): object {
 function describeError(error: unknown): object {
   if (!(error instanceof CourantError)) return { kind: "other", message: String(error) };
   const { code, retry, message, outcomeUnknown: unknown } = error;
+  if (error instanceof NoResultError) {
+    return { kind: "no_result", state: error.status.state, message };
+  }
   if (!(error instanceof BrokerError)) return { kind: code, retry, unknown, message };
   return { kind: "broker", number: error.number, name: code, retry, unknown, message };
 }

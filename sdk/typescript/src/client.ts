@@ -7,9 +7,12 @@ import { Requester, type RequestOptions } from "./consume/requester.js";
 import { type SubscribeOptions, Subscription } from "./consume/subscription.js";
 import { type Sources, Worker, type WorkerOptions } from "./consume/worker.js";
 import { ClosedError } from "./errors.js";
+import { type ResultOptions, Results } from "./jobs/results.js";
+import { cancel, type JobOptions, type JobStatus, jobStatus } from "./jobs/status.js";
 import { Link } from "./net/link.js";
 import { type ConnectOptions, toContext } from "./net/options.js";
 import type { Platform } from "./net/platform.js";
+import type { Message } from "./payload/message.js";
 import { type Confirm, ConfirmedPublisher, type PublishOptions } from "./publish/confirmed.js";
 import { Publisher, type PublisherOptions } from "./publish/publisher.js";
 import { type Transaction, transact } from "./publish/transaction.js";
@@ -22,6 +25,7 @@ export class Client extends Admin implements AsyncDisposable {
   readonly #link: Link;
   readonly #confirmed: ConfirmedPublisher;
   readonly #live: LiveSubscriptions;
+  readonly #results: Results;
   readonly #workers = new Set<Worker>();
   readonly #publishers = new Set<Publisher>();
   readonly #publish: Publish = (to, data, options) => this.publish(to, data, options);
@@ -34,6 +38,7 @@ export class Client extends Admin implements AsyncDisposable {
     this.#link = link;
     this.#confirmed = new ConfirmedPublisher(link);
     this.#live = new LiveSubscriptions(link);
+    this.#results = new Results(link);
   }
 
   /** False while the client is reconnecting, and after it was closed. */
@@ -98,6 +103,27 @@ export class Client extends Admin implements AsyncDisposable {
     return this.#requester.request(to, data, options);
   }
 
+  /** Looks up a job by the ID of its confirm, also after it was dead-lettered, moved or redriven. */
+  jobStatus(id: string, options: JobOptions = {}): Promise<JobStatus> {
+    return jobStatus(this.#link, id, options);
+  }
+
+  /**
+   * Removes every copy of a job, and returns whether there was one. The `signal` of a running
+   * handler aborts when its worker next renews the lease, which is at least every 5 s.
+   */
+  cancel(id: string, options: JobOptions = {}): Promise<boolean> {
+    return cancel(this.#link, id, options);
+  }
+
+  /**
+   * Waits for the value that a job's handler passes to `complete`, also across reconnects. Rejects
+   * with a `NoResultError` if none will arrive. Reading a result does not remove it.
+   */
+  result<T = unknown>(id: string, options: ResultOptions = {}): Promise<Message<T>> {
+    return this.#results.wait(id, options);
+  }
+
   /** Applies the publishes and acks that `build` collects atomically, unless it throws. */
   transaction<T>(build: (transaction: Transaction) => T | Promise<T>): Promise<T> {
     return transact(this.#link, build);
@@ -127,7 +153,8 @@ export class Client extends Admin implements AsyncDisposable {
 
   #createWorker<T>(from: Sources, handler: Handler<T>, options: WorkerOptions<T> = {}): Worker {
     this.#checkOpen();
-    const worker = new Worker(this.#link.context, this.#publish, from, handler as Handler, options);
+    const calls = { publish: this.#publish, results: this.#results };
+    const worker = new Worker(this.#link.context, calls, from, handler as Handler, options);
     const forget = () => this.#workers.delete(worker);
     this.#workers.add(worker);
     worker.done.then(forget, forget);

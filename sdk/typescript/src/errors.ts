@@ -104,7 +104,7 @@ export class DecodeError extends CourantError {
   }
 }
 
-/** The worker no longer holds a message, so the broker will redeliver it. */
+/** The worker no longer holds a message, so the broker redelivers it unless it was canceled. */
 export class LeaseLostError extends CourantError {
   override readonly name = "LeaseLostError";
 

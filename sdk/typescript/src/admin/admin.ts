@@ -13,7 +13,7 @@ type ExchangeName = `exchange:${string}`;
 
 const PAGE_SIZE = 1000;
 /** The operations that are not sent again after a lost connection. */
-const UNREPEATABLE = new Set(["delete", "unbind", "purge", "redrive"]);
+const UNREPEATABLE = new Set(["delete", "unbind", "purge", "redrive", "cancel"]);
 
 /** The administrative calls of a client. */
 export class Admin {
@@ -119,14 +119,20 @@ export class Admin {
   }
 
   async #call<Answer>(op: string, fields: Json): Promise<Answer> {
-    const json = toUtf8(JSON.stringify({ ...fields, op }));
-    const answer = await this.#link.call(
-      `complete the ${op} request`,
-      (out, req) => request(out, Command.admin, req, json),
-      !UNREPEATABLE.has(op),
-    );
-    return JSON.parse(fromUtf8(answer));
+    return JSON.parse(await callAdmin(this.#link, op, fields));
   }
+}
+
+/** Sends an admin request, and returns the JSON text of the response. */
+export async function callAdmin(link: Link, op: string, fields: Json, timeout?: number) {
+  const json = toUtf8(JSON.stringify({ ...fields, op }));
+  const answer = await link.call(
+    `complete the ${op} request`,
+    (out, req) => request(out, Command.admin, req, json),
+    !UNREPEATABLE.has(op),
+    timeout,
+  );
+  return fromUtf8(answer);
 }
 
 function checked(destination: Destination): Destination {

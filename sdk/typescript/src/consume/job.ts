@@ -1,7 +1,10 @@
+import type { CompleteOptions } from "../jobs/results.js";
 import { type Duration, toMs } from "../time.js";
 import { formatId } from "../wire/id.js";
 import type { Lease } from "./leases.js";
 import { ReceivedMessage } from "./received.js";
+
+export type Complete = (job: Job, data: unknown, options: CompleteOptions) => Promise<void>;
 
 /** A message that a worker's handler receives. */
 export class Job<T = unknown> extends ReceivedMessage<T> {
@@ -11,14 +14,16 @@ export class Job<T = unknown> extends ReceivedMessage<T> {
   readonly redelivered: boolean;
   /** @internal */
   readonly lease: Lease;
+  readonly #complete: Complete;
 
   /** @internal */
-  constructor(lease: Lease) {
+  constructor(lease: Lease, complete: Complete) {
     const { delivery } = lease;
     super(delivery, lease.origin);
     this.attempt = delivery.attempt;
     this.redelivered = delivery.attempt > 1 || delivery.suspect;
     this.lease = lease;
+    this.#complete = complete;
   }
 
   /** The message ID, which is the same for every attempt. */
@@ -33,10 +38,20 @@ export class Job<T = unknown> extends ReceivedMessage<T> {
 
   /**
    * Aborts if the lease is lost, the handler exceeds `timeout`, or a shutdown exceeds `grace`. The
-   * reason is a `LeaseLostError`, a `TimeoutError` or a `ClosedError`, respectively.
+   * reason is a `LeaseLostError`, a `TimeoutError` or a `ClosedError`, respectively. A job that is
+   * canceled loses its lease.
    */
   get signal(): AbortSignal {
     return this.lease.signal;
+  }
+
+  /**
+   * Acks the job and stores a result of at most 1 MiB for `client.result`, in one transaction. The
+   * handler's own outcome then no longer affects the message. The result is published to the queue
+   * `QUEUE/results`, which is created with a message TTL of 24 hours if it is missing.
+   */
+  get complete(): (data: unknown, options?: CompleteOptions) => Promise<void> {
+    return (data, options = {}) => this.#complete(this, data, options);
   }
 }
 

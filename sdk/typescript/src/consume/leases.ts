@@ -40,6 +40,10 @@ export class Lease {
   /** The delivery was acked, nacked, rejected or lost. */
   isOver = false;
   isCommitting = false;
+  /** A transaction has acked the delivery. */
+  isCommitted = false;
+  /** The call of `job.complete` that is in progress. */
+  completion: Promise<void> | undefined;
   // A controller costs more than handling a small message, so it is created on demand.
   #controller: AbortController | undefined;
 

@@ -1,6 +1,14 @@
 import { generatorError, guard, isGenerator } from "../checks.js";
 import { Deque } from "../deque.js";
-import { asError, DecodeError, LeaseLostError, messageOf, TimeoutError } from "../errors.js";
+import {
+  asError,
+  ConfigError,
+  DecodeError,
+  LeaseLostError,
+  messageOf,
+  TimeoutError,
+} from "../errors.js";
+import type { Results } from "../jobs/results.js";
 import type { Connection } from "../net/connection.js";
 import type { Context } from "../net/options.js";
 import { type Schema, validate } from "../payload/schema.js";
@@ -8,7 +16,7 @@ import { after, Deferred, type Timer } from "../time.js";
 import { traceOf } from "../tracing.js";
 import { truncatedUtf8 } from "../wire/bytes.js";
 import { settle, Verdict } from "../wire/requests.js";
-import { type Handler, Job, Reject, Snooze } from "./job.js";
+import { type Complete, type Handler, Job, Reject, Snooze } from "./job.js";
 import { extend, GIVE_BACK, type Lease, nack } from "./leases.js";
 import { ACK, Outcomes } from "./outcomes.js";
 
@@ -17,6 +25,7 @@ export interface RunnerOptions<T> {
   concurrency: number;
   lease: number;
   timeout: number;
+  results: Results;
   schema: Schema<T> | undefined;
   onError: ((error: Error, job: Job) => void) | undefined;
 }
@@ -27,7 +36,10 @@ const OVERDUE_MS = 10_000;
 const OVERDUE_SNOOZE_MS = 250;
 /** After running handlers for this long, the worker lets timers and I/O have a turn. */
 const SLICE_MS = 10;
-const TICKS_PER_LEASE = 3;
+const TICKS_PER_LEASE_MIN = 3;
+/** A handler learns of a cancel from a failed renewal, so long leases are renewed this often. */
+const TICK_MAX_MS = 5000;
+const NOT_HELD = "it expired or the job was canceled";
 /** The number of waiting deliveries that are compared with each redelivery. */
 const SEARCH_MAX = 256;
 
@@ -36,6 +48,7 @@ export class Runner<T> {
   readonly #context: Context;
   readonly #options: RunnerOptions<T>;
   readonly #outcomes: Outcomes;
+  readonly #ticksPerLease: number;
   readonly #waiting = new Deque<Lease>();
   /** The jobs whose handlers are running, oldest first. */
   readonly #running = new Map<Lease, Job<T>>();
@@ -54,6 +67,7 @@ export class Runner<T> {
     this.#context = context;
     this.#options = options;
     this.#outcomes = new Outcomes(context.platform.defer, options.lease);
+    this.#ticksPerLease = Math.max(TICKS_PER_LEASE_MIN, Math.ceil(options.lease / TICK_MAX_MS));
   }
 
   /** Queues a delivery. Call `pump` after adding a batch. */
@@ -200,7 +214,7 @@ export class Runner<T> {
 
   #start(lease: Lease, now: number): void {
     const { platform, tracing } = this.#context;
-    const job = new Job<T>(lease);
+    const job = new Job<T>(lease, this.#complete);
     lease.startedAt = now;
     this.#running.set(lease, job);
     if (this.#timeoutTimer === undefined) this.#checkTimeouts();
@@ -244,7 +258,34 @@ export class Runner<T> {
     }, undecodable);
   }
 
+  readonly #complete: Complete = (job, data, options) => {
+    const { lease } = job;
+    if (lease.isCommitted || lease.completion) {
+      const why = "it has already been acked, or is being completed";
+      return Promise.reject(new ConfigError(`cannot complete job ${job.id}: ${why}`));
+    }
+    lease.completion = this.#options.results
+      .complete(job, data, options)
+      .catch((error) => {
+        if (error instanceof LeaseLostError) this.#lose(lease, NOT_HELD);
+        throw error;
+      })
+      .finally(() => {
+        lease.completion = undefined;
+      });
+    return lease.completion;
+  };
+
   #finish(job: Job<T>, result: unknown): void {
+    if (job.lease.completion) {
+      // A missing `await` must not ack the job without its result.
+      this.#unfinished?.set(job.lease.key, job.lease);
+      job.lease.completion.then(
+        () => this.#finish(this.#returned(job), result),
+        (error) => this.#fail(this.#returned(job), error),
+      );
+      return;
+    }
     if (isGenerator(result)) {
       this.#fail(job, generatorError("the handler"));
       return;
@@ -255,6 +296,8 @@ export class Runner<T> {
 
   #fail(job: Job<T>, error: unknown): void {
     const { lease } = job;
+    // The verdict below can fail a `complete` that the handler did not await.
+    lease.completion?.catch(() => {});
     if (lease.isCancelled) {
       this.#outcomes.add(lease, GIVE_BACK);
     } else if (error instanceof Snooze) {
@@ -310,7 +353,7 @@ export class Runner<T> {
   }
 
   #scheduleTick(): void {
-    this.#leaseTimer = after(this.#options.lease / TICKS_PER_LEASE, () => this.#tick());
+    this.#leaseTimer = after(this.#options.lease / this.#ticksPerLease, () => this.#tick());
   }
 
   #tick(): void {
@@ -333,7 +376,7 @@ export class Runner<T> {
     if (running.length + waiting.length > 0) this.#scheduleTick();
     if (!leases[0]) return;
     // Ticks are counted because, after a blocked event loop, timers run before replies are read.
-    if (this.#unanswered++ >= TICKS_PER_LEASE) {
+    if (this.#unanswered++ >= this.#ticksPerLease) {
       this.#unanswered = 0;
       for (const lease of leases) this.#lose(lease, "the broker did not extend it in time");
       return;
@@ -341,16 +384,15 @@ export class Runner<T> {
     const answered = () => {
       this.#unanswered = 0;
     };
-    extend(leases, this.#options.lease, (lease) => this.#lose(lease, "it expired")).then(answered);
+    extend(leases, this.#options.lease, (lease) => this.#lose(lease, NOT_HELD)).then(answered);
     // A slow disk must not cost the leases, and a pong overtakes the replies that wait for it.
     if (this.#outcomes.isSyncing) leases[0].connection.ping().then(answered, () => {});
   }
 
   #lose(lease: Lease, why: string): void {
     if (lease.isOver || lease.isCommitting) return;
-    const error = new LeaseLostError(
-      `lost the lease because ${why}, so the message is redelivered`,
-    );
+    const effect = why === NOT_HELD ? "" : ", so the message is redelivered";
+    const error = new LeaseLostError(`lost the lease because ${why}${effect}`);
     const job = this.#running.get(lease);
     if (!job) lease.settle(GIVE_BACK);
     lease.cancel(error);

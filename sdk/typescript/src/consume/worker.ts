@@ -1,5 +1,6 @@
 import { generatorError, isGenerator, optionCheck } from "../checks.js";
 import { asError, CancelledError, ClosedError, ConfigError, messageOf } from "../errors.js";
+import type { Results } from "../jobs/results.js";
 import type { Connection } from "../net/connection.js";
 import { isRejection, Link, RESUBSCRIBE_MS } from "../net/link.js";
 import type { Context } from "../net/options.js";
@@ -101,7 +102,7 @@ export class Worker implements AsyncDisposable {
   /** @internal */
   constructor(
     context: Context,
-    publish: Publish,
+    { publish, results }: { publish: Publish; results: Results },
     sources: Sources,
     handler: Handler,
     options: WorkerOptions,
@@ -123,7 +124,7 @@ export class Worker implements AsyncDisposable {
     check(this.#origins, handler, options);
     this.#grace = toTimeout("grace", setting("grace") ?? "25s", 0);
     this.#request = { prefetch: concurrency + buffer, visibility: lease, subscriber, priority };
-    const runnerOptions = { concurrency, lease, timeout, schema, onError };
+    const runnerOptions = { concurrency, lease, timeout, schema, onError, results };
     const chain = compose(options.middleware ?? [], handler);
     this.#runner = new Runner(context, { handler: chain, ...runnerOptions });
     this.#signal = options.signal;
@@ -235,8 +236,8 @@ export class Worker implements AsyncDisposable {
     const from = this.#origins.map(({ target }) => target.destination).join(" or ");
     this.#link.context.logger.warn(
       `the broker rejected the result of a job from ${from}, so its message may be redelivered ` +
-        `or dead-lettered: ${error.message}. If a handler blocks the event loop, raise lease ` +
-        `(${lease} ms) or use a worker thread.`,
+        `or dead-lettered, unless it was canceled: ${error.message}. If a handler blocks the ` +
+        `event loop, raise lease (${lease} ms) or use a worker thread.`,
     );
   }
 

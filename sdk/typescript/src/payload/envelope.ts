@@ -112,7 +112,8 @@ export function headersToJson(headers: Fields): string {
   return stringify(wrapped);
 }
 
-function fromFields(fields: unknown): Envelope {
+/** Converts a parsed JSON or MessagePack message. */
+export function fromFields(fields: unknown): Envelope {
   if (!isRecord(fields)) throw new Error("it is not an object");
   const getBytes = (name: string) => {
     const base64 = fields[`${name}_base64`];
@@ -129,6 +130,7 @@ function fromFields(fields: unknown): Envelope {
     if (!isRecord(value)) return value;
     if (typeof value.base64 === "string") return fromBase64(value.base64);
     if (typeof value.int64 === "string") return BigInt(value.int64);
+    if (typeof value.float === "string") return Number(value.float.replace("inf", "Infinity"));
     return typeof value.timestamp === "number" ? new Date(value.timestamp) : value;
   });
   const body = getBytes("payload") ?? EMPTY;

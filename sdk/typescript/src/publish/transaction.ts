@@ -97,7 +97,7 @@ async function commitWithAcks(connection: Connection, jobs: Job[], request: Enco
       throw new TimeoutError(text, { outcomeUnknown: true });
     }
     await reply;
-    for (const { lease } of jobs) lease.isOver = true;
+    for (const { lease } of jobs) lease.isOver = lease.isCommitted = true;
   } finally {
     for (const { lease } of jobs) lease.isCommitting = false;
   }

@@ -1,0 +1,192 @@
+/** Stores the results of jobs in the queues `NAME/results`, and waits for them. */
+
+import { callAdmin } from "../admin/admin.js";
+import { optionCheck } from "../checks.js";
+import type { Job } from "../consume/job.js";
+import {
+  BrokerError,
+  ConfigError,
+  CourantError,
+  DecodeError,
+  LeaseLostError,
+  TimeoutError,
+} from "../errors.js";
+import type { Link } from "../net/link.js";
+import { bytes, type Codec, encodeWith } from "../payload/codecs.js";
+import { fromFields } from "../payload/envelope.js";
+import { Message } from "../payload/message.js";
+import type { MessageOptions } from "../publish/outgoing.js";
+import { transact } from "../publish/transaction.js";
+import { backoff, Deferred, type Duration, settlesWithin, toTimeout } from "../time.js";
+import { traceOf, withTrace } from "../tracing.js";
+import { toUtf8 } from "../wire/bytes.js";
+import { fetchStatus, type JobStatus, type RawCopy, toStatus } from "./status.js";
+
+export type CompleteOptions = Pick<
+  MessageOptions,
+  "codec" | "contentType" | "contentEncoding" | "headers"
+>;
+
+export interface ResultOptions {
+  /** How long to wait. The default is the client's `timeout`. */
+  timeout?: Duration | undefined;
+  /** Ends the wait, but does not cancel the job. */
+  signal?: AbortSignal | undefined;
+  /** Decodes the result, regardless of its content type. */
+  codec?: Codec | undefined;
+}
+
+const RESULT_MAX = 1024 * 1024;
+const SETTINGS = { durable: true, message_ttl: 24 * 3600 * 1000, dead_letter: "none" };
+const POLL_FIRST_MS = 20;
+const POLL_MAX_MS = 1000;
+
+/** The states in which no result will arrive, with their explanations. */
+const ENDINGS = new Map([
+  ["dead", "it was dead-lettered"],
+  ["canceled", "it was canceled"],
+  ["discarded", "it was discarded"],
+  ["unknown", "the broker does not know this ID, or has forgotten its outcome"],
+  ["acked", "it was acked, but its result was not stored, has expired or may not be read"],
+]);
+
+const checkResultOptions = optionCheck<ResultOptions>("result", {
+  timeout: true,
+  signal: true,
+  codec: true,
+});
+const checkCompleteOptions = optionCheck<CompleteOptions>("complete", {
+  codec: true,
+  contentType: true,
+  contentEncoding: true,
+  headers: true,
+});
+
+/** A job has ended without a stored result, or the broker does not know it. */
+export class NoResultError extends CourantError {
+  override readonly name = "NoResultError";
+  readonly status: JobStatus;
+
+  constructor(id: string, status: JobStatus) {
+    const why = ENDINGS.get(status.state) ?? `it is ${status.state}`;
+    super(`job ${id} has no result: ${why}`, "no-result", "changed");
+    this.status = status;
+  }
+}
+
+export class Results {
+  readonly #link: Link;
+  /** The results queues that the user may not declare. */
+  readonly #denied = new Set<string>();
+
+  constructor(link: Link) {
+    this.#link = link;
+  }
+
+  async wait<T>(id: string, options: ResultOptions): Promise<Message<T>> {
+    if (typeof options !== "object") {
+      throw new ConfigError('the result options must be an object, such as { timeout: "1m" }');
+    }
+    checkResultOptions(options);
+    const { signal, codec } = options;
+    const timeout = toTimeout("timeout", options.timeout ?? this.#link.context.timeout);
+    signal?.throwIfAborted();
+    const found = new Deferred<RawCopy>();
+    const abort = () => found.reject(signal?.reason);
+    signal?.addEventListener("abort", abort);
+    this.#poll(id, timeout, found).catch(found.reject);
+    const result = await found.promise.finally(() => signal?.removeEventListener("abort", abort));
+    const envelope = fromFields(result.message);
+    if (envelope.payload.length < result.bytes) throw new DecodeError(tooLarge(id, result.bytes));
+    return new Message(
+      envelope,
+      codec ?? this.#link.context.codecs.forMessage(envelope.properties),
+    );
+  }
+
+  /** Resolves `found`, and stops early if that is rejected. */
+  async #poll(id: string, timeout: number, found: Deferred<RawCopy>): Promise<void> {
+    const deadline = performance.now() + timeout;
+    const left = () => Math.max(deadline - performance.now(), 0);
+    let why = "the broker did not reply";
+    for (let attempt = 1; left() > 0; attempt++) {
+      try {
+        const status = await fetchStatus(this.#link, id, { result: true }, left());
+        if (status.result) return found.resolve(status.result);
+        if (ENDINGS.has(status.state)) throw new NoResultError(id, toStatus(status));
+        why = `it is still ${status.state}`;
+      } catch (error) {
+        if (!(error instanceof CourantError) || error.retry !== "later") throw error;
+        if (error instanceof BrokerError) why = error.message;
+      }
+      const pause = Math.min(backoff(attempt, POLL_FIRST_MS, POLL_MAX_MS), left());
+      if (await settlesWithin(found.promise, pause)) return;
+    }
+    const cause = this.#link.problem;
+    const text = `no result for job ${id} within ${timeout} ms: ${cause?.message ?? why}`;
+    throw new TimeoutError(text, { cause });
+  }
+
+  /** Acks a job and publishes its result in one transaction. */
+  async complete(job: Job, data: unknown, options: CompleteOptions): Promise<void> {
+    checkCompleteOptions(options);
+    const { id, queue } = job;
+    const what = `cannot complete job ${id}`;
+    if (queue === undefined) {
+      throw new ConfigError(`${what}: its queue is temporary. Set the worker's subscriber option.`);
+    }
+    const { payload, properties } = this.#encode(data, options);
+    if (payload.length > RESULT_MAX) throw new ConfigError(tooLarge(id, payload.length));
+    const name = `${queue}/results`;
+    const [status] = await Promise.all([
+      fetchStatus(this.#link, id, { queue }),
+      this.#declare(name),
+    ]);
+    const lost = () => new LeaseLostError(`${what}: it was canceled, or its lease expired`);
+    const correlationId = status.copies?.[0]?.first_id;
+    if (correlationId === undefined) throw lost();
+    const all = withTrace({ ...properties, correlationId, codec: bytes }, traceOf(job.properties));
+    try {
+      await transact(this.#link, (transaction) => {
+        transaction.publish(`queue:${name}`, payload, all);
+        transaction.ack(job);
+      });
+    } catch (error) {
+      this.#denied.delete(name);
+      throw error instanceof BrokerError && error.code === "not-open" ? lost() : error;
+    }
+  }
+
+  /** Copies the data, which the caller may change while the requests are in progress. */
+  #encode(data: unknown, options: CompleteOptions) {
+    if (data instanceof Message) {
+      const { contentType, contentEncoding } = data.properties;
+      const headers = { ...data.properties.headers, ...options.headers };
+      const properties = { contentType, contentEncoding, ...options, headers };
+      return { payload: new Uint8Array(data.payload), properties };
+    }
+    const codec = options.codec ?? this.#link.context.codecs.forValue(data, options.contentType);
+    const body = encodeWith(codec, data);
+    return {
+      payload: typeof body === "string" ? toUtf8(body) : new Uint8Array(body),
+      properties: { ...options, contentType: options.contentType ?? codec.contentType },
+    };
+  }
+
+  /** Runs for each result, because a publish could recreate a deleted queue without its TTL. */
+  async #declare(name: string): Promise<void> {
+    if (this.#denied.has(name)) return;
+    try {
+      await callAdmin(this.#link, "declare_queue", { name, settings: SETTINGS });
+    } catch (error) {
+      const code = error instanceof BrokerError && error.code;
+      if (code === "not-allowed") this.#denied.add(name);
+      else if (code !== "declared-otherwise") throw error;
+    }
+  }
+}
+
+function tooLarge(id: string, size: number): string {
+  const fix = "Store it elsewhere, and complete the job with a reference to it.";
+  return `the result of job ${id} has ${size} bytes, but the limit is 1 MiB. ${fix}`;
+}

@@ -1,0 +1,142 @@
+/** Looks up and cancels jobs, by the ID that their publisher received. */
+
+import { callAdmin } from "../admin/admin.js";
+import { optionCheck } from "../checks.js";
+import { ConfigError } from "../errors.js";
+import type { Link } from "../net/link.js";
+import { fromFields } from "../payload/envelope.js";
+import { parseJson } from "../payload/json.js";
+import type { Properties } from "../wire/properties.js";
+
+/** One of these names, or one that a newer broker has added. */
+type Open<Name extends string> = Name | (string & {});
+type QueuedState = "ready" | "delayed" | "blocked" | "delivered" | "leaving" | "dead";
+
+export type JobState = Open<QueuedState | "acked" | "canceled" | "discarded" | "unknown">;
+
+export interface JobStatus {
+  state: JobState;
+  /** The job's messages that are still in a queue. */
+  copies: JobCopy[];
+  /** The events that the broker remembers, oldest first. */
+  events: JobEvent[];
+  /** The broker remembers outcomes back to this time. */
+  since: Date;
+}
+
+/** A job's message in one queue. */
+export interface JobCopy {
+  queue: string;
+  /** The current ID, which changes when the message is dead-lettered, moved or redriven. */
+  id: string;
+  /** The ID that the publisher received. */
+  firstId: string;
+  state: Open<QueuedState | "retained">;
+  /** When the message entered the queue. */
+  enqueued: Date | undefined;
+  /** When a delayed message becomes ready. */
+  until: Date | undefined;
+  deliveries: number;
+  /** The number of failed attempts. */
+  failed: number;
+  /** The reason that a consumer gave for the latest failure, or an empty string. */
+  reason: string;
+  /** The size of the whole payload. */
+  bytes: number;
+  /** The first 1 KiB of the payload. */
+  preview: Uint8Array;
+  properties: Properties;
+}
+
+/** A step in a job's history. `cause`, `consumer` and `reason` can be empty. */
+export interface JobEvent {
+  /** The time of an ack is approximate. */
+  time: Date;
+  queue: string;
+  event: Open<"failed" | "dead_lettered" | "moved" | "canceled" | "discarded" | "acked">;
+  /** The broker's name for the cause, such as `nacked` or `expired`. */
+  cause: string;
+  consumer: string;
+  /** The text of the consumer's error. */
+  reason: string;
+}
+
+export interface JobOptions {
+  /** Restricts the call to the queue with this name, which has no `queue:` prefix. */
+  queue?: string | undefined;
+}
+
+export interface RawCopy
+  extends Pick<JobCopy, "queue" | "id" | "state" | "deliveries" | "failed" | "bytes"> {
+  first_id: string;
+  enqueued?: number;
+  until?: number;
+  reason?: string;
+  message: unknown;
+}
+
+export interface RawStatus {
+  state: JobState;
+  copies?: RawCopy[];
+  events?: (Pick<JobEvent, "queue" | "event"> &
+    Partial<Pick<JobEvent, "cause" | "consumer" | "reason">> & { time: number })[];
+  since: number;
+  result?: RawCopy | null;
+}
+
+const checkOptions = optionCheck<JobOptions>("job", { queue: true });
+
+export async function jobStatus(link: Link, id: string, options: JobOptions): Promise<JobStatus> {
+  checkOptions(options);
+  return toStatus(await fetchStatus(link, id, options));
+}
+
+export async function cancel(link: Link, id: string, options: JobOptions): Promise<boolean> {
+  checkOptions(options);
+  return JSON.parse(await callAdmin(link, "cancel", { ...options, id: checked(id) })).messages > 0;
+}
+
+export async function fetchStatus(
+  link: Link,
+  id: string,
+  fields: JobOptions & { result?: boolean },
+  timeout?: number,
+): Promise<RawStatus> {
+  const answer = await callAdmin(link, "message_status", { ...fields, id: checked(id) }, timeout);
+  // A header can be a 64-bit integer.
+  return parseJson(answer) as RawStatus;
+}
+
+export function toStatus({ state, copies = [], events = [], since }: RawStatus): JobStatus {
+  return {
+    state,
+    copies: copies.map(toCopy),
+    events: events.map(({ time, queue, event, cause = "", consumer = "", reason = "" }) => {
+      return { time: new Date(time), queue, event, cause, consumer, reason };
+    }),
+    since: new Date(since),
+  };
+}
+
+function toCopy(raw: RawCopy): JobCopy {
+  const { payload, properties } = fromFields(raw.message);
+  return {
+    queue: raw.queue,
+    id: raw.id,
+    firstId: raw.first_id,
+    state: raw.state,
+    enqueued: raw.enqueued ? new Date(raw.enqueued) : undefined,
+    until: raw.until ? new Date(raw.until) : undefined,
+    deliveries: raw.deliveries,
+    failed: raw.failed,
+    reason: raw.reason ?? "",
+    bytes: raw.bytes,
+    preview: payload,
+    properties,
+  };
+}
+
+function checked(id: string): string {
+  if (typeof id === "string" && id !== "") return id;
+  throw new ConfigError("a job's ID must be a nonempty string. Pass the id of its confirm.");
+}
