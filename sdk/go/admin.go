@@ -19,8 +19,8 @@ func (c *Client) admin(ctx context.Context, op string, request object, result an
 	if err != nil {
 		return invalid("request: %w", err)
 	}
-	// Repeating these could destroy messages that arrived in between.
-	once := op == "purge" || op == "delete"
+	// Repeating these could destroy messages that arrived in between, or misreport a cancel.
+	once := op == "purge" || op == "delete" || op == "cancel"
 	body, err := c.call(ctx, !once, func(b []byte, req uint32) []byte {
 		return wire.AppendAdmin(b, req, encoded)
 	})

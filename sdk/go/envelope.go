@@ -9,6 +9,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -273,6 +274,9 @@ func toHeaderValue(value any) (any, error) {
 	case map[string]any:
 		if ms, ok := toNumber(value["timestamp"]).(int64); ok {
 			return time.UnixMilli(ms), nil
+		}
+		if text, ok := value["float"].(string); ok {
+			return strconv.ParseFloat(text, 64)
 		}
 		if encoded, ok := value["base64"].(string); ok {
 			return base64.StdEncoding.DecodeString(encoded)

@@ -83,7 +83,7 @@ var (
 
 // The reasons why a worker cancels a handler, as returned by [context.Cause].
 var (
-	ErrLeaseLost      = errors.New("the lease was lost, so the broker redelivers the message")
+	ErrLeaseLost      = errors.New("the lease was lost, so the message is redelivered or was canceled")
 	ErrHandlerTimeout = errors.New("the handler ran for longer than its timeout")
 	ErrShutdown       = errors.New("the worker is shutting down")
 )

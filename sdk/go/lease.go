@@ -2,6 +2,7 @@ package courant
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -14,6 +15,8 @@ const (
 	overdueMax = 10 * time.Second
 	// returnPause keeps a message that cannot start from circling between broker and worker.
 	returnPause = 250 * time.Millisecond
+	// renewalMax limits how long a handler runs before a failed extension reveals a cancel.
+	renewalMax = 5 * time.Second
 )
 
 // A lease is a worker's hold on one message.
@@ -40,16 +43,34 @@ type lease struct {
 	void bool
 	// committing means that a transaction acks the message.
 	committing bool
+	// acked means that this transaction has succeeded.
+	acked bool
 	// abandoned means that the worker has nacked the message without waiting for its handler.
 	abandoned bool
 }
 
 // release stops extending a lease and cancels its handler. The caller holds the worker's lock.
 func (l *lease) release(cause error) {
+	if l.acked && errors.Is(cause, ErrLeaseLost) {
+		return
+	}
 	if l.released = true; l.cancel != nil {
 		l.canceled = true
 		l.cancel(cause)
 	}
+}
+
+// lose releases a lease that the broker no longer knows.
+func (l *lease) lose() {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	l.release(ErrLeaseLost)
+}
+
+func (l *lease) isAcked() bool {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	return l.acked
 }
 
 func (w *worker) releaseAll(cause error) {
@@ -144,9 +165,15 @@ func (w *worker) limitPrefetch() {
 	}
 }
 
+// renewal returns the time between extensions. It divides the lease evenly, so that a tick
+// coincides with the expiry.
+func (w *worker) renewal() time.Duration {
+	return w.lease / max(3, (w.lease+renewalMax-1)/renewalMax)
+}
+
 // keepLeases extends the leases until stop is closed.
 func (w *worker) keepLeases(stop <-chan struct{}) {
-	ticker := time.NewTicker(w.lease / 3)
+	ticker := time.NewTicker(w.renewal())
 	defer ticker.Stop()
 	for {
 		select {
@@ -173,7 +200,7 @@ func (w *worker) extend() {
 		switch {
 		case l == nil || l.released || l.committing:
 		// The margin absorbs the jitter of the tick that coincides with the expiry.
-		case now.Add(w.lease / 30).After(l.expires), l.cancel == nil && now.After(l.giveUp):
+		case now.Add(w.renewal() / 10).After(l.expires), l.cancel == nil && now.After(l.giveUp):
 			if l.release(ErrLeaseLost); l.cancel == nil {
 				l.settle(giveBack)
 			}

@@ -133,8 +133,9 @@ func (t *Transaction) endAcks(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, l := range t.leases {
+		l.acked = l.acked || err == nil
 		// A redelivery then shows that the transaction was not applied, so the job must run again.
-		if l.committing = err == nil; isLost(err) || errors.Is(err, ErrLeaseLost) {
+		if l.committing = l.acked; isLost(err) || errors.Is(err, ErrLeaseLost) {
 			l.void = true
 			l.release(ErrLeaseLost)
 		}

@@ -24,7 +24,8 @@ const (
 //     settings, or else starts at 1 second and doubles up to 5 minutes, with jitter.
 //
 // The worker cancels ctx with the cause [ErrLeaseLost] or [ErrShutdown]. Its deadline is that of
-// [HandlerTimeout], and has the cause [ErrHandlerTimeout].
+// [HandlerTimeout], and has the cause [ErrHandlerTimeout]. A job loses its lease if it is removed
+// by [Client.Cancel].
 type Handler[T any] func(ctx context.Context, m *Message[T]) error
 
 // A RejectError makes a worker reject a message. See [Reject].
@@ -75,7 +76,7 @@ func Concurrency(n int) WorkOption { return func(s *workSettings) { s.concurrenc
 func Buffer(n int) WorkOption { return func(s *workSettings) { s.buffer = n } }
 
 // Lease sets how long the broker waits for a worker that stops responding. The worker extends its
-// leases after each third of this time. The default is 1 minute.
+// leases after each third of this time, and at least every 5 seconds. The default is 1 minute.
 func Lease(d time.Duration) WorkOption { return func(s *workSettings) { s.lease = d } }
 
 // HandlerTimeout sets the deadline of a handler's context, after which the worker stops extending

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"example.com/courant/internal/wire"
@@ -21,6 +22,8 @@ type worker struct {
 	source wire.Destination
 	log    *slog.Logger
 	handle func(context.Context, *lease) error
+	// declareDenied means that the user may not declare the results queue.
+	declareDenied atomic.Bool
 
 	mu      sync.Mutex
 	arrived sync.Cond
@@ -268,8 +271,8 @@ func (w *worker) warnOfRejection(body []byte) {
 	w.mu.Unlock()
 	if isDue {
 		w.log.Warn("courant: the broker rejected the result of a job, so its message may be "+
-			"redelivered or dead-lettered. If the lease expired, raise Lease or HandlerTimeout",
-			"error", e.Description)
+			"redelivered or dead-lettered, unless it was canceled. If the lease expired, raise "+
+			"Lease or HandlerTimeout", "error", e.Description)
 	}
 }
 
@@ -313,6 +316,7 @@ func (w *worker) finish(slot int, l *lease, err, cause error) {
 	case l.abandoned:
 		w.stuck--
 		w.limitPrefetch()
+	case l.acked:
 	case l.void:
 		l.settle(giveBack)
 	// A canceled handler may return nil without having done its work.

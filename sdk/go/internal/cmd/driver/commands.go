@@ -48,6 +48,17 @@ func (d *driver) execute(c *command) (object, error) {
 			return nil, err
 		}
 		return received(reply), nil
+	case "status":
+		return d.status(ctx, c.ID)
+	case "cancel":
+		canceled, err := d.client.Cancel(ctx, c.ID)
+		return object{"canceled": canceled}, err
+	case "job_result":
+		result, err := courant.Result[any](ctx, d.client, c.ID)
+		if err != nil {
+			return nil, err
+		}
+		return received(result), nil
 	case "subscribe":
 		return d.subscribe(ctx, c)
 	case "publisher":
@@ -113,6 +124,15 @@ func get(ctx context.Context, url string) (string, error) {
 	}
 	body, err := io.ReadAll(response.Body)
 	return string(body), err
+}
+
+func (d *driver) status(ctx context.Context, id string) (object, error) {
+	status, err := d.client.JobStatus(ctx, id)
+	events := []string{}
+	for _, event := range status.Events {
+		events = append(events, event.Event)
+	}
+	return object{"state": status.State, "events": events}, err
 }
 
 func (d *driver) subscribe(ctx context.Context, c *command) (object, error) {
@@ -260,6 +280,7 @@ type action struct {
 	Snooze                       millis `json:"snooze_ms"`
 	CrashOn                      string `json:"crash_on"`
 	Forward, Reply, Fail, Reject string
+	Complete                     any
 }
 
 func (a *action) perform(ctx context.Context, c *courant.Client, m *courant.Message[any]) error {
@@ -280,6 +301,11 @@ func (a *action) perform(ctx context.Context, c *courant.Client, m *courant.Mess
 	}
 	if a.Reply != "" {
 		if err := m.Reply(ctx, a.Reply); err != nil {
+			return err
+		}
+	}
+	if a.Complete != nil {
+		if err := m.Complete(ctx, a.Complete); err != nil {
 			return err
 		}
 	}

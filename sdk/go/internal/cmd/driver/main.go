@@ -37,6 +37,7 @@ type command struct {
 	Rate                   float64
 	MaxRetries             *int `json:"max_retries"`
 	Connections            int
+	ID                     string
 	From, Subscriber       string
 	Concurrency, Buffer    int
 	Lease                  millis  `json:"lease_ms"`
@@ -83,7 +84,10 @@ func describe(err error) object {
 	described := object{"message": err.Error(), "unknown": errors.Is(err, courant.ErrOutcomeUnknown)}
 	var lost *courant.ConnectionError
 	var rejected *courant.Error
+	var missing *courant.NoResultError
 	switch {
+	case errors.As(err, &missing):
+		described["kind"], described["state"] = "no_result", missing.Status.State
 	case errors.Is(err, courant.ErrInvalid):
 		described["kind"] = "config"
 	case errors.As(err, &rejected):

@@ -1,0 +1,181 @@
+package courant
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+)
+
+const (
+	resultMax = 1 << 20
+	resultTTL = 24 * time.Hour
+)
+
+var errNotOpen = &Error{502, "not-open", RetryNever, ""}
+
+// endings explains the states in which no result will arrive.
+var endings = map[JobState]string{
+	JobDead:      "it was dead-lettered",
+	JobCanceled:  "it was canceled",
+	JobDiscarded: "it was discarded",
+	JobUnknown:   "the broker does not know this ID, or has forgotten its outcome",
+	JobAcked:     "it was acked, but its result was not stored, has expired or may not be read",
+}
+
+// A NoResultError means that a job has ended without a stored result, or that the broker does not
+// know it.
+type NoResultError struct {
+	ID     string
+	Status JobStatus
+}
+
+func (e *NoResultError) Error() string {
+	why := cmp.Or(endings[e.Status.State], "it is "+string(e.Status.State))
+	return fmt.Sprintf("job %s has no result: %s", e.ID, why)
+}
+
+// Result waits for the value that a job's handler stores with [Message.Complete]. The ID is that of
+// the job's [Confirm]. The returned message has only its Envelope and Data. Reading a result does
+// not remove it.
+//
+// Result polls the broker until ctx ends, also across reconnects. If ctx has no deadline, the
+// client's [Timeout] applies. The error is a [*NoResultError] if no result will arrive.
+func Result[T any](ctx context.Context, c *Client, id string) (*Message[T], error) {
+	result, err := c.awaitResult(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	envelope, err := DecodeEnvelope(FormatJSON, result.Message)
+	if err != nil {
+		return nil, err
+	}
+	if len(envelope.Payload) < result.Bytes {
+		return nil, fmt.Errorf("%w: the result of job %s has %d bytes, and the limit is 1 MiB",
+			ErrDecode, id, result.Bytes)
+	}
+	m := &Message[T]{Envelope: *envelope, client: c}
+	if err := c.settings.codecs.decode(m.Payload, m.ContentType, &m.Data); err != nil {
+		return m, fmt.Errorf("%w: %w", ErrDecode, err)
+	}
+	return m, nil
+}
+
+func (c *Client) awaitResult(ctx context.Context, id string) (*rawCopy, error) {
+	ctx, cancel := c.limit(ctx)
+	defer cancel()
+	why := "the broker did not reply"
+	for attempt := 1; ; attempt++ {
+		var raw rawStatus
+		var rejected *Error
+		switch err := c.admin(ctx, "message_status", object{"id": id, "result": true}, &raw); {
+		case errors.As(err, &rejected) && rejected.Retry == RetryLater:
+			why = err.Error()
+		case err != nil:
+			if ctx.Err() == nil {
+				return nil, fmt.Errorf("cannot get the result of job %s: %w", id, err)
+			}
+		case raw.Result != nil:
+			return raw.Result, nil
+		case endings[raw.State] != "":
+			status, err := raw.convert()
+			if err != nil {
+				return nil, err
+			}
+			return nil, &NoResultError{id, status}
+		default:
+			why = "it is still " + string(raw.State)
+		}
+		if !sleep(ctx, backoff(attempt, 20*time.Millisecond, time.Second)) {
+			return nil, fmt.Errorf("no result for job %s (%s): %w", id, why, c.link.explain(ctx.Err()))
+		}
+	}
+}
+
+// Complete acks the message and stores value for [Result], in one transaction. The handler's own
+// result then no longer affects the message. The encoded value can have at most 1 MiB.
+//
+// The value is published to the queue NAME/results, where NAME is [Message.Queue]. If that queue is
+// missing, Complete creates it with a message TTL of 24 hours. The error matches [ErrLeaseLost] if
+// the job was canceled or its lease has expired.
+func (m *Message[T]) Complete(ctx context.Context, value any, options ...PublishOption) error {
+	if err := m.complete(ctx, value, options); err != nil {
+		return fmt.Errorf("cannot complete job %s: %w", m.ID, err)
+	}
+	return nil
+}
+
+func (m *Message[T]) complete(ctx context.Context, value any, options []PublishOption) error {
+	c, queue := m.client, m.Queue()
+	switch {
+	case queue == "":
+		return invalid("job: it must come from a worker of a queue, or from one with a Subscriber")
+	case m.lease.isAcked():
+		return invalid("job: it has already been acked")
+	}
+	var result draft
+	for _, option := range options {
+		option(&result)
+	}
+	payload, contentType, err := c.settings.codecs.encode(value, result.ContentType)
+	if err != nil {
+		return invalid("result: %w", err)
+	}
+	if len(payload) > resultMax {
+		return invalid("result: it has %d bytes, and the limit is 1 MiB. Store it elsewhere, and "+
+			"complete the job with a reference to it", len(payload))
+	}
+	ctx, cancel := c.limit(ctx)
+	defer cancel()
+	result.ContentType = contentType
+	err = m.commitResult(ctx, payload, &result)
+	if err != nil && (errors.Is(err, errNotOpen) || errors.Is(context.Cause(ctx), ErrLeaseLost)) {
+		m.lease.lose()
+		if !errors.Is(err, ErrOutcomeUnknown) {
+			return ErrLeaseLost
+		}
+		return fmt.Errorf("%w: %w", ErrLeaseLost, err)
+	}
+	return err
+}
+
+func (m *Message[T]) commitResult(ctx context.Context, payload []byte, result *draft) error {
+	c, results := m.client, m.Queue()+"/results"
+	var status rawStatus
+	request := jobRequest(m.ID.String(), InQueue(m.Queue()))
+	if err := c.admin(ctx, "message_status", request, &status); err != nil {
+		return err
+	}
+	if len(status.Copies) == 0 {
+		return errNotOpen
+	}
+	if err := m.lease.worker.declareResults(ctx, results); err != nil {
+		return err
+	}
+	result.CorrelationID = status.Copies[0].FirstID
+	tx := c.Begin()
+	tx.Publish(ctx, "queue:"+results, payload, func(d *draft) { *d = *result })
+	tx.Ack(m)
+	err := tx.Commit(ctx)
+	if err != nil {
+		m.lease.worker.declareDenied.Store(false)
+	}
+	return err
+}
+
+// declareResults runs for each result, because a publish could recreate a deleted queue without
+// its TTL.
+func (w *worker) declareResults(ctx context.Context, name string) error {
+	if w.declareDenied.Load() {
+		return nil
+	}
+	settings := QueueSettings{Durable: Ptr(true), MessageTTL: resultTTL, DeadLetter: "none"}
+	err := w.client.DeclareQueue(ctx, name, settings)
+	if errors.Is(err, ErrNotAllowed) {
+		w.declareDenied.Store(true)
+	} else if !errors.Is(err, ErrDeclaredOtherwise) {
+		return err
+	}
+	return nil
+}
