@@ -74,6 +74,15 @@ class Run:
         if result.get(key) is None:
             raise CheckError(f"expected `{key}`, got {json.dumps(result)}")
         expect(result[key], step.get(key, {}))
+        if "save" in step:
+            self.variables[step["save"]] = result[key]["id"]
+
+    async def step_eventually(self, command: Step, step: Step) -> None:
+        async def result() -> Step:
+            await self.step_start(command, step)
+            return await self.driver(step).result()
+
+        await poll(result, {"ok": step["ok"]})
 
     async def step_stop(self, _: None, step: Step) -> None:
         self.driver(step).send_signal("SIGTERM")
