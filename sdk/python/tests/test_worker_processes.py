@@ -334,3 +334,24 @@ def test_asyncio_rejects_processes(broker: Broker) -> None:
 
     with pytest.raises(courant.ConfigError, match="does not support processes"):
         courant.aio.Client(broker.url).worker("queue:jobs", processes=1)(handler)
+
+
+def test_a_child_completes_its_own_job_once(worker: Running) -> None:
+    worker.start(setup="seen = []")
+    again = "try: app.complete(seen[0], 2)\nexcept courant.ConfigError as error: say(error)"
+    job = f"seen.append(message); app.complete(message, bytes(1 << 20))\n{again}"
+    assert worker.app.result(worker.app.publish(worker.queue, job).id).data == bytes(1 << 20)
+    assert "already acked" in worker.line()
+    worker.send(again)
+    assert "not running in this process" in worker.line()
+
+
+def test_a_cancel_reaches_the_child(worker: Running) -> None:
+    worker.start("lease=3")
+    job = "say('started')\ntry: message.sleep(60)\nfinally: say(message.cancelled)"
+    id = worker.app.publish(worker.queue, job).id
+    assert worker.line() == "started"
+    assert worker.app.cancel(id)
+    assert worker.line() == "True"
+    worker.send("say('next')")
+    assert worker.line() == "next"

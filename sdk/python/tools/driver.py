@@ -98,9 +98,21 @@ class Driver:
                 self.app.publish(action["forward"], "forwarded")
             if "reply" in action:
                 self.app.reply(message, action["reply"])
+            if "complete" in action:
+                self.app.complete(message, action["complete"], content_type=courant.JSON)
             end_action(action)
 
         self.app.run()
+
+    def status(self, command: Fields) -> Fields:
+        status = self.app.job_status(command["id"])
+        return {"state": status.state, "events": [each.event for each in status.events]}
+
+    def cancel(self, command: Fields) -> Fields:
+        return {"canceled": self.app.cancel(command["id"])}
+
+    def job_result(self, command: Fields) -> Fields:
+        return received(self.app.result(command["id"], timeout(command)))
 
     def declare(self, command: Fields) -> None:
         self.app.declare(command["to"], **queue_settings(command))

@@ -99,9 +99,21 @@ class Driver:
                 await self.app.publish(action["forward"], "forwarded")
             if "reply" in action:
                 await self.app.reply(message, action["reply"])
+            if "complete" in action:
+                await self.app.complete(message, action["complete"], content_type=courant.JSON)
             end_action(action)
 
         await self.app.run()
+
+    async def status(self, command: Fields) -> Fields:
+        status = await self.app.job_status(command["id"])
+        return {"state": status.state, "events": [each.event for each in status.events]}
+
+    async def cancel(self, command: Fields) -> Fields:
+        return {"canceled": await self.app.cancel(command["id"])}
+
+    async def job_result(self, command: Fields) -> Fields:
+        return received(await self.app.result(command["id"], timeout(command)))
 
     async def declare(self, command: Fields) -> None:
         await self.app.declare(command["to"], **queue_settings(command))

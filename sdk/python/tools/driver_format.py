@@ -20,6 +20,7 @@ _KINDS = {
     courant.ConnectionFailedError: "connection",
     courant.BrokerError: "broker",
     courant.TimedOutError: "timeout",
+    courant.NoResultError: "no_result",
 }
 _output = threading.Lock()
 
@@ -117,6 +118,7 @@ def failure(error: courant.CourantError) -> Fields:
         "name": error.name,
         "retry": error.retry,
         "unknown": error.outcome_unknown,
+        "state": error.status.state if isinstance(error, courant.NoResultError) else None,
         "message": str(error),
     }
 

@@ -24,6 +24,7 @@ from .errors import (
     CourantError,
     DecodeError,
     HandlerCancelledError,
+    NoResultError,
     PublisherFullError,
     Reject,
     Snooze,
@@ -34,7 +35,7 @@ from .errors import (
 from .message import Confirm, Message, MessageOptions, PublishOptions
 from .options import ClientOptions, PublisherOptions, Tracer, WorkerOptions
 from .settings import QueueSettings
-from .stats import Binding, ExchangeStats, Finding, QueueStats
+from .stats import Binding, ExchangeStats, Finding, JobCopy, JobEvent, JobStatus, QueueStats
 from .webhook import Webhook, verify_webhook
 
 if TYPE_CHECKING:
@@ -73,9 +74,13 @@ __all__ = [
     "Finding",
     "HandlerCancelledError",
     "HeaderValue",
+    "JobCopy",
+    "JobEvent",
+    "JobStatus",
     "Message",
     "MessageOptions",
     "Middleware",
+    "NoResultError",
     "Outbox",
     "OutboxOptions",
     "PublishOptions",

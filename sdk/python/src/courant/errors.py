@@ -5,6 +5,8 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Literal
 
+from .stats import JobStatus
+
 Retry = Literal["never", "changed", "later"]
 
 
@@ -33,7 +35,7 @@ class ConnectionFailedError(CourantError, ConnectionError):
 
 
 class TimedOutError(CourantError, TimeoutError):
-    """No confirm or reply arrived in time. See `outcome_unknown`."""
+    """No confirm, reply or result arrived in time. See `outcome_unknown`."""
 
     retry: Retry = "later"
 
@@ -71,7 +73,18 @@ class DecodeError(CourantError, ValueError):
 
 
 class HandlerCancelledError(CourantError):
-    """`Message.sleep` was interrupted by a lost lease, the worker's timeout or a shutdown."""
+    """A handler was interrupted by a cancel, a lost lease, the worker's timeout or a shutdown."""
+
+
+class NoResultError(CourantError):
+    """A job has ended without a result, or is unknown. `status` tells what happened to it."""
+
+    def __init__(self, description: str, status: JobStatus) -> None:
+        super().__init__(description, status)
+        self.status = status
+
+    def __str__(self) -> str:
+        return str(self.args[0])
 
 
 class WebhookError(CourantError):

@@ -113,6 +113,10 @@ class Message:
     _expires = _started = 0.0
     #: The handler may have stopped early, so its outcome must not be applied to a redelivery.
     _is_void = False
+    #: A transaction has acked the message.
+    _is_committed = False
+    #: In a child process, passes the message and its encoded result to the parent.
+    _complete_in_parent: Callable[[Message, Any], None] | None = None
     _cancellation: str | None = None
     _on_cancel: tuple[Callable[[], object], ...] = ()
 
@@ -264,7 +268,7 @@ class Message:
 
     @property
     def cancelled(self) -> bool:
-        """True if the handler should stop, after a lost lease, a timeout or the grace period."""
+        """True if the handler should stop, after a cancel, lost lease, timeout or grace period."""
         if self._cancellation is None:
             return False
         self._is_void = True

@@ -50,3 +50,48 @@ class Finding:
 
     sentence: str
     command: str | None
+
+
+@dataclass(frozen=True, slots=True)
+class JobCopy:
+    """A job in one queue. A message that was routed to several queues has a copy in each."""
+
+    queue: str
+    #: The current ID, which changes when the job is dead-lettered, moved or redriven.
+    id: str
+    #: The ID that the publisher received.
+    first_id: str
+    state: str
+    #: When a delayed job becomes ready.
+    until: datetime | None
+    deliveries: int
+    #: The number of failed attempts, and the reason for the latest.
+    failed: int
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class JobEvent:
+    """A step in a job's history. `cause`, `consumer` and `reason` can be empty."""
+
+    time: datetime
+    queue: str
+    #: `failed`, `dead_lettered`, `moved`, `canceled`, `discarded` or `acked`.
+    event: str
+    cause: str
+    consumer: str
+    reason: str
+
+
+@dataclass(frozen=True, slots=True)
+class JobStatus:
+    """The state and history of a job. A newer broker can add states and events."""
+
+    #: `ready`, `delayed`, `blocked`, `delivered`, `leaving` or `dead` while the job is in a queue,
+    #: and otherwise `acked`, `canceled`, `discarded` or `unknown`.
+    state: str
+    copies: tuple[JobCopy, ...]
+    #: Oldest first.
+    events: tuple[JobEvent, ...]
+    #: The broker remembers outcomes back to this time.
+    since: datetime

@@ -21,7 +21,7 @@ OtherList = Literal[
 Answer = dict[str, Any]
 
 #: The requests that are safe to send again after a lost connection, besides the declarations.
-_REPEATABLE = ("show", "list", "explain", "stats", "bind", "change_queue")
+_REPEATABLE = ("show", "list", "explain", "stats", "bind", "change_queue", "message_status")
 
 
 class BindingRule(TypedDict, total=False):
@@ -44,7 +44,7 @@ def call(session: Session, op: str, **fields: object) -> Flow[Answer]:
     return dict(json.loads(answer))
 
 
-def _queue_name(queue: str) -> str:
+def queue_name(queue: str) -> str:
     kind, name = wire.split_destination(queue)
     if kind != "queue":
         raise ConfigError(f"{queue} is not a queue: use queue:NAME")
@@ -82,7 +82,7 @@ def declare(
 
 
 def configure(session: Session, queue: str, settings: Mapping[str, Any]) -> Flow[None]:
-    yield from call(session, "change_queue", name=_queue_name(queue), settings=_settings(settings))
+    yield from call(session, "change_queue", name=queue_name(queue), settings=_settings(settings))
 
 
 def bind(session: Session, op: str, source: str, to: str, rule: BindingRule) -> Flow[None]:
@@ -97,16 +97,16 @@ def delete(
 
 
 def purge(session: Session, queue: str) -> Flow[int]:
-    return int((yield from call(session, "purge", queue=_queue_name(queue)))["messages"])
+    return int((yield from call(session, "purge", queue=queue_name(queue)))["messages"])
 
 
 def redrive(session: Session, queue: str, cause: str | None) -> Flow[int]:
-    answer = yield from call(session, "redrive", queue=_queue_name(queue), cause=cause)
+    answer = yield from call(session, "redrive", queue=queue_name(queue), cause=cause)
     return int(answer["messages"])
 
 
 def stats(session: Session, queue: str) -> Flow[QueueStats]:
-    return _queue((yield from call(session, "show", target=f"queue:{_queue_name(queue)}")))
+    return _queue((yield from call(session, "show", target=f"queue:{queue_name(queue)}")))
 
 
 def explain(

@@ -39,10 +39,12 @@ logger = logging.getLogger("courant")
 
 #: The seconds after which a cancelled handler that is still running no longer counts as capacity.
 STUCK_AFTER = 1.0
+#: The most seconds between lease extensions, whose failure reveals that a job was canceled.
+EXTEND_INTERVAL_MAX = 5.0
 #: The numbers of the subscription, and of the one without prefetch that replaces it in a pause.
 _ACTIVE, _PAUSED = 1, 2
 TIMED_OUT = "the handler exceeded the worker's timeout"
-LEASE_LOST = "the lease was lost, so the message will be delivered again"
+LEASE_LOST = "the lease was lost, so the message will be delivered again unless it was canceled"
 SHUT_DOWN = "the worker is shutting down"
 
 
@@ -111,6 +113,7 @@ class WorkerSpec:
         self.lease = seconds(options.get("lease", 60), "lease")
         if not 0.1 <= self.lease <= 12 * 3600:
             raise ConfigError(f"lease must be from 0.1 seconds to 12 hours, not {self.lease:g} s")
+        self.extend_interval = min(self.lease / 3, EXTEND_INTERVAL_MAX)
         self.timeout = positive(options.get("timeout", 1800), "timeout")
         self.grace = seconds(options.get("grace", 25), "grace")
         kind, name = wire.split_destination(source)
@@ -141,6 +144,7 @@ class Consumer:
         #: The messages of the running handlers by ID, oldest first.
         self.running: dict[bytes, Message] = {}
         self.is_stopping = False
+        self.has_declared_results = False
         self.error: CourantError | None = None
         #: The deliveries that this connection can still acknowledge, by message ID.
         self._held: dict[bytes, Message] = {}
@@ -162,7 +166,7 @@ class Consumer:
         self._attached = Condition("redelivery of the message to ack")
         session.subscribers[_ACTIVE] = self
         session.call_later(spec.timeout, self._cancel_overdue)
-        session.call_later(spec.lease / 3, self._extend)
+        session.call_later(spec.extend_interval, self._extend)
 
     def started(self) -> Flow[None]:
         yield from self._changed.until(lambda: self._is_subscribed or self.is_stopping)
@@ -225,6 +229,7 @@ class Consumer:
             if session.state is State.READY and message not in self._overdue:
                 self._held.setdefault(message._id, delivery)
             raise
+        message._is_committed = True
 
     def finish(self, message: Message, error: BaseException | Outcome | None) -> None:
         """Acknowledges a message according to its handler's exception or its child's `failure`."""
@@ -329,7 +334,7 @@ class Consumer:
             messages = list(self._held.values())
             for start in range(0, len(messages), wire.BATCH_MAX):
                 self._extend_batch(messages[start : start + wire.BATCH_MAX], now + self.spec.lease)
-        self.session.call_later(self.spec.lease / 3, self._extend)
+        self.session.call_later(self.spec.extend_interval, self._extend)
 
     def _extend_batch(self, messages: list[Message], expires: float) -> None:
         stale: list[Message] = []

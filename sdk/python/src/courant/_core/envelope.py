@@ -68,6 +68,11 @@ def decode(data: bytes, format: Format) -> tuple[bytes, bytes]:
     fields = json.loads(data) if format == "json" else msgpack.unpack(data)
     if not isinstance(fields, dict):
         raise ValueError("the message is not an object")
+    return from_fields(fields)
+
+
+def from_fields(fields: dict[str, Any]) -> tuple[bytes, bytes]:
+    """Returns the encoded properties and the payload of a parsed message, which it modifies."""
     for name in _BYTE_FIELDS:
         if f"{name}_base64" in fields:
             fields[name] = base64.b64decode(fields[f"{name}_base64"], validate=True)

@@ -51,6 +51,12 @@ def encode(settings: Settings, to: str, value: object, options: Mapping[str, Any
         fields["content_type"] = content_type
     if is_traced:
         add_trace(settings.tracer, to, fields)
+    return assemble(to, key, flags, fields, payload)
+
+
+def assemble(
+    to: str, key: str, flags: int, fields: properties.Properties, payload: bytes
+) -> Outgoing:
     prefix = wire.U32.pack(len(payload))
     if fields:
         block = properties.encode(fields)

@@ -104,6 +104,7 @@ class Session:
         self._login = {**settings.login, "idle_ms": round(max(idle, 1.0) * 1000)}
         self._changed = Condition("connection")
         self._requests: dict[int, _Request] = {}
+        self._sleepers: set[Call] = set()
         self._reader = wire.FrameReader()
         self._out = bytearray()
         self._req = self._connection = self._rounds = 0
@@ -173,6 +174,17 @@ class Session:
         yield from self._changed.until(lambda: self._has_logged_in or self.state is State.CLOSED)
         self.check_open()
 
+    def sleep(self, delay: float) -> Flow[None]:
+        """Waits for some seconds, or until the session is closed."""
+        self.check_open()
+        call = Call("timer")
+        self._sleepers.add(call)
+        self.call_later(delay, call.finish)
+        try:
+            yield call
+        finally:
+            self._sleepers.remove(call)
+
     def send(self, command: Command, body: bytes) -> None:
         """Sends a command without a reply. It is discarded if there is no connection."""
         if self.state is State.READY:
@@ -224,6 +236,8 @@ class Session:
         self.outbox.on_close(error)
         for subscriber in list(self.subscribers.values()):
             subscriber.on_close(error)
+        for call in list(self._sleepers):
+            call.finish()
         self._changed.notify()
         self.wake()
 

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
 from .. import _signals
-from .._core import admin, publishing
+from .._core import admin, jobs, publishing
 from .._core.base import BaseClient
 from .._core.calls import Flow
 from .._core.consumer import WorkerSpec
@@ -26,7 +26,7 @@ from ..errors import ConfigError
 from ..message import Confirm, Message, PublishOptions
 from ..options import ClientOptions, PublisherOptions, WorkerOptions, integer
 from ..settings import QueueSettings
-from ..stats import Binding, ExchangeStats, Finding, QueueStats
+from ..stats import Binding, ExchangeStats, Finding, JobStatus, QueueStats
 from .link import Link, fork_aware
 from .publisher import Publisher
 from .subscription import Subscription
@@ -146,12 +146,13 @@ class Client(BaseClient):
         """Publishes the block's messages atomically, and with them acks a handler's message."""
         transaction = Transaction(self._settings, ack)
         yield transaction
-        # A delivery can only be acknowledged on the connection that received it.
-        links: dict[object, Link] = {
-            worker._consumer: worker._link for worker in self._workers.copy()
-        }
-        link = links.get(transaction._consumer, self._link)
+        link = self._link_of(transaction._consumer)
         link.run(transaction._commit(link.session), self._settings.timeout)
+
+    def _link_of(self, consumer: object) -> Link:
+        """A delivery can only be acknowledged on the connection that received it."""
+        links = (worker._link for worker in self._workers.copy() if worker._consumer is consumer)
+        return next(links, self._link)
 
     def request(
         self,
@@ -259,6 +260,33 @@ class Client(BaseClient):
     def stop(self) -> None:
         """Makes `run` shut down. Any thread, handler or signal handler can call this."""
         self._events.put("stop")
+
+    # Jobs
+
+    def job_status(self, id: str, queue: str | None = None) -> JobStatus:
+        """Returns the state and history of the job with the ID that `publish` returned."""
+        return self._run(jobs.status(self._session, id, queue))
+
+    def cancel(self, id: str, queue: str | None = None) -> bool:
+        """Removes a job and cancels its running handler. Returns False if no queue has the job."""
+        return self._run(jobs.cancel(self._session, id, queue))
+
+    def result(self, id: str, timeout: Duration | None = None) -> Message:
+        """Waits for the result that the job's handler stores with `complete`.
+
+        Raises `NoResultError` if the job has ended without one or is unknown, and `TimedOutError`
+        after `timeout`, which does not cancel the job.
+        """
+        return self._run(jobs.result(self._session, id, self._limit(timeout)), timeout)
+
+    def complete(self, message: Message, value: object, *, content_type: str | None = None) -> None:
+        """Acks a handler's message and stores a result of up to 1 MiB, in one transaction."""
+        completion = jobs.encode(self._settings, message, value, content_type)
+        if message._complete_in_parent:
+            message._complete_in_parent(message, completion)
+            return
+        link = self._link_of(message._consumer)
+        link.run(jobs.complete(link.session, message, completion), self._settings.timeout)
 
     # Administration
 

@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Generator, Itera
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
 from .. import _signals
-from .._core import admin, publishing
+from .._core import admin, jobs, publishing
 from .._core.base import BaseClient
 from .._core.calls import Flow
 from .._core.consumer import WorkerSpec
@@ -25,7 +25,7 @@ from ..errors import ConfigError
 from ..message import Confirm, Message, PublishOptions
 from ..options import ClientOptions, PublisherOptions, WorkerOptions, integer
 from ..settings import QueueSettings
-from ..stats import Binding, ExchangeStats, Finding, QueueStats
+from ..stats import Binding, ExchangeStats, Finding, JobStatus, QueueStats
 from ._link import Link
 from ._publisher import Publisher
 from ._subscription import Subscription
@@ -131,10 +131,13 @@ class Client(BaseClient):
         """Publishes the block's messages atomically, and with them acks a handler's message."""
         transaction = Transaction(self._settings, ack)
         yield transaction
-        # A delivery can only be acknowledged on the connection that received it.
-        links: dict[object, Link] = {worker._consumer: worker._link for worker in self._workers}
-        link = links.get(transaction._consumer, self._link)
+        link = self._link_of(transaction._consumer)
         await link.run(transaction._commit(link.session), self._settings.timeout)
+
+    def _link_of(self, consumer: object) -> Link:
+        """A delivery can only be acknowledged on the connection that received it."""
+        links = (worker._link for worker in self._workers if worker._consumer is consumer)
+        return next(links, self._link)
 
     async def request(
         self,
@@ -233,6 +236,32 @@ class Client(BaseClient):
     def stop(self) -> None:
         """Makes `run` shut down."""
         self._stop_requested.set()
+
+    # Jobs
+
+    async def job_status(self, id: str, queue: str | None = None) -> JobStatus:
+        """Returns the state and history of the job with the ID that `publish` returned."""
+        return await self._run(jobs.status(self._session, id, queue))
+
+    async def cancel(self, id: str, queue: str | None = None) -> bool:
+        """Removes a job and cancels its running handler. Returns False if no queue has the job."""
+        return await self._run(jobs.cancel(self._session, id, queue))
+
+    async def result(self, id: str, timeout: Duration | None = None) -> Message:
+        """Waits for the result that the job's handler stores with `complete`.
+
+        Raises `NoResultError` if the job has ended without one or is unknown, and `TimedOutError`
+        after `timeout`, which does not cancel the job.
+        """
+        return await self._run(jobs.result(self._session, id, self._limit(timeout)), timeout)
+
+    async def complete(
+        self, message: Message, value: object, *, content_type: str | None = None
+    ) -> None:
+        """Acks a handler's message and stores a result of up to 1 MiB, in one transaction."""
+        completion = jobs.encode(self._settings, message, value, content_type)
+        link = self._link_of(message._consumer)
+        await link.run(jobs.complete(link.session, message, completion), self._settings.timeout)
 
     # Administration
 

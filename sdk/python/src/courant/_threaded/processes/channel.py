@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from ..._core.outcomes import Outcome
 from ..._core.wire import Delivery
+from ...errors import CourantError
 from ..link import fork_aware
 
 #: The errors of a channel whose other process has ended.
@@ -22,6 +23,12 @@ class Cancel(NamedTuple):
     """Cancels the latest job, which may have ended already."""
 
     reason: str
+
+
+class Completed(NamedTuple):
+    """The response to a child's `Completion`."""
+
+    error: CourantError | None
 
 
 class Result(NamedTuple):

@@ -13,12 +13,50 @@ from collections.abc import Callable
 
 from ... import _signals
 from ..._core.consumer import Consumer
+from ..._core.jobs import Completion
+from ...errors import ConfigError
 from ...message import Message, received
 from ..link import fork_aware
 from ..publisher import Publisher
 from ..worker import run_handler
-from .channel import CLOSED, Cancel, Channel, Job, Result
+from .channel import CLOSED, Cancel, Channel, Completed, Job, Result
 from .template import STOP_SIGNALS, flush_streams
+
+
+class _Completer:
+    """Has the parent complete the running job, because the job's connection is there."""
+
+    def __init__(self, channel: Channel) -> None:
+        self.responses: queue.SimpleQueue[Completed] = queue.SimpleQueue()
+        self._channel = channel
+        self._message: Message | None = None
+        self._is_waiting = False
+        # The handler can have threads, and they can outlive it.
+        self._lock = threading.Lock()
+
+    def begin(self, message: Message) -> None:
+        self._message, message._complete_in_parent = message, self._complete
+
+    def end(self) -> None:
+        with self._lock:
+            self._message = None
+
+    def _complete(self, message: Message, completion: Completion) -> None:
+        with self._lock:
+            if message is not self._message or self._channel.closed:
+                raise ConfigError(
+                    f"cannot complete job {message.id}: its handler is not running in this process"
+                )
+            if self._is_waiting:
+                # An exception from a signal handler has interrupted the previous call.
+                self.responses.get()
+            self._is_waiting = False
+            self._channel.send(completion)
+            self._is_waiting = True
+            error = self.responses.get().error
+            self._is_waiting = False
+        if error:
+            raise error
 
 
 def run_child(channel: Channel, consumer: Consumer, wants_stop: Callable[[], bool]) -> None:
@@ -29,12 +67,14 @@ def run_child(channel: Channel, consumer: Consumer, wants_stop: Callable[[], boo
         _signals.save(number)
         signal.signal(number, lambda *_: None)
     messages: queue.SimpleQueue[Message | None] = queue.SimpleQueue()
-    threading.Thread(
-        target=_receive, args=(channel, consumer, messages), name="courant-jobs", daemon=True
-    ).start()
+    completer = _Completer(channel)
+    arguments = channel, consumer, messages, completer
+    threading.Thread(target=_receive, args=arguments, name="courant-jobs", daemon=True).start()
     signal.pthread_sigmask(signal.SIG_UNBLOCK, STOP_SIGNALS)
     while message := messages.get():
+        completer.begin(message)
         error = run_handler(consumer, message)
+        completer.end()
         _flush_publishers()
         flush_streams()
         failure = None if error is None else consumer.failure(message, error)
@@ -45,7 +85,10 @@ def run_child(channel: Channel, consumer: Consumer, wants_stop: Callable[[], boo
 
 
 def _receive(
-    channel: Channel, consumer: Consumer, messages: queue.SimpleQueue[Message | None]
+    channel: Channel,
+    consumer: Consumer,
+    messages: queue.SimpleQueue[Message | None],
+    completer: _Completer,
 ) -> None:
     message: Message | None = None
     try:
@@ -58,6 +101,8 @@ def _receive(
                         messages.put(message)
                     case Cancel(reason) if message:
                         message._cancel(reason)
+                    case Completed() as response:
+                        completer.responses.put(response)
                     case None:
                         messages.put(None)
     finally:

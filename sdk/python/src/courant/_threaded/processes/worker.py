@@ -15,14 +15,14 @@ import threading
 import time
 from collections.abc import Callable
 
-from ..._core import outcomes
+from ..._core import jobs, outcomes
 from ..._core.base import CLEANUP_SECONDS
 from ..._core.consumer import SHUT_DOWN, Consumer
 from ..._core.outcomes import Outcome
-from ...errors import ClosedError
+from ...errors import ClosedError, CourantError
 from ...message import Message
 from ..worker import Worker
-from .channel import CLOSED, Cancel, Job, Result
+from .channel import CLOSED, Cancel, Completed, Job, Result
 from .child import run_child
 from .template import Template
 
@@ -159,17 +159,28 @@ class ProcessWorker(Worker):
         is_told, kill_at = False, math.inf
         with contextlib.suppress(*CLOSED):
             child.send(message, self._consumer.spec.timeout + PATIENCE_SECONDS)
-            while not child.channel.poll(_POLL_SECONDS):
+            while True:
+                if child.channel.poll(_POLL_SECONDS):
+                    sent: Result | jobs.Completion = child.channel.recv()
+                    if isinstance(sent, Result):
+                        return sent
+                    child.channel.send(self._complete(message, sent))
                 if message._cancellation and not is_told:
                     is_told = True
                     child.channel.send(Cancel(message._cancellation))
                 if self._consumer.is_out_of_time(message):
                     kill_at = min(kill_at, time.monotonic() + PATIENCE_SECONDS)
                 if time.monotonic() >= kill_at:
-                    return None
-            result: Result = child.channel.recv()
-            return result
+                    break
         return None
+
+    def _complete(self, message: Message, completion: jobs.Completion) -> Completed:
+        session = self._link.session
+        try:
+            self._link.run(jobs.complete(session, message, completion), session.settings.timeout)
+        except CourantError as error:
+            return Completed(error)
+        return Completed(None)
 
     def _fail(self, message: Message, reason: str) -> Outcome:
         about = message.attempt, message.id, self._consumer.spec.source, reason

@@ -1,0 +1,169 @@
+"""Looks up and cancels jobs, and stores and awaits their results."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from .._time import from_epoch
+from ..errors import (
+    BrokerError,
+    ConfigError,
+    DecodeError,
+    HandlerCancelledError,
+    NoResultError,
+    TimedOutError,
+)
+from ..message import Message, received
+from ..options import Settings
+from ..stats import JobCopy, JobEvent, JobStatus
+from . import admin, envelope, properties, publishing, wire
+from .admin import Answer
+from .calls import Flow
+from .consumer import LEASE_LOST, Consumer
+from .session import Session
+
+RESULT_BYTES_MAX = 1 << 20
+_RESULTS_SETTINGS = {"durable": True, "message_ttl": 24 * 3600 * 1000, "dead_letter": "none"}
+_FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.02, 1.0
+_NO_SUCH_QUEUE, _DECLARED_OTHERWISE, _NOT_ALLOWED = 201, 205, 300
+#: The states in which waiting for a result is pointless.
+_ENDINGS = {
+    "dead": "it was dead-lettered",
+    "canceled": "it was canceled",
+    "discarded": "it was discarded",
+    "acked": "it was acked without one, or the result has expired or is not readable by this user",
+    "unknown": "the broker does not know this ID, or no longer remembers it",
+}
+
+
+class Completion(NamedTuple):
+    """An encoded result, which still lacks its correlation ID."""
+
+    queue: str
+    fields: properties.Properties
+    payload: bytes
+
+
+def _call(session: Session, op: str, id: str, queue: str | None) -> Flow[Answer]:
+    return admin.call(session, op, id=id, queue=None if queue is None else admin.queue_name(queue))
+
+
+def status(session: Session, id: str, queue: str | None) -> Flow[JobStatus]:
+    return _status((yield from _call(session, "message_status", id, queue)))
+
+
+def cancel(session: Session, id: str, queue: str | None) -> Flow[bool]:
+    return bool((yield from _call(session, "cancel", id, queue))["messages"])
+
+
+def _status(answer: Answer) -> JobStatus:
+    return JobStatus(
+        state=answer["state"],
+        copies=tuple(map(_copy, answer.get("copies", ()))),
+        events=tuple(map(_event, answer.get("events", ()))),
+        since=from_epoch(answer["since"]),
+    )
+
+
+def _copy(item: Answer) -> JobCopy:
+    return JobCopy(
+        queue=item["queue"],
+        id=item["id"],
+        first_id=item["first_id"],
+        state=item["state"],
+        until=from_epoch(item["until"]) if item.get("until") else None,
+        deliveries=item["deliveries"],
+        failed=item["failed"],
+        reason=item.get("reason", ""),
+    )
+
+
+def _event(item: Answer) -> JobEvent:
+    texts = {name: item.get(name, "") for name in ("queue", "event", "cause", "consumer", "reason")}
+    return JobEvent(time=from_epoch(item["time"]), **texts)
+
+
+def result(session: Session, id: str, timeout: float) -> Flow[Message]:
+    """Polls until the job has ended. The caller enforces `timeout`."""
+    delay, cause = _FIRST_POLL_SECONDS, ""
+    try:
+        while True:
+            try:
+                answer = yield from admin.call(session, "message_status", id=id, result=True)
+            except BrokerError as error:
+                if error.retry != "later":
+                    raise
+                cause = f": {error}"
+            else:
+                if found := answer.get("result"):
+                    return _message(session.settings, id, found)
+                if ending := _ENDINGS.get(answer["state"]):
+                    raise NoResultError(f"job {id} has no result: {ending}", _status(answer))
+                cause = f": its state is {answer['state']}"
+            yield from session.sleep(delay)
+            delay = min(delay * 2, _LAST_POLL_SECONDS)
+    except TimedOutError:
+        problem = f"no result of job {id} within {timeout:g} s{session.hint() or cause}"
+        raise TimedOutError(problem) from None
+
+
+def _message(settings: Settings, id: str, found: Answer) -> Message:
+    block, payload = envelope.from_fields(found["message"])
+    if len(payload) < found["bytes"]:
+        raise DecodeError(f"the result of job {id} has {found['bytes']:,} bytes, over 1 MiB")
+    return received((0, b"", 1, b"", block, payload), settings.codecs)
+
+
+def encode(
+    settings: Settings, message: Message, value: object, content_type: str | None
+) -> Completion:
+    """Validates and encodes the arguments of `complete`, in the handler's process."""
+    if not (queue := message.queue):
+        raise ConfigError(
+            "cannot complete the message: it must come from the worker of a queue or of a durable "
+            "subscriber"
+        )
+    payload, content_type = settings.codecs.encode(value, content_type)
+    if len(payload) > RESULT_BYTES_MAX:
+        raise ConfigError(
+            f"cannot complete job {message.id}: the result has {len(payload):,} bytes, but the "
+            "limit is 1 MiB. Store it elsewhere, and complete the job with its location"
+        )
+    fields: properties.Properties = {"content_type": content_type}
+    publishing.add_trace(settings.tracer, f"queue:{queue}/results", fields)
+    return Completion(queue, fields, payload)
+
+
+def complete(session: Session, message: Message, completion: Completion) -> Flow[None]:
+    """Acks a job and stores its result, on the session that received it."""
+    consumer, results = message._consumer, f"{completion.queue}/results"
+    assert isinstance(consumer, Consumer)
+    if message._is_committed:
+        raise ConfigError(f"cannot complete job {message.id}: the handler has already acked it")
+    answer = yield from admin.call(session, "message_status", id=message.id, queue=completion.queue)
+    if not answer.get("copies"):
+        message._is_void = True
+        raise HandlerCancelledError(LEASE_LOST)
+    fields = completion.fields | {"correlation_id": answer["copies"][0]["first_id"]}
+    item = publishing.assemble(f"queue:{results}", "", 0, fields, completion.payload)
+    frame = wire.frame(wire.Command.PUBLISH, 0, item.head + item.body)
+    if not consumer.has_declared_results or session.settings.login.get("declare"):
+        # A broker that creates queues on first use would give this one no TTL.
+        yield from _declare(session, results, _DECLARED_OTHERWISE, _NOT_ALLOWED)
+        consumer.has_declared_results = True
+    try:
+        yield from consumer.commit(session, message, frame)
+        return
+    except BrokerError as error:
+        if error.number != _NO_SUCH_QUEUE:
+            raise
+    yield from _declare(session, results, _DECLARED_OTHERWISE)
+    yield from consumer.commit(session, message, frame)
+
+
+def _declare(session: Session, name: str, *ignored: int) -> Flow[None]:
+    try:
+        yield from admin.call(session, "declare_queue", name=name, settings=_RESULTS_SETTINGS)
+    except BrokerError as error:
+        if error.number not in ignored:
+            raise
