@@ -8,9 +8,11 @@ use Courant\Admin\Admin;
 use Courant\Exception\BrokerException;
 use Courant\Exception\ConfigException;
 use Courant\Exception\ConnectionException;
+use Courant\Exception\NoResultException;
 use Courant\Exception\TimeoutException;
 use Courant\Internal\Http\Endpoint;
 use Courant\Internal\Requester;
+use Courant\Internal\Results;
 use Courant\Internal\Session;
 use Courant\Internal\Worker\Settings;
 use Courant\Internal\Worker\Supervisor;
@@ -213,5 +215,41 @@ final class Client
     public function transaction(callable $build, ?string $queue = null): array
     {
         return Transaction::run($this->session, $build(...), $queue);
+    }
+
+    /**
+     * Returns the state and history of the job with the ID that `publish` returned.
+     *
+     * @param ?string $queue The name of the only queue to look in.
+     * @throws BrokerException|TimeoutException
+     */
+    public function jobStatus(string $id, ?string $queue = null): JobStatus
+    {
+        $fields = ['id' => $id, 'queue' => $queue];
+        return new JobStatus($this->session->admin('message_status', $fields));
+    }
+
+    /**
+     * Removes a job and cancels its running handler. Returns false if no queue has the job.
+     *
+     * @param ?string $queue The name of the only queue to remove it from.
+     * @throws BrokerException|ConnectionException|TimeoutException
+     */
+    public function cancel(string $id, ?string $queue = null): bool
+    {
+        return $this->session->admin('cancel', ['id' => $id, 'queue' => $queue])['messages'] > 0;
+    }
+
+    /**
+     * Waits for the result that the job's handler stores with `Message::complete`. A timeout does
+     * not cancel the job.
+     *
+     * @throws NoResultException If the job has ended without a result, or is unknown.
+     * @throws ConfigException|BrokerException|TimeoutException
+     */
+    public function result(string $id, ?float $timeout = null): Message
+    {
+        $timeout ??= $this->session->options->timeout;
+        return (new Results($this->session))->await($id, $timeout);
     }
 }

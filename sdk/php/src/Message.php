@@ -9,6 +9,7 @@ use Courant\Exception\ConfigException;
 use Courant\Exception\DecodeException;
 use Courant\Internal\EnvelopeFields;
 use Courant\Internal\Received;
+use Courant\Internal\Results;
 use Courant\Internal\Session;
 
 /** A received message. */
@@ -77,6 +78,18 @@ final class Message extends Envelope
         [$to, $key] = array_map(rawurldecode(...), explode(' key:', $address, 2)) + [1 => ''];
         $properties = $properties->with(correlationId: $this->properties->correlationId);
         return $this->session->publish($this->session->prepare($to, $data, $properties, $key));
+    }
+
+    /**
+     * Acks the message and stores a result of up to 1 MiB for `Client::result`, in one transaction.
+     * It can also throw the exceptions of `Client::transaction`.
+     *
+     * @param mixed $data It is encoded as by `Client::publish`.
+     * @throws CanceledException If the job is no longer in its queue.
+     */
+    public function complete(mixed $data, ?string $contentType = null): void
+    {
+        (new Results($this->session))->store($this, $data, $contentType);
     }
 
     /** Returns why the worker has canceled the handler, or null if it has not. */

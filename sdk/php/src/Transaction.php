@@ -85,11 +85,7 @@ final class Transaction
         $queue = $this->queue
             ?? array_column(array_reverse($destinations), 'name', 'type')['queue']
             ?? throw new ConfigException('cannot commit: no queue is involved, so specify one');
-        $ids = [];
-        foreach ($this->acks as $received) {
-            // If the commit fails, a plain ack of a redelivery would lose the messages.
-            [$ids[], $received->void] = [$received->claimId(), true];
-        }
+        $ids = array_map(static fn (Received $ack): string => $ack->beginCommit(), $this->acks);
         $body = sprintf(
             '{"ack":%s,"messages":[%s]}',
             json_encode($ids),
@@ -97,9 +93,12 @@ final class Transaction
         );
         $request = new Request('POST', Request::queuePath($queue, 'commit'), body: $body);
         $send = fn (): array => $this->session->transport->call($request, repeatable: false);
-        $result = $this->session->declaring($destinations, $send);
-        foreach ($this->acks as $received) {
-            $received->committed = true;
+        try {
+            $result = $this->session->declaring($destinations, $send);
+        } finally {
+            foreach ($this->acks as $received) {
+                $received->endCommit(isset($result));
+            }
         }
         return array_map(Confirm::fromJson(...), $result['messages']);
     }

@@ -32,6 +32,9 @@ final class Action
         if (isset($action['reply'])) {
             $message->reply($action['reply']);
         }
+        if (isset($action['complete'])) {
+            $message->complete($action['complete'], 'application/json');
+        }
         match (true) {
             isset($action['fail']) => throw new \RuntimeException($action['fail']),
             isset($action['reject']) => throw new Reject($action['reject']),

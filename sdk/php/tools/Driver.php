@@ -47,8 +47,10 @@ final class Driver
             Exception\ConnectionException::class => 'connection',
             Exception\BrokerException::class => 'broker',
             Exception\TimeoutException::class => 'timeout',
+            Exception\NoResultException::class => 'no_result',
         };
-        return ['kind' => $kind, 'message' => $error->getMessage()] + get_object_vars($error);
+        $fields = get_object_vars($error->status ?? $error);
+        return ['kind' => $kind, 'message' => $error->getMessage()] + $fields;
     }
 
     /** @param array<string, mixed> $command */
@@ -72,6 +74,9 @@ final class Driver
             'enqueue' => $this->enqueue($command['to'], $command['count'], $command['keys'] ?? 0),
             'flush' => $this->flush(),
             'work' => $this->work($command),
+            'status' => $this->status($command['id']),
+            'cancel' => ['canceled' => $this->client->cancel($command['id'])],
+            'job_result' => Fields::received($this->client->result($command['id'], $timeout)),
             default => $this->administer($command),
         };
     }
@@ -91,6 +96,13 @@ final class Driver
                     ? static fn (): string => self::get($command['token_url'])
                     : null,
             ));
+    }
+
+    /** @return array{state: string, events: list<string>} */
+    private function status(string $id): array
+    {
+        $status = $this->client->jobStatus($id);
+        return ['state' => $status->state, 'events' => array_column($status->events, 'event')];
     }
 
     private static function get(string $url): string

@@ -4,7 +4,7 @@ declare(strict_types=1);
 
 namespace Courant\Exception;
 
-/** No confirm, reply or message arrived in time. */
+/** No confirm, reply, result or message arrived in time. */
 final class TimeoutException extends \RuntimeException implements CourantException
 {
     /** @param bool $unknown Whether the broker may have applied the request. */

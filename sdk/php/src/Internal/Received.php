@@ -45,6 +45,21 @@ final class Received
         return $this->newId ?? $this->json['id'];
     }
 
+    /** Returns the ID for a transaction to ack. */
+    public function beginCommit(): string
+    {
+        // If the commit fails, a plain ack of a redelivery would lose the transaction's messages.
+        $this->void = true;
+        $this->report(committing: true);
+        return $this->claimId();
+    }
+
+    public function endCommit(bool $succeeded): void
+    {
+        $this->committed = $this->committed || $succeeded;
+        $this->report(committing: false);
+    }
+
     public function awaitCancel(float $seconds): ?CancelReason
     {
         $deadline = Clock::now() + $seconds;
@@ -57,6 +72,13 @@ final class Received
         }
         $this->void = $this->void || $this->reason === CancelReason::LeaseLost;
         return $this->reason;
+    }
+
+    /** Keeps the worker from mistaking the transaction's ack for a lost lease. */
+    private function report(bool $committing): void
+    {
+        $id = explode('.', $this->json['id'])[0];
+        $this->parent?->write(['commit' => [$committing, $this->committed], 'of' => $id]);
     }
 
     private function readFrames(): void

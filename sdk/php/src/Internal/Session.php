@@ -142,8 +142,9 @@ final class Session
         $fields = array_filter($fields, static fn (mixed $value): bool => $value !== null);
         return $this->transport->call(
             Request::json('/v1/admin', ['op' => $operation] + $fields),
-            // Repeating these could destroy messages that arrived in between.
-            repeatable: $operation !== 'purge' && $operation !== 'delete',
+            // Repeating these could destroy messages that arrived in between, or report that
+            // nothing was canceled.
+            repeatable: !in_array($operation, ['purge', 'delete', 'cancel'], true),
         );
     }
 

@@ -79,7 +79,7 @@ final class Child
     /** Collects the handler's verdict, and enforces its deadlines. */
     public function advance(): void
     {
-        $frame = $this->pipe->read();
+        $frame = $this->readVerdict();
         if ($frame !== null) {
             $this->claim->void = $this->claim->void || $frame['void'];
             $this->finish(new Verdict(...$frame['verdict']));
@@ -125,6 +125,17 @@ final class Child
         }
     }
 
+    /** @return ?array<string, mixed> The verdict, which follows any reports of transactions. */
+    private function readVerdict(): ?array
+    {
+        for ($frame = $this->pipe->read(); isset($frame['commit']); $frame = $this->pipe->read()) {
+            if ($frame['of'] === $this->claim?->messageId) {
+                [$this->claim->committing, $this->claim->committed] = $frame['commit'];
+            }
+        }
+        return $frame;
+    }
+
     private function tell(): void
     {
         $this->claimId = $this->claim->id;
@@ -146,6 +157,7 @@ final class Child
         $interrupted = $this->claim->canceled === CancelReason::Shutdown
             && $verdict->action === 'nack';
         $this->claim->verdict = $interrupted ? Verdict::giveBack() : $verdict;
+        $this->claim->committing = false;
         [$this->claim, $this->killAt] = [null, INF];
     }
 }

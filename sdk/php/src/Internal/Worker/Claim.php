@@ -27,6 +27,10 @@ final class Claim
     public bool $detached = false;
     /** Until when the handler can continue although the lease is in doubt. */
     public ?float $graceUntil = null;
+    /** Whether the handler is waiting for a transaction that acks the message. */
+    public bool $committing = false;
+    /** Whether such a transaction has succeeded, so that there is no lease and no verdict. */
+    public bool $committed = false;
     /** Whether the verdict must not be applied to a redelivery. */
     public bool $void = false;
     /** The delivery that has taken the place of the first. It runs if the verdict is void. */
@@ -51,13 +55,25 @@ final class Claim
 
     public function isLeased(): bool
     {
-        return !$this->lost && !$this->detached;
+        return !$this->lost && !$this->detached && !$this->committed;
+    }
+
+    /** Returns when the lease counts as lost. A transaction's outcome takes precedence. */
+    public function losesAt(): float
+    {
+        return $this->lost || $this->committing || $this->committed
+            ? INF
+            : $this->graceUntil ?? $this->expires;
     }
 
     public function attach(self $redelivery): void
     {
         // An equal ID is not proof, because a broker restored from a disk snapshot uses IDs again.
         $this->void = $this->void || $redelivery->checksum !== $this->checksum;
+        if ($this->committed) {
+            // Only a rewind redelivers a committed message, so it has to run again.
+            [$this->void, $this->committed] = [true, false];
+        }
         $this->redelivery = $redelivery;
         [$this->id, $this->expires] = [$redelivery->id, $redelivery->expires];
         [$this->lost, $this->detached, $this->graceUntil] = [false, false, null];

@@ -47,14 +47,17 @@ final class Claims
     /** Returns how many count toward the limit. A detached one leaves space for its redelivery. */
     public function count(): int
     {
-        $counts = static fn (Claim $claim): bool => !$claim->detached || $claim->lost;
+        $counts = static fn (Claim $claim): bool => !$claim->detached || $claim->lost
+            || $claim->committed;
         return count(array_filter($this->held, $counts));
     }
 
     /** Disposes of a finished claim whose verdict is not to be sent. */
     public function review(Claim $claim): void
     {
-        if (!$claim->isLeased()) {
+        if ($claim->committed) {
+            $this->remove($claim);
+        } elseif (!$claim->isLeased()) {
             // The broker accepts an ack without a lease, unless another consumer has the message.
             if ($claim->void || $claim->verdict->action !== 'ack') {
                 $this->missed($claim);

@@ -21,8 +21,11 @@ final class Leases
 {
     /** The error for an ended lease whose message is still in the queue. */
     private const NOT_OPEN = 502;
+    /** The most seconds between extensions, whose failure reveals that a job was canceled. */
+    private const INTERVAL_MAX = 5;
 
     private readonly Channel $channel;
+    private readonly float $interval;
     /** @var array<string, Claim> The claims whose verdicts are in flight, by the ID sent. */
     private array $settling = [];
     /** @var array<string, Claim> */
@@ -36,6 +39,7 @@ final class Leases
         private readonly Claims $claims,
     ) {
         $this->channel = new Channel($session, hasWorked: true);
+        $this->interval = min($lease / 3, self::INTERVAL_MAX);
     }
 
     public function advance(): void
@@ -43,7 +47,7 @@ final class Leases
         $this->receive();
         $now = Clock::now();
         foreach ($this->claims->held as $claim) {
-            if ($now >= ($claim->graceUntil ?? $claim->expires)) {
+            if ($now >= $claim->losesAt()) {
                 $this->lose($claim);
             } elseif ($this->channel->isFailing() && $claim->isStarted()) {
                 $claim->graceUntil ??= $now + $this->lease;
@@ -65,7 +69,7 @@ final class Leases
         $this->channel->watch($poll, $isDue);
         $poll->until($isDue ? INF : $next);
         foreach ($this->claims->held as $claim) {
-            $poll->until($claim->lost ? INF : $claim->graceUntil ?? $claim->expires);
+            $poll->until($claim->losesAt());
         }
     }
 
@@ -75,7 +79,7 @@ final class Leases
             $claim->lost = true;
             $this->session->warn(
                 "lost the lease of message $claim->id in queue $this->queue, "
-                . 'so it may be delivered again',
+                . 'so it may be delivered again unless it was canceled',
             );
         }
     }
@@ -87,7 +91,8 @@ final class Leases
             if ($claim->verdict !== null) {
                 return 0;
             }
-            $due = $claim->graceUntil === null ? $claim->expires - $this->lease * 2 / 3 : 0;
+            $extendedAt = $claim->expires - $this->lease;
+            $due = $claim->graceUntil === null ? $extendedAt + $this->interval : 0;
             $next = $claim->isLeased() ? min($next, $due) : $next;
         }
         return $next;
@@ -101,7 +106,7 @@ final class Leases
         foreach ($this->claims->held as $claim) {
             $verdict = $claim->dueVerdict();
             $isFresh = $claim->graceUntil === null
-                && $claim->expires - $this->sentAt >= $this->lease * 5 / 6;
+                && $claim->expires - $this->sentAt >= $this->lease - $this->interval / 2;
             $isAck = $verdict?->action === 'ack';
             $other ??= $isAck ? null : $verdict;
             if ($isAck || $verdict !== null && $verdict == $other) {
@@ -147,6 +152,9 @@ final class Leases
         } elseif ($error === self::NOT_OPEN && $claim->isStarted()) {
             $claim->detached = true;
             $claim->graceUntil ??= Clock::now() + $this->lease;
+        } elseif ($claim->committing || $claim->committed) {
+            // The lease is lost as soon as the transaction turns out to have failed.
+            [$claim->detached, $claim->graceUntil] = [true, Clock::now()];
         } else {
             $this->lose($claim);
         }

@@ -80,7 +80,7 @@ final class Supervisor
             $received = new Received($messages[0], $queue);
             $verdict = Invoker::invoke($session, $settings->handler, $received, $settings->lease);
             $canSettle = $verdict->action === 'ack' || Clock::now() < $expires;
-            if (!($canSettle && $this->settle($received, $verdict)) && !$received->committed) {
+            if (!$received->committed && !($canSettle && $this->settle($received, $verdict))) {
                 $session->warn(
                     "cannot $verdict->action message {$messages[0]['id']} in queue $queue: its "
                     . 'lease has ended, so it may run again or be dead-lettered. Raise lease',

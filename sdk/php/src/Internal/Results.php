@@ -1,0 +1,151 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant\Internal;
+
+use Courant\Bytes;
+use Courant\CancelReason;
+use Courant\Exception\BrokerException;
+use Courant\Exception\CanceledException;
+use Courant\Exception\ConfigException;
+use Courant\Exception\DecodeException;
+use Courant\Exception\NoResultException;
+use Courant\Exception\Retry;
+use Courant\Exception\TimeoutException;
+use Courant\Internal\Http\Request;
+use Courant\JobStatus;
+use Courant\Message;
+use Courant\Properties;
+use Courant\Transaction;
+
+/**
+ * Stores and awaits the results of jobs.
+ *
+ * @internal
+ */
+final class Results
+{
+    private const BYTES_MAX = 1 << 20;
+    private const SETTINGS = [
+        'durable' => true, 'message_ttl' => 24 * 3600 * 1000, 'dead_letter' => 'none',
+    ];
+    /** The states in which waiting for a result is pointless. */
+    private const ENDINGS = [
+        'dead' => 'it was dead-lettered',
+        'canceled' => 'it was canceled',
+        'discarded' => 'it was discarded',
+        'acked' => 'it was acked without one, or the result has expired or is not readable by '
+            . 'this user',
+        'unknown' => 'the broker does not know this ID, or no longer remembers it',
+    ];
+
+    public function __construct(private readonly Session $session)
+    {
+    }
+
+    public function await(string $id, float $timeout): Message
+    {
+        if (!($timeout > 0)) {
+            throw new ConfigException("cannot wait for job $id: timeout must be greater than 0");
+        }
+        $fields = ['op' => 'message_status', 'id' => $id, 'result' => true];
+        $request = Request::json('/v1/admin', $fields);
+        [$deadline, $state, $last] = [Clock::now() + $timeout, '', null];
+        for ($delay = 0.02; ($left = $deadline - Clock::now()) > 0; $delay = min($delay * 2, 1)) {
+            try {
+                $json = $this->session->transport->call($request, timeout: $left);
+                if (($result = $this->outcome($id, $json)) !== null) {
+                    return $result;
+                }
+                [$state, $last] = [": its state was {$json['state']}", null];
+            } catch (BrokerException $error) {
+                $last = $error->retry === Retry::Later ? $error : throw $error;
+            } catch (TimeoutException $error) {
+                $last = $error->getPrevious();
+            }
+            (new Poll())->wait(min(Clock::now() + $delay, $deadline));
+        }
+        throw new TimeoutException("no result of job $id within $timeout s$state", false, $last);
+    }
+
+    public function store(Message $job, mixed $data, ?string $contentType): void
+    {
+        [$payload, $contentType] = $this->session->codecs->encode($data, $contentType);
+        self::validate($job, strlen($payload));
+        $queue = "$job->queue/results";
+        $fields = new Properties(contentType: $contentType, correlationId: $this->firstId($job));
+        $build = static function (Transaction $commit) use ($job, $queue, $payload, $fields): void {
+            $commit->ack($job);
+            $commit->publish("queue:$queue", new Bytes($payload), properties: $fields);
+        };
+        if ($this->session->options->declare) {
+            // The transaction would create the queue without a TTL.
+            $this->declare($queue, BrokerException::NOT_ALLOWED);
+        }
+        try {
+            Transaction::run($this->session, $build, null);
+        } catch (BrokerException $error) {
+            if ($error->number !== BrokerException::NO_SUCH_QUEUE) {
+                throw $error;
+            }
+            $this->declare($queue);
+            Transaction::run($this->session, $build, null);
+        }
+    }
+
+    /**
+     * Returns null if the job has not ended.
+     *
+     * @param array<string, mixed> $json
+     */
+    private function outcome(string $id, array $json): ?Message
+    {
+        if (isset($json['result'])) {
+            ['message' => $fields, 'bytes' => $bytes] = $json['result'];
+            $result = new Message($this->session, new Received($fields));
+            return strlen($result->payload) === $bytes
+                ? $result
+                : throw new DecodeException("the result of job $id has $bytes bytes, over 1 MiB");
+        }
+        $ending = self::ENDINGS[$json['state']] ?? null;
+        return $ending === null
+            ? null
+            : throw new NoResultException("job $id has no result: $ending", new JobStatus($json));
+    }
+
+    private static function validate(Message $job, int $bytes): void
+    {
+        $problem = match (true) {
+            $job->queue === null => 'the message does not come from work or drain',
+            $job->received->committed => 'the handler has already acked it',
+            $bytes > self::BYTES_MAX => "the result has $bytes bytes, but the limit is 1 MiB. "
+                . 'Store it elsewhere, and complete the job with its location',
+            default => null,
+        };
+        if ($problem !== null) {
+            throw new ConfigException("cannot complete the job: $problem");
+        }
+    }
+
+    private function firstId(Message $job): string
+    {
+        $json = $this->session->admin('message_status', ['id' => $job->id, 'queue' => $job->queue]);
+        if (!isset($json['copies'][0])) {
+            $job->received->void = true;
+            throw new CanceledException(CancelReason::LeaseLost);
+        }
+        return $json['copies'][0]['first_id'];
+    }
+
+    private function declare(string $name, ?int $ignored = null): void
+    {
+        try {
+            $this->session->admin('declare_queue', ['name' => $name, 'settings' => self::SETTINGS]);
+        } catch (BrokerException $error) {
+            if (!in_array($error->number, [BrokerException::DECLARED_OTHERWISE, $ignored], true)) {
+                throw $error;
+            }
+        }
+    }
+}
