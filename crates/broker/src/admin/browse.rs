@@ -94,6 +94,9 @@ impl BrowsedMessage {
     }
 }
 
+/// Some messages of a queue, and the number after which to continue if there may be more.
+pub(crate) type Step = Result<(Vec<BrowsedMessage>, Option<u64>), Refusal>;
+
 /// One page of a queue's messages.
 pub(crate) struct Part {
     pub(crate) messages: Vec<Seen>,
@@ -150,15 +153,14 @@ impl Session {
         messages.iter().map(time).collect()
     }
 
-    /// Like `browse` for a queue of this shard, but can include retained messages. It also returns
-    /// the next value of `after`, if there may be more.
+    /// Like `browse` for a queue of this shard, but can include retained messages.
     pub(crate) async fn browse_more(
         &mut self,
         queue: &str,
         after: u64,
         count: usize,
         with_retained: bool,
-    ) -> Result<(Vec<BrowsedMessage>, Option<u64>), Refusal> {
+    ) -> Step {
         let part = self.see(queue, (after, count), with_retained).await?;
         let Part { messages: seen, has_more, is_durable } = part;
         let mut bytes = 0;

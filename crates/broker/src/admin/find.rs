@@ -3,14 +3,16 @@
 //! A search is a scan in the order of shards, queue names and sequence numbers. Its cursor holds
 //! these three, so the broker keeps nothing between pages.
 
-use crate::admin::browse::{BrowsedMessage, PREVIEW_BYTES_MAX};
+use crate::admin::browse::{BrowsedMessage, PREVIEW_BYTES_MAX, Step};
 use crate::admin::convert::{input, object};
 use crate::clock::Stopwatch;
 use crate::error::Refused;
 use crate::message::dead_letter::LastDeath;
 use crate::session::Session;
 use courant_engine::partition::shard_of_seq;
-use courant_engine::{Header, MessageId, MessageState, Name, Refusal, Value};
+use courant_engine::{
+    DeadLetters, Header, MessageId, MessageState, Name, Operation, Refusal, Value,
+};
 use courant_wire::admin::{Find, FindBy, Found, FoundMessage, RESULT_BYTES_MAX, RESULTS_SUFFIX};
 use memchr::memmem::Finder;
 use std::ops::RangeInclusive;
@@ -39,9 +41,56 @@ impl Session {
     }
 
     /// Returns the queues of this shard to search for these messages.
-    pub(super) fn candidates(&self, only: Option<&str>, seqs: RangeInclusive<u64>) -> Vec<String> {
-        let all = only.is_none().then(|| self.shard.lock().engine.queues_with(self.id, seqs));
-        all.iter().flatten().map(Name::as_str).chain(only).map(str::to_owned).collect()
+    pub(super) fn candidates(
+        &self,
+        only: Option<&str>,
+        seqs: RangeInclusive<u64>,
+    ) -> Result<Vec<Name>, Refusal> {
+        let engine = &self.shard.lock().engine;
+        let Some(name) = only else { return Ok(engine.queues_with(self.id, seqs)) };
+        let id = engine.queue_of(self.id, Operation::Consume, name)?;
+        Ok(Vec::from_iter(engine.readable_queue(self.id, id).cloned()))
+    }
+
+    /// Returns true if this is an ID of this shard.
+    pub(super) fn has_assigned(&self, id: MessageId) -> bool {
+        id.shard == self.shard.number && shard_of_seq(id.seq) == self.here()
+    }
+
+    /// Like `browse_more`, but a queue that has been deleted meanwhile is empty.
+    pub(super) async fn scan_step(&mut self, queue: &str, after: u64, count: usize) -> Step {
+        match self.browse_more(queue, after, count, true).await {
+            Err(Refusal::NoSuchQueue) => Ok((Vec::new(), None)),
+            step => step,
+        }
+    }
+
+    /// Returns the lowest sequence number that a match can have on this shard.
+    fn lowest_match(&self, id: MessageId, by: FindBy) -> u64 {
+        let state = self.shard.lock();
+        let ack = state.history.events(id.seq).find(|(_, it)| it.event == "acked");
+        match (by, ack) {
+            // A result is stored with the ack, whose time can be up to a second too late.
+            (FindBy::Result, Some((_, ack))) => {
+                state.timeline.seq_at(ack.time.saturating_sub(1500)).max(id.seq)
+            }
+            (FindBy::Result | FindBy::Id, _) if self.has_assigned(id) => id.seq,
+            _ => 0,
+        }
+    }
+
+    /// Returns why a message was dead-lettered into this queue, if only a redrive will help it.
+    fn death_of(&self, it: &BrowsedMessage, queue: &str) -> Option<LastDeath> {
+        let waits = matches!(it.state, MessageState::Ready | MessageState::Blocked);
+        let death = LastDeath::read(&it.body).filter(|death| waits && death.queue != queue)?;
+        let engine = &self.shard.lock().engine;
+        let id = engine.queue_of(self.id, Operation::Consume, queue).ok()?;
+        let (_, settings) = engine.policies_of(id)?;
+        // RabbitMQ's clients delay a job by letting it expire from one queue into another.
+        let is_job = death.cause == "expired"
+            || engine.counts(id)?.subscriptions > 0
+            || settings.dead_letters() != DeadLetters::None;
+        (!is_job || queue.ends_with("/dead")).then_some(death)
     }
 
     /// Converts a message of this shard.
@@ -49,7 +98,7 @@ impl Session {
         let bytes = if by == FindBy::Result { RESULT_BYTES_MAX } else { PREVIEW_BYTES_MAX };
         let mut listed = object::message(it, 0..bytes);
         listed.enqueued = self.arrival_times(std::slice::from_ref(it)).await.pop().flatten();
-        if let Some(death) = death_of(it, queue) {
+        if let Some(death) = self.death_of(it, queue) {
             (listed.state, listed.reason) = ("dead".to_owned(), death.error);
         }
         let first_id = object::message_id(it.first_id());
@@ -62,37 +111,35 @@ crate::delivery::link::calls! {
     async fn scan_at(session, find: Find, from: &str, seq: u64) -> Result<Found, Refusal> {
         let (started, mut page, by) = (Stopwatch::start(), Found::default(), find.by);
         let (text, id) = (Finder::new(&find.text), input::id(&find.text).ok());
-        let shard = session.here();
-        // The copies and the result of a message have higher numbers on the same shard.
-        let lowest = id.filter(|_| matches!(by, FindBy::Id | FindBy::Result)).map(|it| it.seq);
-        let lowest = lowest.filter(|seq| shard_of_seq(*seq) == shard).unwrap_or(0);
-        let mut queues = session.candidates(find.queue.as_deref(), lowest..=u64::MAX);
-        queues.retain(|it| **it >= *from && (by != FindBy::Result || it.ends_with(RESULTS_SUFFIX)));
+        let (suffix, items_max) =
+            if by == FindBy::Result { (RESULTS_SUFFIX, 1) } else { ("", PAGE_ITEMS_MAX) };
+        let lowest = id.map_or(0, |id| session.lowest_match(id, by));
+        let mut queues = match session.candidates(find.queue.as_deref(), lowest..=u64::MAX) {
+            Err(Refusal::NoSuchQueue) if by == FindBy::Result => Vec::new(),
+            queues => queues?,
+        };
         queues.sort_unstable();
-        for queue in queues {
+        let is_left = |it: &&str| *it >= from && it.ends_with(suffix);
+        for queue in queues.iter().map(Name::as_str).filter(is_left).collect::<Vec<_>>() {
             let mut next = Some(lowest.saturating_sub(1).max(if queue == from { seq } else { 0 }));
             while let Some(after) = next {
-                let step = session.browse_more(&queue, after, STEP_MESSAGES_MAX, true).await;
-                if find.queue.is_none() && matches!(step, Err(Refusal::NoSuchQueue)) {
-                    break;
-                }
-                let (messages, more) = step?;
+                let count = if page.scanned == 0 { PAGE_ITEMS_MAX } else { STEP_MESSAGES_MAX };
+                let (messages, more) = session.scan_step(queue, after, count).await?;
                 next = more;
                 let is_late = started.passed_ms() >= PAGE_MS_MAX;
                 for (index, it) in messages.iter().enumerate() {
                     page.scanned += 1;
-                    let state = || death_of(it, &queue).map_or(it.state.as_str(), |_| "dead");
+                    let state = || session.death_of(it, queue).map_or(it.state.as_str(), |_| "dead");
                     let has_state = find.state.as_ref().is_none_or(|wanted| wanted == state());
                     if has_state && is_match(it, by, &text, id) {
-                        page.items.push(session.found(&queue, it, by).await);
+                        page.items.push(session.found(queue, it, by).await);
                         if by == FindBy::Id {
                             let (first, now_ms) = (it.first_id().seq, session.now_ms());
                             session.shard.lock().history.note_new_seq(first, it.id.seq, now_ms);
                         }
                     }
-                    let items_max = if by == FindBy::Result { 1 } else { PAGE_ITEMS_MAX };
                     if page.items.len() == items_max || is_late && index + 1 == messages.len() {
-                        let next = Some(format!("{shard}:{}:{queue}", it.id.seq));
+                        let next = Some(format!("{}:{}:{queue}", session.here(), it.id.seq));
                         return Ok(Found { next, ..page });
                     }
                 }
@@ -100,14 +147,6 @@ crate::delivery::link::calls! {
         }
         Ok(page)
     }
-}
-
-/// Returns why a message was dead-lettered into this queue, if it is waiting there.
-fn death_of(it: &BrowsedMessage, queue: &str) -> Option<LastDeath> {
-    let waits = matches!(it.state, MessageState::Ready | MessageState::Blocked);
-    let death = LastDeath::read(&it.body).filter(|death| waits && death.queue != queue);
-    // A message that has expired into a work queue was only delayed.
-    death.filter(|death| death.cause != "expired" || queue.ends_with("/dead"))
 }
 
 fn is_match(it: &BrowsedMessage, by: FindBy, text: &Finder<'_>, id: Option<MessageId>) -> bool {

@@ -7,9 +7,14 @@ use crate::admin::convert::{input, object};
 use crate::clock::Stopwatch;
 use crate::error::Refused;
 use crate::message::destination::Destination;
+use crate::platform::threads;
 use crate::session::Session;
+use courant_engine::internal::DELAYED;
+use courant_engine::partition::{ShardSet, shard_of_seq};
 use courant_engine::{MessageId, Operation, Refusal};
-use courant_wire::admin::{Find, FindBy, FoundMessage, MessageEvent, MessageStatus};
+use courant_wire::admin::{
+    Find, FindBy, FoundMessage, MessageEvent, MessageStatus, RESULTS_SUFFIX,
+};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -22,65 +27,87 @@ const MOVE_MS_MAX: u64 = 1000;
 /// How long a status waits for a message to leave its queue.
 const LEAVING_MS_MAX: u64 = 200;
 
+/// The result of an operation on several messages.
+type Results = Result<Vec<Result<(), Refusal>>, Refusal>;
+
+/// Why the status of a message is needed.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Purpose {
+    Status,
+    Result,
+    Cancel,
+    Retry,
+}
+
 impl Session {
     /// Returns the status of a message in all readable queues, or `only` in one.
     pub(super) async fn message_status(
         &mut self,
-        id: &str,
+        text: &str,
         only: Option<&str>,
-        with_result: bool,
+        purpose: Purpose,
     ) -> Result<MessageStatus, Refused> {
-        let (id, started) = (input::id(id)?, Stopwatch::start());
-        let mut status = self.locate(id, only).await?;
+        let (id, started) = (input::id(text)?, Stopwatch::start());
+        let (mut status, is_old) = self.locate(id, only).await?;
         while status.state == "leaving" && started.passed_ms() < LEAVING_MS_MAX {
             tokio::time::sleep(Duration::from_millis(10)).await;
-            status = self.locate(id, only).await?;
+            status = self.locate(id, only).await?.0;
         }
-        if with_result && !status.is_pending() {
-            status.result = self.search(id, FindBy::Result, None).await?;
+        let (text, is_unknown) = (object::message_id(id), status.state == "unknown");
+        let find = Find { text, by: FindBy::Id, queue: only.map(str::to_owned), ..Find::default() };
+        if purpose == Purpose::Result && (is_unknown || status.state == "acked") {
+            let acks = status.events.iter().filter(|it| it.event == "acked").map(|it| &*it.queue);
+            let queue = only.or(acks.clone().next().filter(|_| acks.count() == 1));
+            let queue = queue.map(|it| format!("{it}{RESULTS_SUFFIX}"));
+            let after = queue.is_none().then(|| format!("{}:0:", shard_of_seq(id.seq)));
+            status.result =
+                self.search(Find { by: FindBy::Result, queue, after, ..find.clone() }).await?;
         }
+        // A copy may have been moved before the history begins.
+        let needs_all = !status.is_pending() || matches!(purpose, Purpose::Cancel | Purpose::Retry);
         if status.result.is_some() {
             "acked".clone_into(&mut status.state);
-        } else if status.state == "unknown" {
-            self.search(id, FindBy::Id, only).await?;
-            status = self.locate(id, only).await?;
+        } else if is_unknown || is_old && needs_all && only.is_none() {
+            self.search(find).await.or_else(|it| if is_unknown { Err(it) } else { Ok(None) })?;
+            status = self.locate(id, only).await?.0;
         }
         Ok(status)
     }
 
-    /// Searches for the first result of a message, or for all its copies. Returns the last match.
-    async fn search(
-        &mut self,
-        id: MessageId,
-        by: FindBy,
-        only: Option<&str>,
-    ) -> Result<Option<FoundMessage>, Refused> {
-        let (text, queue) = (object::message_id(id), only.map(str::to_owned));
-        let (mut find, started) = (Find { text, by, queue, ..Find::default() }, Stopwatch::start());
+    /// Searches up to the first result of a job, or else to the end. Returns the last match.
+    async fn search(&mut self, mut find: Find) -> Result<Option<FoundMessage>, Refused> {
+        let started = Stopwatch::start();
         while started.passed_ms() < SEARCH_MS_MAX {
             let mut page = self.find(&find).await?;
-            if page.next.is_none() || by == FindBy::Result && !page.items.is_empty() {
+            if page.next.is_none() || find.by == FindBy::Result && !page.items.is_empty() {
                 return Ok(page.items.pop());
             }
             find.after = page.next;
         }
-        let advice = format!("name its queue, or run `courant find {} --by id` first", find.text);
+        let advice = format!("`courant find {}` has no time limit", find.text);
         Err(Refused::bad_option(format!("the search for the message takes too long; {advice}")))
     }
 
-    /// Combines what the shards know about a message.
+    /// Combines what the shards know about a message. Also returns whether it is older than their
+    /// history. A shard that does not respond is an error only if the others know nothing.
     async fn locate(
         &mut self,
         id: MessageId,
         only: Option<&str>,
-    ) -> Result<MessageStatus, Refused> {
-        let (mut all, owner) = (MessageStatus::default(), only.map(|it| self.owner(it)));
-        for shard in self.shards().iter().filter(|it| owner.is_none_or(|owner| owner == *it)) {
-            let part = self.locate_at(shard, id, only).await?;
-            let part = part.map_err(|it| Refused::about(it, only.unwrap_or_default()))?;
+    ) -> Result<(MessageStatus, bool), Refused> {
+        let shards = only.map_or(self.shards(), |it| ShardSet::of(self.owner(it)));
+        let mut parts = self.gather_from(shards, request::locate_at(id, only)).await;
+        if shards.iter().any(|it| it == self.here()) {
+            parts.push((self.here(), self.locate_at(self.here(), id, only).await));
+        }
+        let error = parts.iter().find_map(|(_, it)| it.as_ref().err().copied());
+        let (mut all, mut published_ms) = (MessageStatus::default(), 0);
+        for part in parts.into_iter().filter_map(|(_, it)| it.ok()) {
+            let (part, time_ms) =
+                part.map_err(|it| Refused::about(it, only.unwrap_or_default()))?;
             all.copies.extend(part.copies);
             all.events.extend(part.events);
-            all.since = all.since.max(part.since);
+            (all.since, published_ms) = (all.since.max(part.since), published_ms.max(time_ms));
         }
         let finished = ["leaving", "dead", "retained"];
         all.copies.sort_by_key(|it| finished.iter().position(|state| *state == it.listed.state));
@@ -91,83 +118,104 @@ impl Session {
         all.state = String::from(match all.copies.first().map(|it| &*it.listed.state).or(end) {
             Some("retained") => "acked",
             Some(state) => state,
-            None if is_moving => "leaving",
-            None => "unknown",
+            None if is_moving && only.is_none() => "leaving",
+            None => error.map_or(Ok("unknown"), Err)?,
         });
-        Ok(all)
+        let is_old = published_ms < all.since;
+        Ok((all, is_old))
     }
 
-    /// Cancels or else retries the copies of a message, and returns how many have changed.
-    pub(super) async fn control_message(
+    /// Cancels or retries the copies of a message, and returns how many have changed.
+    pub(super) async fn cancel_or_retry(
         &mut self,
         id: &str,
         only: Option<&str>,
-        is_cancel: bool,
+        purpose: Purpose,
     ) -> Result<u64, Refused> {
-        let (status, mut count) = (self.message_status(id, only, false).await?, 0);
-        for FoundMessage { queue, listed, .. } in &status.copies {
-            let (ids, shard) = ([input::id(&listed.id)?], self.owner(queue));
-            let results = match &*listed.state {
-                _ if is_cancel => {
-                    self.cancel_at(shard, queue, ids[0].seq).await?.map(|it| vec![it])
+        let (is_cancel, mut count, started) = (purpose == Purpose::Cancel, 0, Stopwatch::start());
+        loop {
+            let is_last = started.passed_ms() > MOVE_MS_MAX;
+            let status = self.message_status(id, only, purpose).await?;
+            let mut is_moving = status.state == "leaving";
+            for FoundMessage { queue, listed, .. } in &status.copies {
+                let id = input::id(&listed.id)?;
+                let results = match (&*listed.state, shard_of_seq(id.seq)) {
+                    ("retained", _) => continue,
+                    (_, shard) if is_cancel => self.cancel_at(shard, queue, id.seq).await?,
+                    ("dead", _) => self.move_messages(queue, &[id], None).await,
+                    ("delayed", shard) => self.end_delay_at(shard, queue, id).await?,
+                    _ => continue,
+                };
+                match results.as_deref() {
+                    Ok([Err(Refusal::NoSuchMessage)]) => is_moving = true,
+                    Ok([Err(it)]) => {
+                        return Err(Refused::about(*it, "the message's original queue"));
+                    }
+                    _ => count += 1,
                 }
-                "dead" => self.move_messages(queue, &ids, None).await,
-                "delayed" => self.end_delay_at(shard, queue, ids[0]).await?,
-                _ => continue,
-            };
-            match results.as_deref() {
-                Ok([Err(Refusal::NoSuchMessage)]) => continue,
-                Ok([Err(refusal)]) => return Err(Refused::about(*refusal, "")),
-                _ => count += 1,
+                self.moved((if is_cancel { "remove" } else { "move" }, queue), &[id], results)
+                    .await?;
             }
-            self.moved((if is_cancel { "remove" } else { "move" }, queue), &ids, results).await?;
+            if !is_moving || !is_cancel {
+                return Ok(count);
+            } else if is_last {
+                let sentence =
+                    "the message is moving to a queue that may be full; try again".into();
+                return Err(Refused { refusal: Refusal::QueueFull, sentence });
+            }
         }
-        Ok(count)
     }
 }
 
 crate::delivery::link::calls! {
-    /// Returns the copies and the events that one shard has of a message.
+    /// Returns the copies and the events that one shard has of a message. The time is that of its
+    /// publish, or 0 if that was not on this shard and in this run.
     async fn locate_at(session, id: MessageId, only: Option<&str>)
-        -> Result<MessageStatus, Refusal>
+        -> Result<(MessageStatus, u64), Refusal>
     {
-        let mut status = MessageStatus::default();
+        let (mut status, is_own) = (MessageStatus::default(), session.has_assigned(id));
         let mut seqs: BTreeSet<_> = session.shard.lock().history.new_seqs(id.seq).collect();
-        seqs.insert(id.seq);
-        seqs.retain(|_| id.shard == session.shard.number);
+        seqs.extend(is_own.then_some(id.seq));
         for &seq in seqs.iter().rev().take(IDS_MAX).rev() {
-            for queue in session.candidates(only, seq..=seq) {
-                let (next, _) = session.browse_more(&queue, seq.saturating_sub(1), 1, true).await?;
+            for queue in session.candidates(only, seq..=seq)? {
+                let (next, _) = session.scan_step(queue.as_str(), seq.saturating_sub(1), 1).await?;
                 for it in next.iter().filter(|it| it.id.seq == seq) {
-                    status.copies.push(session.found(&queue, it, FindBy::Id).await);
+                    status.copies.push(session.found(queue.as_str(), it, FindBy::Id).await);
                 }
             }
             // The events are read last, so that they explain why a copy is missing.
             let state = session.shard.lock();
             status.events.extend(state.history.events(seq).filter_map(|(queue, event)| {
                 let queue = state.engine.readable_queue(session.id, queue)?.to_string();
-                only.is_none_or(|it| it == queue).then(|| MessageEvent { queue, ..event })
+                only.is_none_or(|it| it == queue).then_some(MessageEvent { queue, ..event })
             }));
         }
-        status.since = session.shard.lock().history.since_ms();
-        Ok(status)
+        let state = session.shard.lock();
+        status.since = state.history.since_ms();
+        let is_new = is_own && id.seq > state.history.start_seq;
+        Ok((status, if is_new { state.timeline.time_of(id.seq) } else { 0 }))
     }
 
-    async fn cancel_at(session, queue: &str, seq: u64) -> Result<Result<(), Refusal>, Refusal> {
+    async fn cancel_at(session, queue: &str, seq: u64) -> Results {
         session.reject_repetition()?;
         let id = session.shard.lock().engine.queue_of(session.id, Operation::Consume, queue)?;
         let step = session.step_with_pages(|it, effects| Ok(it.cancel_message(id, seq, effects)));
-        Ok(if step.await? { session.sync_settles().await } else { Err(Refusal::NoSuchMessage) })
+        let result = step.await?.then_some(()).ok_or(Refusal::NoSuchMessage);
+        session.sync_settles().await.map(|()| vec![result])
     }
 
     /// The delay that a publisher has set is stored with the message, so only a move ends it.
-    async fn end_delay_at(session, queue: &str, message: MessageId)
-        -> Result<Vec<Result<(), Refusal>>, Refusal>
-    {
+    async fn end_delay_at(session, queue: &str, message: MessageId) -> Results {
         session.reject_repetition()?;
         let id = session.shard.lock().engine.queue_of(session.id, Operation::Consume, queue)?;
         if session.step(|engine, effects| engine.end_retry_delay(id, message.seq, effects))? {
             return Ok(vec![Ok(())]);
+        }
+        if queue.starts_with(DELAYED) {
+            let (it, shard) = (session.take_to_move(queue, message).await?, session.shard.clone());
+            let route =
+                move || shard.route_delayed(&it, |_| Ok(())).inspect_err(|_| shard.keep(&it));
+            return Ok(vec![threads::blocking(route).await]);
         }
         session.move_messages(queue, &[message], Some(Destination::Queue(queue))).await
     }

@@ -261,7 +261,7 @@ impl Shard {
     }
 
     /// Returns a message that was to be moved to its queue.
-    fn keep(&self, leaving: &Leaving) {
+    pub(super) fn keep(&self, leaving: &Leaving) {
         let _ = self.update(|state| state.engine.keep(leaving));
     }
 

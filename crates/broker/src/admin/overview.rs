@@ -244,7 +244,7 @@ impl View {
         self.principal.may_with_all(Operation::Inspect, self.namespace_name.as_str())
     }
 
-    fn rows(&self) -> impl Iterator<Item = &Row> {
+    pub(super) fn rows(&self) -> impl Iterator<Item = &Row> {
         self.sample.of(self.namespace).iter().filter(|row| self.sees(row.queue.name.as_str()))
     }
 

@@ -140,6 +140,12 @@ pub struct NodeStatus {
     pub users_differ: bool,
     /// Whether the node is low on disk space.
     pub disk_low: bool,
+    /// The free space on the node's volume, in bytes.
+    pub disk_free_bytes: Option<u64>,
+    /// The size of that volume, in bytes.
+    pub disk_capacity_bytes: Option<u64>,
+    /// The node's resident memory, in bytes.
+    pub memory_bytes: Option<u64>,
     /// Whether the node is replacing corrupt data with a copy from another node.
     pub repairing: bool,
 }

@@ -159,8 +159,8 @@ impl Shard {
             admitted = state.engine.admit(size);
         }
         let seq = admitted?;
-        if let Some(first) = moved.first {
-            state.history.note_new_seq(first.id.seq, seq, now_ms);
+        for old in moved.first.map(|it| it.id.seq).into_iter().chain(origin.map(|it| it.seq)) {
+            state.history.note_new_seq(old, seq, now_ms);
         }
         if let Some(key) = key {
             state.engine.note_key(UsedKey { seq, ..key }, now_ms, is_logged);

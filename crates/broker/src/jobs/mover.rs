@@ -172,7 +172,7 @@ impl Shard {
     }
 
     /// Routes a message that a delayed exchange has held until now.
-    fn route_delayed(
+    pub(crate) fn route_delayed(
         &self,
         leaving: &Leaving,
         check_order: impl FnOnce(&Moved<'_>) -> Result<(), Refusal>,

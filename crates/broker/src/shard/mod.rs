@@ -140,7 +140,7 @@ impl Shard {
         let routes = Counters::default();
         routes.follow(engine.generations());
         let mut state = State::new(engine, applied_seq);
-        state.history.started_ms = clock.now_ms();
+        (state.history.started_ms, state.history.start_seq) = (clock.now_ms(), applied_seq);
         let stats = Arc::default();
         // In a cluster, anything short of a commit is lost when the leader changes.
         let confirm_floor = store.local().map_or(ConfirmLevel::Memory, |_| ConfirmLevel::Committed);

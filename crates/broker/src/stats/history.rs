@@ -12,16 +12,11 @@ use std::collections::BTreeMap;
 const CONSUMER_BYTES_MAX: usize = 80;
 
 /// A map of two generations. When the newer one has `MAX` entries, the older one is dropped.
+#[derive(smart_default::SmartDefault)]
 struct Recent<K, V, const MAX: usize> {
     maps: [BTreeMap<(u64, Option<K>), V>; 2],
     /// When each generation began, or 0 for the first one.
     starts_ms: [u64; 2],
-}
-
-impl<K, V, const MAX: usize> Default for Recent<K, V, MAX> {
-    fn default() -> Self {
-        Self { maps: Default::default(), starts_ms: [0; 2] }
-    }
 }
 
 impl<K: Ord, V: Default, const MAX: usize> Recent<K, V, MAX> {
@@ -50,6 +45,8 @@ pub(crate) struct History {
     /// The later sequence numbers of each moved message, by its first one.
     new_seqs: Recent<u64, (), 30_000>,
     pub(crate) started_ms: u64,
+    /// The last sequence number before the start.
+    pub(crate) start_seq: u64,
 }
 
 impl History {

@@ -67,6 +67,11 @@ impl Timeline {
         self.marks.get(index).map_or(self.now_ms, |mark| mark.time_ms)
     }
 
+    /// Returns a number below which every message arrived before this time.
+    pub(crate) fn seq_at(&self, time_ms: u64) -> u64 {
+        self.marks.iter().rfind(|mark| mark.time_ms < time_ms).map_or(0, |mark| mark.next_seq)
+    }
+
     /// Returns the age of a message in milliseconds.
     #[inline]
     pub(crate) fn age_ms(&self, seq: u64) -> u64 {

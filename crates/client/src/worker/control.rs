@@ -87,7 +87,10 @@ impl Job {
         if !self.origin.has_results.load(Ordering::Relaxed) {
             // An existing queue can have other settings. If it is missing, the commit reports that.
             let settings = QueueSettings::new().message_ttl(Duration::from_hours(24));
-            let _ = client.declare_queue(&name, settings.set("dead_letter", "none")).await;
+            match client.declare_queue(&name, settings.set("dead_letter", "none")).await {
+                Err(RequestError::Refused(it)) if it.retry != Retry::Later => {}
+                declared => drop(declared?),
+            }
         }
         self.set_complete(true);
         let done = client.commit(both).await;

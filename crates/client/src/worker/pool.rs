@@ -311,7 +311,8 @@ impl Pool {
         let Some(Running { job, delivery, .. }) = self.running.remove(&id) else { return };
         let (outcome, old) = (result.map_err(|JobError(failure)| failure), job.handle());
         match delivery {
-            _ if job.is_complete() => {}
+            // A timeout can interrupt the commit. If that has succeeded, a nack has no effect.
+            _ if job.is_complete() && !job.is_cancelled() => {}
             Delivery::Held(held) => self.report(&held, outcome).await,
             Delivery::Awaited(_) => self.outcomes.note_lost(Identity::of(&job), outcome, old),
             Delivery::Canceled(_) => {}

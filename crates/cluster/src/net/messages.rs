@@ -157,6 +157,12 @@ pub(crate) struct Hello {
     /// Whether it keeps a replica with records that the cluster has lost.
     #[prost(bool, tag = "29")]
     pub(crate) has_diverged: bool,
+    #[prost(uint64, optional, tag = "30")]
+    pub(crate) free_bytes: Option<u64>,
+    #[prost(uint64, optional, tag = "31")]
+    pub(crate) capacity_bytes: Option<u64>,
+    #[prost(uint64, optional, tag = "32")]
+    pub(crate) memory_bytes: Option<u64>,
 }
 
 impl Hello {

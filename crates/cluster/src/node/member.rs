@@ -69,6 +69,8 @@ pub(super) struct Health {
     /// When the last heartbeat arrived.
     pub(super) contacted: Mutex<Option<Instant>>,
     pub(super) is_disk_low: AtomicBool,
+    /// The result of the last check, so that a report never waits for the disk.
+    pub(crate) space: parking_lot::Mutex<Option<courant_storage::Space>>,
     pub(super) is_majority_low: AtomicBool,
 }
 
@@ -144,9 +146,10 @@ impl Member {
 
     /// Checks whether there is enough free disk space for more messages.
     pub(super) fn check_disk(&self) {
-        let was_low = self.is_disk_low();
+        let (was_low, space) = (self.is_disk_low(), self.log.space());
+        *self.health.space.lock() = space;
         let is_low = self.log.is_full()
-            || self.log.space().is_some_and(|space| {
+            || space.is_some_and(|space| {
                 let margin = DISK_MARGIN_MAX.min(space.total / 8);
                 space.available < if was_low { margin + margin / 8 } else { margin }
             });

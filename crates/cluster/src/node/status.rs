@@ -279,6 +279,8 @@ fn nodes(core: &Core, peers: &BTreeMap<String, Peer>, leader: Option<u64>) -> Ve
             node.applied_index = hello.applied.checked_sub(1);
             let wall_ms = if is_own { Some(own.wall_ms) } else { peer.and_then(Peer::wall_ms) };
             node.clock_skew_ms = wall_ms.map(|ms| ms.wrapping_sub(own.wall_ms).cast_signed());
+            (node.disk_free_bytes, node.memory_bytes) = (hello.free_bytes, hello.memory_bytes);
+            node.disk_capacity_bytes = hello.capacity_bytes;
             node.users_differ = hello.users != own.users;
             (node.disk_low, node.repairing) = (hello.is_disk_low, hello.is_repairing);
         }

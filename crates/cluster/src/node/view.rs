@@ -19,6 +19,7 @@ pub(super) fn hello(core: &Core) -> Hello {
         let (others, term) = (member.log.with_others(|it| it.clone()), member.last_term());
         others.into_iter().filter(|(_, it)| it.is_reverted).map(move |(id, _)| (id, term))
     });
+    let space = core.members().find_map(|member| *member.health.space.lock());
     Hello {
         address: core.options.address.clone(),
         cluster: core.cluster(),
@@ -35,6 +36,9 @@ pub(super) fn hello(core: &Core) -> Hello {
         users,
         is_disk_low: core.members().any(|member| member.is_disk_low()),
         is_repairing,
+        free_bytes: space.map(|it| it.available),
+        capacity_bytes: space.map(|it| it.available + it.used),
+        memory_bytes: courant::memory::resident_bytes(),
         is_stopping: core.is_stopping(),
         shards: core.options.shards.into(),
         replicas: core.options.replicas.into(),

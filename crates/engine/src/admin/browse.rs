@@ -134,7 +134,8 @@ impl Engine {
     /// What is held is with a consumer, or leaves.
     fn find_holders(&self, queue: QueueId, found: &mut [Seen]) {
         let held = self.volatile.leases.of_queue(queue).map(|(seq, id, _)| (seq, id));
-        let held: BTreeMap<_, _> = held.collect();
+        let is_found = |(seq, _): &(u64, _)| found.binary_search_by_key(seq, |it| it.seq).is_ok();
+        let held: BTreeMap<_, _> = held.filter(is_found).collect();
         for seen in found.iter_mut().filter(|seen| seen.state == MessageState::Leaving) {
             let holder = held.get(&seen.seq).and_then(|id| self.volatile.subscriptions.get(id.0));
             if let Some(holder) = holder {

@@ -297,6 +297,8 @@ pub enum Request {
         #[serde(default)]
         dry_run: bool,
     },
+    /// Returns the recent numbers of acks and of failed attempts per minute, as `stats`.
+    Outcomes,
     /// Searches the messages of all queues that the user may consume from.
     Find(Find),
     /// Returns the state and the recent events of a message, wherever it is.

@@ -110,6 +110,7 @@ async fn execute_again(session: &mut Session, request: &Request) -> Result<Answe
         | R::Stats
         | R::Overview { .. }
         | R::Explain { .. }
+        | R::Outcomes
         | R::Find(_)
         | R::MessageStatus { .. }
         | R::Partial { .. }

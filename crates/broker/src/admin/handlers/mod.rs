@@ -19,6 +19,7 @@ mod users;
 
 use crate::admin::convert::input::{self, destination, ids, resource, since};
 use crate::admin::convert::settings;
+use crate::admin::follow::Purpose;
 use crate::error::Refused;
 use crate::options::partition::Boxed;
 use crate::session::Session;
@@ -157,14 +158,18 @@ async fn run_other(session: &mut Session, request: &Request) -> Result<Answer, R
         Request::Explain { target, message, key } => {
             monitoring::explain(session, target, message.as_deref(), key).await
         }
+        Request::Outcomes => monitoring::outcomes(session).await,
         Request::Find(find) => session.find(find).await.map(Answer::Found),
         Request::MessageStatus { id, queue, result } => {
-            let status = session.message_status(id, queue.as_deref(), *result).await?;
+            let purpose = if *result { Purpose::Result } else { Purpose::Status };
+            let status = session.message_status(id, queue.as_deref(), purpose).await?;
             Ok(Answer::MessageStatus(Box::new(status)))
         }
-        Request::Cancel { id, queue } | Request::Retry { id, queue } => {
-            let is_cancel = matches!(request, Request::Cancel { .. });
-            session.control_message(id, queue.as_deref(), is_cancel).await.map(count)
+        Request::Cancel { id, queue } => {
+            session.cancel_or_retry(id, queue.as_deref(), Purpose::Cancel).await.map(count)
+        }
+        Request::Retry { id, queue } => {
+            session.cancel_or_retry(id, queue.as_deref(), Purpose::Retry).await.map(count)
         }
         Request::Purge { queue } => messages::purge(session, queue).await.map(count),
         Request::Remove { queue, ids: named } => {

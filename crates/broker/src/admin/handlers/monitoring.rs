@@ -3,7 +3,8 @@
 use super::{lists, queues};
 use crate::admin::convert::{input, object};
 use crate::admin::explain::Finding;
-use crate::admin::merged::Merged;
+use crate::admin::follow::Purpose;
+use crate::admin::merged::{Merged, calls::request};
 use crate::admin::overview::SortBy;
 use crate::admin::request::Resource;
 use crate::error::Refused;
@@ -32,6 +33,16 @@ pub(super) async fn read(
         }
         _ => Err(Refused::bad_option("partial applies only to list, stats and overview")),
     }
+}
+
+pub(super) async fn outcomes(session: &mut Session) -> Result<Answer, Refused> {
+    let mut sums = session.outcomes_at(session.here()).await??;
+    for (_, part) in session.gather(request::outcomes_at()).await {
+        sums.iter_mut().zip(part??).for_each(|(sum, more)| *sum += more);
+    }
+    Ok(Answer::Stats {
+        counters: ["acked", "failed"].map(String::from).into_iter().zip(sums).collect(),
+    })
 }
 
 fn sort_key(word: Option<&str>) -> Result<SortBy, Refused> {
@@ -68,7 +79,7 @@ pub(super) async fn explain(
 
 /// Explains a message that has moved on, or fails with its outcome.
 async fn follow(session: &mut Session, id: &str) -> Result<Vec<Finding>, Refused> {
-    let status = Box::pin(session.message_status(id, None, false)).await?;
+    let status = Box::pin(session.message_status(id, None, Purpose::Status)).await?;
     let Some(FoundMessage { queue, listed, .. }) = status.copies.first() else {
         let (state, advice) = (status.state, "`courant status` shows its events");
         let sentence = format!("message {id} is in no queue, and its state is {state}; {advice}");

@@ -52,6 +52,13 @@ crate::delivery::link::calls! {
         session.view().map(|view| view.find(&Find { search, sort, descending, skip: 0, count }))
     }
 
+    /// Returns the acks and the failed attempts per minute of a shard's queues.
+    pub(crate) async fn outcomes_at(session) -> Result<[u64; 2], Refusal> {
+        Ok(session.view()?.rows().map(|row| row.recent()).fold([0, 0], |[acked, failed], it| {
+            [acked + it.acked * 60_000 / it.ms.max(1), failed + it.failed * 60_000 / it.ms.max(1)]
+        }))
+    }
+
     /// Returns a shard's history.
     pub(crate) async fn history_at(session) -> Result<History, Refusal> = history;
 

@@ -122,7 +122,7 @@ impl Row {
         let Self { queue, trend, .. } = self;
         // Nobody is expected to consume dead letters or stored results.
         let is_archive = self.is_dead
-            || queue.name.as_str().ends_with(RESULTS_SUFFIX) && queue.totals.delivered == 0;
+            || queue.name.as_str().ends_with(RESULTS_SUFFIX) && queue.totals.acked == 0;
         let (counts, Outcomes { acked, discarded, .. }) = (&queue.counts, self.recent());
         let has_consumers = counts.subscriptions > 0 || queue.is_polled;
         let is_waiting =

@@ -68,7 +68,7 @@ impl Find {
             if common.json {
                 text.extend(page.items.iter().map(|it| format!("{}\n", serde_json::json!(it))));
             } else if !page.items.is_empty() {
-                table.write(&mut text, &Vec::from_iter(page.items.iter().map(message_row)));
+                table.write(&mut text, &page.items.iter().map(message_row).collect::<Vec<_>>());
             }
             progress.suspend(|| print_verbatim(&text))?;
             (scanned, found) = (scanned + page.scanned, found + page.items.len());
@@ -133,7 +133,7 @@ impl ById {
     }
 
     /// Cancels or else retries the messages, and fails if one of them did not change.
-    pub(crate) async fn change(self, is_cancel: bool) -> anyhow::Result<()> {
+    pub(crate) async fn cancel_or_retry(self, is_cancel: bool) -> anyhow::Result<()> {
         let Scope { queue, common } = self.scope;
         let session = Session::open(&common.endpoint, "courant").await?;
         let (word, mut unchanged) = (if is_cancel { "canceled" } else { "retried" }, Vec::new());
