@@ -18,6 +18,7 @@ use crate::destination::Destination;
 use crate::error::{ConnectError, PublishError};
 use crate::limits::{BUFFER_IN_FLIGHT_MAX, RATE_SLACK};
 use crate::new_message::NewMessage;
+use crate::options::setters::setters;
 use crate::publisher::Sent;
 use crate::trace;
 
@@ -100,49 +101,28 @@ impl BufferOptions {
         Self::default()
     }
 
-    /// Sets the maximum number of unconfirmed messages, sent or not. The default is 1,000.
-    #[must_use]
-    pub fn queue_size(mut self, messages: usize) -> Self {
-        self.queue_size = messages.max(1);
-        self
-    }
+    setters! {
+        /// Sets the maximum number of unconfirmed messages, sent or not. The default is 1,000.
+        pub fn queue_size(messages: usize) => queue_size = messages.max(1);
 
-    /// Sets what happens when the queue is full. The default is [`WhenFull::Block`].
-    #[must_use]
-    pub fn when_full(mut self, when_full: WhenFull) -> Self {
-        self.when_full = when_full;
-        self
-    }
+        /// Sets what happens when the queue is full. The default is [`WhenFull::Block`].
+        pub fn when_full(when_full: WhenFull) => when_full = when_full;
 
-    /// Limits the number of messages that are sent per second. The default, 0, means no limit.
-    #[must_use]
-    pub fn rate(mut self, per_second: u32) -> Self {
-        self.rate = per_second;
-        self
-    }
+        /// Limits the number of messages that are sent per second. The default, 0, means no limit.
+        pub fn rate(per_second: u32) => rate = per_second;
 
-    /// Sets how often a message is resent after its connection was lost. The default is 3. Time
-    /// spent without a connection does not use up retries.
-    #[must_use]
-    pub fn max_retries(mut self, retries: u32) -> Self {
-        self.max_retries = retries;
-        self
-    }
+        /// Sets how often a message is resent after its connection was lost. The default is 3. Time
+        /// spent without a connection does not use up retries.
+        pub fn max_retries(retries: u32) => max_retries = retries;
 
-    /// Sets the number of connections, including the client's own. The default is 1. With more,
-    /// only messages with the same ordering key stay in order.
-    #[must_use]
-    pub fn connections(mut self, connections: usize) -> Self {
-        self.connections = connections.max(1);
-        self
-    }
+        /// Sets the number of connections, including the client's own. The default is 1. With more,
+        /// only messages with the same ordering key stay in order.
+        pub fn connections(connections: usize) => connections = connections.max(1);
 
-    /// Sets the function that receives each message that could not be published. It runs in a
-    /// background task and must not block. The default logs an error with `tracing`.
-    #[must_use]
-    pub fn on_error(mut self, on_error: impl Fn(Failed) + Send + Sync + 'static) -> Self {
-        self.on_error = Arc::new(on_error);
-        self
+        /// Sets the function that receives each message that could not be published. It runs in a
+        /// background task and must not block. The default logs an error with `tracing`.
+        pub fn on_error(on_error: impl Fn(Failed) + Send + Sync + 'static)
+            => on_error = Arc::new(on_error);
     }
 
     fn in_flight_max(&self) -> usize {

@@ -9,6 +9,7 @@ use courant_wire::text::Confirm as Level;
 
 use crate::error::PublishError;
 use crate::limits::milliseconds;
+use crate::options::setters::setters;
 
 /// A message to publish. Any value that converts into [`Bytes`] also converts into a message
 /// without properties.
@@ -47,13 +48,6 @@ impl NewMessage {
     #[inline]
     pub fn new(payload: impl Into<Bytes>) -> Self {
         Self { payload: payload.into(), ..Self::default() }
-    }
-
-    /// Replaces the payload.
-    #[must_use]
-    pub fn payload(mut self, payload: impl Into<Bytes>) -> Self {
-        self.payload = payload.into();
-        self
     }
 
     /// Adds a property. Only headers may be added more than once.
@@ -125,40 +119,25 @@ impl NewMessage {
         self.with(Property::DedupKey(key))
     }
 
-    /// Sets the confirm level of this message, overriding that of its publisher.
-    #[must_use]
-    pub fn level(mut self, level: Level) -> Self {
-        self.level = Some(level);
-        self
-    }
+    setters! {
+        /// Replaces the payload.
+        pub fn payload(payload: impl Into<Bytes>) => payload = payload.into();
 
-    /// Marks the message as transient, so it is not guaranteed to survive a broker restart.
-    #[must_use]
-    pub fn transient(mut self) -> Self {
-        self.is_transient = true;
-        self
-    }
+        /// Sets the confirm level of this message, overriding that of its publisher.
+        pub fn level(level: Level) => level = Some(level);
 
-    /// Marks the message as mandatory. If it is unroutable, publishing fails with
-    /// [`PublishError::Returned`].
-    #[must_use]
-    pub fn mandatory(mut self) -> Self {
-        self.is_mandatory = true;
-        self
-    }
+        /// Marks the message as transient, so it is not guaranteed to survive a broker restart.
+        pub fn transient() => is_transient = true;
 
-    /// Makes publishing fail instead of waiting when the broker is low on memory or disk space.
-    #[must_use]
-    pub fn urgent(mut self) -> Self {
-        self.is_urgent = true;
-        self
-    }
+        /// Marks the message as mandatory. If it is unroutable, publishing fails with
+        /// [`PublishError::Returned`].
+        pub fn mandatory() => is_mandatory = true;
 
-    /// Overrides [`Options::timeout`](crate::Options::timeout) for this message.
-    #[must_use]
-    pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = Some(timeout);
-        self
+        /// Makes publishing fail instead of waiting when the broker is low on memory or disk space.
+        pub fn urgent() => is_urgent = true;
+
+        /// Overrides [`Options::timeout`](crate::Options::timeout) for this message.
+        pub fn timeout(timeout: Duration) => timeout = Some(timeout);
     }
 
     /// Returns the payload.

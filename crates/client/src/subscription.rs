@@ -16,6 +16,7 @@ use crate::destination::Destination;
 use crate::error::{EndOfSubscription, RequestError};
 use crate::limits::{CREDIT_BYTES, LIVE_BYTES_MAX, LIVE_MAX};
 use crate::message::{Delivered, Message, Origin};
+use crate::options::setters::setters;
 use crate::requester::PendingReplies;
 use crate::run::Run;
 
@@ -64,53 +65,31 @@ impl Subscribe {
         Self { to, mode, credit: 256, credit_bytes, visibility_ms, is_auto, is_worker, priority }
     }
 
-    /// Sets the subscription mode.
-    #[must_use]
-    pub fn mode(mut self, mode: Mode) -> Self {
-        self.mode = mode;
-        self
-    }
+    setters! {
+        /// Sets the subscription mode.
+        pub fn mode(mode: Mode) => mode = mode;
 
-    /// Sets the prefetch limit, which is the maximum number of unacked messages, including unread
-    /// ones. The minimum is 1.
-    #[must_use]
-    pub fn credit(mut self, messages: u32) -> Self {
-        self.credit = messages.max(1);
-        self
-    }
+        /// Sets the prefetch limit, which is the maximum number of unacked messages, including
+        /// unread ones. The minimum is 1.
+        pub fn credit(messages: u32) => credit = messages.max(1);
 
-    /// Sets the prefetch limit in payload bytes. The minimum is 1, and a message that exceeds the
-    /// limit is delivered on its own.
-    #[must_use]
-    pub fn credit_bytes(mut self, bytes: u64) -> Self {
-        self.credit_bytes = bytes.max(1);
-        self
-    }
+        /// Sets the prefetch limit in payload bytes. The minimum is 1, and a message that exceeds
+        /// the limit is delivered on its own.
+        pub fn credit_bytes(bytes: u64) => credit_bytes = bytes.max(1);
 
-    /// Sets the visibility timeout. A message that stays unacked for this long is redelivered,
-    /// possibly to another consumer.
-    #[must_use]
-    pub fn visibility_ms(mut self, milliseconds: u64) -> Self {
-        self.visibility_ms = Some(milliseconds);
-        self
-    }
+        /// Sets the visibility timeout. A message that stays unacked for this long is redelivered,
+        /// possibly to another consumer.
+        pub fn visibility_ms(milliseconds: u64) => visibility_ms = Some(milliseconds);
 
-    /// Sets the consumer priority. A subscription receives messages before those with a lower
-    /// priority, until it reaches its prefetch limit. The default is 0.
-    #[must_use]
-    pub fn priority(mut self, priority: i32) -> Self {
-        self.priority = priority;
-        self
-    }
+        /// Sets the consumer priority. A subscription receives messages before those with a lower
+        /// priority, until it reaches its prefetch limit. The default is 0.
+        pub fn priority(priority: i32) => priority = priority;
 
-    /// Acknowledges each message automatically as it is read.
-    ///
-    /// If the process crashes, messages that were read but not processed are lost. Unread messages
-    /// are redelivered.
-    #[must_use]
-    pub fn auto_ack(mut self) -> Self {
-        self.is_auto = true;
-        self
+        /// Acknowledges each message automatically as it is read.
+        ///
+        /// If the process crashes, messages that were read but not processed are lost. Unread
+        /// messages are redelivered.
+        pub fn auto_ack() => is_auto = true;
     }
 
     /// Tells the broker that the messages are independent jobs.

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use crate::error::{ConnectError, RequestError};
+use crate::options::setters::setters;
 
 /// The name and the address of a client that the broker dials. See [`crate::Client::listen`].
 #[derive(Clone, Debug)]
@@ -51,14 +52,6 @@ impl Listen {
         Self { name, address, advertised: None, networks: Vec::new(), timeout }
     }
 
-    /// Sets the `HOST:PORT` that the broker dials, for a client behind NAT. The default is the
-    /// bound address. For `0.0.0.0` or `::`, it is the address from which the broker is reached.
-    #[must_use]
-    pub fn advertise(mut self, address: impl Into<String>) -> Self {
-        self.advertised = Some(address.into());
-        self
-    }
-
     /// Also accepts connections from the network that has the first `prefix` bits of `address`.
     /// Without TLS, any program in that network can obtain the client's credentials.
     #[must_use]
@@ -67,12 +60,15 @@ impl Listen {
         self
     }
 
-    /// Limits the wait for the broker's first connection. The default is 30 seconds, because the
-    /// broker can pause for 10 seconds between attempts.
-    #[must_use]
-    pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeout = timeout;
-        self
+    setters! {
+        /// Sets the `HOST:PORT` that the broker dials, for a client behind NAT. The default is the
+        /// bound address. For `0.0.0.0` or `::`, it is the address from which the broker is
+        /// reached.
+        pub fn advertise(address: impl Into<String>) => advertised = Some(address.into());
+
+        /// Limits the wait for the broker's first connection. The default is 30 seconds, because
+        /// the broker can pause for 10 seconds between attempts.
+        pub fn timeout(timeout: Duration) => timeout = timeout;
     }
 
     /// Returns true if `peer` is in a network from [`Listen::accept_from`].

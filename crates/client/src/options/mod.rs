@@ -3,6 +3,7 @@
 mod config;
 mod environment;
 mod listen;
+pub(crate) mod setters;
 mod url;
 
 use std::io;
@@ -19,6 +20,7 @@ pub use self::config::{Config, ConfigError, strict_json};
 pub use self::listen::{Listen, ListenError};
 pub use self::url::{Url, UrlError};
 use crate::limits::{IDLE_MIN, LEASE_MAX, READ_WITHIN_MIN, milliseconds};
+use crate::options::setters::setters;
 
 /// Options for connecting to a broker.
 ///
@@ -190,13 +192,6 @@ impl Options {
         Self { last_tls: Arc::default(), ..self }
     }
 
-    /// Sets the credentials.
-    #[must_use]
-    pub fn login(mut self, login: Login) -> Self {
-        self.login = Some(login);
-        self
-    }
-
     /// Logs in with the token that `source` returns, in place of [`Self::login`]. It is called for
     /// every connection, so the client reconnects with a new token when a JWT expires. An error
     /// counts as a failed connection.
@@ -210,89 +205,53 @@ impl Options {
         self
     }
 
-    /// Sets the namespace. The default is `/`.
-    #[must_use]
-    pub fn namespace(mut self, namespace: impl Into<String>) -> Self {
-        self.namespace = Some(namespace.into());
-        self
-    }
+    setters! {
+        /// Sets the credentials.
+        pub fn login(login: Login) => login = Some(login);
 
-    /// Sets a name that identifies this client to operators.
-    #[must_use]
-    pub fn client_id(mut self, client_id: impl Into<String>) -> Self {
-        self.client_id = Some(client_id.into());
-        self
-    }
+        /// Sets the namespace. The default is `/`.
+        pub fn namespace(namespace: impl Into<String>) => namespace = Some(namespace.into());
 
-    /// Sets the window for [`crate::Client::publish`]. Each publisher has a separate window.
-    #[must_use]
-    pub fn window(mut self, window: WindowSize) -> Self {
-        self.window = window;
-        self
-    }
+        /// Sets a name that identifies this client to operators.
+        pub fn client_id(client_id: impl Into<String>) => client_id = Some(client_id.into());
 
-    /// Disables reconnection. The client stops when its connection ends, and
-    /// [`crate::Client::lost`] returns the reason.
-    #[must_use]
-    pub fn once(mut self) -> Self {
-        self.is_once = true;
-        self
-    }
+        /// Sets the window for [`crate::Client::publish`]. Each publisher has a separate window.
+        pub fn window(window: WindowSize) => window = window;
 
-    /// Makes the broker create a missing queue or topic when this client first uses it. That
-    /// requires the `configure` permission. A broker without this feature ignores the option.
-    #[must_use]
-    pub fn declare_on_first_use(mut self) -> Self {
-        self.declares = true;
-        self
-    }
+        /// Disables reconnection. The client stops when its connection ends, and
+        /// [`crate::Client::lost`] returns the reason.
+        pub fn once() => is_once = true;
 
-    /// Limits how long [`crate::Client::publish`] and the administration calls wait, including any
-    /// time without a connection.
-    #[must_use]
-    pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.timeouts.request = Some(timeout);
-        self
-    }
+        /// Makes the broker create a missing queue or topic when this client first uses it. That
+        /// requires the `configure` permission. A broker without this feature ignores the option.
+        pub fn declare_on_first_use() => declares = true;
 
-    /// Sets how long [`crate::Client::connect`] keeps starting new attempts while a cluster has no
-    /// leader. The default is 30 seconds.
-    #[must_use]
-    pub fn leader_timeout(mut self, timeout: Duration) -> Self {
-        self.timeouts.leader = timeout;
-        self
-    }
+        /// Limits how long [`crate::Client::publish`] and the administration calls wait, including
+        /// any time without a connection.
+        pub fn timeout(timeout: Duration) => timeouts.request = Some(timeout);
 
-    /// Limits the time for opening a TCP connection to one address. The default is 10 seconds. The
-    /// login has another 10 seconds, because a cluster node may wait 5 seconds for a leader.
-    #[must_use]
-    pub fn dial_timeout(mut self, timeout: Duration) -> Self {
-        self.timeouts.dial = timeout;
-        self
-    }
+        /// Sets how long [`crate::Client::connect`] keeps starting new attempts while a cluster has
+        /// no leader. The default is 30 seconds.
+        pub fn leader_timeout(timeout: Duration) => timeouts.leader = timeout;
 
-    /// Ends a connection on which nothing arrives for this long, even after a ping. The default is
-    /// 30 seconds.
-    #[must_use]
-    pub fn read_timeout(mut self, timeout: Duration) -> Self {
-        self.timeouts.read = timeout.clamp(READ_WITHIN_MIN, LEASE_MAX);
-        self
-    }
+        /// Limits the time for opening a TCP connection to one address. The default is 10 seconds.
+        /// The login has another 10 seconds, because a cluster node may wait 5 seconds for a
+        /// leader.
+        pub fn dial_timeout(timeout: Duration) => timeouts.dial = timeout;
 
-    /// Ends a connection that accepts no data for this long. By default there is no such limit,
-    /// because the broker stops reading to apply backpressure.
-    #[must_use]
-    pub fn write_timeout(mut self, timeout: Duration) -> Self {
-        self.timeouts.write = Some(timeout.min(LEASE_MAX));
-        self
-    }
+        /// Ends a connection on which nothing arrives for this long, even after a ping. The default
+        /// is 30 seconds.
+        pub fn read_timeout(timeout: Duration)
+            => timeouts.read = timeout.clamp(READ_WITHIN_MIN, LEASE_MAX);
 
-    /// Makes the broker keep the connection open if this client is silent for up to this long, as
-    /// it is while its runtime is blocked. The limit is 12 hours.
-    #[must_use]
-    pub fn idle_timeout(mut self, timeout: Duration) -> Self {
-        self.timeouts.idle = Some(timeout.clamp(IDLE_MIN, LEASE_MAX));
-        self
+        /// Ends a connection that accepts no data for this long. By default there is no such limit,
+        /// because the broker stops reading to apply backpressure.
+        pub fn write_timeout(timeout: Duration) => timeouts.write = Some(timeout.min(LEASE_MAX));
+
+        /// Makes the broker keep the connection open if this client is silent for up to this long,
+        /// as it is while its runtime is blocked. The limit is 12 hours.
+        pub fn idle_timeout(timeout: Duration)
+            => timeouts.idle = Some(timeout.clamp(IDLE_MIN, LEASE_MAX));
     }
 
     /// Returns the JSON object for the CONNECT frame. `is_legacy` omits the fields that a broker
