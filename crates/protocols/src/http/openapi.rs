@@ -12,7 +12,7 @@ use axum::routing::get;
 use utoipa::OpenApi;
 use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
-use utoipa::openapi::{OpenApi as Document, Ref, RefOr, Required};
+use utoipa::openapi::{OpenApi as Document, Ref, RefOr, Required, Response};
 use utoipa_axum::router::OpenApiRouter;
 
 /// Returns a router with erased handlers. It uses the macro of `utoipa_axum` for each path.
@@ -84,7 +84,14 @@ fn complete(api: &mut Document) {
     }
 }
 
+/// The default tag is the path segment after `/v1`, and the default response has status 204.
 fn complete_one(path: &str, operation: &mut Operation) {
+    if operation.tags.as_ref().is_none_or(Vec::is_empty) {
+        operation.tags = path.split('/').nth(2).map(|segment| vec![segment.to_owned()]);
+    }
+    if operation.responses.responses.is_empty() {
+        operation.responses.responses.insert("204".to_owned(), Response::new("").into());
+    }
     let error = Ref::from_response_name("Refusals").into();
     operation.responses.responses.insert("default".to_owned(), error);
     let parameters = operation.parameters.get_or_insert_default();

@@ -80,7 +80,7 @@ pub(crate) struct Which {
 
 /// Explain why a queue or a message is stuck
 #[utoipa::path(
-    get, path = "/v1/queues/{queue}/explain", tag = "queues", params(Which),
+    get, path = "/v1/queues/{queue}/explain", params(Which),
     responses((status = 200, body = Explained))
 )]
 pub(crate) async fn explain(

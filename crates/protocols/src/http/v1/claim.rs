@@ -277,8 +277,7 @@ pub(crate) async fn settle_some(
 /// Removes the message from the queue. The broker responds once the ack is on disk.
 #[utoipa::path(
     delete, path = "/v1/queues/{queue}/messages/{id}", tag = "messages",
-    params(("id" = String, Path, description = "The `id` that the claim returned")),
-    responses((status = 204))
+    params(("id" = String, Path, description = "The `id` that the claim returned"))
 )]
 pub(crate) async fn acknowledge(
     caller: Caller,

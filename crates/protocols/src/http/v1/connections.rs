@@ -47,8 +47,7 @@ pub(crate) async fn list_workers(caller: Caller, Query(place): Query<Place>) -> 
     params((
         "session" = String, Path,
         description = "The connection's ID, from the `session` field of `GET /v1/sessions`"
-    )),
-    responses((status = 204))
+    ))
 )]
 pub(crate) async fn close_connection(caller: Caller, Path(session): Path<String>) -> Reply {
     run(&caller, Request::CloseConnection(CloseConnection::new(session))).await.map_err(|it| {

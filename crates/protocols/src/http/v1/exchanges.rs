@@ -50,8 +50,7 @@ fn sorted(mut rule: Rule) -> Rule {
 
 /// List exchanges and topics
 #[utoipa::path(
-    get, path = "/v1/exchanges", tag = "exchanges", params(Place),
-    responses((status = 200, body = Page<Exchange>))
+    get, path = "/v1/exchanges", params(Place), responses((status = 200, body = Page<Exchange>))
 )]
 pub(crate) async fn list_exchanges(caller: Caller, Query(place): Query<Place>) -> Reply {
     list(&caller, Collection::Exchanges, place).await
@@ -61,10 +60,7 @@ pub(crate) async fn list_exchanges(caller: Caller, Query(place): Query<Place>) -
 ///
 /// The request also succeeds if the exchange already exists with the same definition. If its
 /// definition differs, the request fails with status 409.
-#[utoipa::path(
-    put, path = "/v1/exchanges/{exchange}", tag = "exchanges", request_body = NewExchange,
-    responses((status = 204))
-)]
+#[utoipa::path(put, path = "/v1/exchanges/{exchange}", request_body = NewExchange)]
 pub(crate) async fn make_exchange(
     caller: Caller,
     Path(name): Path<String>,
@@ -81,10 +77,7 @@ pub(crate) async fn make_exchange(
 }
 
 /// Get an exchange
-#[utoipa::path(
-    get, path = "/v1/exchanges/{exchange}", tag = "exchanges",
-    responses((status = 200, body = Exchange))
-)]
+#[utoipa::path(get, path = "/v1/exchanges/{exchange}", responses((status = 200, body = Exchange)))]
 pub(crate) async fn exchange(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::Show { target: format!("exchange:{name}"), subscriber: None }).await
 }
@@ -92,10 +85,7 @@ pub(crate) async fn exchange(caller: Caller, Path(name): Path<String>) -> Reply 
 /// Delete an exchange
 ///
 /// The exchange's bindings are deleted with it.
-#[utoipa::path(
-    delete, path = "/v1/exchanges/{exchange}", tag = "exchanges", params(Conditions),
-    responses((status = 204))
-)]
+#[utoipa::path(delete, path = "/v1/exchanges/{exchange}", params(Conditions))]
 pub(crate) async fn delete_exchange(
     caller: Caller,
     Path(name): Path<String>,
@@ -116,19 +106,13 @@ pub(crate) async fn list_bindings(caller: Caller, Query(place): Query<Place>) ->
 /// Create a binding
 ///
 /// A binding routes messages from an exchange or topic to a queue or to another exchange.
-#[utoipa::path(
-    post, path = "/v1/bind", tag = "exchanges", request_body = NewBinding,
-    responses((status = 204))
-)]
+#[utoipa::path(post, path = "/v1/bind", tag = "exchanges", request_body = NewBinding)]
 pub(crate) async fn make_binding(caller: Caller, Json(body): Json<NewBinding>) -> Reply {
     run(&caller, Request::Bind { from: body.from, to: body.to, rule: sorted(body.rule) }).await
 }
 
 /// Delete a binding
-#[utoipa::path(
-    post, path = "/v1/unbind", tag = "exchanges", request_body = NewBinding,
-    responses((status = 204))
-)]
+#[utoipa::path(post, path = "/v1/unbind", tag = "exchanges", request_body = NewBinding)]
 pub(crate) async fn end_binding(caller: Caller, Json(body): Json<NewBinding>) -> Reply {
     run(&caller, Request::Unbind { from: body.from, to: body.to, rule: sorted(body.rule) }).await
 }

@@ -7,8 +7,7 @@ use courant_wire::admin::{Collection, Namespace, Request};
 
 /// List namespaces
 #[utoipa::path(
-    get, path = "/v1/namespaces", tag = "namespaces", params(Place),
-    responses((status = 200, body = Page<Namespace>))
+    get, path = "/v1/namespaces", params(Place), responses((status = 200, body = Page<Namespace>))
 )]
 pub(crate) async fn list_namespaces(caller: Caller, Query(place): Query<Place>) -> Reply {
     list(&caller, Collection::Namespaces, place).await
@@ -17,9 +16,7 @@ pub(crate) async fn list_namespaces(caller: Caller, Query(place): Query<Place>) 
 /// Create a namespace
 ///
 /// The request also succeeds if the namespace already exists.
-#[utoipa::path(
-    put, path = "/v1/namespaces/{namespace}", tag = "namespaces", responses((status = 204))
-)]
+#[utoipa::path(put, path = "/v1/namespaces/{namespace}")]
 pub(crate) async fn make_namespace(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::DeclareNamespace { name }).await
 }

@@ -120,9 +120,7 @@ pub(crate) async fn users(caller: Caller) -> Result<Answer<Users>, Problem> {
 /// Get the broker's status
 ///
 /// Queue figures are up to ten seconds old.
-#[utoipa::path(
-    get, path = "/v1/overview", tag = "overview", responses((status = 200, body = Overview))
-)]
+#[utoipa::path(get, path = "/v1/overview", responses((status = 200, body = Overview)))]
 pub(crate) async fn overview(caller: Caller) -> Reply {
     let request = Request::Overview { sort: Some("name".to_owned()), count: Some(0) };
     run(&caller, Request::Partial { request: Box::new(request) }).await
@@ -198,10 +196,7 @@ pub(crate) async fn history(caller: Caller) -> Result<Answer<History>, Problem> 
 }
 
 /// Get a queue's history for the last hour
-#[utoipa::path(
-    get, path = "/v1/queues/{queue}/history", tag = "queues",
-    responses((status = 200, body = History))
-)]
+#[utoipa::path(get, path = "/v1/queues/{queue}/history", responses((status = 200, body = History)))]
 pub(crate) async fn history_of_queue(
     caller: Caller,
     Path(queue): Path<String>,

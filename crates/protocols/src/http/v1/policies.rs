@@ -53,9 +53,7 @@ pub(crate) fn no_such_policy(name: &str, is_operator: bool) -> Problem {
 /// List policies
 ///
 /// The ordinary policies come first, and then the operator policies. There is only one page.
-#[utoipa::path(
-    get, path = "/v1/policies", tag = "policies", responses((status = 200, body = Page<Policy>))
-)]
+#[utoipa::path(get, path = "/v1/policies", responses((status = 200, body = Page<Policy>)))]
 pub(crate) async fn list_policies(caller: Caller) -> Result<Answer<Page<Policy>>, Problem> {
     let items = caller.session()?.policies()?.iter().map(|rule| object::policy(rule)).collect();
     Ok(Answer(Page::new(items, None)))
@@ -63,8 +61,7 @@ pub(crate) async fn list_policies(caller: Caller) -> Result<Answer<Page<Policy>>
 
 /// Get a policy
 #[utoipa::path(
-    get, path = "/v1/policies/{policy}", tag = "policies", params(Which),
-    responses((status = 200, body = Policy))
+    get, path = "/v1/policies/{policy}", params(Which), responses((status = 200, body = Policy))
 )]
 pub(crate) async fn policy(
     caller: Caller,
@@ -80,10 +77,7 @@ pub(crate) async fn policy(
 ///
 /// The policy applies to existing queues and exchanges, and to those that are declared later. This
 /// requires the `configure` permission for the whole namespace.
-#[utoipa::path(
-    put, path = "/v1/policies/{policy}", tag = "policies", params(Which), request_body = NewPolicy,
-    responses((status = 204))
-)]
+#[utoipa::path(put, path = "/v1/policies/{policy}", params(Which), request_body = NewPolicy)]
 pub(crate) async fn set_policy(
     caller: Caller,
     Path(name): Path<String>,
@@ -97,10 +91,7 @@ pub(crate) async fn set_policy(
 }
 
 /// Delete a policy
-#[utoipa::path(
-    delete, path = "/v1/policies/{policy}", tag = "policies", params(Which),
-    responses((status = 204))
-)]
+#[utoipa::path(delete, path = "/v1/policies/{policy}", params(Which))]
 pub(crate) async fn delete_policy(
     caller: Caller,
     Path(name): Path<String>,

@@ -53,8 +53,7 @@ fn set_paused(name: String, is_paused: bool) -> Request {
 ///
 /// A page has at most 100.
 #[utoipa::path(
-    get, path = "/v1/pushes", tag = "pushes", params(After),
-    responses((status = 200, body = Page<Push>))
+    get, path = "/v1/pushes", params(After), responses((status = 200, body = Page<Push>))
 )]
 pub(crate) async fn list_pushes(
     caller: Caller,
@@ -64,9 +63,7 @@ pub(crate) async fn list_pushes(
 }
 
 /// Get a push subscription
-#[utoipa::path(
-    get, path = "/v1/pushes/{push}", tag = "pushes", responses((status = 200, body = Push))
-)]
+#[utoipa::path(get, path = "/v1/pushes/{push}", responses((status = 200, body = Push)))]
 pub(crate) async fn show_push(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::ShowPush { name }).await
 }
@@ -76,7 +73,7 @@ pub(crate) async fn show_push(caller: Caller, Path(name): Path<String>) -> Reply
 /// The user becomes its owner, unless the request has only `paused`. The response that creates a
 /// webhook has its signing secret, which is not shown again.
 #[utoipa::path(
-    put, path = "/v1/pushes/{push}", tag = "pushes", request_body = NewPush,
+    put, path = "/v1/pushes/{push}", request_body = NewPush,
     responses((status = 200, body = Push), (status = 201, body = Push))
 )]
 pub(crate) async fn set_push(
@@ -98,7 +95,7 @@ pub(crate) async fn set_push(
 /// Delete a push subscription
 ///
 /// The queue keeps its messages.
-#[utoipa::path(delete, path = "/v1/pushes/{push}", tag = "pushes", responses((status = 204)))]
+#[utoipa::path(delete, path = "/v1/pushes/{push}")]
 pub(crate) async fn delete_push(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::DeletePush { name }).await
 }
@@ -108,8 +105,7 @@ pub(crate) async fn delete_push(caller: Caller, Path(name): Path<String>) -> Rep
 /// Sends a signed test request and returns the endpoint's response. The status is 200 even if the
 /// endpoint fails, so check `outcome`.
 #[utoipa::path(
-    post, path = "/v1/pushes/{push}/test", tag = "pushes",
-    responses((status = 200, body = PushResponse))
+    post, path = "/v1/pushes/{push}/test", responses((status = 200, body = PushResponse))
 )]
 pub(crate) async fn test_push(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::TestPush { name }).await
@@ -119,27 +115,19 @@ pub(crate) async fn test_push(caller: Caller, Path(name): Path<String>) -> Reply
 ///
 /// Returns the new secret, which is not shown again. For 24 hours, requests are signed with both
 /// the new and the previous secret. The user becomes the owner.
-#[utoipa::path(
-    post, path = "/v1/pushes/{push}/rotate", tag = "pushes",
-    responses((status = 200, body = Push))
-)]
+#[utoipa::path(post, path = "/v1/pushes/{push}/rotate", responses((status = 200, body = Push)))]
 pub(crate) async fn rotate_push(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::RotatePush { name }).await
 }
 
 /// Pause a push subscription
-#[utoipa::path(
-    post, path = "/v1/pushes/{push}/pause", tag = "pushes", responses((status = 200, body = Push))
-)]
+#[utoipa::path(post, path = "/v1/pushes/{push}/pause", responses((status = 200, body = Push)))]
 pub(crate) async fn pause_push(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, set_paused(name, true)).await
 }
 
 /// Resume a push subscription
-#[utoipa::path(
-    post, path = "/v1/pushes/{push}/resume", tag = "pushes",
-    responses((status = 200, body = Push))
-)]
+#[utoipa::path(post, path = "/v1/pushes/{push}/resume", responses((status = 200, body = Push)))]
 pub(crate) async fn resume_push(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, set_paused(name, false)).await
 }

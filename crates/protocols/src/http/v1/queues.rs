@@ -27,8 +27,7 @@ impl Conditions {
 
 /// Create a queue with a generated name
 #[utoipa::path(
-    post, path = "/v1/queues", tag = "queues", request_body = Policies,
-    responses((status = 201, body = Named))
+    post, path = "/v1/queues", request_body = Policies, responses((status = 201, body = Named))
 )]
 pub(crate) async fn make_some_queue(caller: Caller, Json(body): Json<Policies>) -> Reply {
     create(&caller, Request::DeclareQueue { name: String::new(), settings: body.declared()? }).await
@@ -38,10 +37,7 @@ pub(crate) async fn make_some_queue(caller: Caller, Json(body): Json<Policies>) 
 ///
 /// The request also succeeds if the queue already exists with the same settings. If its settings
 /// differ, the request fails with status 409.
-#[utoipa::path(
-    put, path = "/v1/queues/{queue}", tag = "queues", request_body = Policies,
-    responses((status = 204))
-)]
+#[utoipa::path(put, path = "/v1/queues/{queue}", request_body = Policies)]
 pub(crate) async fn make_queue(
     caller: Caller,
     Path(name): Path<String>,
@@ -54,10 +50,7 @@ pub(crate) async fn make_queue(
 ///
 /// Omitted settings keep their values. Null resets a setting to its default. The queue keeps its
 /// messages and consumers.
-#[utoipa::path(
-    patch, path = "/v1/queues/{queue}", tag = "queues", request_body = Policies,
-    responses((status = 204))
-)]
+#[utoipa::path(patch, path = "/v1/queues/{queue}", request_body = Policies)]
 pub(crate) async fn change_queue(
     caller: Caller,
     Path(name): Path<String>,
@@ -69,9 +62,7 @@ pub(crate) async fn change_queue(
 /// Get a queue
 ///
 /// Returns the queue's message counts, rates and settings.
-#[utoipa::path(
-    get, path = "/v1/queues/{queue}", tag = "queues", responses((status = 200, body = Queue))
-)]
+#[utoipa::path(get, path = "/v1/queues/{queue}", responses((status = 200, body = Queue)))]
 pub(crate) async fn queue(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::Show { target: format!("queue:{name}"), subscriber: None }).await
 }
@@ -79,10 +70,7 @@ pub(crate) async fn queue(caller: Caller, Path(name): Path<String>) -> Reply {
 /// Delete a queue
 ///
 /// The queue's messages are deleted with it.
-#[utoipa::path(
-    delete, path = "/v1/queues/{queue}", tag = "queues", params(Conditions),
-    responses((status = 204))
-)]
+#[utoipa::path(delete, path = "/v1/queues/{queue}", params(Conditions))]
 pub(crate) async fn delete_queue(
     caller: Caller,
     Path(name): Path<String>,
@@ -95,7 +83,7 @@ pub(crate) async fn delete_queue(
 ///
 /// Deletes all ready messages. Unacked messages are not affected.
 #[utoipa::path(
-    delete, path = "/v1/queues/{queue}/messages", tag = "queues",
+    delete, path = "/v1/queues/{queue}/messages",
     responses((status = 200, body = ref("#/components/schemas/Purged")))
 )]
 pub(crate) async fn purge(caller: Caller, Path(queue): Path<String>) -> Reply {

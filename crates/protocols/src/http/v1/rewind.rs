@@ -40,7 +40,7 @@ pub(crate) struct NewFork {
 /// Redelivers acknowledged messages that the queue has retained. The `retain` and `retain_bytes`
 /// settings control which messages are kept. The broker responds once the rewind is on disk.
 #[utoipa::path(
-    post, path = "/v1/queues/{queue}/rewind", tag = "queues", request_body = Start,
+    post, path = "/v1/queues/{queue}/rewind", request_body = Start,
     responses((status = 200, body = Counted))
 )]
 pub(crate) async fn rewind(
@@ -57,7 +57,7 @@ pub(crate) async fn rewind(
 /// Creates a queue with the messages of this one, including retained messages that were already
 /// acknowledged. The two queues share the stored payloads, and the original queue does not change.
 #[utoipa::path(
-    post, path = "/v1/queues/{queue}/fork", tag = "queues", request_body = NewFork,
+    post, path = "/v1/queues/{queue}/fork", request_body = NewFork,
     responses((status = 201, body = Counted))
 )]
 pub(crate) async fn fork(

@@ -65,18 +65,14 @@ pub(crate) struct NewSchedule {
 
 /// List schedules
 #[utoipa::path(
-    get, path = "/v1/schedules", tag = "schedules", params(Place),
-    responses((status = 200, body = Page<Schedule>))
+    get, path = "/v1/schedules", params(Place), responses((status = 200, body = Page<Schedule>))
 )]
 pub(crate) async fn list_schedules(caller: Caller, Query(place): Query<Place>) -> Reply {
     list(&caller, Collection::Schedules, place).await
 }
 
 /// Create or update a schedule
-#[utoipa::path(
-    put, path = "/v1/schedules/{schedule}", tag = "schedules", request_body = NewSchedule,
-    responses((status = 204))
-)]
+#[utoipa::path(put, path = "/v1/schedules/{schedule}", request_body = NewSchedule)]
 pub(crate) async fn set_schedule(
     caller: Caller,
     Path(name): Path<String>,
@@ -110,9 +106,7 @@ pub(crate) async fn set_schedule(
 }
 
 /// Delete a schedule
-#[utoipa::path(
-    delete, path = "/v1/schedules/{schedule}", tag = "schedules", responses((status = 204))
-)]
+#[utoipa::path(delete, path = "/v1/schedules/{schedule}")]
 pub(crate) async fn end_schedule(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::DeleteSchedule { name }).await
 }
@@ -120,9 +114,7 @@ pub(crate) async fn end_schedule(caller: Caller, Path(name): Path<String>) -> Re
 /// Run a schedule now
 ///
 /// Publishes the schedule's message immediately.
-#[utoipa::path(
-    post, path = "/v1/schedules/{schedule}/run", tag = "schedules", responses((status = 204))
-)]
+#[utoipa::path(post, path = "/v1/schedules/{schedule}/run")]
 pub(crate) async fn run_schedule(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::RunSchedule { name }).await
 }

@@ -76,8 +76,7 @@ impl From<Sort> for SortBy {
 /// With `search`, `sort` or `descending`, the counts are up to ten seconds old, and a queue whose
 /// rank changes between requests can appear on two pages.
 #[utoipa::path(
-    get, path = "/v1/queues", tag = "queues", params(Listing),
-    responses((status = 200, body = Page<Queue>))
+    get, path = "/v1/queues", params(Listing), responses((status = 200, body = Page<Queue>))
 )]
 pub(crate) async fn list_queues(caller: Caller, Query(search): Query<Listing>) -> Reply {
     if search.search.is_some() || search.sort.is_some() || search.descending {

@@ -10,15 +10,13 @@ use courant_wire::admin::{Exchange, Queue, Request};
 /// Create a topic
 ///
 /// The request also succeeds if the topic already exists.
-#[utoipa::path(put, path = "/v1/topics/{topic}", tag = "topics", responses((status = 204)))]
+#[utoipa::path(put, path = "/v1/topics/{topic}")]
 pub(crate) async fn make_topic(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::DeclareTopic { name }).await
 }
 
 /// Get a topic
-#[utoipa::path(
-    get, path = "/v1/topics/{topic}", tag = "topics", responses((status = 200, body = Exchange))
-)]
+#[utoipa::path(get, path = "/v1/topics/{topic}", responses((status = 200, body = Exchange)))]
 pub(crate) async fn topic(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::Show { target: format!("topic:{name}"), subscriber: None }).await
 }
@@ -26,10 +24,7 @@ pub(crate) async fn topic(caller: Caller, Path(name): Path<String>) -> Reply {
 /// Delete a topic
 ///
 /// Its durable subscribers keep the messages that they have already received.
-#[utoipa::path(
-    delete, path = "/v1/topics/{topic}", tag = "topics", params(Conditions),
-    responses((status = 204))
-)]
+#[utoipa::path(delete, path = "/v1/topics/{topic}", params(Conditions))]
 pub(crate) async fn delete_topic(
     caller: Caller,
     Path(name): Path<String>,
@@ -43,7 +38,7 @@ pub(crate) async fn delete_topic(
 /// A durable subscriber has its own queue, which collects the topic's messages even while no client
 /// is connected. The body has the settings of that queue, and the response has its name.
 #[utoipa::path(
-    put, path = "/v1/topics/{topic}/subscribers/{subscriber}", tag = "topics",
+    put, path = "/v1/topics/{topic}/subscribers/{subscriber}",
     request_body = Policies, responses((status = 200, body = Named))
 )]
 pub(crate) async fn make_subscriber(
@@ -56,7 +51,7 @@ pub(crate) async fn make_subscriber(
 
 /// Get the queue of a durable subscriber
 #[utoipa::path(
-    get, path = "/v1/topics/{topic}/subscribers/{subscriber}", tag = "topics",
+    get, path = "/v1/topics/{topic}/subscribers/{subscriber}",
     responses((status = 200, body = Queue))
 )]
 pub(crate) async fn subscriber(
@@ -69,10 +64,7 @@ pub(crate) async fn subscriber(
 /// Delete a durable subscriber
 ///
 /// The subscriber's queued messages are deleted with it.
-#[utoipa::path(
-    delete, path = "/v1/topics/{topic}/subscribers/{subscriber}", tag = "topics",
-    params(Conditions), responses((status = 204))
-)]
+#[utoipa::path(delete, path = "/v1/topics/{topic}/subscribers/{subscriber}", params(Conditions))]
 pub(crate) async fn delete_subscriber(
     caller: Caller,
     Path((topic, name)): Path<(String, String)>,

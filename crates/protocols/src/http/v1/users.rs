@@ -6,9 +6,7 @@ use crate::http::v1::reply::{After, Page, Reply, run};
 use courant_wire::admin::{NewToken, NewUser, Request, Role, Token, User};
 
 /// Get a user
-#[utoipa::path(
-    get, path = "/v1/users/{user}", tag = "users", responses((status = 200, body = User))
-)]
+#[utoipa::path(get, path = "/v1/users/{user}", responses((status = 200, body = User)))]
 pub(crate) async fn show_user(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::ShowUser { name }).await
 }
@@ -16,9 +14,7 @@ pub(crate) async fn show_user(caller: Caller, Path(name): Path<String>) -> Reply
 /// Create or change a user
 ///
 /// Omitted fields keep their values. Every change of users and roles requires the role `admin`.
-#[utoipa::path(
-    put, path = "/v1/users/{user}", tag = "users", request_body = NewUser, responses((status = 204))
-)]
+#[utoipa::path(put, path = "/v1/users/{user}", request_body = NewUser)]
 pub(crate) async fn set_user(
     caller: Caller,
     Path(name): Path<String>,
@@ -31,7 +27,7 @@ pub(crate) async fn set_user(
 /// Delete a user
 ///
 /// This closes the user's connections.
-#[utoipa::path(delete, path = "/v1/users/{user}", tag = "users", responses((status = 204)))]
+#[utoipa::path(delete, path = "/v1/users/{user}")]
 pub(crate) async fn delete_user(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::DeleteUser { name }).await
 }
@@ -40,7 +36,7 @@ pub(crate) async fn delete_user(caller: Caller, Path(name): Path<String>) -> Rep
 ///
 /// Only this response contains the token.
 #[utoipa::path(
-    post, path = "/v1/users/{user}/tokens", tag = "users", request_body = NewToken,
+    post, path = "/v1/users/{user}/tokens", request_body = NewToken,
     responses((status = 201, body = Token))
 )]
 pub(crate) async fn create_token(
@@ -55,9 +51,7 @@ pub(crate) async fn create_token(
 /// Delete a token
 ///
 /// This closes the connections that use it.
-#[utoipa::path(
-    delete, path = "/v1/users/{user}/tokens/{token}", tag = "users", responses((status = 204))
-)]
+#[utoipa::path(delete, path = "/v1/users/{user}/tokens/{token}")]
 pub(crate) async fn delete_token(
     caller: Caller,
     Path((user, name)): Path<(String, String)>,
@@ -85,9 +79,7 @@ pub(crate) async fn show_role(caller: Caller, Path(name): Path<String>) -> Reply
 /// Create or replace a role
 ///
 /// The change applies to open connections.
-#[utoipa::path(
-    put, path = "/v1/roles/{role}", tag = "users", request_body = Role, responses((status = 204))
-)]
+#[utoipa::path(put, path = "/v1/roles/{role}", tag = "users", request_body = Role)]
 pub(crate) async fn set_role(
     caller: Caller,
     Path(name): Path<String>,
@@ -100,7 +92,7 @@ pub(crate) async fn set_role(
 /// Delete a role
 ///
 /// This fails while a user has the role.
-#[utoipa::path(delete, path = "/v1/roles/{role}", tag = "users", responses((status = 204)))]
+#[utoipa::path(delete, path = "/v1/roles/{role}", tag = "users")]
 pub(crate) async fn delete_role(caller: Caller, Path(name): Path<String>) -> Reply {
     run(&caller, Request::DeleteRole { name }).await
 }
