@@ -4,7 +4,8 @@
 //! range of rows in the database is listed as a segment or as garbage.
 
 use std::ops::Range;
-use std::sync::{Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use parking_lot::{Mutex, RwLock};
 
 use crate::error::{OpenError, Poison};
 use crate::tables::block::{Packer, Unpacked, unpack};
@@ -12,7 +13,6 @@ use crate::tables::claim::failed;
 use crate::tables::contract::{NUMBER_MAX, Row};
 use crate::tables::index::Index;
 use crate::tables::link::{Columns, Link};
-use crate::tables::lock;
 use crate::tables::state::{Entry, State};
 
 /// The number of rows that one query fetches while an index is rebuilt.
@@ -68,9 +68,9 @@ impl Segments {
 pub(super) struct Catalog {
     pub(super) link: Link,
     /// As stored. The lock is held while a change is stored, and is taken before any other.
-    state: Mutex<State>,
+    pub(super) state: Mutex<State>,
     /// The lock is never held during a call to the database.
-    segments: RwLock<Segments>,
+    pub(super) segments: RwLock<Segments>,
 }
 
 impl Catalog {
@@ -85,8 +85,8 @@ impl Catalog {
             segments.all.push(self.load_segment(*entry)?);
         }
         segments.recount();
-        *self.segments_mut() = segments;
-        *self.state() = state;
+        *self.segments.write() = segments;
+        *self.state.lock() = state;
         Ok(())
     }
 
@@ -134,18 +134,6 @@ impl Catalog {
         Ok(next)
     }
 
-    pub(super) fn state(&self) -> MutexGuard<'_, State> {
-        lock(&self.state)
-    }
-
-    pub(super) fn segments(&self) -> RwLockReadGuard<'_, Segments> {
-        self.segments.read().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(super) fn segments_mut(&self) -> RwLockWriteGuard<'_, Segments> {
-        self.segments.write().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the size at which the active segment is full.
     pub(super) fn segment_bytes(&self, segments: &Segments) -> u64 {
         let largest = self.link.options.segment_bytes;
@@ -155,9 +143,9 @@ impl Catalog {
     /// Changes the state durably. It also records how many rows the active segment has, so that
     /// recovery notices if the last of them are lost.
     pub(super) fn change<T>(&self, edit: impl FnOnce(&mut State) -> T) -> Result<T, Poison> {
-        let mut stored = self.state();
+        let mut stored = self.state.lock();
         let mut state = stored.clone();
-        let active = self.segments().active().map(|segment| segment.entry);
+        let active = self.segments.read().active().map(|segment| segment.entry);
         if let Some((listed, active)) = state.segments.last_mut().zip(active)
             && (listed.id, listed.index_rows) == (active.id, 0)
         {

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::tables::contract::{BLOB_BYTES_MAX, Owner, Row, Tables, TablesError};
-use crate::tables::lock;
 
 /// A violation of the contract, which the suite must detect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -80,16 +81,16 @@ impl MemoryTables {
 
     /// Returns the server. All calls wait while the guard exists.
     pub fn server(&self) -> MutexGuard<'_, Server> {
-        lock(&self.server)
+        self.server.lock()
     }
 
     /// Disconnects this client and its clones from the database, or connects them again.
     pub fn set_down(&self, is_down: bool) {
-        *lock(&self.outage) = is_down.then(lost);
+        *self.outage.lock() = is_down.then(lost);
     }
 
     fn connect(&self) -> Result<MutexGuard<'_, Server>, TablesError> {
-        let outage = lock(&self.outage).clone();
+        let outage = self.outage.lock().clone();
         outage.map_or_else(|| Ok(self.server()), Err)
     }
 }

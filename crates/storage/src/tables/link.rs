@@ -9,14 +9,16 @@
 //!   when a standby can take over.
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use parking_lot::{Condvar, Mutex};
+
 use crate::error::Poison;
+use crate::tables::TableOptions;
 use crate::tables::contract::{Row, Tables, TablesError};
 use crate::tables::state::State;
-use crate::tables::{TableOptions, lock};
 
 const PAUSE_MIN: Duration = Duration::from_millis(2);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
@@ -102,7 +104,7 @@ impl Link {
 
     /// Sets the generation of the state that was found at startup.
     pub(super) fn resume(&self, generation: u64) {
-        let mut written = lock(&self.written);
+        let mut written = self.written.lock();
         (written.generation, written.attempted) = (generation, generation);
     }
 
@@ -136,7 +138,7 @@ impl Link {
 
     /// Tries once to remove a segment that the state lists as garbage.
     pub(super) fn remove(&self, segment: u32) -> Result<(), TablesError> {
-        lock(&self.written).last_row.take_if(|(of, _)| *of == segment);
+        self.written.lock().last_row.take_if(|(of, _)| *of == segment);
         self.tables.remove(segment)
     }
 
@@ -174,7 +176,7 @@ impl Link {
         &self,
         mut call: impl FnMut(&mut Written) -> Result<(), TablesError>,
     ) -> Result<(), Poison> {
-        let mut written = lock(&self.written);
+        let mut written = self.written.lock();
         self.retry(Group::Write, || {
             if self.is_suspect.swap(false, Ordering::AcqRel) {
                 self.retake(&mut written)?;
@@ -221,7 +223,7 @@ impl Link {
             let why = match call() {
                 Ok(done) => {
                     if since.is_some() {
-                        self.health().set_outage(group, None);
+                        self.health.lock().set_outage(group, None);
                     }
                     return Ok(done);
                 }
@@ -247,44 +249,40 @@ impl Link {
             if lasted >= Some(CLOSING_OUTAGE_MAX) && self.is_closing() {
                 return Err(self.fail(&format!("it was unavailable during the shutdown: {why}")));
             }
-            let mut health = self.health();
+            let mut health = self.health.lock();
             health.set_outage(group, Some((*since.get_or_insert(sent), why)));
-            drop(self.changed.wait_timeout(health, pause));
+            self.changed.wait_for(&mut health, pause);
             pause = (2 * pause).min(PAUSE_MAX);
         }
-    }
-
-    fn health(&self) -> MutexGuard<'_, Health> {
-        lock(&self.health)
     }
 
     /// Stops the store, and returns the first cause.
     fn fail(&self, reason: &str) -> Poison {
         let cause = Poison::Database { name: self.name.as_str().into(), reason: reason.into() };
-        let cause = self.health().failure.get_or_insert(cause).clone();
+        let cause = self.health.lock().failure.get_or_insert(cause).clone();
         self.changed.notify_all();
         cause
     }
 
     pub(super) fn failure(&self) -> Option<Poison> {
-        self.health().failure.clone()
+        self.health.lock().failure.clone()
     }
 
     /// Renews the lease until the store is closed or fails.
     pub(super) fn renew_until_closed(&self) -> Result<(), Poison> {
         loop {
             let is_open = |health: &mut Health| !health.is_closed && health.failure.is_none();
-            let waited =
-                self.changed.wait_timeout_while(self.health(), self.options.renewal(), is_open);
-            let is_closed = waited.unwrap_or_else(PoisonError::into_inner).0.is_closed;
-            if is_closed {
+            let mut health = self.health.lock();
+            self.changed.wait_while_for(&mut health, is_open, self.options.renewal());
+            if health.is_closed {
                 return Ok(());
             }
+            drop(health);
             self.retry(Group::Lease, || {
                 self.check_lease();
                 let sent = Instant::now();
                 self.tables.renew(self.id)?;
-                self.health().renewed = sent;
+                self.health.lock().renewed = sent;
                 Ok(())
             })?;
             self.check_lease();
@@ -293,7 +291,7 @@ impl Link {
 
     /// Notes whether the lease may have expired.
     pub(super) fn check_lease(&self) {
-        let health = self.health();
+        let health = self.health.lock();
         let is_stale = health.renewed.elapsed() >= self.options.lease;
         if self.is_stale.swap(is_stale, Ordering::AcqRel) && !is_stale {
             self.changed.notify_all();
@@ -311,7 +309,7 @@ impl Link {
             return Ok(());
         }
         let waits = |it: &mut Health| self.is_stale() && it.failure.is_none() && !it.is_closing;
-        drop(self.changed.wait_while(self.health(), waits));
+        self.changed.wait_while(&mut self.health.lock(), waits);
         if !self.is_stale() {
             return Ok(());
         }
@@ -320,7 +318,7 @@ impl Link {
 
     /// Describes the failure or the current outage.
     pub(super) fn problem(&self) -> Option<String> {
-        let (health, name) = (self.health(), &self.name);
+        let (health, name) = (self.health.lock(), &self.name);
         if let Some(cause) = &health.failure {
             return Some(cause.to_string());
         }
@@ -339,23 +337,24 @@ impl Link {
 
     /// Shortens the retries, because the store is about to be closed.
     pub(super) fn begin_close(&self) {
-        self.health().is_closing = true;
+        self.health.lock().is_closing = true;
         self.changed.notify_all();
     }
 
     pub(super) fn is_closing(&self) -> bool {
-        self.health().is_closing
+        self.health.lock().is_closing
     }
 
     /// Ends [`Link::renew_until_closed`].
     pub(super) fn stop_renewing(&self) {
-        self.health().is_closed = true;
+        self.health.lock().is_closed = true;
         self.changed.notify_all();
     }
 
     /// Gives up the database. If that fails, the next owner waits for the lease to expire.
     pub(super) fn release(&self) {
-        let is_down = matches!(self.health().outages.get(Group::Lease as usize), Some(Some(_)));
+        let is_down =
+            matches!(self.health.lock().outages.get(Group::Lease as usize), Some(Some(_)));
         // The first attempt may only discover that its connection is gone.
         if !is_down && self.tables.release(self.id).is_err() {
             let _ = self.tables.release(self.id);

@@ -24,7 +24,6 @@ mod store;
 pub mod suite;
 mod writer;
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use crate::limits;
@@ -70,10 +69,6 @@ impl TableOptions {
     fn renewal(&self) -> Duration {
         self.lease / 10
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Converts a length that the limits of this crate keep far below 4 GiB.

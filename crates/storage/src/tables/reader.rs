@@ -7,7 +7,9 @@
 use std::collections::VecDeque;
 use std::io;
 use std::ops::{ControlFlow, Range};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 use crate::checksum::crc32c;
 use crate::error::{ReadError, ScanError};
@@ -16,7 +18,6 @@ use crate::tables::block::{Block, Unpacked};
 use crate::tables::catalog::Catalog;
 use crate::tables::index::{Stretch, overlaps};
 use crate::tables::link::Columns;
-use crate::tables::lock;
 
 /// The size of a page when reads are sequential.
 const READ_AHEAD_BYTES: u64 = 1 << 20;
@@ -124,7 +125,7 @@ impl Reader {
             offset: 0,
             source: io::Error::other(why),
         })?;
-        let cached = lock(&self.cache).find((lane, seq));
+        let cached = self.cache.lock().find((lane, seq));
         let page = cached.map_or_else(|| self.load(lane, seq), Ok)?;
         let placed = page.find((lane, seq)).ok_or(ReadError::NotFound)?;
         let block = page.blocks.get(placed.block).ok_or(ReadError::NotFound)?;
@@ -143,7 +144,7 @@ impl Reader {
                 Some(_) if self.is_replaced(segment) => {}
                 Some(row) => return Err(self.corrupt(segment, row)),
                 None => {
-                    lock(&self.cache).insert(&page, self.cache_bytes_max);
+                    self.cache.lock().insert(&page, self.cache_bytes_max);
                     return Ok(page);
                 }
             }
@@ -152,12 +153,12 @@ impl Reader {
 
     /// Returns the segment of a frame, the rows of its stretch, and the rows to fetch.
     fn locate(&self, lane: LaneId, seq: Seq) -> Option<(u32, Range<u32>, Range<u32>)> {
-        let segments = self.catalog.segments();
+        let segments = self.catalog.segments.read();
         let segment = segments.all.iter().find(|it| it.index.overlaps(lane, seq, seq))?;
         let (id, index) = (segment.entry.id, &segment.index);
         let (first, later) = index.stretches.get(index.find(lane, seq)?..)?.split_first()?;
         let (mut rows, mut bytes) = (first.rows.clone(), first.bytes);
-        if lock(&self.cache).leads_to(id, rows.start) {
+        if self.cache.lock().leads_to(id, rows.start) {
             for stretch in later {
                 bytes += stretch.bytes;
                 if bytes > READ_AHEAD_BYTES {
@@ -198,7 +199,7 @@ impl Reader {
         &self,
         visit: &mut dyn FnMut(Frame<'_>) -> ControlFlow<()>,
     ) -> Result<(), ScanError> {
-        let origins = self.catalog.state().origins.clone();
+        let origins = self.catalog.state.lock().origins.clone();
         let is_shown = |lane, seq| seq >= origin(&origins, lane);
         let plan = self.plan(|it| it.spans.iter().any(|&(lane, _, last)| is_shown(lane, last)));
         for (segment, rows) in plan {
@@ -237,7 +238,9 @@ impl Reader {
     /// Returns the queries that cover the stretches that `is_wanted` selects.
     fn plan(&self, is_wanted: impl Fn(&Stretch) -> bool) -> Vec<(u32, Range<u32>)> {
         let mut plan = Vec::new();
-        for segment in self.catalog.segments().all.iter().filter(|it| is_wanted(&it.index.total)) {
+        for segment in
+            self.catalog.segments.read().all.iter().filter(|it| is_wanted(&it.index.total))
+        {
             let ranges = segment.index.ranges(QUERY_BYTES, &is_wanted);
             plan.extend(ranges.into_iter().map(|rows| (segment.entry.id, rows)));
         }
@@ -277,7 +280,7 @@ impl Reader {
 
     /// Returns true if compaction has removed a segment since it was looked up.
     fn is_replaced(&self, segment: u32) -> bool {
-        self.catalog.segments().get(segment).is_none()
+        self.catalog.segments.read().get(segment).is_none()
     }
 
     fn corrupt(&self, segment: u32, row: u32) -> ReadError {

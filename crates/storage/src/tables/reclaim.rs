@@ -75,12 +75,12 @@ pub(super) fn reclaim(catalog: &Catalog, living: &mut Living<'_>) -> Result<Recl
 }
 
 fn candidates(catalog: &Catalog) -> Vec<Part> {
-    let origins = catalog.state().origins.clone();
+    let origins = catalog.state.lock().origins.clone();
     let is_below = |segment: &Segment| {
         let mut spans = segment.index.total.spans.iter();
         !segment.is_active() && spans.all(|&(lane, _, last)| last < origin(&origins, lane))
     };
-    let segments = catalog.segments();
+    let segments = catalog.segments.read();
     let below = segments.all.iter().enumerate().filter(|(_, segment)| is_below(segment));
     let part = |(position, segment): (usize, &Segment)| Part {
         id: segment.entry.id,
@@ -113,7 +113,7 @@ fn rewrite_some(
     live: &LiveSeqs,
     reclaimed: &mut Reclaimed,
 ) -> Result<(), KeepError> {
-    let segment_bytes = catalog.segment_bytes(&catalog.segments());
+    let segment_bytes = catalog.segment_bytes(&catalog.segments.read());
     let mut left = WRITTEN_SEGMENTS_MAX * segment_bytes;
     for group in groups(parts, segment_bytes) {
         if left == 0 {
@@ -192,7 +192,7 @@ fn rewrite(
     let (mut segment, mut packer) = (Segment::new(id), Packer::new(id, 0));
     for part in group {
         let ranges =
-            catalog.segments().get(part.id).map(|it| it.index.ranges(QUERY_BYTES, |_| true));
+            catalog.segments.read().get(part.id).map(|it| it.index.ranges(QUERY_BYTES, |_| true));
         for rows in ranges.unwrap_or_default() {
             if catalog.link.is_closing() {
                 return Ok(None);
@@ -216,7 +216,7 @@ fn copy_live(
     packer: &mut Packer,
 ) -> Result<(), KeepError> {
     let corrupt = |row: u32| {
-        let mut segments = catalog.segments_mut();
+        let mut segments = catalog.segments.write();
         if let Some(segment) = segments.all.iter_mut().find(|segment| segment.entry.id == id) {
             segment.is_damaged = true;
         }
@@ -266,7 +266,7 @@ fn replace(catalog: &Catalog, old: &[&Part], new: Option<Segment>) -> Result<(),
         }
     });
     changed.map_err(KeepError::Poisoned)?;
-    let mut segments = catalog.segments_mut();
+    let mut segments = catalog.segments.write();
     let position = segments.all.iter().position(|segment| is_old(segment.entry.id));
     segments.all.retain(|segment| !is_old(segment.entry.id));
     if let Some((position, new)) = position.zip(new) {
@@ -278,7 +278,7 @@ fn replace(catalog: &Catalog, old: &[&Part], new: Option<Segment>) -> Result<(),
 
 /// Removes the garbage from the database. Returns false if some of it has to wait.
 pub(super) fn sweep(catalog: &Catalog) -> Result<bool, KeepError> {
-    let garbage = catalog.state().garbage.clone();
+    let garbage = catalog.state.lock().garbage.clone();
     let (mut removed, mut outcome) = (Vec::new(), Ok(true));
     for id in garbage {
         if let Some(cause) = catalog.link.failure() {

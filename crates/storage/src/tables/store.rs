@@ -1,9 +1,11 @@
 //! [`TableStore`], the [`Store`] that keeps its frames in a database.
 
 use std::ops::ControlFlow;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
+
+use parking_lot::Mutex;
 
 use crate::batch::{Batch, OpenBatch};
 use crate::clock_file::ClockReading;
@@ -21,7 +23,7 @@ use crate::tables::link::Link;
 use crate::tables::reader::Reader;
 use crate::tables::state::State;
 use crate::tables::writer::Writer;
-use crate::tables::{TableOptions, lock, reclaim};
+use crate::tables::{TableOptions, reclaim};
 use crate::wal::Recovered;
 
 /// The idle time after which the state records the end of the active segment.
@@ -106,7 +108,7 @@ impl TableStore {
 
     /// Returns the storage format that is needed to read the frames.
     pub fn version(&self) -> u32 {
-        self.catalog.state().version
+        self.catalog.state.lock().version
     }
 
     /// Takes the lease and starts to renew it. Dropping the store releases it again.
@@ -152,7 +154,7 @@ impl TableStore {
 
     /// Runs a step of compaction unless the store is closed.
     fn compact<T>(&self, step: impl FnOnce() -> Result<T, KeepError>) -> Result<T, KeepError> {
-        let renewer = lock(&self.renewer);
+        let renewer = self.renewer.lock();
         if renewer.is_none() {
             return Err(KeepError::Closed);
         }
@@ -201,7 +203,7 @@ impl Store for TableStore {
     }
 
     fn start(&self, listener: Arc<dyn Listener>) -> Result<(), StartError> {
-        let mut is_startable = lock(&self.is_startable);
+        let mut is_startable = self.is_startable.lock();
         if !std::mem::take(&mut *is_startable) {
             return Err(StartError::Started);
         }
@@ -212,10 +214,10 @@ impl Store for TableStore {
     fn close(&self) -> Result<(), CloseError> {
         let link = &self.catalog.link;
         link.begin_close();
-        *lock(&self.is_startable) = false;
+        *self.is_startable.lock() = false;
         self.look_for_loss();
         let closed = self.pipeline.close();
-        let mut renewer = lock(&self.renewer);
+        let mut renewer = self.renewer.lock();
         if let Some(thread) = renewer.take() {
             link.stop_renewing();
             let _ = thread.join();
@@ -233,7 +235,7 @@ impl Store for TableStore {
     }
 
     fn origins(&self) -> Vec<(LaneId, Seq)> {
-        self.catalog.state().origins.clone()
+        self.catalog.state.lock().origins.clone()
     }
 
     fn raise_origins(&self, origins: &[(LaneId, Seq)]) -> Result<(), KeepError> {
@@ -250,7 +252,7 @@ impl Store for TableStore {
     }
 
     fn usage(&self) -> Usage {
-        let segments = self.catalog.segments();
+        let segments = self.catalog.segments.read();
         Usage {
             files: segments.all.len() as u64,
             disk_bytes: segments.bytes,
@@ -280,7 +282,7 @@ impl Store for TableStore {
     }
 
     fn clock(&self) -> Option<ClockReading> {
-        self.catalog.state().clock
+        self.catalog.state.lock().clock
     }
 
     fn keep_clock(&self, reading: &ClockReading) -> Result<(), KeepError> {

@@ -24,7 +24,7 @@ pub(super) struct Writer {
 impl Writer {
     /// Marks the store as running, and creates its first segment if it has none.
     pub(super) fn begin(catalog: Arc<Catalog>) -> Result<Writer, Poison> {
-        let active = catalog.segments().active().map(|segment| segment.entry);
+        let active = catalog.segments.read().active().map(|segment| segment.entry);
         let (entry, version) = catalog.change(|state| {
             state.is_running = true;
             let entry = active.unwrap_or_else(|| Segment::new(state.allocate()).entry);
@@ -36,7 +36,7 @@ impl Writer {
         // The previous owner may have stopped between listing the segment and creating it.
         catalog.link.create(entry.id)?;
         if active.is_none() {
-            catalog.segments_mut().all.push(Segment::new(entry.id));
+            catalog.segments.write().all.push(Segment::new(entry.id));
         }
         let packer = Packer::new(entry.id, entry.rows);
         Ok(Writer { catalog, segment: entry.id, packer, version })
@@ -44,7 +44,7 @@ impl Writer {
 
     /// Returns the active segment and its encoded index, if the segment is full.
     fn full_segment(&self) -> Option<(Entry, Vec<u8>)> {
-        let segments = self.catalog.segments();
+        let segments = self.catalog.segments.read();
         let active = segments.active()?;
         let is_full = active.index.total.bytes > self.catalog.segment_bytes(&segments);
         is_full.then(|| (active.entry, active.index.encode()))
@@ -60,7 +60,7 @@ impl Writer {
             next.id
         })?;
         self.catalog.link.create(id)?;
-        let mut segments = self.catalog.segments_mut();
+        let mut segments = self.catalog.segments.write();
         if let Some(last) = segments.all.last_mut() {
             last.entry = full;
         }
@@ -93,7 +93,7 @@ impl Sink for Writer {
         }
         let Packed { rows, stretches } = self.pack(batch);
         self.catalog.link.commit(self.segment, &rows)?;
-        let mut segments = self.catalog.segments_mut();
+        let mut segments = self.catalog.segments.write();
         segments.bytes += stretches.iter().map(|stretch| stretch.bytes).sum::<u64>();
         if let Some(active) = segments.all.last_mut() {
             active.entry.rows += count(rows.len());

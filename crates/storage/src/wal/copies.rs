@@ -64,9 +64,8 @@ impl Copies {
         let lost =
             (0..NAMES.len()).find(|&at| !found.iter().any(|(read, of)| *of == at && read.is_ok()));
         let intact = found.iter().filter_map(|(read, at)| Some((read.as_ref().ok()?, *at)));
-        let Some((manifest, at)) = intact.max_by_key(|(manifest, _)| manifest.generation) else {
-            return Err(refused(&found));
-        };
+        let latest = intact.max_by_key(|(manifest, _)| manifest.generation);
+        let (manifest, at) = latest.ok_or_else(|| refused(&found))?;
         copies.first = NAMES.len() - 1 - at;
         Ok((copies, manifest.clone(), lost.and_then(|at| NAMES.get(at).copied())))
     }
