@@ -162,11 +162,8 @@ impl Persistent {
             (self.open_session(WRITER)?, self.shard.lock().engine.queues_in(&self.namespace));
         for name in queues.iter().map(|(name, ..)| name.as_str()).filter(|it| is_internal(it)) {
             writer.session().grant_queues(&[name]);
-            match writer
-                .session()
-                .change(Topology::DeleteQueue { name, if_empty: false, if_unused: false })
-                .await
-            {
+            let delete = Topology::DeleteQueue { name, if_empty: false, if_unused: false };
+            match writer.session().change(delete).await {
                 // A session that is ending deletes its own queues.
                 Err(Refusal::NoSuchQueue | Refusal::QueueExclusive) => {}
                 deleted => deleted?,

@@ -588,10 +588,8 @@ impl ClientState {
     /// Deletes the session with its messages.
     pub async fn delete(&self, session: &mut Session) -> Result<(), Refusal> {
         for name in self.queues() {
-            match session
-                .change(Topology::DeleteQueue { name, if_empty: false, if_unused: false })
-                .await
-            {
+            let delete = Topology::DeleteQueue { name, if_empty: false, if_unused: false };
+            match session.change(delete).await {
                 Ok(()) | Err(Refusal::NoSuchQueue) => {}
                 Err(refusal) => return Err(refusal),
             }

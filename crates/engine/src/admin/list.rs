@@ -202,20 +202,9 @@ impl Engine {
         Ok(Part { items: names.into_iter().map(|name| (name.clone(), ())).collect(), more })
     }
 
-    /// Bindings behind a place, at most `count`, in order of their exchanges' names. With `of` only
-    /// those that lead to that queue, or to or from that exchange.
-    pub fn list_bindings(
-        &self,
-        session: SessionId,
-        of: Option<BindTo<'_>>,
-        after: Option<&BindingPlace>,
-        count: usize,
-    ) -> Result<(Vec<ListedBinding>, Option<BindingPlace>), Refusal> {
-        self.list_bindings_from(session, of, (after, false), count)
-    }
-
-    /// Like [`Self::list_bindings`]. If `is_included`, a cursor that has only an exchange is before
-    /// that exchange's bindings instead of after them.
+    /// Returns up to `count` bindings after a cursor, in the order of their exchanges' names. `of`
+    /// selects those that lead to a queue, or to or from an exchange. If `is_included`, a cursor
+    /// that has only an exchange is before that exchange's bindings instead of after them.
     pub fn list_bindings_from(
         &self,
         session: SessionId,
@@ -225,9 +214,7 @@ impl Engine {
     ) -> Result<(Vec<ListedBinding>, Option<BindingPlace>), Refusal> {
         let of = of.map(|of| self.target_of(session, of)).transpose()?;
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        let Some(space) = self.durable.namespaces.get(&who.namespace) else {
-            return Err(Refusal::NoSuchNamespace);
-        };
+        let space = self.durable.namespaces.get(&who.namespace).ok_or(Refusal::NoSuchNamespace)?;
         let first = after.map_or(Bound::Unbounded, |after| match after.at {
             None if !is_included => Bound::Excluded(after.exchange.as_str()),
             _ => Bound::Included(after.exchange.as_str()),
@@ -319,9 +306,7 @@ impl Engine {
         count: usize,
     ) -> Result<Part<ListedExchange>, Refusal> {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        let Some(space) = self.durable.namespaces.get(&who.namespace) else {
-            return Err(Refusal::NoSuchNamespace);
-        };
+        let space = self.durable.namespaces.get(&who.namespace).ok_or(Refusal::NoSuchNamespace)?;
         let limit = count.min(LOOKED_AT_MAX) + 1;
         let behind = space.exchanges.range::<str, _>((range_after(after), Bound::Unbounded));
         Ok(Part::of(behind, limit, |name, id| {

@@ -172,11 +172,6 @@ impl Engine {
         queues.filter_map(Queue::failure_destination).collect()
     }
 
-    /// Returns true if a consumer has polled the queue within the last minute.
-    pub fn is_polled(&self, session: SessionId, name: &str) -> bool {
-        self.sample_queue(session, name).is_ok_and(|it| it.is_polled)
-    }
-
     /// The number that the next message gets.
     pub fn next_seq(&self) -> u64 {
         self.volatile.next_seq

@@ -117,9 +117,7 @@ impl Engine {
         if self.find_queue(namespace, name).is_some() {
             let id = self.find_open_queue((session, namespace), name)?;
             self.note_queue_use(session, id);
-            let Some(there) = self.queues.all.get_mut(&id) else {
-                return Err(Refusal::NoSuchQueue);
-            };
+            let there = self.queues.all.get_mut(&id).ok_or(Refusal::NoSuchQueue)?;
             there.note_use(self.volatile.now_ms);
             return same(policies.differing(there.own_settings()).is_none(), Admission::Done);
         }
@@ -161,11 +159,6 @@ impl Engine {
 
     /// Returns the record that creates a shared internal queue, unless it exists or is being
     /// created.
-    pub fn declare_internal(&mut self, name: &str) -> Option<Record<'static>> {
-        self.declare_internal_in("/", name)
-    }
-
-    /// Like [`Self::declare_internal`], in any namespace.
     pub fn declare_internal_in(&mut self, namespace: &str, name: &str) -> Option<Record<'static>> {
         let namespace = *self.durable.namespace_names.get(namespace)?;
         if self.find_queue(namespace, name).is_some() {

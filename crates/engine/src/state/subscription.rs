@@ -33,7 +33,6 @@ pub struct SubscribeOptions {
     /// message is delivered only when nothing else is unacked.
     pub credit_bytes: Option<u64>,
     /// The acknowledgment mode.
-    #[default(Settling::Manual)]
     pub settling: Settling,
     /// How long a delivery may stay unacked. `None` uses the queue's setting.
     pub visibility_ms: Option<u64>,

@@ -166,7 +166,7 @@ fn paging_through_queues_skips_every_internal_prefix() {
     for prefix in ["$delayed/", "$mqtt/session/", "$outbox/"] {
         for number in 0..1100 {
             let name = format!("{prefix}{number}");
-            let record = bench.engine.declare_internal(&name).unwrap();
+            let record = bench.engine.declare_internal_in("/", &name).unwrap();
             bench.engine.apply(&record, &mut Effects::default());
         }
     }

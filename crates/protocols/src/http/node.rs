@@ -378,13 +378,9 @@ impl Client {
         self.counted.lock().unwrap_or_else(PoisonError::into_inner).set_logged_in();
         let ((stream, relay), port) = (relay::stream(requests, responses), self.node.port.clone());
         crate::task::spawn(async move {
-            let stopped = async {
-                port.stopped().await;
-                tokio::time::sleep(STOP_GRACE).await;
-            };
             tokio::select! {
                 () = relay => {}
-                () = stopped => {}
+                () = port.stopped_for(STOP_GRACE) => {}
             }
         });
         stream

@@ -149,6 +149,12 @@ impl Port {
     pub(crate) async fn stopped(&self) {
         let _ = self.stop.subscribe().wait_for(|is_stopped| *is_stopped).await;
     }
+
+    /// Waits until the port has stopped, and then for the grace period.
+    pub(crate) async fn stopped_for(&self, grace: Duration) {
+        self.stopped().await;
+        tokio::time::sleep(grace).await;
+    }
 }
 
 /// A task's work.

@@ -43,8 +43,6 @@ pub mod reason {
     pub const MALFORMED: u8 = 0x81;
     /// A packet says what it may not, or came when it may not.
     pub const PROTOCOL: u8 = 0x82;
-    /// Not in this broker.
-    pub const IMPLEMENTATION: u8 = 0x83;
     /// There is no such version.
     pub const VERSION: u8 = 0x84;
     /// The client id is not allowed.
@@ -83,8 +81,6 @@ pub mod reason {
     pub const QUOTA: u8 = 0x97;
     /// Somebody who may has ended it.
     pub const ADMINISTRATIVE: u8 = 0x98;
-    /// The payload is not what it was said to be.
-    pub const PAYLOAD: u8 = 0x99;
 }
 
 /// Why bytes say nothing. Each ends the connection.

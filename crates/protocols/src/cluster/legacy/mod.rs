@@ -79,14 +79,10 @@ pub(super) async fn relay(mut reader: Reader, writer: Writer, tunnel: Tunnel, po
             writer.send(&bytes).await;
         }
     };
-    let stopped = async {
-        port.stopped().await;
-        tokio::time::sleep(STOP_GRACE).await;
-    };
     let reason = tokio::select! {
         () = inbound => Refusal::NoLeader,
         () = outbound => Refusal::NoLeader,
-        () = stopped => Refusal::Closing,
+        () = port.stopped_for(STOP_GRACE) => Refusal::Closing,
     };
     drop(responses);
     linger::close(&mut reader, &writer, End::Refused(reason)).await;

@@ -61,16 +61,12 @@ impl Stream {
         let mut finish = Finish(Some(Arc::clone(&feed)));
         let outbox = Arc::clone(session.outbox());
         denial::watch(&session);
-        let stopped = async {
-            port.stopped().await;
-            tokio::time::sleep(STOP_GRACE).await;
-        };
         // A shutdown, a leader change and revoked credentials all close the outbox.
         // The handler comes before the interruption, so that it sees the last acks of a client.
         let (mut result, is_lost) = tokio::select! {
             biased;
             () = outbox.closed() => (Err(Problem::from(Refusal::Closing)), false),
-            () = stopped => (Err(Refusal::Closing.into()), false),
+            () = port.stopped_for(STOP_GRACE) => (Err(Refusal::Closing.into()), false),
             result = handler.run(&mut session) => {
                 let is_lost = result.is_err();
                 (result, is_lost)
