@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -166,8 +167,15 @@ func TestAJobIsCompletedWithoutThePermissionToDeclare(t *testing.T) {
 	admin := broker.Connect(courant.Token("admin"))
 	check(t, admin.DeclareQueue(ctx, "q/results", courant.QueueSettings{}))
 	id := publishJob(ctx, t, admin)
-	runJob(ctx, t, broker.Connect(courant.Token("worker")), "q", echo)
+	worker := broker.Connect(courant.Token("worker"))
+	runJob(ctx, t, worker, "q", echo)
 	check(t, errorOf(courant.Result[string](ctx, admin, id)))
+	hidden, err := admin.Publish(ctx, "queue:hidden", "job")
+	check(t, err)
+	_, err = courant.Result[string](ctx, worker, hidden.ID.String())
+	if !strings.Contains(fmt.Sprint(err), "consume permission") {
+		t.Errorf("got %v", err)
+	}
 }
 
 func TestAWaitForAJobEndsWithItsContextButNotAtARestart(t *testing.T) {

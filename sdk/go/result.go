@@ -20,8 +20,9 @@ var endings = map[JobState]string{
 	JobDead:      "it was dead-lettered",
 	JobCanceled:  "it was canceled",
 	JobDiscarded: "it was discarded",
-	JobUnknown:   "the broker does not know this ID, or has forgotten its outcome",
 	JobAcked:     "it was acked, but its result was not stored, has expired or may not be read",
+	JobUnknown: "the broker does not know this ID or has forgotten its outcome, or the user " +
+		"lacks the consume permission for its queue",
 }
 
 // A NoResultError means that a job has ended without a stored result, or that the broker does not

@@ -85,7 +85,7 @@ final class Message extends Envelope
      * It can also throw the exceptions of `Client::transaction`.
      *
      * @param mixed $data It is encoded as by `Client::publish`.
-     * @throws CanceledException If the job is no longer in its queue.
+     * @throws CanceledException If the job was canceled, or its lease was lost.
      */
     public function complete(mixed $data, ?string $contentType = null): void
     {

@@ -8,6 +8,7 @@ use Courant\Admin\QueueSettings;
 use Courant\Bytes;
 use Courant\Exception\BrokerException;
 use Courant\Exception\ConfigException;
+use Courant\Internal\EnvelopeFields;
 use Courant\Message;
 use Courant\Reject;
 use Courant\Transaction;
@@ -73,6 +74,33 @@ final class JobsTest extends WorkerCase
         self::assertSame(1, $this->noted('CanceledException'));
         $this->expectExceptionMessage("job $id has no result: it was canceled");
         $this->app->result($id);
+    }
+
+    public function testAJobWhoseLeaseHasExpiredCannotComplete(): void
+    {
+        $id = $this->app->publish('queue:q', 'job')->id;
+        $this->app->drain('queue:q', function (Message $message) use ($id): void {
+            $this->await(fn (): bool => $this->app->jobStatus($id)->state !== 'delivered');
+            try {
+                $message->complete(1);
+            } finally {
+                $this->app->cancel($id);
+            }
+        }, lease: 1);
+        self::assertSame(1, $this->noted('CanceledException'));
+    }
+
+    public function testAnUnknownIdMayBeAMissingPermission(): void
+    {
+        $this->expectExceptionMessage('consume permission');
+        $this->app->result('1234');
+    }
+
+    public function testAResultFromAnotherSdkCanHaveAnInfiniteHeader(): void
+    {
+        $json = '{"headers":{"low":{"float":"-inf"},"high":{"float":"inf"}}}';
+        $headers = EnvelopeFields::fromJson($json)->properties->headers;
+        self::assertSame(['low' => -INF, 'high' => INF], $headers);
     }
 
     public function testAHandlerContinuesAfterComplete(): void

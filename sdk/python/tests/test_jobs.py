@@ -1,6 +1,7 @@
 """Job status, cancel and results, beyond the shared scenarios."""
 
 import asyncio
+import math
 import os
 import subprocess
 import threading
@@ -13,6 +14,9 @@ from conftest import DEADLINE, wait_for
 
 import courant
 import courant.aio
+from courant._core import jobs
+from courant._core.calls import Flow
+from courant._core.session import Session
 from courant.testing import Broker
 
 DAY_MS = 86_400_000
@@ -73,11 +77,30 @@ def test_misuse_of_complete_is_an_error(app: courant.Client, queue: str) -> None
         app.complete(courant.Message("job"), 1)
 
 
-def test_a_canceled_job_cannot_complete(app: courant.Client, queue: str) -> None:
+def test_a_result_can_have_an_infinite_header(app: courant.Client, queue: str) -> None:
+    id, headers = "1234", {"limit": -math.inf}
+    with pytest.raises(courant.NoResultError, match="consume permission"):
+        app.result(id)
+    app.declare(f"{queue}/results")
+    app.publish(f"{queue}/results", 1, correlation_id=id, headers=headers)
+    assert app.result(id).headers == headers
+
+
+@pytest.mark.parametrize("is_during_complete", [False, True])
+def test_a_canceled_job_cannot_complete(
+    app: courant.Client, queue: str, is_during_complete: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    app.declare(f"{queue}/results")
     id, stopped = app.publish(queue, "job").id, threading.Event()
 
+    def cancel(session: Session, *_: object) -> Flow[None]:
+        yield from jobs.cancel(session, id, None)
+
     def handle(message: courant.Message) -> None:
-        app.cancel(id)
+        if is_during_complete:
+            monkeypatch.setattr(jobs, "_declare", cancel)
+        else:
+            app.cancel(id)
         with pytest.raises(courant.HandlerCancelledError):
             app.complete(message, 1)
         stopped.set()
@@ -131,8 +154,11 @@ def test_a_result_outlasts_a_restart_and_needs_no_configure_permission(tmp_path:
     )
     config.write_text(template.format(hashed, "admin"))
     with Broker("--config", str(config)) as broker, courant.connect(broker.url, token=token) as app:
-        id = app.publish("queue:q", "before").id
+        id = app.publish("queue:q", "deleted").id
         with echo(app, "queue:q"):
+            app.result(id)
+            app.delete("queue:q/results")
+            id = app.publish("queue:q", "before").id
             app.result(id)
         assert app.stats("queue:q/results").settings["message_ttl"] == DAY_MS
         config.write_text(template.format(hashed, "jobs"))

@@ -88,6 +88,26 @@ describe("jobs", { concurrency: true, timeout: 60_000 }, () => {
     assert.equal(warnings.length, 1);
   });
 
+  test("a complete after a lost lease does not cost the redelivery an attempt", async (t) => {
+    const own = await startBroker();
+    t.after(() => own.stop());
+    const client = await own.connect({ logger });
+    const { id } = await client.publish("queue:q", "job");
+    let runs = 0;
+    const handler = async (job: Job) => {
+      if (++runs === 1) {
+        await Promise.all([once(job.signal, "abort"), own.kill()]);
+        await own.restart();
+        while (job.lease.isOver) await sleep(10);
+      }
+      await job.complete(runs);
+    };
+    await client.startWorker("queue:q", handler, { lease: 3000 });
+    assert.equal((await client.result(id, { timeout: "50s" })).data, 2);
+    const events = (await client.jobStatus(id)).events.map(({ event }) => event);
+    assert.deepEqual(events, ["acked"]);
+  });
+
   test("a handler continues undisturbed after its only result", async () => {
     const value = new Uint8Array(MIB).fill(200);
     const handle = async ({ complete, signal }: Job) => {
@@ -158,6 +178,7 @@ describe("jobs", { concurrency: true, timeout: 60_000 }, () => {
     await assert.rejects(app.cancel("1", { from: "q" } as object), /unknown job option/);
     await assert.rejects(app.result("1", 5000 as never), /options must be an object/);
     await assert.rejects(app.result("not an ID"), { name: "BrokerError" });
+    await assert.rejects(app.result("1234"), /consume permission/);
     const failed = new Deferred<Error>();
     await app.startWorker("topic:temporary", (job) => job.complete(1), { onError: failed.resolve });
     await app.publish("topic:temporary", "job");

@@ -16,6 +16,7 @@ final class BrokerException extends \RuntimeException implements CourantExceptio
     public const BAD_CREDENTIALS = 301;
     public const LOGIN_UNAVAILABLE = 310;
     public const QUEUE_FULL = 403;
+    public const NOT_OPEN = 502;
     public const MEMORY_ALARM = 613;
     public const TOO_MANY_REQUESTS = 614;
     public const CLOSING = 701;

@@ -130,6 +130,9 @@ final class EnvelopeFields
             !is_array($value) => $value,
             isset($value['timestamp']) => Clock::fromUnixMs($value['timestamp']),
             isset($value['base64']) => new Bytes(self::fromBase64($value['base64'])),
+            $value === ['float' => 'inf'] => INF,
+            $value === ['float' => '-inf'] => (-INF),
+            $value === ['float' => 'NaN'] => NAN,
             default => throw new DecodeException('cannot decode a header of the message'),
         };
     }

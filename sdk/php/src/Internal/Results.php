@@ -37,7 +37,8 @@ final class Results
         'discarded' => 'it was discarded',
         'acked' => 'it was acked without one, or the result has expired or is not readable by '
             . 'this user',
-        'unknown' => 'the broker does not know this ID, or no longer remembers it',
+        'unknown' => 'the broker does not know this ID or has forgotten its outcome, or the user '
+            . 'lacks the consume permission for its queue',
     ];
 
     public function __construct(private readonly Session $session)
@@ -84,13 +85,24 @@ final class Results
             $this->declare($queue, BrokerException::NOT_ALLOWED);
         }
         try {
-            Transaction::run($this->session, $build, null);
+            $this->commit($build);
         } catch (BrokerException $error) {
             if ($error->number !== BrokerException::NO_SUCH_QUEUE) {
                 throw $error;
             }
             $this->declare($queue);
+            $this->commit($build);
+        }
+    }
+
+    private function commit(\Closure $build): void
+    {
+        try {
             Transaction::run($this->session, $build, null);
+        } catch (BrokerException $error) {
+            throw $error->number === BrokerException::NOT_OPEN
+                ? new CanceledException(CancelReason::LeaseLost)
+                : $error;
         }
     }
 

@@ -267,7 +267,8 @@ export class Runner<T> {
     lease.completion = this.#options.results
       .complete(job, data, options)
       .catch((error) => {
-        if (error instanceof LeaseLostError) this.#lose(lease, NOT_HELD);
+        // A canceled handler can hold a redelivery, which must be returned when the handler ends.
+        if (error instanceof LeaseLostError && !lease.isCancelled) this.#lose(lease, NOT_HELD);
         throw error;
       })
       .finally(() => {

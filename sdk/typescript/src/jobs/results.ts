@@ -46,7 +46,11 @@ const ENDINGS = new Map([
   ["dead", "it was dead-lettered"],
   ["canceled", "it was canceled"],
   ["discarded", "it was discarded"],
-  ["unknown", "the broker does not know this ID, or has forgotten its outcome"],
+  [
+    "unknown",
+    "the broker does not know this ID or has forgotten its outcome, or the user " +
+      "lacks the consume permission for its queue",
+  ],
   ["acked", "it was acked, but its result was not stored, has expired or may not be read"],
 ]);
 

@@ -19,8 +19,6 @@ use Courant\Internal\Session;
  */
 final class Leases
 {
-    /** The error for an ended lease whose message is still in the queue. */
-    private const NOT_OPEN = 502;
     /** The most seconds between extensions, whose failure reveals that a job was canceled. */
     private const INTERVAL_MAX = 5;
 
@@ -139,7 +137,7 @@ final class Leases
             }
         }
         foreach ($this->settling as $id => $claim) {
-            ($problems[$id]['number'] ?? null) === self::NOT_OPEN
+            ($problems[$id]['number'] ?? null) === BrokerException::NOT_OPEN
                 ? $this->claims->missed($claim)
                 : $this->claims->remove($claim);
         }
@@ -149,7 +147,8 @@ final class Leases
     {
         if ($error === null) {
             [$claim->expires, $claim->graceUntil] = [$this->sentAt + $this->lease, null];
-        } elseif ($error === self::NOT_OPEN && $claim->isStarted()) {
+        } elseif ($error === BrokerException::NOT_OPEN && $claim->isStarted()) {
+            // The lease has ended, but the message is still in the queue.
             $claim->detached = true;
             $claim->graceUntil ??= Clock::now() + $this->lease;
         } elseif ($claim->committing || $claim->committed) {

@@ -144,7 +144,8 @@ class Consumer:
         #: The messages of the running handlers by ID, oldest first.
         self.running: dict[bytes, Message] = {}
         self.is_stopping = False
-        self.has_declared_results = False
+        #: The user may not declare the results queue.
+        self.is_declare_denied = False
         self.error: CourantError | None = None
         #: The deliveries that this connection can still acknowledge, by message ID.
         self._held: dict[bytes, Message] = {}

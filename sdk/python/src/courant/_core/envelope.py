@@ -89,6 +89,8 @@ def _unwrap(header: Any) -> object:
     match header:
         case {"timestamp": int(count)}:
             return from_epoch(count)
+        case {"float": str(text)}:
+            return float(text)
         case {"base64": str(text)}:
             return base64.b64decode(text, validate=True)
     return header

@@ -25,14 +25,15 @@ from .session import Session
 RESULT_BYTES_MAX = 1 << 20
 _RESULTS_SETTINGS = {"durable": True, "message_ttl": 24 * 3600 * 1000, "dead_letter": "none"}
 _FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.02, 1.0
-_NO_SUCH_QUEUE, _DECLARED_OTHERWISE, _NOT_ALLOWED = 201, 205, 300
+_DECLARED_OTHERWISE, _NOT_ALLOWED, _NOT_OPEN = 205, 300, 502
 #: The states in which waiting for a result is pointless.
 _ENDINGS = {
     "dead": "it was dead-lettered",
     "canceled": "it was canceled",
     "discarded": "it was discarded",
     "acked": "it was acked without one, or the result has expired or is not readable by this user",
-    "unknown": "the broker does not know this ID, or no longer remembers it",
+    "unknown": "the broker does not know this ID or has forgotten its outcome, or the user "
+    "lacks the consume permission for its queue",
 }
 
 
@@ -147,23 +148,24 @@ def complete(session: Session, message: Message, completion: Completion) -> Flow
     fields = completion.fields | {"correlation_id": answer["copies"][0]["first_id"]}
     item = publishing.assemble(f"queue:{results}", "", 0, fields, completion.payload)
     frame = wire.frame(wire.Command.PUBLISH, 0, item.head + item.body)
-    if not consumer.has_declared_results or session.settings.login.get("declare"):
-        # A broker that creates queues on first use would give this one no TTL.
-        yield from _declare(session, results, _DECLARED_OTHERWISE, _NOT_ALLOWED)
-        consumer.has_declared_results = True
+    yield from _declare(session, consumer, results)
     try:
         yield from consumer.commit(session, message, frame)
-        return
     except BrokerError as error:
-        if error.number != _NO_SUCH_QUEUE:
-            raise
-    yield from _declare(session, results, _DECLARED_OTHERWISE)
-    yield from consumer.commit(session, message, frame)
+        consumer.is_declare_denied = False
+        if error.number == _NOT_OPEN:
+            raise HandlerCancelledError(LEASE_LOST) from error
+        raise
 
 
-def _declare(session: Session, name: str, *ignored: int) -> Flow[None]:
+def _declare(session: Session, consumer: Consumer, name: str) -> Flow[None]:
+    """Runs for each result, because a publish could recreate a deleted queue without its TTL."""
+    if consumer.is_declare_denied:
+        return
     try:
         yield from admin.call(session, "declare_queue", name=name, settings=_RESULTS_SETTINGS)
     except BrokerError as error:
-        if error.number not in ignored:
+        if error.number == _NOT_ALLOWED:
+            consumer.is_declare_denied = True
+        elif error.number != _DECLARED_OTHERWISE:
             raise
