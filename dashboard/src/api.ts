@@ -94,6 +94,11 @@ export async function request<T>(
   throw new ApiError(response.status, describe(failure), failure.name);
 }
 
+/** Runs an operation of the admin API. */
+export function admin<T>(operation: Record<string, unknown>, signal?: AbortSignal): Promise<T> {
+  return request<T>("POST", "admin", operation, signal);
+}
+
 /** Like `request`, but refreshes the page's data afterward. */
 export async function change<T>(method: string, path: string, body?: unknown): Promise<T> {
   const parsed = await request<T>(method, path, body);

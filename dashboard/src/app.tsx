@@ -28,7 +28,9 @@ import { QueuePage } from "./pages/queue.tsx";
 import { QueuesPage } from "./pages/queues.tsx";
 import { RoutingPage } from "./pages/routing.tsx";
 import { SchedulesPage } from "./pages/schedules.tsx";
+import { SearchBox, SearchPage } from "./pages/search.tsx";
 import { StoragePage } from "./pages/storage.tsx";
+import { TimelinePage } from "./pages/timeline.tsx";
 import { UserPage } from "./pages/user.tsx";
 import { UsersPage } from "./pages/users.tsx";
 import { Empty, Page, Problem } from "./components.tsx";
@@ -50,6 +52,8 @@ const PAGES: { path: string; name: string; page: PageOf; one?: PageOf; needsAll?
   { path: "users", name: "Users", page: UsersPage, one: UserPage, needsAll: true },
   { path: "storage", name: "Storage", page: StoragePage, needsAll: true },
   { path: "cluster", name: "Cluster", page: ClusterPage, needsAll: true },
+  // The search box leads here, so the menu has no entry.
+  { path: "messages", name: "", page: SearchPage, one: TimelinePage },
 ];
 
 const UNREACHABLE = "Cannot reach the broker. The data below may be out of date.";
@@ -153,6 +157,7 @@ function Frame({ me, signOut, isReachable }: FrameProps): JSX.Element {
   const cluster = useClusterStatus();
   const [first = "", second] = route.path;
   const entry = PAGES.find((page) => page.path === first);
+  const menu = PAGES.filter((page) => page.name && (!page.needsAll || me.sees_all));
   const Shown = (second === undefined ? entry?.page : entry?.one) ?? NotFound;
   useEffect(() => {
     setOpen(false);
@@ -162,6 +167,7 @@ function Frame({ me, signOut, isReachable }: FrameProps): JSX.Element {
     <>
       <header class={`bar ${isOpen ? "open" : ""}`}>
         <a class="logo" href={link([])}><img src="icon.svg" alt="" />Courant</a>
+        <SearchBox />
         <button
           type="button"
           class="menu"
@@ -172,7 +178,7 @@ function Frame({ me, signOut, isReachable }: FrameProps): JSX.Element {
           Menu
         </button>
         <nav id="menu" aria-label="Pages">
-          {PAGES.filter((page) => !page.needsAll || me.sees_all).map(({ path, name }) => (
+          {menu.map(({ path, name }) => (
             <a
               key={path}
               href={link(path ? [path] : [])}

@@ -8,6 +8,8 @@ interface DialogProps {
   title: string;
   /** The label of the submit button. */
   verb: string;
+  /** The label of the other button, where "Cancel" would be ambiguous. */
+  dismiss?: string;
   isDangerous?: boolean;
   isWide?: boolean;
   isReady?: boolean;
@@ -68,7 +70,9 @@ export function Dialog(props: DialogProps): JSX.Element {
         {props.children}
         {problem && <Problem text={problem} />}
         <div class="buttons">
-          {!props.isNotice && <button type="button" onClick={leave}>Cancel</button>}
+          {!props.isNotice && (
+            <button type="button" onClick={leave}>{props.dismiss ?? "Cancel"}</button>
+          )}
           <button
             type="submit"
             class={props.isDangerous ? "danger" : "primary"}

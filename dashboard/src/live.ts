@@ -67,7 +67,8 @@ export function usePolled<T>(
         setKept({ from, data });
       } catch (problem) {
         if (end.signal.aborted) return;
-        ms = 5000;
+        // An invalid request would only fail again.
+        ms = problem instanceof ApiError && problem.status === 400 ? 0 : 5000;
         // The frame already reports an unreachable broker.
         if (problem instanceof ApiError && problem.status === 0) return;
         setKept((old) => ({ ...(old.from === from ? old : { from }), problem: reason(problem) }));

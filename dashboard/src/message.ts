@@ -1,5 +1,6 @@
-/** Formats message bodies, reads dead-letter headers, and matches messages against a filter. */
-import type { HeaderValue, Message, QueuedMessage } from "./types.ts";
+/** Formats message bodies and states, and reads IDs and dead-letter headers. */
+import type { HeaderValue, Listed, Message, QueuedMessage } from "./types.ts";
+import { cause, sentence } from "./format.ts";
 import { valueText } from "./headers.ts";
 
 /** Longer bodies are not reformatted. */
@@ -69,20 +70,53 @@ export function attemptsOf({ message, deliveries, state }: QueuedMessage): numbe
   return before || deliveries + Number(state === "delivered");
 }
 
-export interface Filter {
-  /** Text to find in the ID, body, routing key, headers, publisher or last error. */
-  text: string;
-  /** A message state, or empty for all. */
-  state: string;
+/** Adds the state `dead` to a listed message, where a search is certain to report it too. */
+export function stateIn(queue: string, { state, message }: QueuedMessage): string {
+  const origin = death(message, "queue");
+  const waits = state === "ready" || state === "blocked";
+  return waits && origin && origin !== queue && queue.endsWith("/dead") ? "dead" : state;
 }
 
-/** Returns true if a message passes a filter. Case is ignored. */
-export function matches(one: QueuedMessage, { text, state }: Filter): boolean {
-  if (state && one.state !== state) return false;
-  const { payload, key, correlation_id, headers } = one.message;
-  const all = Object.entries(headers ?? {});
-  const lines = all.map(([name, value]) => `${name}: ${valueText(value)}`);
-  const wanted = text.trim().toLowerCase();
-  return [one.id, key, correlation_id, one.user, one.client_id, one.reason, ...lines, payload]
-    .some((field) => field?.toLowerCase().includes(wanted));
+/** Describes why a message was dead-lettered. Empty for other messages. */
+export function deathReason(message: Message): string {
+  return [cause(death(message, "cause")), death(message, "error")].filter(Boolean).join(": ");
+}
+
+/** Describes the latest failure that is stored with a message, if any. */
+export function failureOf({ failed, reason = "", message }: QueuedMessage): string {
+  return failed > 0 ? reason : deathReason(message) || reason;
+}
+
+const STATES: Record<string, string> = {
+  delivered: "Unacked",
+  blocked: "Blocked by key",
+  leaving: "Being removed",
+  dead: "Dead letter",
+  acked: "Acknowledged",
+};
+
+export function stateName(state: string): string {
+  return STATES[state] ?? sentence(state);
+}
+
+/** Identifies a copy. The copies of a message in several queues share their ID. */
+export function keyOf({ id, queue }: Listed): string {
+  return `${id} ${queue}`;
+}
+
+const DIGITS = "0123456789abcdefghjkmnpqrstvwxyz";
+const ID = new RegExp(`^(?!0)([${DIGITS}]{1,16})(\\.[${DIGITS}]{1,13})?$`);
+
+/** Returns the ID if the text has the form of one. A consumer's ID also has a lease. */
+export function idIn(text: string): string | null {
+  return ID.exec(text.toLowerCase())?.[1] ?? null;
+}
+
+/**
+ * Returns the cursor that starts a list of messages at this one. A cursor is the sequence number of
+ * the previous message, and the low 64 bits of an ID are its sequence number.
+ */
+export function cursorAt(id: string): string {
+  const digits = Array.from(id, (digit) => BigInt(DIGITS.indexOf(digit)));
+  return String(BigInt.asUintN(64, digits.reduce((sum, digit) => sum * 32n + digit, 0n)) - 1n);
 }

@@ -50,10 +50,37 @@ export type Rule = With<AllFields<Api.Rule>, Headers & { match?: string }>;
 export type Binding = With<Api.Binding, { rule: Rule }>;
 export type Route = With<Api.Way, { steps: Binding[] }>;
 
-export type Message = With<Api.Received, Headers>;
+export type Message = With<Api.Received, Headers & { dedup_key?: string }>;
 export type QueuedMessage = With<Api.Waiting, { message: Message }>;
 export type NewMessage = With<Api.NewMessage,
   { payload?: string; properties: Record<string, unknown> }>;
+
+/** A message with its queue. Only the admin API adds `first_id` and `bytes`. */
+export interface Listed extends QueuedMessage {
+  queue: string;
+  /** The ID that the publisher received. */
+  first_id?: string;
+  /** The size of the whole body, of which `message` may have only the start. */
+  bytes?: number;
+}
+
+export interface MessageEvent {
+  time: number;
+  queue: string;
+  event: string;
+  cause: string;
+  consumer: string;
+  reason: string;
+}
+
+export interface MessageStatus {
+  state: string;
+  copies: Listed[];
+  events: MessageEvent[];
+  /** The time back to which the broker remembers events. */
+  since: number;
+  result: Listed | null;
+}
 
 export type Cluster = With<Api.ClusterStatus, { shards?: Shard[] }>;
 export type ClusterNode = Api.NodeStatus;

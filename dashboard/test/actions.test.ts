@@ -49,7 +49,7 @@ async function deadLetter(queue: string, reason: string): Promise<void> {
   worker.close();
 }
 
-test("a message is published, read and deleted", async () => {
+test("a message is published, read and canceled", async () => {
   await fill("publish");
   const reader = await Reader.open(browser, `${broker.url}/#/queues/publish`);
   await reader.click(reader.button("Publish"));
@@ -64,9 +64,9 @@ test("a message is published, read and deleted", async () => {
   await reader.reads('{\n  "price": [\n    1,\n    2\n  ]\n}');
   await reader.reads("application/json");
   await reader.isUsable();
-  await reader.click(reader.page.locator(".details").getByRole("button", { name: "Delete" }));
-  await reader.click(reader.button("Delete the message"));
-  await reader.reads("Deleted the message.");
+  await reader.click(reader.page.locator(".details").getByRole("button", { name: "Cancel" }));
+  await reader.click(reader.button("Cancel the message"));
+  await reader.reads("Canceled the message.");
   assert.equal(await counts("publish"), "OK ready:0 open:0 subscriptions:0");
   await reader.leave();
 });
@@ -173,8 +173,8 @@ test("dead letters are redriven: one, an edited one, and all", async () => {
   await reader.click(reader.link("no number"));
   await reader.click(reader.button(/second/));
   await reader.reads("maximum attempts reached: no number");
-  await reader.click(reader.button("Redrive"));
-  await reader.reads("Redrove the message to its original queue.");
+  await reader.click(reader.page.locator(".details").getByRole("button", { name: "Retry now" }));
+  await reader.reads("Retried the message.");
   await reader.click(reader.button(/1O/));
   await reader.click(reader.button("Edit and redrive"));
   await reader.page.getByLabel("Body").fill('{"sum":10}');
@@ -268,15 +268,15 @@ test("messages have a time, an ID, a size and attempts, and can be filtered", as
   const reader = await Reader.open(browser, `${broker.url}/#/queues/filter/messages`);
   const { page } = reader;
   const cells = (body: string) => page.locator("tr", { has: page.getByText(body, { exact: true }) })
-    .locator("td").allTextContents();
+    .locator("td:not(.select)").allInnerTexts();
   await reader.reads("order 0");
   const [time = "", id = "", ...rest] = await cells("order 0");
   assert.match(time, /\d:\d\d:\d\d/);
   assert.deepEqual(rest, ["7 B", "1", "Unacked", "order 0"]);
 
-  // The last message is beyond the first page, and beyond the first batch of a search.
+  // The last message is beyond the first page.
   const filter = page.getByLabel("Filter messages");
-  await filter.fill("region: oslo");
+  await filter.fill("region=Oslo");
   await reader.reads("1 match in 251 messages");
   assert.deepEqual((await cells("später")).slice(2), ["7 B", "0", "Delayed", "später"]);
   await filter.fill("no such text");

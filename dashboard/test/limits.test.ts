@@ -95,6 +95,7 @@ test("a user who may not read dead letters is told how many there are", async ()
   const reader = await logIn("monitor", "#/dead-letters");
   await reader.reads(/queues hold 1 message\. Listing dead letters requires the consume/);
   assert.equal(await reader.page.getByText("There are no dead letters").count(), 0);
+  assert.equal(await reader.page.getByLabel("Find a message").count(), 0);
   await reader.shoot("dead-letters-unreadable");
   await reader.leave();
 });

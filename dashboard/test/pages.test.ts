@@ -45,6 +45,7 @@ const PAGES: Record<string, { hash: string; reads: string | RegExp; open?: strin
   queues: { hash: "#/queues", reads: "thumbnails" },
   queue: { hash: "#/queues/payments", reads: "payments-1" },
   messages: { hash: "#/queues/thumbnails/messages", reads: "Body", open: /products\/2\.jpg/ },
+  search: { hash: "#/messages?text=products%2F2", reads: "Search complete." },
   settings: { hash: "#/queues/payments/settings", reads: "operator policy cap" },
   policies: { hash: "#/policies", reads: "^payments$" },
   "dead-letters": { hash: "#/dead-letters", reads: "550 no such address" },

@@ -36,8 +36,21 @@ test("the pages show the shards, and name those that are missing from a list", a
   await reader.go("#/storage");
   await reader.reads(/(the least left, among|are from node) 127\.0\.0\.1/);
   await reader.reads("Counters since startup");
-  assert.equal(await page.getByText("Memory", { exact: true }).count(), 1);
+  assert.equal(await page.getByText("Memory", { exact: true }).count(), 0);
+  const nodes = page.getByRole("region", { name: "Storage by node" });
+  await nodes.getByRole("row", { name: /iB of .*iB .*iB$/ }).nth(2).waitFor();
   await reader.shoot("storage-shards");
+
+  const headers = { Authorization: `Basic ${btoa(`admin:${PASSWORD}`)}` };
+  for (const name of "abcdef") {
+    const url = `${cluster.nodes[0].url}/v1/queues/${name}`;
+    await fetch(url, { method: "PUT", headers, body: "{}" });
+    await fetch(`${url}/messages`, { method: "POST", headers, body: `${"x".repeat(2000)} order` });
+  }
+  await reader.go("#/messages?text=order");
+  await reader.reads("Search complete. 6 matches");
+  await reader.click(page.locator(".preview a").last());
+  await reader.reads("x order");
 
   // An AMQP connection creates only the built-in exchanges of its own shard.
   const items = [{ name: "amq.direct", kind: "direct", bindings: 0 }];

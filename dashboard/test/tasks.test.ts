@@ -63,6 +63,10 @@ task("where does a message with the key eu.paid go?", async (reader) => {
   ]);
 });
 
+task("how often do jobs fail?", async (reader) => {
+  await reader.page.locator(".figure", { hasText: /Failure rate.*\d\/min/ }).waitFor();
+});
+
 task("is the disk getting full?", async (reader) => {
   await reader.click(reader.link("Storage"));
   await reader.reads(/The disk has enough space: .* free/);

@@ -22,7 +22,7 @@ async function checkMarkup(t: TestContext): Promise<void> {
   await client.send(`BIND exchange:${name} queue:${name} key:${name}`);
   const header = `h:${name.replaceAll("=", "%3D")}=${name}`;
   const publish = `PUB queue:${name} ${header} content_type:${name}`;
-  await client.send(publish, EVIL);
+  const id = /id:(\w+)/.exec(await client.send(publish, EVIL))?.[1] ?? "";
   await client.subscribe(`SUB queue:${name} credit:1`, ({ handle }) => {
     void client.send(`REJECT msg_id:${handle} reason:${name}`);
   });
@@ -43,7 +43,7 @@ async function checkMarkup(t: TestContext): Promise<void> {
   await shown.nth(6).waitFor();
   for (const hash of ["#/", "#/queues", `#/queues/${queue}`, "#/dead-letters", "#/connections",
     "#/connections?show=consumers", "#/exchanges", `#/exchanges/${queue}`,
-    `#/routing?from=${queue}&key=${queue}`]) {
+    `#/routing?from=${queue}&key=${queue}`, `#/messages?text=${queue}`, `#/messages/${id}`]) {
     await reader.go(hash);
     await reader.reads(/<img src=x/);
     assert.equal(await reader.page.locator("img:not([src='icon.svg'])").count(), 0, hash);

@@ -8,7 +8,7 @@ import { daysOf, runsOf, turn } from "../src/calendar.ts";
 import { visible } from "../src/controls.ts";
 import { draw, edges, reachable, WIDTH } from "../src/graph.ts";
 import { readHeaders, writeHeaders } from "../src/headers.ts";
-import { pretty, sizeOf } from "../src/message.ts";
+import { cursorAt, idIn, pretty, sizeOf } from "../src/message.ts";
 import { read, write } from "../src/settings.ts";
 import { link, parse } from "../src/route.ts";
 import * as format from "../src/format.ts";
@@ -157,4 +157,10 @@ test("any sentence is a cause, regardless of the queue's name and figures", () =
   const groups = byCause(Object.entries(sentences).map(([queue, sentence]) =>
     ({ queue, sentence, command: "" })));
   assert.deepEqual(groups.map(([, all]) => all.map((one) => one.queue).join()), ["a,c", "b", "d"]);
+});
+
+test("message IDs are recognized, and turned into cursors", () => {
+  assert.deepEqual(["4A2", "4a2.80g", "order", "012", "a b"].map(idIn),
+    ["4a2", "4a2", null, null, null]);
+  assert.deepEqual(["1", "100", "g000000000100"].map(cursorAt), ["0", "1023", "1023"]);
 });

@@ -27,6 +27,8 @@ export function Content({ of }: { of: Message }): JSX.Element {
         "Content type": of.content_type,
         "Content encoding": of.content_encoding,
         "Correlation ID": of.correlation_id,
+        "Ordering key": of.ordering_key,
+        "Deduplication key": of.dedup_key,
         "Reply to": of.reply_to,
         "App ID": of.app_id,
         "AMQP message ID": valueText(id ?? ""),

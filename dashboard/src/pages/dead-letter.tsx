@@ -1,9 +1,9 @@
-/** Redrives one dead letter, either unchanged or with an edited body and headers. */
+/** Redrives one dead letter with an edited body and headers. */
 import type { JSX } from "preact";
 import { useState } from "preact/hooks";
 import type { MovedMessages, NewMessage, QueuedMessage, Settled } from "../types.ts";
 import { at, change, ApiError } from "../api.ts";
-import { attempt, Dialog, notify } from "../dialog.tsx";
+import { Dialog, notify } from "../dialog.tsx";
 import { describe } from "../errors.ts";
 import { readHeaders, writeHeaders } from "../headers.ts";
 import { death, ownHeaders, pretty } from "../message.ts";
@@ -14,10 +14,12 @@ import { publish } from "./publish.tsx";
 interface DeadLetterProps {
   queue: string;
   message: QueuedMessage;
+  /** Runs once the edited message has replaced the dead letter. */
+  then: () => void;
 }
 
 /** Throws the first error of a request that reports a result for each message. */
-function check({ refused: [first] }: MovedMessages | Settled): void {
+export function check({ refused: [first] }: MovedMessages | Settled): void {
   if (first) throw new ApiError(first.problem.status, describe(first.problem));
 }
 
@@ -27,22 +29,14 @@ function isExact({ message }: QueuedMessage): boolean {
   return values.every((value) => !Number.isInteger(value) || Number.isSafeInteger(value));
 }
 
-export function DeadLetterActions({ queue, message }: DeadLetterProps): JSX.Element {
+export function EditDeadLetter(props: DeadLetterProps): JSX.Element {
   const [isOpen, setOpen] = useState(false);
-  const redrive = () => attempt(async () => {
-    check(await change<MovedMessages>("POST", at`queues/${queue}/move`,
-      { messages: [message.id] }));
-    return "Redrove the message to its original queue.";
-  });
   return (
     <>
-      <button class="small primary" onClick={redrive}>Redrive</button>
-      {isExact(message)
+      {isExact(props.message)
         ? <button class="small" onClick={() => { setOpen(true); }}>Edit and redrive</button>
         : <span class="hint">Editing needs a newer browser, to keep a large integer exact.</span>}
-      {isOpen && (
-        <Editor queue={queue} message={message} close={() => { setOpen(false); }} />
-      )}
+      {isOpen && <Editor {...props} close={() => { setOpen(false); }} />}
     </>
   );
 }
@@ -66,6 +60,7 @@ function Editor(props: DeadLetterProps & { close: () => void }): JSX.Element {
     // Publish first. If the ack then fails, the message is duplicated rather than lost.
     await publish({ to, ...payload, properties });
     check(await change<Settled>("POST", at`queues/${queue}/settle`, { ack: [id] }));
+    props.then();
     notify(`Published the edited message to ${nameOf(to)}.`);
   };
   return (

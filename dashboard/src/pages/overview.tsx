@@ -1,7 +1,8 @@
 /** The overview: warnings first, then rates, queue lengths and resource usage. */
 import type { JSX } from "preact";
 import type { History, Overview, Page as PageOf, Queue } from "../types.ts";
-import { useLive } from "../live.ts";
+import { admin } from "../api.ts";
+import { useLive, usePolled } from "../live.ts";
 import {
   Ago, Card, Count, Empty, Figure, Meter, NoneVisible, Page, Pending, Rate,
 } from "../components.tsx";
@@ -16,11 +17,15 @@ import { StuckQueues } from "./stuck.tsx";
 /** A queue counts as stuck once two samples have seen it. */
 const DETECTION_MS = 20_000;
 
-export const RATES: Line[] = [
+const TRAFFIC: Line[] = [
   { label: "Publish", of: "published", color: 1 },
   { label: "Deliver", of: "delivered", color: 2 },
-  { label: "Ack", of: "settled", color: 3 },
 ];
+
+// The broker's total counts nacks, but that of a queue does not.
+const RATES: Line[] = [...TRAFFIC, { label: "Ack, nack or reject", of: "settled", color: 3 }];
+export const QUEUE_RATES: Line[] =
+  [...TRAFFIC, { label: "Ack or reject", of: "settled", color: 3 }];
 
 export const BACKLOG: Line[] = [{ label: "Ready", of: "waiting", color: 1 }];
 
@@ -81,12 +86,27 @@ function Alarms({ overview }: { overview: Overview }): JSX.Element {
   );
 }
 
+/** Returns the recent acks and failed attempts per minute. */
+function outcomes(signal: AbortSignal): Promise<{ counters: { acked: number; failed: number } }> {
+  return admin({ op: "outcomes" }, signal);
+}
+
 function Figures({ overview }: { overview: Overview }): JSX.Element {
   const { rates, ready, delayed, open, oldest, dead_letters: dead } = overview;
+  const { data, problem } = usePolled("outcomes", outcomes, 5000);
+  const perMinute = problem ? undefined : data?.counters;
+  const failed = perMinute?.failed;
   return (
     <dl class="figures">
       <Figure label="Publish rate"><Rate of={rates.published} /></Figure>
-      <Figure label="Ack rate"><Rate of={rates.settled} /></Figure>
+      <Figure label="Ack rate"><Rate of={perMinute && perMinute.acked / 60} /></Figure>
+      <Figure
+        label="Failure rate"
+        tone={failed ? "warn" : ""}
+        hint={failed ? `${count(failed)}/min` : ""}
+      >
+        <Rate of={failed && failed / 60} />
+      </Figure>
       <Figure label="Ready"><Count of={ready} /></Figure>
       <Figure label="Unacked"><Count of={open} /></Figure>
       <Figure label="Delayed"><Count of={delayed} /></Figure>

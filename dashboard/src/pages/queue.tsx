@@ -16,7 +16,7 @@ import { Bindings, useBindings } from "./bindings.tsx";
 import { Consumers } from "./consumers.tsx";
 import { Findings, togglePause } from "./findings.tsx";
 import { Messages } from "./messages.tsx";
-import { BACKLOG, RATES } from "./overview.tsx";
+import { BACKLOG, QUEUE_RATES } from "./overview.tsx";
 import { Publish } from "./publish.tsx";
 import { PushesOfQueue } from "./pushes.tsx";
 import { retains, Rewind } from "./rewind.tsx";
@@ -162,7 +162,7 @@ function Delete({ queue, close }: DialogProps): JSX.Element {
 }
 
 const CHARTS = [
-  { title: "Messages per second", lines: RATES, format: rate },
+  { title: "Messages per second", lines: QUEUE_RATES, format: rate },
   { title: "Queued messages", lines: BACKLOG, format: count },
 ];
 

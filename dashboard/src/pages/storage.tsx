@@ -1,9 +1,9 @@
 /** Disk and memory usage, a forecast for the disk, and the broker's counters. */
 import type { JSX } from "preact";
 import { useContext } from "preact/hooks";
-import type { Disk, History, Overview } from "../types.ts";
+import type { ClusterNode, Disk, History, Overview } from "../types.ts";
 import { useLive } from "../live.ts";
-import { Card, Empty, Figure, Meter, Page, Pending, Problem } from "../components.tsx";
+import { Card, Empty, Figure, Meter, Page, Pending, Problem, Table, Tag } from "../components.tsx";
 import { Chart } from "../chart.tsx";
 import { bytes, exact, moment, sentence, span } from "../format.ts";
 import { CurrentCluster } from "../outage.tsx";
@@ -47,6 +47,7 @@ export function StoragePage(): JSX.Element {
   const { data, problem } = useLive<Overview>("overview");
   const history = useLive<History>(data?.disk ? "history" : null, 10_000);
   const stats = useLive<Record<string, number>>("stats", 10_000);
+  const nodes = useContext(CurrentCluster)?.nodes;
   if (!data) return <Page title="Storage"><Pending problem={problem} /></Page>;
   const { disk, memory } = data;
   if (!disk || !memory) {
@@ -69,11 +70,16 @@ export function StoragePage(): JSX.Element {
         </Figure>
         <Figure label="Write-ahead log" hint="on disk">{bytes(disk.log)}</Figure>
         <Figure label="Queued messages">{bytes(data.bytes)}</Figure>
-        <Figure label="Memory" hint={`publishers are blocked at ${bytes(memory.limit)}`}>
-          {bytes(memory.used)}
-        </Figure>
+        {nodes ? (
+          <Figure label="Memory limit" hint="blocks publishers">{bytes(memory.limit)}</Figure>
+        ) : (
+          <Figure label="Memory" hint={`publishers are blocked at ${bytes(memory.limit)}`}>
+            {bytes(memory.used)}
+          </Figure>
+        )}
       </dl>
       <Meter part={1 - disk.free / disk.capacity} label="Disk usage" />
+      {nodes && <Nodes nodes={nodes} />}
       <Workers />
       {history.data && (
         <Card>
@@ -98,7 +104,7 @@ export function StoragePage(): JSX.Element {
   );
 }
 
-/** States which nodes of a cluster the figures describe. Only leaders report figures. */
+/** States which nodes of a cluster the figures describe. */
 function Source(): JSX.Element | null {
   const cluster = useContext(CurrentCluster);
   if (!cluster) return null;
@@ -109,9 +115,39 @@ function Source(): JSX.Element | null {
     <p class="hint breakable">
       {leaders.length === 1
         ? `These figures are from node ${names}, the leader.`
-        : "Free disk space and memory are each from the node that has the least left, among " +
+        : "Free disk space and the memory limit are from the node with the least left, among " +
           `${names}. The other figures are totals of all shards, without their replicas.`}
     </p>
+  );
+}
+
+/** The disk and memory of each node of a cluster, including the followers. */
+function Nodes({ nodes }: { nodes: ClusterNode[] }): JSX.Element {
+  const head = <><th>Node</th><th>Free disk space</th><th class="number">Resident memory</th></>;
+  return (
+    <Table label="Storage by node" head={head}>
+      {nodes.map((node) => {
+        const { address, online, disk_capacity_bytes: capacity, memory_bytes: memory } = node;
+        const free = node.disk_free_bytes ?? 0;
+        return (
+          <tr key={address}>
+            <th scope="row">
+              {address}
+              {online ? node.disk_low && <Tag isBad>disk low</Tag> : <Tag isBad>offline</Tag>}
+            </th>
+            <td>
+              {online && capacity ? (
+                <>
+                  {bytes(free)} <span class="hint">of {bytes(capacity)}</span>
+                  <Meter part={1 - free / capacity} label={`Disk usage of ${address}`} />
+                </>
+              ) : "–"}
+            </td>
+            <td class="number">{online && memory ? bytes(memory) : "–"}</td>
+          </tr>
+        );
+      })}
+    </Table>
   );
 }
 
