@@ -325,7 +325,7 @@ impl<'a> Targets<'a> {
     }
 }
 
-crate::named_enum! {
+named_enum! {
     /// What a worker does. The numbers are part of the log's format.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
     #[repr(u8)]

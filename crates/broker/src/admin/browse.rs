@@ -11,7 +11,7 @@ use crate::session::Session;
 use crate::shard::Shard;
 use crate::stats::Stats;
 use courant_engine::{
-    Cause, Header, Leaving, MessageId, MessageState, Operation, Properties, Record, Refusal, Seen,
+    Cause, Header, Leaving, MessageId, MessageState, Properties, Record, Refusal, Seen,
 };
 use courant_storage::{LaneId, Seq};
 use serde::{Deserialize, Serialize};
@@ -191,7 +191,7 @@ impl Session {
     ) -> Result<Part, Refusal> {
         let session = self.id;
         let part = self.step_with_pages(|engine, effects| {
-            let id = engine.queue_of(session, Operation::Consume, queue)?;
+            let id = engine.queue_to_read(session, queue)?;
             let (messages, has_more) =
                 engine.browse((session, id), after, with_retained, effects)?;
             let is_loaded = !messages.is_empty() || !has_more;
@@ -236,7 +236,7 @@ impl Session {
         }
         let session = self.id;
         let taken = self.step_with_pages(|engine, effects| {
-            let queue = engine.queue_of(session, Operation::Consume, queue)?;
+            let queue = engine.queue_to_read(session, queue)?;
             engine.take_to_move((session, queue), id.seq, effects)
         });
         taken.await

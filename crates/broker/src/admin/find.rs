@@ -10,9 +10,7 @@ use crate::error::Refused;
 use crate::message::dead_letter::LastDeath;
 use crate::session::Session;
 use courant_engine::partition::shard_of_seq;
-use courant_engine::{
-    DeadLetters, Header, MessageId, MessageState, Name, Operation, Refusal, Value,
-};
+use courant_engine::{DeadLetters, Header, MessageId, MessageState, Name, Refusal, Value};
 use courant_wire::admin::{Find, FindBy, Found, FoundMessage, RESULT_BYTES_MAX, RESULTS_SUFFIX};
 use memchr::memmem::Finder;
 use std::ops::RangeInclusive;
@@ -48,7 +46,7 @@ impl Session {
     ) -> Result<Vec<Name>, Refusal> {
         let engine = &self.shard.lock().engine;
         let Some(name) = only else { return Ok(engine.queues_with(self.id, seqs)) };
-        let id = engine.queue_of(self.id, Operation::Consume, name)?;
+        let id = engine.queue_to_read(self.id, name)?;
         Ok(Vec::from_iter(engine.readable_queue(self.id, id).cloned()))
     }
 
@@ -84,7 +82,7 @@ impl Session {
         let waits = matches!(it.state, MessageState::Ready | MessageState::Blocked);
         let death = LastDeath::read(&it.body).filter(|death| waits && death.queue != queue)?;
         let engine = &self.shard.lock().engine;
-        let id = engine.queue_of(self.id, Operation::Consume, queue).ok()?;
+        let id = engine.queue_to_read(self.id, queue).ok()?;
         let (_, settings) = engine.policies_of(id)?;
         // RabbitMQ's clients delay a job by letting it expire from one queue into another.
         let is_job = death.cause == "expired"
@@ -129,7 +127,8 @@ crate::delivery::link::calls! {
                 let is_late = started.passed_ms() >= PAGE_MS_MAX;
                 for (index, it) in messages.iter().enumerate() {
                     page.scanned += 1;
-                    let state = || session.death_of(it, queue).map_or(it.state.as_str(), |_| "dead");
+                    let state =
+                        || session.death_of(it, queue).map_or(it.state.as_str(), |_| "dead");
                     let has_state = find.state.as_ref().is_none_or(|wanted| wanted == state());
                     if has_state && is_match(it, by, &text, id) {
                         page.items.push(session.found(queue, it, by).await);

@@ -6,12 +6,13 @@
 use crate::admin::convert::{input, object};
 use crate::clock::Stopwatch;
 use crate::error::Refused;
+use crate::message::dead_letter::QUEUE;
 use crate::message::destination::Destination;
 use crate::platform::threads;
 use crate::session::Session;
 use courant_engine::internal::DELAYED;
 use courant_engine::partition::{ShardSet, shard_of_seq};
-use courant_engine::{MessageId, Operation, Refusal};
+use courant_engine::{MessageId, Refusal};
 use courant_wire::admin::{
     Find, FindBy, FoundMessage, MessageEvent, MessageStatus, RESULTS_SUFFIX,
 };
@@ -59,7 +60,8 @@ impl Session {
             let acks = status.events.iter().filter(|it| it.event == "acked").map(|it| &*it.queue);
             let queue = only.or(acks.clone().next().filter(|_| acks.count() == 1));
             let queue = queue.map(|it| format!("{it}{RESULTS_SUFFIX}"));
-            let after = queue.is_none().then(|| format!("{}:0:", shard_of_seq(id.seq)));
+            let shard = self.shards().iter().find(|it| *it == shard_of_seq(id.seq));
+            let after = shard.filter(|_| queue.is_none()).map(|it| format!("{it}:0:"));
             status.result =
                 self.search(Find { by: FindBy::Result, queue, after, ..find.clone() }).await?;
         }
@@ -136,6 +138,12 @@ impl Session {
         loop {
             let is_last = started.passed_ms() > MOVE_MS_MAX;
             let status = self.message_status(id, only, purpose).await?;
+            let dead = status.copies.iter().filter(|it| it.listed.state == "dead");
+            let sources: Vec<_> = dead.map(|it| it.listed.message.headers.get(QUEUE)).collect();
+            if !is_cancel && (1..sources.len()).any(|at| sources[..at].contains(&sources[at])) {
+                let text = "several queues have this dead letter; name the queue to retry it from";
+                return Err(Refused { refusal: Refusal::Ambiguous, sentence: text.into() });
+            }
             let mut is_moving = status.state == "leaving";
             for FoundMessage { queue, listed, .. } in &status.copies {
                 let id = input::id(&listed.id)?;
@@ -198,7 +206,7 @@ crate::delivery::link::calls! {
 
     async fn cancel_at(session, queue: &str, seq: u64) -> Results {
         session.reject_repetition()?;
-        let id = session.shard.lock().engine.queue_of(session.id, Operation::Consume, queue)?;
+        let id = session.shard.lock().engine.queue_to_read(session.id, queue)?;
         let step = session.step_with_pages(|it, effects| Ok(it.cancel_message(id, seq, effects)));
         let result = step.await?.then_some(()).ok_or(Refusal::NoSuchMessage);
         session.sync_settles().await.map(|()| vec![result])
@@ -207,7 +215,7 @@ crate::delivery::link::calls! {
     /// The delay that a publisher has set is stored with the message, so only a move ends it.
     async fn end_delay_at(session, queue: &str, message: MessageId) -> Results {
         session.reject_repetition()?;
-        let id = session.shard.lock().engine.queue_of(session.id, Operation::Consume, queue)?;
+        let id = session.shard.lock().engine.queue_to_read(session.id, queue)?;
         if session.step(|engine, effects| engine.end_retry_delay(id, message.seq, effects))? {
             return Ok(vec![Ok(())]);
         }

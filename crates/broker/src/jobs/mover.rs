@@ -190,7 +190,9 @@ impl Shard {
         let Envelope { exchange, key, publisher, is_transient, payload, .. } = envelope;
         let (name, first) = ((exchange, key), Some(envelope.first_id(self.number, leaving.seq)));
         let to = Publish::Exchange(std::str::from_utf8(exchange).unwrap_or_default(), key);
-        let properties = &Properties { headers: &headers, ..stored };
+        // A manual retry routes the message before its time.
+        let deliver_at_ms = stored.deliver_at_ms.min(Some(self.clock.now_ms()));
+        let properties = &Properties { headers: &headers, deliver_at_ms, ..stored };
         let moved = Moved { to, name, publisher, first, is_transient, properties, payload };
         check_order(&moved)?;
         let more_keys = &AmqpExtension::of(&stored).more_keys();

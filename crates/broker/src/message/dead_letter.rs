@@ -6,7 +6,7 @@ use crate::message::envelope::{self, Envelope};
 use courant_engine::{Cause, Header, Leaving, Name, Properties, Value};
 use serde::{Deserialize, Serialize};
 
-const QUEUE: &str = "dead-letter-queue";
+pub(crate) const QUEUE: &str = "dead-letter-queue";
 const CAUSE: &str = "dead-letter-cause";
 const ERROR: &str = "dead-letter-error";
 const ATTEMPTS: &str = "dead-letter-attempts";

@@ -70,6 +70,7 @@ impl Scene {
         let number: u32 = number.parse().unwrap();
         match verb {
             "sub" => self.subscribe(number).await,
+            "channel-limit" => self.consumers[0].session.set_credit(Some(number), None),
             "lost" => self.await_losses(number).await,
             "wait" => {
                 self.admin.sync_settles().await.unwrap();

@@ -68,7 +68,7 @@ impl Client {
 }
 
 impl Job {
-    /// Acks the job and stores a result of at most 1 MiB for [`Client::result`], in one transaction.
+    /// Acks the job and stores a result of up to 1 MiB for [`Client::result`], in one transaction.
     /// The worker then ignores what the handler returns.
     ///
     /// The result goes to the queue `QUEUE/results`, which is created with a TTL of 24 hours.

@@ -1,12 +1,10 @@
 //! Lists the messages of a queue without consuming them.
 
-use crate::access::Operation;
 use crate::conditions::Conditions;
 use crate::delivery::Attempts;
 use crate::effect::Effects;
 use crate::engine::Engine;
 use crate::id::SessionId;
-use crate::internal::holds_records;
 use crate::name::{Name, QueueId};
 use crate::queue::Queue;
 use crate::queue::chunks::{Entry, Next, Position};
@@ -82,9 +80,8 @@ impl Engine {
         with_retained: bool,
         effects: &mut Effects,
     ) -> Result<(Vec<Seen>, bool), Refusal> {
-        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
-        who.allow_queue(session.0, Operation::Consume, there)?;
+        self.queue_to_read(session, there.name.as_str())?;
         let chunks = &there.stored.chunks;
         let behind = |position| {
             if with_retained { chunks.next(position) } else { chunks.next_unhandled(position) }
@@ -109,15 +106,6 @@ impl Engine {
             effects.wanted.push(absent.page);
         }
         Ok((found, !matches!(next, Next::None)))
-    }
-
-    /// Returns the name of a queue, if the session may read its messages.
-    pub fn readable_queue(&self, session: SessionId, id: QueueId) -> Option<&Name> {
-        let (who, queue) = (self.volatile.sessions.get(session.0)?, self.queues.get(id)?);
-        let is_open = who.namespace == queue.namespace && !who.is_shut_out(session.0, queue);
-        let name = queue.name.as_str();
-        (is_open && !holds_records(name) && who.may(Operation::Consume, name))
-            .then_some(&queue.name)
     }
 
     /// Returns the readable queues that may contain one of these messages.

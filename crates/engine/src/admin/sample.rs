@@ -105,9 +105,10 @@ impl Engine {
         let is_within = |at_ms: u64, ms| at_ms > 0 && now_ms.saturating_sub(at_ms) <= ms;
         let consumer = queue.consumers.all.first();
         let consumer = consumer.and_then(|id| self.volatile.subscriptions.get(id.0));
-        // Celery raises its prefetch limit for each task that it holds until a later time.
+        // Celery raises its channel's prefetch limit for each task that it holds until later.
         let wants_more = |it: &Subscription| {
-            let is_limited = it.is_counted() || it.credit.messages_max < CREDIT_MAX;
+            let is_limited =
+                it.is_counted() || it.credit.messages_max < CREDIT_MAX && it.credit.messages < 100;
             is_limited && it.credit.has_room() && counts.ready == 0
         };
         let target = queue.dead_letter_destination();

@@ -6,6 +6,7 @@ mod drain;
 mod isolation;
 pub(crate) mod moving;
 pub(crate) mod prefetch;
+mod reading;
 pub(crate) mod resume;
 mod retry_delay;
 pub(crate) mod revocation;

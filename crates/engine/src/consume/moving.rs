@@ -6,7 +6,6 @@
 //! committed, the message is still in its old queue, and a dead letter is dead-lettered again for
 //! the same reason.
 
-use crate::access::Operation;
 use crate::delivery::Cause;
 use crate::effect::Effects;
 use crate::engine::Engine;
@@ -148,9 +147,8 @@ impl Engine {
         seq: u64,
         effects: &mut Effects,
     ) -> Result<Option<Leaving>, Refusal> {
-        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
-        who.allow_queue(session.0, Operation::Consume, there)?;
+        self.queue_to_read(session, there.name.as_str())?;
         let taken = self.queues.edit(queue, |there| there.take_to_move(seq, effects));
         taken.unwrap_or(Err(Refusal::NoSuchQueue))
     }

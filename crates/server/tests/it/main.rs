@@ -44,6 +44,7 @@ mod dump;
 mod error_texts;
 mod explain;
 mod first_start;
+mod follow;
 mod grpc;
 mod guides;
 mod http;

@@ -132,7 +132,8 @@ impl Row {
         // A loop can also be the reason why the consumers are gone.
         let is_looping = failure == Some(Trouble::Looping);
         let is_blocked = is_neglected && counts.subscriptions > 0 && counts.leased == 0;
-        let is_growing = has_consumers && self.backlog() >= MANY && trend.growing_rounds >= 3;
+        let backlog = if queue.has_long_jobs { counts.ready } else { self.backlog() };
+        let is_growing = has_consumers && backlog >= MANY && trend.growing_rounds >= 3;
         let is_discarding = discarded >= 5 && discarded * 10 >= acked && !is_archive;
         let all = [
             (is_waiting && queue.is_paused).then_some(Trouble::Paused),

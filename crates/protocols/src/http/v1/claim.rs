@@ -209,7 +209,9 @@ pub(crate) struct NotSettled {
 impl NotSettled {
     pub(crate) fn new(id: MessageId, refusal: Refusal) -> Self {
         let id = Id::new(id, Lease::NONE);
-        let problem = Problem::about(refusal, &id.to_string());
+        let is_about_id = !matches!(refusal, Refusal::NoSuchQueue | Refusal::QueueFull);
+        let problem =
+            if is_about_id { Problem::about(refusal, &id.to_string()) } else { refusal.into() };
         Self { id, problem }
     }
 }

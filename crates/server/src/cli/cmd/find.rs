@@ -79,10 +79,8 @@ impl Find {
             }
             if find.after.is_none() || found == count {
                 let scanned = plural(scanned, "queued message", "queued messages");
-                anyhow::ensure!(
-                    found > 0,
-                    "no match in {scanned}. For an ID, try `courant status`"
-                );
+                let advice = "For a message that has left its queue, run `courant status ID`";
+                anyhow::ensure!(found > 0, "found no {:?} in {scanned}. {advice}", find.text);
                 return Ok(());
             }
         }
@@ -149,9 +147,9 @@ impl ById {
                 _ => print_done(common.json, &[(word, name)])?,
             }
         }
-        let (ids, state) =
-            (unchanged.join(" "), if is_cancel { "queued" } else { "delayed or dead" });
-        anyhow::ensure!(ids.is_empty(), "not {state}, so not {word}: {ids}. See `courant status`");
+        let (ids, kind) = (unchanged.join(" "), if is_cancel { "" } else { "delayed or dead " });
+        let cause = format!("no queue that you may consume from has a {kind}copy of {ids}");
+        anyhow::ensure!(ids.is_empty(), "{cause}. To see why, run `courant status {ids}`");
         Ok(())
     }
 }

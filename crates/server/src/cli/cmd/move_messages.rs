@@ -44,8 +44,8 @@ pub(crate) struct Move {
 
 /// The id of a message, without the lease of its delivery.
 pub(crate) fn parse_id(typed: &str) -> Result<String, String> {
-    let handle =
-        Handle::parse(typed.as_bytes()).map_err(|_| "expected a message ID, such as 4000002")?;
+    let error = "expected a message ID, such as 4000002; `courant find` searches for other IDs";
+    let handle = Handle::parse(typed.as_bytes()).map_err(|_| error)?;
     Ok(Handle { lease: None, ..handle }.to_string())
 }
 

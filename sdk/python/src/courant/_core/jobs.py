@@ -46,7 +46,7 @@ class Completion(NamedTuple):
 
 
 def _call(session: Session, op: str, id: str, queue: str | None) -> Flow[Answer]:
-    return admin.call(session, op, id=id, queue=None if queue is None else admin.queue_name(queue))
+    return admin.call(session, op, id=id, queue=queue and queue.removeprefix("queue:"))
 
 
 def status(session: Session, id: str, queue: str | None) -> Flow[JobStatus]:

@@ -1,0 +1,33 @@
+//! Decides whose messages a session may browse, move and delete without consuming them.
+
+use crate::access::Operation;
+use crate::engine::Engine;
+use crate::id::SessionId;
+use crate::internal::{DELAYED, holds_records};
+use crate::name::{ExchangeId, Name, QueueId};
+use crate::refusal::Refusal;
+
+impl Engine {
+    /// Returns the name of a queue, if the session's searches cover it.
+    pub fn readable_queue(&self, session: SessionId, id: QueueId) -> Option<&Name> {
+        let (who, queue) = (self.volatile.sessions.get(session.0)?, self.queues.get(id)?);
+        let is_open = who.namespace == queue.namespace && !who.is_shut_out(session.0, queue);
+        let name = Some(queue.name.as_str()).filter(|it| is_open && !holds_records(it))?;
+        let Some(number) = name.strip_prefix(DELAYED) else {
+            return who.may(Operation::Consume, name).then_some(&queue.name);
+        };
+        // Such a user can already receive all messages of the exchange, and delete it.
+        let name = self.durable.exchanges.get(&ExchangeId(number.parse().ok()?))?.name.as_str();
+        (who.may(Operation::Consume, name) && who.may(Operation::Configure, name))
+            .then_some(&queue.name)
+    }
+
+    /// Like [`Self::queue_of`] for consuming, but also finds the queue of a delayed exchange.
+    pub fn queue_to_read(&self, session: SessionId, name: &str) -> Result<QueueId, Refusal> {
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let found = self.find_queue(who.namespace, name);
+        let held = found
+            .filter(|id| name.starts_with(DELAYED) && self.readable_queue(session, *id).is_some());
+        held.map_or_else(|| self.queue_of(session, Operation::Consume, name), Ok)
+    }
+}
