@@ -77,8 +77,6 @@ impl Queue {
         if ttl_ms < SHORT_TTL_MS && self.policies.follows_rabbitmq() {
             self.arrivals.entry(seq).or_insert(Cause::Expired);
             self.needs(Need::Room);
-        } else if self.is_holding() {
-            self.needs(Need::Room);
         }
     }
 

@@ -360,7 +360,8 @@ impl Queue {
         if let Some(here) = here {
             self.note_conditions(Entry { position, seq, size }, &here, conditions.admitted_ms);
         }
-        if self.is_limited {
+        // A message can be due when it reaches the paused queue of a delayed exchange.
+        if self.is_limited || self.policies.paused {
             self.needs(Need::Room);
         }
     }
