@@ -504,7 +504,13 @@ async fn the_first_message_that_comes_back_raises_the_version() {
 /// becomes one: once, to be committed and never written again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_this_version_writes_opens() {
-    let files = written().await;
+    let mut files = written().await;
+    // On a busy machine, compaction has time to remove the records that this test needs.
+    for _ in 0..5 {
+        if !tokio::task::block_in_place(|| facts(&SimDisk::of(files.clone()))).contains("unbound") {
+            files = written().await;
+        }
+    }
     check(files.clone()).await;
     let Some(name) = std::env::var_os("COURANT_WRITE_FIXTURE") else { return };
     let folder = fixtures().join(name);

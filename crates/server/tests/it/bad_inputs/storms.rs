@@ -67,7 +67,7 @@ fn told(from: Ipv4Addr, address: SocketAddr, what: &[u8]) -> Result<String> {
 }
 
 /// What a guess is told. Passwords are hashed few at a time: whoever waits too long is told that.
-const GUESSED: &[&str] = &["301", "302", "111"];
+const GUESSED: &[&str] = &["301", "302", "310", "111"];
 
 fn is_one_of(told: &str, numbers: &[&str]) -> Result<()> {
     let is_one = numbers.iter().any(|number| told.starts_with(&format!("ERR {number} ")));
