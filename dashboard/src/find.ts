@@ -34,8 +34,11 @@ function asText(message: Message): Message {
 }
 
 export async function statusOf(id: string, signal: AbortSignal): Promise<MessageStatus> {
-  const status = await admin<MessageStatus>({ op: "message_status", id, result: true }, signal);
-  return { ...status, copies: status.copies.map(listed) };
+  const ask = (result: boolean) => admin<MessageStatus>({ op: "message_status", id, result }, signal);
+  // The user may lack the permission for the queue of results.
+  const status = await ask(true).catch(() => ask(false));
+  const copies = status.copies.map(listed);
+  return { ...status, copies, ...(status.result && { result: listed(status.result) }) };
 }
 
 export interface Query {

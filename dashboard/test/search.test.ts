@@ -44,7 +44,7 @@ async function list(queue: string): Promise<string[]> {
 /** Acks the next message, or nacks it if there is a reason. */
 async function work(queue: string, reason?: string): Promise<void> {
   const { messages } =
-    await call<{ messages: [Message] }>("POST", `queues/${queue}/claim?count=1&wait=10s`);
+    await call<{ messages: [Message] }>("POST", `queues/${queue}/claim?timeout=10s`);
   const ids = [messages[0].id];
   await call("POST", `queues/${queue}/settle`, reason ? { nack: ids, reason } : { ack: ids });
 }
@@ -177,6 +177,7 @@ test("a search shows its progress, and is canceled and continued", async () => {
   });
   await find(reader, "a needle");
   await reader.reads("Searching… 0 matches in 5,000 messages so far.");
+  while (cursors.length < 2) await setTimeout(20);
   await Promise.all([page.waitForEvent("requestfailed"), reader.button("Cancel search").click()]);
   await reader.reads("Search canceled.");
   await reader.click(reader.button("Continue search"));

@@ -65,7 +65,7 @@ function lastFailure(events: MessageEvent[]): string {
 }
 
 function whileQueued({ state, copies }: MessageStatus): number {
-  return state === "leaving" ? 250 : copies.length > 0 ? 5000 : 0;
+  return state === "leaving" ? 1000 : copies.length > 0 ? 5000 : 0;
 }
 
 export function TimelinePage({ route }: { route: Route }): JSX.Element {

@@ -64,10 +64,10 @@ impl Session {
     }
 
     /// Returns the lowest sequence number that a match can have on this shard.
-    fn lowest_match(&self, id: MessageId, by: FindBy) -> u64 {
+    fn lowest_match(&self, id: MessageId, find: &Find) -> u64 {
         let state = self.shard.lock();
         let ack = state.history.events(id.seq).find(|(_, it)| it.event == "acked");
-        match (by, ack) {
+        match (find.by, ack.filter(|_| find.queue.is_some())) {
             // A result is stored with the ack, whose time can be up to a second too late.
             (FindBy::Result, Some((_, ack))) => {
                 state.timeline.seq_at(ack.time.saturating_sub(1500)).max(id.seq)
@@ -78,7 +78,7 @@ impl Session {
     }
 
     /// Returns why a message was dead-lettered into this queue, if only a redrive will help it.
-    fn death_of(&self, it: &BrowsedMessage, queue: &str) -> Option<LastDeath> {
+    fn final_death(&self, it: &BrowsedMessage, queue: &str) -> Option<LastDeath> {
         let waits = matches!(it.state, MessageState::Ready | MessageState::Blocked);
         let death = LastDeath::read(&it.body).filter(|death| waits && death.queue != queue)?;
         let engine = &self.shard.lock().engine;
@@ -96,7 +96,7 @@ impl Session {
         let bytes = if by == FindBy::Result { RESULT_BYTES_MAX } else { PREVIEW_BYTES_MAX };
         let mut listed = object::message(it, 0..bytes);
         listed.enqueued = self.arrival_times(std::slice::from_ref(it)).await.pop().flatten();
-        if let Some(death) = self.death_of(it, queue) {
+        if let Some(death) = self.final_death(it, queue) {
             (listed.state, listed.reason) = ("dead".to_owned(), death.error);
         }
         let first_id = object::message_id(it.first_id());
@@ -111,7 +111,7 @@ crate::delivery::link::calls! {
         let (text, id) = (Finder::new(&find.text), input::id(&find.text).ok());
         let (suffix, items_max) =
             if by == FindBy::Result { (RESULTS_SUFFIX, 1) } else { ("", PAGE_ITEMS_MAX) };
-        let lowest = id.map_or(0, |id| session.lowest_match(id, by));
+        let lowest = id.map_or(0, |id| session.lowest_match(id, &find));
         let mut queues = match session.candidates(find.queue.as_deref(), lowest..=u64::MAX) {
             Err(Refusal::NoSuchQueue) if by == FindBy::Result => Vec::new(),
             queues => queues?,
@@ -128,7 +128,7 @@ crate::delivery::link::calls! {
                 for (index, it) in messages.iter().enumerate() {
                     page.scanned += 1;
                     let state =
-                        || session.death_of(it, queue).map_or(it.state.as_str(), |_| "dead");
+                        || session.final_death(it, queue).map_or(it.state.as_str(), |_| "dead");
                     let has_state = find.state.as_ref().is_none_or(|wanted| wanted == state());
                     if has_state && is_match(it, by, &text, id) {
                         page.items.push(session.found(queue, it, by).await);

@@ -55,23 +55,29 @@ impl Session {
             status = self.locate(id, only).await?.0;
         }
         let (text, is_unknown) = (object::message_id(id), status.state == "unknown");
-        let find = Find { text, by: FindBy::Id, queue: only.map(str::to_owned), ..Find::default() };
-        if purpose == Purpose::Result && (is_unknown || status.state == "acked") {
-            let acks = status.events.iter().filter(|it| it.event == "acked").map(|it| &*it.queue);
-            let queue = only.or(acks.clone().next().filter(|_| acks.count() == 1));
-            let queue = queue.map(|it| format!("{it}{RESULTS_SUFFIX}"));
-            let shard = self.shards().iter().find(|it| *it == shard_of_seq(id.seq));
-            let after = shard.filter(|_| queue.is_none()).map(|it| format!("{it}:0:"));
-            status.result =
-                self.search(Find { by: FindBy::Result, queue, after, ..find.clone() }).await?;
+        let find = |by, queue| Find { text: text.clone(), by, queue, ..Find::default() };
+        let wants_result = |it: &MessageStatus| purpose == Purpose::Result && !it.is_pending();
+        let acks = status.events.iter().filter(|it| it.event == "acked" && wants_result(&status));
+        for queue in acks.map(|it| format!("{}{RESULTS_SUFFIX}", it.queue)).collect::<Vec<_>>() {
+            status.result = self.search(find(FindBy::Result, Some(queue))).await?;
+            if status.result.is_some() {
+                return Ok(status);
+            }
         }
-        // A copy may have been moved before the history begins.
+        // A copy may have been moved or completed before the history begins.
         let needs_all = !status.is_pending() || matches!(purpose, Purpose::Cancel | Purpose::Retry);
-        if status.result.is_some() {
-            "acked".clone_into(&mut status.state);
-        } else if is_unknown || is_old && needs_all && only.is_none() {
-            self.search(find).await.or_else(|it| if is_unknown { Err(it) } else { Ok(None) })?;
+        if is_unknown || is_old && needs_all && only.is_none() {
+            let scanned = self.search(find(FindBy::Id, only.map(str::to_owned))).await;
             status = self.locate(id, only).await?.0;
+            if wants_result(&status) {
+                let queue = only.map(|it| format!("{it}{RESULTS_SUFFIX}"));
+                status.result = self.search(find(FindBy::Result, queue)).await?;
+            }
+            if status.state == "unknown" && status.result.is_some() {
+                "acked".clone_into(&mut status.state);
+            } else if status.state == "unknown" || purpose == Purpose::Cancel {
+                scanned?;
+            }
         }
         Ok(status)
     }
@@ -86,20 +92,23 @@ impl Session {
             }
             find.after = page.next;
         }
-        let advice = format!("`courant find {}` has no time limit", find.text);
+        let advice = format!("name its queue, which `courant find {}` prints", find.text);
         Err(Refused::bad_option(format!("the search for the message takes too long; {advice}")))
     }
 
     /// Combines what the shards know about a message. Also returns whether it is older than their
-    /// history. A shard that does not respond is an error only if the others know nothing.
+    /// history. A shard that does not respond is an error only if it may have a copy.
     async fn locate(
         &mut self,
         id: MessageId,
         only: Option<&str>,
     ) -> Result<(MessageStatus, bool), Refused> {
-        let shards = only.map_or(self.shards(), |it| ShardSet::of(self.owner(it)));
+        // The name of a delayed exchange's queue does not determine its shard.
+        let owner =
+            |it: &str| if it.starts_with(DELAYED) { shard_of_seq(id.seq) } else { self.owner(it) };
+        let shards = only.map_or(self.shards(), |it| ShardSet::of(owner(it)));
         let mut parts = self.gather_from(shards, request::locate_at(id, only)).await;
-        if shards.iter().any(|it| it == self.here()) {
+        if shards.has(self.here()) {
             parts.push((self.here(), self.locate_at(self.here(), id, only).await));
         }
         let error = parts.iter().find_map(|(_, it)| it.as_ref().err().copied());
@@ -116,15 +125,17 @@ impl Session {
         all.events.sort_by_key(|it| it.time);
         let mut events = all.events.iter().map(|it| &*it.event);
         let end = events.rfind(|it| matches!(*it, "acked" | "canceled" | "discarded"));
-        let is_moving = all.events.last().is_some_and(|it| it.time + MOVE_MS_MAX > self.now_ms());
-        all.state = String::from(match all.copies.first().map(|it| &*it.listed.state).or(end) {
+        let is_move = |it: &&MessageEvent| matches!(&*it.event, "moved" | "dead_lettered");
+        let last_move = all.events.last().filter(is_move).filter(|_| only.is_none());
+        all.state = String::from(match all.copies.first().map(|it| &*it.listed.state) {
             Some("retained") => "acked",
             Some(state) => state,
-            None if is_moving && only.is_none() => "leaving",
-            None => error.map_or(Ok("unknown"), Err)?,
+            None if last_move.is_some_and(|it| it.time + MOVE_MS_MAX > self.now_ms()) => "leaving",
+            None => end.unwrap_or("unknown"),
         });
-        let is_old = published_ms < all.since;
-        Ok((all, is_old))
+        let is_old = published_ms <= all.since;
+        let may_have_moved = is_old || all.events.iter().any(|it| is_move(&it));
+        error.filter(|_| may_have_moved).map_or(Ok((all, is_old)), |it| Err(it.into()))
     }
 
     /// Cancels or retries the copies of a message, and returns how many have changed.
@@ -141,7 +152,7 @@ impl Session {
             let dead = status.copies.iter().filter(|it| it.listed.state == "dead");
             let sources: Vec<_> = dead.map(|it| it.listed.message.headers.get(QUEUE)).collect();
             if !is_cancel && (1..sources.len()).any(|at| sources[..at].contains(&sources[at])) {
-                let text = "several queues have this dead letter; name the queue to retry it from";
+                let text = "several queues have this dead letter; choose one, as with --queue";
                 return Err(Refused { refusal: Refusal::Ambiguous, sentence: text.into() });
             }
             let mut is_moving = status.state == "leaving";
@@ -157,7 +168,7 @@ impl Session {
                 match results.as_deref() {
                     Ok([Err(Refusal::NoSuchMessage)]) => is_moving = true,
                     Ok([Err(it)]) => {
-                        return Err(Refused::about(*it, "the message's original queue"));
+                        return Err(Refused::about(*it, "the message's destination"));
                     }
                     _ => count += 1,
                 }
@@ -167,8 +178,7 @@ impl Session {
             if !is_moving || !is_cancel {
                 return Ok(count);
             } else if is_last {
-                let sentence =
-                    "the message is moving to a queue that may be full; try again".into();
+                let sentence = format!("message {id} is moving to a full or slow queue; try again");
                 return Err(Refused { refusal: Refusal::QueueFull, sentence });
             }
         }
@@ -176,8 +186,8 @@ impl Session {
 }
 
 crate::delivery::link::calls! {
-    /// Returns the copies and the events that one shard has of a message. The time is that of its
-    /// publish, or 0 if that was not on this shard and in this run.
+    /// Returns the copies and the events that one shard has of a message. The time is at most that
+    /// of its publish, or 0 if that was not on this shard and in this run.
     async fn locate_at(session, id: MessageId, only: Option<&str>)
         -> Result<(MessageStatus, u64), Refusal>
     {
@@ -201,7 +211,9 @@ crate::delivery::link::calls! {
         let state = session.shard.lock();
         status.since = state.history.since_ms();
         let is_new = is_own && id.seq > state.history.start_seq;
-        Ok((status, if is_new { state.timeline.time_of(id.seq) } else { 0 }))
+        let error_ms = state.timeline.age_ms(id.seq) / 15;
+        let time_ms = state.timeline.time_of(id.seq).saturating_sub(error_ms);
+        Ok((status, if is_new { time_ms } else { 0 }))
     }
 
     async fn cancel_at(session, queue: &str, seq: u64) -> Results {

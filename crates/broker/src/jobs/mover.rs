@@ -191,7 +191,8 @@ impl Shard {
         let (name, first) = ((exchange, key), Some(envelope.first_id(self.number, leaving.seq)));
         let to = Publish::Exchange(std::str::from_utf8(exchange).unwrap_or_default(), key);
         // A manual retry routes the message before its time.
-        let deliver_at_ms = stored.deliver_at_ms.min(Some(self.clock.now_ms()));
+        let deliver_at_ms =
+            stored.deliver_at_ms.map(|it| if it > self.clock.now_ms() { 0 } else { it });
         let properties = &Properties { headers: &headers, deliver_at_ms, ..stored };
         let moved = Moved { to, name, publisher, first, is_transient, properties, payload };
         check_order(&moved)?;

@@ -81,6 +81,7 @@ impl History {
                 (Cause::Acked, _) => ("acked", ""),
                 (Cause::Purged, _) => ("canceled", ""),
                 (Cause::Moved, true) => ("moved", ""),
+                (Cause::Moved, false) => ("discarded", "unroutable"),
                 (_, true) => ("dead_lettered", cause.as_str()),
                 (_, false) => ("discarded", cause.as_str()),
             };

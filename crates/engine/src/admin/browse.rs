@@ -81,7 +81,7 @@ impl Engine {
         effects: &mut Effects,
     ) -> Result<(Vec<Seen>, bool), Refusal> {
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
-        self.queue_to_read(session, there.name.as_str())?;
+        self.allow_reading(session, there)?;
         let chunks = &there.stored.chunks;
         let behind = |position| {
             if with_retained { chunks.next(position) } else { chunks.next_unhandled(position) }

@@ -20,6 +20,8 @@ const WAITING_MAX: usize = 64;
 
 /// A queue that was polled this recently counts as having a consumer.
 const POLLED_WITHIN_MS: u64 = 60_000;
+/// A consumer that holds this many messages and acks none is unlikely to be running them all.
+const LONG_JOBS_MAX: u32 = 100;
 /// Consumers that have extended a lease this recently count as running long jobs.
 const EXTENDED_WITHIN_MS: u64 = 300_000;
 
@@ -107,8 +109,8 @@ impl Engine {
         let consumer = consumer.and_then(|id| self.volatile.subscriptions.get(id.0));
         // Celery raises its channel's prefetch limit for each task that it holds until later.
         let wants_more = |it: &Subscription| {
-            let is_limited =
-                it.is_counted() || it.credit.messages_max < CREDIT_MAX && it.credit.messages < 100;
+            let is_limited = it.is_counted()
+                || it.credit.messages_max < CREDIT_MAX && it.credit.messages < LONG_JOBS_MAX;
             is_limited && it.credit.has_room() && counts.ready == 0
         };
         let target = queue.dead_letter_destination();

@@ -148,7 +148,7 @@ impl Engine {
         effects: &mut Effects,
     ) -> Result<Option<Leaving>, Refusal> {
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
-        self.queue_to_read(session, there.name.as_str())?;
+        self.allow_reading(session, there)?;
         let taken = self.queues.edit(queue, |there| there.take_to_move(seq, effects));
         taken.unwrap_or(Err(Refusal::NoSuchQueue))
     }

@@ -5,6 +5,7 @@ use crate::engine::Engine;
 use crate::id::SessionId;
 use crate::internal::{DELAYED, holds_records};
 use crate::name::{ExchangeId, Name, QueueId};
+use crate::queue::Queue;
 use crate::refusal::Refusal;
 
 impl Engine {
@@ -20,6 +21,12 @@ impl Engine {
         let name = self.durable.exchanges.get(&ExchangeId(number.parse().ok()?))?.name.as_str();
         (who.may(Operation::Consume, name) && who.may(Operation::Configure, name))
             .then_some(&queue.name)
+    }
+
+    pub(crate) fn allow_reading(&self, session: SessionId, queue: &Queue) -> Result<(), Refusal> {
+        let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
+        let is_readable = self.readable_queue(session, queue.id).is_some();
+        if is_readable { Ok(()) } else { who.allow_queue(session.0, Operation::Consume, queue) }
     }
 
     /// Like [`Self::queue_of`] for consuming, but also finds the queue of a delayed exchange.

@@ -168,6 +168,23 @@ fn the_owner_of_a_delayed_exchange_controls_the_messages_that_it_holds() {
 }
 
 #[test]
+fn a_delayed_exchange_releases_a_message_that_is_due_as_it_arrives() {
+    let broker = Broker::start();
+    let mut client = broker.client();
+    client
+        .lines("DECLARE exchange:x delayed:yes\nDECLARE queue:q\nBIND exchange:x queue:q")
+        .unwrap();
+    client.line("SUB queue:q sub_id:s credit:100").unwrap();
+    for _ in 0..20 {
+        // The engine's time falls behind the clock while the broker is idle.
+        std::thread::sleep(std::time::Duration::from_millis(10));
+        let now_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis();
+        publish(&mut client, &format!("exchange:x deliver_at:{now_ms}"), "due");
+        assert_eq!(client.message().unwrap().body, b"due");
+    }
+}
+
+#[test]
 fn a_retry_does_not_multiply_a_dead_letter() {
     let broker = Broker::start();
     let mut client = broker.client();
@@ -180,6 +197,23 @@ fn a_retry_does_not_multiply_a_dead_letter() {
     broker.refused(&format!("retry {id}"), "ambiguous");
     broker.done(&format!("retry {id} --queue t/a"));
     assert_eq!(column(&broker.json("find order --json").into(), "queue"), ["q", "t/b"]);
+}
+
+#[test]
+fn a_result_is_found_whatever_happens_to_another_copy() {
+    let mut site = Site::start("");
+    site.declare("DECLARE topic:t\nDECLARE topic:t name:a\nDECLARE topic:t name:b");
+    site.declare("DECLARE queue:t/a/results");
+    let mut client = site.text(ADMIN);
+    let id = publish(&mut client, "topic:t", "order");
+    let [(_, done), (_, failed)] = ["t/a", "t/b"].map(|queue| get(&mut client, queue));
+    client.line(&format!("ACK msg_id:{done} confirm:synced")).unwrap();
+    let result = publish(&mut client, &format!("queue:t/a/results correlation_id:{id}"), "42");
+    client.line(&format!("REJECT msg_id:{failed} confirm:synced")).unwrap();
+    let request = json!({"op": "message_status", "id": id, "result": true});
+    assert_eq!(admin(&mut site.http(ADMIN), request.clone())["result"]["id"], result);
+    site.kill();
+    assert_eq!(admin(&mut site.http(ADMIN), request)["result"]["id"], result);
 }
 
 /// Where the model has a message.

@@ -42,6 +42,15 @@ fn dashboard() {
 }
 
 #[test]
+fn following_messages() {
+    let publish = "courant pub orders 1234 --header tenant=acme --delay 1h --declare";
+    Page::read("docs/guides/following-messages.md")
+        .before("courant find 1234", &[publish])
+        .replace("4000002", "$(courant find 1234 | { read; read id _; echo $id; })")
+        .run();
+}
+
+#[test]
 fn single_sign_on() {
     Page::read("docs/guides/single-sign-on.md").run();
 }
