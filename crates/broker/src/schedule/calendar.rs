@@ -13,6 +13,10 @@ use croner::{Cron, CronError};
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 
+/// Where the check for an expression that never matches starts. The library searches up to the
+/// year 5000, and these 40 years contain every date on every weekday.
+const YEAR_4960_MS: u64 = 94_355_280_000_000;
+
 /// A cron expression in a time zone.
 #[derive(Debug, Clone)]
 pub struct Calendar {
@@ -47,8 +51,7 @@ impl Calendar {
         })?;
         let zone = find_zone(zone.trim())?;
         let calendar = Self { cron: found, zone };
-        // Any start time works, because the calendar repeats.
-        if calendar.next(0).is_none() {
+        if calendar.next(YEAR_4960_MS).is_none() {
             return Err(format!(
                 "`{cron}` is never due, because that day does not occur in the given months"
             ));
@@ -185,6 +188,14 @@ mod tests {
     fn a_leap_day_comes_every_four_years() {
         let days = ["2028-02-29 08:00:00+00:00", "2032-02-29 08:00:00+00:00"];
         assert_eq!(due("0 8 29 2 *", "UTC", "2026-12-20T00:00Z", 2), days);
+    }
+
+    #[test]
+    fn a_leap_day_is_accepted_on_every_weekday() {
+        assert_eq!(YEAR_4960_MS, ms("4960-01-01T00:00Z"));
+        for weekday in 0..7 {
+            assert!(Calendar::new(&format!("0 8 29 2 +{weekday}"), "UTC").is_ok(), "{weekday}");
+        }
     }
 
     #[test]
