@@ -247,12 +247,10 @@ fn the_broker_responds_as_the_transcripts_show() {
 
 fn play_all(directory: &str) {
     let mut failures = Vec::new();
-    let spawn = |path: PathBuf| (path.clone(), std::thread::spawn(move || play(&path)));
-    let playing: Vec<_> = pages(directory).into_iter().map(spawn).collect();
-    for (path, thread) in playing {
+    for path in pages(directory) {
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        match thread.join().expect("the page does not panic") {
-            Ok(count) if count > 0 || name == "README.md" => println!("{name}: {count} blocks"),
+        match play(&path) {
+            Ok(count) if count > 0 || name == "README.md" => {}
             Ok(_) => failures.push(format!("{name} shows nothing")),
             Err(error) => failures.push(format!("{name}: {error:#}")),
         }
