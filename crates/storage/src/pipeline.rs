@@ -209,7 +209,7 @@ impl Pipeline {
         let ticket = Ticket(intake.appended);
         let now_urgent = urgency == Urgency::Now && !intake.urgent;
         intake.urgent |= now_urgent;
-        let wakes = intake.asleep && (now_urgent || was_empty);
+        let wakes = intake.asleep && (now_urgent || was_empty && added > 0);
         intake.asleep &= !wakes;
         drop(intake);
         if wakes {

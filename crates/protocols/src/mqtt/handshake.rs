@@ -64,7 +64,8 @@ pub(super) async fn accept(
         }
     };
     let writer = Arc::new(writer);
-    let connected = within(deadline, &door.door, async {
+    // `within` would hold two copies of an unboxed future.
+    let connected = Box::pin(async {
         let Some(size) = listen(&mut reader, carry).await? else { return Ok(None) };
         let Read::Packet(packet) = read_first(carry) else {
             return Ok(None);
@@ -74,7 +75,7 @@ pub(super) async fn accept(
         let handler = open(door, (&connect, agreed), (source, &writer)).await?;
         Ok(Some((handler, size)))
     });
-    let problem = match connected.await {
+    let problem = match within(deadline, &door.door, connected).await {
         Ok(Ok(None)) => return None,
         Ok(Ok(Some((handler, size)))) => {
             counted.set_logged_in();

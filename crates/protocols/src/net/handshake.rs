@@ -18,6 +18,7 @@ pub(crate) async fn within<T>(
     what: impl Future<Output = T>,
 ) -> Result<T, Refusal> {
     tokio::select! {
+        biased;
         done = timeout_at(deadline, what) => done.map_err(|_| Refusal::HandshakeTimeout),
         () = door.stopped() => Err(Refusal::Closing),
     }
@@ -53,7 +54,8 @@ pub(crate) async fn secure(
         }
     };
     let first = within(deadline, door, socket::first_byte(&mut reader)).await;
-    if matches!(first, Ok(Ok(Some(_))))
+    // These are the first bytes of the two versions of a PROXY header.
+    if matches!(first, Ok(Ok(Some(b'P' | b'\r'))))
         && within(deadline, door, proxy::has_header(reader.as_ref())).await == Ok(true)
     {
         let stranger = Stranger { source, user: None, client_id: None };
@@ -66,7 +68,8 @@ pub(crate) async fn secure(
     let refused = match (first, certificate) {
         (Ok(Err(_) | Ok(None)), _) => return Err(None),
         (Ok(Ok(Some(TLS_FIRST_BYTE))), Some(certificate)) => {
-            let shaken = socket::accept(reader, writer, &certificate);
+            // Without the box, plain connections would also allocate and copy this large future.
+            let shaken = Box::pin(socket::accept(reader, writer, &certificate));
             return match within(deadline, door, shaken).await {
                 Ok(Ok(halves)) => Ok(halves),
                 Ok(Err(error)) => {
