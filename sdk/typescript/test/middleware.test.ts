@@ -129,3 +129,14 @@ export const widen = (options: WorkerOptions<number>): WorkerOptions => options;
 export const toOptions = <T>(own: Middleware<T>): WorkerOptions<T> => ({
   middleware: [passes, own],
 });
+
+test("a middleware's error fails the job only after its handler has ended", limit, async () => {
+  let hasEnded = false;
+  const handler = async () => {
+    await new Promise((resolve) => setTimeout(resolve, 100));
+    hasEnded = true;
+  };
+  const givesUp: Middleware = (_, next) => Promise.race([next(), Promise.resolve().then(fail)]);
+  assert.equal((await failure("race", handler, [givesUp])).message, "broken");
+  assert.ok(hasEnded);
+});

@@ -28,15 +28,21 @@ function wrap(inner: Handler, middleware: Middleware): Handler {
   return async (job) => {
     const calls: Call[] = [];
     const running = new Set<Call>();
-    const result = await middleware(job, () => {
+    const next = (): Call => {
       const call = new Call((resolve) => resolve(inner(job)));
       running.add(call);
       call.track(calls, () => running.delete(call));
       return call;
-    });
-    // A missing `await` must not ack a job that is still running or has failed.
-    const unfinished = new Set(running);
+    };
     const errors: unknown[] = [];
+    let result: unknown;
+    try {
+      result = await middleware(job, next);
+    } catch (error) {
+      errors.push(error);
+    }
+    // A job must not be acked or retried while it runs, or acked after it has failed.
+    const unfinished = new Set(running);
     for (const call of calls) {
       if (unfinished.has(call) || !call.isAwaited) await call.wait((error) => errors.push(error));
     }
