@@ -36,8 +36,8 @@ pub(crate) struct Origin {
     pub(crate) client: Client,
     /// The name of their queue, unless they are live or the broker chose it.
     pub(crate) queue: Option<String>,
-    /// Whether the queue for the results of its jobs is known to exist.
-    pub(crate) has_results: std::sync::atomic::AtomicBool,
+    /// Whether the user may not declare the queue for the results of its jobs.
+    pub(crate) is_denied: std::sync::atomic::AtomicBool,
 }
 
 /// A received message without a reference to the client.

@@ -51,7 +51,7 @@ impl Client {
             let mut pause = Duration::from_millis(20);
             loop {
                 match status(self, id, None, true).await {
-                    Ok(it) if it.is_pending() => {}
+                    Ok(it) if it.is_pending() && it.result.is_none() => {}
                     Err(RequestError::Refused(it)) if it.retry == Retry::Later => {}
                     Err(RequestError::Unknown | RequestError::TimedOut) => {}
                     ended => return ended,
@@ -84,17 +84,20 @@ impl Job {
         let result = result.with(Property::CorrelationId(first_id.as_bytes()));
         both.publish(&Destination::queue(&name)?, result)?;
         both.ack(self);
-        if !self.origin.has_results.load(Ordering::Relaxed) {
+        if !self.origin.is_denied.load(Ordering::Relaxed) {
             // An existing queue can have other settings. If it is missing, the commit reports that.
             let settings = QueueSettings::new().message_ttl(Duration::from_hours(24));
             match client.declare_queue(&name, settings.set("dead_letter", "none")).await {
-                Err(RequestError::Refused(it)) if it.retry != Retry::Later => {}
+                Err(RequestError::Refused(it)) if it.retry != Retry::Later => {
+                    let is_denied = it.name == "not-allowed";
+                    self.origin.is_denied.store(is_denied, Ordering::Relaxed);
+                }
                 declared => drop(declared?),
             }
         }
         self.set_complete(true);
         let done = client.commit(both).await;
-        self.origin.has_results.store(done.is_ok(), Ordering::Relaxed);
+        self.origin.is_denied.fetch_and(done.is_ok(), Ordering::Relaxed);
         self.set_complete(done.is_ok());
         Ok(done.map(drop)?)
     }
