@@ -107,9 +107,9 @@ groups:
       # The excluded reasons are normal in a healthy system.
       - alert: CourantDroppedMessages
         expr: |
-          increase(courant_dropped_messages_total{reason!~"expired|unroutable|duplicate"}[15m]) > 0
+          increase(courant_dropped_messages_total{reason!~"expired|unroutable|duplicate|purged"}[15m]) > 0
           or (
-            courant_dropped_messages_total{reason!~"expired|unroutable|duplicate"} > 0
+            courant_dropped_messages_total{reason!~"expired|unroutable|duplicate|purged"} > 0
             unless last_over_time(courant_dropped_messages_total[10m] offset 15m)
           )
         labels: { severity: warning }
