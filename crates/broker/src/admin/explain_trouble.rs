@@ -65,7 +65,7 @@ impl Session {
 
     fn explain_outcomes(&self, trouble: Trouble, row: &Row, queue: &ListedQueue) -> Finding {
         let (name, counts) = (row.queue.name.as_str(), &row.queue.counts);
-        let Outcomes { ms, acked, failed, timeouts, discarded } = row.recent();
+        let Outcomes { ms, acked, failed, timeouts, discarded, .. } = row.recent();
         let (place, lately) = (self.typed("queue", name), format!("In the last {}", duration(ms)));
         let has_subscribers = counts.subscriptions > 0;
         let sentence = match trouble {

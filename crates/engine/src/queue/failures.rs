@@ -21,6 +21,8 @@ pub struct Failures {
     acked: u64,
     /// The messages that failed, expired or overflowed, and reached no other queue.
     pub discarded: u64,
+    /// The deliveries of messages that had been delivered before.
+    pub redelivered: u64,
     /// The start of the reason for the latest nack or reject. It can be empty.
     pub reason: String,
     /// The message that has been returned most often of late.

@@ -104,7 +104,10 @@ impl Queue {
     /// Takes the message that is [next](Self::next).
     #[inline]
     pub(crate) fn take(&mut self, next: &Taken, now_ms: u64, wanted: &mut Vec<u64>) {
-        let Taken { position, .. } = *next;
+        let Taken { position, attempts, .. } = *next;
+        if attempts.deliveries > 0 {
+            self.failures.get_or_insert_default().redelivered += 1;
+        }
         let has = self.conditions_of(position);
         self.stored.chunks.set_held(position, true);
         self.ready.pass(Rank::new(has.priority, position));

@@ -297,7 +297,7 @@ pub enum Request {
         #[serde(default)]
         dry_run: bool,
     },
-    /// Returns the recent numbers of acks and of failed attempts per minute, as `stats`.
+    /// Returns the recent acks, failed attempts and redeliveries per minute, as `stats`.
     Outcomes,
     /// Searches the messages of all queues that the user may consume from.
     Find(Find),

@@ -40,9 +40,8 @@ pub(super) async fn outcomes(session: &mut Session) -> Result<Answer, Refused> {
     for (_, part) in session.gather(request::outcomes_at()).await {
         sums.iter_mut().zip(part??).for_each(|(sum, more)| *sum += more);
     }
-    Ok(Answer::Stats {
-        counters: ["acked", "failed"].map(String::from).into_iter().zip(sums).collect(),
-    })
+    let names = ["acked", "failed", "redelivered"].map(String::from);
+    Ok(Answer::Stats { counters: names.into_iter().zip(sums).collect() })
 }
 
 fn sort_key(word: Option<&str>) -> Result<SortBy, Refused> {

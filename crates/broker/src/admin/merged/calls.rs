@@ -52,10 +52,11 @@ crate::delivery::link::calls! {
         session.view().map(|view| view.find(&Find { search, sort, descending, skip: 0, count }))
     }
 
-    /// Returns the acks and the failed attempts per minute of a shard's queues.
-    pub(crate) async fn outcomes_at(session) -> Result<[u64; 2], Refusal> {
-        Ok(session.view()?.rows().map(|row| row.recent()).fold([0, 0], |[acked, failed], it| {
-            [acked + it.acked * 60_000 / it.ms.max(1), failed + it.failed * 60_000 / it.ms.max(1)]
+    /// Returns the acks, the failed attempts and the redeliveries per minute of a shard's queues.
+    pub(crate) async fn outcomes_at(session) -> Result<[u64; 3], Refusal> {
+        Ok(session.view()?.rows().map(|row| row.recent()).fold([0; 3], |sums, it| {
+            let counts = [it.acked, it.failed, it.redelivered];
+            std::array::from_fn(|at| sums[at] + counts[at] * 60_000 / it.ms.max(1))
         }))
     }
 

@@ -50,6 +50,7 @@ pub(crate) struct Outcomes {
     pub(crate) failed: u64,
     pub(crate) timeouts: u64,
     pub(crate) discarded: u64,
+    pub(crate) redelivered: u64,
 }
 
 impl Outcomes {
@@ -61,6 +62,7 @@ impl Outcomes {
             failed: queue.failures.attempts.saturating_sub(self.failed),
             timeouts: queue.failures.timeouts.saturating_sub(self.timeouts),
             discarded: queue.failures.discarded.saturating_sub(self.discarded),
+            redelivered: queue.failures.redelivered.saturating_sub(self.redelivered),
         }
     }
 }
