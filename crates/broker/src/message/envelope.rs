@@ -16,8 +16,8 @@
 //! A key of more than 255 bytes is truncated at a character boundary, and the next property holds
 //! the full key.
 //!
-//! A moved message has its [`FirstId`] next. [`Properties`] has no field for it, so a publisher
-//! cannot set it.
+//! A moved message, or a copy on a further shard, has its [`FirstId`] next. [`Properties`] has no
+//! field for it, so a publisher cannot set it.
 
 use courant_engine::{Header, MessageId, Properties, Value};
 use courant_storage::crc32c_seeded;
@@ -28,6 +28,8 @@ const IS_TRANSIENT: u8 = 2;
 /// The properties' total length, plus a tag, a length and up to 8 bytes for each of the 14 single
 /// ones.
 const FIXED_BYTES_MAX: usize = 4 + 14 * (1 + 4 + 8);
+/// What a first ID adds to an envelope that has no other property.
+pub(crate) const FIRST_ID_BYTES_MAX: usize = 4 + 1 + 4 + 14;
 /// The size of a header's tag, length, name length and type.
 const HEADER_FIXED_BYTES: usize = 1 + 4 + 2 + 1;
 
@@ -113,7 +115,7 @@ pub(crate) fn encode(
     encode_with(out, name, publisher, (properties.is_empty(), write));
 }
 
-/// Like [`encode`], for a message that the broker moves.
+/// Like [`encode`], for a message that may already have an ID.
 pub(crate) fn encode_moved(
     out: &mut Vec<u8>,
     name: (&[u8], &[u8]),
@@ -123,11 +125,8 @@ pub(crate) fn encode_moved(
 ) {
     let write = |out: &mut Vec<u8>| {
         if let Some(FirstId { id: MessageId { shard, seq }, checksum }) = first {
-            put(
-                out,
-                tag::FIRST_ID,
-                &[&shard.to_le_bytes(), &seq.to_le_bytes(), &checksum.to_le_bytes()],
-            );
+            let parts = [&shard.to_le_bytes()[..], &seq.to_le_bytes(), &checksum.to_le_bytes()];
+            put(out, tag::FIRST_ID, &parts);
         }
         encode_properties(out, properties);
     };

@@ -279,12 +279,8 @@ impl Persistent {
             return self.retained().await?.publish(session, message, retain).await;
         }
         let (mut encoded, mut stored, mode) = (Vec::new(), Vec::new(), session.mode.encode(true));
-        put_messages(
-            &mut encoded,
-            &session.known,
-            |_| true,
-            [(&message, Share::Whole)].into_iter(),
-        );
+        let whole = [(&message, Share::Whole, None)].into_iter();
+        put_messages(&mut encoded, &session.known, |_| true, whole);
         envelope::encode_properties(&mut stored, retain.properties);
         let retain = (retain.topic, Bytes::new(&stored));
         let reply = session.retain_at(0, Bytes::new(&encoded), mode, retain).await??;

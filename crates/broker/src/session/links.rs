@@ -58,6 +58,8 @@ pub(super) struct Spread {
     pub(super) runs: Vec<ShardSet>,
     pub(super) questions: Vec<Question>,
     pub(super) sent: Vec<(u16, Pending)>,
+    /// How many of `entries` the requests in `sent` cover.
+    pub(super) offered: usize,
     /// The publishes on links whose commit the confirms wait for.
     pub(super) parts: Vec<Part>,
     /// Set while this shard has not taken all of its part.

@@ -84,6 +84,8 @@ pub(crate) struct PublishBuffers {
     pub(crate) outcome_log: Option<Box<OutcomeLog>>,
     /// Whether any destination's messages also go to other shards.
     pub(crate) has_shares: bool,
+    /// The IDs that messages of the batch already have on other shards, by their index.
+    pub(crate) first_ids: std::collections::BTreeMap<usize, MessageId>,
 }
 
 impl PublishBuffers {

@@ -214,7 +214,9 @@ impl Session {
                 in_memory.bytes_max += known.bytes_max(message);
             }
         }
-        log
+        let id_bytes = buffers.first_ids.len() * crate::message::envelope::FIRST_ID_BYTES_MAX;
+        in_memory.bytes_max += id_bytes;
+        log.map(|bytes| bytes + id_bytes)
     }
 
     /// Puts the ticket of an append into the outcomes that wait for it.

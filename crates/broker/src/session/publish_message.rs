@@ -3,7 +3,7 @@
 use crate::log::codec::{self, Form};
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::confirm::ConfirmLevel;
-use crate::message::envelope;
+use crate::message::envelope::{self, Envelope};
 use crate::session::Session;
 use crate::session::dedup::{self, Sent};
 use crate::session::publish::{Outgoing, PublishBuffers, Published};
@@ -37,7 +37,11 @@ impl Session {
         let (Routed { message, known, route }, stamp) = (routed, admission.now_ms);
         let shard = &*self.shard;
         let is_plain = message.properties.is_empty();
-        let envelope = envelope_of(known, message, is_plain, &mut buffers.envelope);
+        let first_id = buffers.first_ids.get(&buffers.outcomes.len()).filter(|_| route.reach() > 0);
+        let envelope = match first_id {
+            None => envelope_of(known, message, is_plain, &mut buffers.envelope),
+            Some(id) => envelope_of_copy(routed, *id, &mut buffers.envelope),
+        };
         let size =
             size_of_message(envelope.len(), message.payload.len()).map_err(NoRoom::Refused)?;
         let mut conditions = Conditions { admitted_ms: stamp, ..Conditions::default() };
@@ -49,7 +53,10 @@ impl Session {
             .then(|| dedup::look_up(&state.engine, &known.text, route, message.properties, stamp));
         let mut key = match sent.flatten() {
             Some(Sent::First(key)) => Some(key),
-            Some(Sent::Again(seq)) => return Ok(self.duplicate(routed, seq)),
+            Some(Sent::Again(seq)) => {
+                first_id.inspect(|id| state.history.note_new_seq(id.seq, seq, stamp));
+                return Ok(self.duplicate(routed, seq));
+            }
             None => None,
         };
         let is_scarce = is_placed && state.transient.is_scarce();
@@ -71,6 +78,7 @@ impl Session {
             key = key.filter(|_| !is_partial);
         }
         let seq = state.engine.admit(size).map_err(NoRoom::Refused)?;
+        first_id.inspect(|id| state.history.note_new_seq(id.seq, seq, stamp));
         let route = partial.as_ref().map_or(route, |it| self.accept_partial(state, it, seq));
         let is_logged = !route.durable.is_empty();
         let write_body = |out: &mut Vec<u8>| {
@@ -122,6 +130,18 @@ fn envelope_of<'a>(
     }
     buffer.clear();
     envelope::encode(buffer, (text.exchange(), text.key()), text.publisher(), message.properties);
+    buffer
+}
+
+/// Encodes the envelope of a message that another shard has already given an ID.
+#[cold]
+fn envelope_of_copy<'a>(routed: Routed<'_>, id: MessageId, buffer: &'a mut Vec<u8>) -> &'a [u8] {
+    let (text, Outgoing { properties, payload, .. }) = (&routed.known.text, *routed.message);
+    let original = envelope::decode(envelope_of(routed.known, routed.message, false, buffer));
+    let first = original.map(|it| Envelope { payload, ..it }.first_id(id.shard, id.seq));
+    let name = (text.exchange(), text.key());
+    buffer.clear();
+    envelope::encode_moved(buffer, name, text.publisher(), first, properties);
     buffer
 }
 

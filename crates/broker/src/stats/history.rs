@@ -42,8 +42,8 @@ pub(crate) struct History {
     /// The failures of each message, by their running number.
     failures: Recent<(u64, QueueId), MessageEvent, 8_000>,
     failure_count: u64,
-    /// The later sequence numbers of each moved message, by its first one.
-    new_seqs: Recent<u64, (), 30_000>,
+    /// Maps a block of first sequence numbers, and the distance to later ones, to the members.
+    new_seqs: Recent<u64, u64, 30_000>,
     pub(crate) started_ms: u64,
     /// The last sequence number before the start.
     pub(crate) start_seq: u64,
@@ -66,11 +66,12 @@ impl History {
     }
 
     pub(crate) fn note_new_seq(&mut self, first: u64, new: u64, now_ms: u64) {
-        self.new_seqs.entry(first, new, now_ms);
+        *self.new_seqs.entry(first / 64, new.wrapping_sub(first), now_ms) |= 1 << (first % 64);
     }
 
     pub(crate) fn new_seqs(&self, first: u64) -> impl Iterator<Item = u64> {
-        self.new_seqs.of(first).map(|(seq, ())| *seq)
+        let own = self.new_seqs.of(first / 64).filter(move |(_, it)| *it >> (first % 64) & 1 == 1);
+        own.map(move |(distance, _)| first.wrapping_add(*distance))
     }
 
     /// Returns the events of one sequence number. They lack the names of their queues.
@@ -103,6 +104,14 @@ fn event(time: u64, event: &str, cause: &str) -> MessageEvent {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn consecutive_copies_share_an_entry() {
+        let mut history = History::default();
+        (1000..200_000).for_each(|seq| history.note_new_seq(seq, seq - 7, seq));
+        let found = [999, 1000].map(|seq| history.new_seqs(seq).collect::<Vec<_>>());
+        assert_eq!((history.since_ms(), found), (0, [vec![], vec![993]]));
+    }
 
     #[test]
     fn old_departures_are_forgotten_and_the_horizon_follows() {

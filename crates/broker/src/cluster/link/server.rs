@@ -168,7 +168,7 @@ impl Server {
         let received = Received::read(session, fields.0)?;
         let mut headers = received.header_buffers();
         let properties = received.properties(&mut headers);
-        let batch = received.messages(&properties);
+        let (first_ids, batch) = (received.first_ids(), received.messages(&properties));
         let is_first_attempt = outcome_log.is_none();
         if is_first_attempt {
             let stored;
@@ -179,7 +179,10 @@ impl Server {
             outcome_log.note(&outcomes);
         }
         session.buffers.outcome_log = outcome_log;
+        let in_rest = |(index, id): (usize, _)| Some((index.checked_sub(outcomes.len())?, id));
+        session.buffers.first_ids.extend(first_ids.into_iter().filter_map(in_rest));
         let published = session.publish_rest(&batch, wants_ids, &mut outcomes);
+        session.buffers.first_ids.clear();
         let outcome_log = session.buffers.outcome_log.take();
         // The home learns why a batch waits, and when it stops.
         let report = match (is_first_attempt, published) {

@@ -2,14 +2,15 @@
 //!
 //! A message is a byte of flags, a destination unless it is that of the message before, and its
 //! body as a field. A destination is its type (u8), and fields with its exchange, its further queue
-//! and, after their number (u32), its keys.
+//! and, after their number (u32), its keys. A body has a first ID if another shard already has a
+//! copy of the message.
 
 use crate::delivery::link::frame::{Fields, put_field, put_field_with};
 use crate::delivery::link::{decode, encode};
 use crate::limits::SHARD;
 use crate::message::confirm::ConfirmLevel;
 use crate::message::destination::Destination;
-use crate::message::envelope;
+use crate::message::envelope::{self, FirstId};
 use crate::session::Session;
 use crate::session::links::{Outcome, Share};
 use crate::session::publish::{DestinationId, Outgoing, Published};
@@ -41,13 +42,11 @@ pub(crate) fn put_messages<'a>(
     out: &mut Vec<u8>,
     known: &[CachedRoute],
     has_queue: impl Fn(&str) -> bool,
-    messages: impl Iterator<Item = (&'a Outgoing<'a>, Share)> + Clone,
+    messages: impl Iterator<Item = (&'a Outgoing<'a>, Share, Option<MessageId>)> + Clone,
 ) {
-    out.reserve(
-        messages.clone().map(|(message, _)| message.payload.len() + 32).sum::<usize>() + 64,
-    );
+    out.reserve(messages.clone().map(|it| it.0.payload.len() + 32).sum::<usize>() + 64);
     let mut last = None;
-    for (message, share) in messages {
+    for (message, share, first_id) in messages {
         let is_new = last.replace(message.to) != Some(message.to);
         let flags = flag(message.is_durable, IS_DURABLE) | flag(is_new, HAS_DESTINATION);
         out.push(message.level as u8 | flags | (share as u8) << SHARE_SHIFT);
@@ -65,7 +64,8 @@ pub(crate) fn put_messages<'a>(
             known.more_keys.iter().for_each(|key| put_field(out, key));
         }
         put_field_with(out, |out| {
-            envelope::encode(out, (b"", b""), b"", message.properties);
+            let first = first_id.map(|id| FirstId { id, checksum: 0 });
+            envelope::encode_moved(out, (b"", b""), b"", first, message.properties);
             out.extend_from_slice(message.payload);
         });
     }
@@ -102,6 +102,12 @@ impl<'a> Received<'a> {
             });
         }
         Some(all)
+    }
+
+    /// Returns the first IDs of the messages that have one, each with its index.
+    pub(crate) fn first_ids(&self) -> Vec<(usize, MessageId)> {
+        let each = self.encoded.iter();
+        each.filter_map(|(index, it)| Some((*index, envelope::stored_first_id(it)?.id))).collect()
     }
 
     /// Returns the storage that [`Self::properties`] needs.

@@ -74,12 +74,8 @@ impl Session {
             return self.commit_here(batch, queue, verdicts).await;
         }
         let mut messages = Vec::new();
-        put_messages(
-            &mut messages,
-            &self.known,
-            |_| true,
-            batch.iter().map(|it| (it, Share::Whole)),
-        );
+        let whole = batch.iter().map(|it| (it, Share::Whole, None));
+        put_messages(&mut messages, &self.known, |_| true, whole);
         let verdicts: Vec<_> = verdicts.iter().map(|it| self.to_send((it.0, it.1, ""))).collect();
         let ended = ended_by(&verdicts);
         let ignores_orphans = self.links.as_ref().is_some_and(|links| links.ignores_orphans);

@@ -5,6 +5,9 @@
 //! three stages: its owners name their listeners, the other shards admit their parts, and this
 //! shard admits its own. The next batch starts only afterward, which keeps the order from a
 //! publisher to each queue.
+//!
+//! If the publisher learns the IDs, the other shards take turns until each message is in a queue.
+//! Its later copies store that ID.
 
 use super::batch::{put_messages, read_outcome};
 use crate::delivery::joint::Part;
@@ -14,7 +17,7 @@ use crate::session::links::{Entry, Links, Outcome, Share, Spread};
 use crate::session::publish::{Backpressure, DestinationId, Outgoing, Published};
 use crate::session::publish_mode::PartialDelivery;
 use courant_engine::partition::ShardSet;
-use courant_engine::{Denial, Refusal};
+use courant_engine::{Denial, MessageId, Refusal};
 use courant_storage::{Ticket, crc32c_seeded};
 
 impl Entry {
@@ -26,11 +29,22 @@ impl Entry {
         }
     }
 
+    /// Returns the ID that the publisher will get, once a queue has the message.
+    fn id(&self) -> Option<MessageId> {
+        self.outcome?.result.ok().filter(|it| it.queues > 0)?.id
+    }
+
+    /// Returns the shard that has to go first, if several could still give the message its ID.
+    fn next_turn(&self, here: u16) -> Option<u16> {
+        let left = Some(self.left.without(here)).filter(|it| it.len() > 1 && self.id().is_none());
+        left?.iter().min_by_key(|shard| *shard != self.first)
+    }
+
     fn add(&mut self, shard: u16, outcome: Outcome, rule: PartialDelivery) {
         self.left = self.left.without(shard);
         self.outcome = Some(match self.outcome {
             None => outcome,
-            Some(other) if shard == self.first => outcome.and(other, rule),
+            Some(other) if shard == self.first && self.id().is_none() => outcome.and(other, rule),
             Some(other) => other.and(outcome, rule),
         });
     }
@@ -178,7 +192,8 @@ impl Session {
             && let Some(reply) = pending.take().transpose()?
         {
             let (shard, mut fields) = (*shard, Fields(&reply));
-            for entry in spread.entries.iter_mut().filter(|it| it.left.has(shard)) {
+            for entry in spread.entries[..spread.offered].iter_mut().filter(|it| it.left.has(shard))
+            {
                 let outcome = read_outcome(&mut fields).ok_or(Refusal::LeaderChanged)?;
                 entry.add(shard, outcome, self.mode.partial_delivery);
             }
@@ -186,6 +201,11 @@ impl Session {
             spread.sent.pop();
         }
         Ok(())
+    }
+
+    /// Returns true if the publisher learns the IDs. AMQP and MQTT use other modes, and do not.
+    fn shares_ids(&self, wants_ids: bool) -> bool {
+        wants_ids && self.mode.partial_delivery == PartialDelivery::Never
     }
 
     /// Sends the other shards their parts once the listeners are known.
@@ -199,23 +219,29 @@ impl Session {
             (entry.shards, entry.left) = (runs[entry.run], runs[entry.run]);
         }
         let left = |all: &[Entry]| all.iter().fold(ShardSet::NONE, |all, it| all.union(it.left));
-        let mut all = left(&spread.entries);
+        spread.offered = spread.entries.len().min(batch.len());
+        let entries = &mut spread.entries[..spread.offered];
+        let (mut all, shares_ids) = (left(entries), self.shares_ids(wants_ids));
         // The subscribers of the local shard must not get a copy of every failed attempt.
         if self.mode.partial_delivery.is_resent() {
             let local = self.local_shard();
-            for entry in &mut spread.entries {
+            for entry in &mut *entries {
                 if entry.outcome.is_some_and(|it| it.result == Err(Refusal::QueueFull)) {
                     entry.left = entry.left.without(local);
                 }
             }
-            all = Some(all.without(local))
-                .filter(|it| !it.is_empty())
-                .unwrap_or_else(|| left(&spread.entries));
+            all = if all.without(local).is_empty() { left(entries) } else { all.without(local) };
+        } else if shares_ids && all.len() > 1 {
+            let undecided = || entries.iter().filter_map(|it| Some((it.next_turn(here)?, it.left)));
+            all = undecided().flat_map(|(_, left)| left.iter()).fold(all, ShardSet::without);
+            all = undecided().next().map_or(all, |(turn, _)| all.with(turn));
         }
-        let entries = &spread.entries;
+        let entries = &*entries;
         let part_of = |shard| {
             let each = batch.iter().zip(entries).filter(move |(_, it)| it.left.has(shard));
-            each.map(move |(message, entry)| (message, entry.share(shard)))
+            each.map(move |(message, it)| {
+                (message, it.share(shard), it.id().filter(|_| shares_ids))
+            })
         };
         let Some(links) = &mut self.links else { return };
         for shard in all.without(here).iter() {
@@ -234,11 +260,14 @@ impl Session {
         let (here, mut own, mut outcomes) = (self.here(), Vec::new(), Vec::new());
         for (message, entry) in batch.iter().zip(&spread.entries).filter(|it| it.1.left.has(here)) {
             self.set_share(message.to, entry.share(here));
+            let first_id = entry.id().filter(|_| self.shares_ids(wants_ids));
+            self.buffers.first_ids.extend(first_id.map(|id| (own.len(), id)));
             own.push(*message);
         }
         spread.wait = None;
         if !own.is_empty() {
             spread.wait = self.publish_part(&own, wants_ids, &mut outcomes).err();
+            self.buffers.first_ids.clear();
         }
         let waiting = spread.entries.iter_mut().filter(|it| it.left.has(here));
         for (entry, outcome) in waiting.zip(outcomes) {
