@@ -20,11 +20,15 @@ const STEP_MESSAGES_MAX: usize = 1024;
 /// A page ends after this time, or with this many matches.
 const PAGE_MS_MAX: u64 = 200;
 const PAGE_ITEMS_MAX: usize = 100;
+const STATES: &str = "ready, delayed, blocked, delivered, leaving, dead, retained";
 
 impl Session {
     /// Returns one page of a search.
     pub(super) async fn find(&mut self, find: &Find) -> Result<Found, Refused> {
         let (only, bad) = (find.queue.as_deref(), "after is not the next value of a search");
+        if find.state.as_ref().is_some_and(|it| !STATES.split(", ").any(|state| state == it)) {
+            return Err(Refused::bad_option(format!("state must be one of {STATES}")));
+        }
         let start = format!("{}:0:", only.map_or(0, |it| self.owner(it)));
         let mut parts = find.after.as_ref().unwrap_or(&start).splitn(3, ':');
         let shard = parts.next().and_then(|it| it.parse().ok()).filter(|it| self.shards().has(*it));
@@ -66,12 +70,13 @@ impl Session {
     /// Returns the lowest sequence number that a match can have on this shard.
     fn lowest_match(&self, id: MessageId, find: &Find) -> u64 {
         let state = self.shard.lock();
-        let ack = state.history.events(id.seq).find(|(_, it)| it.event == "acked");
-        match (find.by, ack.filter(|_| find.queue.is_some())) {
+        let job_queue = find.queue.as_ref().and_then(|it| it.strip_suffix(RESULTS_SUFFIX));
+        let queue = job_queue.and_then(|it| state.engine.queue_to_read(self.id, it).ok());
+        let seqs = state.history.new_seqs(id.seq).chain([id.seq]);
+        let mut events = seqs.flat_map(|seq| state.history.events(seq));
+        match (find.by, events.find(|it| Some(it.0) == queue && it.1.event == "acked")) {
             // A result is stored with the ack, whose time can be up to a second too late.
-            (FindBy::Result, Some((_, ack))) => {
-                state.timeline.seq_at(ack.time.saturating_sub(1500)).max(id.seq)
-            }
+            (FindBy::Result, Some((_, it))) => state.timeline.seq_at(it.time.saturating_sub(1500)),
             (FindBy::Result | FindBy::Id, _) if self.has_assigned(id) => id.seq,
             _ => 0,
         }
@@ -86,6 +91,8 @@ impl Session {
         let (_, settings) = engine.policies_of(id)?;
         // RabbitMQ's clients delay a job by letting it expire from one queue into another.
         let is_job = death.cause == "expired"
+            // A message that was never moved has these headers from its publisher.
+            || it.first_id() == it.id
             || engine.counts(id)?.subscriptions > 0
             || settings.dead_letters() != DeadLetters::None;
         (!is_job || queue.ends_with("/dead")).then_some(death)
@@ -113,7 +120,7 @@ crate::delivery::link::calls! {
             if by == FindBy::Result { (RESULTS_SUFFIX, 1) } else { ("", PAGE_ITEMS_MAX) };
         let lowest = id.map_or(0, |id| session.lowest_match(id, &find));
         let mut queues = match session.candidates(find.queue.as_deref(), lowest..=u64::MAX) {
-            Err(Refusal::NoSuchQueue) if by == FindBy::Result => Vec::new(),
+            Err(Refusal::NoSuchQueue | Refusal::NotAllowed) if by == FindBy::Result => Vec::new(),
             queues => queues?,
         };
         queues.sort_unstable();

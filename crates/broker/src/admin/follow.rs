@@ -27,9 +27,10 @@ const SEARCH_MS_MAX: u64 = 10_000;
 const MOVE_MS_MAX: u64 = 1000;
 /// How long a status waits for a message to leave its queue.
 const LEAVING_MS_MAX: u64 = 200;
+const DESTINATION: &str = "the message's destination";
 
 /// The result of an operation on several messages.
-type Results = Result<Vec<Result<(), Refusal>>, Refusal>;
+type PerMessage = Result<Vec<Result<(), Refusal>>, Refusal>;
 
 /// Why the status of a message is needed.
 #[derive(Clone, Copy, PartialEq)]
@@ -56,8 +57,8 @@ impl Session {
         }
         let (text, is_unknown) = (object::message_id(id), status.state == "unknown");
         let find = |by, queue| Find { text: text.clone(), by, queue, ..Find::default() };
-        let wants_result = |it: &MessageStatus| purpose == Purpose::Result && !it.is_pending();
-        let acks = status.events.iter().filter(|it| it.event == "acked" && wants_result(&status));
+        let wants_result = purpose == Purpose::Result;
+        let acks = status.events.iter().filter(|it| it.event == "acked" && wants_result);
         for queue in acks.map(|it| format!("{}{RESULTS_SUFFIX}", it.queue)).collect::<Vec<_>>() {
             status.result = self.search(find(FindBy::Result, Some(queue))).await?;
             if status.result.is_some() {
@@ -65,17 +66,17 @@ impl Session {
             }
         }
         // A copy may have been moved or completed before the history begins.
-        let needs_all = !status.is_pending() || matches!(purpose, Purpose::Cancel | Purpose::Retry);
-        if is_unknown || is_old && needs_all && only.is_none() {
+        let is_action = matches!(purpose, Purpose::Cancel | Purpose::Retry);
+        if is_unknown || is_old && (is_action || !status.is_pending()) && only.is_none() {
             let scanned = self.search(find(FindBy::Id, only.map(str::to_owned))).await;
             status = self.locate(id, only).await?.0;
-            if wants_result(&status) {
+            if wants_result && !status.is_pending() {
                 let queue = only.map(|it| format!("{it}{RESULTS_SUFFIX}"));
                 status.result = self.search(find(FindBy::Result, queue)).await?;
             }
             if status.state == "unknown" && status.result.is_some() {
                 "acked".clone_into(&mut status.state);
-            } else if status.state == "unknown" || purpose == Purpose::Cancel {
+            } else if status.state == "unknown" || is_action {
                 scanned?;
             }
         }
@@ -97,7 +98,7 @@ impl Session {
     }
 
     /// Combines what the shards know about a message. Also returns whether it is older than their
-    /// history. A shard that does not respond is an error only if it may have a copy.
+    /// history. Any shard can have a copy, so all of them must respond.
     async fn locate(
         &mut self,
         id: MessageId,
@@ -111,11 +112,10 @@ impl Session {
         if shards.has(self.here()) {
             parts.push((self.here(), self.locate_at(self.here(), id, only).await));
         }
-        let error = parts.iter().find_map(|(_, it)| it.as_ref().err().copied());
         let (mut all, mut published_ms) = (MessageStatus::default(), 0);
-        for part in parts.into_iter().filter_map(|(_, it)| it.ok()) {
+        for (_, part) in parts {
             let (part, time_ms) =
-                part.map_err(|it| Refused::about(it, only.unwrap_or_default()))?;
+                part?.map_err(|it| Refused::about(it, only.unwrap_or_default()))?;
             all.copies.extend(part.copies);
             all.events.extend(part.events);
             (all.since, published_ms) = (all.since.max(part.since), published_ms.max(time_ms));
@@ -123,6 +123,10 @@ impl Session {
         let finished = ["leaving", "dead", "retained"];
         all.copies.sort_by_key(|it| finished.iter().position(|state| *state == it.listed.state));
         all.events.sort_by_key(|it| it.time);
+        // A delayed exchange holds a copy on each bound shard, and only some of them may match.
+        if all.events.iter().any(|it| it.event == "moved") {
+            all.events.retain(|it| it.event == "moved" || !it.queue.starts_with(DELAYED));
+        }
         let mut events = all.events.iter().map(|it| &*it.event);
         let end = events.rfind(|it| matches!(*it, "acked" | "canceled" | "discarded"));
         let is_move = |it: &&MessageEvent| matches!(&*it.event, "moved" | "dead_lettered");
@@ -134,8 +138,7 @@ impl Session {
             None => end.unwrap_or("unknown"),
         });
         let is_old = published_ms <= all.since;
-        let may_have_moved = is_old || all.events.iter().any(|it| is_move(&it));
-        error.filter(|_| may_have_moved).map_or(Ok((all, is_old)), |it| Err(it.into()))
+        Ok((all, is_old))
     }
 
     /// Cancels or retries the copies of a message, and returns how many have changed.
@@ -155,7 +158,7 @@ impl Session {
                 let text = "several queues have this dead letter; choose one, as with --queue";
                 return Err(Refused { refusal: Refusal::Ambiguous, sentence: text.into() });
             }
-            let mut is_moving = status.state == "leaving";
+            let (mut is_moving, mut unmatched) = (status.state == "leaving", Vec::new());
             for FoundMessage { queue, listed, .. } in &status.copies {
                 let id = input::id(&listed.id)?;
                 let results = match (&*listed.state, shard_of_seq(id.seq)) {
@@ -167,13 +170,21 @@ impl Session {
                 };
                 match results.as_deref() {
                     Ok([Err(Refusal::NoSuchMessage)]) => is_moving = true,
-                    Ok([Err(it)]) => {
-                        return Err(Refused::about(*it, "the message's destination"));
+                    Ok([Err(Refusal::NoSuchTopic)]) if queue.starts_with(DELAYED) => {
+                        unmatched.push((queue, id.seq));
                     }
+                    Ok([Err(it)]) => return Err(Refused::about(*it, DESTINATION)),
                     _ => count += 1,
                 }
                 self.moved((if is_cancel { "remove" } else { "move" }, queue), &[id], results)
                     .await?;
+            }
+            // A delayed exchange's copy is no longer needed if another shard has routed its own.
+            for (queue, seq) in unmatched {
+                if count == 0 {
+                    return Err(Refused::about(Refusal::NoSuchTopic, DESTINATION));
+                }
+                self.cancel_at(shard_of_seq(seq), queue, seq).await??;
             }
             if !is_moving || !is_cancel {
                 return Ok(count);
@@ -211,12 +222,13 @@ crate::delivery::link::calls! {
         let state = session.shard.lock();
         status.since = state.history.since_ms();
         let is_new = is_own && id.seq > state.history.start_seq;
+        // The timeline can underestimate an age by up to 1/16.
         let error_ms = state.timeline.age_ms(id.seq) / 15;
         let time_ms = state.timeline.time_of(id.seq).saturating_sub(error_ms);
         Ok((status, if is_new { time_ms } else { 0 }))
     }
 
-    async fn cancel_at(session, queue: &str, seq: u64) -> Results {
+    async fn cancel_at(session, queue: &str, seq: u64) -> PerMessage {
         session.reject_repetition()?;
         let id = session.shard.lock().engine.queue_to_read(session.id, queue)?;
         let step = session.step_with_pages(|it, effects| Ok(it.cancel_message(id, seq, effects)));
@@ -225,7 +237,7 @@ crate::delivery::link::calls! {
     }
 
     /// The delay that a publisher has set is stored with the message, so only a move ends it.
-    async fn end_delay_at(session, queue: &str, message: MessageId) -> Results {
+    async fn end_delay_at(session, queue: &str, message: MessageId) -> PerMessage {
         session.reject_repetition()?;
         let id = session.shard.lock().engine.queue_to_read(session.id, queue)?;
         if session.step(|engine, effects| engine.end_retry_delay(id, message.seq, effects))? {

@@ -17,10 +17,10 @@ impl Engine {
         let Some(number) = name.strip_prefix(DELAYED) else {
             return who.may(Operation::Consume, name).then_some(&queue.name);
         };
-        // Such a user can already receive all messages of the exchange, and delete it.
+        // Such a user can already send and receive all messages of the exchange, and delete it.
         let name = self.durable.exchanges.get(&ExchangeId(number.parse().ok()?))?.name.as_str();
-        (who.may(Operation::Consume, name) && who.may(Operation::Configure, name))
-            .then_some(&queue.name)
+        let needed = [Operation::Consume, Operation::Configure, Operation::Publish];
+        needed.into_iter().all(|it| who.may(it, name)).then_some(&queue.name)
     }
 
     pub(crate) fn allow_reading(&self, session: SessionId, queue: &Queue) -> Result<(), Refusal> {

@@ -155,7 +155,7 @@ fn a_message_that_waits_for_a_full_queue_is_not_reported_as_gone() {
 
 #[test]
 fn the_owner_of_a_delayed_exchange_controls_the_messages_that_it_holds() {
-    let site = Site::start(&user("ann", "consume = ['#']"));
+    let site = Site::start(&user("ann", "consume = ['#']\nconfigure = ['#']"));
     site.declare("DECLARE exchange:x delayed:yes\nDECLARE queue:q\nBIND exchange:x queue:q key:k");
     let (mut client, mut http) = (site.text(ADMIN), site.http(ADMIN));
     for (op, state) in [("retry", "ready"), ("cancel", "canceled")] {
@@ -209,11 +209,108 @@ fn a_result_is_found_whatever_happens_to_another_copy() {
     let [(_, done), (_, failed)] = ["t/a", "t/b"].map(|queue| get(&mut client, queue));
     client.line(&format!("ACK msg_id:{done} confirm:synced")).unwrap();
     let result = publish(&mut client, &format!("queue:t/a/results correlation_id:{id}"), "42");
-    client.line(&format!("REJECT msg_id:{failed} confirm:synced")).unwrap();
     let request = json!({"op": "message_status", "id": id, "result": true});
+    assert_eq!(admin(&mut site.http(ADMIN), request.clone())["result"]["id"], result);
+    client.line(&format!("REJECT msg_id:{failed} confirm:synced")).unwrap();
     assert_eq!(admin(&mut site.http(ADMIN), request.clone())["result"]["id"], result);
     site.kill();
     assert_eq!(admin(&mut site.http(ADMIN), request)["result"]["id"], result);
+}
+
+#[test]
+fn a_result_is_found_beside_one_that_the_user_may_not_read() {
+    let site = Site::start(&user("ann", "consume = ['t/a', 't/b', 't/b/results']"));
+    site.declare("DECLARE topic:t\nDECLARE topic:t name:a\nDECLARE topic:t name:b");
+    site.declare("DECLARE queue:t/a/results\nDECLARE queue:t/b/results");
+    let mut client = site.text(ADMIN);
+    let id = publish(&mut client, "topic:t", "order");
+    let [_, result] = ["t/a", "t/b"].map(|queue| {
+        let (_, handle) = get(&mut client, queue);
+        client.line(&format!("ACK msg_id:{handle} confirm:synced")).unwrap();
+        publish(&mut client, &format!("queue:{queue}/results correlation_id:{id}"), "42")
+    });
+    let request = json!({"op": "message_status", "id": id, "result": true});
+    assert_eq!(admin(&mut site.http("ann"), request)["result"]["id"], result);
+}
+
+#[test]
+fn a_republished_dead_letter_is_a_new_job() {
+    let site = Site::start("");
+    site.declare("DECLARE queue:q");
+    let head = "queue:q h:dead-letter-queue=other h:dead-letter-cause=rejected";
+    let id = publish(&mut site.text(ADMIN), head, "order");
+    assert_eq!(status(&mut site.http(ADMIN), &id)["state"], "ready");
+}
+
+#[test]
+fn redeliveries_are_counted_apart_from_failures() {
+    let site = Site::start("");
+    site.declare("DECLARE queue:q");
+    let (mut client, mut http) = (site.text(ADMIN), site.http(ADMIN));
+    let mut rate = |name| admin(&mut http, json!({"op": "outcomes"}))["counters"][name].as_u64();
+    publish(&mut client, "queue:q", "order");
+    let (_, handle) = get(&mut client, "q");
+    client.line(&format!("NACK msg_id:{handle} confirm:synced")).unwrap();
+    until("the failure is counted", || rate("failed") > Some(0));
+    assert_eq!(rate("redelivered"), Some(0));
+    get(&mut client, "q");
+    until("the redelivery is counted", || rate("redelivered") > Some(0));
+}
+
+/// Declares the exchange `x`, and a queue on each shard. Bit N of a key selects the one on shard N.
+fn bind_subsets(cluster: &Cluster, options: &str) -> Client {
+    let mut client = cluster.client(0);
+    client.line(&format!("DECLARE exchange:x{options}")).unwrap();
+    for shard in 0..3 {
+        let queue = cluster.name_on("q", shard);
+        client.line(&format!("DECLARE queue:{queue}")).unwrap();
+        for key in (1..8).filter(|key| key >> shard & 1 == 1) {
+            client.line(&format!("BIND exchange:x queue:{queue} key:{key}")).unwrap();
+        }
+    }
+    client
+}
+
+#[test]
+fn one_id_covers_the_copies_on_all_shards() {
+    let mut cluster = Cluster::sharded(1, 3);
+    bind_subsets(&cluster, "");
+    let keys = [4_u32, 7, 2, 6, 1, 3, 5];
+    let messages =
+        keys.map(|it| json!({"to": "exchange:x", "key": it.to_string(), "payload": "a"}));
+    let (mut http, batch) = (cluster[0].http().unwrap(), json!({"messages": messages}));
+    let answer = http.call("POST /v1/publish", batch.to_string()).unwrap().json();
+    let ids = column(&answer["outcomes"], "id");
+    for (id, key) in ids.iter().zip(keys) {
+        let copies = vec![*id; key.count_ones() as usize];
+        assert_eq!(column(&status(&mut http, id)["copies"], "first_id"), copies);
+    }
+    cluster[0].kill();
+    cluster.start_all();
+    let mut http = cluster[0].http().unwrap();
+    for (id, key) in ids.iter().zip(keys) {
+        let canceled = admin(&mut http, json!({"op": "cancel", "id": id}));
+        assert_eq!(canceled["messages"], key.count_ones());
+    }
+}
+
+#[test]
+fn a_delayed_exchange_is_controlled_on_all_shards() {
+    let cluster = Cluster::sharded(1, 3);
+    let (mut client, mut http) =
+        (bind_subsets(&cluster, " delayed:yes"), cluster[0].http().unwrap());
+    for key in 1..8_u32 {
+        let id = publish(&mut client, &format!("exchange:x key:{key} delay:3600000"), "late");
+        let retried = admin(&mut http, json!({"op": "retry", "id": id}));
+        assert_eq!(retried["messages"], key.count_ones());
+        let (status, count) = (status(&mut http, &id), key.count_ones() as usize);
+        assert_eq!(column(&status["copies"], "state"), vec!["ready"; count]);
+        assert_eq!(column(&status["events"], "event"), vec!["moved"; count]);
+    }
+    let id = publish(&mut client, "exchange:x key:unbound delay:3600000", "late");
+    let retried = http.call("POST /v1/admin", json!({"op": "retry", "id": id}).to_string());
+    assert_eq!(retried.unwrap().status, 404);
+    assert_eq!(column(&status(&mut http, &id)["copies"], "state"), ["delayed"; 3]);
 }
 
 /// Where the model has a message.

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use courant_client::RequestError;
+use courant_wire::admin::Request::{Cancel, Retry};
 use courant_wire::admin::{self as model, Answer, FindBy, FoundMessage, Request};
 
 use crate::cli::cmd::move_messages::parse_id;
@@ -137,11 +138,7 @@ impl ById {
         let (word, mut unchanged) = (if is_cancel { "canceled" } else { "retried" }, Vec::new());
         for name in &self.ids {
             let (id, queue) = (name.clone(), queue.clone());
-            let request = if is_cancel {
-                Request::Cancel { id, queue }
-            } else {
-                Request::Retry { id, queue }
-            };
+            let request = if is_cancel { Cancel { id, queue } } else { Retry { id, queue } };
             match session.count(request).await? {
                 0 => unchanged.push(name.as_str()),
                 _ => print_done(common.json, &[(word, name)])?,
