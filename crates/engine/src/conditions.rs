@@ -8,14 +8,13 @@ use crate::exchange::hash::hash;
 pub use crate::limits::PRIORITY_MAX;
 use crate::setting::QueuePolicies;
 use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
 
 /// A time that never comes: stands where there is no deadline.
 pub const NEVER: u64 = u64::MAX;
 
 /// What the record of a message says of its delivery. Times are milliseconds since 1970.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, smart_default::SmartDefault,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, SmartDefault)]
 pub struct Conditions {
     /// When it was admitted.
     pub admitted_ms: u64,

@@ -2,6 +2,7 @@
 
 use crate::limits::VISIBILITY_MS_DEFAULT;
 use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
 
 named_enum! {
     /// What a full queue does with a new message. The numbers are part of the storage format.
@@ -19,9 +20,7 @@ named_enum! {
 }
 
 /// The basic settings of a queue. `None` means that a limit or feature is off.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, smart_default::SmartDefault,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, SmartDefault)]
 pub struct QueueOptions {
     /// Whether the queue and its messages survive a restart.
     #[default(true)]

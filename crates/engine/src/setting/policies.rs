@@ -3,6 +3,7 @@
 use crate::limits::PRIORITY_DEFAULT_MAX;
 use crate::setting::QueueOptions;
 use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
 use std::sync::Arc;
 
 /// How the delay before a retry grows. The numbers are part of the storage format.
@@ -60,16 +61,7 @@ pub const DEDUP_WINDOW_MS: u64 = 300_000;
 /// let mut policies = QueuePolicies::from(QueueOptions::default());
 /// policies.retry_delay_ms = Some(1000);
 /// ```
-#[derive(
-    Debug,
-    Clone,
-    PartialEq,
-    Eq,
-    Serialize,
-    Deserialize,
-    smart_default::SmartDefault,
-    derive_more::Deref,
-)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, SmartDefault, derive_more::Deref)]
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "each is a policy")]
 pub struct QueuePolicies {

@@ -9,6 +9,7 @@ use crate::slab::Key;
 use crate::state::credit::Credit;
 use crate::state::session::Session;
 use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
 use std::collections::BTreeSet;
 
 /// The acknowledgment mode of a subscription.
@@ -22,9 +23,7 @@ pub enum Settling {
 }
 
 /// The options of a subscription.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, smart_default::SmartDefault,
-)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, SmartDefault)]
 pub struct SubscribeOptions {
     /// The prefetch limit: the maximum number of unacked deliveries.
     #[default(CREDIT_DEFAULT)]

@@ -1,21 +1,15 @@
 //! The JSON object of CONNECT.
 
 use crate::excerpt::Excerpt;
+use serde::{Deserialize, Serialize};
+use smart_default::SmartDefault;
 
 /// The range of `idle_ms`: one second to 12 hours.
 const IDLE_MS: std::ops::RangeInclusive<u64> = 1_000..=43_200_000;
 
 /// The fields of CONNECT, all of which are optional.
 #[serde_with::skip_serializing_none]
-#[derive(
-    Clone,
-    PartialEq,
-    Eq,
-    serde::Deserialize,
-    serde::Serialize,
-    smart_default::SmartDefault,
-    derive_more::Debug,
-)]
+#[derive(Clone, PartialEq, Eq, Deserialize, Serialize, SmartDefault, derive_more::Debug)]
 #[serde(deny_unknown_fields, default)]
 pub struct Login {
     /// The version of the protocol that the client speaks: `1` or `1.` and anything.
@@ -33,22 +27,17 @@ pub struct Login {
     /// The namespace of all names; `/` if it is not given.
     pub namespace: Option<String>,
     /// The prefetch limit of the whole session, in messages.
-    #[debug(skip)]
     pub credit: Option<u32>,
     /// The prefetch limit of the whole session, in body bytes.
-    #[debug(skip)]
     pub credit_bytes: Option<u64>,
     /// Whether a command without `req:` gets an OK.
     #[default(true)]
     pub verbose: bool,
     /// How long the connection may be silent before the server closes it, in milliseconds.
-    #[debug(skip)]
     pub idle_ms: Option<u64>,
     /// Whether a binary CONFIRM marks duplicates.
-    #[debug(skip)]
     pub duplicates: Option<bool>,
     /// Whether queues and topics are created on first use. `None` leaves that to the server.
-    #[debug(skip)]
     pub declare: Option<bool>,
 }
 
