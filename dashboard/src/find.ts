@@ -2,7 +2,6 @@
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { admin, reason } from "./api.ts";
 import { sizeOf } from "./message.ts";
-import { useMissingShards } from "./shards.tsx";
 import type { HeaderValue, Listed, Message, MessageStatus, Page } from "./types.ts";
 
 /** A scan pauses each time that it has found this many more messages. */
@@ -34,9 +33,7 @@ function asText(message: Message): Message {
 }
 
 export async function statusOf(id: string, signal: AbortSignal): Promise<MessageStatus> {
-  const ask = (result: boolean) => admin<MessageStatus>({ op: "message_status", id, result }, signal);
-  // The user may lack the permission for the queue of results.
-  const status = await ask(true).catch(() => ask(false));
+  const status = await admin<MessageStatus>({ op: "message_status", id, result: true }, signal);
   const copies = status.copies.map(listed);
   return { ...status, copies, ...(status.result && { result: listed(status.result) }) };
 }
@@ -72,7 +69,6 @@ async function nextPage(query: Query, before: Progress, signal: AbortSignal): Pr
   return {
     items: [...before.items, ...page.items.map(listed).filter(keep)],
     next: page.next,
-    missing_shards: [...new Set([...before.missing_shards ?? [], ...page.missing_shards ?? []])],
     scanned: before.scanned + page.scanned,
     phase: page.next ? "running" : "done",
   };
@@ -102,7 +98,6 @@ export function useScan(query: Query): Scan {
     void run(START);
     return stop;
   }, [query]);
-  useMissingShards(progress);
   return {
     ...progress,
     cancel: () => {

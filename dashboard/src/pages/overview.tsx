@@ -86,8 +86,10 @@ function Alarms({ overview }: { overview: Overview }): JSX.Element {
   );
 }
 
-/** Returns the recent acks and failed attempts per minute. */
-function outcomes(signal: AbortSignal): Promise<{ counters: { acked: number; failed: number } }> {
+type Outcomes = Record<"acked" | "failed" | "redelivered", number>;
+
+/** Returns the recent acks, failed attempts and redeliveries per minute. */
+function outcomes(signal: AbortSignal): Promise<{ counters: Outcomes }> {
   return admin({ op: "outcomes" }, signal);
 }
 
@@ -107,6 +109,7 @@ function Figures({ overview }: { overview: Overview }): JSX.Element {
       >
         <Rate of={failed && failed / 60} />
       </Figure>
+      <Figure label="Redelivery rate"><Rate of={perMinute && perMinute.redelivered / 60} /></Figure>
       <Figure label="Ready"><Count of={ready} /></Figure>
       <Figure label="Unacked"><Count of={open} /></Figure>
       <Figure label="Delayed"><Count of={delayed} /></Figure>

@@ -65,6 +65,8 @@ function lastFailure(events: MessageEvent[]): string {
 }
 
 function whileQueued({ state, copies }: MessageStatus): number {
+  // The status of an old message that has ended needs a scan.
+  if (state === "dead" || state === "acked") return 0;
   return state === "leaving" ? 1000 : copies.length > 0 ? 5000 : 0;
 }
 
