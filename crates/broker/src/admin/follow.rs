@@ -57,8 +57,8 @@ impl Session {
         }
         let (text, is_unknown) = (object::message_id(id), status.state == "unknown");
         let find = |by, queue| Find { text: text.clone(), by, queue, ..Find::default() };
-        let wants_result = purpose == Purpose::Result;
-        let acks = status.events.iter().filter(|it| it.event == "acked" && wants_result);
+        let (wants_result, events) = (purpose == Purpose::Result, status.events.iter());
+        let acks = events.filter(|it| it.event == "acked" && wants_result);
         for queue in acks.map(|it| format!("{}{RESULTS_SUFFIX}", it.queue)).collect::<Vec<_>>() {
             status.result = self.search(find(FindBy::Result, Some(queue))).await?;
             if status.result.is_some() {
@@ -67,12 +67,14 @@ impl Session {
         }
         // A copy may have been moved or completed before the history begins.
         let is_action = matches!(purpose, Purpose::Cancel | Purpose::Retry);
-        if is_unknown || is_old && (is_action || !status.is_pending()) && only.is_none() {
+        let is_routed = status.copies.iter().any(|it| !it.listed.exchange.is_empty());
+        if is_unknown || is_old && (is_action || is_routed || !status.is_pending()) {
             let scanned = self.search(find(FindBy::Id, only.map(str::to_owned))).await;
             status = self.locate(id, only).await?.0;
-            if wants_result && !status.is_pending() {
+            if wants_result {
                 let queue = only.map(|it| format!("{it}{RESULTS_SUFFIX}"));
-                status.result = self.search(find(FindBy::Result, queue)).await?;
+                let found = self.search(find(FindBy::Result, queue)).await;
+                status.result = if status.is_pending() { found.ok().flatten() } else { found? };
             }
             if status.state == "unknown" && status.result.is_some() {
                 "acked".clone_into(&mut status.state);
@@ -97,8 +99,8 @@ impl Session {
         Err(Refused::bad_option(format!("the search for the message takes too long; {advice}")))
     }
 
-    /// Combines what the shards know about a message. Also returns whether it is older than their
-    /// history. Any shard can have a copy, so all of them must respond.
+    /// Combines what the shards know about a message. Also returns whether their history may have
+    /// forgotten a copy. Any shard can have a copy, so all of them must respond.
     async fn locate(
         &mut self,
         id: MessageId,
@@ -137,7 +139,7 @@ impl Session {
             None if last_move.is_some_and(|it| it.time + MOVE_MS_MAX > self.now_ms()) => "leaving",
             None => end.unwrap_or("unknown"),
         });
-        let is_old = published_ms <= all.since;
+        let is_old = published_ms <= all.since && only.is_none();
         Ok((all, is_old))
     }
 

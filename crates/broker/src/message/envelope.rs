@@ -111,8 +111,7 @@ pub(crate) fn encode(
     publisher: &[u8],
     properties: &Properties<'_>,
 ) {
-    let write = |out: &mut Vec<u8>| encode_properties(out, properties);
-    encode_with(out, name, publisher, (properties.is_empty(), write));
+    encode_moved(out, name, publisher, None, properties);
 }
 
 /// Like [`encode`], for a message that may already have an ID.

@@ -60,6 +60,8 @@ pub(super) struct Spread {
     pub(super) sent: Vec<(u16, Pending)>,
     /// How many of `entries` the requests in `sent` cover.
     pub(super) offered: usize,
+    /// Whether the publisher learns the IDs, unlike one that uses AMQP or MQTT.
+    pub(super) shares_ids: bool,
     /// The publishes on links whose commit the confirms wait for.
     pub(super) parts: Vec<Part>,
     /// Set while this shard has not taken all of its part.

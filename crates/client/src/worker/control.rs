@@ -89,8 +89,7 @@ impl Job {
             let settings = QueueSettings::new().message_ttl(Duration::from_hours(24));
             match client.declare_queue(&name, settings.set("dead_letter", "none")).await {
                 Err(RequestError::Refused(it)) if it.retry != Retry::Later => {
-                    let is_denied = it.name == "not-allowed";
-                    self.origin.is_denied.store(is_denied, Ordering::Relaxed);
+                    self.origin.is_denied.store(it.name == "not-allowed", Ordering::Relaxed);
                 }
                 declared => drop(declared?),
             }

@@ -206,11 +206,15 @@ fn a_result_is_found_whatever_happens_to_another_copy() {
     site.declare("DECLARE queue:t/a/results");
     let mut client = site.text(ADMIN);
     let id = publish(&mut client, "topic:t", "order");
-    let [(_, done), (_, failed)] = ["t/a", "t/b"].map(|queue| get(&mut client, queue));
+    let (_, done) = get(&mut client, "t/a");
     client.line(&format!("ACK msg_id:{done} confirm:synced")).unwrap();
     let result = publish(&mut client, &format!("queue:t/a/results correlation_id:{id}"), "42");
     let request = json!({"op": "message_status", "id": id, "result": true});
     assert_eq!(admin(&mut site.http(ADMIN), request.clone())["result"]["id"], result);
+    site.kill();
+    assert_eq!(admin(&mut site.http(ADMIN), request.clone())["result"]["id"], result);
+    let mut client = site.text(ADMIN);
+    let (_, failed) = get(&mut client, "t/b");
     client.line(&format!("REJECT msg_id:{failed} confirm:synced")).unwrap();
     assert_eq!(admin(&mut site.http(ADMIN), request.clone())["result"]["id"], result);
     site.kill();
@@ -289,8 +293,27 @@ fn one_id_covers_the_copies_on_all_shards() {
     cluster.start_all();
     let mut http = cluster[0].http().unwrap();
     for (id, key) in ids.iter().zip(keys) {
+        let copies = vec![*id; key.count_ones() as usize];
+        assert_eq!(column(&status(&mut http, id)["copies"], "first_id"), copies);
         let canceled = admin(&mut http, json!({"op": "cancel", "id": id}));
         assert_eq!(canceled["messages"], key.count_ones());
+    }
+}
+
+#[test]
+fn the_copies_of_a_resent_message_share_its_id() {
+    let cluster = Cluster::sharded(1, 3);
+    let (mut client, mut http) = (bind_subsets(&cluster, ""), cluster[0].http().unwrap());
+    for shard in 0..3 {
+        let (full, head) =
+            (cluster.name_on("full", shard), format!("exchange:x key:7 dedup:{shard}"));
+        client.line(&format!("DECLARE queue:{full} max_length:1")).unwrap();
+        client.line(&format!("BIND exchange:x queue:{full} key:7")).unwrap();
+        publish(&mut client, &format!("queue:{full}"), "first");
+        client.publish(&head, b"order").unwrap_err();
+        client.line(&format!("DELETE queue:{full}")).unwrap();
+        let id = publish(&mut client, &head, "order");
+        assert_eq!(column(&status(&mut http, &id)["copies"], "first_id"), [&id; 3]);
     }
 }
 

@@ -7,18 +7,21 @@ use crate::session::publish_mode::PartialDelivery;
 use courant_engine::Refusal;
 
 impl Outcome {
+    /// Returns true for any error but a missing name, which another shard may have.
+    pub(super) fn is_rejected(self) -> bool {
+        use Refusal::{NoSuchExchange, NoSuchQueue, NoSuchTopic};
+        !matches!(self.result, Ok(_) | Err(NoSuchQueue | NoSuchTopic | NoSuchExchange))
+    }
+
     /// Combines the outcomes on two shards into what one shard would have reported. The ID and the
     /// error of `self` take precedence.
     pub(super) fn and(self, other: Self, rule: PartialDelivery) -> Self {
-        use Refusal::{
-            MessageTooLargeForQueue, NoSuchExchange, NoSuchQueue, NoSuchTopic, QueueFull,
-        };
+        use Refusal::{MessageTooLargeForQueue, QueueFull};
         let is_partial = self.is_partial || other.is_partial;
         match (self.result, other.result) {
             (Ok(one), Ok(next)) => Self { result: Ok(combine(one, next)), is_partial },
-            // Each shard has only some of the names.
-            (_, Err(NoSuchQueue | NoSuchTopic | NoSuchExchange)) => self,
-            (Err(NoSuchQueue | NoSuchTopic | NoSuchExchange), _) => other,
+            (_, Err(_)) if !other.is_rejected() => self,
+            (Err(_), _) if !self.is_rejected() => other,
             (Ok(published), Err(refusal)) | (Err(refusal), Ok(published))
                 if rule.tolerates(refusal) && !published.is_unroutable =>
             {

@@ -203,11 +203,6 @@ impl Session {
         Ok(())
     }
 
-    /// Returns true if the publisher learns the IDs. AMQP and MQTT use other modes, and do not.
-    fn shares_ids(&self, wants_ids: bool) -> bool {
-        wants_ids && self.mode.partial_delivery == PartialDelivery::Never
-    }
-
     /// Sends the other shards their parts once the listeners are known.
     fn send_parts(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>], wants_ids: bool) {
         if !spread.questions.is_empty() {
@@ -219,26 +214,27 @@ impl Session {
             (entry.shards, entry.left) = (runs[entry.run], runs[entry.run]);
         }
         let left = |all: &[Entry]| all.iter().fold(ShardSet::NONE, |all, it| all.union(it.left));
+        spread.shares_ids = wants_ids && self.mode.partial_delivery == PartialDelivery::Never;
         spread.offered = spread.entries.len().min(batch.len());
         let entries = &mut spread.entries[..spread.offered];
-        let (mut all, shares_ids) = (left(entries), self.shares_ids(wants_ids));
+        // Later copies of a rejected message would not share the ID that it gets when it is resent.
+        let rejected = entries.iter_mut().filter(|it| it.outcome.is_some_and(Outcome::is_rejected));
+        rejected.filter(|_| spread.shares_ids).for_each(|it| it.left = ShardSet::NONE);
+        let (mut all, shares_ids) = (left(entries), spread.shares_ids);
         // The subscribers of the local shard must not get a copy of every failed attempt.
         if self.mode.partial_delivery.is_resent() {
             let local = self.local_shard();
-            for entry in &mut *entries {
-                if entry.outcome.is_some_and(|it| it.result == Err(Refusal::QueueFull)) {
-                    entry.left = entry.left.without(local);
-                }
-            }
+            let is_full = |it: Outcome| it.result == Err(Refusal::QueueFull);
+            let full = entries.iter_mut().filter(|it| it.outcome.is_some_and(is_full));
+            full.for_each(|it| it.left = it.left.without(local));
             all = if all.without(local).is_empty() { left(entries) } else { all.without(local) };
         } else if shares_ids && all.len() > 1 {
             let undecided = || entries.iter().filter_map(|it| Some((it.next_turn(here)?, it.left)));
             all = undecided().flat_map(|(_, left)| left.iter()).fold(all, ShardSet::without);
             all = undecided().next().map_or(all, |(turn, _)| all.with(turn));
         }
-        let entries = &*entries;
         let part_of = |shard| {
-            let each = batch.iter().zip(entries).filter(move |(_, it)| it.left.has(shard));
+            let each = batch.iter().zip(&*entries).filter(move |(_, it)| it.left.has(shard));
             each.map(move |(message, it)| {
                 (message, it.share(shard), it.id().filter(|_| shares_ids))
             })
@@ -260,7 +256,7 @@ impl Session {
         let (here, mut own, mut outcomes) = (self.here(), Vec::new(), Vec::new());
         for (message, entry) in batch.iter().zip(&spread.entries).filter(|it| it.1.left.has(here)) {
             self.set_share(message.to, entry.share(here));
-            let first_id = entry.id().filter(|_| self.shares_ids(wants_ids));
+            let first_id = entry.id().filter(|_| spread.shares_ids);
             self.buffers.first_ids.extend(first_id.map(|id| (own.len(), id)));
             own.push(*message);
         }
