@@ -99,34 +99,40 @@ function Figures({ overview }: { overview: Overview }): JSX.Element {
   const perMinute = problem ? undefined : data?.counters;
   const failed = perMinute?.failed;
   return (
-    <dl class="figures">
-      <Figure label="Publish rate"><Rate of={rates.published} /></Figure>
-      <Figure label="Ack rate"><Rate of={perMinute && perMinute.acked / 60} /></Figure>
-      <Figure
-        label="Failure rate"
-        tone={failed ? "warn" : ""}
-        hint={failed ? `${count(failed)}/min` : ""}
-      >
-        <Rate of={failed && failed / 60} />
-      </Figure>
-      <Figure label="Redelivery rate"><Rate of={perMinute && perMinute.redelivered / 60} /></Figure>
-      <Figure label="Ready"><Count of={ready} /></Figure>
-      <Figure label="Unacked"><Count of={open} /></Figure>
-      <Figure label="Delayed"><Count of={delayed} /></Figure>
-      <Figure
-        label="Oldest message"
-        hint={oldest && <a href={link(["queues", oldest.queue])}>{oldest.queue}</a>}
-      >
-        {oldest ? <Ago since={oldest.since} /> : "–"}
-      </Figure>
-      <Figure
-        label="Dead letters"
-        tone={dead > 0 ? "warn" : ""}
-        hint={dead > 0 && <a href={link(["dead-letters"])}>View</a>}
-      >
-        <Count of={dead} />
-      </Figure>
-    </dl>
+    <>
+      <dl class="figures">
+        <Figure label="Publish rate"><Rate of={rates.published} /></Figure>
+        <Figure label="Ack rate"><Rate of={perMinute && perMinute.acked / 60} /></Figure>
+        <Figure
+          label="Failure rate"
+          tone={failed ? "warn" : ""}
+          hint={failed ? `${count(failed)}/min` : ""}
+        >
+          <Rate of={failed && failed / 60} />
+        </Figure>
+        <Figure label="Redelivery rate">
+          <Rate of={perMinute && perMinute.redelivered / 60} />
+        </Figure>
+      </dl>
+      <dl class="figures">
+        <Figure label="Ready"><Count of={ready} /></Figure>
+        <Figure label="Unacked"><Count of={open} /></Figure>
+        <Figure label="Delayed"><Count of={delayed} /></Figure>
+        <Figure
+          label="Oldest message"
+          hint={oldest && <a href={link(["queues", oldest.queue])}>{oldest.queue}</a>}
+        >
+          {oldest ? <Ago since={oldest.since} /> : "–"}
+        </Figure>
+        <Figure
+          label="Dead letters"
+          tone={dead > 0 ? "warn" : ""}
+          hint={dead > 0 && <a href={link(["dead-letters"])}>View</a>}
+        >
+          <Count of={dead} />
+        </Figure>
+      </dl>
+    </>
   );
 }
 
