@@ -45,7 +45,9 @@ fn a_failed_order_is_found_explained_and_retried() {
     let status = |broker: &Broker| broker.json(&format!("status {id} --json")).remove(0);
     for state in ["delayed", "dead"] {
         until("it is ready", || status(&broker)["state"] == "ready");
-        let (_, handle) = get(&mut client, "jobs");
+        // A message that has become due can be claimed after the broker's next tick.
+        until("it is claimed", || client.line("GET queue:jobs").is_ok());
+        let handle = client.message().unwrap().handle.unwrap();
         client.line(&format!("NACK msg_id:{handle} reason:declined confirm:synced")).unwrap();
         until(state, || status(&broker)["state"] == state);
         if state == "delayed" {

@@ -83,7 +83,11 @@ fn take_over(
     }
     owner.signal(if fault == Fault::Kill { Signal::KILL } else { Signal::STOP })?;
     let started = Instant::now();
-    standby.wait_ready().context("the standby did not take over")?;
+    standby.wait_ready().with_context(|| {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", owner.pid()));
+        let state = status.iter().flat_map(|it| it.lines()).find(|it| it.starts_with("State"));
+        format!("the standby did not take over; the owner ({state:?}):\n{}", tail(&owner.stderr()))
+    })?;
     let took = started.elapsed();
     let mut totals = store.run.totals();
     totals.takeover_max = totals.takeover_max.max(took);

@@ -70,7 +70,8 @@ fn bad_inputs_are_refused_and_harm_nobody() {
     let folder = tempfile::tempdir().expect("a temporary directory");
     // No connection may reach the handshake timeout here, however slow the machine is.
     let launch = Launch::new(folder.path()).expect("the binary").with(HANDSHAKE_VARIABLE, &"60s");
-    let mut server = launch.start().expect("the broker starts");
+    // By default, the allocator keeps freed memory for a while, which would look like a leak.
+    let mut server = launch.with("MIMALLOC_PURGE_DELAY", &0).start().expect("the broker starts");
     let address = server.address().expect("ready");
     prepare(address).expect("the queues are declared");
     warm_up(address).expect("a body of the largest size");
