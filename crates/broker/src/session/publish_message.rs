@@ -25,6 +25,9 @@ pub(super) struct Routed<'a> {
 
 impl Session {
     /// `log` is the WAL's open batch, unless the batch needs none or the disk is full.
+    ///
+    /// Nothing is delivered before the batch has been stored. A message that some queues miss does
+    /// not use up its deduplication key, so that the publisher can send it again.
     #[inline]
     pub(super) fn admit_one(
         &self,
@@ -35,15 +38,13 @@ impl Session {
         buffers: &mut PublishBuffers,
     ) -> Result<Published, NoRoom> {
         let (Routed { message, known, route }, stamp) = (routed, admission.now_ms);
-        let shard = &*self.shard;
-        let is_plain = message.properties.is_empty();
+        let (body, is_plain) = (message.payload, message.properties.is_empty());
         let first_id = buffers.first_ids.get(&buffers.outcomes.len()).filter(|_| route.reach() > 0);
         let envelope = match first_id {
             None => envelope_of(known, message, is_plain, &mut buffers.envelope),
             Some(id) => envelope_of_copy(routed, *id, &mut buffers.envelope),
         };
-        let size =
-            size_of_message(envelope.len(), message.payload.len()).map_err(NoRoom::Refused)?;
+        let size = size_of_message(envelope.len(), body.len()).map_err(NoRoom::Refused)?;
         let mut conditions = Conditions { admitted_ms: stamp, ..Conditions::default() };
         if !is_plain {
             conditions = conditions_of(stamp, message.properties).map_err(NoRoom::Refused)?;
@@ -59,22 +60,18 @@ impl Session {
             }
             None => None,
         };
-        let is_scarce = is_placed && state.transient.is_scarce();
-        if is_scarce {
-            state.check_shares(route).map_err(NoRoom::Refused)?;
-        }
+        let (shard, is_scarce) = (&*self.shard, is_placed && state.transient.is_scarce());
+        is_scarce.then(|| state.check_shares(route)).transpose().map_err(NoRoom::Refused)?;
         check_place(shard, is_placed && admission.is_over_quota, is_logged && log.is_none())
             .map_err(NoRoom::Refused)?;
-        let mut partial = None;
+        let (mut partial, mut level) = (None, ConfirmLevel::Memory);
         if route.is_limited {
             let sizes = (size, u32::try_from(message.payload.len()).unwrap_or(size));
             let (may_hold, rule) = (admission.may_hold, self.mode.partial_delivery);
-            let is_partial;
-            (partial, is_partial) =
-                Self::find_capacity(state, known, route, sizes, may_hold, rule)?;
+            let (to, is_partial) = Self::find_capacity(state, known, route, sizes, may_hold, rule)?;
+            partial = to;
             buffers.partial.extend(is_partial.then_some(buffers.outcomes.len()));
             conditions.head_bytes = if route.counts_bodies { size - sizes.1 } else { 0 };
-            // The publisher may send it again for the queues that missed it.
             key = key.filter(|_| !is_partial);
         }
         let seq = state.engine.admit(size).map_err(NoRoom::Refused)?;
@@ -85,7 +82,6 @@ impl Session {
             envelope::put_envelope(out, envelope, !message.is_durable);
             out.extend_from_slice(message.payload);
         };
-        let mut level = ConfirmLevel::Memory;
         if is_logged && let Some(log) = &mut log {
             shard.put_message(log, seq, (route, &conditions, None), write_body);
             level = if message.is_durable { message.level } else { level }.max(shard.confirm_floor);
@@ -93,7 +89,6 @@ impl Session {
         }
         if !route.transient.is_empty() {
             push_transient(shard, &mut admission.transient, seq, write_body);
-            // Nothing is delivered before the batch has been stored.
             let within_share = is_scarce.then(|| state.skip_full_clients(shard, route));
             let targets = within_share.as_deref().unwrap_or(&route.transient);
             let copies = state.engine.place(seq, size, conditions, targets);
