@@ -253,7 +253,7 @@ impl Client {
         let inbox = Arc::new(Inbox::new(&subscribe));
         // Create this first, so that dropping it unsubscribes if the caller stops waiting.
         let origin =
-            Origin { client: self.clone(), queue: subscribe.queue(), is_denied: false.into() };
+            Origin { client: self.clone(), queue: subscribe.queue(), no_declare: false.into() };
         let subscription = Subscription::new(origin, sub, Arc::clone(&inbox));
         let command = |answer| Command::Subscribe { sub, subscribe, inbox, answer };
         self.request_of_task(command).await?;
@@ -299,7 +299,7 @@ impl Client {
         let origin = Origin {
             client: self.clone(),
             queue: Some(queue.name().to_owned()),
-            is_denied: false.into(),
+            no_declare: false.into(),
         };
         let origin = Arc::new(origin);
         let (queue, count) = (queue.clone(), count.clamp(1, CLAIM_MAX));

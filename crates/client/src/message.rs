@@ -37,7 +37,7 @@ pub(crate) struct Origin {
     /// The name of their queue, unless they are live or the broker chose it.
     pub(crate) queue: Option<String>,
     /// Whether the user may not declare the queue for the results of its jobs.
-    pub(crate) is_denied: std::sync::atomic::AtomicBool,
+    pub(crate) no_declare: std::sync::atomic::AtomicBool,
 }
 
 /// A received message without a reference to the client.

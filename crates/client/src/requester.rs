@@ -110,7 +110,7 @@ impl Requester {
         let delivered = delivered.map_err(|_| PublishError::Closed)?;
         Ok(Message::new(
             delivered,
-            Arc::new(Origin { client: client.clone(), queue: None, is_denied: false.into() }),
+            Arc::new(Origin { client: client.clone(), queue: None, no_declare: false.into() }),
         ))
     }
 

@@ -326,7 +326,7 @@ impl<'a> Targets<'a> {
 }
 
 named_enum! {
-    /// What a worker does. The numbers are part of the WAL's format.
+    /// The type of a worker. The numbers are part of the WAL's format.
     #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
     #[repr(u8)]
     pub enum WorkerKind: from_number, word;

@@ -20,7 +20,10 @@ interface Action {
 }
 
 /** Naming the queue leaves the copies in other queues alone. */
-async function control(op: "retry" | "cancel", { id, queue }: Listed): Promise<void> {
+async function control(op: "retry" | "cancel", one: Listed): Promise<void> {
+  const { queue } = one;
+  // Only the publisher's ID covers the copies that a delayed exchange holds on other shards.
+  const id = queue.startsWith("$delayed/") ? (one.first_id ?? one.id) : one.id;
   const { messages } = await admin<Counted>({ op, id, queue });
   if (messages > 0) return;
   const state = op === "retry" ? "delayed or a dead letter " : "";

@@ -27,7 +27,6 @@ const SEARCH_MS_MAX: u64 = 10_000;
 const MOVE_MS_MAX: u64 = 1000;
 /// How long a status waits for a message to leave its queue.
 const LEAVING_MS_MAX: u64 = 200;
-const DESTINATION: &str = "the message's destination";
 
 /// The result of an operation on several messages.
 type PerMessage = Result<Vec<Result<(), Refusal>>, Refusal>;
@@ -50,6 +49,8 @@ impl Session {
         purpose: Purpose,
     ) -> Result<MessageStatus, Refused> {
         let (id, started) = (input::id(text)?, Stopwatch::start());
+        // A delayed exchange has a queue on each bound shard, and their names differ.
+        let only = only.filter(|it| !it.starts_with(DELAYED));
         let (mut status, is_old) = self.locate(id, only).await?;
         while status.state == "leaving" && started.passed_ms() < LEAVING_MS_MAX {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -68,13 +69,14 @@ impl Session {
         // A copy may have been moved or completed before the history begins.
         let is_action = matches!(purpose, Purpose::Cancel | Purpose::Retry);
         let is_routed = status.copies.iter().any(|it| !it.listed.exchange.is_empty());
-        if is_unknown || is_old && (is_action || is_routed || !status.is_pending()) {
+        // Callers poll for a result, so that request does not scan while its job is pending.
+        if is_unknown || is_old && (is_action || is_routed && !wants_result || !status.is_pending())
+        {
             let scanned = self.search(find(FindBy::Id, only.map(str::to_owned))).await;
             status = self.locate(id, only).await?.0;
-            if wants_result {
+            if wants_result && !status.is_pending() {
                 let queue = only.map(|it| format!("{it}{RESULTS_SUFFIX}"));
-                let found = self.search(find(FindBy::Result, queue)).await;
-                status.result = if status.is_pending() { found.ok().flatten() } else { found? };
+                status.result = self.search(find(FindBy::Result, queue)).await?;
             }
             if status.state == "unknown" && status.result.is_some() {
                 "acked".clone_into(&mut status.state);
@@ -106,10 +108,7 @@ impl Session {
         id: MessageId,
         only: Option<&str>,
     ) -> Result<(MessageStatus, bool), Refused> {
-        // The name of a delayed exchange's queue does not determine its shard.
-        let owner =
-            |it: &str| if it.starts_with(DELAYED) { shard_of_seq(id.seq) } else { self.owner(it) };
-        let shards = only.map_or(self.shards(), |it| ShardSet::of(owner(it)));
+        let shards = only.map_or(self.shards(), |it| ShardSet::of(self.owner(it)));
         let mut parts = self.gather_from(shards, request::locate_at(id, only)).await;
         if shards.has(self.here()) {
             parts.push((self.here(), self.locate_at(self.here(), id, only).await));
@@ -165,6 +164,9 @@ impl Session {
                 let id = input::id(&listed.id)?;
                 let results = match (&*listed.state, shard_of_seq(id.seq)) {
                     ("retained", _) => continue,
+                    _ if only.is_some_and(|it| it != queue) && !queue.starts_with(DELAYED) => {
+                        continue;
+                    }
                     (_, shard) if is_cancel => self.cancel_at(shard, queue, id.seq).await?,
                     ("dead", _) => self.move_messages(queue, &[id], None).await,
                     ("delayed", shard) => self.end_delay_at(shard, queue, id).await?,
@@ -175,16 +177,17 @@ impl Session {
                     Ok([Err(Refusal::NoSuchTopic)]) if queue.starts_with(DELAYED) => {
                         unmatched.push((queue, id.seq));
                     }
-                    Ok([Err(it)]) => return Err(Refused::about(*it, DESTINATION)),
+                    Ok([Err(it)]) => return Err(Refused::about(*it, "the message's destination")),
                     _ => count += 1,
                 }
                 self.moved((if is_cancel { "remove" } else { "move" }, queue), &[id], results)
                     .await?;
             }
-            // A delayed exchange's copy is no longer needed if another shard has routed its own.
+            // A delayed exchange's copy is redundant if another shard has routed its own.
             for (queue, seq) in unmatched {
                 if count == 0 {
-                    return Err(Refused::about(Refusal::NoSuchTopic, DESTINATION));
+                    let sentence = format!("no binding matches message {id}; bind a queue first");
+                    return Err(Refused { refusal: Refusal::NoSuchTopic, sentence });
                 }
                 self.cancel_at(shard_of_seq(seq), queue, seq).await??;
             }

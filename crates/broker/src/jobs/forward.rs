@@ -53,7 +53,7 @@ impl Moved<'_> {
     /// Encodes everything but the payload.
     pub(super) fn envelope(&self) -> Vec<u8> {
         let mut out = Vec::new();
-        envelope::encode_moved(&mut out, self.name, self.publisher, self.first, self.properties);
+        envelope::encode_with_id(&mut out, self.name, self.publisher, self.first, self.properties);
         out
     }
 

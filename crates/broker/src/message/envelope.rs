@@ -28,7 +28,7 @@ const IS_TRANSIENT: u8 = 2;
 /// The properties' total length, plus a tag, a length and up to 8 bytes for each of the 14 single
 /// ones.
 const FIXED_BYTES_MAX: usize = 4 + 14 * (1 + 4 + 8);
-/// What a first ID adds to an envelope that has no other property.
+/// The size that a first ID adds to an envelope without other properties.
 pub(crate) const FIRST_ID_BYTES_MAX: usize = 4 + 1 + 4 + 14;
 /// The size of a header's tag, length, name length and type.
 const HEADER_FIXED_BYTES: usize = 1 + 4 + 2 + 1;
@@ -111,11 +111,11 @@ pub(crate) fn encode(
     publisher: &[u8],
     properties: &Properties<'_>,
 ) {
-    encode_moved(out, name, publisher, None, properties);
+    encode_with_id(out, name, publisher, None, properties);
 }
 
 /// Like [`encode`], for a message that may already have an ID.
-pub(crate) fn encode_moved(
+pub(crate) fn encode_with_id(
     out: &mut Vec<u8>,
     name: (&[u8], &[u8]),
     publisher: &[u8],
@@ -132,7 +132,7 @@ pub(crate) fn encode_moved(
     encode_with(out, name, publisher, (first.is_none() && properties.is_empty(), write));
 }
 
-/// Returns the first ID among the encoded properties of a message that has been moved.
+/// Returns the first ID among encoded properties, if they have one.
 pub(crate) fn stored_first_id(properties: &[u8]) -> Option<FirstId> {
     let (tag::FIRST_ID, value, _) = property(properties)? else { return None };
     let (shard, rest) = value.split_first_chunk()?;

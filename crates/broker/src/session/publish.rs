@@ -85,7 +85,7 @@ pub(crate) struct PublishBuffers {
     /// Whether any destination's messages also go to other shards.
     pub(crate) has_shares: bool,
     /// The IDs that messages of the batch already have on other shards, by their index.
-    pub(crate) first_ids: std::collections::BTreeMap<usize, MessageId>,
+    pub(crate) first_ids: Vec<(usize, MessageId)>,
 }
 
 impl PublishBuffers {

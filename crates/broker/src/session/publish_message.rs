@@ -39,34 +39,32 @@ impl Session {
     ) -> Result<Published, NoRoom> {
         let (Routed { message, known, route }, stamp) = (routed, admission.now_ms);
         let (body, is_plain) = (message.payload, message.properties.is_empty());
-        let first_id = buffers.first_ids.get(&buffers.outcomes.len()).filter(|_| route.reach() > 0);
+        let first_id = buffers.next_first_id().filter(|_| route.reach() > 0);
         let envelope = match first_id {
             None => envelope_of(known, message, is_plain, &mut buffers.envelope),
-            Some(id) => envelope_of_copy(routed, *id, &mut buffers.envelope),
+            Some(id) => envelope_of_copy(routed, id, &mut buffers.envelope),
         };
-        let size = size_of_message(envelope.len(), body.len()).map_err(NoRoom::Refused)?;
+        let size = size_of_message(envelope.len(), body.len())?;
         let mut conditions = Conditions { admitted_ms: stamp, ..Conditions::default() };
         if !is_plain {
-            conditions = conditions_of(stamp, message.properties).map_err(NoRoom::Refused)?;
+            conditions = conditions_of(stamp, message.properties)?;
         }
         let (is_logged, is_placed) = (!route.durable.is_empty(), !route.transient.is_empty());
         let sent = (!is_plain)
             .then(|| dedup::look_up(&state.engine, &known.text, route, message.properties, stamp));
         let mut key = match sent.flatten() {
             Some(Sent::First(key)) => Some(key),
-            Some(Sent::Again(seq)) => {
-                first_id.inspect(|id| state.history.note_new_seq(id.seq, seq, stamp));
-                return Ok(self.duplicate(routed, seq));
-            }
+            Some(Sent::Again(seq)) => return Ok(self.duplicate(routed, seq)),
             None => None,
         };
         let (shard, is_scarce) = (&*self.shard, is_placed && state.transient.is_scarce());
-        is_scarce.then(|| state.check_shares(route)).transpose().map_err(NoRoom::Refused)?;
-        check_place(shard, is_placed && admission.is_over_quota, is_logged && log.is_none())
-            .map_err(NoRoom::Refused)?;
+        if is_scarce {
+            state.check_shares(route)?;
+        }
+        check_place(shard, is_placed && admission.is_over_quota, is_logged && log.is_none())?;
         let (mut partial, mut level) = (None, ConfirmLevel::Memory);
         if route.is_limited {
-            let sizes = (size, u32::try_from(message.payload.len()).unwrap_or(size));
+            let sizes = (size, u32::try_from(body.len()).unwrap_or(size));
             let (may_hold, rule) = (admission.may_hold, self.mode.partial_delivery);
             let (to, is_partial) = Self::find_capacity(state, known, route, sizes, may_hold, rule)?;
             partial = to;
@@ -74,13 +72,13 @@ impl Session {
             conditions.head_bytes = if route.counts_bodies { size - sizes.1 } else { 0 };
             key = key.filter(|_| !is_partial);
         }
-        let seq = state.engine.admit(size).map_err(NoRoom::Refused)?;
+        let seq = state.engine.admit(size)?;
         first_id.inspect(|id| state.history.note_new_seq(id.seq, seq, stamp));
         let route = partial.as_ref().map_or(route, |it| self.accept_partial(state, it, seq));
         let is_logged = !route.durable.is_empty();
         let write_body = |out: &mut Vec<u8>| {
             envelope::put_envelope(out, envelope, !message.is_durable);
-            out.extend_from_slice(message.payload);
+            out.extend_from_slice(body);
         };
         if is_logged && let Some(log) = &mut log {
             shard.put_message(log, seq, (route, &conditions, None), write_body);
@@ -136,7 +134,7 @@ fn envelope_of_copy<'a>(routed: Routed<'_>, id: MessageId, buffer: &'a mut Vec<u
     let first = original.map(|it| Envelope { payload, ..it }.first_id(id.shard, id.seq));
     let name = (text.exchange(), text.key());
     buffer.clear();
-    envelope::encode_moved(buffer, name, text.publisher(), first, properties);
+    envelope::encode_with_id(buffer, name, text.publisher(), first, properties);
     buffer
 }
 
@@ -171,6 +169,15 @@ fn published(shard: &Shard, route: &Route, seq: u64, level: ConfirmLevel) -> Pub
     let queues = u32::try_from(route.reach()).unwrap_or(u32::MAX);
     let id = Some(MessageId { shard: shard.number, seq });
     Published { id, queues, ..Published::new(level) }
+}
+
+impl PublishBuffers {
+    /// Returns the ID that another shard has given to the message whose outcome comes next.
+    #[inline]
+    fn next_first_id(&self) -> Option<MessageId> {
+        let at = self.first_ids.binary_search_by_key(&self.outcomes.len(), |it| it.0).ok()?;
+        Some(self.first_ids[at].1)
+    }
 }
 
 impl CachedRoute {

@@ -84,19 +84,19 @@ impl Job {
         let result = result.with(Property::CorrelationId(first_id.as_bytes()));
         both.publish(&Destination::queue(&name)?, result)?;
         both.ack(self);
-        if !self.origin.is_denied.load(Ordering::Relaxed) {
+        if !self.origin.no_declare.load(Ordering::Relaxed) {
             // An existing queue can have other settings. If it is missing, the commit reports that.
             let settings = QueueSettings::new().message_ttl(Duration::from_hours(24));
             match client.declare_queue(&name, settings.set("dead_letter", "none")).await {
                 Err(RequestError::Refused(it)) if it.retry != Retry::Later => {
-                    self.origin.is_denied.store(it.name == "not-allowed", Ordering::Relaxed);
+                    self.origin.no_declare.store(it.name == "not-allowed", Ordering::Relaxed);
                 }
                 declared => drop(declared?),
             }
         }
         self.set_complete(true);
         let done = client.commit(both).await;
-        self.origin.is_denied.fetch_and(done.is_ok(), Ordering::Relaxed);
+        self.origin.no_declare.fetch_and(done.is_ok(), Ordering::Relaxed);
         self.set_complete(done.is_ok());
         Ok(done.map(drop)?)
     }

@@ -18,9 +18,10 @@ use crate::refusal::Refusal;
 use crate::state::route::Route;
 
 /// Why a message is not admitted into its queues.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, derive_more::From)]
 pub enum NoRoom {
     /// It is refused.
+    #[from]
     Refused(Refusal),
     /// Its publisher is to wait.
     Held,

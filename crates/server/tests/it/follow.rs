@@ -214,7 +214,8 @@ fn a_result_is_found_whatever_happens_to_another_copy() {
     let request = json!({"op": "message_status", "id": id, "result": true});
     assert_eq!(admin(&mut site.http(ADMIN), request.clone())["result"]["id"], result);
     site.kill();
-    assert_eq!(admin(&mut site.http(ADMIN), request.clone())["result"]["id"], result);
+    // The ack is forgotten, so the result could be anyone's while a copy is pending.
+    assert_eq!(admin(&mut site.http(ADMIN), request.clone())["result"], Value::Null);
     let mut client = site.text(ADMIN);
     let (_, failed) = get(&mut client, "t/b");
     client.line(&format!("REJECT msg_id:{failed} confirm:synced")).unwrap();
@@ -336,6 +337,8 @@ fn a_delayed_exchange_is_controlled_on_all_shards() {
     let retried = http.call("POST /v1/admin", json!({"op": "retry", "id": id}).to_string());
     assert_eq!(retried.unwrap().status, 404);
     assert_eq!(column(&status(&mut http, &id)["copies"], "state"), ["delayed"; 3]);
+    let queue = &status(&mut http, &id)["copies"][0]["queue"];
+    assert_eq!(admin(&mut http, json!({"op": "cancel", "id": id, "queue": queue}))["messages"], 3);
 }
 
 /// Where the model has a message.

@@ -65,7 +65,7 @@ pub(crate) fn put_messages<'a>(
         }
         put_field_with(out, |out| {
             let first = first_id.map(|id| FirstId { id, checksum: 0 });
-            envelope::encode_moved(out, (b"", b""), b"", first, message.properties);
+            envelope::encode_with_id(out, (b"", b""), b"", first, message.properties);
             out.extend_from_slice(message.payload);
         });
     }

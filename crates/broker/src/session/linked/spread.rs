@@ -34,12 +34,6 @@ impl Entry {
         self.outcome?.result.ok().filter(|it| it.queues > 0)?.id
     }
 
-    /// Returns the shard that has to go first, if several could still give the message its ID.
-    fn next_turn(&self, here: u16) -> Option<u16> {
-        let left = Some(self.left.without(here)).filter(|it| it.len() > 1 && self.id().is_none());
-        left?.iter().min_by_key(|shard| *shard != self.first)
-    }
-
     fn add(&mut self, shard: u16, outcome: Outcome, rule: PartialDelivery) {
         self.left = self.left.without(shard);
         self.outcome = Some(match self.outcome {
@@ -229,9 +223,11 @@ impl Session {
             full.for_each(|it| it.left = it.left.without(local));
             all = if all.without(local).is_empty() { left(entries) } else { all.without(local) };
         } else if shares_ids && all.len() > 1 {
-            let undecided = || entries.iter().filter_map(|it| Some((it.next_turn(here)?, it.left)));
-            all = undecided().flat_map(|(_, left)| left.iter()).fold(all, ShardSet::without);
-            all = undecided().next().map_or(all, |(turn, _)| all.with(turn));
+            // The highest shard goes first in every batch, so a resent message gets the same ID.
+            let unqueued = entries.iter().filter(|it| it.id().is_none());
+            let sets = unqueued.map(|it| it.left.without(here)).filter(|it| it.len() > 1);
+            let turns = sets.fold(ShardSet::NONE, ShardSet::union);
+            all = turns.iter().take(turns.len().saturating_sub(1)).fold(all, ShardSet::without);
         }
         let part_of = |shard| {
             let each = batch.iter().zip(&*entries).filter(move |(_, it)| it.left.has(shard));
