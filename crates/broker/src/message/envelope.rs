@@ -195,6 +195,7 @@ fn encode_with(
 }
 
 /// Cuts a routing key to 255 bytes, without splitting a UTF-8 character.
+#[inline]
 pub fn short_key(key: &[u8]) -> &[u8] {
     let max = usize::from(u8::MAX);
     if key.len() <= max {

@@ -1,13 +1,14 @@
 //! Consumers, `basic.get`, prefetch and `basic.recover`.
 
 use super::channel::Channel;
-use super::delivery::{Recipient, short_key, write_content};
+use super::delivery::{Recipient, write_content};
 use super::problem::queue_problem;
 use super::problem::{Problem, code};
 use super::publish::REPLY_TO;
 use crate::consumer::Verdicts;
 use crate::subscriptions::Subscription;
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
+use courant::persistent::short_key;
 use courant::{
     Handle, QueueOptions, QueueType, REPLY_ADDRESS_PREFIX, Refusal, Selector, Settling,
     SubscribeOptions, Subscribed, Verdict,

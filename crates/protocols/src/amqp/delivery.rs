@@ -51,16 +51,6 @@ impl<'a> Extension<'a> {
     }
 }
 
-/// Returns as much of a routing key as AMQP can carry, cut at a character boundary.
-#[inline]
-pub(super) fn short_key(key: &[u8]) -> &[u8] {
-    if key.len() <= KEY_BYTES_MAX {
-        return key;
-    }
-    let text = std::str::from_utf8(key);
-    &key[..text.map_or(KEY_BYTES_MAX, |text| text.floor_char_boundary(KEY_BYTES_MAX))]
-}
-
 /// Writes the header frame and the body frames of a message. `scratch` is a reusable buffer.
 #[inline]
 pub(super) fn write_content(

@@ -1,12 +1,13 @@
 //! Encodes outgoing frames. Each channel has an outlet, and they share the connection's socket.
 
-use super::delivery::{Recipient, short_key, write_content};
+use super::delivery::{Recipient, write_content};
 use super::problem::{Problem, code};
 use super::unsettled::Unsettled;
 use crate::net::socket::Writer;
 use crate::net::write_buffer::Sending;
 use crate::refusal::CLOSED_BY_ADMIN;
 use crate::subscriptions::{Subscription, Subscriptions};
+use courant::persistent::short_key;
 use courant::{
     Alarm, Cause, Client, Flush, Handle, Message, Outbox, Outlet, Refusal, SubscriptionNames, Tag,
 };
