@@ -3,27 +3,20 @@
 use crate::admin::redrive::Died;
 use crate::delivery::link::calls;
 use crate::limits::SHARD;
-use crate::log::codec::{self, Scratch};
 use crate::message::dead_letter::LastDeath;
 use crate::message::envelope;
 use crate::platform::threads;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::stats::Stats;
-use courant_engine::{
-    Cause, Header, Leaving, MessageId, MessageState, Properties, Record, Refusal, Seen,
-};
-use courant_storage::{LaneId, Seq};
+use courant_engine::{Cause, Header, Leaving, MessageId, MessageState, Properties, Refusal, Seen};
 use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
 use std::sync::Arc;
 
 /// The most message bytes that one call returns, unless a single message is larger.
 const SHOWN_BYTES_MAX: u64 = 8 << 20;
 /// The most bytes of a payload that a list or a search shows.
 pub(super) const PREVIEW_BYTES_MAX: usize = 1024;
-/// The largest gap between sequence numbers whose times are read in one pass over the WAL.
-const GAP_MAX: u64 = 64;
 
 /// A message in a queue, as returned by browsing.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -252,26 +245,6 @@ impl Shard {
         let failed = attempts.failed;
         let arrival = if is_durable { Arrival::Logged } else { Arrival::Estimated };
         Ok(Some(BrowsedMessage { id, state, deliveries, failed, reason, body, arrival }))
-    }
-
-    /// Reads the admission times of messages from the WAL.
-    fn logged_times(&self, seqs: &[u64]) -> HashMap<u64, u64> {
-        let (mut times, mut scratch) = (HashMap::new(), Scratch::default());
-        for run in seqs.chunk_by(|one, next| one < next && next - one <= GAP_MAX) {
-            let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
-            // Read errors are detected and reported elsewhere.
-            let _ =
-                self.store.heads(LaneId(self.number), (Seq(*first), Seq(*last)), &mut |frame| {
-                    let (kind, size) = ((frame.kind, frame.version), (frame.seq.0, frame.body_len));
-                    if run.binary_search(&frame.seq.0).is_ok()
-                        && let Ok(Record::Published { conditions, .. }) =
-                            codec::decode(kind, size, frame.head, &mut scratch)
-                    {
-                        times.insert(frame.seq.0, conditions.admitted_ms);
-                    }
-                });
-        }
-        times
     }
 }
 

@@ -37,6 +37,8 @@ const CURRENT_MAX: usize = 1000;
 
 /// The most WAL lookups per round for messages from before startup.
 const LOOKUPS_MAX: usize = 32;
+/// The largest gap between sequence numbers whose times are read in one pass over the WAL.
+const GAP_MAX: u64 = 64;
 
 /// Message rates, in messages per second.
 #[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
@@ -337,17 +339,7 @@ impl Sampler {
             return Some(self.shard.lock().timeline.time_of(seq));
         }
         *lookups = lookups.checked_sub(1)?;
-        let (mut time_ms, mut scratch) = (None, Scratch::default());
-        let lane = LaneId(self.shard.number);
-        // Read errors are detected and reported elsewhere.
-        let _ = self.shard.store.heads(lane, (Seq(seq), Seq(seq)), &mut |frame| {
-            let (kind, size) = ((frame.kind, frame.version), (frame.seq.0, frame.body_len));
-            let record = codec::decode(kind, size, frame.head, &mut scratch);
-            if let Ok(Record::Published { conditions, .. }) = record {
-                time_ms = Some(conditions.admitted_ms);
-            }
-        });
-        time_ms
+        self.shard.logged_times(&[seq]).remove(&seq)
     }
 
     /// Stores a sample and updates the histories.
@@ -386,6 +378,28 @@ impl Sampler {
         }
         self.rounds = self.rounds.wrapping_add(1);
         kept.last = Arc::new(sample);
+    }
+}
+
+impl Shard {
+    /// Reads the admission times of messages from the WAL.
+    pub(crate) fn logged_times(&self, seqs: &[u64]) -> HashMap<u64, u64> {
+        let (mut times, mut scratch) = (HashMap::new(), Scratch::default());
+        for run in seqs.chunk_by(|one, next| one < next && next - one <= GAP_MAX) {
+            let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
+            // Read errors are detected and reported elsewhere.
+            let _ =
+                self.store.heads(LaneId(self.number), (Seq(*first), Seq(*last)), &mut |frame| {
+                    let (kind, size) = ((frame.kind, frame.version), (frame.seq.0, frame.body_len));
+                    if run.binary_search(&frame.seq.0).is_ok()
+                        && let Ok(Record::Published { conditions, .. }) =
+                            codec::decode(kind, size, frame.head, &mut scratch)
+                    {
+                        times.insert(frame.seq.0, conditions.admitted_ms);
+                    }
+                });
+        }
+        times
     }
 }
 
