@@ -6,16 +6,16 @@
 
 use crate::access::Operation;
 use crate::admin::topology::valid;
+use crate::consume::revocation::is_durable_group;
 use crate::engine::Engine;
 use crate::exchange::{
     ALL_TOPICS, BindTo, ExchangeKind, ExchangeOptions, ExchangeSpec, Key, Target, bindable,
 };
 use crate::id::SessionId;
-use crate::limits::VISIBILITY_MS_MAX;
 use crate::limits::{BINDINGS_MAX, EXCHANGES_MAX};
 use crate::name::QueueId;
 use crate::name::{ExchangeId, Name, NamespaceId};
-use crate::queue::{Overflow, QueuePolicies};
+use crate::queue::QueuePolicies;
 use crate::record::Record;
 use crate::refusal::Refusal;
 use crate::state::topology::{Admission, Topology};
@@ -185,6 +185,12 @@ impl Engine {
             || self.volatile.pending.will_have_bindings(id)
     }
 
+    /// Fails unless an exchange accepts a binding key. Returns the type of the exchange.
+    pub(super) fn check_key(&self, id: ExchangeId, key: &[u8]) -> Result<ExchangeKind, Refusal> {
+        let kind = self.durable.exchanges.get(&id).ok_or(Refusal::NoSuchExchange)?.spec.kind;
+        if bindable(kind, key) { Ok(kind) } else { Err(Refusal::BadBinding) }
+    }
+
     pub(crate) fn bind<'a>(
         &mut self,
         who: (SessionId, NamespaceId),
@@ -194,11 +200,7 @@ impl Engine {
     ) -> Result<Admission<'a>, Refusal> {
         let binding = self.found(who, (exchange, to, key))?;
         let (exchange, target, _) = binding;
-        let kind = self.durable.exchanges.get(&exchange).map(|there| there.spec.kind);
-        let kind = kind.ok_or(Refusal::NoSuchExchange)?;
-        if !bindable(kind, key) {
-            return Err(Refusal::BadBinding);
-        }
+        let kind = self.check_key(exchange, key)?;
         let is_there = || {
             let both = [&self.durable.bindings, &self.volatile.bindings];
             both.into_iter().any(|bindings| bindings.has(exchange, key, target))
@@ -324,11 +326,5 @@ impl Engine {
 /// Returns true for the settings that an MQTT shared subscription gives its queue. A subscriber
 /// that was declared in any other way needs the permission for its own name, on every protocol.
 fn is_shared_subscription(policies: &QueuePolicies) -> bool {
-    if policies.durable {
-        policies.visibility_ms == VISIBILITY_MS_MAX
-            && policies.max_priority == 0
-            && policies.overflow == Overflow::DropOldest
-    } else {
-        policies.auto_delete
-    }
+    if policies.durable { is_durable_group(policies) } else { policies.auto_delete }
 }

@@ -6,7 +6,7 @@
 use super::topology::valid;
 use crate::effect::Effects;
 use crate::engine::Engine;
-use crate::exchange::{ExchangeKind, Target, bindable};
+use crate::exchange::{ExchangeKind, Target};
 use crate::id::SessionId;
 use crate::internal::SESSION_QUEUE;
 use crate::limits::{BINDINGS_MAX, QUEUES_MAX};
@@ -65,11 +65,7 @@ impl Engine {
         if self.queues.all.len() + self.volatile.pending.queues.len() >= QUEUES_MAX {
             return Err(Refusal::TooManyQueues);
         }
-        let kind = self.durable.exchanges.get(&exchange).map(|there| there.spec.kind);
-        let kind = kind.ok_or(Refusal::NoSuchExchange)?;
-        if !bindable(kind, key) {
-            return Err(Refusal::BadBinding);
-        }
+        let kind = self.check_key(exchange, key)?;
         let there = self.durable.bindings.count(exchange) + self.volatile.bindings.count(exchange);
         if there >= BINDINGS_MAX {
             return Err(Refusal::TooManyBindings);

@@ -208,7 +208,7 @@ impl Engine {
     }
 }
 
-fn is_durable_group(policies: &QueuePolicies) -> bool {
+pub(crate) fn is_durable_group(policies: &QueuePolicies) -> bool {
     policies.durable
         && policies.visibility_ms == VISIBILITY_MS_MAX
         && policies.max_priority == 0

@@ -96,9 +96,7 @@ impl Place {
             see(seq, size, self.chunk.conditions(index));
         }
     }
-}
 
-impl Place {
     /// The same, also where it is cold: then its page comes from `load`.
     pub(crate) fn each<E>(
         &self,
