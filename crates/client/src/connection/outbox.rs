@@ -97,6 +97,13 @@ impl Outbox {
         }
     }
 
+    /// Locks the state, or fails if the outbox has ended.
+    #[inline]
+    fn lock_open(&self) -> Result<MutexGuard<'_, State>, Ended> {
+        let state = self.lock();
+        if state.is_ended { Err(Ended) } else { Ok(state) }
+    }
+
     /// Queues a message. Consecutive messages with the same destination and mode share a batch.
     #[inline]
     pub(crate) fn publish(
@@ -109,19 +116,13 @@ impl Outbox {
         if wire_bytes(message) > FRAME_BYTES_MAX {
             // A large message gets its own batch. Copy it before taking the lock.
             let batch = Batch::of(to, mode, message, recipient);
-            let mut state = self.lock();
-            if state.is_ended {
-                return Err(Ended);
-            }
+            let mut state = self.lock_open()?;
             state.has_urgent |= mode.is_urgent;
             state.batches.push_back(batch);
             self.tell(state);
             return Ok(());
         }
-        let mut state = self.lock();
-        if state.is_ended {
-            return Err(Ended);
-        }
+        let mut state = self.lock_open()?;
         state.has_urgent |= mode.is_urgent;
         match state.batches.back_mut() {
             Some(last) if last.takes(to, mode, message, &recipient) => {
@@ -172,10 +173,7 @@ impl Outbox {
         epoch: u64,
         handles: impl Iterator<Item = Handle>,
     ) -> Result<bool, Ended> {
-        let mut state = self.lock();
-        if state.is_ended {
-            return Err(Ended);
-        }
+        let mut state = self.lock_open()?;
         if state.settles.epoch != epoch {
             // Discard the acks for another connection, whose messages will be redelivered.
             state.settles = Settles { epoch, ..Settles::default() };
