@@ -7,7 +7,6 @@ mod handler;
 mod outcomes;
 mod pool;
 
-use std::fmt;
 use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};
 use std::task::Poll;
@@ -70,47 +69,33 @@ pub enum WorkerError {
 /// Each handler runs in its own task, and must use [`tokio::task::spawn_blocking`] for work that
 /// blocks.
 #[must_use = "a worker does nothing until it runs"]
+#[derive(derive_more::Debug)]
 pub struct Worker {
+    #[debug(skip)]
     client: Client,
     sources: Vec<Destination>,
+    #[debug(skip)]
     mode: Mode,
     settings: Settings,
+    #[debug(skip)]
     stop: Pin<Box<dyn Future<Output = ()> + Send>>,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, smart_default::SmartDefault)]
 struct Settings {
+    #[default(1)]
     concurrency: usize,
     buffer: usize,
+    #[default(Duration::from_mins(1))]
     lease: Duration,
+    #[default(Duration::from_mins(30))]
     timeout: Duration,
+    #[default(Duration::from_secs(25))]
     grace: Duration,
+    #[default(Duration::from_secs(1))]
     backoff_min: Duration,
+    #[default(Duration::from_mins(5))]
     backoff_max: Duration,
-}
-
-impl Default for Settings {
-    fn default() -> Self {
-        Self {
-            concurrency: 1,
-            buffer: 0,
-            lease: Duration::from_mins(1),
-            timeout: Duration::from_mins(30),
-            grace: Duration::from_secs(25),
-            backoff_min: Duration::from_secs(1),
-            backoff_max: Duration::from_mins(5),
-        }
-    }
-}
-
-impl fmt::Debug for Worker {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter
-            .debug_struct("Worker")
-            .field("sources", &self.sources)
-            .field("settings", &self.settings)
-            .finish_non_exhaustive()
-    }
 }
 
 impl Worker {
