@@ -147,6 +147,8 @@ impl Place {
         let work = self.target.join("work");
         let receiver = "crates/server/tests/external/webhook_receiver.py";
         std::fs::copy(root.join(receiver), work.join("webhook_receiver.py")).context(receiver)?;
+        let ordinary = "crates/bench/src/rivals/ordinary/ordinary_clients.py";
+        std::fs::copy(root.join(ordinary), work.join("ordinary_clients.py")).context(ordinary)?;
         std::fs::copy(root.join(COLLECTOR), work.join("collector.py")).context(COLLECTOR)?;
         std::fs::copy(root.join(GRPC_CLIENT), work.join("grpc_client.py")).context(GRPC_CLIENT)?;
         let tool = |name| {

@@ -11,15 +11,16 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{Parser, ValueEnum};
 use courant_bench::rivals::amqp::RABBITMQ;
-use courant_bench::rivals::cluster;
-use courant_bench::rivals::comparison::{Comparison, Measure};
+use courant_bench::rivals::comparison::{CPU, Comparison, Measure, P50, P99};
 use courant_bench::rivals::cost::Meter;
 use courant_bench::rivals::durable::DurablePeer;
+use courant_bench::rivals::ordinary::{self, Column, WORKLOADS};
 use courant_bench::rivals::own::{Own, durable_load};
 use courant_bench::rivals::peer::{PEERS, Peer};
 use courant_bench::rivals::protocol::LivePeer;
 use courant_bench::rivals::relay::{self, RELAY};
 use courant_bench::rivals::server::{Server, binary};
+use courant_bench::rivals::{chart, cluster, floor};
 use courant_load::answered::AnsweredLoad;
 use courant_load::courant::Door;
 use courant_load::figure::float;
@@ -46,6 +47,11 @@ enum Workload {
     /// Live path, 64 KiB, compared with the relay
     #[value(name = "live-64k")]
     Live64k,
+    /// The same from a publisher that never waits, on Courant and the relay
+    #[value(name = "flood-64k")]
+    Flood64k,
+    /// Live path, 16 bytes, from 100 publishers that never wait. Fails if Courant drops a message
+    Flood,
     /// Durable queue, 64 KiB, 100 in flight, compared with rabbitmq-server
     #[value(name = "durable-64k")]
     Durable64k,
@@ -58,12 +64,18 @@ impl Workload {
         match self {
             Workload::Live4k => Some((LIVE_4K, RELAY.name, OF_RELAY)),
             Workload::Live64k => Some((LIVE_64K, RELAY.name, OF_RELAY)),
+            Workload::Flood64k => Some((FLOOD_64K, RELAY.name, OF_RELAY)),
             Workload::Durable64k => Some((DURABLE_64K, RABBITMQ.name, OF_RABBITMQ)),
             _ => None,
         }
     }
 }
 
+const LIVE: &str = "live 16 B, 1→1";
+const FAN_OUT: &str = "live 16 B, 1→100";
+const FLOOD: &str = "unthrottled 16 B, 100→1";
+const FLOOD_64K: &str = "unthrottled 64 KiB, 1→1";
+const DURABLE: &str = "durable 256 B";
 const LIVE_4K: &str = "live 4 KiB, 1→1";
 const LIVE_64K: &str = "live 64 KiB, 1→1";
 const DURABLE_64K: &str = "durable 64 KiB";
@@ -72,8 +84,21 @@ const DURABLE_64K: &str = "durable 64 KiB";
 #[derive(Debug, Parser)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 struct Arguments {
-    /// What to measure; all if none is named
+    /// The pipelined workloads. Without these and --ordinary, all of both kinds run
     workloads: Vec<Workload>,
+    /// The workloads whose clients send one message and wait; all if none is named
+    #[arg(long, num_args = 0..=1, value_delimiter = ',', value_parser = WORKLOADS.map(|it| it.0))]
+    #[arg(conflicts_with_all = ["cluster", "grpc", "shards"])]
+    ordinary: Option<Vec<String>>,
+    /// Milliseconds to add to each sync
+    #[arg(long, requires = "ordinary", conflicts_with = "workloads")]
+    sync_delay_ms: Option<u64>,
+    /// Count system calls, syncs, wakeups and thread changes in ordinary workloads, with perf
+    #[arg(long)]
+    counts: bool,
+    /// Write an SVG chart of the CPU times
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["cluster", "grpc", "shards"])]
+    chart: Option<PathBuf>,
     /// How long each load lasts
     #[arg(long, default_value_t = 3.0)]
     seconds: f64,
@@ -115,6 +140,11 @@ fn main() -> Result<()> {
     {
         return relay::serve(&std::net::TcpListener::bind(("127.0.0.1", port.parse()?))?);
     }
+    if let [_, argument, protocol, port, directory] = &std::env::args().collect::<Vec<_>>()[..]
+        && argument == floor::ARGUMENT
+    {
+        return floor::serve(protocol, port.parse()?, directory.as_ref());
+    }
     let mut arguments = Arguments::parse();
     if arguments.cluster {
         return compare_clusters(&arguments);
@@ -132,9 +162,10 @@ fn main() -> Result<()> {
         let time = Duration::from_secs_f64(arguments.seconds);
         let comparison =
             courant_bench::rivals::grpc::compare(time, arguments.rounds, &arguments.folder)?;
-        return report(&comparison, arguments.json, false);
+        return report(&comparison, None, arguments.json, false);
     }
-    if arguments.workloads.is_empty() {
+    if arguments.workloads.is_empty() && arguments.ordinary.is_none() {
+        arguments.ordinary = Some(Vec::new());
         arguments.workloads = Workload::value_variants().to_vec();
     }
     if arguments.no_peers {
@@ -146,10 +177,16 @@ fn main() -> Result<()> {
     }
     let mut run = Run::new(arguments)?;
     for round in 0..run.arguments.rounds {
+        eprintln!("round {} of {}", round + 1, run.arguments.rounds);
         run.round(round);
+        run.ordinary_round(round);
     }
     run.remark_load(run.arguments.rounds);
-    report(&run.comparison, run.arguments.json, run.has_own_failed)
+    if let Some(path) = &run.arguments.chart {
+        std::fs::write(path, run.chart())?;
+    }
+    let ordinary = run.arguments.ordinary.is_some().then_some(&run.ordinary.comparison);
+    report(&run.comparison, ordinary, run.arguments.json, run.has_own_failed)
 }
 
 fn compare_clusters(arguments: &Arguments) -> Result<()> {
@@ -163,15 +200,25 @@ fn compare_clusters(arguments: &Arguments) -> Result<()> {
         rivals: &peers,
         directory: &arguments.folder,
     })?;
-    report(&outcome.comparison, arguments.json, outcome.has_own_failed)
+    report(&outcome.comparison, None, arguments.json, outcome.has_own_failed)
 }
 
 /// Prints the results, and then fails if Courant could not complete a workload.
-fn report(comparison: &Comparison, is_json: bool, has_own_failed: bool) -> Result<()> {
+fn report(
+    comparison: &Comparison,
+    ordinary: Option<&Comparison>,
+    is_json: bool,
+    has_own_failed: bool,
+) -> Result<()> {
     let mut out = std::io::stdout().lock();
     if is_json {
-        writeln!(out, "{:#}", comparison.json())?;
+        let mut json = comparison.json();
+        json["ordinary"] = ordinary.map(Comparison::json).into();
+        writeln!(out, "{json:#}")?;
     } else {
+        if let Some(ordinary) = ordinary {
+            writeln!(out, "{}", ordinary.table())?;
+        }
         write!(out, "{}", comparison.table())?;
     }
     ensure!(!has_own_failed, "courant itself failed a workload");
@@ -200,6 +247,7 @@ struct Run {
     arguments: Arguments,
     brokers: Vec<Broker>,
     comparison: Comparison,
+    ordinary: ordinary::Run,
     /// Each broker's CPU time per message in the current workload, in microseconds.
     spent: Vec<(usize, f64)>,
     has_own_failed: bool,
@@ -225,7 +273,26 @@ impl Run {
             names.push((name, version));
         }
         let comparison = Comparison::new(names);
-        Ok(Run { arguments, brokers, comparison, spent: Vec::new(), has_own_failed: false })
+        let columns = [
+            ("courant", &*version),
+            ("floor", "part of rivals"),
+            ("peer", "rabbitmq-server for AMQP, mosquitto for MQTT, or else redis-server"),
+        ];
+        let ordinary = ordinary::Run {
+            time: Duration::from_secs_f64(arguments.seconds),
+            directory: arguments.folder.clone(),
+            sync_delay: Duration::from_millis(arguments.sync_delay_ms.unwrap_or(0)),
+            has_counts: arguments.counts,
+            comparison: Comparison::new(columns.map(|it| (it.0.into(), it.1.into())).into()),
+        };
+        Ok(Run {
+            arguments,
+            brokers,
+            comparison,
+            ordinary,
+            spent: Vec::new(),
+            has_own_failed: false,
+        })
     }
 
     /// Other work on the machine spoils figures: the reader must see it.
@@ -255,6 +322,42 @@ impl Run {
         }
     }
 
+    fn ordinary_round(&mut self, round: usize) {
+        let Some(names) = &self.arguments.ordinary else { return };
+        let has = |all: &[String], name: &str| all.is_empty() || all.iter().any(|it| it == name);
+        for workload in WORKLOADS.into_iter().filter(|it| has(names, it.0)) {
+            let peer = has(&self.arguments.peers, ordinary::peer_of(workload.2));
+            for column in
+                [Column::Courant, Column::Floor].into_iter().chain(peer.then_some(Column::Peer))
+            {
+                if let Err(error) = self.ordinary.measure(workload, column) {
+                    self.has_own_failed |= column == Column::Courant;
+                    self.ordinary.comparison.remark(format!(
+                        "NOT measured in round {round}: {column:?}, {}: {error:#}",
+                        workload.0
+                    ));
+                }
+            }
+        }
+    }
+
+    fn chart(&self) -> String {
+        let ordinary = WORKLOADS.map(|(_, title, protocol)| {
+            let names = ["courant", "floor", ordinary::peer_of(protocol)].into_iter().enumerate();
+            let median = |at| self.ordinary.comparison.median(at, title, CPU);
+            (title, names.filter_map(|(at, name)| Some((name, median(at)?))).collect())
+        });
+        let pipelined = [DURABLE, LIVE, FAN_OUT, FLOOD_64K].map(|title| {
+            let names = self.brokers.iter().map(|it| it.name()).enumerate();
+            let median = |at| self.comparison.median(at, title, PER_CPU_SECOND);
+            (title, names.filter_map(|(at, name)| Some((name, 1e6 / median(at)?))).collect())
+        });
+        chart::draw(&[
+            ("One message at a time: CPU time per operation", ordinary.into()),
+            ("Pipelined: CPU time per delivery", pipelined.into()),
+        ])
+    }
+
     /// Divides each broker's CPU time in this round by that of the workload's baseline.
     fn add_ratios(&mut self, workload: Workload) {
         let spent = std::mem::take(&mut self.spent);
@@ -272,7 +375,10 @@ impl Run {
         let wanted = &self.arguments.peers;
         let Broker::Peer(peer) = self.brokers[at] else { return true };
         if peer.protocol.name == RELAY.name {
-            return matches!(workload, Workload::Live4k | Workload::Live64k);
+            return matches!(workload, Workload::Live4k | Workload::Live64k | Workload::Flood64k);
+        }
+        if matches!(workload, Workload::Flood | Workload::Flood64k) {
+            return false;
         }
         let is_wanted = wanted.is_empty() || wanted.iter().any(|name| name == peer.protocol.name);
         is_wanted && peer.is_installed()
@@ -290,17 +396,25 @@ impl Run {
         let server =
             self.start(at, matches!(workload, Workload::Durable | Workload::Durable64k))?;
         let queue = durable_load(self.duration());
+        let time = self.duration();
+        let sized = |body_bytes| LiveLoad { body_bytes, ..LiveLoad::new(1, 1, time) };
+        let flood =
+            |publishers, bytes| LiveLoad { publishers, on_way_bytes: u64::MAX, ..sized(bytes) };
         match workload {
-            Workload::Live => self.live(at, &server, ("live 16 B, 1→1", 1, 1), 16),
-            Workload::FanOut => self.live(at, &server, ("live 16 B, 1→100", 1, 100), 16),
-            Workload::FanIn => self.live(at, &server, ("live 16 B, 100→1", 100, 1), 16),
+            Workload::Live => self.live(at, &server, LIVE, sized(16)),
+            Workload::FanOut => self.live(at, &server, FAN_OUT, LiveLoad::new(1, 100, time)),
+            Workload::FanIn => {
+                self.live(at, &server, "live 16 B, 100→1", LiveLoad::new(100, 1, time))
+            }
+            Workload::Flood => self.live(at, &server, FLOOD, flood(100, 16)),
+            Workload::Flood64k => self.live(at, &server, FLOOD_64K, flood(1, 64 << 10)),
             Workload::Latency => {
                 self.latency(at, &server, ("latency at 5,000/s", 5_000))?;
                 self.latency(at, &server, ("latency at 50,000/s", 50_000))
             }
-            Workload::Durable => self.durable(at, &server, "durable 256 B", &queue),
-            Workload::Live4k => self.live(at, &server, (LIVE_4K, 1, 1), 4 << 10),
-            Workload::Live64k => self.live(at, &server, (LIVE_64K, 1, 1), 64 << 10),
+            Workload::Durable => self.durable(at, &server, DURABLE, &queue),
+            Workload::Live4k => self.live(at, &server, LIVE_4K, sized(4 << 10)),
+            Workload::Live64k => self.live(at, &server, LIVE_64K, sized(64 << 10)),
             Workload::Durable64k => {
                 let load = AnsweredLoad { body_bytes: 64 << 10, window: 100, ..queue };
                 self.durable(at, &server, DURABLE_64K, &load)
@@ -312,11 +426,9 @@ impl Run {
         &mut self,
         at: usize,
         server: &Server,
-        (name, publishers, subscribers): (&'static str, usize, usize),
-        body_bytes: usize,
+        name: &'static str,
+        load: LiveLoad,
     ) -> Result<()> {
-        let load =
-            LiveLoad { body_bytes, ..LiveLoad::new(publishers, subscribers, self.duration()) };
         let costs = match self.brokers[at] {
             Broker::Own(door) => Own::new(server, door)?.live(&load)?,
             Broker::Peer(peer) => {
@@ -326,6 +438,9 @@ impl Run {
             }
         };
         let messages = float(costs.messages);
+        if name == FLOOD {
+            self.comparison.add(at, name, Measure { unit: "messages", ..rate("total") }, messages);
+        }
         self.spent.push((at, float(costs.broker_ns) / messages / 1e3));
         self.comparison.add(at, name, RATE, messages / costs.seconds);
         self.comparison.add(at, name, PER_CPU_SECOND, messages / float(costs.broker_ns) * 1e9);
@@ -391,16 +506,9 @@ impl Run {
 const CONFIRMED: Measure = rate("confirmed");
 const RATE: Measure = rate("delivered");
 const PER_CPU_SECOND: Measure = rate("deliveries per CPU second");
-const P50: Measure = time("p50", "µs", 1);
-const P99: Measure = time("p99", "µs", 1);
-const CPU: Measure = time("broker CPU", "µs/msg", 2);
-const OF_RELAY: Measure = time("CPU time ÷ relay's", "ratio", 2);
-const OF_RABBITMQ: Measure = time("CPU time ÷ RabbitMQ's", "ratio", 2);
+const OF_RELAY: Measure = Measure::cost("CPU time ÷ relay's", "ratio", 2);
+const OF_RABBITMQ: Measure = Measure::cost("CPU time ÷ RabbitMQ's", "ratio", 2);
 
 const fn rate(name: &'static str) -> Measure {
     Measure { name, unit: "msg/s", decimals: 0, more_is_better: true }
-}
-
-const fn time(name: &'static str, unit: &'static str, decimals: usize) -> Measure {
-    Measure { name, unit, decimals, more_is_better: false }
 }

@@ -18,6 +18,20 @@ pub struct Measure {
     pub more_is_better: bool,
 }
 
+impl Measure {
+    /// Returns a measure of which less is better.
+    pub const fn cost(name: &'static str, unit: &'static str, decimals: usize) -> Measure {
+        Measure { name, unit, decimals, more_is_better: false }
+    }
+}
+
+/// The median latency.
+pub const P50: Measure = Measure::cost("p50", "µs", 1);
+/// The latency that 1% of the messages exceed.
+pub const P99: Measure = Measure::cost("p99", "µs", 1);
+/// The CPU time per message or operation.
+pub const CPU: Measure = Measure::cost("broker CPU", "µs/msg", 2);
+
 /// All figures of one run.
 #[derive(Debug)]
 pub struct Comparison {
@@ -132,7 +146,7 @@ impl Row {
         let median = |at| self.sorted(at).map(|runs| runs[runs.len() / 2]);
         let (first, other) = (median(0)?, median(broker)?);
         let ratio = if self.measure.more_is_better { first / other } else { other / first };
-        (broker != 0).then_some(ratio)
+        (broker != 0 && ratio.is_finite()).then_some(ratio)
     }
 
     fn cell(&self, broker: usize) -> String {

@@ -3,6 +3,7 @@
 //! The result is the larger of two values. The sum over running threads has nanosecond resolution.
 //! The process total has only 10 ms resolution, but includes threads that have exited.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use anyhow::{Context, Result, bail};
@@ -64,16 +65,7 @@ pub struct Usage {
 impl Usage {
     /// Of a process, now.
     pub fn of(pid: u32) -> Result<Usage> {
-        let mut usage = Usage { process_ns: process_ns(pid)?, ..Usage::default() };
-        for task in fs::read_dir(format!("/proc/{pid}/task"))? {
-            let folder = task?.path();
-            // A thread may end between the listing and the reading.
-            let Ok(line) = fs::read_to_string(folder.join("schedstat")) else { continue };
-            let spent = line.split_whitespace().next().and_then(|word| word.parse().ok());
-            let spent: u64 = spent.context("no time in schedstat")?;
-            usage.threads_ns += spent;
-        }
-        Ok(usage)
+        Ok(Usage { process_ns: process_ns(pid)?, threads_ns: thread_times(pid)?.values().sum() })
     }
 
     /// Of a process and all that it started, now.
@@ -96,6 +88,19 @@ impl Usage {
         // Both are rounded down to a tick.
         threads.max(process.saturating_sub(TICK_NS))
     }
+}
+
+/// Returns the CPU time of each thread of a process in nanoseconds, by thread ID.
+pub(crate) fn thread_times(pid: u32) -> Result<BTreeMap<u32, u64>> {
+    let mut times = BTreeMap::new();
+    for task in fs::read_dir(format!("/proc/{pid}/task"))? {
+        let task = task?;
+        // A thread may end between the listing and the reading.
+        let Ok(line) = fs::read_to_string(task.path().join("schedstat")) else { continue };
+        let spent = line.split_whitespace().next().context("no time in schedstat")?;
+        times.insert(task.file_name().to_string_lossy().parse()?, spent.parse()?);
+    }
+    Ok(times)
 }
 
 /// The processes that a process started, and those that they started.

@@ -38,7 +38,7 @@ pub struct Peer {
     /// What makes it tell its version, in its first line.
     version: &'static [&'static str],
     /// The programs to start, the broker last.
-    commands: fn(&Place<'_>) -> Result<Vec<Command>>,
+    pub(crate) commands: fn(&Place<'_>) -> Result<Vec<Command>>,
 }
 
 /// All that are known.
@@ -111,10 +111,12 @@ fn other_rabbitmq() -> Option<PathBuf> {
 /// Stands for the binary that is measured.
 const OURSELVES: &str = "";
 
-fn courant(place: &Place<'_>, door: &str) -> Result<Command> {
+pub(crate) fn courant(place: &Place<'_>, door: &str) -> Result<Command> {
     let mut command = Command::new(binary()?);
     command.args(["serve", "--http", "off", "--log", "warn"]);
-    command.args(["--native", &format!("127.0.0.1:{}", free_port()?)]);
+    if door != "--native" {
+        command.args(["--native", &format!("127.0.0.1:{}", free_port()?)]);
+    }
     for other in ["--amqp", "--mqtt"].iter().filter(|other| **other != door) {
         command.args([other, "off"]);
     }
