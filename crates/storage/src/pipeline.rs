@@ -92,6 +92,8 @@ struct Intake {
     appended_bytes: u64,
     /// The log thread waits for `wake`.
     asleep: bool,
+    /// When the log thread writes the open batch. If this is set, a `Soon` append need not wake it.
+    write_at: Option<Instant>,
 }
 
 /// Wakes the log thread, to tell that a full disk has room.
@@ -199,7 +201,6 @@ impl Pipeline {
         {
             shared.spares().grow(&mut intake.open, bytes);
         }
-        let was_empty = intake.open.is_empty();
         let (frames, bytes) = (intake.open.len(), intake.open.len_bytes());
         fill(&mut intake.open);
         intake.appended += (intake.open.len() - frames) as u64;
@@ -209,7 +210,7 @@ impl Pipeline {
         let ticket = Ticket(intake.appended);
         let now_urgent = urgency == Urgency::Now && !intake.urgent;
         intake.urgent |= now_urgent;
-        let wakes = intake.asleep && (now_urgent || was_empty && added > 0);
+        let wakes = intake.asleep && (now_urgent || intake.write_at.is_none() && added > 0);
         intake.asleep &= !wakes;
         drop(intake);
         if wakes {
@@ -348,11 +349,9 @@ struct LogThread<S> {
     listener: Arc<dyn Listener>,
     /// Written and not yet synced, in append order.
     unsynced: Vec<Arc<Batch>>,
-    /// Since when the open batch was seen with `Soon` frames only.
-    soon_since: Option<Instant>,
-    unsynced_since: Option<Instant>,
-    /// Since when there is something that no seal covers.
-    unsealed_since: Option<Instant>,
+    sync_at: Option<Instant>,
+    /// When to write a seal, unless there is other work by then.
+    seal_at: Option<Instant>,
     /// How long the last sync took.
     sync_time: Duration,
 }
@@ -364,9 +363,8 @@ impl<S: Sink> LogThread<S> {
             sink,
             listener,
             unsynced: Vec::new(),
-            soon_since: None,
-            unsynced_since: None,
-            unsealed_since: None,
+            sync_at: None,
+            seal_at: None,
             sync_time: Duration::ZERO,
         }
     }
@@ -382,12 +380,11 @@ impl<S: Sink> LogThread<S> {
                     Ok(())
                 }
                 Step::Seal => {
-                    self.unsealed_since = None;
                     self.shared.spares().shrink();
                     match self.sink.seal(false) {
                         // It is tried again when the next one is due.
                         Err(cause) if cause.passes() => {
-                            self.unsealed_since = Some(Instant::now());
+                            self.seal_at = Some(Instant::now() + self.seal_delay());
                             Ok(())
                         }
                         sealed => sealed,
@@ -414,24 +411,22 @@ impl<S: Sink> LogThread<S> {
     fn next_step(&mut self) -> Step {
         let shared = Arc::clone(&self.shared);
         let Ok(mut intake) = shared.intake.lock() else { return Step::Fail(Poison::Panicked) };
+        // An ack is likely to follow a commit. The timer saves it from waking this thread.
+        let mut expects_append = self.unsynced.is_empty() && self.seal_at.is_some();
         loop {
             let now = Instant::now();
+            if std::mem::take(&mut expects_append) || !intake.open.is_empty() {
+                intake.write_at.get_or_insert(now + shared.options.write_delay);
+            }
             if let Some(step) = self.due(&mut intake, now) {
                 return step;
             }
-            if !intake.open.is_empty() {
-                self.soon_since.get_or_insert(now);
-            }
             intake.asleep = true;
-            let waited = match self.deadline() {
-                None => shared.wake.wait(intake),
-                Some(deadline) => shared
-                    .wake
-                    .wait_timeout(intake, deadline.saturating_duration_since(now))
-                    .map(|(intake, _)| intake)
-                    .map_err(|error| PoisonError::new(error.into_inner().0)),
-            };
-            let Ok(awake) = waited else { return Step::Fail(Poison::Panicked) };
+            let seal_at = self.seal_at.filter(|_| intake.open.is_empty());
+            let deadline = intake.write_at.into_iter().chain(self.sync_at.or(seal_at)).min();
+            let time = deadline.map_or(Duration::MAX, |at| at - now);
+            let waited = shared.wake.wait_timeout(intake, time);
+            let Ok((awake, _)) = waited else { return Step::Fail(Poison::Panicked) };
             intake = awake;
             intake.asleep = false;
         }
@@ -439,9 +434,6 @@ impl<S: Sink> LogThread<S> {
 
     /// The step that is due at `now`, if any.
     fn due(&mut self, intake: &mut Intake, now: Instant) -> Option<Step> {
-        let past = |since: Option<Instant>, delay: Duration| {
-            since.is_some_and(|since| now.duration_since(since) >= delay)
-        };
         intake.writing_bytes = 0;
         if let Phase::Poisoned(cause) = &intake.phase {
             return Some(Step::Fail(cause.clone()));
@@ -450,43 +442,29 @@ impl<S: Sink> LogThread<S> {
             return Some(Step::Room);
         }
         let closing = intake.phase == Phase::Closing;
-        let waited_for = intake.urgent || intake.refused.for_now || closing;
+        let waited_for = std::mem::take(&mut intake.urgent) || intake.refused.for_now || closing;
+        let sync = waited_for || self.sync_at.is_some_and(|at| at <= now);
+        let write = intake.write_at.take_if(|at| sync || *at <= now).is_some();
         if !intake.open.is_empty() {
-            if !waited_for && !past(self.soon_since, self.shared.options.write_delay) {
-                return None;
-            }
-            let empty = self.shared.spares().take();
-            let batch = std::mem::replace(&mut intake.open, empty);
-            intake.writing_bytes = batch.len_bytes();
-            intake.urgent = false;
-            self.soon_since = None;
-            let ticket = Ticket(intake.appended);
-            return Some(Step::Write { batch, ticket, sync: waited_for });
+            return write.then(|| {
+                let batch = std::mem::replace(&mut intake.open, self.shared.spares().take());
+                intake.writing_bytes = batch.len_bytes();
+                Step::Write { batch, ticket: Ticket(intake.appended), sync }
+            });
         }
         if !self.unsynced.is_empty() {
-            let due = waited_for || past(self.unsynced_since, self.shared.options.sync_delay);
-            intake.urgent = false;
-            return due.then_some(Step::Sync);
+            return sync.then_some(Step::Sync);
         }
-        intake.urgent = false;
         if closing {
             return Some(Step::Close);
         }
-        past(self.unsealed_since, self.seal_delay()).then_some(Step::Seal)
+        self.seal_at.take_if(|at| *at <= now).map(|_| Step::Seal)
     }
 
     /// Returns the idle time before a seal. An append has to wait for the two syncs of a running
     /// seal, so a slow disk must be idle for longer.
     fn seal_delay(&self) -> Duration {
         self.shared.options.seal_delay.max(10 * self.sync_time.min(Duration::from_secs(1)))
-    }
-
-    fn deadline(&self) -> Option<Instant> {
-        let after = |since: Option<Instant>, delay| since.map(|since| since + delay);
-        let write = after(self.soon_since, self.shared.options.write_delay);
-        let sync = after(self.unsynced_since, self.shared.options.sync_delay);
-        let seal = after(self.unsealed_since, self.seal_delay());
-        [write, sync.or(seal)].into_iter().flatten().min()
     }
 
     fn write(&mut self, mut batch: OpenBatch, ticket: Ticket, sync: bool) -> Result<(), Poison> {
@@ -501,10 +479,10 @@ impl<S: Sink> LogThread<S> {
         let batch = self.shared.spares().compact(batch).into_batch(ticket);
         self.unsynced.push(Arc::new(batch));
         self.listener.written(ticket);
-        if sync {
+        if sync || self.shared.options.sync_delay.is_zero() {
             return self.sync();
         }
-        self.unsynced_since.get_or_insert_with(Instant::now);
+        self.sync_at.get_or_insert_with(|| Instant::now() + self.shared.options.sync_delay);
         Ok(())
     }
 
@@ -527,7 +505,7 @@ impl<S: Sink> LogThread<S> {
         self.sink.sync()?;
         self.sync_time = start.elapsed();
         self.sink.committed(&self.unsynced);
-        self.unsynced_since = None;
+        self.sync_at = None;
         let Some(up_to) = self.unsynced.last().map(|batch| batch.ticket()) else { return Ok(()) };
         self.keep_tail();
         self.shared.committed.store(up_to.0, Ordering::Release);
@@ -535,7 +513,7 @@ impl<S: Sink> LogThread<S> {
         let bytes = self.unsynced.iter().map(|batch| batch.frames_len_bytes()).sum();
         self.shared.committed_bytes.fetch_add(bytes as u64, Ordering::AcqRel);
         self.unsynced.clear();
-        self.unsealed_since = Some(Instant::now());
+        self.seal_at = Some(Instant::now() + self.seal_delay());
         self.give_room(bytes);
         Ok(())
     }

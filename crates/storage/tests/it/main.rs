@@ -8,6 +8,7 @@ mod folder;
 mod full_disk;
 mod old_formats;
 mod origins;
+mod pipeline;
 mod power;
 mod reclaim;
 mod rot;
