@@ -101,6 +101,9 @@ impl Comparison {
             text.push('\n');
         }
         text.push_str("\n×: how many times better the first broker's median is.\n");
+        if self.rows.is_empty() {
+            text.clear();
+        }
         for (name, version) in &self.brokers {
             let _ = writeln!(text, "{name}: {version}");
         }

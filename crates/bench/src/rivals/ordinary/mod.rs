@@ -78,7 +78,7 @@ impl Run {
             _ => Box::new(Python::start(name, server.address().port())?),
         };
         clients.run(WARMUP)?;
-        let (before, threads) = (server.usage()?, thread_times(server.pid())?);
+        let (before, log_ns) = (server.usage()?, log_thread_ns(server.pid())?);
         let mut latencies = clients.run(self.time)?;
         let cpu_ns = float(server.usage()?.cpu_ns_since(&before));
         latencies.sort_unstable();
@@ -86,11 +86,9 @@ impl Run {
         add(CPU, cpu_ns / float(latencies.len() as u64) / 1e3);
         add(P50, float(latencies[latencies.len() / 2]));
         add(P99, float(latencies[latencies.len() * 99 / 100]));
-        if name == "publishers" {
-            let now = thread_times(server.pid())?;
-            let each = now.iter().map(|(id, ns)| ns - threads.get(id).unwrap_or(&0));
-            let share = 100.0 * float(each.max().unwrap_or(0)) / cpu_ns;
-            add(Measure::cost("busiest thread", "% of CPU", 0), share);
+        if name == "publishers" && column == Column::Courant {
+            let share = 100.0 * float(log_thread_ns(server.pid())? - log_ns) / cpu_ns;
+            add(Measure::cost("WAL thread", "% of CPU", 0), share);
         }
         if self.has_counts {
             let counters = Counters::start(server.pid())?;
@@ -127,6 +125,12 @@ impl Run {
             Ok(commands)
         })
     }
+}
+
+/// Returns the CPU time of the WAL thread, which is the only one whose work cannot be shared.
+fn log_thread_ns(pid: u32) -> Result<u64> {
+    let name = |id| std::fs::read_to_string(format!("/proc/{id}/comm")).unwrap_or_default();
+    Ok(thread_times(pid)?.into_iter().filter(|(id, _)| name(*id) == "log\n").map(|it| it.1).sum())
 }
 
 /// Builds the library that delays syncs, and returns its path.
