@@ -105,7 +105,9 @@ pub struct DeliveryLog {
     queue: String,
     /// The envelope of every record.
     head: Vec<u8>,
-    last_ticket: Ticket,
+    /// The commit that stores all appended records.
+    #[doc(hidden)]
+    pub last_ticket: Ticket,
 }
 
 impl std::fmt::Debug for DeliveryLog {

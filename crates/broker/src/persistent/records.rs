@@ -49,6 +49,7 @@ pub(super) struct Appender {
     pub(super) outbox: Arc<Outbox>,
     /// Set on a node's home, whose leader has the queues.
     pub(super) link: Option<Arc<Link>>,
+    urgency: Urgency,
 }
 
 /// The body of a record, and the delivery that is acked with it.
@@ -149,7 +150,7 @@ impl Appender {
             state.engine.may_settle(self.session, Selector::One(handle))?;
         }
         let mut admitted = Err(Refusal::Closing);
-        let ticket = shard.append(Urgency::Now, purpose, &mut |open| {
+        let ticket = shard.append(self.urgency, purpose, &mut |open| {
             admitted = state.engine.admit(size);
             let Ok(seq) = admitted else { return };
             shard.put_message(open, seq, (&route, &conditions, None), |out| {
@@ -190,7 +191,8 @@ impl Session {
     /// Returns an object that appends records on behalf of this session.
     pub(super) fn appender(&self) -> Appender {
         let (shard, outbox) = (Arc::clone(&self.shard), Arc::clone(&self.outbox));
-        Appender { shard, session: self.id, outbox, link: self.link_of_home().cloned() }
+        let link = self.link_of_home().cloned();
+        Appender { shard, session: self.id, outbox, link, urgency: self.buffers.urgency() }
     }
 
     /// Appends a record. It is on disk once [`Session::published`] returns. This fails with

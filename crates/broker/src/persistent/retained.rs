@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use courant_engine::internal::RETAINED;
 use courant_engine::{Header, MessageId, Properties, Refusal};
+use courant_storage::{Purpose, Urgency};
 use tokio::sync::Mutex;
 
 use crate::message::envelope;
@@ -25,7 +26,7 @@ const BYTES_MAX: u64 = 256 << 20;
 const REPLACED_MAX: usize = 1000;
 /// The most topics that one search step looks at.
 const PAGE: usize = 1000;
-/// The interval at which expired messages are removed from memory.
+/// The interval at which expired and replaced messages are removed.
 const EXPIRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The retained messages of the broker.
@@ -39,9 +40,25 @@ pub struct Retained {
 #[derive(Debug)]
 struct Writer {
     session: EmbeddedSession,
-    /// Replaced messages that could not be removed from the queue, because they were not on disk
-    /// yet. A restart ignores them as long as their topic has a newer message.
+    /// Replaced messages that are still in the queue, the oldest first. A restart ignores them as
+    /// long as their topic has a newer message.
     replaced: Vec<MessageId>,
+}
+
+async fn remove_replaced(
+    writer: &mut Session,
+    replaced: &mut Vec<MessageId>,
+) -> Result<(), Refusal> {
+    for &id in &*replaced {
+        if !writer.remove_record(RETAINED, id).await? {
+            // A record can be removed only after its commit. If this fails, the timer causes one.
+            writer.shard.append(Urgency::Now, Purpose::Upkeep, &mut |_| ()).ok();
+            writer.published().await?;
+            writer.remove_record(RETAINED, id).await?;
+        }
+    }
+    replaced.clear();
+    Ok(())
 }
 
 #[derive(Debug, Default)]
@@ -146,15 +163,17 @@ impl Retained {
         }
         let bytes_max =
             usize::try_from(crate::memory::default_or_part(BYTES_MAX, 2)).unwrap_or(usize::MAX);
-        let shard = Arc::downgrade(&session.shard);
+        session.buffers.defers_sync = true;
         let writer = Mutex::new(Writer { session: writer, replaced: Vec::new() });
         let retained = Arc::new(Self { writer, topics: RwLock::new(topics), bytes_max });
         let weak = Arc::downgrade(&retained);
         tokio::spawn(async move {
             loop {
                 tokio::time::sleep(EXPIRY_PAUSE).await;
-                let Some((retained, shard)) = weak.upgrade().zip(shard.upgrade()) else { return };
-                retained.topics.write().expire(shard.clock.now_ms());
+                let Some(retained) = weak.upgrade() else { return };
+                let Writer { session, replaced } = &mut *retained.writer.lock().await;
+                retained.topics.write().expire(session.session().now_ms());
+                let _ = remove_replaced(session.session(), replaced).await;
             }
         });
         Ok(retained)
@@ -205,8 +224,11 @@ impl Retained {
             if outcome.ok().and_then(|it| it.id).is_some_and(|id| version > Some(id.seq)) {
                 return Ok(Ok(()));
             }
-        } else if let Err(backpressure) = session.publish_mqtt(message) {
-            return Ok(Err(backpressure));
+        } else {
+            session.buffers.defers_sync = message.is_durable;
+            let published = session.publish_mqtt(message);
+            session.buffers.defers_sync = false;
+            let Ok(()) = published else { return Ok(published) };
         }
         let is_accepted = match session.outcomes().first() {
             Some(Ok(published)) => !published.is_duplicate,
@@ -230,19 +252,10 @@ impl Retained {
                 body: body.into(),
             })
         };
-        if let Some(before) = before
-            && !writer.remove_record(RETAINED, before.id).await?
-        {
-            replaced.push(before.id);
-        }
+        replaced.extend(before.map(|it| it.id));
         // After a deletion or an expiry, no newer message would hide the replaced ones.
-        if !replaced.is_empty()
-            && (is_deletion || deadline_ms.is_some() || replaced.len() >= REPLACED_MAX)
-        {
-            writer.published().await?;
-            for id in std::mem::take(replaced) {
-                writer.remove_record(RETAINED, id).await?;
-            }
+        if is_deletion || deadline_ms.is_some() || replaced.len() >= REPLACED_MAX {
+            remove_replaced(writer, replaced).await?;
         }
         Ok(Ok(()))
     }

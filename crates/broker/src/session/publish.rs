@@ -9,7 +9,7 @@ use crate::session::publish_mode::OnAlarm;
 use crate::session::transaction::Transaction;
 use crate::stats::Stats;
 use courant_engine::{MessageId, Properties, Refusal, Route};
-use courant_storage::Ticket;
+use courant_storage::{Ticket, Urgency};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -86,9 +86,15 @@ pub(crate) struct PublishBuffers {
     pub(crate) has_shares: bool,
     /// The IDs that messages of the batch already have on other shards, by their index.
     pub(crate) first_ids: Vec<(usize, MessageId)>,
+    /// Whether the caller requests the sync later, so that it also covers further records.
+    pub(crate) defers_sync: bool,
 }
 
 impl PublishBuffers {
+    pub(crate) fn urgency(&self) -> Urgency {
+        if self.defers_sync { Urgency::Soon } else { Urgency::Now }
+    }
+
     /// Gives every message of the batch the same error, which ends the batch.
     #[expect(clippy::unnecessary_wraps, reason = "callers return this as the batch's result")]
     pub(super) fn reject_all(

@@ -10,7 +10,7 @@ use crate::session::publish_message::Routed;
 use crate::session::publish_mode::OnBlockingQueue;
 use crate::shard::state::State;
 use courant_engine::{Engine, NoRoom, Refusal, Route};
-use courant_storage::{OpenBatch, Purpose, Ticket, Urgency};
+use courant_storage::{OpenBatch, Purpose, Ticket};
 use std::sync::Arc;
 
 /// The state of a batch while its messages are admitted.
@@ -100,6 +100,7 @@ impl Session {
             return Ok(());
         }
         let (mut done, outcome_log_bytes) = (Ok(()), buffers.outcome_log_bytes());
+        let (mut ticket, urgency) = (None, buffers.urgency());
         let mut admit = |mut log: Option<&mut OpenBatch>| {
             done = self.admit_all(state, batch, log.as_deref_mut(), &mut admission, buffers);
             let (with, Some(log)) = (buffers.transaction.take_pending(), log) else { return };
@@ -108,10 +109,9 @@ impl Session {
             }
             self.put_outcome_log(state, batch, buffers, log);
         };
-        let mut ticket = None;
         if let Some(bytes) = bytes.filter(|_| !shard.alarms.is_disk_short()) {
             let purpose = Purpose::Messages { bytes: bytes + outcome_log_bytes };
-            match shard.append(Urgency::Now, purpose, &mut |log| admit(Some(log))) {
+            match shard.append(urgency, purpose, &mut |log| admit(Some(log))) {
                 Ok(appended) => ticket = Some(appended),
                 Err(Refusal::TooManyInFlight) => {
                     self.hold = None;

@@ -143,6 +143,21 @@ impl Session {
         self.commit_here(batch, None, verdicts).await
     }
 
+    /// Like `commit`, but may return before the sync. All later replies wait for it instead, so
+    /// the channels of a connection can share one.
+    #[doc(hidden)]
+    pub async fn start_commit(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        verdicts: &[(Selector, Verdict)],
+    ) -> Result<(), TransactionError> {
+        if self.links.is_some() {
+            return self.commit(batch, verdicts).await;
+        }
+        let appended = self.publish_with(batch, With::Settles(verdicts.to_vec())).await;
+        appended.map(|()| self.outbox.hold_replies(self.last_ticket))
+    }
+
     /// Like `commit`, for the unacked deliveries of a queue, whichever session holds them. Requires
     /// the consume permission. See [`Session::settle_in`].
     pub async fn commit_in(

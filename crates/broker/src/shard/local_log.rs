@@ -43,8 +43,7 @@ impl Listener for LocalLog {
                 }
             }
             shard.commit(up_to, &mut touched);
-            Outbox::flush_links_together(&mut touched);
-            flush(&touched);
+            Outbox::flush_committed(touched);
         }
     }
 

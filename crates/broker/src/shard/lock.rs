@@ -99,12 +99,6 @@ impl Shard {
         );
         self.store.abandon();
         let outboxes = self.lock().outboxes();
-        let error = if self.is_replicated() { self.closing_error() } else { Refusal::LogPoisoned };
-        for outbox in &outboxes {
-            outbox.close(error);
-        }
-        flush(&outboxes);
-        self.room.notify_waiters();
-        self.tell_room();
+        self.close_after_failure(&outboxes);
     }
 }

@@ -472,12 +472,16 @@ impl Shard {
             waiting
         };
         // A session may have started since the others were closed.
-        let error =
-            if self.is_replicated() { Refusal::LeaderChanged } else { Refusal::LogPoisoned };
-        for outbox in &waiting {
+        self.close_after_failure(&waiting);
+    }
+
+    /// Closes sessions of a shard that has failed, and wakes everyone who waits for capacity.
+    fn close_after_failure(&self, outboxes: &[Arc<Outbox>]) {
+        let error = if self.is_replicated() { self.closing_error() } else { Refusal::LogPoisoned };
+        for outbox in outboxes {
             outbox.close(error);
         }
-        flush(&waiting);
+        flush(outboxes);
         self.room.notify_waiters();
         self.tell_room();
     }

@@ -345,6 +345,23 @@ async fn nobody_waits_twice_for_a_live_subscriber_that_does_not_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_live_subscriber_that_was_fast_may_pause_for_longer() {
+    let broker = broker(64 << 20);
+    broker.set_live_wait(Duration::from_mins(1));
+    let (mut publisher, reader, _) = lagging(&broker).await;
+    reader.line.open();
+    await_room(&publisher).await;
+    until("it has caught up", || reader.session.outbox().pressure() == 0).await;
+    reader.line.shut();
+    broker.set_live_wait(Duration::from_millis(100));
+    let start = std::time::Instant::now();
+    assert!((0..1_000).any(|_| !has_room(&mut publisher)));
+    await_room(&publisher).await;
+    assert!(start.elapsed() >= Duration::from_millis(990), "{:?}", start.elapsed());
+    assert!(has_room(&mut publisher) && broker.stats().live_dropped_slow == 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_wants_no_wait_has_none() {
     let broker = broker(64 << 20);
     broker.set_live_wait(Duration::ZERO);

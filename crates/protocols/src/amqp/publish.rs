@@ -223,7 +223,7 @@ impl Channel {
         loop {
             let mut scratch = Scratch::default();
             let messages = batch.messages(&self.session, &mut scratch);
-            let committed = self.session.commit(messages, verdicts).await;
+            let committed = self.session.start_commit(messages, verdicts).await;
             let Err(TransactionError { place, refusal }) = committed else { break };
             if refusal == Refusal::CrossShard {
                 return Err(Problem::about(refusal, "the transaction"));

@@ -52,7 +52,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Commits the transaction, and waits until it is on disk.
+    /// Commits the transaction. Later replies are sent only once it is on disk.
     pub(super) async fn commit(&mut self) -> Result<(), Problem> {
         let transaction = self.transaction.take().ok_or_else(not_transactional)?;
         let done = self.commit_all(&transaction).await;

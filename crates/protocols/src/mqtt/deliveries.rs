@@ -85,8 +85,8 @@ pub(super) struct State {
     /// The same, with their filters, for shared subscriptions that are suspended.
     pub(super) withheld_copies: Vec<(Box<str>, u16, MessageCopy)>,
     pub(super) unrecorded: Vec<Unrecorded>,
-    /// The number of held deliveries that may be sent by now.
-    pub(super) recorded: u64,
+    /// For each held delivery with a record, the commit after which it may be sent.
+    pub(super) recorded: std::collections::VecDeque<courant::Ticket>,
     done: Vec<(Selector, Verdict)>,
     /// A subscription that the broker has canceled.
     pub(super) cancelled: Option<(Tag, courant::Cause)>,

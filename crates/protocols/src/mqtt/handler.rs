@@ -17,7 +17,7 @@ use crate::net::protocol::{Ahead, Backpressured, Keepalive, Next, Protocol, Stop
 use crate::publish::Publisher;
 use courant::limits::MESSAGE_BYTES_MAX;
 use courant::persistent::{ClientIdGuard, ClientState};
-use courant::{MessageId, Outbox, Principal, Refusal, Session, Tag};
+use courant::{ConfirmLevel, MessageId, Outbox, Principal, Refusal, Session, Tag, Ticket};
 use courant_wire::mqtt::packet::{self, Packet, Read};
 use courant_wire::mqtt::{
     Answer, Disconnect, PacketKind, Publish, Subscribe, Unsubscribe, WireError, reason, reply,
@@ -218,7 +218,7 @@ impl Handler {
             PacketKind::PubRel if !self.state.is_persistent() => {
                 let Answer { id, .. } = Answer::read(packet.body, version)?;
                 let is_known = self.unreleased.remove(&id).is_some();
-                self.complete(id, is_known);
+                self.complete(id, is_known, None);
             }
             PacketKind::PingReq if packet.body.is_empty() => self.pong(),
             PacketKind::PingReq => {
@@ -236,12 +236,28 @@ impl Handler {
         self.replies.clear();
     }
 
+    /// Handles PUBREL in a persistent session. Only the reply waits for the disk, so the following
+    /// packets share the sync. An earlier connection may have removed the records without one.
+    async fn release(&mut self, id: u16) -> Result<(), Refusal> {
+        let (forwarding, copies) = (self.state.take_forwarding(id), self.unreleased.remove(&id));
+        // A home does not learn that a record was too new to be removed.
+        if self.session.is_at_home() {
+            self.session.published().await?;
+        }
+        for record in forwarding.iter().chain(copies.iter().flatten()) {
+            self.state.remove_delivery(&mut self.session, Some(*record)).await?;
+        }
+        let ticket = self.session.settles_logged().await?;
+        self.complete(id, forwarding.is_some() || copies.is_some(), Some(ticket));
+        Ok(())
+    }
+
     /// Sends PUBCOMP. An unknown ID normally succeeds, because a client repeats PUBREL after a
     /// reconnect. But some clients also send it for a rejected message, and report only this reply.
-    fn complete(&mut self, id: u16, is_known: bool) {
+    fn complete(&mut self, id: u16, is_known: bool, after: Option<Ticket>) {
         let code = if is_known || !self.has_rejected { reason::SUCCESS } else { reason::PACKET_ID };
         reply::answer(&mut self.replies, self.agreed.version, (PacketKind::PubComp, id), code);
-        self.session.outbox().reply(&self.replies, None);
+        self.session.outbox().reply(&self.replies, after.map(|it| (it, ConfirmLevel::Committed)));
         self.replies.clear();
     }
 
@@ -273,17 +289,7 @@ impl Handler {
             kind @ (PacketKind::PubAck | PacketKind::PubRec | PacketKind::PubComp) => {
                 self.acknowledge_stored(kind, Answer::read(body, version)?).await?;
             }
-            PacketKind::PubRel => {
-                let Answer { id, .. } = Answer::read(body, version)?;
-                let mut records = self.unreleased.remove(&id);
-                if let Some(record) = self.state.take_forwarding(id) {
-                    records.get_or_insert_default().insert(0, record);
-                }
-                if let Some(records) = &records {
-                    self.state.note_released(&mut self.session, records).await?;
-                }
-                self.complete(id, records.is_some());
-            }
+            PacketKind::PubRel => self.release(Answer::read(body, version)?.id).await?,
             PacketKind::Disconnect => {
                 self.disconnect(Disconnect::read(body, version)?).await?;
                 return Ok(Next::Close(End::Quit));

@@ -132,7 +132,6 @@ struct Held {
     bytes: Vec<u8>,
     /// For each missing record, the number of bytes that wait for it.
     lengths: VecDeque<usize>,
-    released: u64,
 }
 
 /// How a message is sent.
@@ -369,13 +368,13 @@ impl Outlet for MqttOutlet {
     }
 
     /// Sends the held packets whose records are on disk.
-    fn committed(&mut self, _: Ticket) {
-        let Held { bytes, lengths, released } = &mut self.held;
+    fn committed(&mut self, ticket: Ticket) {
+        let Held { bytes, lengths } = &mut self.held;
         if lengths.is_empty() {
             return;
         }
-        let recorded = self.deliveries.lock().recorded;
-        let count = usize::try_from(recorded - std::mem::replace(released, recorded)).unwrap_or(0);
+        let recorded = &mut self.deliveries.lock().recorded;
+        let count = recorded.drain(..recorded.partition_point(|it| *it <= ticket)).count();
         let length = lengths.drain(..count.min(lengths.len())).sum();
         self.sending.out.extend_from_slice(&bytes[..length]);
         bytes.drain(..length);

@@ -58,7 +58,7 @@ async fn run(mut log: DeliveryLog, deliveries: Arc<Deliveries>) -> Refusal {
 
 async fn record(log: &mut DeliveryLog, deliveries: &Deliveries) -> Result<(), Refusal> {
     let all = std::mem::take(&mut deliveries.lock().unrecorded);
-    let count = all.len() as u64;
+    let count = all.len();
     if count == 0 {
         return Ok(());
     }
@@ -85,9 +85,8 @@ async fn record(log: &mut DeliveryLog, deliveries: &Deliveries) -> Result<(), Re
             (open.record, open.handle) = (record, open.handle.or(handle));
         });
     }
-    log.sync().await?;
-    deliveries.lock().recorded += count;
-    // An empty notice makes the flush visit the outlet.
+    deliveries.lock().recorded.extend(std::iter::repeat_n(log.last_ticket, count));
+    // The commit may be complete already. An empty notice makes the flush visit the outlet.
     log.outbox().notice(&[]);
     log.outbox().flush();
     Ok(())

@@ -79,16 +79,18 @@ impl Read for Incoming<'_, '_> {
     }
 }
 
-/// The socket, for the side of TLS that writes.
+/// Writes to a socket even if it is not reported as writable, because that report comes late. The
+/// first attempt keeps the readiness of the runtime up to date.
 struct Outgoing<'a>(&'a OwnedWriteHalf);
 
 impl Write for Outgoing<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.try_write(bytes)
+        self.0.try_write(bytes).or_else(|_| SockRef::from(self.0.as_ref()).send(bytes))
     }
 
     fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        self.0.try_write_vectored(parts)
+        let socket = SockRef::from(self.0.as_ref());
+        self.0.try_write_vectored(parts).or_else(|_| socket.send_vectored(parts))
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -179,7 +181,7 @@ impl Writer {
     #[inline]
     pub(crate) fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
         match self {
-            Self::Plain(half) => half.try_write(bytes),
+            Self::Plain(half) => Outgoing(half).write(bytes),
             Self::Tls(tls) => tls.try_write(bytes),
             Self::Pipe(pipe) => pipe.try_write(bytes),
         }

@@ -16,6 +16,8 @@ use std::time::Duration;
 const WRITE_PATIENCE: Duration = Duration::from_secs(30);
 /// How long a client whose access was revoked may take to read the error.
 const REVOKED_PATIENCE: Duration = Duration::from_millis(750);
+/// The most outboxes that one thread or task flushes after a commit.
+const FLUSHES_MAX: usize = 16;
 
 impl Outbox {
     /// Encodes the pending data and writes it to the client. This never blocks. If another thread
@@ -30,6 +32,37 @@ impl Outbox {
                 return;
             }
         }
+    }
+
+    /// Flushes the outboxes of a commit. The WAL's thread writes to a few sockets itself, which
+    /// saves a wakeup. It leaves many to the runtime, so that they can use all cores.
+    pub(crate) fn flush_committed(mut all: Vec<Arc<Self>>) {
+        // The links of homes share one task, so that each home gets one chunk.
+        let is_link = |it: &mut Arc<Self>| it.linked.get().is_some_and(|it| it.is_resumable);
+        Self::spawn_flush(&all.extract_if(.., is_link).collect::<Vec<_>>());
+        if all.len() <= FLUSHES_MAX {
+            return all.iter().for_each(Self::flush);
+        }
+        all.chunks(FLUSHES_MAX).for_each(Self::spawn_flush);
+    }
+
+    /// The sessions of an embedded broker can have different runtimes, which may be blocked.
+    fn spawn_flush(all: &[Arc<Self>]) {
+        for part in all.chunk_by(|one, next| one.runtime.id() == next.runtime.id()) {
+            let owned = part.to_vec();
+            part[0].runtime.spawn(async move { owned.iter().for_each(Self::flush) });
+        }
+    }
+
+    /// Writes to a full socket without waiting for its readiness. Linux reports that only when a
+    /// third of the buffer is free, so a client that reads steadily can seem to have stalled.
+    pub(super) fn retry_write(self: &Arc<Self>) {
+        if let Some(mut pipe) = self.pipe.try_lock().ok().filter(|it| it.has_writer && !it.is_gone)
+        {
+            // The writer task gets the same result, and handles it.
+            let _ = pipe.outlet.flush();
+        }
+        self.flush();
     }
 
     /// Drops the outlet of a session that has ended, as soon as its last bytes are written.

@@ -26,16 +26,6 @@ impl Outbox {
         self.linked.get()?.home
     }
 
-    /// Removes the outboxes of homes' links, and flushes them in one task. Each home then gets one
-    /// chunk. Flushing on the WAL's thread would wake the stream's writer once per outbox.
-    pub(crate) fn flush_links_together(all: &mut Vec<Arc<Self>>) {
-        let is_link = |it: &mut Arc<Self>| it.linked.get().is_some_and(|it| it.is_resumable);
-        let links: Vec<_> = all.extract_if(.., is_link).collect();
-        if let Some(runtime) = links.first().map(|it| it.runtime.clone()) {
-            runtime.spawn(async move { links.iter().for_each(Self::flush) });
-        }
-    }
-
     /// Tells the adapter that the node is about to close this connection.
     pub(crate) fn set_leaving(&self) {
         self.is_leaving.store(true, Ordering::SeqCst);

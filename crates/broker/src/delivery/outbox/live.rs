@@ -4,13 +4,21 @@
 //! All publishers of live messages share one wait, during the first [`LIVE_WAIT_MS`] of that
 //! period. They do not wait for the client again until it has caught up.
 //!
+//! A client that catches up sooner saves the rest of that time for later. A fast subscriber thus
+//! survives a pause, and a slow one has no savings.
+//!
 //! [`LIVE_WAIT_MS`]: crate::limits::LIVE_WAIT_MS
 
 use super::Outbox;
 use crate::clock::Clock;
 use crate::limits::{LAGGING_BYTES_MAX, OUTBOX_BYTES_MAX};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::time::Duration;
+
+/// The most waits that a client can save.
+const SAVED_WAITS_MAX: u64 = 9;
+/// The interval at which a waiting publisher tries to write to the client.
+const RETRY_MS: u64 = 10;
 
 /// The longest time that publishers wait for a lagging live subscriber, and the clock to measure
 /// it.
@@ -45,25 +53,25 @@ impl Outbox {
     /// Counts a live subscription that was added or removed.
     pub(crate) fn count_live(&self, comes: bool) {
         if comes {
-            self.lives.fetch_add(1, Ordering::Relaxed);
+            self.lives.fetch_add(1, Relaxed);
         } else {
-            self.lives.fetch_sub(1, Ordering::Relaxed);
+            self.lives.fetch_sub(1, Relaxed);
         }
     }
 
     /// Returns the number of live subscriptions.
     pub(crate) fn lives(&self) -> u32 {
-        self.lives.load(Ordering::Relaxed)
+        self.lives.load(Relaxed)
     }
 
     /// Counts live messages that were not added.
     pub(crate) fn note_dropped(&self, count: u64) {
-        self.dropped.fetch_add(count, Ordering::Relaxed);
+        self.dropped.fetch_add(count, Relaxed);
     }
 
     /// Live messages that were not added.
     pub(crate) fn dropped(&self) -> u64 {
-        self.dropped.load(Ordering::Relaxed)
+        self.dropped.load(Relaxed)
     }
 
     /// Adds live frames, unless the client is gone, or lags and publishers no longer wait for it.
@@ -86,7 +94,8 @@ impl Outbox {
             return Err(Dropped::Closed);
         }
         // Several publishers may have found free capacity at the same time, and did not wait.
-        if self.is_lagging() && (!self.is_awaited(wait) || self.pressure() > LAGGING_BYTES_MAX) {
+        if self.is_lagging(wait) && (!self.is_awaited(wait) || self.pressure() > LAGGING_BYTES_MAX)
+        {
             return Err(self.why_dropped());
         }
         Ok(())
@@ -99,43 +108,50 @@ impl Outbox {
     }
 
     /// Returns true if the client has exceeded its limit and has not caught up since.
-    fn is_lagging(&self) -> bool {
-        if self.lags_since_ms.load(Ordering::Relaxed) == 0 {
+    fn is_lagging(&self, wait: LiveWait<'_>) -> bool {
+        let since_ms = self.lags_since_ms.load(Relaxed);
+        if since_ms == 0 {
             return self.is_congested();
         }
         let has_caught_up = self.share.is_low(self.pressure());
-        if has_caught_up {
-            self.lags_since_ms.store(0, Ordering::Relaxed);
+        if has_caught_up && self.lags_since_ms.swap(0, Relaxed) != 0 {
+            let left_ms = self.wait_end_ms(since_ms, wait).saturating_sub(wait.clock.now_ms());
+            self.saved_wait_ms.store(left_ms, Relaxed);
         }
         !has_caught_up
     }
 
     /// Returns true if a publisher of live messages has to wait for the client.
     pub(crate) fn is_awaited(&self, wait: LiveWait<'_>) -> bool {
-        self.is_lagging() && self.wait_left_ms(wait) > 0
+        self.is_lagging(wait) && self.wait_left_ms(wait) > 0
     }
 
     /// Returns how much longer publishers wait for a lagging client.
     #[cold]
     fn wait_left_ms(&self, wait: LiveWait<'_>) -> u64 {
         let now_ms = wait.clock.now_ms();
-        let relaxed = Ordering::Relaxed;
-        let began = self.lags_since_ms.compare_exchange(0, now_ms, relaxed, relaxed);
+        let began = self.lags_since_ms.compare_exchange(0, now_ms, Relaxed, Relaxed);
         let since_ms = began.map_or_else(|since_ms| since_ms, |_| now_ms);
-        let until_ms = since_ms.saturating_add(wait.max_ms.load(relaxed));
-        if self.is_closed() { 0 } else { until_ms.saturating_sub(now_ms) }
+        if self.is_closed() { 0 } else { self.wait_end_ms(since_ms, wait).saturating_sub(now_ms) }
+    }
+
+    fn wait_end_ms(&self, since_ms: u64, wait: LiveWait<'_>) -> u64 {
+        let [max_ms, saved_ms] = [wait.max_ms, &self.saved_wait_ms].map(|it| it.load(Relaxed));
+        since_ms
+            .saturating_add(max_ms)
+            .saturating_add(saved_ms.min(max_ms.saturating_mul(SAVED_WAITS_MAX)))
     }
 
     /// Waits until publishers of live messages no longer have to wait for the client.
-    pub(crate) async fn caught_up(&self, wait: LiveWait<'_>) {
+    pub(crate) async fn caught_up(self: &std::sync::Arc<Self>, wait: LiveWait<'_>) {
         loop {
             let news = self.news.notified();
-            self.has_waiters.store(true, Ordering::SeqCst);
+            self.has_waiters.store(true, SeqCst);
             if !self.is_awaited(wait) {
                 return;
             }
-            let left = Duration::from_millis(self.wait_left_ms(wait));
-            let _ = tokio::time::timeout(left, news).await;
+            let left = Duration::from_millis(self.wait_left_ms(wait).min(RETRY_MS));
+            tokio::time::timeout(left, news).await.unwrap_or_else(|_| self.retry_write());
         }
     }
 }

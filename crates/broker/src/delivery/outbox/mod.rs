@@ -78,6 +78,8 @@ pub struct Outbox {
     is_stalled: AtomicBool,
     /// The time when the client started to lag, or 0 if it is not lagging.
     lags_since_ms: AtomicU64,
+    /// The part of its last wait that the client did not need.
+    saved_wait_ms: AtomicU64,
     /// Whether a thread is currently resuming deliveries.
     is_resuming: AtomicBool,
     is_closed: AtomicBool,
@@ -157,6 +159,7 @@ impl Outbox {
             is_dirty: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
             lags_since_ms: AtomicU64::new(0),
+            saved_wait_ms: AtomicU64::new(0),
             is_resuming: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
             is_closed_by_admin: AtomicBool::new(false),

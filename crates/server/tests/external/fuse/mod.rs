@@ -1,4 +1,5 @@
 //! Tests that keep the data directory on `courant-faultfs`, which requires root and `/dev/fuse`.
 
 mod powercut;
+mod shared_syncs;
 mod slow_disk;

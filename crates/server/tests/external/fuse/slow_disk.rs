@@ -17,19 +17,23 @@ const SEGMENT_BYTES: u64 = 1 << 20;
 /// Things done while the sync is held.
 const ROUNDS: usize = 200;
 
-struct Slow {
-    mount: Mount,
-    server: Option<Server>,
+pub(super) struct Slow {
+    pub(super) mount: Mount,
+    pub(super) server: Option<Server>,
     folder: tempfile::TempDir,
 }
 
 impl Slow {
     fn start() -> Self {
+        Self::launched(|it| it)
+    }
+
+    pub(super) fn launched(configure: fn(Launch) -> Launch) -> Self {
         assert_eq!(why_not(), None, "this test has to mount a FUSE file system");
         let folder = tempfile::tempdir().expect("a temporary directory");
         let mount = Mount::new(&folder.path().join("data"), None).expect("a mount");
         let launch = Launch::new(mount.path()).expect("the binary").segments(SEGMENT_BYTES);
-        let server = Some(launch.start().expect("the broker starts"));
+        let server = Some(configure(launch).start().expect("the broker starts"));
         Self { mount, server, folder }
     }
 
@@ -37,19 +41,19 @@ impl Slow {
         self.server.as_ref().and_then(|server| server.address().ok()).expect("ready")
     }
 
-    fn client(&self) -> Client {
+    pub(super) fn client(&self) -> Client {
         Client::connect(self.address()).expect("a connection")
     }
 
     /// From now on a durable message waits: one is sent by `publisher`, and its sync is held.
-    fn hold(&self, publisher: &mut Client, queue: &str) {
+    pub(super) fn hold(&self, publisher: &mut Client, queue: &str) {
         self.mount.set_syncs(Syncs::Held);
         publisher.send(format!("PUB queue:{queue} req:waits 4\nheld\n").as_bytes()).expect("sent");
         let held = wait_until(Duration::from_secs(30), || self.mount.held() > 0);
         assert!(held.is_some(), "no sync came");
     }
 
-    fn let_go(&self, publisher: &mut Client) {
+    pub(super) fn let_go(&self, publisher: &mut Client) {
         let early = publisher.incoming(Duration::from_millis(50));
         assert!(
             matches!(early, Err(ClientError::Late(..))),

@@ -1,0 +1,108 @@
+//! Requests share a sync where they can, and no reply precedes its sync.
+
+use std::time::Duration;
+
+use courant_e2e::amqp::Amqp;
+use courant_e2e::broker::until;
+use courant_e2e::client::{Incoming, field};
+use courant_e2e::mqtt::{Hello, Mqtt, packet, text};
+use courant_e2e::server::Launch;
+use courant_faultfs::mount::Syncs;
+use courant_wire::amqp::method::id;
+use courant_wire::amqp::{Basic, MethodId};
+use courant_wire::mqtt::{PacketKind, Version};
+
+use super::slow_disk::Slow;
+
+const QUIET: Duration = Duration::from_millis(100);
+
+fn counter(slow: &Slow, name: &str) -> u64 {
+    field(&slow.client().line("STATS").unwrap(), name).unwrap().parse().unwrap()
+}
+
+fn device(slow: &Slow, id: &str) -> Mqtt {
+    let address = slow.server.as_ref().unwrap().mqtt_address().unwrap();
+    let hello = Hello { id, is_clean: false, will: None, expiry_s: 600 };
+    Mqtt::open(address, Version::V311, &hello).unwrap().0
+}
+
+#[test]
+fn a_commit_delays_only_the_replies_of_its_channel() {
+    let slow = Slow::launched(Launch::amqp);
+    let mut client = Amqp::open(slow.server.as_ref().unwrap().amqp_address().unwrap()).unwrap();
+    client.declare("q", 2, |_| ()).unwrap();
+    client.call(1, MethodId(90, 10), |it| it).unwrap();
+    slow.mount.set_syncs(Syncs::Held);
+    client.publish(("", "q"), Basic::default(), b"order").unwrap();
+    client.say(1, MethodId(90, 20), |it| it).unwrap();
+    assert_eq!(client.call(2, MethodId(20, 10), |it| it.u8(0)).unwrap().id, id::CHANNEL_OPEN_OK);
+    client.set_timeout(QUIET).unwrap();
+    client.hear().unwrap_err();
+    client.set_timeout(Duration::from_secs(30)).unwrap();
+    slow.mount.set_syncs(Syncs::Kept);
+    client.expect(id::TX_COMMIT_OK).unwrap();
+    assert_eq!(client.get("q").unwrap().unwrap().body(), "order");
+}
+
+#[test]
+fn releases_of_qos_2_messages_share_a_sync() {
+    let slow = Slow::launched(Launch::mqtt);
+    let mut client = device(&slow, "publisher");
+    for id in 1..=20 {
+        client.publish(("t", "value"), 2, id).unwrap();
+        client.expect(PacketKind::PubRec).unwrap();
+    }
+    slow.mount.set_syncs(Syncs::Held);
+    (1..=20).for_each(|id| client.answer(PacketKind::PubRel, id).unwrap());
+    client.send(&[0xc0, 0]).unwrap();
+    client.expect(PacketKind::PingResp).unwrap();
+    assert!(client.hear_within(QUIET).unwrap().is_none());
+    slow.mount.set_syncs(Syncs::Kept);
+    (1..=20).for_each(|id| assert_eq!(client.number(PacketKind::PubComp).unwrap(), id));
+}
+
+#[test]
+fn a_qos_2_delivery_waits_for_the_sync_of_its_packet_id() {
+    let slow = Slow::launched(Launch::mqtt);
+    let (mut publisher, mut subscriber) = (device(&slow, "publisher"), device(&slow, "subscriber"));
+    subscriber.subscribe("t", 2).unwrap();
+    slow.mount.set_syncs(Syncs::Slow(Duration::from_millis(300)));
+    let start = std::time::Instant::now();
+    publisher.publish(("t", "value"), 2, 1).unwrap();
+    assert_eq!(subscriber.message().unwrap().payload, "value");
+    assert!(start.elapsed() >= Duration::from_millis(600));
+}
+
+#[test]
+fn a_retained_message_needs_one_sync_at_qos_1_and_none_of_its_own_at_qos_0() {
+    let slow = Slow::launched(Launch::mqtt);
+    slow.client().lines("DECLARE queue:q\nBIND exchange:amq.topic queue:q key:t.*").unwrap();
+    let mut client = device(&slow, "publisher");
+    let before = counter(&slow, "batches_committed");
+    for number in 0..100 {
+        client.publish_acked((&format!("t/{number}"), "value"), true, &[]).unwrap();
+    }
+    let batches = counter(&slow, "batches_committed") - before;
+    assert!(batches < 150, "{batches} batches");
+    let (before, start) = (slow.mount.syncs_asked(), std::time::Instant::now());
+    for _ in 0..200 {
+        client.send(&packet(0x31, &[&text("u"), b"value"])).unwrap();
+        std::thread::sleep(Duration::from_millis(2));
+    }
+    let syncs = u128::from(slow.mount.syncs_asked() - before);
+    assert!(syncs <= 10 + start.elapsed().as_millis() / 20, "{syncs} syncs");
+}
+
+#[test]
+fn one_commit_confirms_many_connections() {
+    let slow = Slow::launched(|it| it);
+    let (mut first, mut others) = (slow.client(), [(); 50].map(|()| slow.client()));
+    first.line("DECLARE queue:q").unwrap();
+    slow.hold(&mut first, "q");
+    for client in &mut others {
+        client.send(b"PUB queue:q 1\nx\n").unwrap();
+    }
+    until("all are admitted", || counter(&slow, "published") == 51);
+    slow.let_go(&mut first);
+    assert!(others.iter_mut().all(|it| matches!(it.reply(), Ok(Incoming::Ok(_)))));
+}
