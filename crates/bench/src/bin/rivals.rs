@@ -327,9 +327,9 @@ impl Run {
         let has = |all: &[String], name: &str| all.is_empty() || all.iter().any(|it| it == name);
         for workload in WORKLOADS.into_iter().filter(|it| has(names, it.0)) {
             let peer = has(&self.arguments.peers, ordinary::peer_of(workload.2));
-            for column in
-                [Column::Courant, Column::Floor].into_iter().chain(peer.then_some(Column::Peer))
-            {
+            let mut columns = [Column::Courant, Column::Floor, Column::Peer];
+            columns.rotate_left(round % 3);
+            for column in columns.into_iter().filter(|it| peer || *it != Column::Peer) {
                 if let Err(error) = self.ordinary.measure(workload, column) {
                     self.has_own_failed |= column == Column::Courant;
                     self.ordinary.comparison.remark(format!(

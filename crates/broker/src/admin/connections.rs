@@ -172,7 +172,7 @@ impl Session {
             };
             for outbox in channels.chain([outbox]) {
                 let (published, settled) = outbox.done();
-                report.is_stalled |= outbox.is_congested();
+                report.is_stalled |= outbox.is_behind();
                 report.lives += outbox.lives();
                 report.bytes += outbox.pressure() as u64;
                 report.dropped += outbox.dropped();
@@ -277,7 +277,7 @@ impl Session {
         let report = |(session, outbox, tag, listening): Found| {
             let Client { id, names, door, .. } = &outbox.client;
             let (name, client_id, door) = (names.name_of(tag), id.clone(), *door);
-            let is_stalled = outbox.is_congested();
+            let is_stalled = outbox.is_behind();
             SubscriptionReport { name, session, client_id, door, listening, is_stalled }
         };
         Ok((found.into_iter().map(report).collect(), more))

@@ -27,7 +27,7 @@ const REPLACED_MAX: usize = 1000;
 /// The most topics that one search step looks at.
 const PAGE: usize = 1000;
 /// The interval at which expired and replaced messages are removed.
-const EXPIRY_PAUSE: Duration = Duration::from_secs(1);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The retained messages of the broker.
 #[derive(Debug)]
@@ -45,19 +45,13 @@ struct Writer {
     replaced: Vec<MessageId>,
 }
 
-async fn remove_replaced(
-    writer: &mut Session,
-    replaced: &mut Vec<MessageId>,
-) -> Result<(), Refusal> {
-    for &id in &*replaced {
-        if !writer.remove_record(RETAINED, id).await? {
-            // A record can be removed only after its commit. If this fails, the timer causes one.
-            writer.shard.append(Urgency::Now, Purpose::Upkeep, &mut |_| ()).ok();
-            writer.published().await?;
-            writer.remove_record(RETAINED, id).await?;
-        }
+/// Removes replaced messages from the queue, except those that are not committed yet.
+async fn remove_committed(writer: &mut Session, ids: &mut Vec<MessageId>) -> Result<(), Refusal> {
+    let applied = writer.shard.lock().applied_seq;
+    for id in ids.iter().filter(|it| it.seq <= applied) {
+        writer.remove_record(RETAINED, *id).await?;
     }
-    replaced.clear();
+    ids.retain(|it| it.seq > applied);
     Ok(())
 }
 
@@ -169,11 +163,11 @@ impl Retained {
         let weak = Arc::downgrade(&retained);
         tokio::spawn(async move {
             loop {
-                tokio::time::sleep(EXPIRY_PAUSE).await;
+                tokio::time::sleep(CLEANUP_INTERVAL).await;
                 let Some(retained) = weak.upgrade() else { return };
                 let Writer { session, replaced } = &mut *retained.writer.lock().await;
                 retained.topics.write().expire(session.session().now_ms());
-                let _ = remove_replaced(session.session(), replaced).await;
+                let _ = remove_committed(session.session(), replaced).await;
             }
         });
         Ok(retained)
@@ -254,8 +248,17 @@ impl Retained {
         };
         replaced.extend(before.map(|it| it.id));
         // After a deletion or an expiry, no newer message would hide the replaced ones.
-        if is_deletion || deadline_ms.is_some() || replaced.len() >= REPLACED_MAX {
-            remove_replaced(writer, replaced).await?;
+        let limit = if is_deletion || deadline_ms.is_some() { 1 } else { REPLACED_MAX };
+        if replaced.len() >= limit {
+            remove_committed(writer, replaced).await?;
+        }
+        // If this request for a sync fails, the timer of the WAL makes one.
+        if message.is_durable || replaced.len() >= limit {
+            let _ = writer.shard.append(Urgency::Now, Purpose::Upkeep, &mut |_| ());
+        }
+        if replaced.len() >= limit {
+            writer.published().await?;
+            remove_committed(writer, replaced).await?;
         }
         Ok(Ok(()))
     }

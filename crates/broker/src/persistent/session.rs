@@ -510,8 +510,8 @@ impl ClientState {
         self.write(session, &SessionRecord::Received { packet_id, seq: 0 }).await
     }
 
-    /// Removes the record of a finished delivery. If a crash undoes this, the client gets a
-    /// harmless duplicate of PUBREL or of a `QoS` 1 message.
+    /// Removes the record of a finished delivery to or from the client. That is on disk after the
+    /// next [`Session::sync_settles`].
     pub async fn remove_delivery(
         &self,
         session: &mut Session,
@@ -526,7 +526,7 @@ impl ClientState {
     }
 
     /// Stores the packet ID of a `QoS` 2 message from the client in a record that does not expire.
-    /// The copy of a message with an expiry cannot serve that purpose on its own.
+    /// The adapter does not need this, because its copy of the message has the ID.
     pub async fn note_unreleased(
         &self,
         session: &mut Session,
@@ -561,8 +561,8 @@ impl ClientState {
         Ok(hash.chain_update([0]).chain_update(payload).finalize().into())
     }
 
-    /// Takes the record behind [`Self::forwarding_key`]. Pass it to [`Self::note_released`] before
-    /// the other records of the message, so that a crash cannot leave it behind alone.
+    /// Takes the record behind [`Self::forwarding_key`]. Remove it before the other records of the
+    /// message, so that a crash cannot leave it behind alone.
     pub fn take_forwarding(&mut self, packet_id: u16) -> Option<MessageId> {
         self.forwarding.remove(&packet_id)
     }

@@ -64,11 +64,18 @@ impl Loads {
 pub(crate) struct Dues {
     chunks: BTreeSet<(u64, u64)>,
     is_used: bool,
+    is_exempt: bool,
     /// The chunk that has to be loaded before any other is scanned, and the time of the next check.
     awaited: Option<(u64, u64)>,
 }
 
 impl Dues {
+    /// An MQTT session keeps its copy of a `QoS` 2 message until PUBREL, even if the message
+    /// expires. Without the copy, it would accept a resent packet as new.
+    pub(crate) fn of(queue: &str) -> Self {
+        Self { is_exempt: queue.starts_with(crate::internal::STATE), ..Self::default() }
+    }
+
     /// Returns true if the queue never had a deadline.
     #[inline]
     pub(crate) fn is_unused(&self) -> bool {
@@ -83,7 +90,7 @@ impl Dues {
 
     /// Sees to it that a chunk is looked at no later than that. Returns true if that is news.
     fn look(&mut self, place: &mut Place, at_ms: u64) -> bool {
-        let is_earlier = at_ms < place.chunk.due;
+        let is_earlier = at_ms < place.chunk.due && !self.is_exempt;
         if is_earlier {
             self.chunks.remove(&(place.chunk.due, place.number));
             self.chunks.insert((at_ms, place.number));

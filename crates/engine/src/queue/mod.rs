@@ -225,6 +225,7 @@ impl Queue {
         Self {
             id,
             namespace,
+            dues: Dues::of(name.as_str()),
             name,
             stored: Stored::default(),
             ready: Ready::default(),
@@ -245,7 +246,6 @@ impl Queue {
             own: None,
             chunk: u64::MAX,
             asked: 0,
-            dues: Dues::default(),
             disuse: Disuse::new(policies.expires_ms),
             retention: Retention::default(),
             fair: Fair::new(&policies),

@@ -98,7 +98,7 @@ impl Channel {
     /// Waits for the pending confirms and the replies behind them, and then until all deliveries
     /// are requeued.
     pub(super) async fn release(&mut self) {
-        if self.confirmed.is_some() {
+        if self.confirmed.is_some() || self.is_committing() {
             // If the write-ahead log has failed, the messages stay unconfirmed.
             let _ = self.session.published().await;
         }

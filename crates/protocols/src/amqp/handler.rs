@@ -86,7 +86,11 @@ impl Protocol for Handler {
 
     async fn run(&mut self, command: &[u8]) -> Next {
         let Read::Frame(frame) = frame::read(command, self.line.agreed.frame_max) else {
-            return Next::Close(End::Disconnected);
+            // An empty command waits for the pending commits.
+            for channel in self.open_channels().filter(|it| it.is_committing()) {
+                let _ = channel.session.published().await;
+            }
+            return Next::Go;
         };
         if let Some(done) = self.run_content(command, frame).await {
             let end = done.err().and_then(|it| self.tell(frame.channel, id::PUBLISH, &it));
@@ -290,6 +294,8 @@ impl Handler {
             Some(Slot::Open(channel)) if channel.arriving.is_some() && !is_overtaking => {
                 return self.take_part(frame, batches);
             }
+            // An error would close the channel and discard the reply to its commit.
+            Some(Slot::Open(channel)) if channel.is_committing() => return Err(Stop::Command(0)),
             Some(Slot::Open(_)) => {}
         }
         match (frame.kind, id) {

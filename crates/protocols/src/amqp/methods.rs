@@ -67,6 +67,8 @@ impl Handler {
         for slot in &mut self.channels {
             if let Some(Slot::Open(channel)) = slot {
                 channel.release().await;
+                // Another thread may still be about to write the channel's last replies.
+                channel.session.outbox().release();
             }
         }
         self.session.close_and_wait().await;

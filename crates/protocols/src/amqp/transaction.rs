@@ -7,6 +7,7 @@ use super::problem::Problem;
 use super::publish::{Incoming, PublishBatch};
 use courant::{Handle, Outgoing, Selector, Targets, Verdict};
 use courant_wire::amqp::{Basic, ContentHeader, Method};
+use futures_util::FutureExt;
 
 /// The most messages in one transaction.
 const MESSAGES_MAX: usize = 10_000;
@@ -59,6 +60,11 @@ impl Channel {
         self.transaction = Some(Transaction::default());
         self.release_gets();
         done
+    }
+
+    /// Returns true while the reply to a commit waits for the disk.
+    pub(super) fn is_committing(&self) -> bool {
+        self.transaction.is_some() && self.session.published().now_or_never().is_none()
     }
 
     /// Discards the messages and acknowledgments since the last commit.

@@ -237,7 +237,7 @@ impl Handler {
     }
 
     /// Handles PUBREL in a persistent session. Only the reply waits for the disk, so the following
-    /// packets share the sync. An earlier connection may have removed the records without one.
+    /// packets share the sync.
     async fn release(&mut self, id: u16) -> Result<(), Refusal> {
         let (forwarding, copies) = (self.state.take_forwarding(id), self.unreleased.remove(&id));
         // A home does not learn that a record was too new to be removed.

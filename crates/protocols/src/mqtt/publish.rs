@@ -149,7 +149,7 @@ impl Handler {
         }
         if publish.is_retained
             || self.keeps_copy(publish) && self.door.is_sharded
-            || qos == 2 && (self.unreleased.contains_key(&id) || self.expires(publish))
+            || qos == 2 && self.unreleased.contains_key(&id)
         {
             return Ok(Some(Stop::Command(bytes)));
         }
@@ -177,11 +177,6 @@ impl Handler {
         Ok(None)
     }
 
-    /// Returns true if the stored copy of a `QoS` 2 message could expire before its PUBREL.
-    fn expires(&self, publish: &Publish<'_>) -> bool {
-        self.state.is_persistent() && publish.properties.has(id::MESSAGE_EXPIRY)
-    }
-
     /// Handles a PUBLISH that cannot be part of a batch.
     pub(super) async fn run_publish(&mut self, publish: Publish<'_>) -> Attempt {
         let alias = self.topic_of(&publish)?;
@@ -198,18 +193,10 @@ impl Handler {
         // A message for a queue is not retained, and the session keeps no copy of it.
         let is_stored =
             (publish.is_retained || self.keeps_copy(&publish)) && !topic.starts_with(QUEUE);
-        let published = if is_stored && self.door.is_sharded {
-            Box::pin(self.publish_local_last(publish, topic)).await?
-        } else {
-            self.publish_one(publish, topic, false).await?
-        };
-        if publish.qos == 2 && self.expires(&publish) && self.unreleased.contains_key(&publish.id) {
-            match self.state.note_unreleased(&mut self.session, publish.id).await {
-                Err(Refusal::DiskFull) => {}
-                record => self.unreleased.entry(publish.id).or_default().push(record?),
-            }
+        if is_stored && self.door.is_sharded {
+            return Box::pin(self.publish_local_last(publish, topic)).await;
         }
-        Ok(published)
+        self.publish_one(publish, topic, false).await
     }
 
     /// Denies a message for a reserved topic. MQTT 3 acks it, as it does for any other denial.

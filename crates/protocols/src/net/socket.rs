@@ -83,14 +83,19 @@ impl Read for Incoming<'_, '_> {
 /// first attempt keeps the readiness of the runtime up to date.
 struct Outgoing<'a>(&'a OwnedWriteHalf);
 
+impl Outgoing<'_> {
+    fn for_retry(&self, error: io::Error) -> io::Result<SockRef<'_>> {
+        (error.kind() == ErrorKind::WouldBlock).then(|| self.0.as_ref().into()).ok_or(error)
+    }
+}
+
 impl Write for Outgoing<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.try_write(bytes).or_else(|_| SockRef::from(self.0.as_ref()).send(bytes))
+        self.0.try_write(bytes).or_else(|it| self.for_retry(it)?.send(bytes))
     }
 
     fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        let socket = SockRef::from(self.0.as_ref());
-        self.0.try_write_vectored(parts).or_else(|_| socket.send_vectored(parts))
+        self.0.try_write_vectored(parts).or_else(|it| self.for_retry(it)?.send_vectored(parts))
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -213,7 +213,7 @@ pub(crate) const OPTIONS: &[Row] = options! {
         "Free disk space below which durable messages are rejected";
     Reload "limits.slow_subscriber_timeout" => Time(limits_live_wait, Duration::ZERO, HOUR),
         "How long publishers wait for a slow live subscriber before its messages are \
-         dropped. With `0ms`, they never wait";
+         dropped. One that has been fast gets up to ten times as long. With `0ms`, they never wait";
     Reload "proxy.trusted" => List(proxy_trusted),
         "Addresses or networks of load balancers that may send a PROXY header or \
          `X-Forwarded-*` headers";

@@ -89,6 +89,26 @@ fn who_reads_all_it_can_gets_everything() {
     assert_eq!(reader.join().unwrap(), total() * frame_bytes);
 }
 
+/// At full size, this outlasts the timeout for a client that reads nothing.
+#[test]
+fn a_steady_subscriber_stays_connected_while_it_slows_its_publisher() {
+    const BYTES_PER_MS: usize = 12_000;
+    let broker = Broker::launched(|it| it.arguments(&["--limits-slow-subscriber-timeout", "10s"]));
+    let (mut reader, mut writer) = (broker.client(), broker.client());
+    reader.lines("DECLARE topic:t\nSUB topic:t mode:live").unwrap();
+    let count = if soak_seed().is_some() { 3_500 } else { 100 };
+    let publisher = thread::spawn(move || {
+        let body = vec![b'x'; 10 * BYTES_PER_MS];
+        (0..count).for_each(|_| drop(writer.put("topic:t", &body).unwrap()));
+    });
+    for _ in 0..count {
+        assert_eq!(reader.message().unwrap().body.len(), 10 * BYTES_PER_MS);
+        thread::sleep(std::time::Duration::from_millis(10));
+    }
+    publisher.join().unwrap();
+    assert_eq!(counter(&broker, "live_dropped_slow"), 0);
+}
+
 #[test]
 fn nobody_waits_for_long_for_one_that_does_not_read() {
     let broker = Broker::start();

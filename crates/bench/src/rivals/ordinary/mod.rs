@@ -31,8 +31,6 @@ pub const WORKLOADS: [(&str, &str, &str); 8] = [
     ("qos2", "MQTT QoS 2", "mqtt"),
 ];
 
-const WARMUP: Duration = Duration::from_millis(300);
-
 /// The columns of the comparison.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Column {
@@ -77,7 +75,8 @@ impl Run {
             "native" => Box::new(Publishers::connect(server.address(), column == Column::Peer)?),
             _ => Box::new(Python::start(name, server.address().port())?),
         };
-        clients.run(WARMUP)?;
+        // The first pass is a warmup.
+        clients.run(self.time)?;
         let (before, log_ns) = (server.usage()?, log_thread_ns(server.pid())?);
         let mut latencies = clients.run(self.time)?;
         let cpu_ns = float(server.usage()?.cpu_ns_since(&before));

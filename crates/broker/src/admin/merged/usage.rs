@@ -120,7 +120,7 @@ impl Session {
                 open: listed.open,
                 open_bytes: listed.open_bytes,
                 buffered_bytes: outbox.pressure() as u64,
-                is_stalled: listed.is_stalled || outbox.is_congested(),
+                is_stalled: listed.is_stalled || outbox.is_behind(),
                 dropped: outbox.dropped(),
                 published,
                 settled,

@@ -46,12 +46,9 @@ impl Outbox {
         all.chunks(FLUSHES_MAX).for_each(Self::spawn_flush);
     }
 
-    /// The sessions of an embedded broker can have different runtimes, which may be blocked.
     fn spawn_flush(all: &[Arc<Self>]) {
-        for part in all.chunk_by(|one, next| one.runtime.id() == next.runtime.id()) {
-            let owned = part.to_vec();
-            part[0].runtime.spawn(async move { owned.iter().for_each(Self::flush) });
-        }
+        let (Some(first), owned) = (all.first(), all.to_vec()) else { return };
+        first.runtime.spawn(async move { owned.iter().for_each(Self::flush) });
     }
 
     /// Writes to a full socket without waiting for its readiness. Linux reports that only when a
@@ -59,8 +56,11 @@ impl Outbox {
     pub(super) fn retry_write(self: &Arc<Self>) {
         if let Some(mut pipe) = self.pipe.try_lock().ok().filter(|it| it.has_writer && !it.is_gone)
         {
-            // The writer task gets the same result, and handles it.
-            let _ = pipe.outlet.flush();
+            // The writer task handles errors. It sees no readiness, so it has to see the progress.
+            let before = pipe.outlet.held_bytes();
+            if pipe.outlet.flush() == Flush::Done || pipe.outlet.held_bytes() < before {
+                self.note_progress();
+            }
         }
         self.flush();
     }

@@ -121,6 +121,12 @@ impl Outbox {
         !has_caught_up
     }
 
+    /// Returns true if the client is over its limit, or still misses live messages.
+    pub(crate) fn is_behind(&self) -> bool {
+        let has_lagged = self.lags_since_ms.load(Relaxed) != 0;
+        self.is_congested() || has_lagged && !self.share.is_low(self.pressure())
+    }
+
     /// Returns true if a publisher of live messages has to wait for the client.
     pub(crate) fn is_awaited(&self, wait: LiveWait<'_>) -> bool {
         self.is_lagging(wait) && self.wait_left_ms(wait) > 0

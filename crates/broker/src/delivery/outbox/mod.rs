@@ -68,7 +68,7 @@ pub struct Outbox {
     gated: AtomicUsize,
     /// The number of live runs that wait for memory.
     gated_runs: AtomicUsize,
-    /// Changes whenever the client acks, nacks, rejects or extends.
+    /// Changes whenever the client acks, nacks, rejects or extends, or a retried write succeeds.
     progress: AtomicU64,
     /// The outbox that counts the progress of all channels of a connection.
     connection: OnceLock<Arc<Outbox>>,

@@ -26,14 +26,20 @@ fn device(slow: &Slow, id: &str) -> Mqtt {
     Mqtt::open(address, Version::V311, &hello).unwrap().0
 }
 
-#[test]
-fn a_commit_delays_only_the_replies_of_its_channel() {
-    let slow = Slow::launched(Launch::amqp);
+/// Returns a client with one uncommitted message.
+fn transactional(slow: &Slow) -> Amqp {
     let mut client = Amqp::open(slow.server.as_ref().unwrap().amqp_address().unwrap()).unwrap();
     client.declare("q", 2, |_| ()).unwrap();
     client.call(1, MethodId(90, 10), |it| it).unwrap();
-    slow.mount.set_syncs(Syncs::Held);
     client.publish(("", "q"), Basic::default(), b"order").unwrap();
+    client
+}
+
+#[test]
+fn a_commit_delays_only_the_replies_of_its_channel() {
+    let slow = Slow::launched(Launch::amqp);
+    let mut client = transactional(&slow);
+    slow.mount.set_syncs(Syncs::Held);
     client.say(1, MethodId(90, 20), |it| it).unwrap();
     assert_eq!(client.call(2, MethodId(20, 10), |it| it.u8(0)).unwrap().id, id::CHANNEL_OPEN_OK);
     client.set_timeout(QUIET).unwrap();
@@ -42,6 +48,40 @@ fn a_commit_delays_only_the_replies_of_its_channel() {
     slow.mount.set_syncs(Syncs::Kept);
     client.expect(id::TX_COMMIT_OK).unwrap();
     assert_eq!(client.get("q").unwrap().unwrap().body(), "order");
+}
+
+#[test]
+fn a_commit_is_answered_before_a_later_close_or_error() {
+    let slow = Slow::launched(Launch::amqp);
+    slow.mount.set_syncs(Syncs::Slow(QUIET));
+    for (channel, method, reply) in [
+        (1, id::CHANNEL_CLOSE, id::CHANNEL_CLOSE_OK),
+        (0, id::CLOSE, id::CLOSE_OK),
+        (1, id::ACK, id::CHANNEL_CLOSE),
+    ] {
+        let mut client = transactional(&slow);
+        client.say(1, MethodId(90, 20), |it| it).unwrap();
+        client
+            .say(channel, method, |it| {
+                if method == id::ACK { it.u64(9).u8(0) } else { it.u16(200).short(b"").u32(0) }
+            })
+            .unwrap();
+        assert_eq!([(); 2].map(|()| client.hear().unwrap().id), [id::TX_COMMIT_OK, reply]);
+    }
+}
+
+#[test]
+fn a_qos_2_message_is_stored_with_its_id_which_outlasts_its_expiry() {
+    let slow = Slow::launched(Launch::mqtt);
+    let address = slow.server.as_ref().unwrap().mqtt_address().unwrap();
+    let hello = Hello { id: "publisher", is_clean: false, will: None, expiry_s: 600 };
+    for pause_ms in [1300, 0] {
+        let (mut client, _) = Mqtt::open(address, Version::V5, &hello).unwrap();
+        client.send(&packet(0x34, &[&text("t"), &[0, 1, 5, 2, 0, 0, 0, 1], b"value"])).unwrap();
+        client.expect(PacketKind::PubRec).unwrap();
+        std::thread::sleep(Duration::from_millis(pause_ms));
+    }
+    assert_eq!((counter(&slow, "published"), counter(&slow, "expired")), (1, 0));
 }
 
 #[test]
