@@ -150,9 +150,16 @@ impl Pipeline {
             }
             intake.phase = Phase::Running;
         }
-        let shared = Arc::clone(&self.shared);
-        let worker = move || LogThread::new(shared, sink, listener).run();
-        *thread = Some(Builder::new().name("log".into()).spawn(worker).map_err(|error| {
+        let log = LogThread {
+            shared: Arc::clone(&self.shared),
+            sink,
+            listener,
+            unsynced: Vec::new(),
+            sync_at: None,
+            seal_at: None,
+            sync_time: Duration::ZERO,
+        };
+        *thread = Some(Builder::new().name("log".into()).spawn(|| log.run()).map_err(|error| {
             self.shared.intake().phase = Phase::Opened;
             StartError::Thread(error)
         })?);
@@ -357,18 +364,6 @@ struct LogThread<S> {
 }
 
 impl<S: Sink> LogThread<S> {
-    fn new(shared: Arc<Shared>, sink: S, listener: Arc<dyn Listener>) -> LogThread<S> {
-        LogThread {
-            shared,
-            sink,
-            listener,
-            unsynced: Vec::new(),
-            sync_at: None,
-            seal_at: None,
-            sync_time: Duration::ZERO,
-        }
-    }
-
     fn run(mut self) {
         let _guard = PanicGuard(Arc::clone(&self.shared));
         loop {

@@ -24,7 +24,7 @@ pub(crate) struct RivalsOptions {
     /// Install nothing: measure what is there
     #[arg(long)]
     no_install: bool,
-    /// For the program: workloads, --ordinary, --cluster, --shards, --seconds, --rounds, --peers, --json
+    /// For the program: workloads, --ordinary, --cluster, --shards, --seconds, --rounds, --json
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     rest: Vec<String>,
 }

@@ -53,7 +53,10 @@ impl Problem {
 
 /// Returns the code of a CONNACK. MQTT 3 has none for an invalid packet, and just closes.
 pub(super) fn connect_code(version: Version, reason: u8) -> Option<u8> {
+    const ONLY_DISCONNECT: [u8; 4] =
+        [reason::SHUTTING_DOWN, reason::KEEP_ALIVE, reason::TAKEN_OVER, reason::ADMINISTRATIVE];
     Some(match reason {
+        _ if version == Version::V5 && ONLY_DISCONNECT.contains(&reason) => reason::UNAVAILABLE,
         _ if version == Version::V5 => reason,
         reason::MALFORMED | reason::PROTOCOL | reason::TOPIC => return None,
         reason::SUCCESS => 0,

@@ -331,6 +331,10 @@ impl Acks<'_> {
 const RETAINED_FULL: &str =
     "the size limit for retained messages has been reached; delete some of them first";
 
+/// The errors that MQTT 5 allows in an ack. Others, such as a shutdown, close the connection.
+const ACK_ERRORS: [u8; 4] =
+    [reason::UNSPECIFIED, reason::NOT_AUTHORIZED, reason::TOPIC, reason::QUOTA];
+
 /// Returns the reason code for a publish, and reports a message that is dropped without a word.
 ///
 /// MQTT 3 has no reply for an error. If a retry can succeed, the connection is closed, so that the
@@ -351,17 +355,18 @@ fn reason_for(
     };
     // Closing would cost a `QoS` 0 publisher its messages for other topics too.
     let is_dropped = qos == 0 && refusal == Refusal::QueueFull;
-    let closes = version != Version::V5 && refusal.retry() == Retry::Later && !is_dropped;
+    // An ack must not have the code "Packet too large".
+    let code = Some(Status::of(refusal).mqtt).filter(|it| *it != reason::TOO_LARGE);
+    let code = code.unwrap_or(reason::QUOTA);
+    let closes = match version {
+        Version::V5 => qos > 0 && !ACK_ERRORS.contains(&code),
+        _ => refusal.retry() == Retry::Later && !is_dropped,
+    };
     if qos == 0 || version != Version::V5 && !closes {
         session.drop_rejected(to, refusal);
     }
-    match version {
-        // An ack must not have the code "Packet too large".
-        Version::V5 if Status::of(refusal).mqtt == reason::TOO_LARGE => Ok(reason::QUOTA),
-        Version::V5 => Ok(Status::of(refusal).mqtt),
-        _ if closes => {
-            Err(Problem { text: session.rejection(to, refusal).sentence, ..refusal.into() })
-        }
-        _ => Ok(reason::SUCCESS),
+    if closes {
+        return Err(Problem { text: session.rejection(to, refusal).sentence, ..refusal.into() });
     }
+    Ok(if version == Version::V5 { code } else { reason::SUCCESS })
 }

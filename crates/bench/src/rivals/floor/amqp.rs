@@ -41,7 +41,7 @@ impl Dialect for Amqp {
             Method::Open { .. } => write(out, 0, ok, |it| it.u8(0)),
             Method::ChannelOpen => write(out, 1, ok, |it| it.u32(0)),
             Method::QueueDeclare(queue) => {
-                write(out, 1, ok, |it| it.short(queue.name.as_bytes()).u64(0))
+                write(out, 1, ok, |it| it.short(queue.name.as_bytes()).u64(0));
             }
             Method::Consume(consume) => {
                 self.consumers.push((consume.queue.into(), from, consume.tag.into()));

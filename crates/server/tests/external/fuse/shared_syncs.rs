@@ -85,6 +85,23 @@ fn a_qos_2_message_is_stored_with_its_id_which_outlasts_its_expiry() {
 }
 
 #[test]
+fn a_shutdown_that_waits_for_a_sync_sends_no_negative_mqtt_ack() {
+    let mut slow = Slow::launched(Launch::mqtt);
+    slow.client().lines("DECLARE queue:q\nBIND exchange:amq.topic queue:q key:t").unwrap();
+    let server = slow.server.take().unwrap();
+    let hello = Hello { id: "publisher", is_clean: false, will: None, expiry_s: 600 };
+    let (mut client, _) = Mqtt::open(server.mqtt_address().unwrap(), Version::V5, &hello).unwrap();
+    slow.mount.set_syncs(Syncs::Slow(QUIET));
+    let stopping = std::thread::spawn(|| server.stop().unwrap());
+    for id in 1..5000 {
+        let _ = client.publish(("t", "value"), 1, id);
+        let Ok(packet) = client.hear_within(Duration::from_millis(1)) else { break };
+        assert!(packet.is_none_or(|it| it.kind == PacketKind::Disconnect || it.body.len() == 2));
+    }
+    stopping.join().unwrap();
+}
+
+#[test]
 fn releases_of_qos_2_messages_share_a_sync() {
     let slow = Slow::launched(Launch::mqtt);
     let mut client = device(&slow, "publisher");
