@@ -187,7 +187,7 @@ impl Session {
             for (queue, seq) in unmatched {
                 if count == 0 {
                     let sentence = format!("no binding matches message {id}; bind a queue first");
-                    return Err(Refused { refusal: Refusal::NoSuchTopic, sentence });
+                    return Err(Refused { refusal: Refusal::NoSuchBinding, sentence });
                 }
                 self.cancel_at(shard_of_seq(seq), queue, seq).await??;
             }

@@ -40,8 +40,8 @@ pub struct Retained {
 #[derive(Debug)]
 struct Writer {
     session: EmbeddedSession,
-    /// Replaced messages that are still in the queue, the oldest first. A restart ignores them as
-    /// long as their topic has a newer message.
+    /// Replaced messages that are still in the queue. A restart ignores them as long as their
+    /// topic has a newer message.
     replaced: Vec<MessageId>,
 }
 

@@ -437,12 +437,10 @@ impl ClientState {
         session: &mut Session,
         record: Option<MessageId>,
     ) -> Result<(), Refusal> {
-        if let Some(id) = record {
-            // A record can be removed only after it has been applied.
-            session.published().await?;
-            session.remove_record(&self.state_queue, id).await?;
-        }
-        Ok(())
+        let Some(id) = record else { return Ok(()) };
+        // A record can be removed only after it has been applied.
+        session.published().await?;
+        session.remove_record(&self.state_queue, id).await.map(drop)
     }
 
     /// Stores a subscription, unless it is unchanged. It is on disk once [`Session::published`]

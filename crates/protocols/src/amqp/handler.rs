@@ -86,10 +86,8 @@ impl Protocol for Handler {
 
     async fn run(&mut self, command: &[u8]) -> Next {
         let Read::Frame(frame) = frame::read(command, self.line.agreed.frame_max) else {
-            // An empty command waits for the pending commits.
-            for channel in self.open_channels().filter(|it| it.is_committing()) {
-                let _ = channel.session.published().await;
-            }
+            // This is the empty command.
+            self.finish_commits().await;
             return Next::Go;
         };
         if let Some(done) = self.run_content(command, frame).await {
@@ -106,6 +104,7 @@ impl Protocol for Handler {
             Err(error) => Err(error.into()),
         };
         let Err(problem) = done else { return Next::Go };
+        self.finish_commits().await;
         if problem.ends == Ends::Channel
             && let Some(channel) = self.channel(frame.channel)
         {
@@ -206,11 +205,17 @@ impl Handler {
         })
     }
 
-    pub(super) fn open_channel(&self, number: u16) -> Option<&Channel> {
-        match self.channels.get(usize::from(number))? {
-            Some(Slot::Open(channel)) => Some(channel),
-            _ => None,
+    /// Waits for the pending commits and writes their replies, so that no error overtakes them.
+    async fn finish_commits(&self) {
+        for channel in self.open_channels().filter(|it| it.is_committing()) {
+            let _ = channel.session.published().await;
+            channel.session.outbox().flush();
         }
+    }
+
+    pub(super) fn open_channel(&self, number: u16) -> Option<&Channel> {
+        let Some(Slot::Open(open)) = self.channels.get(usize::from(number))? else { return None };
+        Some(open)
     }
 
     pub(super) fn slot(&mut self, number: u16) -> Option<&mut Slot> {
@@ -218,10 +223,8 @@ impl Handler {
     }
 
     pub(super) fn channel(&mut self, number: u16) -> Option<&mut Channel> {
-        match self.slot(number)? {
-            Slot::Open(channel) => Some(channel),
-            Slot::Closing => None,
-        }
+        let Slot::Open(open) = self.slot(number)? else { return None };
+        Some(open)
     }
 
     /// Handles the first frame of the input and those that belong to it, or adds them to a batch.
@@ -249,6 +252,8 @@ impl Handler {
         self.finish(batches)?;
         if !self.blocked.is_empty() {
             return Err(Stop::Blocked);
+        } else if self.open_channels().any(Channel::is_committing) {
+            return Err(Stop::Command(0));
         }
         self.tell(channel, cause, &problem).map_or(Ok(bytes), |end| Err(Stop::Close(end)))
     }

@@ -116,10 +116,8 @@ impl Handler {
             }
             _ => {}
         }
-        match self.channel(number) {
-            Some(channel) => channel.run(method).await,
-            None => Ok(()),
-        }
+        let Some(channel) = self.channel(number) else { return Ok(()) };
+        channel.run(method).await
     }
 }
 

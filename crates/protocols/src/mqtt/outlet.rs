@@ -91,6 +91,8 @@ impl Agreed {
 
     /// Writes DISCONNECT for an MQTT 5 client. The text is left out if it is too long.
     pub(super) fn disconnect(&self, out: &mut Vec<u8>, reason: u8, text: &str) {
+        // "Server unavailable" is valid only in CONNACK.
+        let reason = if reason == reason::UNAVAILABLE { reason::BUSY } else { reason };
         if self.version == Version::V5 {
             let is_redirected = self.is_at_home && reason == reason::SHUTTING_DOWN;
             let reason = if is_redirected { reason::USE_ANOTHER_SERVER } else { reason };

@@ -58,6 +58,7 @@ fn a_commit_is_answered_before_a_later_close_or_error() {
         (1, id::CHANNEL_CLOSE, id::CHANNEL_CLOSE_OK),
         (0, id::CLOSE, id::CLOSE_OK),
         (1, id::ACK, id::CHANNEL_CLOSE),
+        (2, id::ACK, id::CLOSE),
     ] {
         let mut client = transactional(&slow);
         client.say(1, MethodId(90, 20), |it| it).unwrap();
@@ -92,12 +93,14 @@ fn a_shutdown_that_waits_for_a_sync_sends_no_negative_mqtt_ack() {
     let hello = Hello { id: "publisher", is_clean: false, will: None, expiry_s: 600 };
     let (mut client, _) = Mqtt::open(server.mqtt_address().unwrap(), Version::V5, &hello).unwrap();
     slow.mount.set_syncs(Syncs::Slow(QUIET));
+    client.publish(("t", "value"), 1, 60_000).unwrap();
     let stopping = std::thread::spawn(|| server.stop().unwrap());
-    for id in 1..5000 {
+    let disconnect = (1..60_000).find_map(|id| {
         let _ = client.publish(("t", "value"), 1, id);
-        let Ok(packet) = client.hear_within(Duration::from_millis(1)) else { break };
-        assert!(packet.is_none_or(|it| it.kind == PacketKind::Disconnect || it.body.len() == 2));
-    }
+        let packet = client.hear_within(Duration::from_millis(1)).unwrap()?;
+        (packet.kind != PacketKind::PubAck || packet.body.len() > 2).then_some(packet.kind)
+    });
+    assert_eq!(disconnect, Some(PacketKind::Disconnect));
     stopping.join().unwrap();
 }
 
