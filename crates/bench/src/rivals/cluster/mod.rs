@@ -1,4 +1,4 @@
-//! Compares clusters of three nodes on loopback. See `docs/operations/performance.md`.
+//! Compares clusters of three nodes on loopback. See `docs/operations/feature-costs.md`.
 //!
 //! Only one cluster runs at a time. A cluster can take half a minute to form, so it is started once
 //! for all of its rounds, and each round uses a new queue.
