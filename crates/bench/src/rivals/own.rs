@@ -45,6 +45,8 @@ impl<'a> Own<'a> {
         let (delivered, dropped) = counted()?;
         let mut meter = Meter::new(self.server);
         let ran = live::run(&topic, load, &Watch::default(), &mut || meter.read());
+        // The broker counts a run of messages just after it has written them.
+        std::thread::sleep(std::time::Duration::from_millis(50));
         let (delivered_now, dropped_now) = counted()?;
         let dropped = dropped_now - dropped;
         let ran = ran.with_context(|| format!("{dropped} messages were dropped"))?;
