@@ -205,11 +205,10 @@ impl Handler {
         })
     }
 
-    /// Waits for the pending commits and writes their replies, so that no error overtakes them.
+    /// Waits for the pending commits, so that an error does not overtake their replies.
     async fn finish_commits(&self) {
         for channel in self.open_channels().filter(|it| it.is_committing()) {
             let _ = channel.session.published().await;
-            channel.session.outbox().flush();
         }
     }
 
@@ -250,9 +249,11 @@ impl Handler {
         };
         // Earlier frames take effect first.
         self.finish(batches)?;
+        // A frame for an open channel may have changed its state, so it must not be read again.
+        let may_wait = self.open_channel(channel).is_none();
         if !self.blocked.is_empty() {
             return Err(Stop::Blocked);
-        } else if self.open_channels().any(Channel::is_committing) {
+        } else if may_wait && self.open_channels().any(Channel::is_committing) {
             return Err(Stop::Command(0));
         }
         self.tell(channel, cause, &problem).map_or(Ok(bytes), |end| Err(Stop::Close(end)))
@@ -353,6 +354,9 @@ impl Handler {
         let problem = denial.as_ref().unwrap_or(problem);
         if number == 0 || problem.ends == Ends::Connection {
             self.error = Some(problem.text.clone());
+            // Another thread may still be about to write the reply to a commit.
+            let transactional = self.open_channels().filter(|it| it.transaction.is_some());
+            transactional.for_each(|it| it.session.outbox().release());
             write_close(&mut close, 0, problem, cause);
             self.session.outbox().notice(&close);
             self.session.outbox().flush();

@@ -105,6 +105,19 @@ fn a_shutdown_that_waits_for_a_sync_sends_no_negative_mqtt_ack() {
 }
 
 #[test]
+fn an_interrupted_message_is_an_error_while_another_channel_commits() {
+    let slow = Slow::launched(Launch::amqp);
+    let mut client = transactional(&slow);
+    client.call(2, MethodId(20, 10), |it| it.u8(0)).unwrap();
+    slow.mount.set_syncs(Syncs::Slow(QUIET));
+    client.say(1, MethodId(90, 20), |it| it).unwrap();
+    client.say(2, id::PUBLISH, |it| it.u16(0).short(b"").short(b"q").u8(0)).unwrap();
+    client.say(2, MethodId(90, 10), |it| it).unwrap();
+    let mut replies = std::iter::repeat_with(|| client.hear().unwrap().id);
+    assert_eq!(replies.find(|it| *it != id::TX_COMMIT_OK), Some(id::CLOSE));
+}
+
+#[test]
 fn releases_of_qos_2_messages_share_a_sync() {
     let slow = Slow::launched(Launch::mqtt);
     let mut client = device(&slow, "publisher");
