@@ -23,9 +23,9 @@ use run::Run;
 enum Workload {
     /// Live path, 16 bytes, 1 publisher, 1 subscriber
     Live,
-    /// The same to 100 subscribers
+    /// Live path, 16 bytes, 1 publisher, 100 subscribers
     FanOut,
-    /// The same from 100 publishers
+    /// Live path, 16 bytes, 100 publishers, 1 subscriber
     FanIn,
     /// Live path at 5,000 and 50,000 messages a second
     Latency,
@@ -37,7 +37,7 @@ enum Workload {
     /// Live path, 64 KiB, compared with the relay
     #[value(name = "live-64k")]
     Live64k,
-    /// The same from a publisher that never waits, on Courant and the relay
+    /// Live path, 64 KiB, from a publisher that never waits, on Courant and the relay
     #[value(name = "flood-64k")]
     Flood64k,
     /// Live path, 16 bytes, from 100 publishers that never wait. Fails if Courant drops a message
@@ -93,7 +93,7 @@ struct Arguments {
     /// The numbers of shards to compare with the baseline
     #[arg(long, requires = "baseline", value_delimiter = ',', default_value = "1,3,6")]
     shard_counts: Vec<u16>,
-    /// Where data folders are made: its file system is measured too
+    /// The parent of the data directories. Its file system affects the results
     #[arg(long, default_value_os_t = std::env::temp_dir())]
     folder: PathBuf,
     /// Print JSON and no table

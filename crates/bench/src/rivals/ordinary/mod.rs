@@ -62,7 +62,7 @@ pub struct Run {
     pub sync_delay: Duration,
     /// Whether kernel events are counted. That slows a server down, so it takes a second pass.
     pub has_counts: bool,
-    /// The results so far.
+    /// The figures of all completed rounds.
     pub comparison: Comparison,
 }
 
