@@ -160,7 +160,8 @@ impl Session {
                 return Err(Refused { refusal: Refusal::Ambiguous, sentence: text.into() });
             }
             let (mut is_moving, mut unmatched) = (status.state == "leaving", Vec::new());
-            for FoundMessage { queue, listed, .. } in &status.copies {
+            let is_there = only.is_none_or(|name| status.copies.iter().any(|it| it.queue == name));
+            for FoundMessage { queue, listed, .. } in status.copies.iter().filter(|_| is_there) {
                 let id = input::id(&listed.id)?;
                 let results = match (&*listed.state, shard_of_seq(id.seq)) {
                     ("retained", _) => continue,

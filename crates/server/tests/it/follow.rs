@@ -337,6 +337,8 @@ fn a_delayed_exchange_is_controlled_on_all_shards() {
     let retried = http.call("POST /v1/admin", json!({"op": "retry", "id": id}).to_string());
     assert_eq!(retried.unwrap().status, 404);
     assert_eq!(column(&status(&mut http, &id)["copies"], "state"), ["delayed"; 3]);
+    let mistyped = json!({"op": "cancel", "id": id, "queue": "$delayed/typo"});
+    assert_eq!(admin(&mut http, mistyped)["messages"], 0);
     let queue = &status(&mut http, &id)["copies"][0]["queue"];
     assert_eq!(admin(&mut http, json!({"op": "cancel", "id": id, "queue": queue}))["messages"], 3);
 }
