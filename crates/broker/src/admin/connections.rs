@@ -4,17 +4,18 @@
 //! their creation. Details that only the adapter knows are fetched after the shard's lock is
 //! released.
 
-use crate::delivery::client_info::Client;
+use crate::delivery::client_info::{Client, protocol_name};
 use crate::delivery::live_router::{ListedLive, LiveId};
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Tag;
+use crate::jobs::report::Word;
 use crate::session::Session;
 use crate::shard::state::State;
 use courant_engine::exchange::{Key, Target};
 use courant_engine::{
     BindTo, ListedSession, ListedSubscription, Name, Operation, Refusal, SessionId, slab,
 };
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -79,7 +80,7 @@ pub enum Listening {
 }
 
 /// A description of a subscription and its owner.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct SubscriptionReport {
     /// The name that the client gave the subscription, if any.
     pub name: Option<Box<[u8]>>,
@@ -88,11 +89,16 @@ pub struct SubscriptionReport {
     /// The client ID, which may be empty.
     pub client_id: Box<str>,
     /// The session's protocol.
-    pub door: &'static str,
+    #[serde(rename = "protocol", deserialize_with = "read_protocol")]
+    pub door: Word,
     /// The source of the subscription.
     pub listening: Listening,
     /// Whether deliveries are paused because the client reads too slowly.
     pub is_stalled: bool,
+}
+
+fn read_protocol<'de, D: Deserializer<'de>>(input: D) -> Result<Word, D::Error> {
+    Ok(protocol_name(&String::deserialize(input)?))
 }
 
 impl SubscriptionReport {

@@ -101,7 +101,7 @@ pub struct Page {
 }
 
 /// An item of a list. More variants may be added in later releases.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Item {
     /// A namespace.
@@ -115,14 +115,16 @@ pub enum Item {
     /// A subscription.
     Subscription(SubscriptionReport),
     /// A session.
-    Session(SessionReport),
+    Session(#[serde(with = "super::merged::sent")] SessionReport),
     /// A background operation.
     Worker(WorkerReport),
-    /// A message.
+    /// A message. It cannot be serialized.
+    #[serde(skip)]
     Message(Box<BrowsedMessage>),
     /// A schedule.
     Schedule(Box<ScheduleReport>),
-    /// A policy.
+    /// A policy. It cannot be serialized.
+    #[serde(skip)]
     Policy(std::sync::Arc<courant_engine::PolicyRule>),
 }
 

@@ -1,9 +1,10 @@
 //! The requests with which a shard reads from the others. They run with the user's permissions.
 
+use super::entry::Entry;
 use super::figures::{OverviewPart, StatsPart, StoredTotals};
 use super::lists::{PartRequest, SentPart};
-use super::sent::SentEntry;
 use super::usage::LinkUsage;
+use crate::admin::list::Item;
 use crate::admin::overview::{Find, FoundQueue, History, SortBy};
 use crate::session::Session;
 use courant_engine::{Refusal, SessionId};
@@ -12,15 +13,17 @@ use std::collections::HashSet;
 crate::delivery::link::calls! {
     /// Returns a shard's part of a page.
     pub(crate) async fn list_part_at(session, part: PartRequest) -> Result<SentPart, Refusal> {
-        session.list_part(&part).map(|page| (SentEntry::all(page.entries), page.next))
+        let mut page = session.list_part(&part)?;
+        page.entries.retain(|entry| !matches!(entry.item, Item::Message(_) | Item::Policy(_)));
+        Ok((page.entries, page.next))
     }
 
     /// Returns the queues of a shard that have one of these names.
     pub(crate) async fn queue_entries_at(
         session,
         names: Vec<String>
-    ) -> Result<Vec<SentEntry>, Refusal> {
-        session.queue_entries(&names).map(SentEntry::all)
+    ) -> Result<Vec<Entry>, Refusal> {
+        session.queue_entries(&names)
     }
 
     /// Describes the links that these connections have to a shard.

@@ -51,7 +51,7 @@ pub struct Details {
 }
 
 /// An item of a list and its details.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Entry {
     /// The item.
@@ -104,7 +104,7 @@ impl Session {
             Item::Queue(name, _) => {
                 let found = self.queue_entries_at(self.owner(name), vec![name.clone()]).await;
                 let found = found.flatten().and_then(|mut it| it.pop().ok_or(Refusal::NoSuchQueue));
-                return found.map(Entry::from).map_err(|refusal| Refused::about(refusal, name));
+                return found.map_err(|refusal| Refused::about(refusal, name));
             }
             Item::Exchange(name, _) => match self.routed().probe_exchange(name).await {
                 Ok(found) => (details.extras, details.policy) = found,
@@ -128,7 +128,7 @@ impl Session {
         let shards = shards.fold(ShardSet::NONE, ShardSet::with);
         let others = self.gather_from(shards, request::queue_entries_at(names)).await;
         Ok(Merged::of_checked(None, others).map(|parts| {
-            let others = parts.into_iter().flat_map(|(_, sent)| sent).map(Entry::from);
+            let others = parts.into_iter().flat_map(|(_, sent)| sent);
             let mut all: Vec<_> = own.into_iter().chain(others).collect();
             all.sort_by_key(|entry| match &entry.item {
                 Item::Queue(name, _) => order.get(name).copied(),

@@ -6,7 +6,6 @@
 use super::calls::request;
 use super::entry::{Entry, EntryPage};
 use super::position::{Position, split};
-use super::sent::SentEntry;
 use super::{Merged, merge_by_name};
 use crate::admin::list::{Collection, Item, ListRequest, Page, binding_page, read_place};
 use crate::admin::request::Resource;
@@ -36,7 +35,7 @@ pub(crate) struct PartRequest {
 }
 
 /// One shard's entries, and its cursor.
-pub(crate) type SentPart = (Vec<SentEntry>, Option<String>);
+pub(crate) type SentPart = (Vec<Entry>, Option<String>);
 
 impl Session {
     /// Returns one page of a list, with the details of its items. Unlike
@@ -229,10 +228,7 @@ impl Session {
         shards: ShardSet,
         part: &PartRequest,
     ) -> Result<Merged<Vec<(u16, EntryPage)>>, Refusal> {
-        let received = |(sent, next): SentPart| EntryPage {
-            entries: sent.into_iter().map(Entry::from).collect(),
-            next,
-        };
+        let received = |(entries, next): SentPart| EntryPage { entries, next };
         if let Some(queue) = &part.of_queue {
             // As in any request about one name, the session's own link reports a denial.
             let owner = self.owner(queue);

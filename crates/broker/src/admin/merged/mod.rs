@@ -10,7 +10,7 @@ mod entry;
 mod figures;
 mod lists;
 mod position;
-mod sent;
+pub(super) mod sent;
 mod usage;
 
 pub use entry::{Details, Entry, EntryPage, QueueActivity};

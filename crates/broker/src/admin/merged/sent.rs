@@ -1,60 +1,12 @@
-//! The form in which shards exchange the entries of a list.
+//! The form in which shards exchange a [`SessionReport`].
 
-use super::entry::{Details, Entry};
-use crate::admin::browse::BrowsedMessage;
-use crate::admin::connections::{Listening, SessionReport, SubscriptionReport};
-use crate::admin::list::Item;
+use crate::admin::connections::SessionReport;
 use crate::delivery::client_info::{Client, protocol_name};
-use crate::jobs::report::WorkerReport;
-use crate::schedule::ScheduleReport;
-use courant_engine::{
-    ListedBinding, ListedExchange, ListedQueue, ListedSession, PolicyRule, SessionId,
-};
+use courant_engine::ListedSession;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::net::IpAddr;
-use std::sync::Arc;
 
-/// An [`Entry`] on its way to another shard.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SentEntry {
-    #[serde(with = "SentItem")]
-    item: Item,
-    details: Details,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "Item")]
-enum SentItem {
-    Namespace(String),
-    Exchange(String, ListedExchange),
-    Queue(String, Box<ListedQueue>),
-    Binding(ListedBinding),
-    Subscription(#[serde(with = "Subscription")] SubscriptionReport),
-    #[serde(serialize_with = "write_session", deserialize_with = "read_session")]
-    Session(SessionReport),
-    Worker(#[serde(with = "Worker")] WorkerReport),
-    Schedule(Box<ScheduleReport>),
-    #[serde(skip)]
-    Message(Box<BrowsedMessage>),
-    #[serde(skip)]
-    Policy(Arc<PolicyRule>),
-}
-
-/// A name from a fixed list. Without the alias, serde would try to borrow it from the input.
-type Word = &'static str;
-
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "SubscriptionReport")]
-struct Subscription {
-    name: Option<Box<[u8]>>,
-    session: SessionId,
-    client_id: Box<str>,
-    #[serde(rename = "protocol", deserialize_with = "read_protocol")]
-    door: Word,
-    listening: Listening,
-    is_stalled: bool,
-}
-
+/// `serde(flatten)` cannot replace this copy, because it does not read a binary [`IpAddr`].
 #[derive(Debug, Serialize, Deserialize)]
 struct Connection {
     listed: ListedSession,
@@ -70,42 +22,7 @@ struct Connection {
     settled: u64,
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(remote = "WorkerReport")]
-struct Worker {
-    id: u32,
-    #[serde(deserialize_with = "read_kind")]
-    kind: Word,
-    namespace: String,
-    queue: String,
-    done: u64,
-    ready: u64,
-}
-
-impl SentEntry {
-    /// Converts entries. Messages and policies are never sent, so they are left out.
-    pub(super) fn all(mut entries: Vec<Entry>) -> Vec<Self> {
-        entries.retain(|entry| !matches!(entry.item, Item::Message(_) | Item::Policy(_)));
-        entries.into_iter().map(|Entry { item, details }| Self { item, details }).collect()
-    }
-}
-
-impl From<SentEntry> for Entry {
-    fn from(SentEntry { item, details }: SentEntry) -> Self {
-        Self { item, details }
-    }
-}
-
-fn read_protocol<'de, D: Deserializer<'de>>(input: D) -> Result<Word, D::Error> {
-    Ok(protocol_name(&String::deserialize(input)?))
-}
-
-fn read_kind<'de, D: Deserializer<'de>>(input: D) -> Result<Word, D::Error> {
-    let kind = String::deserialize(input)?;
-    Ok(["purge", "redrive"].into_iter().find(|known| *known == kind).unwrap_or("other"))
-}
-
-fn write_session<S: Serializer>(report: &SessionReport, output: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize<S: Serializer>(report: &SessionReport, to: S) -> Result<S::Ok, S::Error> {
     let sent = Connection {
         listed: report.listed.clone(),
         client_id: report.client.id.clone(),
@@ -119,11 +36,11 @@ fn write_session<S: Serializer>(report: &SessionReport, output: S) -> Result<S::
         published: report.published,
         settled: report.settled,
     };
-    sent.serialize(output)
+    sent.serialize(to)
 }
 
-fn read_session<'de, D: Deserializer<'de>>(input: D) -> Result<SessionReport, D::Error> {
-    let sent = Connection::deserialize(input)?;
+pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<SessionReport, D::Error> {
+    let sent = Connection::deserialize(from)?;
     let door = protocol_name(&sent.protocol);
     Ok(SessionReport {
         listed: sent.listed,
@@ -140,7 +57,7 @@ fn read_session<'de, D: Deserializer<'de>>(input: D) -> Result<SessionReport, D:
 
 #[cfg(test)]
 mod tests {
-    use super::SentEntry;
+    use crate::admin::merged::Entry;
     use crate::delivery::link::{decode, encode};
     use serde_json::json;
 
@@ -168,7 +85,7 @@ mod tests {
         ];
         for item in items {
             let bytes = encode(&json!({ "item": item, "details": {} })).unwrap();
-            let entry: SentEntry = decode(&bytes).unwrap();
+            let entry: Entry = decode(&bytes).unwrap();
             let again: serde_json::Value = decode(&encode(&entry).unwrap()).unwrap();
             assert_eq!(again["item"], item);
         }
