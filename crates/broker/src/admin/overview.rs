@@ -342,7 +342,7 @@ impl Overview {
         self.open += leased;
         self.bytes += bytes;
         self.consumers += u64::from(subscriptions);
-        self.rates.add(&row.rates);
+        self.rates += row.rates;
         if row.is_dead {
             self.dead_letters += ready + delayed + leased;
         } else if let Some(since_ms) = row.since_ms

@@ -3,6 +3,7 @@
 //! Each value is stored as its 11 most significant bits and its bit length. Values up to 2,047 are
 //! exact, and larger ones are off by less than 0.1%, which is invisible in a chart.
 
+use derive_more::AddAssign;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
@@ -10,7 +11,7 @@ use std::collections::VecDeque;
 const DIGITS: u32 = 10;
 
 /// One point of a time series.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, AddAssign)]
 pub struct Point {
     /// The number of messages published since the previous point.
     pub published: u64,
@@ -22,17 +23,6 @@ pub struct Point {
     pub waiting: u64,
     /// The total size of all messages, in bytes.
     pub bytes: u64,
-}
-
-impl Point {
-    /// Adds the point of another shard.
-    pub(crate) fn add(&mut self, more: &Self) {
-        self.published += more.published;
-        self.delivered += more.delivered;
-        self.settled += more.settled;
-        self.waiting += more.waiting;
-        self.bytes += more.bytes;
-    }
 }
 
 /// The last points, the newest at the end.

@@ -170,7 +170,7 @@ impl Session {
                 sums.end_ms = sums.end_ms.max(history.end_ms);
                 for (sum, point) in sums.points.iter_mut().rev().zip(history.points.iter().rev()) {
                     if let Some(point) = point {
-                        sum.get_or_insert_default().add(point);
+                        *sum.get_or_insert_default() += *point;
                     }
                 }
             }
@@ -267,7 +267,7 @@ fn add_overview(all: &mut Overview, more: Overview) {
     all.open += more.open;
     all.bytes += more.bytes;
     all.dead_letters += more.dead_letters;
-    all.rates.add(&more.rates);
+    all.rates += more.rates;
     all.connections = all.connections.into_iter().chain(more.connections).reduce(|a, b| a + b);
     all.oldest = all.oldest.take().into_iter().chain(more.oldest).min_by_key(|(_, ms)| *ms);
     all.disk = all.disk.into_iter().chain(more.disk).reduce(|left, right| {

@@ -41,7 +41,9 @@ const LOOKUPS_MAX: usize = 32;
 const GAP_MAX: u64 = 64;
 
 /// Message rates, in messages per second.
-#[derive(Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Default, Serialize, Deserialize, derive_more::AddAssign,
+)]
 pub struct Rates {
     /// The publish rate.
     pub published: f64,
@@ -64,12 +66,6 @@ impl Rates {
             delivered: rate(before.delivered, now.delivered),
             settled: rate(before.settled, now.settled),
         }
-    }
-
-    pub(crate) fn add(&mut self, more: &Self) {
-        self.published += more.published;
-        self.delivered += more.delivered;
-        self.settled += more.settled;
     }
 }
 

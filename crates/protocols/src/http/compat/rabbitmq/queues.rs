@@ -57,9 +57,7 @@ impl Activity {
         self.published += more.published;
         self.delivered += more.delivered;
         self.acked += more.acked;
-        self.rates.published += more.rates.published;
-        self.rates.delivered += more.rates.delivered;
-        self.rates.settled += more.rates.settled;
+        self.rates += more.rates;
     }
 
     pub(super) fn render(&self) -> Value {
