@@ -156,14 +156,7 @@ impl FailPoint {
         what: What,
         run: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<T> {
-        match self.at(step, what) {
-            Some(Action::KillBefore | Action::KillWithin) => die(),
-            Some(Action::KillAfter) => {
-                let _ = run();
-                die()
-            }
-            Some(Action::Skip) | None => run(),
-        }
+        perform(self.at(step, what), run)
     }
 
     fn around_sync(
@@ -174,13 +167,20 @@ impl FailPoint {
     ) -> io::Result<()> {
         match self.at(step, what) {
             Some(Action::Skip) => Ok(()),
-            Some(Action::KillAfter) => {
-                let _ = run();
-                die()
-            }
-            Some(_) => die(),
-            None => run(),
+            action => perform(action, run),
         }
+    }
+}
+
+/// Runs a step, and kills the process before or after it if the action requires that.
+fn perform<T>(action: Option<Action>, run: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    match action {
+        Some(Action::KillBefore | Action::KillWithin) => die(),
+        Some(Action::KillAfter) => {
+            let _ = run();
+            die()
+        }
+        Some(Action::Skip) | None => run(),
     }
 }
 
@@ -265,16 +265,11 @@ impl File for FailingFile {
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<usize> {
         match self.point.at(Step::Write, self.what) {
-            Some(Action::KillBefore) => die(),
             Some(Action::KillWithin) => {
                 let _ = self.file.write_at(&bytes[..bytes.len() / 2], offset);
                 die()
             }
-            Some(Action::KillAfter) => {
-                let _ = self.file.write_at(bytes, offset);
-                die()
-            }
-            Some(Action::Skip) | None => self.file.write_at(bytes, offset),
+            action => perform(action, || self.file.write_at(bytes, offset)),
         }
     }
 
