@@ -43,13 +43,15 @@ impl Refusal {
 }
 
 /// An error that occurred while connecting to the broker.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, derive_more::From)]
 pub enum ConnectError {
     /// An I/O error occurred on the socket.
     #[error("cannot connect: {0}")]
+    #[from(std::io::Error)]
     Io(std::io::Error),
     /// TLS could not be set up.
     #[error("cannot set up TLS: {0}")]
+    #[from(TlsError)]
     Tls(TlsError),
     /// The broker did not respond in time.
     #[error("timed out waiting for the broker")]
@@ -68,18 +70,6 @@ impl ConnectError {
             Self::Refused(refusal) => Some(refusal),
             _ => None,
         }
-    }
-}
-
-impl From<std::io::Error> for ConnectError {
-    fn from(error: std::io::Error) -> Self {
-        Self::Io(error)
-    }
-}
-
-impl From<TlsError> for ConnectError {
-    fn from(error: TlsError) -> Self {
-        Self::Tls(error)
     }
 }
 
@@ -197,7 +187,7 @@ impl PublishError {
 }
 
 /// An error that occurred while making a request or replying to one.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, derive_more::From)]
 pub enum ReplyError {
     /// No reply arrived in time. A consumer may still be processing the request.
     #[error("timed out waiting for a reply")]
@@ -207,6 +197,7 @@ pub enum ReplyError {
     Unsent(#[from] PublishError),
     /// The client could not subscribe to replies.
     #[error("cannot subscribe to replies: {0}")]
+    #[from(RequestError)]
     Unsubscribed(RequestError),
     /// The message has no valid reply-to address.
     #[error("cannot reply: the message has no valid reply-to address")]
@@ -214,12 +205,6 @@ pub enum ReplyError {
     /// The system's random number generator failed, so the client has no unique reply key.
     #[error("the system's random number generator failed")]
     NoChance,
-}
-
-impl From<RequestError> for ReplyError {
-    fn from(error: RequestError) -> Self {
-        Self::Unsubscribed(error)
-    }
 }
 
 /// An error from a command, claim or subscribe request.

@@ -15,7 +15,7 @@ use crate::destination::Destination;
 const POLESTAR_PORT: u16 = 24353;
 
 /// An error in the client's configuration.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, thiserror::Error, derive_more::From)]
 #[non_exhaustive]
 pub enum ConfigError {
     /// The file could not be read.
@@ -55,13 +55,8 @@ pub enum ConfigError {
     },
     /// The URL is invalid.
     #[error("invalid broker URL: {0}")]
+    #[from(UrlError)]
     Url(UrlError),
-}
-
-impl From<UrlError> for ConfigError {
-    fn from(error: UrlError) -> Self {
-        Self::Url(error)
-    }
 }
 
 /// The contents of a JSON configuration file.
