@@ -63,7 +63,8 @@ pub(crate) struct Top {
 }
 
 /// A column by which queues are sorted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, derive_more::Display)]
+#[display(rename_all = "lowercase")]
 enum Sort {
     Ready,
     #[value(name = "unacked", alias = "open")]
@@ -77,18 +78,6 @@ enum Sort {
 }
 
 impl Sort {
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::Ready => "ready",
-            Self::Open => "open",
-            Self::Bytes => "bytes",
-            Self::Oldest => "oldest",
-            Self::Published => "published",
-            Self::Delivered => "delivered",
-            Self::Name => "name",
-        }
-    }
-
     /// The next one, in a circle.
     fn next(self) -> Self {
         let all = Self::value_variants();
@@ -238,8 +227,7 @@ impl Top {
     }
 
     async fn view(&self, session: &Session, sort: Sort, count: usize) -> anyhow::Result<View> {
-        let request =
-            Request::Overview { sort: Some(sort.as_str().to_owned()), count: Some(count) };
+        let request = Request::Overview { sort: Some(sort.to_string()), count: Some(count) };
         let (Answer::Overview(overview), missing_shards) = session.read(request).await? else {
             return Err(RequestError::UnexpectedAnswer.into());
         };
@@ -336,7 +324,7 @@ mod tests {
     #[test]
     fn every_column_has_its_turn() {
         let turns = std::iter::successors(Some(Sort::Ready), |sort| Some(sort.next()));
-        let turns: Vec<_> = turns.take(8).map(Sort::as_str).collect();
+        let turns: Vec<_> = turns.take(8).map(|sort| sort.to_string()).collect();
         let words = ["ready", "open", "bytes", "oldest", "published", "delivered", "name", "ready"];
         assert_eq!(turns, words);
     }
