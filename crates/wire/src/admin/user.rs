@@ -1,22 +1,15 @@
 //! Users, their tokens, and roles. No answer contains a password or a hash.
 
-use std::fmt;
-
 use serde::{Deserialize, Deserializer, Serialize};
 
 use super::is_default;
 use crate::quantity::some_whole;
 
 /// A password, a token or a hash. `Debug` does not print it.
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
+#[debug("Secret")]
 pub struct Secret(pub String);
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret")
-    }
-}
 
 /// Reads a field whose value must not appear in an error.
 fn unquoted<'de, D: Deserializer<'de>, T: Deserialize<'de>>(input: D) -> Result<T, D::Error> {
