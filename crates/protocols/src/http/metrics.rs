@@ -7,7 +7,7 @@ use axum::Router;
 use axum::http::header::{CONTENT_TYPE, HeaderName};
 use axum::response::IntoResponse;
 use axum::routing::get;
-use courant::{Broker, Refusal};
+use courant::Refusal;
 use std::fmt::Write as _;
 
 pub(crate) fn routes() -> Router {
@@ -17,9 +17,10 @@ pub(crate) fn routes() -> Router {
 async fn metrics(caller: Caller) -> Result<impl IntoResponse, Problem> {
     // Metrics require the same permission as the broker's statistics.
     caller.session()?.stats().map_err(|refusal| Problem::about(refusal, "metrics"))?;
+    // This is slow if there are many queues.
     let write = move || {
         let brokers = std::slice::from_ref(&caller.connection.gate.broker);
-        page_of_brokers(brokers, |namespace| caller.may_inspect_all(namespace))
+        page(gather(brokers, |namespace| caller.may_inspect_all(namespace)))
     };
     let page = tokio::task::spawn_blocking(write).await;
     Ok((TEXT_FORMAT, page.map_err(|_| Problem::from(Refusal::Closing))?))
@@ -28,12 +29,6 @@ async fn metrics(caller: Caller) -> Result<impl IntoResponse, Problem> {
 /// The header of a page in the text format.
 pub(super) const TEXT_FORMAT: [(HeaderName, &str); 1] =
     [(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-
-/// Writes the metrics of a node's brokers, with the queues of the namespaces for which `is_visible`
-/// returns true. This is slow if there are many queues.
-pub(super) fn page_of_brokers(brokers: &[Broker], is_visible: impl Fn(&str) -> bool) -> String {
-    page(gather(brokers, is_visible))
-}
 
 /// Writes metrics in the text format.
 pub(super) fn page(metrics: Vec<Metric>) -> String {

@@ -8,7 +8,7 @@ use super::v1::cluster::{ClusterNode, StatusReply, allow_change};
 use super::{dashboard, health, metrics, node_metrics, problem};
 use crate::net::acceptor::Port;
 use crate::net::log::Stranger;
-use crate::telemetry::metrics::of_cluster;
+use crate::telemetry::metrics::{gather, of_cluster};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
@@ -171,7 +171,7 @@ async fn cluster_metrics(user: User) -> Result<Response, Problem> {
     let mut page = String::new();
     if !brokers.is_empty() {
         let is_visible = move |it: &str| principal.may_with_all(Operation::Inspect, it);
-        let write = move || metrics::page_of_brokers(&brokers, is_visible);
+        let write = move || metrics::page(gather(&brokers, is_visible));
         page = tokio::task::spawn_blocking(write).await.map_err(|_| Refusal::Closing)?;
     }
     page.push_str(&metrics::page(of_cluster(&status)));
