@@ -220,7 +220,7 @@ fn value(raw: mysql_async::Value, column: &Column) -> Value {
         Raw::Float(number) => Value::Float(number.into()),
         Raw::Double(number) => Value::Float(number),
         Raw::Date(year, month, day, hours, minutes, seconds, fraction) => Value::Timestamp(
-            timestamp::midnight(year.into(), month.into(), day.into())
+            timestamp::midnight(year, month, day)
                 + micros(hours.into(), minutes, seconds, fraction),
         ),
         Raw::Time(is_negative, days, hours, minutes, seconds, fraction) => {
