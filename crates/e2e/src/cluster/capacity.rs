@@ -1,4 +1,4 @@
-//! Limits how many Raft replicas the sharded clusters of one test process run at a time.
+//! Limits how many Raft replicas the sharded and busy clusters of one test process run at a time.
 //!
 //! Each replica uses CPU time and syncs even while it is idle. With too many of them, leaders miss
 //! their heartbeats and no cluster becomes ready.
@@ -6,7 +6,7 @@
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-const REPLICAS_PER_CORE: usize = 10;
+pub(super) const REPLICAS_PER_CORE: usize = 10;
 /// Longer than all tests take, so that only a deadlock reaches it.
 const WAIT_MAX: Duration = Duration::from_mins(30);
 

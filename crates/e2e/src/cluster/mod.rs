@@ -55,6 +55,15 @@ impl Cluster {
         Self::launched(size, |_| {})
     }
 
+    /// Starts three nodes for a test that keeps them busy. Like [`Cluster::sharded`], it may first
+    /// wait for other clusters to end.
+    pub fn busy(change: impl FnMut(&mut Node)) -> Self {
+        let permit = capacity::Permit::acquire(capacity::REPLICAS_PER_CORE);
+        let mut cluster = Self::launched(3, change);
+        cluster.permit = Some(permit);
+        cluster
+    }
+
     /// Like [`Cluster::start`], with this configuration and the user [`ADMIN`].
     pub fn with_users(size: usize, configuration: &str) -> Self {
         Self::launched(size, |node| {

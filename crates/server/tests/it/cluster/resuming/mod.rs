@@ -45,7 +45,7 @@ fn counts(client: &mut Client, queue: &str) -> [String; 2] {
 }
 
 fn cluster_with(shards: u16) -> Cluster {
-    if shards > 1 { Cluster::sharded(3, shards) } else { Cluster::start(3) }
+    if shards > 1 { Cluster::sharded(3, shards) } else { Cluster::busy(|_| {}) }
 }
 
 /// Changes the leaders while node 0 keeps running. After each change, `observe` gets its type.
@@ -210,7 +210,7 @@ fn call(mut client: Amqp, reply_to: &str, replies: &AtomicU64, is_over: &AtomicB
 
 #[test]
 fn rpc_clients_get_every_reply_once() {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = cluster_with(1);
     let [mut server, mut exclusive, direct] = [0; 3].map(|node| amqp(&cluster[node]));
     server.declare("requests", 8, |_| {}).unwrap();
     listen(&mut server, "requests");
@@ -472,7 +472,8 @@ fn a_connection_administers_its_exclusive_queues_on_every_shard() {
 
 #[test]
 fn hundreds_of_busy_queues_resume_after_a_crash() {
-    let mut cluster = Cluster::start(3);
+    // The first workers answer no pings while the others connect.
+    let mut cluster = Cluster::busy(|node| node.set("COURANT_NATIVE_PING_INTERVAL", "1h"));
     let node = cluster.follower();
     let mut workers: Vec<_> =
         (0..200).map(|it| worker(&cluster, node, &format!("q{it}"))).collect();
