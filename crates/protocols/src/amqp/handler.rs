@@ -134,6 +134,7 @@ impl Protocol for Handler {
     }
 
     fn end(&mut self, is_lost: bool) {
+        let is_revoked = self.session.outbox().refusal() == Some(Refusal::AccessRevoked);
         let mut slots = std::mem::take(&mut self.channels);
         let channels = slots.iter_mut().filter_map(|slot| match slot {
             Some(Slot::Open(channel)) => Some(&mut channel.session),
@@ -143,6 +144,10 @@ impl Protocol for Handler {
         // The broken link of one channel closes the whole connection.
         let is_interrupted = sessions.iter().any(|session| session.outbox().is_interrupted());
         for session in sessions {
+            // A channel that ends before the revocation reaches it would keep sending.
+            if is_revoked {
+                session.outbox().close(Refusal::AccessRevoked);
+            }
             match (is_interrupted, is_lost) {
                 (true, _) => session.close_interrupted(),
                 (false, true) => session.close_lost(),

@@ -103,7 +103,8 @@ impl<D: Dialect> Handler<D> {
                 Err(refusal) => results.fill(Err(refusal)),
             }
         }
-        for (token, end) in batch.commands.drain(..) {
+        let is_silent = self.session.outbox().is_revoked() && results.iter().any(Result::is_err);
+        for (token, end) in batch.commands.drain(..).filter(|_| !is_silent) {
             let own = std::mem::replace(&mut start, end)..end;
             let (verdicts, results) = (&batch.verdicts.all[own.clone()], results.get(own));
             self.dialect.write_acked(&mut self.replies, token, verdicts, results.unwrap_or(&[]));

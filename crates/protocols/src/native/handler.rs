@@ -123,7 +123,9 @@ impl<D: Dialect> Handler<D> {
     /// Publishes a batch, or else the blocked messages, and adds the replies.
     fn publish(&mut self, batch: Option<&mut PublishBatch<'_, D>>) {
         let reply = |session: &Session, reports: Reports<'_, D::Receipt>| {
-            self.dialect.reply(&mut self.replies, session, reports);
+            if !session.outbox().is_revoked() || session.outcomes().iter().all(Result::is_ok) {
+                self.dialect.reply(&mut self.replies, session, reports);
+            }
             Ok::<_, Infallible>(())
         };
         let Ok(()) = self.publisher.submit(&mut self.session, batch, reply);
@@ -139,7 +141,9 @@ impl<D: Dialect> Handler<D> {
     pub(super) fn reject(&mut self, refused: Refused, token: D::Token<'_>) -> Result<(), End> {
         let refused = self.session.reporter().report(refused);
         self.replies.clear();
-        D::write_error(&mut self.replies, &refused, token);
+        if !self.session.outbox().is_revoked() {
+            D::write_error(&mut self.replies, &refused, token);
+        }
         self.send_replies();
         match refused.refusal.closes() {
             Closes::Nothing => Ok(()),

@@ -350,6 +350,14 @@ impl Outbox {
         lock(&self.inbox).failed
     }
 
+    /// Returns true if the session has ended and lost its permissions. A command that then fails
+    /// may succeed after the next login, so its error would mislead the client.
+    #[doc(hidden)]
+    pub fn is_revoked(&self) -> bool {
+        self.is_closed()
+            && matches!(self.refusal(), Some(Refusal::AccessRevoked | Refusal::PermissionsChanged))
+    }
+
     /// Returns the description of the client.
     pub fn client(&self) -> &Client {
         &self.client

@@ -1,5 +1,6 @@
 //! A change of a stored user applies to the connections that are open.
 
+use std::io::{Read, Write};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
@@ -167,5 +168,31 @@ fn changing_ones_own_password_reports_success() {
         let user = json!({"password_hash": password_hash(&password)});
         login.call(site.addresses(), &format!("PUT /v1/users/ann {user}")).is(204);
         login.secret = password;
+    }
+}
+
+#[test]
+fn no_command_fails_after_the_error_that_closes_its_connection() {
+    let site = site("");
+    let at = site.addresses();
+    for round in 0..12 {
+        let mut client = add_user(at, "ann", super::ROOT).text(at).unwrap();
+        client.lines("DECLARE queue:jobs\nDECLARE topic:t").unwrap();
+        client.publish("queue:jobs", b"job").unwrap();
+        client.line("GET queue:jobs").unwrap();
+        let extend = format!("EXTEND msg_id:{}\n", client.message().unwrap().handle.unwrap());
+        let commands =
+            [&extend, "PUB topic:t 1\nx\n", "STATS queue:jobs\n"][round % 3].repeat(5000);
+        let [mut writer, mut reader] = [(); 2].map(|()| client.socket().unwrap());
+        let mut replies = Vec::new();
+        std::thread::scope(|scope| {
+            scope.spawn(|| (0..1000).try_for_each(|_| writer.write_all(commands.as_bytes())));
+            client.reply().unwrap();
+            scope.spawn(|| reader.read_to_end(&mut replies));
+            call(at, "DELETE /v1/users/ann").is(204);
+        });
+        let replies = String::from_utf8(replies).unwrap();
+        let mut errors = replies.lines().filter(|it| it.starts_with("ERR"));
+        assert_eq!(errors.find(|it| !it.contains("304")), None);
     }
 }
