@@ -71,8 +71,11 @@ impl BrowsedMessage {
 
     /// Returns the ID that was confirmed to the publisher.
     pub fn first_id(&self) -> MessageId {
-        let properties = envelope::decode(&self.body).map(|it| it.properties);
-        properties.and_then(envelope::stored_first_id).map_or(self.id, |it| it.id)
+        self.stored_first_id().map_or(self.id, |it| it.id)
+    }
+
+    pub(super) fn stored_first_id(&self) -> Option<envelope::FirstId> {
+        envelope::stored_first_id(envelope::decode(&self.body)?.properties)
     }
 
     /// Returns true if this is a dead letter that matches the filter.
@@ -173,6 +176,18 @@ impl Session {
             shown.collect::<Result<_, _>>()
         };
         Ok((threads::blocking(show).await?, next))
+    }
+
+    /// Reads a message, if a readable queue has it. Reserves no memory, because a large command
+    /// that calls this already has a reservation.
+    pub(crate) async fn read_one(
+        &mut self,
+        queue: &str,
+        seq: u64,
+    ) -> Option<Result<BrowsedMessage, Refusal>> {
+        let mut part = self.see(queue, (seq.checked_sub(1)?, 1), false).await.ok()?;
+        let (seen, shard) = (part.messages.pop_if(|it| it.seq == seq)?, Arc::clone(&self.shard));
+        threads::blocking(move || shard.show(&seen, part.is_durable)).await.transpose()
     }
 
     /// Like `browse_more`, but omits the bodies, which might require disk reads.

@@ -8,6 +8,7 @@ use crate::admin::convert::{input, object};
 use crate::clock::Stopwatch;
 use crate::error::Refused;
 use crate::message::dead_letter::LastDeath;
+use crate::message::envelope::RESULT_OF;
 use crate::session::Session;
 use courant_engine::partition::shard_of_seq;
 use courant_engine::{DeadLetters, Header, MessageId, MessageState, Name, Refusal, Value};
@@ -91,8 +92,8 @@ impl Session {
         let (_, settings) = engine.policies_of(id)?;
         // RabbitMQ's clients delay a job by letting it expire from one queue into another.
         let is_job = death.cause == "expired"
-            // A message that was never moved has these headers from its publisher.
-            || it.first_id() == it.id
+            // A publisher can also set these headers.
+            || !it.stored_first_id().is_some_and(|first| first.was_dead_lettered)
             || engine.counts(id)?.subscriptions > 0
             || settings.dead_letters() != DeadLetters::None;
         (!is_job || queue.ends_with("/dead")).then_some(death)
@@ -137,7 +138,7 @@ crate::delivery::link::calls! {
                     let state =
                         || session.final_death(it, queue).map_or(it.state.as_str(), |_| "dead");
                     let has_state = find.state.as_ref().is_none_or(|wanted| wanted == state());
-                    if has_state && is_match(it, by, &text, id) {
+                    if has_state && is_match(it, &find, &text, id) {
                         page.items.push(session.found(queue, it, by).await);
                         if by == FindBy::Id {
                             let (first, now_ms) = (it.first_id().seq, session.now_ms());
@@ -155,8 +156,8 @@ crate::delivery::link::calls! {
     }
 }
 
-fn is_match(it: &BrowsedMessage, by: FindBy, text: &Finder<'_>, id: Option<MessageId>) -> bool {
-    let (wanted, mut headers) = (text.needle(), Vec::new());
+fn is_match(it: &BrowsedMessage, find: &Find, text: &Finder<'_>, id: Option<MessageId>) -> bool {
+    let (by, wanted, mut headers) = (find.by, text.needle(), Vec::new());
     let properties = it.properties(&mut headers);
     let is = |part| by == part || by == FindBy::Any;
     let fits = |value: &[u8]| value == wanted || by == FindBy::Any && text.find(value).is_some();
@@ -171,8 +172,10 @@ fn is_match(it: &BrowsedMessage, by: FindBy, text: &Finder<'_>, id: Option<Messa
         }
     };
     let is_correlated = properties.correlation_id.is_some_and(fits);
+    // Anyone can have a results queue, but only a job's worker can get its result marked.
+    let is_trusted = find.queue.is_some() || properties.extension == Some((RESULT_OF, wanted));
     is(FindBy::Id) && id.is_some_and(|id| id == it.id || id == it.first_id())
-        || (is(FindBy::CorrelationId) || by == FindBy::Result) && is_correlated
+        || (is(FindBy::CorrelationId) || by == FindBy::Result && is_trusted) && is_correlated
         || is(FindBy::DedupKey) && properties.dedup_key.is_some_and(fits)
         || is(FindBy::OrderingKey) && properties.ordering_key.is_some_and(fits)
         || is(FindBy::Header) && properties.headers.iter().any(fits_header)

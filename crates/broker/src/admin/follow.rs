@@ -40,6 +40,12 @@ pub(super) enum Purpose {
     Retry,
 }
 
+/// Returns the name if it stands for one queue. A delayed exchange has a queue on each bound shard,
+/// and each of their names stands for all of them.
+fn ordinary_queue(name: Option<&str>) -> Option<&str> {
+    name.filter(|it| !it.starts_with(DELAYED))
+}
+
 impl Session {
     /// Returns the status of a message in all readable queues, or `only` in one.
     pub(super) async fn message_status(
@@ -49,8 +55,6 @@ impl Session {
         purpose: Purpose,
     ) -> Result<MessageStatus, Refused> {
         let (id, started) = (input::id(text)?, Stopwatch::start());
-        // A delayed exchange has a queue on each bound shard, and their names differ.
-        let only = only.filter(|it| !it.starts_with(DELAYED));
         let (mut status, is_old) = self.locate(id, only).await?;
         while status.state == "leaving" && started.passed_ms() < LEAVING_MS_MAX {
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -72,7 +76,8 @@ impl Session {
         // Callers poll for a result, so that request does not scan while its job is pending.
         if is_unknown || is_old && (is_action || is_routed && !wants_result || !status.is_pending())
         {
-            let scanned = self.search(find(FindBy::Id, only.map(str::to_owned))).await;
+            let scanned =
+                self.search(find(FindBy::Id, ordinary_queue(only).map(str::to_owned))).await;
             status = self.locate(id, only).await?.0;
             if wants_result && !status.is_pending() {
                 let queue = only.map(|it| format!("{it}{RESULTS_SUFFIX}"));
@@ -106,8 +111,9 @@ impl Session {
     async fn locate(
         &mut self,
         id: MessageId,
-        only: Option<&str>,
+        named: Option<&str>,
     ) -> Result<(MessageStatus, bool), Refused> {
+        let only = ordinary_queue(named);
         let shards = only.map_or(self.shards(), |it| ShardSet::of(self.owner(it)));
         let mut parts = self.gather_from(shards, request::locate_at(id, only)).await;
         if shards.has(self.here()) {
@@ -121,6 +127,12 @@ impl Session {
             all.events.extend(part.events);
             (all.since, published_ms) = (all.since.max(part.since), published_ms.max(time_ms));
         }
+        if let Some(name) = named.filter(|_| only.is_none()) {
+            let is_known = all.copies.iter().any(|it| it.queue == name)
+                || all.events.iter().any(|it| it.queue == name);
+            all.copies.retain(|it| is_known && it.queue.starts_with(DELAYED));
+            all.events.retain(|it| is_known && it.queue.starts_with(DELAYED));
+        }
         let finished = ["leaving", "dead", "retained"];
         all.copies.sort_by_key(|it| finished.iter().position(|state| *state == it.listed.state));
         all.events.sort_by_key(|it| it.time);
@@ -131,7 +143,7 @@ impl Session {
         let mut events = all.events.iter().map(|it| &*it.event);
         let end = events.rfind(|it| matches!(*it, "acked" | "canceled" | "discarded"));
         let is_move = |it: &&MessageEvent| matches!(&*it.event, "moved" | "dead_lettered");
-        let last_move = all.events.last().filter(is_move).filter(|_| only.is_none());
+        let last_move = all.events.last().filter(is_move).filter(|_| named.is_none());
         all.state = String::from(match all.copies.first().map(|it| &*it.listed.state) {
             Some("retained") => "acked",
             Some(state) => state,
@@ -160,14 +172,10 @@ impl Session {
                 return Err(Refused { refusal: Refusal::Ambiguous, sentence: text.into() });
             }
             let (mut is_moving, mut unmatched) = (status.state == "leaving", Vec::new());
-            let is_there = only.is_none_or(|name| status.copies.iter().any(|it| it.queue == name));
-            for FoundMessage { queue, listed, .. } in status.copies.iter().filter(|_| is_there) {
+            for FoundMessage { queue, listed, .. } in &status.copies {
                 let id = input::id(&listed.id)?;
                 let results = match (&*listed.state, shard_of_seq(id.seq)) {
                     ("retained", _) => continue,
-                    _ if only.is_some_and(|it| it != queue) && !queue.starts_with(DELAYED) => {
-                        continue;
-                    }
                     (_, shard) if is_cancel => self.cancel_at(shard, queue, id.seq).await?,
                     ("dead", _) => self.move_messages(queue, &[id], None).await,
                     ("delayed", shard) => self.end_delay_at(shard, queue, id).await?,

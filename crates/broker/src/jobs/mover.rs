@@ -268,7 +268,7 @@ impl Shard {
         if letter.past().is_some_and(|(queue, ..)| queue != death.queue.as_str()) {
             first.checksum = letter.envelope.checksum();
         }
-        let first = Some(first);
+        let first = Some(envelope::FirstId { was_dead_lettered: true, ..first });
         let (name, properties) = (name_of(to), &properties);
         Ok(send(&Moved { to, name, publisher, first, is_transient, properties, payload }, how))
     }

@@ -29,7 +29,9 @@ const IS_TRANSIENT: u8 = 2;
 /// ones.
 const FIXED_BYTES_MAX: usize = 4 + 14 * (1 + 4 + 8);
 /// The size that a first ID adds to an envelope without other properties.
-pub(crate) const FIRST_ID_BYTES_MAX: usize = 4 + 1 + 4 + 14;
+pub(crate) const FIRST_ID_BYTES_MAX: usize = 4 + 1 + 4 + 15;
+/// The protocol number of the extension that marks a result. It has the ID of the job as text.
+pub(crate) const RESULT_OF: u8 = 3;
 /// The size of a header's tag, length, name length and type.
 const HEADER_FIXED_BYTES: usize = 1 + 4 + 2 + 1;
 
@@ -56,7 +58,7 @@ mod tag {
 }
 
 /// The identity of a message as it was published, which dead-lettering, moves and redrives keep.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 #[non_exhaustive]
 pub struct FirstId {
     /// The ID that was confirmed to the publisher.
@@ -64,6 +66,8 @@ pub struct FirstId {
     /// The [checksum](crate::Message::checksum) that the message had under that ID. Copies of a
     /// dead letter that are dead-lettered again keep their own checksums, so they stay distinct.
     pub checksum: u32,
+    /// Whether the broker has ever dead-lettered the message.
+    pub(crate) was_dead_lettered: bool,
 }
 
 /// An envelope, borrowed from a body.
@@ -123,9 +127,13 @@ pub(crate) fn encode_with_id(
     properties: &Properties<'_>,
 ) {
     let write = |out: &mut Vec<u8>| {
-        if let Some(FirstId { id: MessageId { shard, seq }, checksum }) = first {
-            let parts = [&shard.to_le_bytes()[..], &seq.to_le_bytes(), &checksum.to_le_bytes()];
-            put(out, tag::FIRST_ID, &parts);
+        if let Some(FirstId { id, checksum, was_dead_lettered }) = first {
+            let (shard, seq) = (&id.shard.to_le_bytes(), &id.seq.to_le_bytes());
+            put(
+                out,
+                tag::FIRST_ID,
+                &[shard, seq, &checksum.to_le_bytes(), &[was_dead_lettered.into()]],
+            );
         }
         encode_properties(out, properties);
     };
@@ -138,7 +146,8 @@ pub(crate) fn stored_first_id(properties: &[u8]) -> Option<FirstId> {
     let (shard, rest) = value.split_first_chunk()?;
     let (seq, rest) = rest.split_first_chunk()?;
     let id = MessageId { shard: u16::from_le_bytes(*shard), seq: u64::from_le_bytes(*seq) };
-    Some(FirstId { id, checksum: u32::from_le_bytes(*rest.first_chunk()?) })
+    let (checksum, rest) = rest.split_first_chunk()?;
+    Some(FirstId { id, checksum: u32::from_le_bytes(*checksum), was_dead_lettered: rest != [0] })
 }
 
 impl Envelope<'_> {
@@ -149,7 +158,8 @@ impl Envelope<'_> {
 
     /// Returns the first ID of the message that currently has this shard and number.
     pub(crate) fn first_id(&self, shard: u16, seq: u64) -> FirstId {
-        let own = || FirstId { id: MessageId { shard, seq }, checksum: self.checksum() };
+        let id = MessageId { shard, seq };
+        let own = || FirstId { id, checksum: self.checksum(), was_dead_lettered: false };
         stored_first_id(self.properties).unwrap_or_else(own)
     }
 

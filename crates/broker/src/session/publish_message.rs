@@ -54,7 +54,10 @@ impl Session {
             .then(|| dedup::look_up(&state.engine, &known.text, route, message.properties, stamp));
         let mut key = match sent.flatten() {
             Some(Sent::First(key)) => Some(key),
-            Some(Sent::Again(seq)) => return Ok(self.duplicate(routed, seq)),
+            Some(Sent::Again(seq)) => {
+                first_id.inspect(|id| state.history.note_new_seq(id.seq, seq, stamp));
+                return Ok(self.duplicate(routed, seq));
+            }
             None => None,
         };
         let (shard, is_scarce) = (&*self.shard, is_placed && state.transient.is_scarce());

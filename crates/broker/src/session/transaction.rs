@@ -1,20 +1,19 @@
 //! Transactions, which write messages together with acks or a schedule's run in one WAL append. An
 //! append is atomic, so a crash keeps all of it or none.
 
+use crate::admin::convert::object;
 use crate::log::codec;
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
 use crate::session::Session;
-use crate::session::publish::DestinationId;
-use crate::session::publish::{Backpressure, Outgoing, PublishBuffers};
+use crate::session::publish::{Backpressure, DestinationId, Outgoing, PublishBuffers};
 use crate::session::publish_mode::PartialDelivery;
 use crate::shard::Shard;
 use crate::shard::state::State;
 use crate::stats::Stats;
-use courant_engine::Properties;
 use courant_engine::{
-    Conditions, Handle, Name, NamespaceId, NoRoom, Operation, Publish, QueueId, Record, Refusal,
-    Route, Selector, SessionId, Verdict,
+    Conditions, Handle, Name, NamespaceId, NoRoom, Operation, Properties, Publish, QueueId, Record,
+    Refusal, Route, Selector, SessionId, Verdict,
 };
 use courant_storage::OpenBatch;
 use std::sync::Arc;
@@ -144,7 +143,7 @@ impl Session {
     }
 
     /// Like `commit`, but may return before the sync. All later replies wait for it instead, so
-    /// the channels of a connection can share one.
+    /// the transactions of a connection can share one.
     #[doc(hidden)]
     pub async fn start_commit(
         &mut self,
@@ -154,7 +153,7 @@ impl Session {
         if self.links.is_some() {
             return self.commit(batch, verdicts).await;
         }
-        let appended = self.publish_with(batch, With::Settles(verdicts.to_vec())).await;
+        let appended = self.append_commit(batch, verdicts, With::Settles(verdicts.to_vec())).await;
         appended.map(|()| self.outbox.hold_replies(self.last_ticket))
     }
 
@@ -191,9 +190,38 @@ impl Session {
         } else {
             With::Settles(verdicts.to_vec())
         };
-        self.publish_with(batch, with).await?;
+        self.append_commit(batch, verdicts, with).await?;
         let committed = self.outbox().clone().committed(self.last_ticket).await;
         committed.map_err(|refusal| TransactionError { place: 0, refusal })
+    }
+
+    /// Like `publish_with`, but marks the result of a job with the ID that the job's publisher got.
+    async fn append_commit(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        verdicts: &[(Selector, Verdict)],
+        with: With,
+    ) -> Result<(), TransactionError> {
+        if let ([result], [(job, Verdict::Ack)]) = (batch, verdicts)
+            && let Selector::One(Handle { seq, .. }) | Selector::Message(seq) = *job
+            && let Some(queue) = self.job_queue_of(result)
+            && let Some(job) = self.read_one(&queue, seq).await
+        {
+            let id = job.map_err(|refusal| TransactionError { place: 1, refusal })?.first_id();
+            let id = object::message_id(id);
+            let extension = Some((envelope::RESULT_OF, id.as_bytes()));
+            let properties = &Properties { extension, ..*result.properties };
+            return self.publish_with(&[Outgoing { properties, ..*result }], with).await;
+        }
+        self.publish_with(batch, with).await
+    }
+
+    /// Returns `NAME` if a message goes to the queue `NAME/results` and can be marked as a result.
+    fn job_queue_of(&self, message: &Outgoing<'_>) -> Option<String> {
+        let known = self.known.get(message.to.0 as usize)?;
+        let Publish::Queue(name) = known.publish() else { return None };
+        let queue = name.strip_suffix(courant_wire::admin::RESULTS_SUFFIX)?;
+        message.properties.extension.is_none().then(|| queue.to_owned())
     }
 
     /// Atomically publishes a batch and writes the accompanying operations.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use courant_e2e::broker::site::{ADMIN, Site, all_on, user};
 use courant_e2e::broker::{Broker, until};
-use courant_e2e::client::Client;
+use courant_e2e::client::{Client, field};
 use courant_e2e::cluster::{Cluster, Node};
 use courant_e2e::http::Http;
 use courant_e2e::random::{Random, soak_seed};
@@ -34,6 +34,14 @@ fn get(client: &mut Client, queue: &str) -> (String, String) {
     client.line(&format!("GET queue:{queue}")).unwrap();
     let message = client.message().unwrap();
     (String::from_utf8(message.body).unwrap(), message.handle.unwrap().to_string())
+}
+
+/// Acks the next job of a queue together with a result for `id`. Returns the ID of that result.
+fn complete(client: &mut Client, queue: &str, id: &str) -> String {
+    let (_, handle) = get(client, queue);
+    client.lines(&format!("BEGIN\nACK msg_id:{handle}")).unwrap();
+    client.put(&format!("queue:{queue}/results correlation_id:{id}"), b"42").unwrap();
+    field(&client.line("COMMIT").unwrap(), "msg_id").unwrap().to_owned()
 }
 
 #[test]
@@ -208,13 +216,11 @@ fn a_result_is_found_whatever_happens_to_another_copy() {
     site.declare("DECLARE queue:t/a/results");
     let mut client = site.text(ADMIN);
     let id = publish(&mut client, "topic:t", "order");
-    let (_, done) = get(&mut client, "t/a");
-    client.line(&format!("ACK msg_id:{done} confirm:synced")).unwrap();
-    let result = publish(&mut client, &format!("queue:t/a/results correlation_id:{id}"), "42");
+    let result = complete(&mut client, "t/a", &id);
     let request = json!({"op": "message_status", "id": id, "result": true});
     assert_eq!(admin(&mut site.http(ADMIN), request.clone())["result"]["id"], result);
     site.kill();
-    // The ack is forgotten, so the result could be anyone's while a copy is pending.
+    // The ack is forgotten, and a poll does not scan while a copy is pending.
     assert_eq!(admin(&mut site.http(ADMIN), request.clone())["result"], Value::Null);
     let mut client = site.text(ADMIN);
     let (_, failed) = get(&mut client, "t/b");
@@ -231,22 +237,42 @@ fn a_result_is_found_beside_one_that_the_user_may_not_read() {
     site.declare("DECLARE queue:t/a/results\nDECLARE queue:t/b/results");
     let mut client = site.text(ADMIN);
     let id = publish(&mut client, "topic:t", "order");
-    let [_, result] = ["t/a", "t/b"].map(|queue| {
-        let (_, handle) = get(&mut client, queue);
-        client.line(&format!("ACK msg_id:{handle} confirm:synced")).unwrap();
-        publish(&mut client, &format!("queue:{queue}/results correlation_id:{id}"), "42")
-    });
+    let [_, result] = ["t/a", "t/b"].map(|queue| complete(&mut client, queue, &id));
     let request = json!({"op": "message_status", "id": id, "result": true});
     assert_eq!(admin(&mut site.http("ann"), request)["result"]["id"], result);
 }
 
 #[test]
+fn another_queue_cannot_supply_the_result_of_a_forgotten_job() {
+    let mut cluster = Cluster::sharded(1, 3);
+    let [other, jobs] = [0, 2].map(|shard| cluster.name_on("q", shard));
+    let mut client = cluster.client(0);
+    let [_, id] = [&other, &jobs].map(|queue| {
+        client.lines(&format!("DECLARE queue:{queue}\nDECLARE queue:{queue}/results")).unwrap();
+        publish(&mut client, &format!("queue:{queue}"), "order")
+    });
+    cluster.done(0, &format!("mv {jobs} {id} --to queue:{jobs}"));
+    publish(&mut client, &format!("queue:{other}/results correlation_id:{id}"), "forged");
+    complete(&mut client, &other, &id);
+    let result = complete(&mut client, &jobs, &id);
+    cluster.restart(0);
+    let request = json!({"op": "message_status", "id": id, "result": true});
+    assert_eq!(admin(&mut cluster[0].http().unwrap(), request)["result"]["id"], result);
+}
+
+#[test]
 fn a_republished_dead_letter_is_a_new_job() {
-    let site = Site::start("");
-    site.declare("DECLARE queue:q");
-    let head = "queue:q h:dead-letter-queue=other h:dead-letter-cause=rejected";
-    let id = publish(&mut site.text(ADMIN), head, "order");
-    assert_eq!(status(&mut site.http(ADMIN), &id)["state"], "ready");
+    for (options, delay) in [("", ""), (" delayed:yes", " delay:1")] {
+        let cluster = Cluster::sharded(1, 3);
+        let (mut client, mut http) = (bind_subsets(&cluster, options), cluster[0].http().unwrap());
+        let headers = "h:dead-letter-queue=other h:dead-letter-cause=rejected";
+        let id = publish(&mut client, &format!("exchange:x key:7 {headers}{delay}"), "order");
+        until("all copies are ready", || {
+            let copies = &status(&mut http, &id)["copies"];
+            let has_arrived = column(copies, "queue").iter().all(|it| it.starts_with('q'));
+            has_arrived && column(copies, "state") == ["ready"; 3]
+        });
+    }
 }
 
 #[test]
@@ -321,6 +347,16 @@ fn the_copies_of_a_resent_message_share_its_id() {
 }
 
 #[test]
+fn the_id_of_a_partial_duplicate_leads_to_the_older_copy() {
+    let cluster = Cluster::sharded(1, 3);
+    let (mut client, mut http) = (bind_subsets(&cluster, ""), cluster[0].http().unwrap());
+    publish(&mut client, "exchange:x key:1 dedup:a", "order");
+    client.line(&format!("BIND exchange:x queue:{} key:1", cluster.name_on("q", 2))).unwrap();
+    let id = publish(&mut client, "exchange:x key:1 dedup:a", "order");
+    assert_eq!(column(&status(&mut http, &id)["copies"], "state"), ["ready"; 2]);
+}
+
+#[test]
 fn a_delayed_exchange_is_controlled_on_all_shards() {
     let cluster = Cluster::sharded(1, 3);
     let (mut client, mut http) =
@@ -341,6 +377,10 @@ fn a_delayed_exchange_is_controlled_on_all_shards() {
     assert_eq!(admin(&mut http, mistyped)["messages"], 0);
     let queue = &status(&mut http, &id)["copies"][0]["queue"];
     assert_eq!(admin(&mut http, json!({"op": "cancel", "id": id, "queue": queue}))["messages"], 3);
+    let id = publish(&mut client, "exchange:x key:7 delay:3600000", "late");
+    admin(&mut http, json!({"op": "retry", "id": id}));
+    let named = admin(&mut http, json!({"op": "message_status", "id": id, "queue": queue}));
+    assert_eq!((&named["copies"], column(&named["events"], "event").len()), (&json!([]), 3));
 }
 
 /// Where the model has a message.

@@ -64,7 +64,7 @@ pub(crate) fn put_messages<'a>(
             known.more_keys.iter().for_each(|key| put_field(out, key));
         }
         put_field_with(out, |out| {
-            let first = first_id.map(|id| FirstId { id, checksum: 0 });
+            let first = first_id.map(|id| FirstId { id, checksum: 0, was_dead_lettered: false });
             envelope::encode_with_id(out, (b"", b""), b"", first, message.properties);
             out.extend_from_slice(message.payload);
         });
