@@ -4,7 +4,7 @@
 use crate::delivery::link::calls;
 use crate::session::Session;
 use courant_engine::Refusal;
-use courant_storage::{Purpose, Ticket};
+use courant_storage::{Purpose, Ticket, Urgency};
 
 impl Session {
     /// Purges the messages that are currently ready in a queue, and returns their number.
@@ -32,7 +32,7 @@ impl Session {
     fn begin_purge(&mut self, queue: &str) -> Result<(u64, Option<Ticket>), Refusal> {
         let mut state = self.shard.lock();
         let (ticket, (ready, has_to_wait)) =
-            self.shard.append_admitted(Purpose::Upkeep, |open| {
+            self.shard.append_admitted(Urgency::Now, Purpose::Upkeep, |open| {
                 let (ready, record) = state.engine.admit_purge(self.id, queue)?;
                 if let Some(record) = &record {
                     self.shard.put(open, state.engine.number(), record);

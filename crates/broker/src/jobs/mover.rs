@@ -21,7 +21,7 @@ use courant_engine::{
     Cause, DeadLetters, Header, Leaving, Properties, Publish, QueueId, Refusal, Value,
     dead_letter_queue,
 };
-use courant_storage::{Purpose, ReadError};
+use courant_storage::{Purpose, ReadError, Urgency};
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
@@ -349,7 +349,7 @@ impl Shard {
     /// Creates the dead-letter queue for a message's queue, and waits until it exists.
     fn declare_dead_letter_queue(&self, leaving: &Leaving) -> Result<(), Refusal> {
         let mut state = self.lock();
-        let (ticket, ()) = self.append_admitted(Purpose::Upkeep, |open| {
+        let (ticket, ()) = self.append_admitted(Urgency::Now, Purpose::Upkeep, |open| {
             let admission = state.engine.declare_dead_letter_queue(leaving.queue)?;
             if let courant_engine::Admission::Log(record) = &admission {
                 self.put(open, state.engine.number(), record);

@@ -182,10 +182,10 @@ calls! {
             let mut settings = session.queue_policies(queue, Operation::Inspect)?;
             if settings.expires_ms != expires_ms {
                 settings.options.expires_ms = expires_ms;
-                session.change(Topology::ChangeQueue(queue, &settings)).await?;
+                session.start_change(Topology::ChangeQueue(queue, &settings)).await?;
             }
         }
-        Ok(())
+        session.finish_changes().await
     }
 
     pub(super) async fn topic_keys_at(session, queue: &str) -> BTreeSet<String> = topic_keys;

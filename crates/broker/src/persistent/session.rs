@@ -216,8 +216,10 @@ impl ClientState {
             state = Self { is_persistent: expiry_s > 0, replaced_filters, ..new() };
             let queues = state.queues().into_iter().zip([max_length, RECORDS_MAX]);
             for (queue, max_length) in queues.filter(|_| expiry_s > 0) {
-                session.declare_queue_with(queue, &queue_settings(expiry_s, max_length)).await?;
+                let settings = queue_settings(expiry_s, max_length);
+                session.start_change(Topology::DeclareQueueWith(queue, &settings)).await?;
             }
+            session.finish_changes().await?;
         }
         match state.write_owner(session, user).await {
             // A consumer has to get in to make room. The next connection writes the records.
@@ -419,7 +421,7 @@ impl ClientState {
         session.published().await?;
         self.is_owner_stored = is_stored;
         let older = self.owner.replace((user, id));
-        self.remove(session, older.map(|(_, id)| id)).await
+        self.remove_delivery(session, older.map(|(_, id)| id)).await
     }
 
     async fn write(
@@ -429,22 +431,15 @@ impl ClientState {
     ) -> Result<MessageId, Refusal> {
         let payload = serde_json::to_vec(record).unwrap_or_default();
         let body = session.record_body(&self.state_queue, &Properties::NONE, &payload);
-        session.store_record(&self.state_queue, &body, None).await
-    }
-
-    async fn remove(
-        &self,
-        session: &mut Session,
-        record: Option<MessageId>,
-    ) -> Result<(), Refusal> {
-        let Some(id) = record else { return Ok(()) };
-        // A record can be removed only after it has been applied.
-        session.published().await?;
-        session.remove_record(&self.state_queue, id).await.map(drop)
+        // The filters of one SUBSCRIBE share a sync.
+        session.buffers.defers_sync = matches!(record, SessionRecord::Subscription(_));
+        let stored = session.store_record(&self.state_queue, &body, None).await;
+        session.buffers.defers_sync = false;
+        stored
     }
 
     /// Stores a subscription, unless it is unchanged. It is on disk once [`Session::published`]
-    /// returns.
+    /// returns, which takes up to 50 ms longer than `Session::finish_changes`.
     pub async fn subscribe(
         &mut self,
         session: &mut Session,
@@ -459,7 +454,7 @@ impl ClientState {
         let record = SessionRecord::Subscription(Filter { filter: filter.to_owned(), options });
         let id = self.write(session, &record).await?;
         let older = self.filters.insert(filter.to_owned(), (options, Some(id)));
-        self.remove(session, older.and_then(|(_, id)| id)).await
+        self.remove_delivery(session, older.and_then(|(_, id)| id)).await
     }
 
     /// Removes a subscription. That is on disk after the next [`Session::sync_settles`].
@@ -469,7 +464,7 @@ impl ClientState {
         filter: &str,
     ) -> Result<(), Refusal> {
         let removed = self.filters.remove(filter);
-        self.remove(session, removed.and_then(|(_, id)| id)).await
+        self.remove_delivery(session, removed.and_then(|(_, id)| id)).await
     }
 
     /// Stores the unacked `QoS` 1 deliveries, unless they are unchanged. If the disk's reserve is
@@ -490,7 +485,7 @@ impl ClientState {
             }
         }
         let older = std::mem::replace(&mut self.unacked, saved);
-        self.remove(session, older.map(|(id, _)| id)).await
+        self.remove_delivery(session, older.map(|(id, _)| id)).await
     }
 
     /// Returns true if [`Self::save_unacked`] would have to write these deliveries.
@@ -508,19 +503,20 @@ impl ClientState {
         self.write(session, &SessionRecord::Received { packet_id, seq: 0 }).await
     }
 
-    /// Removes the record of a finished delivery to or from the client. That is on disk after the
+    /// Removes a record, such as that of a finished delivery. That is on disk after the
     /// next [`Session::sync_settles`].
     pub async fn remove_delivery(
         &self,
         session: &mut Session,
         record: Option<MessageId>,
     ) -> Result<(), Refusal> {
-        match record {
-            Some(id) if !session.remove_record(&self.state_queue, id).await? => {
-                self.remove(session, record).await
-            }
-            _ => Ok(()),
+        let Some(id) = record else { return Ok(()) };
+        if !session.remove_record(&self.state_queue, id).await? {
+            // A record can be removed only after it has been applied.
+            session.finish_changes().await?;
+            session.remove_record(&self.state_queue, id).await?;
         }
+        Ok(())
     }
 
     /// Stores the packet ID of a `QoS` 2 message from the client in a record that does not expire.
@@ -573,7 +569,7 @@ impl ClientState {
         records: &[MessageId],
     ) -> Result<(), Refusal> {
         for record in records {
-            self.remove(session, Some(*record)).await?;
+            self.remove_delivery(session, Some(*record)).await?;
         }
         session.sync_settles().await
     }
@@ -587,11 +583,11 @@ impl ClientState {
     pub async fn delete(&self, session: &mut Session) -> Result<(), Refusal> {
         for name in self.queues() {
             let delete = Topology::DeleteQueue { name, if_empty: false, if_unused: false };
-            match session.change(delete).await {
+            match session.start_change(delete).await {
                 Ok(()) | Err(Refusal::NoSuchQueue) => {}
                 Err(refusal) => return Err(refusal),
             }
         }
-        Ok(())
+        session.finish_changes().await
     }
 }

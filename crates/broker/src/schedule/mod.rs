@@ -19,7 +19,7 @@ use crate::session::transaction::{Run, With};
 use crate::stats::audit::Audit;
 use calendar::Calendar;
 use courant_engine::{Name, NamespaceId, Properties, Refusal, Schedule};
-use courant_storage::{Purpose, Ticket};
+use courant_storage::{Purpose, Ticket, Urgency};
 use merge::merge;
 use serde::{Deserialize, Serialize};
 use shards::SentChange;
@@ -265,7 +265,7 @@ impl Session {
     ) -> Result<Ticket, Refusal> {
         let mut state = self.shard.lock();
         let purpose = Purpose::Messages { bytes: body.len() + definition.0.len() };
-        let (ticket, ()) = self.shard.append_admitted(purpose, |open| {
+        let (ticket, ()) = self.shard.append_admitted(Urgency::Now, purpose, |open| {
             let record = state.engine.admit_schedule(self.id, name, definition)?;
             self.shard.put_with_body(open, state.engine.number(), &record, body);
             Ok(())

@@ -268,11 +268,12 @@ impl Shard {
     /// Appends what `admit` writes. It runs only if the WAL has capacity.
     pub(crate) fn append_admitted<T>(
         &self,
+        urgency: Urgency,
         purpose: Purpose,
         mut admit: impl FnMut(&mut OpenBatch) -> Result<T, Refusal>,
     ) -> Result<(Ticket, T), Refusal> {
         let mut admitted = Err(Refusal::Closing);
-        let ticket = self.append(Urgency::Now, purpose, &mut |open| admitted = admit(open))?;
+        let ticket = self.append(urgency, purpose, &mut |open| admitted = admit(open))?;
         Ok((ticket, admitted?))
     }
 

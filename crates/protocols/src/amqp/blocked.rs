@@ -25,6 +25,7 @@ impl Backpressured for Handler {
                 Ok(()) if channel.publisher.is_blocked() => self.blocked.push(number),
                 Ok(()) => {}
                 Err(problem) => {
+                    self.finish_commits().await;
                     if let Some(end) = self.tell(number, id::PUBLISH, &problem) {
                         return Next::Close(end);
                     }

@@ -43,6 +43,8 @@ pub(super) struct Handler {
     pub(super) arriving_bytes: usize,
     /// Whether the client has closed the connection and the broker has confirmed it.
     pub(super) has_quit: bool,
+    /// A connection error that waits for pending commits, with its channel and its method.
+    fatal: Option<Box<(u16, MethodId, Problem)>>,
 }
 
 /// Publishes or acks that have been read but not yet run. At most one of the two is not empty.
@@ -79,20 +81,25 @@ impl Protocol for Handler {
                 Err(stop) => break stop,
             }
         };
+        let is_ending = matches!(stop, Stop::Close(_)) || self.fatal.is_some();
         let finished = self.finish(&mut batches);
         self.session.outbox().flush_news();
-        (at, if matches!(stop, Stop::Close(_)) { stop } else { finished.err().unwrap_or(stop) })
+        (at, if is_ending { stop } else { finished.err().unwrap_or(stop) })
     }
 
     async fn run(&mut self, command: &[u8]) -> Next {
         let Read::Frame(frame) = frame::read(command, self.line.agreed.frame_max) else {
             // This is the empty command.
             self.finish_commits().await;
-            return Next::Go;
+            let Some((channel, cause, problem)) = self.fatal.take().map(|it| *it) else {
+                return Next::Go;
+            };
+            return self.tell(channel, cause, &problem).map_or(Next::Go, Next::Close);
         };
         if let Some(done) = self.run_content(command, frame).await {
-            let end = done.err().and_then(|it| self.tell(frame.channel, id::PUBLISH, &it));
-            return end.map_or(Next::Go, Next::Close);
+            let Err(problem) = done else { return Next::Go };
+            self.finish_commits().await;
+            return self.tell(frame.channel, id::PUBLISH, &problem).map_or(Next::Go, Next::Close);
         }
         let cause = Method::id(frame.payload);
         let done = match Method::read(frame.payload) {
@@ -200,6 +207,7 @@ impl Handler {
             user: user.into(),
             arriving_bytes: 0,
             has_quit: false,
+            fatal: None,
         }
     }
 
@@ -211,7 +219,7 @@ impl Handler {
     }
 
     /// Waits for the pending commits, so that an error does not overtake their replies.
-    async fn finish_commits(&self) {
+    pub(super) async fn finish_commits(&self) {
         for channel in self.open_channels().filter(|it| it.is_committing()) {
             let _ = channel.session.published().await;
         }
@@ -254,14 +262,20 @@ impl Handler {
         };
         // Earlier frames take effect first.
         self.finish(batches)?;
-        // A frame for an open channel may have changed its state, so it must not be read again.
-        let may_wait = self.open_channel(channel).is_none();
         if !self.blocked.is_empty() {
             return Err(Stop::Blocked);
-        } else if may_wait && self.open_channels().any(Channel::is_committing) {
+        }
+        self.fail(channel, cause, problem).map(|()| bytes)
+    }
+
+    /// Like [`Self::tell`], but a connection error first waits for the pending commits.
+    fn fail(&mut self, channel: u16, cause: MethodId, problem: Problem) -> Result<(), Stop> {
+        let is_fatal = channel == 0 || problem.ends == Ends::Connection;
+        if is_fatal && self.open_channels().any(Channel::is_committing) {
+            self.fatal = Some(Box::new((channel, cause, problem)));
             return Err(Stop::Command(0));
         }
-        self.tell(channel, cause, &problem).map_or(Ok(bytes), |end| Err(Stop::Close(end)))
+        self.tell(channel, cause, &problem).map_or(Ok(()), |end| Err(Stop::Close(end)))
     }
 
     fn take_frame<'a>(
@@ -338,11 +352,7 @@ impl Handler {
             if !batches.publishes.is_empty() {
                 match channel.publish(Some(&mut batches.publishes)) {
                     Ok(()) => self.note_blocked(number, batches),
-                    Err(problem) => {
-                        if let Some(end) = self.tell(number, id::PUBLISH, &problem) {
-                            return Err(Stop::Close(end));
-                        }
-                    }
+                    Err(problem) => self.fail(number, id::PUBLISH, problem)?,
                 }
             }
         }

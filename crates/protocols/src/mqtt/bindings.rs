@@ -25,7 +25,7 @@ impl Handler {
         self.permitted_parts(filter).unwrap_or_else(|| [key_of(filter)].into())
     }
 
-    /// Adds the bindings of a filter. Fails if none of its topics is permitted.
+    /// Starts to add the bindings of a filter. Fails if none of its topics is permitted.
     pub(super) async fn bind(&mut self, filter: &str) -> Result<(), Refusal> {
         let parts = self.permitted_parts(filter);
         if parts.as_ref().is_some_and(BTreeSet::is_empty) {
@@ -46,13 +46,17 @@ impl Handler {
         }
         for key in parts.unwrap_or_else(|| [key_of(filter)].into()) {
             let (to, key) = (BindTo::Queue(self.state.queue()), key.as_bytes());
-            self.session.change(Topology::Bind { exchange: ALL_TOPICS, to, key }).await?;
+            self.session.start_change(Topology::Bind { exchange: ALL_TOPICS, to, key }).await?;
         }
         Ok(())
     }
 
-    /// Removes the bindings that no subscription needs, of one filter or of the whole queue.
+    /// Removes the bindings that no subscription needs, of one filter or of the whole queue. Only
+    /// the latter waits until that has taken effect.
     pub(super) async fn unbind(&mut self, filter: Option<&str>) -> Result<(), Refusal> {
+        if filter.is_none() {
+            self.session.finish_changes().await?;
+        }
         let (mut keys, others) = match filter {
             Some(it) => (self.keys_of(it), self.deliveries.lock().filters.overlapping(it)),
             None => (
@@ -75,12 +79,13 @@ impl Handler {
         }
         for key in keys {
             let (to, key) = (BindTo::Queue(self.state.queue()), key.as_bytes());
-            match self.session.change(Topology::Unbind { exchange: ALL_TOPICS, to, key }).await {
+            let unbind = Topology::Unbind { exchange: ALL_TOPICS, to, key };
+            match self.session.start_change(unbind).await {
                 Err(Refusal::NoSuchBinding | Refusal::NoSuchExchange | Refusal::BadBinding) => {}
                 done => done?,
             }
         }
-        Ok(())
+        if filter.is_none() { self.session.finish_changes().await } else { Ok(()) }
     }
 
     /// Updates the bindings if the permissions have changed.

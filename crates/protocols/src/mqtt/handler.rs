@@ -329,6 +329,9 @@ impl Handler {
     pub(super) fn tell(&mut self, problem: Problem) -> End {
         let mut out = Vec::new();
         self.agreed.disconnect(&mut out, problem.reason, &problem.text);
+        if !out.is_empty() {
+            self.session.outbox().discard_replies();
+        }
         self.session.outbox().notice(&out);
         self.session.outbox().flush();
         self.error = Some(problem.text);

@@ -113,6 +113,8 @@ const ALIAS_BYTES: usize = 5;
 #[derive(Debug)]
 pub(super) struct MqttOutlet {
     sending: Sending,
+    /// Whether DISCONNECT has been sent, which no packet may follow.
+    has_disconnected: bool,
     deliveries: Arc<Deliveries>,
     client: Client,
     /// The permissions of the user when the client connected.
@@ -150,6 +152,7 @@ impl MqttOutlet {
     /// Stops deliveries and writes a DISCONNECT, if the client's version has one.
     fn disconnect(&mut self, reason: u8, text: &str) {
         self.deliveries.lock().is_closed = true;
+        self.has_disconnected = self.agreed.version == Version::V5;
         self.held = Held::default();
         self.agreed.disconnect(&mut self.sending.out, reason, text);
     }
@@ -165,6 +168,7 @@ impl MqttOutlet {
         let (aliases, held) = (HashMap::new(), Held::default());
         Self {
             sending,
+            has_disconnected: false,
             deliveries,
             client,
             principal,
@@ -407,7 +411,9 @@ impl Outlet for MqttOutlet {
     }
 
     fn bytes(&mut self, bytes: &mut Vec<u8>) {
-        if self.is_accepted {
+        if self.has_disconnected {
+            bytes.clear();
+        } else if self.is_accepted {
             self.sending.bytes(bytes);
         } else {
             // CONNACK is inserted at the start of this buffer, so there must be no other.

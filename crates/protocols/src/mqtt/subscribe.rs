@@ -86,7 +86,7 @@ impl Handler {
                 }
             });
         }
-        self.session.published().await?;
+        self.session.finish_changes().await?;
         let start = self.door.state().replay_start(&mut self.session).await?;
         self.answer_filters((PacketKind::SubAck, subscribe.id), &reasons, error.as_deref())?;
         self.session.begin_deliveries();
@@ -116,6 +116,7 @@ impl Handler {
         if self.state.is_persistent() {
             self.session.sync_settles().await?;
         }
+        self.session.finish_changes().await?;
         self.answer_filters((PacketKind::UnsubAck, wanted.id), &reasons, None)
     }
 
@@ -191,6 +192,12 @@ impl Handler {
                 self.have_queue().await?;
                 if before != Some(Way::Queue) {
                     self.bind(text).await?;
+                }
+                // Live subscriptions are about to leave their messages to this binding.
+                let others = self.deliveries.lock().filters.overlapping(text);
+                let ways = others.iter().filter_map(|it| Some(self.subscriptions.get(it)?.0));
+                if ways.chain(before).any(|it| it != Way::Queue) {
+                    self.session.finish_changes().await?;
                 }
                 self.deliveries.lock().filters.insert(text, wanted, Path::Queue);
                 Way::Queue

@@ -31,6 +31,8 @@ pub(super) struct Handler<D: Dialect> {
     pub(super) early_acks: VecDeque<Vec<Result<u32, Refusal>>>,
     /// Whether a synced ack was written to a full disk, so that reading has to pause.
     pub(super) must_pause: bool,
+    /// Whether a transaction may still wait for its sync.
+    pub(super) is_committing: bool,
     pub(super) first_use: FirstUse,
     /// The shortest interval of pings, if the client has asked for a longer idle timeout.
     pub(super) ping_every_min: Duration,
@@ -98,6 +100,7 @@ impl<D: Dialect> Handler<D> {
             replies: Vec::new(),
             early_acks: VecDeque::new(),
             must_pause: false,
+            is_committing: false,
             first_use,
             ping_every_min,
         }

@@ -5,9 +5,10 @@ use crate::native::admin::fields;
 use crate::native::dialect::Dialect;
 use crate::native::handler::Handler;
 use crate::publish::{self, Batch, Scratch};
-use courant::Refused;
 use courant::convert::id;
 use courant::convert::properties::Describe;
+use courant::{Refusal, Refused};
+use std::mem::take;
 
 /// The most operations in one transaction.
 pub(crate) const OPERATIONS_MAX: usize = 10_000;
@@ -15,7 +16,12 @@ pub(crate) const OPERATIONS_MAX: usize = 10_000;
 pub(crate) const BYTES_MAX: usize = 64 << 20;
 
 impl<D: Dialect> Handler<D> {
-    /// Commits a transaction and waits until it is on disk. Returns the fields of the reply: the
+    /// Waits until the earlier transactions have taken effect.
+    pub(super) async fn finish_commits(&mut self) -> Result<(), Refusal> {
+        if take(&mut self.is_committing) { self.session.published().await } else { Ok(()) }
+    }
+
+    /// Commits a transaction. Returns the fields of its reply, which waits for the disk: the
     /// number of messages and of acks, and the ID of each message in order.
     pub(super) async fn commit_batches(
         &mut self,
@@ -24,13 +30,14 @@ impl<D: Dialect> Handler<D> {
     ) -> Result<Vec<u8>, Refused> {
         let (session, mut scratch) = (&mut self.session, Scratch::default());
         let messages = publishes.messages(session, &mut scratch);
-        let committed = session.commit(messages, &verdicts.all).await.map_err(|error| {
+        let committed = session.start_commit(messages, &verdicts.all).await.map_err(|error| {
             let refused = session.commit_rejection(messages, error);
             let message = format!("the transaction was rolled back: {}", refused.sentence);
             Refused::new(refused.refusal, message)
         });
         self.publisher.evict_destinations(session);
         committed?;
+        self.is_committing = true;
         Ok(fields(|line| {
             let line = line.number("messages", messages.len() as u64);
             let line = line.number("settled", verdicts.all.len() as u64);

@@ -17,6 +17,7 @@ use courant_engine::{
     Record, Refusal, Topology, WRITTEN_FORMAT,
 };
 use courant_storage::{Purpose, Ticket, Urgency};
+use futures_util::FutureExt as _;
 
 impl Session {
     /// Changes the topology and waits until the change is committed. If the WAL has too much data
@@ -34,6 +35,31 @@ impl Session {
         self.change_one(request).await
     }
 
+    /// Like `change`, for an internal queue. The change may not take effect before
+    /// [`Self::finish_changes`], so that several can share a sync.
+    #[doc(hidden)]
+    pub async fn start_change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+        if self.is_sharded() {
+            return self.route_change(request).await;
+        }
+        let mut audit = Audit::new(&self.reporter.party);
+        match self.retry_append(|it| it.begin_change(request, Urgency::Soon, &mut audit)).await {
+            // A built-in exchange is created on first use.
+            Err(Refusal::NoSuchExchange) => Box::pin(self.change(request)).await,
+            started => started.map(|ticket| self.last_ticket = ticket.unwrap_or(self.last_ticket)),
+        }
+    }
+
+    /// Syncs the session's changes and records, and waits until they have taken effect.
+    #[doc(hidden)]
+    pub async fn finish_changes(&self) -> Result<(), Refusal> {
+        if self.published().now_or_never().is_none() {
+            // If the WAL rejects this, its timer starts the sync.
+            let _ = self.shard.log_settles(&mut self.shard.lock(), Urgency::Now);
+        }
+        self.published().await
+    }
+
     /// Checks that all members of a cluster can store the definition of `name` as it was written.
     /// If they cannot, this logs a warning, and the caller stores only what has always been stored.
     pub(crate) fn written_format_or_warn(&self, name: &str) -> Result<(), String> {
@@ -49,7 +75,7 @@ impl Session {
     /// Makes a change on this shard only.
     pub(crate) async fn change_one(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
         let mut audit = Audit::new(&self.reporter.party);
-        match self.retry_append(|it| it.begin_change(request, &mut audit)).await? {
+        match self.retry_append(|it| it.begin_change(request, Urgency::Now, &mut audit)).await? {
             Some(ticket) => audit.end(self.outbox.committed(ticket).await),
             None => Ok(()),
         }
@@ -59,6 +85,7 @@ impl Session {
     fn begin_change(
         &mut self,
         request: Topology<'_>,
+        urgency: Urgency,
         audit: &mut Audit,
     ) -> Result<Option<Ticket>, Refusal> {
         let values;
@@ -74,25 +101,26 @@ impl Session {
         let Self { shard, id, outbox, touched, resumable, .. } = self;
         shard.update_with(touched, |state| {
             shard.flush_settles(state);
-            let (ticket, has_to_wait) = shard.append_admitted(Purpose::Upkeep, |open| {
-                let (engine, effects) = (&mut state.engine, &mut state.effects);
-                if let Topology::DeclareQueue(name, _) | Topology::DeclareQueueWith(name, _) =
-                    request
-                {
-                    shard.protect_from_migration(engine, name, open);
-                }
-                let admission = engine.admit_topology(*id, request, effects)?;
-                if let Admission::Log(record) = &admission {
-                    audit.add(engine.audited(record));
-                    shard.put(open, engine.number(), record);
-                    if let Record::QueueDeclared { id, policies, .. } = record
-                        && let Some(link) = resumable.as_ref().filter(|_| policies.exclusive)
+            let (ticket, has_to_wait) =
+                shard.append_admitted(urgency, Purpose::Upkeep, |open| {
+                    let (engine, effects) = (&mut state.engine, &mut state.effects);
+                    if let Topology::DeclareQueue(name, _) | Topology::DeclareQueueWith(name, _) =
+                        request
                     {
-                        shard.put(open, engine.number(), &link.owns(*id));
+                        shard.protect_from_migration(engine, name, open);
                     }
-                }
-                Ok(!matches!(admission, Admission::Done))
-            })?;
+                    let admission = engine.admit_topology(*id, request, effects)?;
+                    if let Admission::Log(record) = &admission {
+                        audit.add(engine.audited(record));
+                        shard.put(open, engine.number(), record);
+                        if let Record::QueueDeclared { id, policies, .. } = record
+                            && let Some(link) = resumable.as_ref().filter(|_| policies.exclusive)
+                        {
+                            shard.put(open, engine.number(), &link.owns(*id));
+                        }
+                    }
+                    Ok(!matches!(admission, Admission::Done))
+                })?;
             if has_to_wait {
                 state.wait(ticket, outbox);
             }

@@ -18,6 +18,9 @@ impl Handler {
         req: u32,
         command: &Command<'_>,
     ) -> Result<Next, Refused> {
+        if !matches!(command, Command::Commit { .. }) {
+            self.finish_commits().await?;
+        }
         let (mut count, mut fields, mut next) = (0, Vec::new(), Next::Go);
         match *command {
             Command::Subscribe(ref subscribe) => self.run_subscribe(subscribe).await?,

@@ -14,6 +14,9 @@ use courant_wire::text::{AckMode, Command, Destination, Key, Line, Options, SubM
 impl Handler {
     /// Runs a command and writes its replies.
     pub(super) async fn run_command(&mut self, command: &Command<'_>) -> Result<Next, Refused> {
+        if !matches!(command, Command::Begin { .. } | Command::Commit { .. }) {
+            self.finish_commits().await?;
+        }
         let req = command.req();
         // The fields of an OK that is sent even if the connection is not verbose.
         let mut fields = None;

@@ -101,6 +101,7 @@ fn a_shutdown_that_waits_for_a_sync_sends_no_negative_mqtt_ack() {
         (packet.kind != PacketKind::PubAck || packet.body.len() > 2).then_some(packet.kind)
     });
     assert_eq!(disconnect, Some(PacketKind::Disconnect));
+    assert!(client.hear_within(10 * QUIET).ok().flatten().is_none());
     stopping.join().unwrap();
 }
 
@@ -113,8 +114,7 @@ fn an_interrupted_message_is_an_error_while_another_channel_commits() {
     client.say(1, MethodId(90, 20), |it| it).unwrap();
     client.say(2, id::PUBLISH, |it| it.u16(0).short(b"").short(b"q").u8(0)).unwrap();
     client.say(2, MethodId(90, 10), |it| it).unwrap();
-    let mut replies = std::iter::repeat_with(|| client.hear().unwrap().id);
-    assert_eq!(replies.find(|it| *it != id::TX_COMMIT_OK), Some(id::CLOSE));
+    assert_eq!([(); 2].map(|()| client.hear().unwrap().id), [id::TX_COMMIT_OK, id::CLOSE]);
 }
 
 #[test]
@@ -178,4 +178,41 @@ fn one_commit_confirms_many_connections() {
     until("all are admitted", || counter(&slow, "published") == 51);
     slow.let_go(&mut first);
     assert!(others.iter_mut().all(|it| matches!(it.reply(), Ok(Incoming::Ok(_)))));
+}
+
+#[test]
+fn native_transactions_share_a_sync_and_precede_a_later_request() {
+    let slow = Slow::launched(|it| it);
+    let mut client = slow.client();
+    client.line("DECLARE queue:q").unwrap();
+    slow.mount.set_syncs(Syncs::Held);
+    let transactions = "BEGIN\nPUB queue:q 1\nx\nCOMMIT\n".repeat(10);
+    client.send(format!("{transactions}STATS queue:q\n").as_bytes()).unwrap();
+    until("all are admitted", || counter(&slow, "published") == 10);
+    (0..2).for_each(|_| drop(client.reply().unwrap()));
+    client.incoming(QUIET).unwrap_err();
+    slow.mount.set_syncs(Syncs::Kept);
+    (2..30).for_each(|_| assert!(matches!(client.reply(), Ok(Incoming::Ok(_)))));
+    assert_eq!(field(&client.call(b"").unwrap(), "ready"), Some("10"));
+}
+
+#[test]
+fn the_filters_of_one_packet_share_a_sync() {
+    let slow = Slow::launched(Launch::mqtt);
+    let mut client = device(&slow, "subscriber");
+    client.subscribe("first", 1).unwrap();
+    for (first_byte, options, reply) in
+        [(0x82, &[1][..], PacketKind::SubAck), (0xa2, &[], PacketKind::UnsubAck)]
+    {
+        let filters = (0..20).flat_map(|it| [&text(&format!("t/{it}")), options].concat());
+        let before = slow.mount.syncs_asked();
+        slow.mount.set_syncs(Syncs::Held);
+        client.send(&packet(first_byte, &[&[0, 9], &filters.collect::<Vec<_>>()])).unwrap();
+        assert!(client.hear_within(QUIET).unwrap().is_none());
+        slow.mount.set_syncs(Syncs::Kept);
+        client.expect(reply).unwrap();
+        // On a busy machine, the WAL's timer adds some.
+        let syncs = slow.mount.syncs_asked() - before;
+        assert!(syncs < 10, "{syncs} syncs");
+    }
 }
