@@ -173,7 +173,8 @@ fn is_match(it: &BrowsedMessage, find: &Find, text: &Finder<'_>, id: Option<Mess
     };
     let is_correlated = properties.correlation_id.is_some_and(fits);
     // Anyone can have a results queue, but only a job's worker can get its result marked.
-    let is_trusted = find.queue.is_some() || properties.extension == Some((RESULT_OF, wanted));
+    let marks = |id: MessageId| properties.extension == Some((RESULT_OF, &id.seq.to_le_bytes()));
+    let is_trusted = find.queue.is_some() || id.is_some_and(marks);
     is(FindBy::Id) && id.is_some_and(|id| id == it.id || id == it.first_id())
         || (is(FindBy::CorrelationId) || by == FindBy::Result && is_trusted) && is_correlated
         || is(FindBy::DedupKey) && properties.dedup_key.is_some_and(fits)

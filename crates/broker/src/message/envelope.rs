@@ -30,7 +30,7 @@ const IS_TRANSIENT: u8 = 2;
 const FIXED_BYTES_MAX: usize = 4 + 14 * (1 + 4 + 8);
 /// The size that a first ID adds to an envelope without other properties.
 pub(crate) const FIRST_ID_BYTES_MAX: usize = 4 + 1 + 4 + 15;
-/// The protocol number of the extension that marks a result. It has the ID of the job as text.
+/// The protocol number of the extension that marks a result. It has the first seq of the job.
 pub(crate) const RESULT_OF: u8 = 3;
 /// The size of a header's tag, length, name length and type.
 const HEADER_FIXED_BYTES: usize = 1 + 4 + 2 + 1;

@@ -45,10 +45,9 @@ impl Session {
             Some(id) => envelope_of_copy(routed, id, &mut buffers.envelope),
         };
         let size = size_of_message(envelope.len(), body.len())?;
-        let mut conditions = Conditions { admitted_ms: stamp, ..Conditions::default() };
-        if !is_plain {
-            conditions = conditions_of(stamp, message.properties)?;
-        }
+        let plain = Conditions { admitted_ms: stamp, ..Conditions::default() };
+        let mut conditions =
+            if is_plain { plain } else { conditions_of(stamp, message.properties)? };
         let (is_logged, is_placed) = (!route.durable.is_empty(), !route.transient.is_empty());
         let sent = (!is_plain)
             .then(|| dedup::look_up(&state.engine, &known.text, route, message.properties, stamp));

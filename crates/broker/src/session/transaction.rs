@@ -1,7 +1,6 @@
 //! Transactions, which write messages together with acks or a schedule's run in one WAL append. An
 //! append is atomic, so a crash keeps all of it or none.
 
-use crate::admin::convert::object;
 use crate::log::codec;
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
@@ -208,8 +207,8 @@ impl Session {
             && let Some(job) = self.read_one(&queue, seq).await
         {
             let id = job.map_err(|refusal| TransactionError { place: 1, refusal })?.first_id();
-            let id = object::message_id(id);
-            let extension = Some((envelope::RESULT_OF, id.as_bytes()));
+            let first_seq = id.seq.to_le_bytes();
+            let extension = Some((envelope::RESULT_OF, &first_seq[..]));
             let properties = &Properties { extension, ..*result.properties };
             return self.publish_with(&[Outgoing { properties, ..*result }], with).await;
         }

@@ -21,7 +21,7 @@ use crate::http::Http;
 use crate::watch::wait_until;
 
 /// How long a node may take to start, stop or become ready on a busy machine.
-pub const WITHIN: Duration = Duration::from_secs(60);
+pub const WITHIN: Duration = Duration::from_mins(1);
 
 /// How long a node may take to respond to a request that it serves itself.
 const LOCAL_WITHIN: Duration = Duration::from_secs(3);
