@@ -67,6 +67,28 @@ func (l *lease) lose() {
 	l.release(ErrLeaseLost)
 }
 
+// forfeit makes the job run again, whatever its handler returns.
+func (l *lease) forfeit() {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	l.void = true
+	l.release(ErrLeaseLost)
+}
+
+// state returns the connection of the latest delivery, which is nil once lost, and whether the
+// handler has returned or been canceled.
+func (l *lease) state() (c *conn, isOver bool) {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	return l.conn, l.released || l.canceled
+}
+
+func (l *lease) assumeAcked() {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	l.acked, l.committing = true, true
+}
+
 func (l *lease) isAcked() bool {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()

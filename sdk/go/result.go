@@ -5,15 +5,21 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
 const (
 	resultMax = 1 << 20
 	resultTTL = 24 * time.Hour
+	// repeatPause is the time between the attempts to store a result.
+	repeatPause = 100 * time.Millisecond
 )
 
-var errNotOpen = &Error{502, "not-open", RetryNever, ""}
+var (
+	errNotOpen = &Error{502, "not-open", RetryNever, ""}
+	errJobGone = errors.New("the job is no longer in its queue")
+)
 
 // endings explains the states in which no result will arrive.
 var endings = map[JobState]string{
@@ -99,7 +105,8 @@ func (c *Client) awaitResult(ctx context.Context, id string) (*rawCopy, error) {
 //
 // The value is published to the queue NAME/results, where NAME is [Message.Queue]. If that queue is
 // missing, Complete creates it with a message TTL of 24 hours. The error matches [ErrLeaseLost] if
-// the job was canceled or its lease has expired.
+// the job was canceled or its lease has expired. After a lost connection, Complete retries until
+// ctx ends or the worker cancels the handler.
 func (m *Message[T]) Complete(ctx context.Context, value any, options ...PublishOption) error {
 	if err := m.complete(ctx, value, options); err != nil {
 		return fmt.Errorf("cannot complete job %s: %w", m.ID, err)
@@ -127,10 +134,8 @@ func (m *Message[T]) complete(ctx context.Context, value any, options []PublishO
 		return invalid("result: it has %d bytes, and the limit is 1 MiB. Store it elsewhere, and "+
 			"complete the job with a reference to it", len(payload))
 	}
-	ctx, cancel := c.limit(ctx)
-	defer cancel()
 	result.ContentType = contentType
-	err = m.commitResult(ctx, payload, &result)
+	err = m.storeResult(ctx, payload, &result)
 	if err != nil && (errors.Is(err, errNotOpen) || errors.Is(context.Cause(ctx), ErrLeaseLost)) {
 		m.lease.lose()
 		if !errors.Is(err, ErrOutcomeUnknown) {
@@ -141,26 +146,68 @@ func (m *Message[T]) complete(ctx context.Context, value any, options []PublishO
 	return err
 }
 
-func (m *Message[T]) commitResult(ctx context.Context, payload []byte, result *draft) error {
+// storeResult repeats the commit after a lost connection. Only the job's current delivery can
+// commit, so a repeat cannot store a second result.
+func (m *Message[T]) storeResult(ctx context.Context, payload []byte, result *draft) error {
+	mayBeCommitted := false
+	for {
+		before, _ := m.lease.state()
+		err := m.commitResult(ctx, payload, result, &mayBeCommitted)
+		after, isOver := m.lease.state()
+		if errors.Is(err, errJobGone) {
+			if !mayBeCommitted {
+				return errNotOpen
+			}
+			m.lease.assumeAcked()
+			return nil
+		}
+		canRepeat := isLost(err) || (before == nil || before != after) && canFollowDisconnect(err)
+		if !canRepeat && !errors.Is(err, ErrLeaseLost) {
+			return err
+		}
+		if !canRepeat || isOver || !sleep(ctx, repeatPause) {
+			m.lease.forfeit()
+			if mayBeCommitted && !errors.Is(err, ErrOutcomeUnknown) {
+				return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
+			}
+			return err
+		}
+	}
+}
+
+func canFollowDisconnect(err error) bool {
+	return errors.Is(err, ErrLeaseLost) || errors.Is(err, errNotOpen) ||
+		errors.Is(err, ErrNoLeader) || errors.Is(err, context.DeadlineExceeded)
+}
+
+func (m *Message[T]) commitResult(
+	ctx context.Context, payload []byte, result *draft, mayBeCommitted *bool,
+) error {
 	c, results := m.client, m.Queue()+"/results"
+	ctx, cancel := c.limit(ctx)
+	defer cancel()
 	var status rawStatus
 	request := jobRequest(m.ID.String(), InQueue(m.Queue()))
 	if err := c.admin(ctx, "message_status", request, &status); err != nil {
 		return err
 	}
-	if len(status.Copies) == 0 {
-		return errNotOpen
+	if !slices.ContainsFunc(status.Copies, func(c rawCopy) bool { return c.State != JobRetained }) {
+		return errJobGone
+	}
+	if current, _ := m.lease.state(); current == nil {
+		return ErrLeaseLost
 	}
 	if err := m.lease.worker.declareResults(ctx, results); err != nil {
 		return err
 	}
 	result.CorrelationID = status.Copies[0].FirstID
-	tx := c.Begin()
+	tx := &Transaction{client: c, keepsLeases: true}
 	tx.Publish(ctx, "queue:"+results, payload, func(d *draft) { *d = *result })
 	tx.Ack(m)
 	err := tx.Commit(ctx)
 	if err != nil {
 		m.lease.worker.declareDenied.Store(false)
+		*mayBeCommitted = *mayBeCommitted || errors.Is(err, ErrOutcomeUnknown)
 	}
 	return err
 }

@@ -18,6 +18,8 @@ type Transaction struct {
 	leases   []*lease
 	// err is the first error, which also fails Commit.
 	err error
+	// keepsLeases means that a lost connection does not end the leases, because the caller retries.
+	keepsLeases bool
 }
 
 // Delivered is any [*Message].
@@ -135,7 +137,7 @@ func (t *Transaction) endAcks(err error) {
 	for _, l := range t.leases {
 		l.acked = l.acked || err == nil
 		// A redelivery then shows that the transaction was not applied, so the job must run again.
-		if l.committing = l.acked; isLost(err) || errors.Is(err, ErrLeaseLost) {
+		if l.committing = l.acked; !t.keepsLeases && (isLost(err) || errors.Is(err, ErrLeaseLost)) {
 			l.void = true
 			l.release(ErrLeaseLost)
 		}

@@ -3,7 +3,7 @@
 import asyncio
 import contextlib
 import socket
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 
 
 class Proxy:
@@ -27,6 +27,8 @@ class Proxy:
         self.port: int = self._reservation.getsockname()[1]
         #: The number of connections so far.
         self.connections = 0
+        #: A request that contains these bytes sets this mode, once, before it is forwarded.
+        self.trigger: tuple[bytes, str] | None = None
         self._target = target
         self._requests, self._responses = asyncio.Event(), asyncio.Event()
         #: The gates of the connections that `clog` has stalled.
@@ -70,6 +72,12 @@ class Proxy:
         task.add_done_callback(self._tasks.discard)
         task.add_done_callback(lambda _: writer.transport.abort())
 
+    async def _check_trigger(self, data: bytes) -> None:
+        if self.trigger and self.trigger[0] in data:
+            mode, self.trigger = self.trigger[1], None
+            # The mode can cancel the calling task.
+            await asyncio.shield(self.set_mode(mode))
+
     async def _forward(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         try:
             responses, requests = await asyncio.open_connection("127.0.0.1", self._target())
@@ -77,17 +85,23 @@ class Proxy:
             return
         try:
             await asyncio.gather(
-                _pump(reader, requests, self._requests), _pump(responses, writer, self._responses)
+                _pump(reader, requests, self._requests, self._check_trigger),
+                _pump(responses, writer, self._responses),
             )
         finally:
             requests.transport.abort()
 
 
 async def _pump(
-    source: asyncio.StreamReader, sink: asyncio.StreamWriter, gate: asyncio.Event
+    source: asyncio.StreamReader,
+    sink: asyncio.StreamWriter,
+    gate: asyncio.Event,
+    on_data: Callable[[bytes], Awaitable[None]] | None = None,
 ) -> None:
     with contextlib.suppress(OSError):
         while data := await source.read(1 << 20):
+            if on_data:
+                await on_data(data)
             await gate.wait()
             sink.write(data)
             await sink.drain()

@@ -120,8 +120,11 @@ class Run:
         for sender in await self.ask_everyone(command):
             await self.step_event(substitute(step["event"], {"sender": sender}), step)
 
-    async def step_proxy(self, mode: str, _: Step) -> None:
-        await self.proxy.set_mode(mode)
+    async def step_proxy(self, mode: str, step: Step) -> None:
+        if "at" in step:
+            self.proxy.trigger = step["at"].encode(), mode
+        else:
+            await self.proxy.set_mode(mode)
 
     async def step_connections(self, pattern: Any, _: Step) -> None:
         async def connections() -> int:

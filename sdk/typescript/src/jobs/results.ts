@@ -9,6 +9,7 @@ import {
   CourantError,
   DecodeError,
   LeaseLostError,
+  messageOf,
   TimeoutError,
 } from "../errors.js";
 import type { Link } from "../net/link.js";
@@ -16,8 +17,8 @@ import { bytes, type Codec, encodeWith } from "../payload/codecs.js";
 import { fromFields } from "../payload/envelope.js";
 import { Message } from "../payload/message.js";
 import type { MessageOptions } from "../publish/outgoing.js";
-import { transact } from "../publish/transaction.js";
-import { backoff, Deferred, type Duration, settlesWithin, toTimeout } from "../time.js";
+import { type Transaction, transact } from "../publish/transaction.js";
+import { after, backoff, Deferred, type Duration, settlesWithin, toTimeout } from "../time.js";
 import { traceOf, withTrace } from "../tracing.js";
 import { toUtf8 } from "../wire/bytes.js";
 import { fetchStatus, type JobStatus, type RawCopy, toStatus } from "./status.js";
@@ -40,6 +41,9 @@ const RESULT_MAX = 1024 * 1024;
 const SETTINGS = { durable: true, message_ttl: 24 * 3600 * 1000, dead_letter: "none" };
 const POLL_FIRST_MS = 20;
 const POLL_MAX_MS = 1000;
+const REPEAT_MS = 100;
+/** The codes of the errors that a lost connection can cause. */
+const INTERRUPTIONS = new Set(["connection", "timeout", "lease-lost", "not-open", "no-leader"]);
 
 /** The states in which no result will arrive, with their explanations. */
 const ENDINGS = new Map([
@@ -76,6 +80,14 @@ export class NoResultError extends CourantError {
     super(`job ${id} has no result: ${why}`, "no-result", "changed");
     this.status = status;
   }
+}
+
+/** An encoded result, which still lacks its correlation ID. */
+interface Completion {
+  queue: string;
+  payload: Uint8Array;
+  properties: CompleteOptions;
+  mayBeCommitted: boolean;
 }
 
 export class Results {
@@ -141,23 +153,59 @@ export class Results {
     }
     const { payload, properties } = this.#encode(data, options);
     if (payload.length > RESULT_MAX) throw new ConfigError(tooLarge(id, payload.length));
-    const name = `${queue}/results`;
-    const [status] = await Promise.all([
-      fetchStatus(this.#link, id, { queue }),
-      this.#declare(name),
-    ]);
-    const lost = () => new LeaseLostError(`${what}: it was canceled, or its lease expired`);
-    const correlationId = status.copies?.[0]?.first_id;
-    if (correlationId === undefined) throw lost();
-    const all = withTrace({ ...properties, correlationId, codec: bytes }, traceOf(job.properties));
+    const completion = { queue, payload, properties, mayBeCommitted: false };
     try {
-      await transact(this.#link, (transaction) => {
-        transaction.publish(`queue:${name}`, payload, all);
-        transaction.ack(job);
-      });
+      // Only the job's current delivery can commit, so a repeat cannot store a second result.
+      while (!(await this.#attempt(job, completion))) {
+        await new Promise<void>((resolve) => after(REPEAT_MS, resolve));
+      }
     } catch (error) {
-      this.#denied.delete(name);
-      throw error instanceof BrokerError && error.code === "not-open" ? lost() : error;
+      // A plain ack of the redelivery would lose the result.
+      if (job.lease.detached) job.lease.cancel(new LeaseLostError(messageOf(error)));
+      throw error instanceof BrokerError && error.code === "not-open" ? lost(job) : error;
+    }
+  }
+
+  /** Returns false if a lost connection makes another attempt necessary. */
+  async #attempt(job: Job, completion: Completion): Promise<boolean> {
+    const { lease } = job;
+    const { delivery, detached } = lease;
+    const { queue } = completion;
+    try {
+      const [status] = await Promise.all([
+        fetchStatus(this.#link, job.id, { queue }),
+        detached ? undefined : this.#declare(`${queue}/results`),
+      ]);
+      const copy = status.copies?.find(({ state }) => state !== "retained");
+      if (copy) {
+        if (detached) throw lost(job);
+        await this.#commit(job, completion, copy.first_id);
+        return true;
+      }
+    } catch (error) {
+      const isInterrupted = lease.detached || lease.delivery !== delivery;
+      const canRepeat = error instanceof CourantError && INTERRUPTIONS.has(error.code);
+      if (isInterrupted && canRepeat && !lease.isOver && !lease.isCancelled) return false;
+      throw error;
+    }
+    if (!completion.mayBeCommitted) throw lost(job);
+    lease.isOver = lease.isCommitted = true;
+    return true;
+  }
+
+  async #commit(job: Job, completion: Completion, correlationId: string): Promise<void> {
+    const { queue, payload, properties } = completion;
+    const all = withTrace({ ...properties, correlationId, codec: bytes }, traceOf(job.properties));
+    const build = (transaction: Transaction) => {
+      transaction.publish(`queue:${queue}/results`, payload, all);
+      transaction.ack(job);
+    };
+    try {
+      await transact(this.#link, build, true);
+    } catch (error) {
+      this.#denied.delete(`${queue}/results`);
+      completion.mayBeCommitted ||= error instanceof CourantError && error.outcomeUnknown;
+      throw error;
     }
   }
 
@@ -188,6 +236,10 @@ export class Results {
       else if (code !== "declared-otherwise") throw error;
     }
   }
+}
+
+function lost({ id }: Job): LeaseLostError {
+  return new LeaseLostError(`cannot complete job ${id}: it was canceled, or its lease expired`);
 }
 
 function tooLarge(id: string, size: number): string {

@@ -16,10 +16,14 @@ export interface Transaction {
   ack(job: Job): void;
 }
 
-/** Runs `build`, and commits its operations unless it throws. */
+/**
+ * Runs `build`, and commits its operations unless it throws. With `keepsLeases`, a lost connection
+ * does not cancel the jobs, so that the caller can retry.
+ */
 export async function transact<T>(
   link: Link,
   build: (transaction: Transaction) => T | Promise<T>,
+  keepsLeases = false,
 ): Promise<T> {
   const slab = new Writer(4096);
   const messages: Outgoing[] = [];
@@ -42,7 +46,7 @@ export async function transact<T>(
     });
     isOpen = false;
     if (isGenerator(result)) throw generatorError("a transaction's function");
-    if (messages.length + jobs.size > 0) await commit(link, messages, [...jobs]);
+    if (messages.length + jobs.size > 0) await commit(link, messages, [...jobs], keepsLeases);
     return result;
   } catch (error) {
     failure = asError(error);
@@ -53,7 +57,7 @@ export async function transact<T>(
   }
 }
 
-async function commit(link: Link, messages: Outgoing[], jobs: Job[]): Promise<void> {
+async function commit(link: Link, messages: Outgoing[], jobs: Job[], keepsLeases: boolean) {
   const redeliveries = jobs.flatMap(({ lease }) => lease.detached?.promise ?? []);
   if (redeliveries.length > 0) await settlesWithin(Promise.all(redeliveries), link.context.timeout);
   const body = new Writer(4096);
@@ -72,6 +76,7 @@ async function commit(link: Link, messages: Outgoing[], jobs: Job[]): Promise<vo
     if (!jobs[0]) await link.call("commit the transaction", request, false);
     else await commitWithAcks(jobs[0].lease.connection, jobs, request, link.context.timeout);
   } catch (error) {
+    if (keepsLeases) throw error;
     // A redelivery then shows that the transaction was not applied, so the job must run again.
     for (const { lease } of jobs) {
       if (lease.detached) lease.cancel(new LeaseLostError(asError(error).message));

@@ -146,6 +146,8 @@ class Consumer:
         self.is_stopping = False
         #: The user may not declare the results queue.
         self.is_declare_denied = False
+        #: The number of connections that have ended.
+        self.disconnects = 0
         self.error: CourantError | None = None
         #: The deliveries that this connection can still acknowledge, by message ID.
         self._held: dict[bytes, Message] = {}
@@ -224,13 +226,29 @@ class Consumer:
         ack = wire.frame(Command.SETTLE, 0, wire.settle(Verdict.ACK, [delivery._handle]))
         # The message is released first, or a concurrent extension would report a lost lease.
         del self._held[message._id]
+        disconnects = self.disconnects
         try:
             yield session.request(Command.COMMIT, frames + ack)
         except BrokerError:
-            if session.state is State.READY and message not in self._overdue:
+            if disconnects == self.disconnects and message not in self._overdue:
                 self._held.setdefault(message._id, delivery)
             raise
         message._is_committed = True
+
+    def is_detached(self, message: Message) -> bool:
+        return message in self._detached
+
+    def expect_redelivery(self, message: Message) -> None:
+        """Lets a handler whose commit was interrupted continue, unless it has been cancelled."""
+        message._is_void = True
+        if message._cancellation or not self._is_running(message):
+            raise HandlerCancelledError(message._cancellation or LEASE_LOST)
+        if message._id not in self._held:
+            self._detached.setdefault(message, self.session.clock() + self.spec.lease)
+
+    def assume_committed(self, message: Message) -> None:
+        message._is_committed = True
+        self._detached.pop(message, None)
 
     def finish(self, message: Message, error: BaseException | Outcome | None) -> None:
         """Acknowledges a message according to its handler's exception or its child's `failure`."""
@@ -546,6 +564,7 @@ class Consumer:
         self.on_change()
 
     def on_disconnect(self) -> None:
+        self.disconnects += 1
         until = self.session.clock() + self.spec.lease
         for message in self.running.values():
             if message._id in self._held and not message._cancellation:

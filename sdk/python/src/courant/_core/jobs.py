@@ -8,6 +8,8 @@ from .._time import from_epoch
 from ..errors import (
     BrokerError,
     ConfigError,
+    ConnectionFailedError,
+    CourantError,
     DecodeError,
     HandlerCancelledError,
     NoResultError,
@@ -25,7 +27,8 @@ from .session import Session
 RESULT_BYTES_MAX = 1 << 20
 _RESULTS_SETTINGS = {"durable": True, "message_ttl": 24 * 3600 * 1000, "dead_letter": "none"}
 _FIRST_POLL_SECONDS, _LAST_POLL_SECONDS = 0.02, 1.0
-_DECLARED_OTHERWISE, _NOT_ALLOWED, _NOT_OPEN = 205, 300, 502
+_REPEAT_SECONDS = 0.1
+_DECLARED_OTHERWISE, _NOT_ALLOWED, _NOT_OPEN, _NO_LEADER = 205, 300, 502, 704
 #: The states in which waiting for a result is pointless.
 _ENDINGS = {
     "dead": "it was dead-lettered",
@@ -135,27 +138,68 @@ def encode(
     return Completion(queue, fields, payload)
 
 
-def complete(session: Session, message: Message, completion: Completion) -> Flow[None]:
-    """Acks a job and stores its result, on the session that received it."""
-    consumer, results = message._consumer, f"{completion.queue}/results"
-    assert isinstance(consumer, Consumer)
-    if message._is_committed:
-        raise ConfigError(f"cannot complete job {message.id}: the handler has already acked it")
-    answer = yield from admin.call(session, "message_status", id=message.id, queue=completion.queue)
-    if not answer.get("copies"):
-        message._is_void = True
-        raise HandlerCancelledError(LEASE_LOST)
-    fields = completion.fields | {"correlation_id": answer["copies"][0]["first_id"]}
-    item = publishing.assemble(f"queue:{results}", "", 0, fields, completion.payload)
-    frame = wire.frame(wire.Command.PUBLISH, 0, item.head + item.body)
-    yield from _declare(session, consumer, results)
-    try:
-        yield from consumer.commit(session, message, frame)
-    except BrokerError as error:
-        consumer.is_declare_denied = False
-        if error.number == _NOT_OPEN:
-            raise HandlerCancelledError(LEASE_LOST) from error
-        raise
+class Completer:
+    """Acks a job and stores its result, on the session that received it.
+
+    Only the job's current delivery can commit, so a repeat cannot store a second result.
+    """
+
+    def __init__(self, session: Session, message: Message, completion: Completion) -> None:
+        assert isinstance(message._consumer, Consumer)
+        if message._is_committed:
+            raise ConfigError(f"cannot complete job {message.id}: the handler has already acked it")
+        self._session, self._message, self._completion = session, message, completion
+        self._consumer = message._consumer
+        self.is_done = self._is_repeat = self._may_be_committed = False
+
+    def attempt(self) -> Flow[None]:
+        """The caller runs this until `is_done`, each time with the client's timeout."""
+        consumer, message = self._consumer, self._message
+        disconnects, was_detached = consumer.disconnects, consumer.is_detached(message)
+        try:
+            if self._is_repeat:
+                yield from self._session.sleep(_REPEAT_SECONDS)
+            self.is_done = yield from self._store()
+        except CourantError as error:
+            is_interrupted = was_detached or disconnects != consumer.disconnects
+            if not (is_interrupted and _can_follow_disconnect(error)):
+                if error.number == _NOT_OPEN:
+                    raise HandlerCancelledError(LEASE_LOST) from error
+                raise
+        if not self.is_done:
+            self._is_repeat = True
+            consumer.expect_redelivery(message)
+
+    def _store(self) -> Flow[bool]:
+        """Returns False if the job has not been redelivered yet."""
+        session, consumer, message = self._session, self._consumer, self._message
+        queue, fields, payload = self._completion
+        answer = yield from admin.call(session, "message_status", id=message.id, queue=queue)
+        copies = [each for each in answer.get("copies", ()) if each["state"] != "retained"]
+        if not copies:
+            message._is_void = True
+            if not self._may_be_committed:
+                raise HandlerCancelledError(LEASE_LOST)
+            consumer.assume_committed(message)
+            return True
+        if consumer.is_detached(message):
+            return False
+        fields = fields | {"correlation_id": copies[0]["first_id"]}
+        item = publishing.assemble(f"queue:{queue}/results", "", 0, fields, payload)
+        frame = wire.frame(wire.Command.PUBLISH, 0, item.head + item.body)
+        yield from _declare(session, consumer, f"{queue}/results")
+        try:
+            yield from consumer.commit(session, message, frame)
+        except CourantError as error:
+            consumer.is_declare_denied = False
+            self._may_be_committed |= error.outcome_unknown
+            raise
+        return True
+
+
+def _can_follow_disconnect(error: CourantError) -> bool:
+    is_unanswered = isinstance(error, (ConnectionFailedError, TimedOutError))
+    return is_unanswered or error.number in (_NOT_OPEN, _NO_LEADER)
 
 
 def _declare(session: Session, consumer: Consumer, name: str) -> Flow[None]:

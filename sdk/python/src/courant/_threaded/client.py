@@ -286,7 +286,9 @@ class Client(BaseClient):
             message._complete_in_parent(message, completion)
             return
         link = self._link_of(message._consumer)
-        link.run(jobs.complete(link.session, message, completion), self._settings.timeout)
+        completer = jobs.Completer(link.session, message, completion)
+        while not completer.is_done:
+            link.run(completer.attempt(), self._settings.timeout)
 
     # Administration
 

@@ -261,7 +261,9 @@ class Client(BaseClient):
         """Acks a handler's message and stores a result of up to 1 MiB, in one transaction."""
         completion = jobs.encode(self._settings, message, value, content_type)
         link = self._link_of(message._consumer)
-        await link.run(jobs.complete(link.session, message, completion), self._settings.timeout)
+        completer = jobs.Completer(link.session, message, completion)
+        while not completer.is_done:
+            await link.run(completer.attempt(), self._settings.timeout)
 
     # Administration
 

@@ -177,7 +177,9 @@ class ProcessWorker(Worker):
     def _complete(self, message: Message, completion: jobs.Completion) -> Completed:
         session = self._link.session
         try:
-            self._link.run(jobs.complete(session, message, completion), session.settings.timeout)
+            completer = jobs.Completer(session, message, completion)
+            while not completer.is_done:
+                self._link.run(completer.attempt(), session.settings.timeout)
         except CourantError as error:
             return Completed(error)
         return Completed(None)
