@@ -6,12 +6,12 @@ use super::{
     TIMEOUT_MS_MIN, validate,
 };
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::time::Duration;
 
 /// The settings with which to create or change a push subscription. A field that is `None` keeps
 /// its current value. The `Debug` output contains no URL and no headers.
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, Serialize, Deserialize, derive_more::Debug)]
+#[debug("PushChange {{ queue: {queue:?}, paused: {paused:?}, .. }}")]
 #[non_exhaustive]
 pub struct PushChange<'a> {
     /// The name of the queue to consume. Required for a new webhook, and not valid for dial-back.
@@ -35,15 +35,6 @@ pub struct PushChange<'a> {
     pub message_headers: Option<&'a str>,
     /// Whether the subscription is paused.
     pub paused: Option<bool>,
-}
-
-impl fmt::Debug for PushChange<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PushChange")
-            .field("queue", &self.queue)
-            .field("paused", &self.paused)
-            .finish_non_exhaustive()
-    }
 }
 
 impl PushChange<'_> {

@@ -3,7 +3,6 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::time::Duration;
 
 /// The prefix of a secret's text form, from the Standard Webhooks specification.
@@ -61,7 +60,11 @@ courant_engine::named_enum! {
 
 /// A stored push subscription. Two values are equal if nothing has changed between them. The
 /// `Debug` output contains no URL, header value or secret.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq, derive_more::Debug)]
+#[debug(
+    "PushDefinition {{ namespace: {namespace:?}, name: {name:?}, owner: {owner:?}, \
+    queue: {queue:?}, paused: {paused:?}, .. }}"
+)]
 #[non_exhaustive]
 pub struct PushDefinition {
     /// 16 random hexadecimal digits, which never change. A subscription that is deleted and created
@@ -119,18 +122,6 @@ impl PushDefinition {
     pub fn secrets(&self, now_ms: u64) -> impl Iterator<Item = &Secret> {
         let is_rotating = now_ms < self.rotated_ms.saturating_add(super::ROTATION_MS);
         self.secret.iter().chain(self.previous_secret.as_ref().filter(|_| is_rotating))
-    }
-}
-
-impl fmt::Debug for PushDefinition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("PushDefinition")
-            .field("namespace", &self.namespace)
-            .field("name", &self.name)
-            .field("owner", &self.owner)
-            .field("queue", &self.queue)
-            .field("paused", &self.paused)
-            .finish_non_exhaustive()
     }
 }
 

@@ -1,7 +1,6 @@
 //! Push subscriptions. No `Debug` output here contains a secret or the value of a header.
 
 use std::collections::BTreeMap;
-use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
@@ -10,7 +9,8 @@ use super::{Ordered, is_default};
 /// The definition of a push subscription. Omitted fields keep their values. A new subscription
 /// requires `url`, and a new webhook also `from`.
 #[serde_with::apply(Option => #[serde(default, skip_serializing_if = "is_default")])]
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug("NewPush {{ name: {name:?}, from: {from:?}, paused: {paused:?}, .. }}")]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct NewPush {
@@ -43,19 +43,13 @@ impl NewPush {
     }
 }
 
-impl fmt::Debug for NewPush {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NewPush")
-            .field("name", &self.name)
-            .field("from", &self.from)
-            .field("paused", &self.paused)
-            .finish_non_exhaustive()
-    }
-}
-
 /// A push subscription, with its state.
 #[serde_with::apply(Option => #[serde(default, skip_serializing_if = "is_default")])]
-#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, derive_more::Debug)]
+#[debug(
+    "Push {{ name: {name:?}, from: {from:?}, owner: {owner:?}, \
+    state: {state:?}, problem: {problem:?}, counts: {counts:?}, .. }}"
+)]
 #[non_exhaustive]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Push {
@@ -104,19 +98,6 @@ pub struct Push {
     /// Whether this request has created the subscription.
     #[serde(default, skip_serializing_if = "is_default")]
     pub created: bool,
-}
-
-impl fmt::Debug for Push {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Push")
-            .field("name", &self.name)
-            .field("from", &self.from)
-            .field("owner", &self.owner)
-            .field("state", &self.state)
-            .field("problem", &self.problem)
-            .field("counts", &self.counts)
-            .finish_non_exhaustive()
-    }
 }
 
 /// A response of an endpoint, or the failure to get one.
