@@ -117,9 +117,12 @@ impl Router {
         }
         found.sort_unstable();
         found.dedup();
+        // Only the route is exact while a filter moves between a queue and a live subscription.
+        let queues = std::cell::LazyCell::new(|| route.queues().collect::<BTreeSet<_>>());
         let mut targets: Vec<_> = found
             .iter()
             .filter_map(|id| lists.targets.get(id))
+            .filter(|(_, it)| it.outbox.mqtt_queue.get().is_none_or(|own| !queues.contains(own)))
             .map(|(_, target)| Arc::clone(target))
             .collect();
         if !lists.copies.is_empty() {

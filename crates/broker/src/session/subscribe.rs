@@ -5,7 +5,7 @@ use crate::delivery::outlet::{LiveFormat, Tag};
 use crate::session::Session;
 use crate::session::links::Change;
 use courant_engine::{
-    Engine, Operation, QueueId, Refusal, SessionId, SubscribeOptions, SubscriptionId,
+    Engine, Operation, QueueId, Refusal, SessionId, SubscribeOptions, SubscriptionId, internal,
 };
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, OnceLock};
@@ -142,6 +142,9 @@ impl Session {
             let mut state = self.shard.lock();
             let queue = state.engine.queue_of(self.id, Operation::Consume, name)?;
             let id = begin(&mut state.engine, self.id, queue, options)?;
+            if name.starts_with(internal::SESSION) && self.outbox.client.door == "mqtt" {
+                self.outbox.mqtt_queue.get_or_init(|| queue);
+            }
             state.tag(id, tag);
             state.engine.hold_turn(id);
             id

@@ -35,7 +35,7 @@ use crate::limits::OUTBOX_BYTES_MIN;
 use crate::memory::budget::Share;
 use crate::stats::alarm::Alarms;
 use crate::stats::losses::Reporter;
-use courant_engine::{Cause, Refusal, SessionId};
+use courant_engine::{Cause, QueueId, Refusal, SessionId};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use tokio::sync::Notify;
@@ -99,6 +99,8 @@ pub struct Outbox {
     is_waiting_for_memory: AtomicBool,
     pub(crate) reporter: std::sync::OnceLock<Reporter>,
     pub(crate) on_permissions: OnceLock<OnPermissions>,
+    /// The queue of an MQTT client, which delivers its messages in place of live subscriptions.
+    pub(crate) mqtt_queue: OnceLock<QueueId>,
     alarms: Arc<Alarms>,
     news: Notify,
     /// Notified when the client disconnects or is closed. Separate from `news`, which fires on
@@ -171,6 +173,7 @@ impl Outbox {
             is_waiting_for_memory: AtomicBool::new(false),
             reporter: std::sync::OnceLock::new(),
             on_permissions: OnceLock::new(),
+            mqtt_queue: OnceLock::new(),
             alarms,
             news: Notify::new(),
             ended: Notify::new(),

@@ -171,6 +171,27 @@ fn overlapping_filters_deliver_one_copy_with_all_identifiers() {
 }
 
 #[test]
+fn a_change_of_qos_neither_repeats_nor_loses_a_message() {
+    let broker = start();
+    let (mut client, mut publisher) = (persistent(&broker, "c"), clean(&broker, "p"));
+    client.subscribe("t", 0).unwrap();
+    for qos in [1, 0].repeat(20) {
+        let subscribe = [0x82, 7, 0, 1, 0, 0, 1, b't', qos];
+        client.send(&subscribe).unwrap();
+        for number in 0..20 {
+            publisher.publish(("t", &number.to_string()), 0, 0).unwrap();
+            std::thread::sleep(std::time::Duration::from_micros(200));
+        }
+        let packets = [(); 21].map(|()| client.hear().unwrap());
+        let messages = packets.iter().filter(|it| it.kind == Publish);
+        let mut numbers: Vec<u8> =
+            messages.map(|it| client.decode(it).unwrap().payload.parse().unwrap()).collect();
+        numbers.sort_unstable();
+        assert_eq!(numbers, Vec::from_iter(0..20));
+    }
+}
+
+#[test]
 fn a_shared_and_an_ordinary_subscription_deliver_independently() {
     let broker = start();
     let mut client = persistent(&broker, "c");
