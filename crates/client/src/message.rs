@@ -25,8 +25,9 @@ use crate::requester;
 #[derive(Debug)]
 pub struct Message {
     pub(crate) delivered: Delivered,
-    /// The handle of a redelivery that a worker has attached to the handler of this message.
-    successor: Mutex<Option<Handle>>,
+    /// The handle of a redelivery that a worker has attached to the handler of this message, and
+    /// the connection of the latest delivery.
+    successor: Mutex<(Option<Handle>, u64)>,
     pub(crate) origin: Arc<Origin>,
 }
 
@@ -102,17 +103,23 @@ impl Delivered {
 
 impl Message {
     pub(crate) fn new(delivered: Delivered, origin: Arc<Origin>) -> Self {
-        Self { delivered, successor: Mutex::default(), origin }
+        Self { successor: Mutex::new((None, delivered.epoch)), delivered, origin }
     }
 
     /// Makes later transactions acknowledge a redelivery in place of this message.
     pub(crate) fn continue_with(&self, redelivery: &Self) {
-        *self.successor.lock().unwrap_or_else(PoisonError::into_inner) = redelivery.handle();
+        *self.successor.lock().unwrap_or_else(PoisonError::into_inner) =
+            (redelivery.handle(), redelivery.delivered.epoch);
     }
 
     /// Returns the handle with which a transaction acknowledges this message.
     pub(crate) fn current_handle(&self) -> Option<Handle> {
-        self.successor.lock().unwrap_or_else(PoisonError::into_inner).or(self.delivered.open())
+        self.successor.lock().unwrap_or_else(PoisonError::into_inner).0.or(self.delivered.open())
+    }
+
+    /// Returns the number of the connection that [`Self::current_handle`] belongs to.
+    pub(crate) fn current_epoch(&self) -> u64 {
+        self.successor.lock().unwrap_or_else(PoisonError::into_inner).1
     }
 
     /// Returns the payload.

@@ -7,10 +7,14 @@ use courant_wire::MessageId;
 use courant_wire::admin::{Answer, MessageStatus, RESULT_BYTES_MAX, RESULTS_SUFFIX, Request};
 use courant_wire::binary::{Property, Retry};
 use serde::de::DeserializeOwned;
+use tokio::time::sleep;
 
 use super::handler::{Job, JobError, Reject};
 use crate::payload::{CodecError, decode};
 use crate::{Client, Destination, NewMessage, QueueSettings, RequestError, Transaction};
+
+/// The pause before [`Job::complete`] checks again for the redelivery of its job.
+const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// The reason that [`Client::result`] has no result to return.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -56,7 +60,7 @@ impl Client {
                     Err(RequestError::Unknown | RequestError::TimedOut) => {}
                     ended => return ended,
                 }
-                tokio::time::sleep(pause).await;
+                sleep(pause).await;
                 pause = Duration::from_secs(1).min(pause * 2);
             }
         };
@@ -71,15 +75,31 @@ impl Job {
     /// Acks the job and stores a result of up to 1 MiB for [`Client::result`], in one transaction.
     /// The worker then ignores what the handler returns.
     ///
-    /// The result goes to the queue `QUEUE/results`, which is created with a TTL of 24 hours.
+    /// The result goes to the queue `QUEUE/results`, which is created with a TTL of 24 hours. After
+    /// a lost connection, this waits until the worker receives the job again.
     pub async fn complete(&self, result: impl Into<NewMessage>) -> Result<(), JobError> {
-        let (client, result) = (&self.origin.client, result.into());
+        let (client, result, mut is_unknown) = (&self.origin.client, result.into(), false);
+        let may_retry = || !self.is_cancelled() && !client.current_status().is_closed;
+        loop {
+            let epoch = self.current_epoch();
+            match self.commit(result.clone(), &mut is_unknown).await {
+                Err(_) if epoch != client.epoch() && may_retry() => sleep(RETRY_AFTER).await,
+                Ok(false) if !is_unknown => return Err("the job is no longer in its queue".into()),
+                done => return done.map(|_| self.set_complete(true)),
+            }
+        }
+    }
+
+    /// Returns false if the job has left its queue. Sets `is_unknown` if the commit gets no reply.
+    async fn commit(&self, result: NewMessage, is_unknown: &mut bool) -> Result<bool, JobError> {
+        let client = &self.origin.client;
         let (id, queue) = self.id().zip(self.queue()).ok_or("a result requires a named queue")?;
         if result.body().len() > RESULT_BYTES_MAX {
             return Err(Reject::new("the result exceeds the limit of 1 MiB").into());
         }
         let copy = status(client, id, Some(queue), false).await?.copies.pop();
-        let first_id = copy.ok_or("the job is no longer in its queue")?.first_id;
+        let copy = copy.filter(|it| it.listed.state != "retained");
+        let Some(first_id) = copy.map(|it| it.first_id) else { return Ok(false) };
         let (name, mut both) = (format!("{queue}{RESULTS_SUFFIX}"), Transaction::new());
         let result = result.with(Property::CorrelationId(first_id.as_bytes()));
         both.publish(&Destination::queue(&name)?, result)?;
@@ -98,7 +118,8 @@ impl Job {
         let done = client.commit(both).await;
         self.origin.no_declare.fetch_and(done.is_ok(), Ordering::Relaxed);
         self.set_complete(done.is_ok());
-        Ok(done.map(drop)?)
+        *is_unknown |= matches!(done, Err(RequestError::Unknown));
+        Ok(done.map(|_| true)?)
     }
 }
 
