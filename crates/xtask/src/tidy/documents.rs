@@ -12,7 +12,8 @@ const LINES_MAX: &[(&str, usize)] = &[
     ("STYLE.md", 150),
     ("CONTRIBUTING.md", 140),
     ("docs/concepts/", 140),
-    ("docs/operations/performance.md", 340),
+    ("docs/operations/performance.md", 150),
+    ("docs/operations/feature-costs.md", 260),
 ];
 
 /// Documents whose paths in backticks must exist.
