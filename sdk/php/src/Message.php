@@ -82,7 +82,7 @@ final class Message extends Envelope
 
     /**
      * Acks the message and stores a result of up to 1 MiB for `Client::result`, in one transaction.
-     * It can also throw the exceptions of `Client::transaction`.
+     * It retries after a lost connection, and can also throw the exceptions of `Client::publish`.
      *
      * @param mixed $data It is encoded as by `Client::publish`.
      * @throws CanceledException If the job was canceled, or its lease was lost.

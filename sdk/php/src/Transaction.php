@@ -25,15 +25,20 @@ final class Transaction
     /**
      * @internal
      * @param \Closure(self): mixed $build
+     * @param bool $repeatable Whether deduplication keys make it safe to send the commit again.
      * @return list<Confirm>
      */
-    public static function run(Session $session, \Closure $build, ?string $queue): array
-    {
+    public static function run(
+        Session $session,
+        \Closure $build,
+        ?string $queue,
+        bool $repeatable = false,
+    ): array {
         $transaction = new self($session, $queue);
         $error = null;
         try {
             $build($transaction);
-            return $transaction->commit();
+            return $transaction->commit($repeatable);
         } catch (\Throwable $error) {
             throw $error;
         } finally {
@@ -76,7 +81,7 @@ final class Transaction
      * @return list<Confirm>
      * @SuppressWarnings(PHPMD.UnusedPrivateMethod) It is called on another instance.
      */
-    private function commit(): array
+    private function commit(bool $repeatable): array
     {
         if ($this->messages === [] && $this->acks === []) {
             return [];
@@ -92,7 +97,7 @@ final class Transaction
             implode(',', array_column($this->messages, 'json')),
         );
         $request = new Request('POST', Request::queuePath($queue, 'commit'), body: $body);
-        $send = fn (): array => $this->session->transport->call($request, repeatable: false);
+        $send = fn (): array => $this->session->transport->call($request, $repeatable);
         try {
             $result = $this->session->declaring($destinations, $send);
         } finally {

@@ -27,6 +27,8 @@ use Courant\Transaction;
 final class Results
 {
     private const BYTES_MAX = 1 << 20;
+    /** The time for a new claim ID to get from the worker to the handler's process. */
+    private const NEW_CLAIM_SECONDS = 0.1;
     private const SETTINGS = [
         'durable' => true, 'message_ttl' => 24 * 3600 * 1000, 'dead_letter' => 'none',
     ];
@@ -75,7 +77,12 @@ final class Results
         [$payload, $contentType] = $this->session->codecs->encode($data, $contentType);
         self::validate($job, strlen($payload));
         $queue = "$job->queue/results";
-        $fields = new Properties(contentType: $contentType, correlationId: $this->firstId($job));
+        $fields = new Properties(
+            contentType: $contentType,
+            correlationId: $this->firstId($job),
+            // The key lets the broker confirm a repeated commit whose first reply was lost.
+            dedup: bin2hex(random_bytes(16)),
+        );
         $build = static function (Transaction $commit) use ($job, $queue, $payload, $fields): void {
             $commit->ack($job);
             $commit->publish("queue:$queue", new Bytes($payload), properties: $fields);
@@ -85,24 +92,31 @@ final class Results
             $this->declare($queue, BrokerException::NOT_ALLOWED);
         }
         try {
-            $this->commit($build);
+            $this->commit($job->received, $build);
         } catch (BrokerException $error) {
             if ($error->number !== BrokerException::NO_SUCH_QUEUE) {
                 throw $error;
             }
             $this->declare($queue);
-            $this->commit($build);
+            $this->commit($job->received, $build);
         }
     }
 
-    private function commit(\Closure $build): void
+    private function commit(Received $job, \Closure $build, bool $isFirst = true): void
     {
+        $claimId = $job->claimId();
         try {
-            Transaction::run($this->session, $build, null);
+            Transaction::run($this->session, $build, null, repeatable: true);
         } catch (BrokerException $error) {
-            throw $error->number === BrokerException::NOT_OPEN
-                ? new CanceledException(CancelReason::LeaseLost)
-                : $error;
+            if ($error->number !== BrokerException::NOT_OPEN) {
+                throw $error;
+            }
+            // After a broker restart, the worker may have claimed the job again under a new ID.
+            $job->awaitCancel(self::NEW_CLAIM_SECONDS);
+            if (!$isFirst || $job->claimId() === $claimId) {
+                throw new CanceledException(CancelReason::LeaseLost);
+            }
+            $this->commit($job, $build, isFirst: false);
         }
     }
 
