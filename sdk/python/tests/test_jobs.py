@@ -78,12 +78,17 @@ def test_misuse_of_complete_is_an_error(app: courant.Client, queue: str) -> None
 
 
 def test_a_result_can_have_an_infinite_header(app: courant.Client, queue: str) -> None:
-    id, headers = "1234", {"limit": -math.inf}
     with pytest.raises(courant.NoResultError, match="consume permission"):
-        app.result(id)
+        app.result("1234")
     app.declare(f"{queue}/results")
-    app.publish(f"{queue}/results", 1, correlation_id=id, headers=headers)
-    assert app.result(id).headers == headers
+    id, headers = app.publish(queue, "job").id, {"limit": -math.inf}
+
+    def handle(message: courant.Message) -> None:
+        with app.transaction(ack=message) as transaction:
+            transaction.publish(f"{queue}/results", 1, correlation_id=id, headers=headers)
+
+    with app.start_worker(queue, handle):
+        assert app.result(id).headers == headers
 
 
 @pytest.mark.parametrize("is_during_complete", [False, True])
