@@ -79,6 +79,9 @@ impl Job {
     /// a lost connection, this waits until the worker receives the job again.
     pub async fn complete(&self, result: impl Into<NewMessage>) -> Result<(), JobError> {
         let (client, result, mut is_unknown) = (&self.origin.client, result.into(), false);
+        if result.body().len() > RESULT_BYTES_MAX {
+            return Err(Reject::new("the result exceeds the limit of 1 MiB").into());
+        }
         let may_retry = || !self.is_cancelled() && !client.current_status().is_closed;
         loop {
             let epoch = self.current_epoch();
@@ -94,12 +97,12 @@ impl Job {
     async fn commit(&self, result: NewMessage, is_unknown: &mut bool) -> Result<bool, JobError> {
         let client = &self.origin.client;
         let (id, queue) = self.id().zip(self.queue()).ok_or("a result requires a named queue")?;
-        if result.body().len() > RESULT_BYTES_MAX {
-            return Err(Reject::new("the result exceeds the limit of 1 MiB").into());
-        }
-        let copy = status(client, id, Some(queue), false).await?.copies.pop();
-        let copy = copy.filter(|it| it.listed.state != "retained");
+        let copies = status(client, id, Some(queue), false).await?.copies;
+        let copy = copies.into_iter().find(|it| it.listed.state != "retained");
         let Some(first_id) = copy.map(|it| it.first_id) else { return Ok(false) };
+        if self.current_epoch() != client.epoch() {
+            return Err("the connection was lost, and the job has not been redelivered".into());
+        }
         let (name, mut both) = (format!("{queue}{RESULTS_SUFFIX}"), Transaction::new());
         let result = result.with(Property::CorrelationId(first_id.as_bytes()));
         both.publish(&Destination::queue(&name)?, result)?;

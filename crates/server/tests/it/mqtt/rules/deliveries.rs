@@ -187,7 +187,7 @@ fn a_change_of_qos_neither_repeats_nor_loses_a_message() {
         let mut numbers: Vec<u8> =
             messages.map(|it| client.decode(it).unwrap().payload.parse().unwrap()).collect();
         numbers.sort_unstable();
-        assert_eq!(numbers, Vec::from_iter(0..20));
+        assert_eq!(numbers, (0..20).collect::<Vec<_>>());
     }
 }
 
