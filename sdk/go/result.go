@@ -162,7 +162,7 @@ func (m *Message[T]) storeResult(ctx context.Context, payload []byte, result *dr
 			return nil
 		}
 		canRepeat := isLost(err) || (before == nil || before != after) && canFollowDisconnect(err)
-		if !canRepeat && !errors.Is(err, ErrLeaseLost) {
+		if err == nil || !canRepeat && !mayBeCommitted && !errors.Is(err, ErrLeaseLost) {
 			return err
 		}
 		if !canRepeat || isOver || !sleep(ctx, repeatPause) {

@@ -108,8 +108,8 @@ export class DecodeError extends CourantError {
 export class LeaseLostError extends CourantError {
   override readonly name = "LeaseLostError";
 
-  constructor(message: string) {
-    super(message, "lease-lost", "never");
+  constructor(message: string, details?: Details) {
+    super(message, "lease-lost", "never", details);
   }
 }
 

@@ -28,7 +28,7 @@ final class Results
 {
     private const BYTES_MAX = 1 << 20;
     /** The time for a new claim ID to get from the worker to the handler's process. */
-    private const NEW_CLAIM_SECONDS = 0.1;
+    private const NEW_CLAIM_SECONDS = 3.0;
     private const SETTINGS = [
         'durable' => true, 'message_ttl' => 24 * 3600 * 1000, 'dead_letter' => 'none',
     ];
@@ -102,7 +102,7 @@ final class Results
         }
     }
 
-    private function commit(Received $job, \Closure $build, bool $isFirst = true): void
+    private function commit(Received $job, \Closure $build): void
     {
         $claimId = $job->claimId();
         try {
@@ -112,11 +112,13 @@ final class Results
                 throw $error;
             }
             // After a broker restart, the worker may have claimed the job again under a new ID.
-            $job->awaitCancel(self::NEW_CLAIM_SECONDS);
-            if (!$isFirst || $job->claimId() === $claimId) {
-                throw new CanceledException(CancelReason::LeaseLost);
+            $deadline = Clock::now() + self::NEW_CLAIM_SECONDS;
+            while ($job->claimId() === $claimId) {
+                if ($job->awaitCancel(0.05) !== null || Clock::now() > $deadline) {
+                    throw new CanceledException(CancelReason::LeaseLost);
+                }
             }
-            $this->commit($job, $build, isFirst: false);
+            $this->commit($job, $build);
         }
     }
 

@@ -162,6 +162,9 @@ export class Results {
     } catch (error) {
       // A plain ack of the redelivery would lose the result.
       if (job.lease.detached) job.lease.cancel(new LeaseLostError(messageOf(error)));
+      if (completion.mayBeCommitted && job.lease.isCancelled) {
+        throw new LeaseLostError(messageOf(error), { cause: error, outcomeUnknown: true });
+      }
       throw error instanceof BrokerError && error.code === "not-open" ? lost(job) : error;
     }
   }

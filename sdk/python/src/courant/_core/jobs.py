@@ -154,6 +154,13 @@ class Completer:
 
     def attempt(self) -> Flow[None]:
         """The caller runs this until `is_done`, each time with the client's timeout."""
+        try:
+            yield from self._attempt()
+        except CourantError as error:
+            error.outcome_unknown |= self._may_be_committed
+            raise
+
+    def _attempt(self) -> Flow[None]:
         consumer, message = self._consumer, self._message
         disconnects, was_detached = consumer.disconnects, consumer.is_detached(message)
         try:
