@@ -118,7 +118,8 @@ fn assert_linear(site: &Site, total: usize, mut add: impl FnMut(std::ops::Range<
     let least = |some: &[(u64, std::time::Duration)]| {
         (some.iter().map(|it| it.0).min().unwrap(), some.iter().map(|it| it.1).min().unwrap())
     };
-    let (first, last) = (least(&rounds[..3]), least(&rounds[7..]));
+    // Only the first round can use the space that was preallocated at startup.
+    let (first, last) = (least(&rounds[1..4]), least(&rounds[7..]));
     assert!(last.0 <= 2 * first.0, "{rounds:?}");
     assert!(soak_seed().is_none() || last.1 <= 3 * first.1, "{rounds:?}");
 }

@@ -189,7 +189,8 @@ fn a_wildcard_in_a_name_or_client_id_widens_no_pattern() {
             assert_eq!(client.log_in(&hello, "any", &token).unwrap().0, 0);
             client.publish_acked((&format!("$queue/{queue}.ann"), "x"), false, &[]).unwrap()
         };
-        assert_eq!([publish("ann", "a", "user"), publish("bob", "ann", "client")], [0, 0]);
+        // One user keeps the client ID `ann`, because its earlier connection may still hold it.
+        assert_eq!([publish("ann", "a", "user"), publish("%c", "ann", "client")], [0, 0]);
         for (user, id, queue) in [
             ("*", "b", "user"),
             ("#", "c", "user"),
