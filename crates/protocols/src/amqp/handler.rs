@@ -91,10 +91,8 @@ impl Protocol for Handler {
         let Read::Frame(frame) = frame::read(command, self.line.agreed.frame_max) else {
             // This is the empty command.
             self.finish_commits().await;
-            let Some((channel, cause, problem)) = self.fatal.take().map(|it| *it) else {
-                return Next::Go;
-            };
-            return self.tell(channel, cause, &problem).map_or(Next::Go, Next::Close);
+            let end = self.fatal.take().and_then(|it| self.tell(it.0, it.1, &it.2));
+            return end.map_or(Next::Go, Next::Close);
         };
         if let Some(done) = self.run_content(command, frame).await {
             let Err(problem) = done else { return Next::Go };

@@ -51,6 +51,8 @@ impl Options {
 pub(super) struct Filters {
     names: HashMap<Box<str>, (Wanted, Path)>,
     patterns: BTreeMap<Box<str>, (Wanted, Path)>,
+    /// Whether any filter has ever been live.
+    has_had_live: bool,
 }
 
 fn is_pattern(filter: &str) -> bool {
@@ -59,6 +61,7 @@ fn is_pattern(filter: &str) -> bool {
 
 impl Filters {
     pub(super) fn insert(&mut self, filter: &str, wanted: Wanted, path: Path) {
+        self.has_had_live |= matches!(path, Path::Live(_));
         if is_pattern(filter) {
             self.patterns.insert(filter.into(), (wanted, path));
         } else {
@@ -89,6 +92,11 @@ impl Filters {
         let mut options = Options::default();
         self.matching(topic).for_each(|(wanted, _)| options.add(wanted, (0, is_retained)));
         Some(options)
+    }
+
+    /// Like [`Self::overlapping`], but skips the search if it cannot find a live filter.
+    pub(super) fn overlapping_if_live(&self, filter: &str) -> Vec<Box<str>> {
+        if self.has_had_live { self.overlapping(filter) } else { Vec::new() }
     }
 
     /// Returns the other filters that may match a topic of this one.

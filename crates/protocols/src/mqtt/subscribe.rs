@@ -180,8 +180,10 @@ impl Handler {
 
     /// Starts a subscription, or changes its options.
     pub(super) async fn want(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
-        let before = self.subscriptions.get(text).map(|(way, _)| *way);
+        let (before, options) = self.subscriptions.get(text).copied().unzip();
         let way = match before {
+            // Its replacement would overlap with it, and repeat messages.
+            Some(way @ (Way::Live(_) | Way::Merged(_))) if options == Some(wanted) => way,
             Some(Way::Shared(tag)) => Way::Shared(tag),
             _ if text.starts_with(SHARE) => Way::Shared(self.join_group(text).await?),
             _ if text.starts_with(QUEUE) => Way::Shared(self.consume_queue(text).await?),
@@ -194,7 +196,7 @@ impl Handler {
                     self.bind(text).await?;
                 }
                 // Live subscriptions are about to leave their messages to this binding.
-                let others = self.deliveries.lock().filters.overlapping(text);
+                let others = self.deliveries.lock().filters.overlapping_if_live(text);
                 let ways = others.iter().filter_map(|it| Some(self.subscriptions.get(it)?.0));
                 if ways.chain(before).any(|it| it != Way::Queue) {
                     self.session.finish_changes().await?;
@@ -222,7 +224,7 @@ impl Handler {
 
     /// Replaces the live subscriptions that overlap a filter with ones that avoid duplicates.
     pub(super) async fn merge_overlapping(&mut self, text: &str) {
-        let others = self.deliveries.lock().filters.overlapping(text);
+        let others = self.deliveries.lock().filters.overlapping_if_live(text);
         for other in others {
             // If this fails, the old subscription continues, and the client can get two copies.
             if let Some((Way::Live(tag), wanted)) = self.subscriptions.get(&other).copied()

@@ -258,3 +258,23 @@ fn subscribers_do_not_get_a_message_that_another_shard_rejects() {
     assert_eq!(publisher.publish_acked(("t", "resent"), false, &[]).unwrap(), 0);
     assert_eq!(client.message().unwrap().payload, "resent");
 }
+
+#[test]
+fn a_repeated_subscription_repeats_no_message() {
+    let cluster = Cluster::start(3);
+    let mut client = subscriber(&cluster[0], ("c", true), "t", 0);
+    let (mut publisher, mut received) = (connect(&cluster[1], "p", true, false).0, 0);
+    for round in 0..20 {
+        client.send(&packet(0x82, &[&[0, 1, 0], &text("t"), &[0]])).unwrap();
+        for number in round * 10..(round + 1) * 10 {
+            publisher.publish(("t", &number.to_string()), 0, 0).unwrap();
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        let packets = [(); 11].map(|()| client.hear().unwrap());
+        for said in packets.iter().filter(|it| it.kind == PacketKind::Publish) {
+            assert_eq!(client.decode(said).unwrap().payload, received.to_string());
+            received += 1;
+        }
+    }
+    assert_eq!(received, 200);
+}
