@@ -152,6 +152,7 @@ func (m *Message[T]) storeResult(ctx context.Context, payload []byte, result *dr
 	mayBeCommitted := false
 	for {
 		before, _ := m.lease.state()
+		wasUnknown := mayBeCommitted
 		err := m.commitResult(ctx, payload, result, &mayBeCommitted)
 		after, isOver := m.lease.state()
 		if errors.Is(err, errJobGone) {
@@ -162,7 +163,7 @@ func (m *Message[T]) storeResult(ctx context.Context, payload []byte, result *dr
 			return nil
 		}
 		canRepeat := isLost(err) || (before == nil || before != after) && canFollowDisconnect(err)
-		if err == nil || !canRepeat && !mayBeCommitted && !errors.Is(err, ErrLeaseLost) {
+		if err == nil || !canRepeat && !wasUnknown && !errors.Is(err, ErrLeaseLost) {
 			return err
 		}
 		if !canRepeat || isOver || !sleep(ctx, repeatPause) {

@@ -60,6 +60,11 @@ final class Received
         $this->report(committing: false);
     }
 
+    public function hasParent(): bool
+    {
+        return $this->parent !== null;
+    }
+
     public function awaitCancel(float $seconds): ?CancelReason
     {
         $deadline = Clock::now() + $seconds;

@@ -112,7 +112,7 @@ final class Results
                 throw $error;
             }
             // After a broker restart, the worker may have claimed the job again under a new ID.
-            $deadline = Clock::now() + self::NEW_CLAIM_SECONDS;
+            $deadline = Clock::now() + ($job->hasParent() ? self::NEW_CLAIM_SECONDS : 0);
             while ($job->claimId() === $claimId) {
                 if ($job->awaitCancel(0.05) !== null || Clock::now() > $deadline) {
                     throw new CanceledException(CancelReason::LeaseLost);
