@@ -181,9 +181,10 @@ impl Handler {
     /// Starts a subscription, or changes its options.
     pub(super) async fn want(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
         let (before, options) = self.subscriptions.get(text).copied().unzip();
+        let is_unchanged = options == Some(wanted) && self.permitted_parts(text).is_none();
         let way = match before {
             // Its replacement would overlap with it, and repeat messages.
-            Some(way @ (Way::Live(_) | Way::Merged(_))) if options == Some(wanted) => way,
+            Some(way @ (Way::Live(_) | Way::Merged(_))) if is_unchanged => way,
             Some(Way::Shared(tag)) => Way::Shared(tag),
             _ if text.starts_with(SHARE) => Way::Shared(self.join_group(text).await?),
             _ if text.starts_with(QUEUE) => Way::Shared(self.consume_queue(text).await?),
@@ -192,7 +193,7 @@ impl Handler {
                 || self.permitted_parts(text).is_some_and(|it| !it.is_empty()) =>
             {
                 self.have_queue().await?;
-                if before != Some(Way::Queue) {
+                if before != Some(Way::Queue) || self.permitted_parts(text).is_some() {
                     self.bind(text).await?;
                 }
                 // Live subscriptions are about to leave their messages to this binding.
