@@ -384,12 +384,7 @@ impl Session {
             }
             tokio::time::sleep(wait).await;
         }
-        loop {
-            match self.settles_synced() {
-                Err(Refusal::TooManyInFlight) => self.log_room().await,
-                ticket => return ticket,
-            }
-        }
+        self.retry_append(Self::settles_synced).await
     }
 
     /// Returns true if the disk is full, so that a caller of [`Self::settles_synced`] has to call

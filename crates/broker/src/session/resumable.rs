@@ -167,19 +167,15 @@ impl Session {
     /// Returns a ticket that covers all acks so far, without hastening their commit. On a full
     /// disk, where acks are written rarely, it covers none.
     pub(crate) async fn settles_queued(&mut self) -> Ticket {
-        loop {
-            let logged = self.shard.lock_intact().and_then(|mut state| {
-                if state.settle_pace.is_disk_full {
-                    return Err(Refusal::DiskFull);
-                }
-                let ticket = self.shard.log_settles(&mut state, Urgency::Soon)?;
-                state.wait(ticket, &self.outbox);
-                Ok(ticket)
-            });
-            match logged {
-                Err(Refusal::TooManyInFlight) => self.log_room().await,
-                logged => return logged.unwrap_or_default(),
+        let logged = self.retry_append(|it| {
+            let mut state = it.shard.lock_intact()?;
+            if state.settle_pace.is_disk_full {
+                return Err(Refusal::DiskFull);
             }
-        }
+            let ticket = it.shard.log_settles(&mut state, Urgency::Soon)?;
+            state.wait(ticket, &it.outbox);
+            Ok(ticket)
+        });
+        logged.await.unwrap_or_default()
     }
 }
