@@ -297,11 +297,11 @@ impl Session {
             };
             let now_ms = shard.clock.now_ms();
             for (selector, said) in verdicts {
-                let verdict = said.0;
-                let state = &mut *guard;
-                let (engine, effects) = (&mut state.engine, &mut state.effects);
-                let mut result =
-                    engine.settle_with_reason(self.id, selector, said, now_ms, effects);
+                let (session, verdict) = (self.id, said.0);
+                let settle = |State { engine, effects, .. }: &mut State| {
+                    engine.settle_with_reason(session, selector, said, now_ms, effects)
+                };
+                let mut result = settle(&mut guard);
                 // A cumulative verdict is applied in steps, releasing the lock in between.
                 while let (Selector::UpTo(handle), Ok(count)) = (selector, result)
                     && !matches!(verdict, Verdict::Extend(_))
@@ -310,9 +310,7 @@ impl Session {
                     shard.dispatch(&mut guard, &mut self.touched);
                     drop(guard);
                     guard = shard.lock();
-                    let state = &mut *guard;
-                    let (engine, effects) = (&mut state.engine, &mut state.effects);
-                    let more = engine.settle_with_reason(self.id, selector, said, now_ms, effects);
+                    let more = settle(&mut guard);
                     result = more.map(|more| count + more).or(Ok(count));
                     if more.is_err() {
                         break;
@@ -333,8 +331,7 @@ impl Session {
         if rejected > 0 {
             Stats::add(&shard.stats.rejected, rejected);
         }
-        flush(&self.touched);
-        self.touched.clear();
+        self.flush_touched();
     }
 
     /// Makes every message that this session returns count toward the `max_attempts` of a classic
