@@ -338,7 +338,10 @@ impl Session {
     /// or quorum queue, also if the session merely closes.
     pub fn count_every_return(&mut self) {
         self.shard.lock().engine.count_every_return(self.id);
-        self.count_linked_returns();
+        if let Some(links) = &mut self.links {
+            links.counts_every_return = true;
+            links.configure();
+        }
     }
 
     /// Returns true if a delivery is still unacked, or is from another shard.
@@ -431,8 +434,9 @@ impl Session {
 
     /// Waits until all messages that this session published are committed and visible to consumers.
     pub async fn published(&self) -> Result<(), Refusal> {
-        for ticket in [Some(self.last_ticket), self.last_joint_ticket()].into_iter().flatten() {
-            self.outbox.committed(ticket).await?;
+        self.outbox.committed(self.last_ticket).await?;
+        if let Some(links) = &self.links {
+            self.outbox.committed(links.published).await?;
         }
         Ok(())
     }

@@ -299,6 +299,9 @@ impl Session {
     pub fn set_credit(&mut self, messages: Option<u32>, bytes: Option<u64>) {
         let session = self.id;
         let _ = self.step(|engine, _| engine.set_credit(session, messages, bytes));
-        self.set_linked_credit((messages, bytes));
+        if let Some(links) = &mut self.links {
+            links.credit = (messages, bytes);
+            links.configure();
+        }
     }
 }

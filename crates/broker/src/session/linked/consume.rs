@@ -290,28 +290,12 @@ impl Session {
         }
     }
 
-    /// Sets the prefetch limits that the subscriptions on each other shard share.
-    pub(crate) fn set_linked_credit(&mut self, credit: (Option<u32>, Option<u64>)) {
-        if let Some(links) = &mut self.links {
-            links.credit = credit;
-            links.configure();
-        }
-    }
-
     /// Declares that the prepared subscriptions process their messages in order and acknowledge
     /// them much later. A message then does not wait for the ack of one with its ordering key.
     pub fn deliver_as_stream(&mut self) {
         self.shard.lock().engine.deliver_as_stream(self.id);
         for link in self.links.iter().flat_map(|links| links.open.values()) {
             link.notify(&request::deliver_as_stream_at());
-        }
-    }
-
-    /// Applies [`Self::count_every_return`] to the other shards.
-    pub(crate) fn count_linked_returns(&mut self) {
-        if let Some(links) = &mut self.links {
-            links.counts_every_return = true;
-            links.configure();
         }
     }
 

@@ -58,7 +58,7 @@ impl Links {
     }
 
     /// Passes changed settings on to the open links.
-    fn configure(&self) {
+    pub(super) fn configure(&self) {
         let request = consume::request::configure_at(self.credit, self.counts_every_return);
         self.open.values().for_each(|link| link.notify(&request));
     }
@@ -274,11 +274,6 @@ impl Session {
         if self.is_open && !parts.is_empty() {
             let _ = Box::pin(self.outbox.committed(self.outbox.join(None, &parts))).await;
         }
-    }
-
-    /// Returns the last ticket of the messages that went to other shards.
-    pub(super) fn last_joint_ticket(&self) -> Option<Ticket> {
-        self.links.as_ref().map(|links| links.published)
     }
 
     /// Makes later replies wait until a shard has sent all that it has for this session.
