@@ -21,6 +21,7 @@ pub(crate) use call::{Handler, Reply, Request, calls, decode, decode_reply, enco
 pub(crate) use hello::{Hello, Permissions};
 
 use crate::clock::Clocks;
+use crate::delivery::joint::Part;
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::{LiveFormat, Tag};
 use crate::error::Refused;
@@ -217,10 +218,11 @@ impl Link {
     }
 
     /// Asks the other end to report when it has handled all requests so far, and, with `is_synced`,
-    /// committed their acks. Returns the ID of that report.
-    pub(crate) fn barrier(&self, is_synced: bool) -> u64 {
+    /// committed their acks. Returns the part that this report completes.
+    pub(crate) fn barrier(&self, is_synced: bool) -> Part {
         let point = if is_synced { barrier::COMMITTED } else { barrier::HANDLED };
-        self.0.barrier(&mut self.0.state.lock(), point)
+        let id = self.0.barrier(&mut self.0.state.lock(), point);
+        Part { shard: self.0.shard, is_publish: false, id }
     }
 
     /// Ends the handshake of the client, so that later failures go to its outbox.

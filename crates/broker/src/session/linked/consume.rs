@@ -269,7 +269,9 @@ impl Session {
             link.set_format(tag, None);
         }
         if matches!(change, Change::Unsubscribe) {
-            self.hold_replies_for(shard);
+            // Later replies wait until the shard has sent all that it has for this session.
+            let barrier = link.barrier(false);
+            self.outbox.hold_replies(self.outbox.join(None, &[barrier]));
         }
     }
 

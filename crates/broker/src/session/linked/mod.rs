@@ -20,7 +20,6 @@ mod spread;
 
 use super::Session;
 use super::links::{Connection, Links, Spread};
-use crate::delivery::joint::Part;
 use crate::delivery::link::{Ending, Handler, Hello, Link, Request, decode, decode_reply};
 use crate::delivery::outbox::Outbox;
 use crate::options::partition::Boxed;
@@ -265,22 +264,10 @@ impl Session {
     /// that came before. It returns early if the session ends.
     pub async fn sync_links(&mut self) {
         let Some(links) = &self.links else { return };
-        let barrier = |(&shard, link): (&u16, &Arc<Link>)| Part {
-            shard,
-            is_publish: false,
-            id: link.barrier(false),
-        };
-        let parts: Vec<_> = links.open.iter().filter(|it| !it.1.is_broken()).map(barrier).collect();
+        let intact = links.open.values().filter(|link| !link.is_broken());
+        let parts: Vec<_> = intact.map(|link| link.barrier(false)).collect();
         if self.is_open && !parts.is_empty() {
             let _ = Box::pin(self.outbox.committed(self.outbox.join(None, &parts))).await;
-        }
-    }
-
-    /// Makes later replies wait until a shard has sent all that it has for this session.
-    fn hold_replies_for(&mut self, shard: u16) {
-        if let Some(id) = self.link(shard).map(|link| link.barrier(false)) {
-            let part = Part { shard, is_publish: false, id };
-            self.outbox.hold_replies(self.outbox.join(None, &[part]));
         }
     }
 

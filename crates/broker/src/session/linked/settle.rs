@@ -1,6 +1,5 @@
 //! Acks, nacks and rejects on other shards. A message's sequence number names its shard.
 
-use crate::delivery::joint::Part;
 use crate::delivery::link::frame::Fields;
 use crate::delivery::link::{calls, decode_reply, put_handles};
 use crate::session::Session;
@@ -256,8 +255,7 @@ impl Session {
         let Some(links) = &mut self.links else { return here };
         let unsynced = std::mem::take(&mut links.unsynced);
         let open = links.open.iter().filter(|(shard, _)| unsynced.has(**shard));
-        let parts =
-            open.map(|(&shard, link)| Part { shard, is_publish: false, id: link.barrier(true) });
-        self.outbox.join(Some(here), &parts.collect::<Vec<_>>())
+        let parts: Vec<_> = open.map(|(_, link)| link.barrier(true)).collect();
+        self.outbox.join(Some(here), &parts)
     }
 }
