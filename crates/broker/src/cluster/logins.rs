@@ -91,7 +91,7 @@ impl Logins {
 /// Keeps the copy of the stored users up to date, until the authenticator is dropped.
 async fn follow(authenticator: Weak<Authenticator>, partition: Partition) -> Option<()> {
     loop {
-        let link = Link::open(&partition, 0, Hello::internal("/"));
+        let link = Link::open(&partition, 0, &Hello::internal("/"), None);
         let refusal = loop {
             let known = authenticator.upgrade()?.directory().version;
             match fetch(&link, known).await {

@@ -262,7 +262,7 @@ impl Crossing {
         if batch.is_empty() {
             return;
         }
-        let open = || Link::open(&self.partition, key.0, Hello::internal(key.1.as_str()));
+        let open = || Link::open(&self.partition, key.0, &Hello::internal(key.1.as_str()), None);
         let link = lane.link.take().filter(|link| !link.is_broken()).unwrap_or_else(open);
         let call = link.call(Forwarded::request(&batch.iter().collect::<Vec<_>>()));
         (lane.link, lane.is_calling, lane.used_at) = (Some(link), true, Instant::now());

@@ -65,7 +65,8 @@ impl Partition {
         namespace: &str,
         request: Request<R>,
     ) -> Result<R, Refusal> {
-        Link::open(self, shard, Hello::internal(namespace)).call(request).await
+        let link = Link::open(self, shard, &Hello::internal(namespace), None);
+        link.call(request).await
     }
 
     /// Calls a method in parallel on those of `shards` that are not this one. A shard without a
@@ -82,7 +83,7 @@ impl Partition {
             let link = open.get(&shard).filter(|link| !link.is_broken());
             let link = match link {
                 Some(link) => &**link,
-                None => temporary.insert(Link::open(self, shard, hello.clone())),
+                None => temporary.insert(Link::open(self, shard, &hello, None)),
             };
             let reply = link.call_encoded(name, arguments);
             async move {

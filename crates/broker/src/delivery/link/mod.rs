@@ -88,21 +88,15 @@ impl State {
 }
 
 impl Link {
-    /// Opens a link without a client. This can be called on any thread.
-    pub(crate) fn open(partition: &Partition, shard: u16, hello: Hello) -> Self {
-        Self::open_for(partition, shard, hello, None)
-    }
-
-    /// Opens a link whose deliveries and failure go to `outbox`.
-    #[expect(clippy::needless_pass_by_value, reason = "callers build it for this link")]
-    pub(crate) fn open_for(
+    /// Opens a link whose deliveries and failure go to `outbox`. This can be called on any thread.
+    pub(crate) fn open(
         partition: &Partition,
         shard: u16,
-        hello: Hello,
+        hello: &Hello,
         outbox: Option<Arc<Outbox>>,
     ) -> Self {
         let shared = Shared::new(shard, outbox);
-        shared.writer.frame(request::HELLO, |out| out.extend(encode(&hello).unwrap_or_default()));
+        shared.writer.frame(request::HELLO, |out| out.extend(encode(hello).unwrap_or_default()));
         let (shards, running) = (Arc::clone(&partition.shards), Running(Arc::clone(&shared)));
         partition.runtime.spawn(async move {
             let shared = &running.0;

@@ -42,7 +42,7 @@ impl Links {
             let partition = &*partition;
             let open = |first: Option<&Link>, outbox: &Arc<Outbox>| match &*streams {
                 Some(all) => all[usize::from(shard)].open(hello.clone(), first, outbox.clone()),
-                None => Link::open_for(partition, shard, hello.clone(), Some(outbox.clone())),
+                None => Link::open(partition, shard, &hello, Some(outbox.clone())),
             };
             let mut anchors = connection.get().map(|it| (it.anchors.lock(), &it.outbox));
             let anchor = anchors.as_mut().and_then(|(anchors, outbox)| {
