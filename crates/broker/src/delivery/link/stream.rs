@@ -242,11 +242,9 @@ impl Stream {
             tokio::join!(connection.writer.run(tunnel.requests), self.report(&connection.writer));
         };
         tokio::select! { biased; () = write => {}, () = read => {} }
-        self.status.send_if_modified(|it| {
-            let was_connected = *it == Status::Connected;
-            *it = if was_connected { Status::Waiting } else { *it };
-            was_connected
-        });
+        if *self.status.borrow() == Status::Connected {
+            self.status.send_replace(Status::Waiting);
+        }
         {
             let mut state = self.state.lock();
             state.connection = None;
