@@ -5,7 +5,6 @@ use crate::delivery::client_info::Client;
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outbox::carrier::Carrier;
 use crate::delivery::outlet::Outlet;
-use crate::limits::SHARD;
 use crate::memory::budget::Share;
 use crate::memory::pool::UserMemory;
 use crate::session::Session;
@@ -158,7 +157,7 @@ impl Broker {
             let memory = is_remote.then(|| self.memory_of(namespace.as_str(), user));
             let share =
                 Share::new(&self.inner.budget, Arc::clone(&account), memory.unwrap_or_default());
-            let outbox = Outbox::new(SHARD, outlet, Arc::clone(&shard.alarms), share, now_ms);
+            let outbox = Outbox::new(outlet, Arc::clone(&shard.alarms), share, now_ms);
             outbox.belongs_to(Arc::downgrade(shard) as Weak<Shard>, id);
             state.join(id, Arc::clone(&outbox));
             let credential = self.authenticator().directory().credential(&principal);

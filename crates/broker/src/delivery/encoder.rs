@@ -4,6 +4,7 @@ use crate::delivery::body::{Placed, Source};
 use crate::delivery::client_info::Client;
 use crate::delivery::outlet::{Discard, Message, Outlet, Tag};
 use crate::delivery::pending::{Item, Queue};
+use crate::limits::SHARD;
 use crate::memory::pool::{Reservation, SMALL_BYTES_MAX};
 use courant_engine::Delivery;
 use courant_storage::Batch;
@@ -53,7 +54,7 @@ impl Pipe {
     }
 
     /// Encodes the items in `queue` whose bodies are in memory, and moves the rest to `waiting`.
-    pub(crate) fn encode(&mut self, shard: u16) {
+    pub(crate) fn encode(&mut self) {
         // Fast path: there are only bytes, so pass the whole vector to the outlet.
         if self.queue.deliveries.is_empty()
             && self.queue.items.len() == 1
@@ -79,7 +80,7 @@ impl Pipe {
                 }
                 Item::Run(tag, Source::Memory(batch), count) if self.waiting.items.is_empty() => {
                     for placed in self.queue.deliveries.range(..count) {
-                        hand(&mut *self.outlet, shard, tag, placed, batch.body(placed.at()));
+                        hand(&mut *self.outlet, tag, placed, batch.body(placed.at()));
                     }
                     self.queue.deliveries.drain(..count);
                 }
@@ -113,13 +114,13 @@ impl Pipe {
     }
 
     /// Removes the first gate, and sends the items after it.
-    pub(crate) fn open_gate(&mut self, shard: u16, reservation: Reservation) {
+    pub(crate) fn open_gate(&mut self, reservation: Reservation) {
         let Some(Item::Gate(bytes, _)) = self.waiting.items.front() else { return };
         self.gated_bytes -= bytes;
         self.waiting.items.pop_front();
         self.is_loading = true;
         self.adopt(reservation);
-        self.go_on(shard);
+        self.go_on();
     }
 
     /// Returns true if the body of the next delivery is on disk.
@@ -167,7 +168,7 @@ impl Pipe {
     }
 
     /// Sends the next `count` deliveries, whose bodies were on disk.
-    pub(crate) fn supply(&mut self, shard: u16, bodies: &Batch, mut count: usize) {
+    pub(crate) fn supply(&mut self, bodies: &Batch, mut count: usize) {
         reserve(&mut *self.outlet, self.waiting.deliveries.iter().take(count));
         while count > 0
             && let Some(Item::Run(tag, Source::Disk, left)) = self.waiting.items.front_mut()
@@ -180,19 +181,19 @@ impl Pipe {
             for placed in self.waiting.deliveries.drain(..part) {
                 self.waiting_bytes -= placed.bytes();
                 self.is_loading &= placed.bytes() <= SMALL_BYTES_MAX;
-                if let Some(at) = crate::delivery::body::find(bodies, shard, placed.delivery.seq) {
-                    hand(&mut *self.outlet, shard, tag, &placed, bodies.body(at));
+                if let Some(at) = crate::delivery::body::find(bodies, SHARD, placed.delivery.seq) {
+                    hand(&mut *self.outlet, tag, &placed, bodies.body(at));
                 }
             }
             if is_done {
                 self.waiting.items.pop_front();
             }
         }
-        self.go_on(shard);
+        self.go_on();
     }
 
     /// Sends the waiting items, up to the next gate or body on disk.
-    pub(crate) fn go_on(&mut self, shard: u16) {
+    pub(crate) fn go_on(&mut self) {
         while let Some(item) = self.waiting.items.front() {
             match item {
                 Item::Run(_, Source::Disk, _) | Item::Gate(SMALL_BYTES_MAX.., _) => return,
@@ -208,7 +209,7 @@ impl Pipe {
                     reserve(&mut *self.outlet, self.waiting.deliveries.range(..*count));
                     for placed in self.waiting.deliveries.drain(..*count) {
                         self.waiting_bytes -= placed.bytes();
-                        hand(&mut *self.outlet, shard, *tag, &placed, batch.body(placed.at()));
+                        hand(&mut *self.outlet, *tag, &placed, batch.body(placed.at()));
                     }
                 }
                 // Bytes, reservations and alarms never wait.
@@ -254,9 +255,9 @@ fn framing_bytes(body_bytes: usize) -> usize {
     256 + body_bytes / 500
 }
 
-fn hand(outlet: &mut dyn Outlet, shard: u16, tag: Tag, placed: &Placed, body: &[u8]) {
+fn hand(outlet: &mut dyn Outlet, tag: Tag, placed: &Placed, body: &[u8]) {
     let delivery = &placed.delivery;
-    if let Some(message) = Message::new(shard, delivery, body) {
+    if let Some(message) = Message::new(SHARD, delivery, body) {
         outlet.deliver(tag, &message);
     } else {
         tracing::error!(seq = delivery.seq, "skipped a message whose envelope is invalid");

@@ -2,7 +2,6 @@
 
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Discard;
-use crate::limits::SHARD;
 use crate::session::Session;
 use crate::shard::Shard;
 use courant_engine::{Presence, Principal, Refusal};
@@ -35,7 +34,7 @@ impl Session {
                 other.unwrap_or(principal),
                 Presence::Internal,
             )?;
-            let outbox = Outbox::new(SHARD, outlet, alarms, self.outbox.new_share(), now_ms);
+            let outbox = Outbox::new(outlet, alarms, self.outbox.new_share(), now_ms);
             outbox.belongs_to(Arc::downgrade(shard) as Weak<Shard>, id);
             state.join(id, Arc::clone(&outbox));
             reporter.last = state.engine.last_denial(id);

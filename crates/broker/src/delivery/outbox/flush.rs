@@ -115,7 +115,7 @@ impl Outbox {
                 inbox.committed
             };
             pipe.outlet.committed(committed);
-            pipe.encode(self.shard_number);
+            pipe.encode();
             pipe.queue.shrink();
         }
         self.push_out(pipe);
@@ -303,7 +303,7 @@ impl Outbox {
     /// be read. Returns true if the reader should continue with this outbox.
     pub(crate) fn supply(self: &Arc<Self>, bodies: &Batch, count: usize) -> bool {
         let mut pipe = lock(&self.pipe);
-        pipe.supply(self.shard_number, bodies, count);
+        pipe.supply(bodies, count);
         let more = pipe.needs_reader();
         let again = more && pipe.outlet.held_bytes() <= self.share.allowance() && !pipe.is_gone;
         pipe.has_reader = again;

@@ -108,7 +108,7 @@ impl Outbox {
             let reserved = this.reserve(bytes).await;
             let mut pipe = lock(&this.pipe);
             if let Ok(reservation) = reserved {
-                pipe.open_gate(this.shard_number, reservation);
+                pipe.open_gate(reservation);
             } else {
                 // Later deliveries must join the waiting ones, or they would overtake them.
                 this.drain(&mut pipe);

@@ -57,7 +57,6 @@ type OnPermissions = Box<dyn Fn(Arc<courant_engine::Principal>) + Send + Sync>;
 
 /// Buffers the replies and deliveries for one client.
 pub struct Outbox {
-    shard_number: u16,
     inbox: Mutex<Inbox>,
     pipe: Mutex<Pipe>,
     /// The bytes in the inbox. A delivery counts with the size of its body.
@@ -140,7 +139,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Outbox {
     pub(crate) fn new(
-        shard_number: u16,
         outlet: Box<dyn Outlet>,
         alarms: Arc<Alarms>,
         share: Share,
@@ -148,7 +146,6 @@ impl Outbox {
     ) -> Arc<Self> {
         let (client, channel) = (outlet.client(), outlet.channel());
         Arc::new(Self {
-            shard_number,
             inbox: Mutex::default(),
             pipe: Mutex::new(Pipe::new(outlet)),
             queued: AtomicUsize::new(0),
