@@ -172,7 +172,7 @@ impl Outbox {
         }
     }
 
-    fn close_silently(&self) {
+    pub(super) fn close_silently(&self) {
         self.is_closed.store(true, Ordering::Release);
         self.news.notify_waiters();
         self.ended.notify_waiters();

@@ -396,9 +396,7 @@ impl Outbox {
         }
         drop(inbox);
         self.mark();
-        self.is_closed.store(true, Ordering::Release);
-        self.news.notify_waiters();
-        self.ended.notify_waiters();
+        self.close_silently();
         is_first
     }
 }
