@@ -59,11 +59,8 @@ impl Session {
         buffers.outcomes.extend(batch.iter().map(|message| {
             let known = self.known.get(message.to.0 as usize);
             let envelope = known.map_or(0, |known| known.text.envelope_bytes());
-            if size_of_message(envelope, message.payload.len()).is_err() {
-                return Err(Refusal::MessageTooLarge);
-            }
-            let level = ConfirmLevel::Memory;
-            Ok(Published { id: None, queues: 0, ..Published::new(level) })
+            size_of_message(envelope, message.payload.len())?;
+            Ok(Published::new(ConfirmLevel::Memory))
         }));
         Ok(())
     }
