@@ -24,7 +24,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A destination and its cached route.
 pub(crate) struct CachedRoute {
-    kind: Kind,
+    pub(super) kind: Kind,
     pub(crate) text: RouteKey,
     /// The further routing keys of its messages.
     pub(super) more_keys: Box<[Box<[u8]>]>,
@@ -92,11 +92,12 @@ impl RouteKey {
     }
 }
 
+/// Links send these numbers, so they must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-enum Kind {
-    Queue,
-    Topic,
-    Exchange,
+pub(super) enum Kind {
+    Queue = 0,
+    Topic = 1,
+    Exchange = 2,
 }
 
 /// Kind, exchange and key.

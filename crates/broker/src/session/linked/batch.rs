@@ -15,7 +15,7 @@ use crate::session::Session;
 use crate::session::links::{Outcome, Share};
 use crate::session::publish::{DestinationId, Outgoing, Published};
 use crate::session::route_cache::CachedRoute;
-use courant_engine::{Header, MessageId, Properties, Publish};
+use courant_engine::{Header, MessageId, Properties};
 use courant_storage::Ticket;
 
 const LEVELS: [ConfirmLevel; 3] =
@@ -51,11 +51,7 @@ pub(crate) fn put_messages<'a>(
         let flags = flag(message.is_durable, IS_DURABLE) | flag(is_new, HAS_DESTINATION);
         out.push(message.level as u8 | flags | (share as u8) << SHARE_SHIFT);
         if let Some(known) = known.get(message.to.0 as usize).filter(|_| is_new) {
-            out.push(match known.publish() {
-                Publish::Queue(_) => 0,
-                Publish::Topic(_) => 1,
-                Publish::Exchange(..) => 2,
-            });
+            out.push(known.kind as u8);
             put_field(out, known.text.exchange());
             let queue = known.also_queue.as_deref().filter(|name| has_queue(name));
             put_field(out, queue.unwrap_or_default().as_bytes());
