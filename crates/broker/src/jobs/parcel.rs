@@ -190,12 +190,18 @@ pub(crate) fn destinations<'a>(
 
 /// Returns the shard that owns a destination.
 pub(crate) fn owner_of(partition: &Partition, namespace: &str, to: Publish<'_>) -> u16 {
-    let name = match to {
-        Publish::Queue(name) if is_internal(name) => return partition.shard,
+    match to {
+        Publish::Queue(name) if is_internal(name) => partition.shard,
+        _ => partition.owner(namespace, owning_name(to)),
+    }
+}
+
+/// Returns the name that determines which shard owns a destination.
+pub(crate) fn owning_name(to: Publish<'_>) -> &str {
+    match to {
         Publish::Exchange(ALL_TOPICS, key) => std::str::from_utf8(key).unwrap_or(ALL_TOPICS),
         Publish::Queue(name) | Publish::Topic(name) | Publish::Exchange(name, _) => name,
-    };
-    partition.owner(namespace, name)
+    }
 }
 
 /// The progress of one message on the other shards.

@@ -4,6 +4,7 @@
 //! node always finds it.
 
 use crate::delivery::link::{calls, decode};
+use crate::jobs::parcel::owning_name;
 use crate::session::Session;
 use crate::session::links::{Links, Owners, Question};
 use crate::session::publish::DestinationId;
@@ -54,14 +55,6 @@ fn parts(known: &CachedRoute) -> SmallVec<[Publish<'_>; 1]> {
     parts
 }
 
-/// Returns the name whose owner a message goes to first.
-fn name_of(to: Publish<'_>) -> &str {
-    match to {
-        Publish::Exchange(ALL_TOPICS, key) => std::str::from_utf8(key).unwrap_or(ALL_TOPICS),
-        Publish::Queue(name) | Publish::Topic(name) | Publish::Exchange(name, _) => name,
-    }
-}
-
 impl Session {
     /// Returns the owners of a destination.
     pub(super) fn owners(&mut self, to: DestinationId) -> Owners {
@@ -71,9 +64,9 @@ impl Session {
             return known.owners;
         }
         let parts = parts(known);
-        let names = parts.iter().map(|to| name_of(*to)).chain(known.also_queue.as_deref());
+        let names = parts.iter().map(|to| owning_name(*to)).chain(known.also_queue.as_deref());
         let all = names.fold(ShardSet::NONE, |all, name| all.with(self.shard_of(name)));
-        let first = self.shard_of(name_of(known.publish()));
+        let first = self.shard_of(owning_name(known.publish()));
         drop(parts);
         let owners = if known.pinned.is_some() { here } else { Owners { first, all } };
         self.known[to.0 as usize].owners = owners;
@@ -95,7 +88,7 @@ impl Session {
             let known = known.filter(|it| !matches!(it.publish(), Publish::Queue(_)));
             for (nth, part) in known.map(parts).unwrap_or_default().into_iter().enumerate() {
                 let first = known.filter(|_| nth == 0).map(|it| it.owners.first);
-                let owner = first.unwrap_or_else(|| self.shard_of(name_of(part)));
+                let owner = first.unwrap_or_else(|| self.shard_of(owning_name(part)));
                 if owner == self.here() {
                     let engine = &state.get_or_insert_with(|| self.shard.lock()).engine;
                     shards[index] = shards[index].union(engine.listeners(self.id, part));
@@ -144,7 +137,7 @@ impl Session {
         let Some(links) = &self.links else { return true };
         let is_here = |to: &Publish<'_>| {
             let listeners = || self.shard.lock().engine.listeners(self.id, *to);
-            self.is_own(name_of(*to))
+            self.is_own(owning_name(*to))
                 && (matches!(to, Publish::Queue(_)) || listeners().without(self.here()).is_empty())
         };
         links.publishes_locally || parts(known).iter().all(is_here)
