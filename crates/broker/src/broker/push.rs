@@ -2,7 +2,7 @@
 
 use super::Broker;
 use crate::delivery::client_info::Client;
-use crate::delivery::outlet::Outlet;
+use crate::delivery::outlet::{Discard, Outlet};
 use crate::push::{PushDefinition, PushSender, PushStatus, stored};
 use crate::session::Session;
 use crate::stats::components::Reading;
@@ -68,12 +68,7 @@ impl Broker {
     /// Checks that the owner still exists, may configure the subscription, and may consume its
     /// queue if it has one. The errors are those of [`Self::attach_push`].
     pub fn check_push_owner(&self, push: &PushDefinition) -> Result<(), Refusal> {
-        let principal = self.push_principal(push)?;
-        let mut owner =
-            self.internal_session(&push.namespace, &principal, Self::push_client(push))?;
-        let (id, queue) = (owner.session().id, push.queue.as_deref());
-        let allowed = self.inner.shard.lock().engine.may_set_push(id, &push.name, queue);
-        allowed.map(drop)
+        self.attach_push(push, Box::new(Discard(Self::push_client(push)))).map(drop)
     }
 
     /// Returns the description of the client for the outlet of [`Self::attach_push`].
