@@ -196,15 +196,11 @@ struct Proposals {
     last_seq: u64,
 }
 
-impl Proposals {
-    fn propose(&self, entry: Bytes) -> Result<(), Poison> {
-        self.proposer.propose(entry).then_some(()).ok_or(Poison::Deposed)
-    }
-}
-
 impl Sink for Proposals {
     fn write(&mut self, batch: &mut OpenBatch) -> Result<(), Poison> {
-        self.propose(Entry::encode(batch, self.last_seq))?;
+        if !self.proposer.propose(Entry::encode(batch, self.last_seq)) {
+            return Err(Poison::Deposed);
+        }
         self.last_seq = batch.last_seq(LaneId(SHARD)).map_or(self.last_seq, |seq| seq.0);
         Ok(())
     }
