@@ -182,7 +182,7 @@ impl Broker {
         {
             shard.lock().defect = options.testing.defect;
         }
-        store.start(LocalLog::new(&shard))?;
+        store.start(Arc::new(LocalLog { shard: Arc::downgrade(&shard) }))?;
         let ticket = shard.begin_term(&opening, first).map_err(|_| OpenError::Begin)?;
         shard.await_applied(ticket).map_err(|_| OpenError::Begin)?;
         if !was_clean {

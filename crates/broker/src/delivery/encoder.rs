@@ -44,10 +44,6 @@ pub(crate) struct Pipe {
 }
 
 impl Pipe {
-    pub(crate) fn new(outlet: Box<dyn Outlet>) -> Self {
-        Self { outlet, ..Self::default() }
-    }
-
     /// Drops the outlet, and with it the socket and its buffers.
     pub(crate) fn drop_outlet(&mut self) {
         self.outlet = Box::new(Discard(Client::default()));

@@ -57,12 +57,8 @@ impl<'a> Message<'a> {
         })
     }
 
-    /// Appends the stored form of the message.
-    pub(crate) fn put_body(&self, out: &mut Vec<u8>) {
-        self.envelope().put(out);
-    }
-
-    fn envelope(&self) -> envelope::Envelope<'a> {
+    /// Returns the stored form of the message.
+    pub(crate) fn envelope(&self) -> envelope::Envelope<'a> {
         let Self { exchange, key, publisher, properties, payload, is_transient, .. } = *self;
         envelope::Envelope { exchange, key, publisher, properties, payload, is_transient }
     }

@@ -240,7 +240,7 @@ impl Session {
             state.unconfirmed.push_back((ticket, Stopwatch::start(), waiting));
         }
         if wants_written {
-            state.wait_written(ticket, &self.outbox);
+            state.waiting_written.push_back((ticket, Arc::clone(&self.outbox)));
         }
     }
 

@@ -10,13 +10,7 @@ use std::sync::{Arc, Weak};
 
 /// Passes the events of the WAL to its shard.
 pub(crate) struct LocalLog {
-    shard: Weak<Shard>,
-}
-
-impl LocalLog {
-    pub(crate) fn new(shard: &Arc<Shard>) -> Arc<Self> {
-        Arc::new(Self { shard: Arc::downgrade(shard) })
-    }
+    pub(crate) shard: Weak<Shard>,
 }
 
 impl Listener for LocalLog {

@@ -145,11 +145,6 @@ impl State {
         }
     }
 
-    /// Notes that an outbox wants to know when a ticket is written.
-    pub(crate) fn wait_written(&mut self, ticket: Ticket, outbox: &Arc<Outbox>) {
-        self.waiting_written.push_back((ticket, Arc::clone(outbox)));
-    }
-
     /// Moves the engine's deliveries into outboxes, together with the bodies that are in memory.
     pub(crate) fn move_effects(&mut self, shard: &Shard, touched: &mut Touched) {
         let Self { effects, outboxes, tags, transient, recent, placed, .. } = self;

@@ -137,7 +137,7 @@ impl Outlet for LinkOutlet {
             out.extend_from_slice(&message.lease.0.to_le_bytes());
             out.extend_from_slice(&message.attempt.to_le_bytes());
             out.push(message.is_suspect.into());
-            message.put_body(out);
+            message.envelope().put(out);
         });
     }
 

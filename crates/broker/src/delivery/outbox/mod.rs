@@ -147,7 +147,7 @@ impl Outbox {
         let (client, channel) = (outlet.client(), outlet.channel());
         Arc::new(Self {
             inbox: Mutex::default(),
-            pipe: Mutex::new(Pipe::new(outlet)),
+            pipe: Mutex::new(Pipe { outlet, ..Pipe::default() }),
             queued: AtomicUsize::new(0),
             held: AtomicUsize::new(0),
             gated: AtomicUsize::new(0),

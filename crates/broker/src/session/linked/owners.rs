@@ -24,10 +24,6 @@ calls! {
 }
 
 impl Question {
-    pub(super) async fn ready(&self) {
-        self.pending.ready().await;
-    }
-
     /// Adds the listeners to the shards of each destination. Returns false without an answer yet.
     pub(super) fn collect(&self, shards: &mut [ShardSet]) -> Result<bool, Refusal> {
         let Some(reply) = self.pending.take().transpose()? else { return Ok(false) };
@@ -117,7 +113,7 @@ impl Session {
     ) -> Result<Vec<ShardSet>, Refusal> {
         let (mut shards, questions) = self.ask_owners(all);
         for question in questions {
-            question.ready().await;
+            question.pending.ready().await;
             question.collect(&mut shards)?;
         }
         Ok(shards)

@@ -328,7 +328,7 @@ impl Session {
             return;
         }
         for question in &spread.questions {
-            question.ready().await;
+            question.pending.ready().await;
         }
         for (_, pending) in &spread.sent {
             pending.ready_or_blocked(!spread.waits_for_own_queue).await;
