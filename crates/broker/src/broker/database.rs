@@ -59,9 +59,9 @@ impl Broker {
         let caller = Arc::new(());
         let waiting_caller = Arc::downgrade(&caller);
         let open = move || {
-            let mut log = WaitLog::new(&*tables);
+            let (database, mut last_wait) = (tables.name(), None);
             let mut observer = |waiting: Waiting<'_>| {
-                log.note(waiting);
+                log_wait(&database, &mut last_wait, waiting);
                 match waiting_caller.strong_count() {
                     0 => ControlFlow::Break(()),
                     _ => ControlFlow::Continue(()),
@@ -137,35 +137,23 @@ pub(super) fn in_database(store: &dyn Store, error: OpenError) -> OpenError {
 }
 
 /// Logs each new reason for which a database cannot be opened yet.
-struct WaitLog {
-    database: String,
-    last: Option<Waiting<'static>>,
-}
-
-impl WaitLog {
-    fn new(tables: &dyn Tables) -> Self {
-        Self { database: tables.name(), last: None }
+fn log_wait(database: &str, last: &mut Option<Waiting<'static>>, waiting: Waiting<'_>) {
+    let kind = match waiting {
+        Waiting::Lease => Waiting::Lease,
+        Waiting::Standby => Waiting::Standby,
+        Waiting::Outage(_) => Waiting::Outage(""),
+    };
+    if last.replace(kind) == Some(kind) {
+        return;
     }
-
-    fn note(&mut self, waiting: Waiting<'_>) {
-        let kind = match waiting {
-            Waiting::Lease => Waiting::Lease,
-            Waiting::Standby => Waiting::Standby,
-            Waiting::Outage(_) => Waiting::Outage(""),
-        };
-        if self.last.replace(kind) == Some(kind) {
-            return;
+    match waiting {
+        Waiting::Lease => tracing::info!(
+            database,
+            "the database has an owner; waiting up to 10 s to see if it is still running"
+        ),
+        Waiting::Standby => {
+            tracing::info!(database, "waiting as a standby until the active broker stops");
         }
-        let database = self.database.as_str();
-        match waiting {
-            Waiting::Lease => tracing::info!(
-                database,
-                "the database has an owner; waiting up to 10 s to see if it is still running"
-            ),
-            Waiting::Standby => {
-                tracing::info!(database, "waiting as a standby until the active broker stops");
-            }
-            Waiting::Outage(cause) => tracing::warn!(database, cause, "waiting for the database"),
-        }
+        Waiting::Outage(cause) => tracing::warn!(database, cause, "waiting for the database"),
     }
 }
