@@ -203,13 +203,13 @@ impl Persistent {
     /// Returns the retained messages.
     pub async fn retained(&self) -> Result<&Arc<Retained>, Refusal> {
         self.retained
-            .get_or_try_init(async || Retained::load(self.writer(internal::RETAINED)?).await)
+            .get_or_try_init(async || Retained::load(self.writer(&[internal::RETAINED])?).await)
             .await
     }
 
     /// Returns the stored wills.
     pub async fn wills(&self) -> Result<&Wills, Refusal> {
-        self.wills.get_or_try_init(async || self.writer(internal::WILLS).map(Wills::new)).await
+        self.wills.get_or_try_init(async || self.writer(&[internal::WILLS]).map(Wills::new)).await
     }
 
     /// Returns the persistent members of shared subscriptions. `queue_of` returns the queue of a
@@ -259,9 +259,7 @@ impl Persistent {
 
     /// Returns a session that can change a client's state after its connection has ended.
     pub fn writer_for(&self, state: &ClientState) -> Result<EmbeddedSession, Refusal> {
-        let mut writer = self.open_session(WRITER)?;
-        writer.session().grant_queues(&[state.queue(), state.state_queue()]);
-        Ok(writer)
+        self.writer(&state.queues())
     }
 
     /// Adds up the sessions. This looks at every queue.
@@ -278,9 +276,9 @@ impl Persistent {
         totals
     }
 
-    fn writer(&self, queue: &str) -> Result<EmbeddedSession, Refusal> {
+    fn writer(&self, queues: &[&str]) -> Result<EmbeddedSession, Refusal> {
         let mut writer = self.open_session(WRITER)?;
-        writer.session().grant_queues(&[queue]);
+        writer.session().grant_queues(queues);
         Ok(writer)
     }
 }

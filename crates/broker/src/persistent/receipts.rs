@@ -33,7 +33,7 @@ impl Persistent {
     /// Returns the receipts with this ID. This does not create their queue.
     pub fn receipts(&self, id: &str) -> Result<Receipts, Refusal> {
         let queue = format!("{RECEIPTS}{id}");
-        Ok(Receipts { writer: self.writer(&queue)?, queue })
+        Ok(Receipts { writer: self.writer(&[&queue])?, queue })
     }
 }
 
