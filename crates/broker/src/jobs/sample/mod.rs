@@ -362,10 +362,9 @@ impl Sampler {
                     continue;
                 }
                 let mut history = known.unwrap_or_default();
-                let baseline = if is_first { queue.totals } else { history.totals };
                 if !is_first {
                     let (waiting, bytes) = (queue.counts.ready, queue.counts.bytes);
-                    let point = Point { waiting, bytes, ..done(&baseline, &queue.totals) };
+                    let point = Point { waiting, bytes, ..done(&history.totals, &queue.totals) };
                     history.points.push(point, POINTS_OF_QUEUE);
                 }
                 history.totals = queue.totals;
