@@ -16,7 +16,6 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -87,14 +86,10 @@ type Serve<Q, R> =
 /// A function as a service that tonic calls once.
 struct Handler<Q, R>(Option<Serve<Q, R>>);
 
-impl<Q, R: 'static> tower_service::Service<tonic::Request<Streaming<Q>>> for Handler<Q, R> {
-    type Response = tonic::Response<Responses<R>>;
-    type Error = Status;
-    type Future = BoxFuture<'static, Result<Self::Response, Status>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Status>> {
-        Poll::Ready(Ok(()))
-    }
+impl<Q, R: 'static> tonic::server::StreamingService<Q> for Handler<Q, R> {
+    type Response = R;
+    type ResponseStream = Responses<R>;
+    type Future = BoxFuture<'static, Result<tonic::Response<Responses<R>>, Status>>;
 
     fn call(&mut self, request: tonic::Request<Streaming<Q>>) -> Self::Future {
         let served = self.0.take().map(|serve| serve(request.into_inner()));
