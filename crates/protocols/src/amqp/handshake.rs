@@ -7,7 +7,7 @@ use crate::amqp::outlet::{Agreed, ChannelOutlet, Line, write_close};
 use crate::amqp::problem::{Problem, code};
 use crate::amqp::unsettled::Unsettled;
 use crate::clock::ahead;
-use crate::net::handshake::{Insecure, secure, within};
+use crate::net::handshake::{secure, within};
 use crate::net::log::Stranger;
 use crate::net::read_buffer::read_more;
 use crate::net::socket::{Reader, Stream, Writer};
@@ -86,16 +86,7 @@ pub(super) async fn accept(
     (door, (source, counted)): (&AmqpDoor, (IpAddr, &mut CountedConnection)),
 ) -> Option<Connected> {
     let deadline = ahead(door.door.handshake_within);
-    let log = &door.door.gate.log;
-    let (reader, writer) = match secure(stream, source, deadline, &door.door).await {
-        Ok(halves) => halves,
-        Err(insecure) => {
-            if let Some(Insecure { refused, .. }) = insecure {
-                log.refused(Stranger { source, user: None, client_id: None }, refused.refusal);
-            }
-            return None;
-        }
-    };
+    let (reader, writer) = secure(stream, source, deadline, &door.door).await.ok()?;
     let writer = Arc::new(writer);
     let mut greeting = Greeting {
         door,

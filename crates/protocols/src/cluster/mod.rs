@@ -16,7 +16,7 @@ use crate::http::{HttpOptions, ProxyOptions};
 use crate::mqtt::MqttOptions;
 use crate::net::acceptor::{Gate, Listening, Port, Serve, Work};
 use crate::net::door::Door;
-use crate::net::handshake::{Insecure, secure, within};
+use crate::net::handshake::{secure, within};
 use crate::net::linger;
 use crate::net::log::{End, Stranger};
 use crate::net::options::NativeOptions;
@@ -284,12 +284,6 @@ impl StreamListener {
         if self.protocol == Protocol::Native {
             return native::handshake::begin(stream, deadline, (&self.port, source)).await;
         }
-        let secured = secure(stream, source, deadline, &self.port).await;
-        if let Err(Some(Insecure { refused, .. })) = &secured {
-            self.port
-                .log
-                .refused(Stranger { source, user: None, client_id: None }, refused.refusal);
-        }
-        secured.ok()
+        secure(stream, source, deadline, &self.port).await.ok()
     }
 }

@@ -10,7 +10,7 @@ use crate::mqtt::login::{log_in, not_admitted};
 use crate::mqtt::outlet::{Agreed, MqttOutlet};
 use crate::mqtt::problem::{Problem, connect_code};
 use crate::mqtt::publish::ALIAS_MAX;
-use crate::net::handshake::{Insecure, secure, within};
+use crate::net::handshake::{secure, within};
 use crate::net::log::End;
 use crate::net::log::Stranger;
 use crate::net::read_buffer::read_more;
@@ -53,16 +53,7 @@ pub(super) async fn accept(
     (door, (source, counted)): (&Arc<MqttDoor>, (IpAddr, &mut CountedConnection)),
 ) -> Option<Connected> {
     let deadline = ahead(door.door.handshake_within);
-    let log = &door.door.gate.log;
-    let (mut reader, writer) = match secure(stream, source, deadline, &door.door).await {
-        Ok(halves) => halves,
-        Err(insecure) => {
-            if let Some(Insecure { refused, .. }) = insecure {
-                log.refused(Stranger { source, user: None, client_id: None }, refused.refusal);
-            }
-            return None;
-        }
-    };
+    let (mut reader, writer) = secure(stream, source, deadline, &door.door).await.ok()?;
     let writer = Arc::new(writer);
     // `within` would hold two copies of an unboxed future.
     let connected = Box::pin(async {

@@ -223,7 +223,6 @@ pub(crate) async fn begin(
         Ok(halves) => Some(halves),
         Err(None) => None,
         Err(Some(Insecure { writer, first, refused })) => {
-            door.log.refused(stranger(source, None), refused.refusal);
             send_refusal(&writer, &refused, &Form::of(first)).await;
             None
         }

@@ -34,21 +34,25 @@ pub(crate) struct Insecure {
 }
 
 /// Finds out whether a client wants TLS, and shakes hands if so. Nothing is said to one that went
-/// away.
+/// away. A rejection is logged here.
 pub(crate) async fn secure(
     stream: Stream,
     source: std::net::IpAddr,
     deadline: Instant,
     door: &Port,
 ) -> Result<(Reader, Writer), Option<Insecure>> {
+    let stranger = || Stranger { source, user: None, client_id: None };
+    let reject = |writer, first, refused: Refused| {
+        door.log.refused(stranger(), refused.refusal);
+        Some(Insecure { writer, first, refused })
+    };
     let (mut reader, writer) = match stream {
         Stream::Tcp(stream) => stream.into_split(),
         Stream::Secured(halves) => return Ok(*halves),
         Stream::Pipe(pipe) => {
             let writer = Writer::Pipe(pipe.writer);
             if !pipe.is_tls && door.tls().1 {
-                let refused = Refused::about(Refusal::TlsRequired, "");
-                return Err(Some(Insecure { writer, first: None, refused }));
+                return Err(reject(writer, None, Refusal::TlsRequired.into()));
             }
             return Ok((Reader::Pipe(Box::new(pipe.reader)), writer));
         }
@@ -58,8 +62,7 @@ pub(crate) async fn secure(
     if matches!(first, Ok(Ok(Some(b'P' | b'\r'))))
         && within(deadline, door, proxy::has_header(reader.as_ref())).await == Ok(true)
     {
-        let stranger = Stranger { source, user: None, client_id: None };
-        door.log.refused_because(stranger, Refusal::NotAllowed, Some(proxy::UNTRUSTED));
+        door.log.refused_because(stranger(), Refusal::NotAllowed, Some(proxy::UNTRUSTED));
         return Err(None);
     }
     let (certificate, is_required) = door.tls();
@@ -87,5 +90,5 @@ pub(crate) async fn secure(
         (Ok(Ok(Some(_))), _) => return Ok((Reader::Plain(reader), Writer::Plain(writer))),
         (Err(refusal), _) => Refused::about(refusal, ""),
     };
-    Err(Some(Insecure { writer: Writer::Plain(writer), first: byte, refused }))
+    Err(reject(Writer::Plain(writer), byte, refused))
 }
