@@ -57,9 +57,14 @@ pub(crate) async fn secure(
             return Ok((Reader::Pipe(Box::new(pipe.reader)), writer));
         }
     };
-    let first = within(deadline, door, socket::first_byte(&mut reader)).await;
+    let mut peeked = [0];
+    let first = match within(deadline, door, reader.peek(&mut peeked)).await {
+        Ok(Ok(1..)) => peeked[0],
+        Ok(_) => return Err(None),
+        Err(refusal) => return Err(reject(Writer::Plain(writer), None, refusal.into())),
+    };
     // These are the first bytes of the two versions of a PROXY header.
-    if matches!(first, Ok(Ok(Some(b'P' | b'\r'))))
+    if matches!(first, b'P' | b'\r')
         && within(deadline, door, proxy::has_header(reader.as_ref())).await == Ok(true)
     {
         door.log.refused_because(stranger(), Refusal::NotAllowed, Some(proxy::UNTRUSTED));
@@ -67,10 +72,8 @@ pub(crate) async fn secure(
     }
     let (certificate, is_required) = door.tls();
     let is_required = is_required || door.is_tls_only(reader.as_ref());
-    let byte = first.as_ref().ok().and_then(|first| *first.as_ref().ok()?);
     let refused = match (first, certificate) {
-        (Ok(Err(_) | Ok(None)), _) => return Err(None),
-        (Ok(Ok(Some(TLS_FIRST_BYTE))), Some(certificate)) => {
+        (TLS_FIRST_BYTE, Some(certificate)) => {
             // Without the box, plain connections would also allocate and copy this large future.
             let shaken = Box::pin(socket::accept(reader, writer, &certificate));
             return match within(deadline, door, shaken).await {
@@ -82,13 +85,12 @@ pub(crate) async fn secure(
                 Err(_) => Err(None),
             };
         }
-        (Ok(Ok(Some(TLS_FIRST_BYTE))), None) => {
+        (TLS_FIRST_BYTE, None) => {
             let text = "the broker has no TLS certificate. Configure one, or connect without TLS";
             Refused::new(Refusal::NotSupported, text)
         }
-        (Ok(Ok(Some(_))), _) if is_required => Refused::about(Refusal::TlsRequired, ""),
-        (Ok(Ok(Some(_))), _) => return Ok((Reader::Plain(reader), Writer::Plain(writer))),
-        (Err(refusal), _) => Refused::about(refusal, ""),
+        _ if is_required => Refused::about(Refusal::TlsRequired, ""),
+        _ => return Ok((Reader::Plain(reader), Writer::Plain(writer))),
     };
-    Err(reject(Writer::Plain(writer), byte, refused))
+    Err(reject(Writer::Plain(writer), Some(first), refused))
 }

@@ -337,10 +337,3 @@ impl TlsConnection {
         }
     }
 }
-
-/// Looks at the first byte without taking it. `None` at the end of the stream.
-pub(crate) async fn first_byte(reader: &mut OwnedReadHalf) -> io::Result<Option<u8>> {
-    let mut first = [0];
-    let count = reader.peek(&mut first).await?;
-    Ok((count > 0).then_some(first[0]))
-}
