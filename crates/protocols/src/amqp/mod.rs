@@ -116,11 +116,6 @@ impl Serve for AmqpDoor {
             writer.close();
         })
     }
-
-    fn refusal(&self, _: &Refused) -> Vec<u8> {
-        // Before the handshake, a client understands only the protocol header.
-        Vec::new()
-    }
 }
 
 /// Reads until the client confirms the close or closes its end. Closing the socket earlier would

@@ -38,8 +38,8 @@ use crate::net::input::Input;
 use crate::net::options::NativeOptions;
 use crate::net::socket::Stream;
 use crate::net::source::CountedConnection;
+use courant::Broker;
 use courant::persistent::{Adapter, LeftWill, Persistent};
-use courant::{Broker, Refused};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -152,11 +152,6 @@ impl Serve for MqttDoor {
             drop(handler);
             crate::net::linger::close(&mut reader, &writer, end).await;
         })
-    }
-
-    fn refusal(&self, _: &Refused) -> Vec<u8> {
-        // Before CONNECT nobody knows which version the client would understand.
-        Vec::new()
     }
 }
 

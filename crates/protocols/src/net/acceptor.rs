@@ -173,8 +173,11 @@ pub(crate) trait Serve: Send + Sync + 'static {
     /// Serves a connection until it ends.
     fn serve(self: Arc<Self>, stream: Stream, source: IpAddr, counted: CountedConnection) -> Work;
 
-    /// What a client is told that is not let in, before anything is read from it.
-    fn refusal(&self, refused: &Refused) -> Vec<u8>;
+    /// Returns the response for a client that is rejected before anything is read from it. It is
+    /// empty by default, because AMQP and MQTT have no error that can precede the handshake.
+    fn refusal(&self, _refused: &Refused) -> Vec<u8> {
+        Vec::new()
+    }
 }
 
 /// A door that accepts connections.
