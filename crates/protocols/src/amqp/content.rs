@@ -1,7 +1,7 @@
 //! Reads the frames of a published message, either all at once or one by one as they arrive.
 
 use crate::amqp::channel::{Arriving, Channel};
-use crate::amqp::handler::{Batches, Handler, Step, unexpected};
+use crate::amqp::handler::{Batches, Handler, Untaken, unexpected};
 use crate::amqp::problem::{Problem, code};
 use crate::amqp::publish::{BATCH_MAX, Incoming, PublishBatch};
 use crate::net::protocol::Stop;
@@ -24,22 +24,19 @@ impl Handler {
         ahead: &'a [u8],
         frame: Frame<'a>,
         batches: &mut Batches<'a>,
-    ) -> Result<Step, Stop> {
+    ) -> Result<usize, Untaken> {
         let frame_max = self.line.agreed.frame_max;
         let mut size = frame.size();
         let is_next = |next: &Frame<'_>, kind| next.kind == kind && next.channel == frame.channel;
         let header = match frame::read(ahead.get(size..).unwrap_or_default(), frame_max) {
             Read::Incomplete(wanted) if size + wanted <= frame_max => {
-                return Err(Stop::Incomplete(size + wanted));
+                return Err(Stop::Incomplete(size + wanted).into());
             }
             Read::Frame(next) if is_next(&next, FrameKind::Header) => next,
             _ => return self.take_start(frame, None, batches),
         };
         size += header.size();
-        let content = match ContentHeader::read(header.payload) {
-            Ok(content) => content,
-            Err(error) => return Ok(Problem::from(error).into()),
-        };
+        let content = ContentHeader::read(header.payload).map_err(Problem::from)?;
         let mut body = &[][..];
         if content.body_size > 0 {
             match frame::read(ahead.get(size..).unwrap_or_default(), frame_max) {
@@ -47,7 +44,7 @@ impl Handler {
                     if size + wanted.max(FRAMING_BYTES) <= frame_max
                         && content.body_size <= (frame_max - size - FRAMING_BYTES) as u64 =>
                 {
-                    return Err(Stop::Incomplete(size + wanted));
+                    return Err(Stop::Incomplete(size + wanted).into());
                 }
                 Read::Frame(next)
                     if is_next(&next, FrameKind::Body)
@@ -60,11 +57,8 @@ impl Handler {
             }
         }
         let Ok(Method::Publish(publish)) = Method::read(frame.payload) else {
-            return Ok(Problem::connection(
-                code::SYNTAX_ERROR,
-                "the basic.publish frame is truncated",
-            )
-            .into());
+            let text = "the basic.publish frame is truncated";
+            return Err(Problem::connection(code::SYNTAX_ERROR, text).into());
         };
         let message = Incoming { publish, header: header.payload, body };
         let extends_batch =
@@ -77,12 +71,12 @@ impl Handler {
             batches.channel = frame.channel;
         }
         let checked = check(&message, &content, &self.user, &self.session);
-        let Some(channel) = self.channel(frame.channel) else { return Ok(Step::Done(size)) };
-        let added = checked.and_then(|()| match channel.transaction {
+        let Some(channel) = self.channel(frame.channel) else { return Ok(size) };
+        checked.and_then(|()| match channel.transaction {
             Some(_) => channel.add_to_transaction(frame.payload, message, &content.basic),
             None => channel.add(message, &content.basic, &mut batches.publishes),
-        });
-        Ok(added.map_or_else(Step::from, |()| Step::Done(size)))
+        })?;
+        Ok(size)
     }
 
     /// Keeps the method of a message that arrives in parts, and its header if that is here too. If
@@ -93,24 +87,21 @@ impl Handler {
         method: Frame<'_>,
         header: Option<(Frame<'_>, u64)>,
         batches: &mut Batches<'_>,
-    ) -> Result<Step, Stop> {
+    ) -> Result<usize, Untaken> {
         self.finish(batches)?;
         let Some((header, body_size)) = header else {
             self.begin_arriving(method);
-            return Ok(Step::Done(method.size()));
+            return Ok(method.size());
         };
         let consumed = method.size() + header.size();
-        let size = match check_size(body_size) {
-            Ok(size) => size,
-            Err(problem) => return Ok(problem.into()),
-        };
+        let size = check_size(body_size)?;
         let mut room = self.session.outbox().memory().input();
         if !room.try_grow(size) {
-            return Err(Stop::Command(consumed));
+            return Err(Stop::Command(consumed).into());
         }
         self.begin_arriving(method);
         self.keep_header(header, size, room);
-        Ok(Step::Done(consumed))
+        Ok(consumed)
     }
 
     /// Handles the method frame or header frame of a message that arrives in parts, or both.
@@ -174,27 +165,19 @@ impl Handler {
         &mut self,
         frame: Frame<'a>,
         batches: &mut Batches<'a>,
-    ) -> Result<Step, Stop> {
+    ) -> Result<usize, Untaken> {
         self.finish(batches)?;
         let user = Arc::clone(&self.user);
-        let Some(channel) = self.channel(frame.channel) else {
-            return Ok(Step::Done(frame.size()));
-        };
-        let Some(mut arriving) = channel.arriving.take() else {
-            return Ok(Step::Done(frame.size()));
-        };
+        let Some(channel) = self.channel(frame.channel) else { return Ok(frame.size()) };
+        let Some(mut arriving) = channel.arriving.take() else { return Ok(frame.size()) };
         let before = arriving.body.len();
         match frame.kind {
             FrameKind::Header if arriving.header.is_empty() => {
-                let content = match ContentHeader::read(frame.payload) {
-                    Ok(content) => content,
-                    Err(error) => return Ok(Problem::from(error).into()),
-                };
+                let content = ContentHeader::read(frame.payload).map_err(Problem::from)?;
                 if content.body_size > 0 {
                     channel.arriving = Some(arriving);
-                    return Err(Stop::Command(frame.size()));
+                    return Err(Stop::Command(frame.size()).into());
                 }
-                arriving.size = usize::try_from(content.body_size).unwrap_or(usize::MAX);
                 arriving.header = frame.payload.to_vec();
             }
             FrameKind::Body
@@ -206,18 +189,19 @@ impl Handler {
                 }
                 arriving.body.extend_from_slice(frame.payload);
             }
-            _ => return Ok(unexpected("expected the next content frame of the message").into()),
+            _ => return Err(unexpected("expected the next content frame of the message").into()),
         }
         if arriving.body.len() < arriving.size {
             channel.arriving = Some(arriving);
             self.arriving_bytes += frame.payload.len();
-            return Ok(Step::Done(frame.size()));
+            return Ok(frame.size());
         }
         let published = channel.publish_arrived(&arriving, &user);
         channel.publisher.hold(arriving.room);
         self.note_blocked(frame.channel, batches);
         self.arriving_bytes = self.arriving_bytes.saturating_sub(before);
-        Ok(published.map_or_else(Step::from, |()| Step::Done(frame.size())))
+        published?;
+        Ok(frame.size())
     }
 }
 

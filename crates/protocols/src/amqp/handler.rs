@@ -58,14 +58,13 @@ pub(super) struct Batches<'a> {
     pub(super) is_blocked: bool,
 }
 
-/// The result of handling a frame.
+/// The reason why a frame was not handled.
 #[derive(derive_more::From)]
-pub(super) enum Step {
-    /// The frame and those that belong to it were handled. They have this many bytes.
-    Done(usize),
+pub(super) enum Untaken {
     /// The frame is invalid.
-    #[from]
-    Wrong(Problem),
+    Invalid(Problem),
+    /// The read loop must act first.
+    Stop(Stop),
 }
 
 impl Protocol for Handler {
@@ -249,9 +248,10 @@ impl Handler {
         let (problem, channel, cause, bytes) = match read {
             Read::Incomplete(wanted) => return Err(Stop::Incomplete(wanted)),
             Read::Refused(error) => (error.into(), 0, MethodId::default(), input.len()),
-            Read::Frame(frame) => match self.take_frame(input, frame, batches)? {
-                Step::Done(bytes) => return Ok(bytes),
-                Step::Wrong(problem) => {
+            Read::Frame(frame) => match self.take_frame(input, frame, batches) {
+                Ok(bytes) => return Ok(bytes),
+                Err(Untaken::Stop(stop)) => return Err(stop),
+                Err(Untaken::Invalid(problem)) => {
                     let is_method = frame.kind == FrameKind::Method;
                     let cause = if is_method { Method::id(frame.payload) } else { id::PUBLISH };
                     (problem, frame.channel, cause, frame.size())
@@ -281,18 +281,18 @@ impl Handler {
         input: &'a [u8],
         frame: Frame<'a>,
         batches: &mut Batches<'a>,
-    ) -> Result<Step, Stop> {
+    ) -> Result<usize, Untaken> {
         if frame.kind == FrameKind::Heartbeat {
-            return Ok(match frame.channel {
-                0 => Step::Done(frame.size()),
-                _ => unexpected("a heartbeat frame must be on channel 0").into(),
-            });
+            return match frame.channel {
+                0 => Ok(frame.size()),
+                _ => Err(unexpected("a heartbeat frame must be on channel 0").into()),
+            };
         }
         let id = Method::id(frame.payload);
         if frame.channel == 0 {
             return match frame.kind {
-                FrameKind::Method => Err(Stop::Command(frame.size())),
-                _ => Ok(unexpected("a content frame cannot be on channel 0").into()),
+                FrameKind::Method => Err(Stop::Command(frame.size()).into()),
+                _ => Err(unexpected("a content frame cannot be on channel 0").into()),
             };
         }
         let is_method = frame.kind == FrameKind::Method;
@@ -301,24 +301,26 @@ impl Handler {
         let is_overtaking = !self.blocked.is_empty() && is_method && is_ack(id);
         match self.slot(frame.channel) {
             None if is_method && id == MethodId(20, 10) && has_room => {
-                return Err(Stop::Command(frame.size()));
+                return Err(Stop::Command(frame.size()).into());
             }
-            None if is_method && id == id::CHANNEL_CLOSE_OK => return Ok(Step::Done(frame.size())),
+            None if is_method && id == id::CHANNEL_CLOSE_OK => return Ok(frame.size()),
             None => {
                 let text = format!("expected 'channel.open' on channel {}", frame.channel);
                 let code = if has_room { code::CHANNEL_ERROR } else { code::NOT_ALLOWED };
-                return Ok(Problem::connection(code, text).into());
+                return Err(Problem::connection(code, text).into());
             }
             // Frames that were sent before the client saw `channel.close` are ignored.
             Some(Slot::Closing) if is_method && is_close(id) => {
-                return Err(Stop::Command(frame.size()));
+                return Err(Stop::Command(frame.size()).into());
             }
-            Some(Slot::Closing) => return Ok(Step::Done(frame.size())),
+            Some(Slot::Closing) => return Ok(frame.size()),
             Some(Slot::Open(channel)) if channel.arriving.is_some() && !is_overtaking => {
                 return self.take_part(frame, batches);
             }
             // An error would close the channel and discard the reply to its commit.
-            Some(Slot::Open(channel)) if channel.is_committing() => return Err(Stop::Command(0)),
+            Some(Slot::Open(channel)) if channel.is_committing() => {
+                return Err(Stop::Command(0).into());
+            }
             Some(Slot::Open(_)) => {}
         }
         match (frame.kind, id) {
@@ -331,13 +333,14 @@ impl Handler {
                     self.finish(batches)?;
                     batches.channel = frame.channel;
                 }
-                let channel = self.channel(frame.channel);
-                let settled = channel.map(|channel| settle(channel, frame, &mut batches.verdicts));
-                Ok(settled.transpose().map_or_else(Step::from, |_| Step::Done(frame.size())))
+                if let Some(channel) = self.channel(frame.channel) {
+                    settle(channel, frame, &mut batches.verdicts)?;
+                }
+                Ok(frame.size())
             }
-            (FrameKind::Method, _) => Err(Stop::Command(frame.size())),
+            (FrameKind::Method, _) => Err(Stop::Command(frame.size()).into()),
             _ => {
-                Ok(unexpected("received a content frame without a preceding basic.publish").into())
+                Err(unexpected("received a content frame without a preceding basic.publish").into())
             }
         }
     }
