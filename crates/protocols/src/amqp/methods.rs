@@ -53,11 +53,9 @@ impl Handler {
         let token = Credentials::Token(std::str::from_utf8(secret).unwrap_or_default());
         let new = self.broker.login_on(ListenerKind::Amqp, &token, source).await?;
         self.session.renew(&new)?;
-        for slot in self.channels.iter().flatten() {
-            if let Slot::Open(channel) = slot {
-                // A channel that has just ended needs no token.
-                let _ = channel.session.renew(&new);
-            }
+        for channel in self.open_channels() {
+            // A channel that has just ended needs no token.
+            let _ = channel.session.renew(&new);
         }
         Ok(())
     }
@@ -92,32 +90,26 @@ impl Handler {
                 channel.session.outbox().reply(&reply, None);
                 channel.session.outbox().flush();
                 self.channels[at] = Some(Slot::Open(Box::new(channel)));
-                return Ok(());
             }
             (Some(Slot::Closing), Method::ChannelClose { .. }) => {
                 method::plain(&mut reply, number, id::CHANNEL_CLOSE_OK);
                 self.session.outbox().notice(&reply);
                 self.session.outbox().flush();
-                return Ok(());
             }
-            (Some(Slot::Closing), _) => {
-                self.channels[usize::from(number)] = None;
-                return Ok(());
-            }
+            (Some(Slot::Closing), _) => self.channels[usize::from(number)] = None,
             (Some(Slot::Open(channel)), Method::ChannelClose { .. }) => {
                 Box::pin(channel.release()).await;
                 method::plain(&mut reply, number, id::CHANNEL_CLOSE_OK);
                 channel.close(&reply);
                 self.channels[usize::from(number)] = None;
-                return Ok(());
             }
             (Some(Slot::Open(_)), Method::ChannelOpen) => {
                 return Err(Problem::connection(code::CHANNEL_ERROR, "second 'channel.open' seen"));
             }
-            _ => {}
+            (Some(Slot::Open(channel)), _) => channel.run(method).await?,
+            (None, _) => {}
         }
-        let Some(channel) = self.channel(number) else { return Ok(()) };
-        channel.run(method).await
+        Ok(())
     }
 }
 
