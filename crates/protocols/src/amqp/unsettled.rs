@@ -34,9 +34,10 @@ impl Tags {
         self.last
     }
 
-    fn is_open(&self, tag: u64) -> bool {
-        let found = self.open.binary_search_by_key(&tag, |(tag, _)| *tag);
-        found.ok().and_then(|at| self.open.get(at)).is_some_and(|(_, it)| it.lease != Lease::NONE)
+    /// Returns the index in `open` of an unacked delivery.
+    fn position(&self, tag: u64) -> Option<usize> {
+        let at = self.open.binary_search_by_key(&tag, |(tag, _)| *tag).ok()?;
+        (self.open[at].1.lease != Lease::NONE).then_some(at)
     }
 
     /// Removes acked entries from the front, and from everywhere once they are the majority.
@@ -80,7 +81,8 @@ impl Unsettled {
         let mut tags = self.tags.lock();
         let handle = tags.fetched.pop_front().flatten();
         if tags.gets.len() > 2 * tags.count + 64 {
-            tags.gets = tags.gets.iter().copied().filter(|tag| tags.is_open(*tag)).collect();
+            tags.gets =
+                tags.gets.iter().copied().filter(|tag| tags.position(*tag).is_some()).collect();
         }
         let tag = tags.give(handle);
         tags.gets.push(tag);
@@ -90,7 +92,7 @@ impl Unsettled {
     /// Returns the unacked tags that `basic.get` has given.
     pub(super) fn open_gets(&self) -> Vec<u64> {
         let tags = self.tags.lock();
-        tags.gets.iter().copied().filter(|tag| tags.is_open(*tag)).collect()
+        tags.gets.iter().copied().filter(|tag| tags.position(*tag).is_some()).collect()
     }
 
     pub(super) fn note_deleted_queue(&self) {
@@ -114,7 +116,7 @@ impl Unsettled {
 
     /// Returns true if a tag belongs to an unacked delivery.
     pub(super) fn is_open(&self, tag: u64) -> bool {
-        self.tags.lock().is_open(tag)
+        self.tags.lock().position(tag).is_some()
     }
 
     /// Removes the delivery with this tag. With `is_multiple`, it also removes all earlier ones,
@@ -125,28 +127,18 @@ impl Unsettled {
         is_multiple: bool,
         mut take: impl FnMut(u64, Handle),
     ) -> bool {
-        let mut tags = self.tags.lock();
-        let is_open = |(_, handle): &(u64, Handle)| handle.lease != Lease::NONE;
-        if tag == 0 && is_multiple {
-            tags.open
-                .iter()
-                .filter(|open| is_open(open))
-                .for_each(|(tag, handle)| take(*tag, *handle));
-            tags.open.clear();
-            tags.count = 0;
-            return true;
-        }
-        let Ok(at) = tags.open.binary_search_by_key(&tag, |(tag, _)| *tag) else { return false };
-        if !tags.open.get(at).is_some_and(is_open) {
-            return false;
-        }
+        let tags = &mut *self.tags.lock();
+        let end = match tags.position(tag) {
+            Some(at) => at + 1,
+            None if tag == 0 && is_multiple => tags.open.len(),
+            None => return false,
+        };
         if is_multiple {
-            let taken: Vec<_> = tags.open.drain(..=at).filter(is_open).collect();
-            tags.count -= taken.len();
-            for (tag, handle) in taken {
+            for (tag, handle) in tags.open.drain(..end).filter(|(_, it)| it.lease != Lease::NONE) {
                 take(tag, handle);
+                tags.count -= 1;
             }
-        } else if let Some((_, handle)) = tags.open.get_mut(at) {
+        } else if let Some((_, handle)) = tags.open.get_mut(end - 1) {
             take(tag, *handle);
             handle.lease = Lease::NONE;
             tags.count -= 1;
