@@ -8,7 +8,6 @@ use super::unsettled::Unsettled;
 use crate::consumer::{Consumer, Verdicts};
 use crate::net::write_buffer;
 use crate::publish::Publisher;
-use crate::subscriptions::Subscriptions;
 use courant::memory::Reservation;
 use courant::mode::{OnAlarm, PartialDelivery, PublishMode};
 use courant::{Broker, Selector, Session, Verdict};
@@ -61,11 +60,10 @@ impl Channel {
         line: &Arc<Line>,
         number: u16,
     ) -> Result<Self, Problem> {
-        let subscriptions = Arc::new(Subscriptions::default());
-        let unsettled = Arc::new(Unsettled::default());
-        let lists = (Arc::clone(&subscriptions), Arc::clone(&unsettled));
         let client = first.outbox().client().clone();
-        let outlet = ChannelOutlet::new(Arc::clone(line), number, lists, client);
+        let outlet = ChannelOutlet::new(Arc::clone(line), number, client);
+        let consumer = Consumer::new(Arc::clone(&outlet.subscriptions));
+        let unsettled = Arc::clone(&outlet.unsettled);
         let session = broker.attach_beside(first, Box::new(outlet));
         let mut session = session.map_err(|refusal| Problem::about(refusal, ""))?;
         session.outbox().set_connection(first.outbox());
@@ -80,7 +78,7 @@ impl Channel {
         Ok(Self {
             number,
             session,
-            consumer: Consumer::new(subscriptions),
+            consumer,
             unsettled,
             frame_max: line.agreed.frame_max,
             confirmed: None,

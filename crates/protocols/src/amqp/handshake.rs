@@ -5,14 +5,12 @@ use crate::amqp::AmqpDoor;
 use crate::amqp::handler::Handler;
 use crate::amqp::outlet::{Agreed, ChannelOutlet, Line, write_close};
 use crate::amqp::problem::{Problem, code};
-use crate::amqp::unsettled::Unsettled;
 use crate::clock::ahead;
 use crate::net::handshake::{secure, within};
 use crate::net::log::Stranger;
 use crate::net::read_buffer::read_more;
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
-use crate::subscriptions::Subscriptions;
 use courant::access::ListenerKind;
 use courant::{Client, Credentials, Principal, Refusal, Session};
 use courant_wire::amqp::method::{self, id};
@@ -323,8 +321,7 @@ impl Greeting<'_> {
             source: Some(self.source),
             ..Client::default()
         };
-        let lists = (Arc::new(Subscriptions::default()), Arc::new(Unsettled::default()));
-        let outlet = ChannelOutlet::new(Arc::clone(&line), 0, lists, client);
+        let outlet = ChannelOutlet::new(Arc::clone(&line), 0, client);
         let user = self.about.user.as_deref().unwrap_or_default();
         let session = self.door.door.gate.broker.admit(&vhost, principal, Box::new(outlet)).await;
         let mut session = session.map_err(|refusal| {

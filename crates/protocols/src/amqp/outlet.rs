@@ -82,19 +82,15 @@ pub(super) struct ChannelOutlet {
 }
 
 impl ChannelOutlet {
-    pub(super) fn new(
-        line: Arc<Line>,
-        channel: u16,
-        (subscriptions, unsettled): (Arc<Subscriptions>, Arc<Unsettled>),
-        client: Client,
-    ) -> Self {
+    pub(super) fn new(line: Arc<Line>, channel: u16, client: Client) -> Self {
+        let subscriptions = Arc::new(Subscriptions::default());
         let names = Arc::clone(&subscriptions) as Arc<dyn SubscriptionNames>;
         let client = Client { names, ..client };
         Self {
             line,
             channel,
             subscriptions,
-            unsettled,
+            unsettled: Arc::default(),
             client,
             last: None,
             out: Vec::new(),
