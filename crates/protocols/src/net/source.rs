@@ -23,7 +23,7 @@ pub struct SourceCaps {
     pub unauthenticated_max: usize,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone, Copy)]
 struct Counts {
     connections: usize,
     unauthenticated: usize,
@@ -83,21 +83,14 @@ impl Sources {
     ) -> Result<CountedConnection, Refusal> {
         let mut table = self.0.lock();
         let Table { caps, by_source } = &mut *table;
-        let counts = by_source.entry(source).or_default();
-        let refusal =
-            if !is_forwarded && counts.connections - counts.forwarded >= caps.connections_max {
-                Some(Refusal::TooManyConnections)
-            } else if counts.unauthenticated >= caps.unauthenticated_max {
-                Some(Refusal::TooManyUnauthenticated)
-            } else {
-                None
-            };
-        if let Some(refusal) = refusal {
-            if counts.connections == 0 {
-                by_source.remove(&source);
-            }
-            return Err(refusal);
+        let before = by_source.get(&source).copied().unwrap_or_default();
+        if !is_forwarded && before.connections - before.forwarded >= caps.connections_max {
+            return Err(Refusal::TooManyConnections);
         }
+        if before.unauthenticated >= caps.unauthenticated_max {
+            return Err(Refusal::TooManyUnauthenticated);
+        }
+        let counts = by_source.entry(source).or_default();
         counts.connections += 1;
         counts.forwarded += usize::from(is_forwarded);
         counts.unauthenticated += 1;
