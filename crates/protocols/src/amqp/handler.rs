@@ -164,6 +164,7 @@ impl Protocol for Handler {
 impl Keepalive for Handler {
     const PINGS_MAX: u32 = 3;
     const PINGS_ALWAYS: bool = true;
+    const WRITE_PROBE: fn(&mut Vec<u8>) = frame::heartbeat;
 
     fn pong_ahead(_: &Outbox, input: &[u8]) -> Ahead {
         match frame::read(input, usize::MAX) {
@@ -171,12 +172,6 @@ impl Keepalive for Handler {
             Read::Incomplete(_) => Ahead::Incomplete,
             _ => Ahead::Other,
         }
-    }
-
-    fn ping(&self, outbox: &Outbox) {
-        let mut heartbeat = Vec::new();
-        frame::heartbeat(&mut heartbeat);
-        outbox.notice(&heartbeat);
     }
 
     fn refuse(&mut self, refusal: Refusal) {

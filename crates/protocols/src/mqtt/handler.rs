@@ -152,6 +152,8 @@ impl Protocol for Handler {
 
 impl Keepalive for Handler {
     const PINGS_MAX: u32 = 2;
+    /// A broker cannot send PINGREQ, so it probes with an unrequested PINGRESP.
+    const WRITE_PROBE: fn(&mut Vec<u8>) = reply::pong;
 
     fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead {
         match packet::read(input, PACKET_BYTES_MAX) {
@@ -168,11 +170,6 @@ impl Keepalive for Handler {
 
     /// The client asks, not the broker.
     fn ping(&self, _: &Outbox) {}
-
-    /// A live client's PINGREQ is among the packets that are not being read.
-    fn probe(&self, outbox: &Outbox) {
-        Self::pong_ahead(outbox, &[(PacketKind::PingReq as u8) << 4, 0]);
-    }
 
     fn refuse(&mut self, refusal: Refusal) {
         let _ = self.tell(refusal.into());

@@ -157,15 +157,21 @@ pub(crate) trait Keepalive: Protocol {
 
     /// Whether an active client is pinged too.
     const PINGS_ALWAYS: bool = false;
+    /// Encodes the frame that [`Self::probe`] sends.
+    const WRITE_PROBE: fn(&mut Vec<u8>);
 
     /// Returns how long the client may be silent before it is pinged.
     fn ping_every(&self, door: &Door) -> Duration;
 
-    fn ping(&self, outbox: &Outbox);
+    fn ping(&self, outbox: &Outbox) {
+        self.probe(outbox);
+    }
 
     /// Sends something harmless, because only a write detects a dead client that is not being read.
     fn probe(&self, outbox: &Outbox) {
-        self.ping(outbox);
+        let mut frame = Vec::new();
+        Self::WRITE_PROBE(&mut frame);
+        outbox.notice(&frame);
     }
 
     /// Answers a PING at the start of the input while another command is running.

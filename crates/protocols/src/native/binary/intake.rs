@@ -149,6 +149,8 @@ impl Backpressured for Handler {
 }
 
 impl Keepalive for Handler {
+    const WRITE_PROBE: fn(&mut Vec<u8>) = reply::ping;
+
     fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead {
         match decode(input, &Limits::DEFAULT) {
             Decoded::Command { req, command: Command::Ping, consumed } => {
@@ -159,12 +161,6 @@ impl Keepalive for Handler {
             Decoded::Incomplete { .. } => Ahead::Incomplete,
             _ => Ahead::Other,
         }
-    }
-
-    fn ping(&self, outbox: &Outbox) {
-        let mut ping = Vec::new();
-        reply::ping(&mut ping);
-        outbox.notice(&ping);
     }
 
     fn ping_every(&self, door: &Door) -> Duration {

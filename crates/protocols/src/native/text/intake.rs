@@ -157,6 +157,8 @@ impl Backpressured for Handler {
 }
 
 impl Keepalive for Handler {
+    const WRITE_PROBE: fn(&mut Vec<u8>) = reply::ping;
+
     fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead {
         match decode(input, &Limits::DEFAULT) {
             Decoded::Command { command: command @ Command::Ping { .. }, consumed } => {
@@ -171,12 +173,6 @@ impl Keepalive for Handler {
 
     fn note_pongs(&mut self, count: u64) {
         self.dialect.ordinals.skip(count);
-    }
-
-    fn ping(&self, outbox: &Outbox) {
-        let mut ping = Vec::new();
-        reply::ping(&mut ping);
-        outbox.notice(&ping);
     }
 
     fn ping_every(&self, door: &Door) -> Duration {
