@@ -1,8 +1,8 @@
 //! Handles the client's replies to deliveries: PUBACK, PUBREC and PUBCOMP.
 
 use courant::persistent::{MessageCopy, MqttExtension};
-use courant::{ConfirmLevel, MessageId, Refusal, Verdict};
-use courant_wire::mqtt::reply::{self, Publication};
+use courant::{MessageId, Refusal, Verdict};
+use courant_wire::mqtt::reply::Publication;
 use courant_wire::mqtt::{Answer, PacketKind, WireError, reason};
 
 use super::deliveries::{Open, Stage};
@@ -89,12 +89,9 @@ impl Handler {
         if release {
             let after = match self.session.settles_logged().await {
                 Err(Refusal::DiskFull) => None,
-                ticket => Some((ticket?, ConfirmLevel::Committed)),
+                ticket => Some(ticket?),
             };
-            let what = (PacketKind::PubRel, answer.id);
-            reply::answer(&mut self.replies, self.agreed.version, what, reason::SUCCESS);
-            self.session.outbox().reply(&self.replies, after);
-            self.replies.clear();
+            self.answer_with((PacketKind::PubRel, answer.id), reason::SUCCESS, after);
         }
         Ok(())
     }

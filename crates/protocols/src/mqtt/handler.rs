@@ -209,7 +209,7 @@ impl Handler {
                     return Ok(Some(Stop::Command(packet.size)));
                 }
                 if self.acknowledge(kind, answer)?.release {
-                    self.answer_with(PacketKind::PubRel, answer.id);
+                    self.answer_with((PacketKind::PubRel, answer.id), reason::SUCCESS, None);
                 }
             }
             PacketKind::PubRel if !self.state.is_persistent() => {
@@ -253,15 +253,13 @@ impl Handler {
     /// reconnect. But some clients also send it for a rejected message, and report only this reply.
     fn complete(&mut self, id: u16, is_known: bool, after: Option<Ticket>) {
         let code = if is_known || !self.has_rejected { reason::SUCCESS } else { reason::PACKET_ID };
-        reply::answer(&mut self.replies, self.agreed.version, (PacketKind::PubComp, id), code);
-        self.session.outbox().reply(&self.replies, after.map(|it| (it, ConfirmLevel::Committed)));
-        self.replies.clear();
+        self.answer_with((PacketKind::PubComp, id), code, after);
     }
 
-    /// Answers with success, even for an unknown ID, which is normal after a reconnect.
-    pub(super) fn answer_with(&mut self, kind: PacketKind, id: u16) {
-        reply::answer(&mut self.replies, self.agreed.version, (kind, id), reason::SUCCESS);
-        self.session.outbox().reply(&self.replies, None);
+    /// Queues an acknowledgment packet, which waits for the commit of `after`.
+    pub(super) fn answer_with(&mut self, what: (PacketKind, u16), code: u8, after: Option<Ticket>) {
+        reply::answer(&mut self.replies, self.agreed.version, what, code);
+        self.session.outbox().reply(&self.replies, after.map(|it| (it, ConfirmLevel::Committed)));
         self.replies.clear();
     }
 

@@ -182,7 +182,7 @@ impl Handler {
         let alias = self.topic_of(&publish)?;
         let topic = alias.as_deref().unwrap_or(publish.topic);
         if publish.qos == 2 && self.unreleased.contains_key(&publish.id) {
-            self.answer_with(PacketKind::PubRec, publish.id);
+            self.answer_with((PacketKind::PubRec, publish.id), reason::SUCCESS, None);
             return Ok(Ok(()));
         }
         if topic::is_reserved(topic) {
