@@ -57,14 +57,19 @@ pub(super) async fn accept(
     let writer = Arc::new(writer);
     // `within` would hold two copies of an unboxed future.
     let connected = Box::pin(async {
-        let Some(size) = listen(&mut reader, carry).await? else { return Ok(None) };
-        let Read::Packet(packet) = read_first(carry) else {
-            return Ok(None);
+        let packet = match listen(&mut reader, carry).await {
+            Read::Packet(packet) if packet.kind == PacketKind::Connect => packet,
+            Read::Packet(_) => {
+                let text = "the first packet must be CONNECT";
+                return Err(Problem::from(WireError { reason: reason::PROTOCOL, text }));
+            }
+            Read::Refused(error) => return Err(error.into()),
+            Read::Incomplete(_) => return Ok(None),
         };
         let connect = Connect::read(packet.body)?;
         let agreed = agree(door, &connect, Connect::is_bridge(packet.body));
         let handler = open(door, (&connect, agreed), (source, &writer)).await?;
-        Ok(Some((handler, size)))
+        Ok(Some((handler, packet.size)))
     });
     let problem = match within(deadline, &door.door, connected).await {
         Ok(Ok(None)) => return None,
@@ -95,31 +100,18 @@ fn read_first(input: &[u8]) -> Read<'_> {
     }
 }
 
-/// Reads until CONNECT is there, and says how long it is. `None` if the client went away.
-async fn listen(reader: &mut Reader, carry: &mut Vec<u8>) -> Result<Option<usize>, Problem> {
-    loop {
-        match read_first(carry) {
-            Read::Packet(packet) if packet.kind == PacketKind::Connect => {
-                return Ok(Some(packet.size));
-            }
-            Read::Packet(_) => {
-                let text = "the first packet must be CONNECT";
-                return Err(WireError { reason: reason::PROTOCOL, text }.into());
-            }
-            Read::Refused(error) => return Err(error.into()),
-            Read::Incomplete(_) => {}
-        }
-        if !matches!(read_more(reader, carry).await, Ok(1..)) {
-            return Ok(None);
-        }
-    }
+/// Waits for the first packet. It is incomplete only if the client has disconnected.
+async fn listen<'a>(reader: &mut Reader, carry: &'a mut Vec<u8>) -> Read<'a> {
+    while matches!(read_first(carry), Read::Incomplete(_))
+        && matches!(read_more(reader, carry).await, Ok(1..))
+    {}
+    read_first(carry)
 }
 
 /// Responds to the CONNECT of a client that no broker can serve.
 pub(crate) async fn reject(reader: &mut Reader, writer: &Writer, refused: &Refused) {
     let mut carry = Vec::new();
-    let _ = listen(reader, &mut carry).await;
-    let Read::Packet(packet) = read_first(&carry) else { return };
+    let Read::Packet(packet) = listen(reader, &mut carry).await else { return };
     let reason = Problem::from(refused.refusal).reason;
     if let Some(out) = rejection(packet.body, reason, &refused.sentence) {
         writer.send(&out).await;
