@@ -155,7 +155,8 @@ impl Will {
         let outcome = if let Err(refusal) = elsewhere {
             Err(refusal)
         } else if publish.is_retained && is_for_topic {
-            publish_retained(door, session, to, &publish).await
+            let published = retained::publish(door, session, to, &publish).await;
+            published.and_then(|outcome| outcome.unwrap_or(Err(Refusal::TooManyInFlight)))
         } else {
             publish_plain(session, to, &publish, &mut turn).await
         };
@@ -284,16 +285,6 @@ async fn publish_plain(
         drop(turn.take());
         session.room().await;
     }
-}
-
-/// Publishes a will that has the retain flag, and retains it.
-async fn publish_retained(
-    door: &MqttDoor,
-    session: &mut Session,
-    to: DestinationId,
-    publish: &Publish<'_>,
-) -> Result<Published, Refusal> {
-    retained::publish(door, session, to, publish).await?.unwrap_or(Err(Refusal::TooManyInFlight))
 }
 
 impl Handler {
