@@ -34,10 +34,8 @@ pub(super) fn pattern(filter: &str) -> (Vec<u8>, bool) {
     let mut levels = filter.split('/').peekable();
     while let Some(level) = levels.next() {
         let is_last = levels.peek().is_none();
-        if level == "*" || level == ">" && is_last {
-            finds_more = true;
-            pattern.push(b'*');
-        } else if level == "+" {
+        if is_bound_as_wildcard(level, is_last) {
+            finds_more |= level != "+";
             pattern.push(b'*');
         } else {
             swap(level.as_bytes(), &mut swapped);
