@@ -152,7 +152,7 @@ impl Protocol for Handler {
 
 impl Keepalive for Handler {
     const PINGS_MAX: u32 = 2;
-    /// A broker cannot send PINGREQ, so it probes with an unrequested PINGRESP.
+    /// A live client expects PINGRESP, because its PINGREQ is among the unread packets.
     const WRITE_PROBE: fn(&mut Vec<u8>) = reply::pong;
 
     fn pong_ahead(outbox: &Outbox, input: &[u8]) -> Ahead {
@@ -209,6 +209,7 @@ impl Handler {
                     return Ok(Some(Stop::Command(packet.size)));
                 }
                 if self.acknowledge(kind, answer)?.release {
+                    // Success applies even to an unknown ID, which is normal after a reconnect.
                     self.answer_with((PacketKind::PubRel, answer.id), reason::SUCCESS, None);
                 }
             }
