@@ -7,48 +7,33 @@
 use std::path::Path;
 
 use super::environment::Environment;
-use super::fault::Fault;
 use super::file;
 use super::node::Node;
+use crate::visible::one_line;
 
-/// Expands every text value of a file's tables.
-pub(super) fn all(
-    table: &mut [(String, Node)],
-    path: &Path,
-    environment: &Environment,
-    faults: &mut Vec<Fault>,
-) {
+/// Expands every text value of a file's tables, and returns an error for each one that fails.
+pub(super) fn all(table: &mut [(String, Node)], environment: &Environment) -> Vec<String> {
+    let mut errors = Vec::new();
     for (name, node) in table {
-        inside(node, name, path, environment, faults);
+        inside(node, name, environment, &mut errors);
     }
+    errors
 }
 
-fn inside(
-    node: &mut Node,
-    key: &str,
-    path: &Path,
-    environment: &Environment,
-    faults: &mut Vec<Fault>,
-) {
+fn inside(node: &mut Node, key: &str, environment: &Environment, errors: &mut Vec<String>) {
     match node {
         Node::Text(text) => match expanded(text, environment) {
             Ok(whole) => *text = whole,
-            Err(reason) => {
-                faults.push(Fault::Expansion {
-                    path: path.to_owned(),
-                    key: key.to_owned(),
-                    reason,
-                });
-            }
+            Err(reason) => errors.push(one_line(&format!("{key}: {reason}"))),
         },
         Node::List(list) => {
             for (index, node) in list.iter_mut().enumerate() {
-                inside(node, &format!("{key}[{index}]"), path, environment, faults);
+                inside(node, &format!("{key}[{index}]"), environment, errors);
             }
         }
         Node::Table(table) => {
             for (name, node) in table {
-                inside(node, &format!("{key}.{name}"), path, environment, faults);
+                inside(node, &format!("{key}.{name}"), environment, errors);
             }
         }
         Node::Null | Node::Switch(_) | Node::Whole(_) | Node::Real(_) => {}

@@ -1,7 +1,7 @@
 //! Configuration errors. Each message states the location, the problem and what is allowed.
 
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::visible::one_line;
 
@@ -16,32 +16,18 @@ pub(crate) enum Fault {
         /// Why.
         reason: std::io::Error,
     },
-    /// The file is not UTF-8.
-    #[error("{}: {reason}", path.display())]
-    Encoding {
-        /// The file.
-        path: PathBuf,
-        /// What it is, and what to do.
-        reason: crate::encoding::NotUtf8,
-    },
     /// The file exceeds the size limit.
     #[error("{} is longer than {} bytes", path.display(), super::FILE_BYTES_MAX)]
     TooLong {
         /// The file.
         path: PathBuf,
     },
-    /// The extension is not that of a supported format.
-    #[error("{}: the file name must end in .toml, .json, .yaml or .yml", path.display())]
-    Extension {
-        /// The file.
-        path: PathBuf,
-    },
-    /// The file can't be parsed.
+    /// The name or the content of a file is not valid.
     #[error("{}: {reason}", path.display())]
-    Syntax {
+    InFile {
         /// The file.
         path: PathBuf,
-        /// What its parser says, with line and column.
+        /// The problem, without any credential.
         reason: String,
     },
     /// An invalid file that another broker could read.
@@ -79,16 +65,6 @@ pub(crate) enum Fault {
         value: String,
         /// What is right.
         allowed: String,
-    },
-    /// A `${…}` reference that cannot be expanded.
-    #[error("{}: {}: {}", path.display(), one_line(key), one_line(reason))]
-    Expansion {
-        /// The file.
-        path: PathBuf,
-        /// The key in full.
-        key: String,
-        /// What is wrong.
-        reason: String,
     },
     /// A value that its component has rejected, or that conflicts with another option.
     #[error("{key}: {}", one_line(reason))]
@@ -130,18 +106,6 @@ pub(crate) enum Fault {
         /// Why.
         reason: std::io::Error,
     },
-    /// A reload that looks like the result of a partly written file.
-    #[error(
-        "{}: {what}. The file may be only partly written. If the change is intended, restart the \
-         broker",
-        path.display()
-    )]
-    Lost {
-        /// The file.
-        path: PathBuf,
-        /// What is missing.
-        what: &'static str,
-    },
     /// A certificate that cannot be used.
     #[error("tls.certificate: {0}")]
     Certificate(#[from] courant_protocols::CertificateError),
@@ -151,20 +115,17 @@ pub(crate) enum Fault {
     /// An invalid cluster address or secret. The message names the key or the file.
     #[error("{}", one_line(.0))]
     Cluster(String),
-    /// Invalid users or roles.
-    #[error("{}: {reason}", path.display())]
-    Access {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong, without any credential.
-        reason: courant::AccessError,
-    },
     /// A variable that is not UTF-8.
     #[error("environment {0}: the value is not UTF-8")]
     NotText(String),
 }
 
 impl Fault {
+    /// Returns the error for a file whose name or content is not valid.
+    pub(crate) fn in_file(path: &Path, reason: impl fmt::Display) -> Self {
+        Self::InFile { path: path.to_owned(), reason: reason.to_string() }
+    }
+
     /// Returns the error for a value that its component has rejected.
     pub(crate) fn invalid(key: &str, reason: impl std::fmt::Display) -> Self {
         Self::Invalid { key: key.to_owned(), reason: reason.to_string() }

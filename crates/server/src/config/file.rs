@@ -35,13 +35,13 @@ pub(crate) fn read_with(
         "toml" => toml,
         "json" => json,
         "yaml" | "yml" => yaml,
-        _ => return Err(Fault::Extension { path: path.to_owned() }),
+        _ => {
+            let reason = "the file name must end in .toml, .json, .yaml or .yml";
+            return Err(Fault::in_file(path, reason));
+        }
     };
     let text = text(path)?;
-    let syntax = |reason: String| Fault::Syntax {
-        path: path.to_owned(),
-        reason: encoding::with_hint(&reason, &text),
-    };
+    let syntax = |reason: String| Fault::in_file(path, encoding::with_hint(&reason, &text));
     let table = match parse(&text).map_err(syntax)? {
         Node::Table(table) => table,
         Node::Null => Vec::new(),
@@ -139,13 +139,13 @@ fn yaml(text: &str) -> Result<Node, String> {
 /// Reads a file as text, up to the size limit.
 pub(crate) fn text(path: &Path) -> Result<String, Fault> {
     let text = encoding::text(&bytes(path)?).map(str::to_owned);
-    text.map_err(|reason| Fault::Encoding { path: path.to_owned(), reason })
+    text.map_err(|reason| Fault::in_file(path, reason))
 }
 
 /// Returns the trimmed lines of a file with their numbers, without blank lines and `#` comments.
 /// Lines can end in LF, CRLF or CR, and comments need not be UTF-8.
 pub(crate) fn lines(path: &Path) -> Result<Vec<(usize, String)>, Fault> {
-    let failed = |reason| Fault::Encoding { path: path.to_owned(), reason };
+    let failed = |reason| Fault::in_file(path, reason);
     let bytes = bytes(path)?;
     if encoding::text(&bytes) == Err(NotUtf8::Utf16) {
         return Err(failed(NotUtf8::Utf16));

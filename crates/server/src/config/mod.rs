@@ -103,7 +103,7 @@ impl Config {
     /// Validates the users and roles.
     pub(crate) fn access(&self) -> Result<Access, Fault> {
         let path = self.file.clone().unwrap_or_default();
-        self.settings.users().map_err(|reason| Fault::Access { path, reason })
+        self.settings.users().map_err(|reason| Fault::in_file(&path, reason))
     }
 }
 
@@ -178,7 +178,8 @@ impl<'a> Load<'a> {
         match file::read(path) {
             Ok(Parsed { mut table, is_blank }) => {
                 self.config.is_file_blank = is_blank;
-                expand::all(&mut table, path, self.environment, &mut self.faults);
+                let errors = expand::all(&mut table, self.environment);
+                self.faults.extend(errors.iter().map(|error| Fault::in_file(path, error)));
                 self.table(path, "", &table);
                 self.end_source(&path.display().to_string(), str::to_owned);
                 // Variables and flags are applied later, so their paths are not affected.

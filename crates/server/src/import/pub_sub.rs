@@ -21,7 +21,7 @@ pub(crate) fn import(path: &Path, networks: &AnonymousNetworks) -> Result<String
         let line = line.strip_prefix("export ").unwrap_or(&line);
         let Some((key, value)) = line.split_once('=') else {
             let reason = format!("line {number}: expected NAME=VALUE");
-            return Err(Fault::Syntax { path: path.to_owned(), reason }.into());
+            return Err(Fault::in_file(path, reason).into());
         };
         let (key, value) = (key.trim(), unquoted(value));
         match key.to_ascii_uppercase().as_str() {

@@ -81,8 +81,11 @@ impl Reload {
     fn read(&self) -> Result<(Config, Prepared, TlsFiles), Faults> {
         let new = self.sources.load()?;
         if let Some(what) = lost(&self.in_force, &new) {
-            let path = new.file.unwrap_or_default();
-            return Err(Faults(vec![Fault::Lost { path, what }]));
+            let reason = format!(
+                "{what}. The file may be only partly written. If the change is intended, restart \
+                 the broker"
+            );
+            return Err(Faults(vec![Fault::in_file(&new.file.unwrap_or_default(), reason)]));
         }
         let tls_files = TlsFiles::read(&new.settings);
         let prepared = new.prepare()?;

@@ -154,7 +154,7 @@ impl People {
                     "{place}: expected `user NAME`, or `topic` or `pattern` followed by \
                      `[read|write|readwrite|deny] TOPIC`"
                 );
-                return Err(Fault::Syntax { path: path.to_owned(), reason });
+                return Err(Fault::in_file(path, reason));
             };
             // Courant lets clients choose their IDs, so `%c` would no longer identify the user.
             let is_pinned = self.is_client_id_the_user && who == Who::Everybody;

@@ -73,9 +73,8 @@ impl Source {
             Self { directory, listeners: vec![Listener::default()], ..Self::default() };
         source.read_file(path, 0, report)?;
         if !source.has_known_option {
-            let reason =
-                "not a Mosquitto configuration: the file contains no Mosquitto options".to_owned();
-            return Err(Fault::Syntax { path: path.to_owned(), reason });
+            let reason = "not a Mosquitto configuration: the file contains no Mosquitto options";
+            return Err(Fault::in_file(path, reason));
         }
         let mut listeners = std::mem::take(&mut source.listeners);
         if let Some(default) = listeners.first().filter(|it| it.port.is_none()) {
