@@ -2,6 +2,8 @@
 
 use courant::access::{Anonymous, ListenerKind, Networks};
 
+use super::fault::Fault;
+
 /// The anonymous user of one listener. An empty name turns it off.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AnonymousUser {
@@ -25,23 +27,19 @@ impl AnonymousUser {
 }
 
 impl AnonymousUsers {
-    /// Returns those that are turned on, each with its two keys.
-    fn enabled(&self) -> impl Iterator<Item = (&AnonymousUser, ListenerKind, [&'static str; 2])> {
+    /// Returns the listeners that have an anonymous user.
+    fn enabled(&self) -> impl Iterator<Item = (&AnonymousUser, ListenerKind)> {
         let all = [
-            (
-                &self.native,
-                ListenerKind::Native,
-                ["native.anonymous_user", "native.anonymous_networks"],
-            ),
-            (&self.amqp, ListenerKind::Amqp, ["amqp.anonymous_user", "amqp.anonymous_networks"]),
-            (&self.mqtt, ListenerKind::Mqtt, ["mqtt.anonymous_user", "mqtt.anonymous_networks"]),
-            (&self.http, ListenerKind::Http, ["http.anonymous_user", "http.anonymous_networks"]),
+            (&self.native, ListenerKind::Native),
+            (&self.amqp, ListenerKind::Amqp),
+            (&self.mqtt, ListenerKind::Mqtt),
+            (&self.http, ListenerKind::Http),
         ];
-        all.into_iter().filter(|(it, ..)| !it.user.is_empty())
+        all.into_iter().filter(|(it, _)| !it.user.is_empty())
     }
 
     pub(crate) fn rules(&self) -> Vec<Anonymous> {
-        let rules = self.enabled().filter_map(|(it, listener, _)| {
+        let rules = self.enabled().filter_map(|(it, listener)| {
             Some(Anonymous { listener, user: it.user.clone(), networks: it.networks()? })
         });
         rules.collect()
@@ -56,14 +54,14 @@ impl AnonymousUsers {
         })
     }
 
-    /// Returns the first invalid key, with the reason.
-    pub(super) fn conflict(&self, is_open: bool) -> Option<(&'static str, &'static str)> {
-        self.enabled().find_map(|(it, _, [user, networks])| {
-            if is_open {
-                return Some((user, "must name a user, but the configuration defines none"));
-            }
-            let reason = "must list the IP addresses or networks to admit, such as 10.0.0.0/8";
-            it.networks().is_none().then_some((networks, reason))
-        })
+    /// Returns the error for the first listener whose options cannot be used.
+    pub(super) fn conflict(&self, is_open: bool) -> Option<Fault> {
+        let (_, listener) = self.enabled().find(|(it, _)| is_open || it.networks().is_none())?;
+        let (key, reason) = if is_open {
+            ("user", "must name a user, but the configuration defines none")
+        } else {
+            ("networks", "must list the IP addresses or networks to admit, such as 10.0.0.0/8")
+        };
+        Some(Fault::invalid(&format!("{}.anonymous_{key}", listener.name()), reason))
     }
 }

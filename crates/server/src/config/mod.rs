@@ -289,9 +289,7 @@ impl<'a> Load<'a> {
 
     fn finish(mut self) -> Result<Config, Faults> {
         self.listen();
-        if let Some((key, reason)) = self.config.settings.conflict() {
-            self.faults.push(Fault::invalid(key, reason));
-        }
+        self.faults.extend(self.config.settings.conflict());
         if names_database(&self.config.settings.data) {
             let reason = "must be a directory, but looks like a database URL. For a database, set \
                           storage.url. If this is a path, start it with ./";

@@ -19,6 +19,7 @@ use courant_protocols::{
 use tracing_subscriber::filter::LevelFilter;
 
 use super::anonymous::AnonymousUsers;
+use super::fault::Fault;
 use super::outboxes::Outbox;
 
 /// How lines of the log are written.
@@ -369,28 +370,29 @@ impl Settings {
         .map(Some)
     }
 
-    /// Returns a key that conflicts with another setting, and the reason.
-    pub(super) fn conflict(&self) -> Option<(&'static str, &'static str)> {
-        match (&self.tls_certificate, &self.tls_key) {
-            (Some(_), None) => Some(("tls.key", "must be set together with tls.certificate")),
-            (None, Some(_)) => Some(("tls.certificate", "must be set together with tls.key")),
+    /// Returns the error for a key that conflicts with another setting.
+    pub(super) fn conflict(&self) -> Option<Fault> {
+        let (key, reason) = match (&self.tls_certificate, &self.tls_key) {
+            (Some(_), None) => ("tls.key", "must be set together with tls.certificate"),
+            (None, Some(_)) => ("tls.certificate", "must be set together with tls.key"),
             (None, None) if self.native.tls_required => {
-                Some(("native.tls_required", "requires tls.certificate and tls.key"))
+                ("native.tls_required", "requires tls.certificate and tls.key")
             }
             (None, None) if self.mqtt_tls_address.is_some() => {
-                Some(("mqtt.tls_address", "requires tls.certificate and tls.key"))
+                ("mqtt.tls_address", "requires tls.certificate and tls.key")
             }
             (None, None) if self.tls_client_authorities.is_some() => {
-                Some(("tls.client_ca_file", "requires tls.certificate and tls.key"))
+                ("tls.client_ca_file", "requires tls.certificate and tls.key")
             }
             _ if self.mqtt_tls_address.is_some() && self.mqtt_address.is_none() => {
-                Some(("mqtt.tls_address", "requires mqtt.address, which can be on loopback"))
+                ("mqtt.tls_address", "requires mqtt.address, which can be on loopback")
             }
             _ if self.tls_client_certificate_required && self.tls_client_authorities.is_none() => {
-                Some(("tls.client_certificate_required", "requires tls.client_ca_file"))
+                ("tls.client_certificate_required", "requires tls.client_ca_file")
             }
-            _ => self.anonymous.conflict(self.is_open()),
-        }
+            _ => return self.anonymous.conflict(self.is_open()),
+        };
+        Some(Fault::invalid(key, reason))
     }
 }
 
