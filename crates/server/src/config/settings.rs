@@ -269,25 +269,6 @@ impl Settings {
         NativeOptions { address: self.native_address.first, certificate, ..self.native.clone() }
     }
 
-    /// Returns the options of the AMQP listener, which shares those of the native one.
-    pub(crate) fn amqp(
-        &self,
-        address: SocketAddr,
-        certificate: Option<Certificate>,
-    ) -> AmqpOptions {
-        let (common, says_courant) = (self.native(certificate), self.amqp_says_courant);
-        AmqpOptions { address, common, says_courant }
-    }
-
-    /// Returns the options of the MQTT listener, which shares those of the native one.
-    pub(crate) fn mqtt(
-        &self,
-        address: SocketAddr,
-        certificate: Option<Certificate>,
-    ) -> MqttOptions {
-        MqttOptions { address, common: self.native(certificate) }
-    }
-
     /// Returns the limits of MQTT sessions.
     pub(crate) fn mqtt_session_limits(&self) -> SessionLimits {
         let mut limits = SessionLimits::default();

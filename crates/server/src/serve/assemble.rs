@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use courant_protocols::udp::UdpListener;
-use courant_protocols::{Certificate, Listening};
+use courant_protocols::{AmqpOptions, Certificate, Listening, MqttOptions};
 use courant_wire::Limits;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -186,13 +186,14 @@ impl Binder<'_> {
         let Address { first, others, .. } = &settings.native_address;
         let proxies = settings.trusted_proxies()?;
         let trust = |listener: &Listening| listener.set_trusted_proxies(proxies.clone());
-        let options = settings.native(certificate.clone());
-        let native = backend.native(options).await.inspect(trust);
+        let common = settings.native(certificate.clone());
+        let native = backend.native(common.clone()).await.inspect(trust);
         let native = native.map_err(|error| describe(error, *first, NATIVE))?;
         self.listen_also(&native, others, NATIVE).await?;
         let mut listeners = [Some(native), None, None, None];
         if let Some(address) = &settings.amqp_address {
-            let options = settings.amqp(address.first, certificate.clone());
+            let (common, says_courant) = (common.clone(), settings.amqp_says_courant);
+            let options = AmqpOptions { address: address.first, common, says_courant };
             let opened = backend.amqp(options).await.inspect(trust);
             if certificate.is_some()
                 && let Ok(listener) = &opened
@@ -202,7 +203,7 @@ impl Binder<'_> {
             listeners[1] = self.finish(opened, address, AMQP).await?;
         }
         if let Some(address) = &settings.mqtt_address {
-            let options = settings.mqtt(address.first, certificate.clone());
+            let options = MqttOptions { address: address.first, common };
             let opened = backend.mqtt(options).await.inspect(trust);
             if let (Some(tls), Ok(listener)) = (&settings.mqtt_tls_address, &opened) {
                 for address in [&tls.first].into_iter().chain(&tls.others) {
