@@ -14,6 +14,7 @@ use anyhow::{Context, anyhow, bail};
 use courant_protocols::udp::UdpListener;
 use courant_protocols::{AmqpOptions, Certificate, Listening, MqttOptions};
 use courant_wire::Limits;
+use futures_util::future::OptionFuture;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -129,11 +130,7 @@ impl Assembly {
     /// Lets sessions finish, closes the listeners and seals the WAL. `drained` is the time already
     /// spent waiting for consumers.
     pub(crate) async fn stop(mut self, drained: Duration) -> anyhow::Result<()> {
-        let udp = async {
-            if let Some(udp) = &self.udp {
-                udp.stop().await;
-            }
-        };
+        let udp = OptionFuture::from(self.udp.as_deref().map(UdpListener::stop));
         let start = tokio::time::Instant::now();
         tokio::join!(udp, self.backend.tasks().stop_pushes());
         let grace = GRACE.saturating_sub(drained + start.elapsed()).max(GRACE_MIN);

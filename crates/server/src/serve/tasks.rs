@@ -13,7 +13,7 @@ use courant_protocols::Certificate;
 use courant_protocols::otlp::{Collector, Exporter, OtlpOptions};
 use courant_protocols::push::{PushOptions, Pusher};
 use courant_sql::{ConnectOptions, Connection, Url};
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join_all};
 use parking_lot::Mutex;
 
 use crate::config::{Fault, Settings};
@@ -149,17 +149,9 @@ impl Tasks {
             let Some(Running { exporter, pusher, sql, .. }) = running else {
                 return close.await;
             };
-            let pushes = async {
-                if let Some(pusher) = pusher {
-                    pusher.stop(PUSH_GRACE).await;
-                }
-            };
+            let pushes = OptionFuture::from(pusher.map(|it| it.stop(PUSH_GRACE)));
             tokio::join!(pushes, sql.stop());
-            let export = async {
-                if let Some(exporter) = exporter {
-                    exporter.stop(EXPORT_TIME_MAX).await;
-                }
-            };
+            let export = OptionFuture::from(exporter.map(|it| it.stop(EXPORT_TIME_MAX)));
             tokio::join!(close, export).0
         }
     }
