@@ -45,6 +45,10 @@ type lease struct {
 	committing bool
 	// acked means that this transaction has succeeded.
 	acked bool
+	// inDoubt means that such a transaction has ended with an unknown outcome.
+	inDoubt bool
+	// resultInDoubt means that Complete has sent one of those, so a result may be stored.
+	resultInDoubt bool
 	// abandoned means that the worker has nacked the message without waiting for its handler.
 	abandoned bool
 }
@@ -87,6 +91,12 @@ func (l *lease) assumeAcked() {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()
 	l.acked, l.committing = true, true
+}
+
+func (l *lease) mayHaveResult() bool {
+	l.worker.mu.Lock()
+	defer l.worker.mu.Unlock()
+	return l.resultInDoubt
 }
 
 func (l *lease) isAcked() bool {

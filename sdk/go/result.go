@@ -107,6 +107,9 @@ func (c *Client) awaitResult(ctx context.Context, id string) (*rawCopy, error) {
 // missing, Complete creates it with a message TTL of 24 hours. The error matches [ErrLeaseLost] if
 // the job was canceled or its lease has expired. After a lost connection, Complete retries until
 // ctx ends or the worker cancels the handler.
+//
+// After [ErrOutcomeUnknown], you can call Complete again, and at most one value is stored. If the
+// handler returns nil instead, the job runs again unless the commit was applied.
 func (m *Message[T]) Complete(ctx context.Context, value any, options ...PublishOption) error {
 	if err := m.complete(ctx, value, options); err != nil {
 		return fmt.Errorf("cannot complete job %s: %w", m.ID, err)
@@ -136,6 +139,9 @@ func (m *Message[T]) complete(ctx context.Context, value any, options []PublishO
 	}
 	result.ContentType = contentType
 	err = m.storeResult(ctx, payload, &result)
+	if err != nil && m.lease.mayHaveResult() && !errors.Is(err, ErrOutcomeUnknown) {
+		err = fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
+	}
 	if err != nil && (errors.Is(err, errNotOpen) || errors.Is(context.Cause(ctx), ErrLeaseLost)) {
 		m.lease.lose()
 		if !errors.Is(err, ErrOutcomeUnknown) {
@@ -149,14 +155,13 @@ func (m *Message[T]) complete(ctx context.Context, value any, options []PublishO
 // storeResult repeats the commit after a lost connection. Only the job's current delivery can
 // commit, so a repeat cannot store a second result.
 func (m *Message[T]) storeResult(ctx context.Context, payload []byte, result *draft) error {
-	mayBeCommitted := false
-	for {
+	for isRepeat := false; ; isRepeat = true {
 		before, _ := m.lease.state()
-		wasUnknown := mayBeCommitted
-		err := m.commitResult(ctx, payload, result, &mayBeCommitted)
+		wasUnknown := isRepeat && m.lease.mayHaveResult()
+		err := m.commitResult(ctx, payload, result)
 		after, isOver := m.lease.state()
 		if errors.Is(err, errJobGone) {
-			if !mayBeCommitted {
+			if !m.lease.mayHaveResult() {
 				return errNotOpen
 			}
 			m.lease.assumeAcked()
@@ -168,9 +173,6 @@ func (m *Message[T]) storeResult(ctx context.Context, payload []byte, result *dr
 		}
 		if !canRepeat || isOver || !sleep(ctx, repeatPause) {
 			m.lease.forfeit()
-			if mayBeCommitted && !errors.Is(err, ErrOutcomeUnknown) {
-				return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
-			}
 			return err
 		}
 	}
@@ -181,9 +183,7 @@ func canFollowDisconnect(err error) bool {
 		errors.Is(err, ErrNoLeader) || errors.Is(err, context.DeadlineExceeded)
 }
 
-func (m *Message[T]) commitResult(
-	ctx context.Context, payload []byte, result *draft, mayBeCommitted *bool,
-) error {
+func (m *Message[T]) commitResult(ctx context.Context, payload []byte, result *draft) error {
 	c, results := m.client, m.Queue()+"/results"
 	ctx, cancel := c.limit(ctx)
 	defer cancel()
@@ -202,13 +202,12 @@ func (m *Message[T]) commitResult(
 		return err
 	}
 	result.CorrelationID = status.Copies[0].FirstID
-	tx := &Transaction{client: c, keepsLeases: true}
+	tx := &Transaction{client: c, storesResult: true}
 	tx.Publish(ctx, "queue:"+results, payload, func(d *draft) { *d = *result })
 	tx.Ack(m)
 	err := tx.Commit(ctx)
 	if err != nil {
 		m.lease.worker.declareDenied.Store(false)
-		*mayBeCommitted = *mayBeCommitted || errors.Is(err, ErrOutcomeUnknown)
 	}
 	return err
 }

@@ -18,8 +18,8 @@ type Transaction struct {
 	leases   []*lease
 	// err is the first error, which also fails Commit.
 	err error
-	// keepsLeases means that a lost connection does not end the leases, because the caller retries.
-	keepsLeases bool
+	// storesResult is set by Complete. It retries, so a lost connection does not end the leases.
+	storesResult bool
 }
 
 // Delivered is any [*Message].
@@ -136,8 +136,11 @@ func (t *Transaction) endAcks(err error) {
 	defer w.mu.Unlock()
 	for _, l := range t.leases {
 		l.acked = l.acked || err == nil
+		if errors.Is(err, ErrOutcomeUnknown) {
+			l.inDoubt, l.resultInDoubt = true, l.resultInDoubt || t.storesResult
+		}
 		// A redelivery then shows that the transaction was not applied, so the job must run again.
-		if l.committing = l.acked; !t.keepsLeases && (isLost(err) || errors.Is(err, ErrLeaseLost)) {
+		if l.committing = l.acked; !t.storesResult && (isLost(err) || errors.Is(err, ErrLeaseLost)) {
 			l.void = true
 			l.release(ErrLeaseLost)
 		}

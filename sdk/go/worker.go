@@ -317,7 +317,8 @@ func (w *worker) finish(slot int, l *lease, err, cause error) {
 		w.stuck--
 		w.limitPrefetch()
 	case l.acked:
-	case l.void:
+	// If the commit was not applied, a plain ack would lose its messages.
+	case l.void, l.inDoubt && err == nil:
 		l.settle(giveBack)
 	// A canceled handler may return nil without having done its work.
 	case l.committing, cause != nil && err == nil:

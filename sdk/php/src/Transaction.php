@@ -5,6 +5,8 @@ declare(strict_types=1);
 namespace Courant;
 
 use Courant\Exception\ConfigException;
+use Courant\Exception\ConnectionException;
+use Courant\Exception\TimeoutException;
 use Courant\Internal\Http\Request;
 use Courant\Internal\Outgoing;
 use Courant\Internal\Received;
@@ -100,6 +102,11 @@ final class Transaction
         $send = fn (): array => $this->session->transport->call($request, $repeatable);
         try {
             $result = $this->session->declaring($destinations, $send);
+        } catch (ConnectionException | TimeoutException $error) {
+            foreach ($error->unknown ? $this->acks : [] as $received) {
+                $received->doubt = $error;
+            }
+            throw $error;
         } finally {
             foreach ($this->acks as $received) {
                 $received->endCommit(isset($result));

@@ -8,6 +8,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime, timezone
 from pathlib import Path
+from typing import Any
 
 import pytest
 from conftest import DEADLINE, wait_for
@@ -15,8 +16,9 @@ from conftest import DEADLINE, wait_for
 import courant
 import courant.aio
 from courant._core import jobs
-from courant._core.calls import Flow
+from courant._core.calls import Call, Flow
 from courant._core.session import Session
+from courant._core.wire import Command
 from courant.testing import Broker
 
 DAY_MS = 86_400_000
@@ -114,6 +116,38 @@ def test_a_canceled_job_cannot_complete(
         assert stopped.wait(DEADLINE)
     with pytest.raises(courant.NoResultError, match="it was canceled"):
         app.result(id)
+
+
+@pytest.mark.parametrize("is_applied", [True, False])
+def test_a_second_complete_remembers_a_commit_that_timed_out(
+    app: courant.Client, queue: str, is_applied: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    id, request = app.publish(queue, "job").id, Session.request
+    unknown: list[bool] = []
+
+    def time_out(session: Session, command: Command, *args: Any, **options: Any) -> Call:
+        if command != Command.COMMIT or unknown:
+            return request(session, command, *args, **options)
+        if is_applied:
+            request(session, command, *args, **options)
+        call = Call("response")
+        call.was_sent = True
+        call.time_out(0, "")
+        return call
+
+    def handle(message: courant.Message) -> None:
+        for value in ["again"] if unknown else ["first", "second"]:
+            try:
+                app.complete(message, value)
+            except courant.CourantError as error:
+                unknown.append(error.outcome_unknown)
+            if is_applied:
+                app.result(id)
+
+    monkeypatch.setattr(Session, "request", time_out)
+    with app.start_worker(queue, handle, lease=3):
+        assert app.result(id).data == ("first" if is_applied else "again")
+    assert unknown == ([True] if is_applied else [True, True])
 
 
 def test_a_handler_continues_after_complete(

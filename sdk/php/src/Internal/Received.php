@@ -20,6 +20,12 @@ final class Received
     public bool $committed = false;
     /** Whether the handler may have left its work undone, so that a redelivery must run again. */
     public bool $void = false;
+    /** The error of a commit whose outcome is unknown, until another commit succeeds. */
+    public ?\Throwable $doubt = null;
+    /** The correlation ID of the result. The broker cannot provide it after the job is acked. */
+    public ?string $firstId = null;
+    /** The deduplication key that all calls of `complete` share. */
+    public ?string $resultKey = null;
     /** The exception with which the handler failed. */
     public ?\Throwable $error = null;
     /** The latest failure to decode this payload, as opposed to other data in the handler. */
@@ -57,6 +63,7 @@ final class Received
     public function endCommit(bool $succeeded): void
     {
         $this->committed = $this->committed || $succeeded;
+        $this->doubt = $this->committed ? null : $this->doubt;
         $this->report(committing: false);
     }
 

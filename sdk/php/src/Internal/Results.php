@@ -79,9 +79,9 @@ final class Results
         $queue = "$job->queue/results";
         $fields = new Properties(
             contentType: $contentType,
-            correlationId: $this->firstId($job),
+            correlationId: $job->received->firstId ??= $this->firstId($job),
             // The key lets the broker confirm a repeated commit whose first reply was lost.
-            dedup: bin2hex(random_bytes(16)),
+            dedup: $job->received->resultKey ??= bin2hex(random_bytes(16)),
         );
         $build = static function (Transaction $commit) use ($job, $queue, $payload, $fields): void {
             $commit->ack($job);
@@ -112,9 +112,10 @@ final class Results
                 throw $error;
             }
             // After a broker restart, the worker may have claimed the job again under a new ID.
-            $deadline = Clock::now() + ($job->hasParent() ? self::NEW_CLAIM_SECONDS : 0);
+            $deadline = Clock::now() + self::NEW_CLAIM_SECONDS;
             while ($job->claimId() === $claimId) {
-                if ($job->awaitCancel(0.05) !== null || Clock::now() > $deadline) {
+                $canWait = $job->hasParent() && Clock::now() < $deadline;
+                if (!$canWait || $job->awaitCancel(0.05) !== null) {
                     throw new CanceledException(CancelReason::LeaseLost);
                 }
             }

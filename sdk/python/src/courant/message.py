@@ -115,6 +115,8 @@ class Message:
     _is_void = False
     #: A transaction has acked the message.
     _is_committed = False
+    #: A commit by `complete` has ended with an unknown outcome.
+    _may_have_result = False
     #: In a child process, passes the message and its encoded result to the parent.
     _complete_in_parent: Callable[[Message, Any], None] | None = None
     _cancellation: str | None = None

@@ -42,6 +42,10 @@ export class Lease {
   isCommitting = false;
   /** A transaction has acked the delivery. */
   isCommitted = false;
+  /** A transaction that acks the delivery has ended with an unknown outcome. */
+  isInDoubt = false;
+  /** That transaction came from `job.complete`. */
+  mayHaveResult = false;
   /** The call of `job.complete` that is in progress. */
   completion: Promise<void> | undefined;
   // A controller costs more than handling a small message, so it is created on demand.

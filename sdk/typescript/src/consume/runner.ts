@@ -291,7 +291,8 @@ export class Runner<T> {
       this.#fail(job, generatorError("the handler"));
       return;
     }
-    this.#outcomes.add(job.lease, job.lease.isCancelled ? GIVE_BACK : ACK);
+    // If a commit was not applied, a plain ack would lose its messages.
+    this.#outcomes.add(job.lease, job.lease.isCancelled || job.lease.isInDoubt ? GIVE_BACK : ACK);
     this.#release(job);
   }
 

@@ -87,7 +87,6 @@ interface Completion {
   queue: string;
   payload: Uint8Array;
   properties: CompleteOptions;
-  mayBeCommitted: boolean;
 }
 
 export class Results {
@@ -153,7 +152,7 @@ export class Results {
     }
     const { payload, properties } = this.#encode(data, options);
     if (payload.length > RESULT_MAX) throw new ConfigError(tooLarge(id, payload.length));
-    const completion = { queue, payload, properties, mayBeCommitted: false };
+    const completion = { queue, payload, properties };
     try {
       // Only the job's current delivery can commit, so a repeat cannot store a second result.
       while (!(await this.#attempt(job, completion))) {
@@ -162,10 +161,8 @@ export class Results {
     } catch (error) {
       // A plain ack of the redelivery would lose the result.
       if (job.lease.detached) job.lease.cancel(new LeaseLostError(messageOf(error)));
-      if (completion.mayBeCommitted && job.lease.isCancelled) {
-        throw new LeaseLostError(messageOf(error), { cause: error, outcomeUnknown: true });
-      }
-      throw error instanceof BrokerError && error.code === "not-open" ? lost(job) : error;
+      const failure = error instanceof BrokerError && error.code === "not-open" ? lost(job) : error;
+      throw job.lease.mayHaveResult ? withUnknownOutcome(job, failure) : failure;
     }
   }
 
@@ -191,7 +188,7 @@ export class Results {
       if (isInterrupted && canRepeat && !lease.isOver && !lease.isCancelled) return false;
       throw error;
     }
-    if (!completion.mayBeCommitted) throw lost(job);
+    if (!lease.mayHaveResult) throw lost(job);
     lease.isOver = lease.isCommitted = true;
     return true;
   }
@@ -207,7 +204,7 @@ export class Results {
       await transact(this.#link, build, true);
     } catch (error) {
       this.#denied.delete(`${queue}/results`);
-      completion.mayBeCommitted ||= error instanceof CourantError && error.outcomeUnknown;
+      job.lease.mayHaveResult ||= error instanceof CourantError && error.outcomeUnknown;
       throw error;
     }
   }
@@ -239,6 +236,18 @@ export class Results {
       else if (code !== "declared-otherwise") throw error;
     }
   }
+}
+
+/** Reports that an earlier commit may have stored a result. */
+function withUnknownOutcome({ lease }: Job, error: unknown): unknown {
+  const details = { cause: error, outcomeUnknown: true };
+  if (lease.isCancelled || error instanceof LeaseLostError) {
+    return new LeaseLostError(messageOf(error), details);
+  }
+  if (error instanceof TimeoutError && !error.outcomeUnknown) {
+    return new TimeoutError(error.message, details);
+  }
+  return error instanceof BrokerError ? error.withUnknownOutcome() : error;
 }
 
 function lost({ id }: Job): LeaseLostError {

@@ -1,6 +1,13 @@
 import { generatorError, isGenerator } from "../checks.js";
 import type { Job } from "../consume/job.js";
-import { asError, ClosedError, ConfigError, LeaseLostError, TimeoutError } from "../errors.js";
+import {
+  asError,
+  ClosedError,
+  ConfigError,
+  CourantError,
+  LeaseLostError,
+  TimeoutError,
+} from "../errors.js";
 import type { Connection, Encode } from "../net/connection.js";
 import type { Link } from "../net/link.js";
 import { settlesWithin } from "../time.js";
@@ -76,6 +83,8 @@ async function commit(link: Link, messages: Outgoing[], jobs: Job[], keepsLeases
     if (!jobs[0]) await link.call("commit the transaction", request, false);
     else await commitWithAcks(jobs[0].lease.connection, jobs, request, link.context.timeout);
   } catch (error) {
+    const isUnknown = error instanceof CourantError && error.outcomeUnknown;
+    for (const { lease } of jobs) lease.isInDoubt ||= isUnknown;
     if (keepsLeases) throw error;
     // A redelivery then shows that the transaction was not applied, so the job must run again.
     for (const { lease } of jobs) {

@@ -43,6 +43,8 @@ final class Invoker
             $endSpan = $session->options->tracer?->startHandler($received->queue, $message);
             $call = static fn () => $handler($message);
             $failure = Publishers::flushAfter($session, $call, $flushWait);
+            // If a commit was not applied, a plain ack would lose its messages.
+            $failure ??= $received->doubt;
             return $failure === null ? new Verdict('ack') : throw $failure;
         } catch (Snooze $error) {
             return Verdict::giveBack($error->delay);

@@ -150,14 +150,14 @@ class Completer:
             raise ConfigError(f"cannot complete job {message.id}: the handler has already acked it")
         self._session, self._message, self._completion = session, message, completion
         self._consumer = message._consumer
-        self.is_done = self._is_repeat = self._may_be_committed = False
+        self.is_done = self._is_repeat = False
 
     def attempt(self) -> Flow[None]:
         """The caller runs this until `is_done`, each time with the client's timeout."""
         try:
             yield from self._attempt()
         except CourantError as error:
-            error.outcome_unknown |= self._may_be_committed
+            error.outcome_unknown |= self._message._may_have_result
             raise
 
     def _attempt(self) -> Flow[None]:
@@ -185,7 +185,7 @@ class Completer:
         copies = [each for each in answer.get("copies", ()) if each["state"] != "retained"]
         if not copies:
             message._is_void = True
-            if not self._may_be_committed:
+            if not message._may_have_result:
                 raise HandlerCancelledError(LEASE_LOST)
             consumer.assume_committed(message)
             return True
@@ -199,7 +199,7 @@ class Completer:
             yield from consumer.commit(session, message, frame)
         except CourantError as error:
             consumer.is_declare_denied = False
-            self._may_be_committed |= error.outcome_unknown
+            message._may_have_result |= error.outcome_unknown
             raise
         return True
 
