@@ -122,9 +122,17 @@ class Run:
 
     async def step_proxy(self, mode: str, step: Step) -> None:
         if "at" in step:
-            self.proxy.trigger = step["at"].encode(), mode
+            at = step["at"]
+            text = at if isinstance(at, str) else at[self.spec.listener]
+            self.proxy.trigger = text.encode(), mode
         else:
             await self.proxy.set_mode(mode)
+
+    async def step_triggered(self, pattern: Any, _: Step) -> None:
+        async def has_fired() -> bool:
+            return self.proxy.trigger is None
+
+        await poll(has_fired, pattern)
 
     async def step_connections(self, pattern: Any, _: Step) -> None:
         async def connections() -> int:
