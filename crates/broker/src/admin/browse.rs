@@ -185,7 +185,11 @@ impl Session {
         queue: &str,
         seq: u64,
     ) -> Option<Result<BrowsedMessage, Refusal>> {
-        let mut part = self.see(queue, (seq.checked_sub(1)?, 1), false).await.ok()?;
+        let mut part = match self.see(queue, (seq.checked_sub(1)?, 1), false).await {
+            Ok(part) => part,
+            Err(Refusal::NoSuchQueue | Refusal::NotAllowed) => return None,
+            Err(refusal) => return Some(Err(refusal)),
+        };
         let (seen, shard) = (part.messages.pop_if(|it| it.seq == seq)?, Arc::clone(&self.shard));
         threads::blocking(move || shard.show(&seen, part.is_durable)).await.transpose()
     }

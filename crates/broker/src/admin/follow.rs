@@ -73,23 +73,51 @@ impl Session {
         // A copy may have been moved or completed before the history begins.
         let is_action = matches!(purpose, Purpose::Cancel | Purpose::Retry);
         let is_routed = status.copies.iter().any(|it| !it.listed.exchange.is_empty());
-        // Callers poll for a result, so that request does not scan while its job is pending.
+        let mut scanned = Ok(None);
+        // Callers poll for a result, so that request does not scan for a job that is pending.
         if is_unknown || is_old && (is_action || is_routed && !wants_result || !status.is_pending())
         {
-            let scanned =
-                self.search(find(FindBy::Id, ordinary_queue(only).map(str::to_owned))).await;
+            scanned = self.search(find(FindBy::Id, ordinary_queue(only).map(str::to_owned))).await;
             status = self.locate(id, only).await?.0;
-            if wants_result && !status.is_pending() {
-                let queue = only.map(|it| format!("{it}{RESULTS_SUFFIX}"));
-                status.result = self.search(find(FindBy::Result, queue)).await?;
-            }
-            if status.state == "unknown" && status.result.is_some() {
-                "acked".clone_into(&mut status.state);
-            } else if status.state == "unknown" || is_action {
-                scanned?;
-            }
+        }
+        if wants_result && (is_unknown || is_old) {
+            let find = find(FindBy::Result, only.map(|it| format!("{it}{RESULTS_SUFFIX}")));
+            status.result = self.forgotten_result(id, &status, find).await?;
+        }
+        if status.state == "unknown" && status.result.is_some() {
+            "acked".clone_into(&mut status.state);
+        } else if status.state == "unknown" || is_action {
+            scanned?;
         }
         Ok(status)
+    }
+
+    /// Searches for a result that was stored before the history begins. A pending job can have one
+    /// from another copy. Polls repeat that search only when the history has forgotten more.
+    async fn forgotten_result(
+        &mut self,
+        id: MessageId,
+        status: &MessageStatus,
+        find: Find,
+    ) -> Result<Option<FoundMessage>, Refused> {
+        let is_only =
+            |it: &FoundMessage| it.listed.exchange.is_empty() && it.first_id == it.listed.id;
+        if !status.is_pending() {
+            return self.search(find).await;
+        } else if find.queue.is_some()
+            || status.copies.iter().all(is_only)
+            || self.shard.lock().history.has_no_result(id.seq, self.id, status.since)
+        {
+            return Ok(None);
+        }
+        match self.search(find).await {
+            // A search that takes too long must not end the wait for the pending copy.
+            Ok(None) | Err(Refused { refusal: Refusal::BadOption, .. }) => {
+                self.shard.lock().history.note_no_result(id.seq, self.id, status.since);
+                Ok(None)
+            }
+            found => found,
+        }
     }
 
     /// Searches up to the first result of a job, or else to the end. Returns the last match.

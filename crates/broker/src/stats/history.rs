@@ -4,7 +4,7 @@
 //! displace them. `docs/decisions/following-messages.md` has the design.
 
 use courant_engine::effect::{Departures, FailedDelivery};
-use courant_engine::{Cause, QueueId, delivery::Outcome};
+use courant_engine::{Cause, QueueId, SessionId, delivery::Outcome};
 use courant_wire::admin::MessageEvent;
 use std::collections::BTreeMap;
 
@@ -44,6 +44,8 @@ pub(crate) struct History {
     failure_count: u64,
     /// Maps a block of first sequence numbers, and the distance to later ones, to the members.
     new_seqs: Recent<u64, u64, 30_000>,
+    /// Maps a job and a session to the time before which that session has found no result.
+    no_results: Recent<SessionId, u64, 8_000>,
     pub(crate) started_ms: u64,
     /// The last sequence number before the start.
     pub(crate) start_seq: u64,
@@ -72,6 +74,14 @@ impl History {
     pub(crate) fn new_seqs(&self, first: u64) -> impl Iterator<Item = u64> {
         let own = self.new_seqs.of(first / 64).filter(move |(_, it)| *it >> (first % 64) & 1 == 1);
         own.map(move |(distance, _)| first.wrapping_add(*distance))
+    }
+
+    pub(crate) fn note_no_result(&mut self, seq: u64, session: SessionId, before_ms: u64) {
+        *self.no_results.entry(seq, session, before_ms) = before_ms;
+    }
+
+    pub(crate) fn has_no_result(&self, seq: u64, session: SessionId, before_ms: u64) -> bool {
+        self.no_results.of(seq).any(|it| it == (&session, &before_ms))
     }
 
     /// Returns the events of one sequence number. They lack the names of their queues.

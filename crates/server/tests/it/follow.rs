@@ -220,8 +220,10 @@ fn a_result_is_found_whatever_happens_to_another_copy() {
     let request = json!({"op": "message_status", "id": id, "result": true});
     assert_eq!(admin(&mut site.http(ADMIN), request.clone())["result"]["id"], result);
     site.kill();
-    // The ack is forgotten, and a poll does not scan while a copy is pending.
-    assert_eq!(admin(&mut site.http(ADMIN), request.clone())["result"], Value::Null);
+    let mut http = site.http(ADMIN);
+    for _ in 0..2 {
+        assert_eq!(admin(&mut http, request.clone())["result"]["id"], result);
+    }
     let mut client = site.text(ADMIN);
     let (_, failed) = get(&mut client, "t/b");
     client.line(&format!("REJECT msg_id:{failed} confirm:synced")).unwrap();
