@@ -87,6 +87,7 @@ impl Job {
             let epoch = self.current_epoch();
             match self.commit(result.clone(), &mut is_unknown).await {
                 Err(_) if epoch != client.epoch() && may_retry() => sleep(RETRY_AFTER).await,
+                Err(_) if is_unknown && !may_retry() => return Err(RequestError::Unknown.into()),
                 Ok(false) if !is_unknown => return Err("the job is no longer in its queue".into()),
                 done => return done.map(|_| self.set_complete(true)),
             }
