@@ -119,12 +119,21 @@ impl Router {
         found.dedup();
         // Only the route is exact while a filter moves between a queue and a live subscription.
         let queues = std::cell::LazyCell::new(|| route.queues().collect::<BTreeSet<_>>());
+        // An MQTT subscription replaces the client's earlier one, which is removed afterward.
+        let mut filters = hashbrown::HashSet::with_hasher(FixedState::default());
         let mut targets: Vec<_> = found
             .iter()
+            .rev()
             .filter_map(|id| lists.targets.get(id))
+            .filter(|(at, it)| {
+                it.outbox.client.door != "mqtt"
+                    || filters.insert((Arc::as_ptr(&it.outbox), &at.key))
+            })
             .filter(|(_, it)| it.outbox.mqtt_queue.get().is_none_or(|own| !queues.contains(own)))
             .map(|(_, target)| Arc::clone(target))
             .collect();
+        drop(filters);
+        targets.reverse();
         if !lists.copies.is_empty() {
             let copies = route.queues().filter_map(|queue| lists.copies.get(&queue)).flatten();
             targets.extend(copies.map(|(_, target)| Arc::clone(target)));

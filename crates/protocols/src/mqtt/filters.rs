@@ -1,7 +1,7 @@
 //! The filters of one client, without its shared subscriptions.
 //!
 //! A message reaches a client once, however many filters match it. If the binding of any filter
-//! puts it into the client's queue, the queue delivers it for all filters. Otherwise, the first
+//! puts it into the client's queue, the queue delivers it for all filters. Otherwise, the oldest
 //! matching live subscription does.
 
 use std::collections::{BTreeMap, HashMap};
@@ -12,9 +12,9 @@ use smallvec::SmallVec;
 use super::topic::{Wanted, binds, matches, overlap};
 
 /// How the messages of a filter reach the client.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Path {
-    /// Directly from the publisher.
+    /// Directly from the publisher. The number ranks filters by age, and outlasts their changes.
     Live(Tag),
     /// Through the client's queue.
     Queue,
@@ -74,19 +74,25 @@ impl Filters {
         self.patterns.remove(filter);
     }
 
+    /// Returns the rank of a live filter.
+    pub(super) fn rank(&self, filter: &str) -> Option<Tag> {
+        let (_, path) = self.names.get(filter).or_else(|| self.patterns.get(filter))?;
+        if let Path::Live(rank) = path { Some(*rank) } else { None }
+    }
+
     /// Returns the filters that match a topic.
     pub(super) fn matching<'a>(&'a self, topic: &'a str) -> impl Iterator<Item = (Wanted, Path)> {
         let patterns = self.patterns.iter().filter(move |(filter, _)| matches(filter, topic));
         self.names.get(topic).into_iter().chain(patterns.map(|(_, it)| it)).copied()
     }
 
-    /// Returns the options with which the live subscription `tag` sends a message, or `None` if
+    /// Returns the options with which the live filter of this rank sends a message, or `None` if
     /// another subscription sends it.
-    pub(super) fn live(&self, tag: Tag, topic: &str, is_retained: bool) -> Option<Options> {
+    pub(super) fn live(&self, rank: Tag, topic: &str, is_retained: bool) -> Option<Options> {
         let is_bound = |(_, path): &(Wanted, Path)| !matches!(path, Path::Live(_));
         let is_queued = self.names.get(topic).is_some_and(is_bound)
             || self.patterns.iter().any(|(filter, it)| is_bound(it) && binds(filter, topic));
-        if is_queued || self.matching(topic).next()?.1 != Path::Live(tag) {
+        if is_queued || self.matching(topic).map(|it| it.1).min()? != Path::Live(rank) {
             return None;
         }
         let mut options = Options::default();

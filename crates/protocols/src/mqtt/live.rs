@@ -28,7 +28,7 @@ pub(super) struct LivePublishes {
     wanted: Wanted,
     /// Whether the filter begins with a wildcard, which does not match topics that begin with `$`.
     is_open: bool,
-    /// The client's other filters, if one of them overlaps this one.
+    /// Its rank and the client's other filters, if one of them overlaps this one.
     others: Option<(Tag, Arc<Deliveries>)>,
     /// Subscriptions with the same prefix get the same bytes.
     prefix: Vec<u8>,
@@ -46,17 +46,17 @@ impl LivePublishes {
         let mut prefix = vec![is_v5.into(), wanted.as_published.into(), is_open.into()];
         prefix.extend_from_slice(&agreed.packet_bytes_max.to_be_bytes());
         prefix.extend_from_slice(&wanted.id.to_be_bytes());
-        if let Some((tag, deliveries)) = &others {
+        if let Some((rank, deliveries)) = &others {
             prefix.extend_from_slice(&Arc::as_ptr(deliveries).addr().to_be_bytes());
-            prefix.extend_from_slice(&tag.to_be_bytes());
+            prefix.extend_from_slice(&rank.to_be_bytes());
         }
         Self { agreed, wanted, is_open, others, prefix, reporter }
     }
 
     /// Returns the options of a message, or `None` if this subscription does not send it.
     fn options(&self, topic: &str, is_retained: bool) -> Option<Options> {
-        if let Some((tag, deliveries)) = &self.others {
-            return deliveries.lock().filters.live(*tag, topic, is_retained);
+        if let Some((rank, deliveries)) = &self.others {
+            return deliveries.lock().filters.live(*rank, topic, is_retained);
         }
         let mut options = Options::default();
         options.add(self.wanted, (0, is_retained));

@@ -181,19 +181,17 @@ impl Handler {
     /// Starts a subscription, or changes its options.
     pub(super) async fn want(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
         let (before, options) = self.subscriptions.get(text).copied().unzip();
-        let is_unchanged = options == Some(wanted) && self.permitted_parts(text).is_none();
+        let parts = self.permitted_parts(text);
+        let can_keep = options == Some(wanted) && parts.is_none();
         let way = match before {
-            // Its replacement would overlap with it, and repeat messages.
-            Some(way @ (Way::Live(_) | Way::Merged(_))) if is_unchanged => way,
+            Some(way @ (Way::Live(_) | Way::Merged(_))) if can_keep => way,
             Some(Way::Shared(tag)) => Way::Shared(tag),
             _ if text.starts_with(SHARE) => Way::Shared(self.join_group(text).await?),
             _ if text.starts_with(QUEUE) => Way::Shared(self.consume_queue(text).await?),
             _ if text.starts_with(sys::PREFIX) => self.listen_to_sys(text, wanted).await?,
-            _ if uses_queue(text, wanted)
-                || self.permitted_parts(text).is_some_and(|it| !it.is_empty()) =>
-            {
+            _ if uses_queue(text, wanted) || parts.as_ref().is_some_and(|it| !it.is_empty()) => {
                 self.have_queue().await?;
-                if before != Some(Way::Queue) || self.permitted_parts(text).is_some() {
+                if before != Some(Way::Queue) || parts.is_some() {
                     self.bind(text).await?;
                 }
                 // Live subscriptions are about to leave their messages to this binding.
@@ -239,8 +237,10 @@ impl Handler {
 
     async fn listen_live(&mut self, text: &str, wanted: Wanted) -> Result<Way, Refusal> {
         let is_merged = !self.deliveries.lock().filters.overlapping(text).is_empty();
-        let tag = self.listen((ALL_TOPICS, &pattern(text).0), (text, wanted), is_merged).await?;
-        self.deliveries.lock().filters.insert(text, wanted, Path::Live(tag));
+        let rank = self.deliveries.lock().filters.rank(text).unwrap_or(self.next_tag);
+        let merged = is_merged.then_some(rank);
+        let tag = self.listen((ALL_TOPICS, &pattern(text).0), (text, wanted), merged).await?;
+        self.deliveries.lock().filters.insert(text, wanted, Path::Live(rank));
         Ok(if is_merged { Way::Merged(tag) } else { Way::Live(tag) })
     }
 
@@ -248,23 +248,23 @@ impl Handler {
         self.sys = Some(sys::listen(&self.door).await?);
         let (key, _) = pattern(text);
         let below = key.get(sys::PREFIX.len()..).unwrap_or_default();
-        let values = self.listen((sys::EXCHANGE, below), (text, wanted), false).await?;
+        let values = self.listen((sys::EXCHANGE, below), (text, wanted), None).await?;
         let mut bridges = None;
         if overlap(text, BRIDGE_STATE) {
-            bridges = self.listen((ALL_TOPICS, &key), (text, wanted), false).await.ok();
+            bridges = self.listen((ALL_TOPICS, &key), (text, wanted), None).await.ok();
         }
         Ok(Way::Sys(values, bridges))
     }
 
-    /// Starts a live subscription.
+    /// Starts a live subscription. It needs its `rank` if it overlaps another one.
     async fn listen(
         &mut self,
         (exchange, key): (&str, &[u8]),
         filter: (&str, Wanted),
-        is_merged: bool,
+        rank: Option<Tag>,
     ) -> Result<Tag, Refusal> {
         let (tag, reporter) = (self.new_tag(), self.session.reporter().clone());
-        let others = is_merged.then(|| (tag, Arc::clone(&self.deliveries)));
+        let others = rank.map(|rank| (rank, Arc::clone(&self.deliveries)));
         let format = Arc::new(LivePublishes::new(self.agreed.clone(), filter, others, reporter));
         let to = Subscribed::Live(exchange, key, format);
         self.session.prepare_subscription(to, tag, SubscribeOptions::default()).await?;

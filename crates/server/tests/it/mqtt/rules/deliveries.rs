@@ -192,6 +192,29 @@ fn a_change_of_qos_neither_repeats_nor_loses_a_message() {
 }
 
 #[test]
+fn changes_of_live_filters_neither_repeat_nor_lose_a_message() {
+    let broker = start();
+    let (mut client, mut publisher) = (clean(&broker, "c"), clean(&broker, "p"));
+    for round in 0..20 {
+        let (wide, topic) = (format!("{round}/+"), format!("{round}/t"));
+        client.subscribe(&wide, 0).unwrap();
+        for (id, filter) in (1..).zip([&wide, &wide, &topic, &wide, &topic]) {
+            for number in 0..100 {
+                if number == 50 {
+                    let parts = [&[0, 9, 2, 11, id][..], &text(filter), &[0]];
+                    client.send(&packet(0x82, &parts)).unwrap();
+                }
+                publisher.send(&packet(0x30, &[&text(&topic), &[0, number]])).unwrap();
+            }
+            let packets = [(); 101].map(|()| client.hear().unwrap());
+            let messages = packets.iter().filter(|it| it.kind == Publish);
+            let numbers: Vec<u8> = messages.map(|it| *it.body.last().unwrap()).collect();
+            assert_eq!(numbers, (0..100).collect::<Vec<_>>(), "{filter} {id}");
+        }
+    }
+}
+
+#[test]
 fn a_shared_and_an_ordinary_subscription_deliver_independently() {
     let broker = start();
     let mut client = persistent(&broker, "c");
