@@ -17,6 +17,8 @@ type Client struct {
 	link     *link
 	live     liveSet
 	replies  requester
+	// resultPolls holds one value for each poll in flight. Blocked senders proceed in order.
+	resultPolls chan struct{}
 	// publishers has each open *Publisher as a key.
 	publishers sync.Map
 	// workers maps each running *worker to a channel that is closed when it has stopped.
@@ -58,7 +60,7 @@ func Connect(ctx context.Context, url string, options ...Option) (*Client, error
 }
 
 func newClient(s *settings) *Client {
-	c := &Client{settings: s}
+	c := &Client{settings: s, resultPolls: make(chan struct{}, resultPollsMax)}
 	c.working, c.stopWork = context.WithCancel(context.Background())
 	c.replies.setup = make(chan struct{}, 1)
 	c.live.entries = map[uint32]*liveEntry{}

@@ -4,10 +4,12 @@ import (
 	"bytes"
 	"context"
 	"io"
+	"log/slog"
 	"net"
 	"net/url"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"example.com/courant"
 	"example.com/courant/couranttest"
@@ -21,23 +23,28 @@ type commitProxy struct {
 	held chan struct{}
 	// forward ends the stall. If it is false, the proxy closes the connection.
 	forward chan bool
+	// polls counts the requests for a result.
+	polls *atomic.Int32
+	// forwardsAtDeclare ends the stall when another connection declares a queue.
+	forwardsAtDeclare *atomic.Bool
 }
 
 func connectByProxy(
-	ctx context.Context, t *testing.T, broker *couranttest.Broker,
+	ctx context.Context, t *testing.T, broker *couranttest.Broker, options ...courant.Option,
 ) (*courant.Client, commitProxy) {
 	target, err := url.Parse(broker.URL)
 	check(t, err)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	check(t, err)
 	t.Cleanup(func() { _ = listener.Close() })
-	p := commitProxy{make(chan struct{}, 1), make(chan bool, 1)}
+	p := commitProxy{make(chan struct{}, 1), make(chan bool, 1), new(atomic.Int32), new(atomic.Bool)}
 	go func() {
 		for client, err := listener.Accept(); err == nil; client, err = listener.Accept() {
 			go p.serve(client, target.Host)
 		}
 	}()
-	c, err := courant.Connect(ctx, "courant://"+listener.Addr().String(), silent)
+	options = append([]courant.Option{silent}, options...)
+	c, err := courant.Connect(ctx, "courant://"+listener.Addr().String(), options...)
 	check(t, err)
 	t.Cleanup(func() { _ = c.Close() })
 	return c, p
@@ -57,6 +64,10 @@ func (p commitProxy) serve(client net.Conn, address string) {
 				return
 			}
 		}
+		if bytes.Contains(buffer[:n], []byte("declare_queue")) && p.forwardsAtDeclare.Swap(false) {
+			p.forward <- true
+		}
+		p.polls.Add(int32(bytes.Count(buffer[:n], []byte(`"result":true`))))
 		_, _ = server.Write(buffer[:n])
 	}
 }
@@ -128,5 +139,59 @@ func TestAJobRunsAgainIfItsHandlerIgnoresALostSlowCommit(t *testing.T) {
 			})
 			check(t, errorOf(courant.Result[string](ctx, direct, id)))
 		})
+	}
+}
+
+func TestASecondCommitWaitsBehindASlowOne(t *testing.T) {
+	ctx, broker, direct := start(t)
+	c, p := connectByProxy(ctx, t, broker)
+	id := publishJob(ctx, t, direct)
+	runJob(ctx, t, c, "q", func(ctx context.Context, m *text) error {
+		expectError(t, m.Complete(p.untilHeld(ctx), heldValue), courant.ErrOutcomeUnknown)
+		// Complete declares the results queue after it has found the job, and before it commits.
+		p.forwardsAtDeclare.Store(true)
+		expectError(t, m.Complete(ctx, "second"), nil)
+		return nil
+	})
+	result, err := courant.Result[string](ctx, direct, id)
+	if check(t, err); result.Data != heldValue {
+		t.Errorf("got %q", result.Data)
+	}
+}
+
+type forbiddenLog struct{ t *testing.T }
+
+func (l forbiddenLog) Write(line []byte) (int, error) {
+	l.t.Errorf("logged %s", line)
+	return len(line), nil
+}
+
+func TestIgnoringAnAppliedSlowCommitLogsNothing(t *testing.T) {
+	ctx, broker, direct := start(t)
+	log := slog.New(slog.NewTextHandler(forbiddenLog{t}, nil))
+	c, p := connectByProxy(ctx, t, broker, courant.WithLogger(log))
+	publishJob(ctx, t, direct)
+	runJob(ctx, t, c, "q", func(ctx context.Context, m *text) error {
+		expectError(t, m.Complete(p.untilHeld(ctx), heldValue), courant.ErrOutcomeUnknown)
+		p.forward <- true
+		return nil
+	})
+}
+
+func TestAtMostFourResultPollsAreInFlight(t *testing.T) {
+	ctx, broker, direct := start(t)
+	c, p := connectByProxy(ctx, t, broker)
+	id := publishJob(ctx, t, direct)
+	runJob(ctx, t, direct, "q", echo)
+	expectError(t, errorOf(c.Publish(p.untilHeld(ctx), "queue:q", heldValue)), context.Canceled)
+	for range 12 {
+		short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
+		expectError(t, errorOf(courant.Result[string](short, c, id)), context.DeadlineExceeded)
+		cancel()
+	}
+	p.forward <- true
+	check(t, errorOf(courant.Result[string](ctx, c, id)))
+	if stalled := p.polls.Load() - 1; stalled > 4 {
+		t.Errorf("sent %d polls without a reply", stalled)
 	}
 }

@@ -52,6 +52,12 @@ func (w *worker) conclude(l *lease, v wire.Verdict) {
 // settle sends a verdict, and returns false if there is no connection.
 func (l *lease) settle(v wire.Verdict) bool {
 	c, handle := l.conn, l.handle
+	if c != nil && l.inDoubt && v.Flags&wire.Keep == 0 {
+		// The broker rejects this if the commit was applied, which needs no warning.
+		return c.send(func(b []byte, req uint32) []byte {
+			return wire.AppendSettle(b, req, v, handle)
+		}, func(r reply) bool { return r.count == 0 })
+	}
 	if c == nil || v.Flags&wire.Keep == 0 {
 		return c != nil && c.settle(v, handle)
 	}

@@ -12,6 +12,8 @@ import (
 const (
 	resultMax = 1 << 20
 	resultTTL = 24 * time.Hour
+	// resultPollsMax limits the polls in flight, since other requests wait behind them.
+	resultPollsMax = 4
 	// repeatPause is the time between the attempts to store a result.
 	repeatPause = 100 * time.Millisecond
 )
@@ -74,13 +76,12 @@ func (c *Client) awaitResult(ctx context.Context, id string) (*rawCopy, error) {
 	defer cancel()
 	why := "the broker did not reply"
 	for attempt := 1; ; attempt++ {
-		var raw rawStatus
 		var rejected *Error
-		switch err := c.admin(ctx, "message_status", object{"id": id, "result": true}, &raw); {
+		switch raw, err := c.pollResult(ctx, id); {
 		case errors.As(err, &rejected) && rejected.Retry == RetryLater:
 			why = err.Error()
 		case err != nil:
-			if ctx.Err() == nil {
+			if ctx.Err() == nil && !errors.Is(err, context.DeadlineExceeded) {
 				return nil, fmt.Errorf("cannot get the result of job %s: %w", id, err)
 			}
 		case raw.Result != nil:
@@ -97,6 +98,35 @@ func (c *Client) awaitResult(ctx context.Context, id string) (*rawCopy, error) {
 		if !sleep(ctx, backoff(attempt, 20*time.Millisecond, time.Second)) {
 			return nil, fmt.Errorf("no result for job %s (%s): %w", id, why, c.link.explain(ctx.Err()))
 		}
+	}
+}
+
+// pollResult waits for a slot and requests a job's result. The poll keeps its slot after ctx has
+// ended, because the broker still has to process it.
+func (c *Client) pollResult(ctx context.Context, id string) (*rawStatus, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	select {
+	case c.resultPolls <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	var raw rawStatus
+	done := make(chan error, 1)
+	go func() {
+		deadline, _ := ctx.Deadline()
+		timeout := max(time.Until(deadline), c.settings.timeout)
+		poll, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
+		defer cancel()
+		done <- c.admin(poll, "message_status", object{"id": id, "result": true}, &raw)
+		<-c.resultPolls
+	}()
+	select {
+	case err := <-done:
+		return &raw, err
+	case <-ctx.Done():
+		return nil, ctx.Err()
 	}
 }
 
@@ -187,13 +217,9 @@ func (m *Message[T]) commitResult(ctx context.Context, payload []byte, result *d
 	c, results := m.client, m.Queue()+"/results"
 	ctx, cancel := c.limit(ctx)
 	defer cancel()
-	var status rawStatus
-	request := jobRequest(m.ID.String(), InQueue(m.Queue()))
-	if err := c.admin(ctx, "message_status", request, &status); err != nil {
+	firstID, err := m.findJob(ctx)
+	if err != nil {
 		return err
-	}
-	if !slices.ContainsFunc(status.Copies, func(c rawCopy) bool { return c.State != JobRetained }) {
-		return errJobGone
 	}
 	if current, _ := m.lease.state(); current == nil {
 		return ErrLeaseLost
@@ -201,15 +227,33 @@ func (m *Message[T]) commitResult(ctx context.Context, payload []byte, result *d
 	if err := m.lease.worker.declareResults(ctx, results); err != nil {
 		return err
 	}
-	result.CorrelationID = status.Copies[0].FirstID
+	result.CorrelationID = firstID
 	tx := &Transaction{client: c, storesResult: true}
 	tx.Publish(ctx, "queue:"+results, payload, func(d *draft) { *d = *result })
 	tx.Ack(m)
-	err := tx.Commit(ctx)
-	if err != nil {
+	if err = tx.Commit(ctx); err != nil {
 		m.lease.worker.declareDenied.Store(false)
 	}
+	// A commit that timed out can be applied just before this one, which then fails.
+	if errors.Is(err, errNotOpen) && m.lease.mayHaveResult() {
+		if _, gone := m.findJob(ctx); errors.Is(gone, errJobGone) {
+			return gone
+		}
+	}
 	return err
+}
+
+// findJob returns the ID under which the job was first published, or errJobGone.
+func (m *Message[T]) findJob(ctx context.Context) (string, error) {
+	var status rawStatus
+	request := jobRequest(m.ID.String(), InQueue(m.Queue()))
+	if err := m.client.admin(ctx, "message_status", request, &status); err != nil {
+		return "", err
+	}
+	if !slices.ContainsFunc(status.Copies, func(c rawCopy) bool { return c.State != JobRetained }) {
+		return "", errJobGone
+	}
+	return status.Copies[0].FirstID, nil
 }
 
 // declareResults runs for each result, because a publish could recreate a deleted queue without

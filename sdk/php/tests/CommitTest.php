@@ -17,12 +17,18 @@ final class CommitTest extends WorkerCase
 
     protected function tearDown(): void
     {
+        $this->stopProxy();
+        parent::tearDown();
+    }
+
+    private function stopProxy(): void
+    {
         if ($this->proxy > 0) {
             posix_kill($this->proxy, SIGKILL);
             pcntl_waitpid($this->proxy, $status);
         }
         unset($status);
-        parent::tearDown();
+        $this->proxy = 0;
     }
 
     /**
@@ -43,6 +49,28 @@ final class CommitTest extends WorkerCase
         self::assertSame([1, 0], [$this->noted('completed'), $this->noted('courant:')]);
         self::assertSame($stored, $this->app->result($id)->data());
         self::assertSame(1, $this->app->admin->queue('q/results')->ready);
+    }
+
+    public function testTheOutcomeStaysUnknownIfTheBrokerIsUnreachable(): void
+    {
+        $this->app->publish('queue:q', 'job');
+        $errors = [];
+        $handler = function (Message $message) use (&$errors): void {
+            foreach (['first', 'second'] as $value) {
+                try {
+                    $message->complete($value);
+                } catch (TimeoutException $error) {
+                    $errors[] = [$error->unknown, str_contains($error->getMessage(), 'was not')];
+                }
+                $this->stopProxy();
+            }
+        };
+        try {
+            $this->connectByProxy(forwards: true)->drain('queue:q', $handler);
+        } catch (TimeoutException) {
+            $this->note('the worker cannot reach the broker either');
+        }
+        self::assertSame([[true, false], [true, false]], $errors);
     }
 
     public function testAJobRunsAgainIfItsHandlerIgnoresALostCommit(): void

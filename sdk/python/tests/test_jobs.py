@@ -1,6 +1,7 @@
 """Job status, cancel and results, beyond the shared scenarios."""
 
 import asyncio
+import json
 import math
 import os
 import subprocess
@@ -16,7 +17,7 @@ from conftest import DEADLINE, wait_for
 import courant
 import courant.aio
 from courant._core import jobs
-from courant._core.calls import Call, Flow
+from courant._core.calls import Call, Flow, advance
 from courant._core.session import Session
 from courant._core.wire import Command
 from courant.testing import Broker
@@ -148,6 +149,29 @@ def test_a_second_complete_remembers_a_commit_that_timed_out(
     with app.start_worker(queue, handle, lease=3):
         assert app.result(id).data == ("first" if is_applied else "again")
     assert unknown == ([True] if is_applied else [True, True])
+
+
+def test_result_polls_take_turns(app: courant.Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    polls: dict[str, Call] = {}
+
+    def hold(_: Command, body: bytes, **__: Any) -> Call:
+        return polls.setdefault(json.loads(body)["id"], Call("response"))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(app._session, "request", hold)
+        flows = {id: jobs.result(app._session, id, 1) for id in "abcdefgh"}
+        calls = {id: advance(flow, None) for id, flow in flows.items()}
+        for id in "ae":
+            calls[id].time_out(1, "")
+            with pytest.raises(courant.TimedOutError):
+                advance(flows[id], calls[id])
+        assert "".join(polls) == "abcd"
+        assert not calls["f"].is_done
+        polls["a"].finish(b"{}")
+        flows["f"].close()
+        for id in "hg":
+            advance(flows[id], calls[id])
+        assert "".join(polls) == "abcdg"
 
 
 def test_a_handler_continues_after_complete(

@@ -10,13 +10,15 @@ import { Deferred } from "../src/time.js";
 
 const HELD = "held by the proxy";
 const TIMED_OUT = { code: "timeout", outcomeUnknown: true };
-const logger = { info() {}, warn() {} };
+const RELEASE = "ends the stall";
 
 /**
  * Starts a job, whose first run lasts until `returns` resolves. A proxy stalls the connection that
  * sends `HELD`. It closes that connection if `forwards` resolves to false.
  */
 async function start(t: TestContext) {
+  const warnings: string[] = [];
+  const logger = { info() {}, warn: (text: string) => warnings.push(text) };
   const broker = await startBroker();
   const [first, returns, forwards] = [new Deferred<Job>(), new Deferred(), new Deferred<boolean>()];
   const proxy = createServer((client) => {
@@ -26,6 +28,7 @@ async function start(t: TestContext) {
     let gate = Promise.resolve(true);
     client.on("data", async (data) => {
       if (data.includes(HELD)) gate = forwards.promise;
+      if (data.includes(RELEASE)) forwards.resolve(true);
       if (await gate) server.write(data);
       else client.destroy();
     });
@@ -47,7 +50,7 @@ async function start(t: TestContext) {
     return ++runs === 1 ? returns.promise : job.complete("again");
   });
   const result = async () => (await direct.result(id)).data;
-  return { app, job: await first.promise, returns, forwards, result };
+  return { app, job: await first.promise, returns, forwards, result, warnings };
 }
 
 describe("a commit that timed out", { concurrency: true, timeout: 60_000 }, () => {
@@ -58,6 +61,24 @@ describe("a commit that timed out", { concurrency: true, timeout: 60_000 }, () =
     await result();
     await job.complete("second");
     assert.equal(await result(), HELD);
+  });
+
+  test("is recognized by a second commit that waits behind it", async (t) => {
+    const { job, result } = await start(t);
+    await assert.rejects(job.complete(HELD), TIMED_OUT);
+    await job.complete(RELEASE);
+    assert.equal(await result(), HELD);
+  });
+
+  test("causes no warning if it is applied after the handler returns", async (t) => {
+    const { app, job, returns, forwards, warnings } = await start(t);
+    await assert.rejects(job.complete(HELD), TIMED_OUT);
+    returns.resolve();
+    const next = await app.publish("queue:q", "job");
+    forwards.resolve(true);
+    await app.result(next.id, { timeout: "30s" });
+    await app.close();
+    assert.deepEqual(warnings, []);
   });
 
   for (const call of ["complete", "transaction"]) {

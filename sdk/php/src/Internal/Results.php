@@ -76,6 +76,20 @@ final class Results
     {
         [$payload, $contentType] = $this->session->codecs->encode($data, $contentType);
         self::validate($job, strlen($payload));
+        try {
+            $this->storePayload($job, $payload, $contentType);
+        } catch (TimeoutException $error) {
+            if ($error->unknown || $job->received->doubt === null) {
+                throw $error;
+            }
+            $problem = "cannot complete job $job->id: the request timed out, and an earlier commit "
+                . 'may or may not have been applied';
+            throw new TimeoutException($problem, true, $error->getPrevious());
+        }
+    }
+
+    private function storePayload(Message $job, string $payload, ?string $contentType): void
+    {
         $queue = "$job->queue/results";
         $fields = new Properties(
             contentType: $contentType,

@@ -115,6 +115,12 @@ export class Lease {
     this.isOver = true;
     const { connection, handle, delivery } = this;
     const send = (settlement: Settlement) => {
+      if (this.isInDoubt) {
+        // The broker rejects this if the commit was applied, which needs no warning.
+        const ignore = () => {};
+        connection.call((out, req) => settle(out, req, settlement, handle), ignore).catch(ignore);
+        return;
+      }
       settle(connection.out, 0, settlement, handle);
       connection.flushSoon();
     };

@@ -21,7 +21,8 @@ import { type Transaction, transact } from "../publish/transaction.js";
 import { after, backoff, Deferred, type Duration, settlesWithin, toTimeout } from "../time.js";
 import { traceOf, withTrace } from "../tracing.js";
 import { toUtf8 } from "../wire/bytes.js";
-import { fetchStatus, type JobStatus, type RawCopy, toStatus } from "./status.js";
+import { Limiter } from "./limiter.js";
+import { fetchStatus, type JobStatus, type RawCopy, type RawStatus, toStatus } from "./status.js";
 
 export type CompleteOptions = Pick<
   MessageOptions,
@@ -41,6 +42,8 @@ const RESULT_MAX = 1024 * 1024;
 const SETTINGS = { durable: true, message_ttl: 24 * 3600 * 1000, dead_letter: "none" };
 const POLL_FIRST_MS = 20;
 const POLL_MAX_MS = 1000;
+/** The most polls in flight. Other requests on the connection wait behind them. */
+const POLLS_MAX = 4;
 const REPEAT_MS = 100;
 /** The codes of the errors that a lost connection can cause. */
 const INTERRUPTIONS = new Set(["connection", "timeout", "lease-lost", "not-open", "no-leader"]);
@@ -93,6 +96,7 @@ export class Results {
   readonly #link: Link;
   /** The results queues that the user may not declare. */
   readonly #denied = new Set<string>();
+  readonly #polls = new Limiter(POLLS_MAX);
 
   constructor(link: Link) {
     this.#link = link;
@@ -126,7 +130,8 @@ export class Results {
     let why = "the broker did not reply";
     for (let attempt = 1; left() > 0; attempt++) {
       try {
-        const status = await fetchStatus(this.#link, id, { result: true }, left());
+        const status = await this.#pollOnce(id, left(), found.promise);
+        if (!status) throw new TimeoutError(why);
         if (status.result) return found.resolve(status.result);
         if (ENDINGS.has(status.state)) throw new NoResultError(id, toStatus(status));
         why = `it is still ${status.state}`;
@@ -140,6 +145,25 @@ export class Results {
     const cause = this.#link.problem;
     const text = `no result for job ${id} within ${timeout} ms: ${cause?.message ?? why}`;
     throw new TimeoutError(text, { cause });
+  }
+
+  /** Returns undefined if `ms` pass or `ended` settles before the reply. */
+  async #pollOnce(id: string, ms: number, ended: Promise<unknown>) {
+    const reply = new Deferred<RawStatus | undefined>();
+    // A poll keeps its slot after its caller has left, because the broker still has to process it.
+    const timeout = Math.max(ms, this.#link.context.timeout);
+    const withdraw = this.#polls.add(() =>
+      fetchStatus(this.#link, id, { result: true }, timeout).then(reply.resolve, reply.reject),
+    );
+    const leave = () => reply.resolve(undefined);
+    const timer = after(ms, leave);
+    ended.then(leave, leave);
+    try {
+      return await reply.promise;
+    } finally {
+      clearTimeout(timer);
+      withdraw();
+    }
   }
 
   /** Acks a job and publishes its result in one transaction. */
@@ -186,11 +210,19 @@ export class Results {
       const isInterrupted = lease.detached || lease.delivery !== delivery;
       const canRepeat = error instanceof CourantError && INTERRUPTIONS.has(error.code);
       if (isInterrupted && canRepeat && !lease.isOver && !lease.isCancelled) return false;
-      throw error;
+      if (!(await this.#followsOwnCommit(job, queue, error))) throw error;
     }
     if (!lease.mayHaveResult) throw lost(job);
     lease.isOver = lease.isCommitted = true;
     return true;
+  }
+
+  /** A commit that timed out can be applied just before the next one, which then fails. */
+  async #followsOwnCommit(job: Job, queue: string, error: unknown): Promise<boolean> {
+    const isLost = error instanceof CourantError && ["not-open", "lease-lost"].includes(error.code);
+    if (!isLost || !job.lease.mayHaveResult) return false;
+    const { copies = [] } = await fetchStatus(this.#link, job.id, { queue });
+    return copies.every(({ state }) => state === "retained");
   }
 
   async #commit(job: Job, completion: Completion, correlationId: string): Promise<void> {

@@ -11,7 +11,7 @@ from ..errors import ConfigError
 from ..settings import DURATIONS
 from ..stats import Binding, ExchangeStats, Finding, QueueStats
 from . import wire
-from .calls import Flow
+from .calls import Call, Flow
 from .session import Session
 
 ExchangeType = Literal["direct", "fanout", "topic", "headers", "hash"]
@@ -36,11 +36,15 @@ class BindingRule(TypedDict, total=False):
     match: Literal["all", "any"]
 
 
-def call(session: Session, op: str, **fields: object) -> Flow[Answer]:
+def send(session: Session, op: str, **fields: object) -> Call:
     request = {"op": op} | {name: value for name, value in fields.items() if value is not None}
     is_repeatable = op in _REPEATABLE or op.startswith("declare_")
     body = json.dumps(request, separators=(",", ":")).encode()
-    answer = yield session.request(wire.Command.ADMIN, body, is_repeatable=is_repeatable)
+    return session.request(wire.Command.ADMIN, body, is_repeatable=is_repeatable)
+
+
+def call(session: Session, op: str, **fields: object) -> Flow[Answer]:
+    answer = yield send(session, op, **fields)
     return dict(json.loads(answer))
 
 

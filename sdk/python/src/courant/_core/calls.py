@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import heapq
 import itertools
+from collections import OrderedDict
 from collections.abc import Callable, Generator
 from typing import Any, TypeVar
 
@@ -84,6 +85,39 @@ class Condition:
         waiting, self.waiting = self.waiting, []
         for call in waiting:
             call.finish()
+
+
+class Limiter:
+    """Limits the number of requests in flight. The others wait in order of arrival."""
+
+    def __init__(self, limit: int) -> None:
+        self._limit = limit
+        #: The first `limit` entries hold the slots.
+        self._turns: OrderedDict[Call, None] = OrderedDict()
+
+    def run(self, send: Callable[[], Call]) -> Flow[Any]:
+        """A request keeps its slot until the response, even if its caller stops waiting."""
+        turn, response = Call("response"), Call("response")
+        self._turns[turn] = None
+        try:
+            if len(self._turns) > self._limit:
+                yield turn
+            request = send()
+        except BaseException:
+            self._release(turn)
+            raise
+
+        def on_response() -> None:
+            self._release(turn)
+            response.finish(request.value, request.error)
+
+        request.notify = on_response
+        return (yield response)
+
+    def _release(self, turn: Call) -> None:
+        del self._turns[turn]
+        for each in itertools.islice(self._turns, self._limit):
+            each.finish()
 
 
 class Timers:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import functools
+import json
 from typing import NamedTuple
 
 from .._time import from_epoch
@@ -90,10 +92,12 @@ def _event(item: Answer) -> JobEvent:
 def result(session: Session, id: str, timeout: float) -> Flow[Message]:
     """Polls until the job has ended. The caller enforces `timeout`."""
     delay, cause = _FIRST_POLL_SECONDS, ""
+    poll = functools.partial(admin.send, session, "message_status", id=id, result=True)
+    session.check_open()
     try:
         while True:
             try:
-                answer = yield from admin.call(session, "message_status", id=id, result=True)
+                answer = json.loads((yield from session.result_polls.run(poll)))
             except BrokerError as error:
                 if error.retry != "later":
                     raise

@@ -23,7 +23,7 @@ from typing import Protocol
 from ..errors import BrokerError, ClosedError, ConnectionFailedError, CourantError
 from ..options import Address, Settings
 from . import probe, wire
-from .calls import Call, Condition, Flow, Timers
+from .calls import Call, Condition, Flow, Limiter, Timers
 from .outbox import Outbox, Sender, copy_error
 from .wire import Command, Reply
 
@@ -43,6 +43,8 @@ LOGIN_INTERVAL = 1.0
 WATCH_TICK = 2.0
 #: The silent ticks after which it pings the node, probes it, and leaves it.
 PING_TICKS, PROBE_TICKS, FROZEN_TICKS = 2, 3, 5
+#: The most result polls in flight. Other requests on the connection wait behind them.
+RESULT_POLLS_MAX = 4
 
 
 class State(Enum):
@@ -89,6 +91,7 @@ class Session:
         self.state = State.DOWN
         self.outbox = Outbox(self, sender)
         self.timers = Timers()
+        self.result_polls = Limiter(RESULT_POLLS_MAX)
         self.subscribers: dict[int, Subscriber] = {}
         #: Tells the transport that there is output, a new timer or a new state.
         self.wake: Callable[[], None] = lambda: None
