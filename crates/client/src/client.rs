@@ -23,7 +23,7 @@ use crate::error::{
     ConnectError, Lost, PublishError, Refusal, ReplyError, RequestError, SettleError,
 };
 use crate::event::{Event, Events};
-use crate::limits::{CLAIM_MAX, EVENTS_MAX, REQUESTS_MAX};
+use crate::limits::{CLAIM_MAX, EVENTS_MAX, REQUESTS_MAX, RESULT_POLLS_MAX};
 use crate::message::{Message, Origin};
 use crate::new_message::NewMessage;
 use crate::options::{Listen, ListenError, Options};
@@ -54,6 +54,7 @@ struct Inner {
     shared: Arc<Shared>,
     window: Window,
     requests: Semaphore,
+    polls: Semaphore,
     last_sub: AtomicU32,
     requester: Requester,
     task: AbortHandle,
@@ -167,12 +168,12 @@ impl Client {
             status: watch::Sender::new(Status::default()),
         });
         let (commands, task) = task::start(Arc::clone(&shared), link, acceptor);
-        let requests = Semaphore::new(REQUESTS_MAX);
+        let [requests, polls] = [REQUESTS_MAX, RESULT_POLLS_MAX].map(Semaphore::new);
         let last_sub = AtomicU32::new(0);
         let requester = Requester::default();
         let buffers = Buffers::default();
         let inner =
-            Inner { commands, shared, window, requests, last_sub, requester, task, buffers };
+            Inner { commands, shared, window, requests, polls, last_sub, requester, task, buffers };
         Self { inner: Arc::new(inner) }
     }
 
@@ -463,6 +464,10 @@ impl Client {
 
     pub(crate) fn try_send_command(&self, command: Command) -> Result<(), Ended> {
         self.inner.commands.try_send(command).map_err(|_| Ended)
+    }
+
+    pub(crate) fn result_polls(&self) -> &Semaphore {
+        &self.inner.polls
     }
 
     pub(crate) fn options(&self) -> &Options {

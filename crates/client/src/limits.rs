@@ -11,6 +11,8 @@ pub(crate) const COMMANDS_MAX: usize = 1024;
 pub(crate) const COMMAND_BATCH_MAX: usize = 256;
 /// The maximum number of commands, claims and subscribe requests awaiting a response.
 pub(crate) const REQUESTS_MAX: usize = 1024;
+/// The maximum number of polls for results that another request can have to wait for.
+pub(crate) const RESULT_POLLS_MAX: usize = 4;
 /// The number of unwritten bytes at which the task stops encoding more frames.
 pub(crate) const OUT_BYTES_MAX: usize = 256 * 1024;
 /// The maximum number of messages in a frame.

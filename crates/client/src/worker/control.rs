@@ -54,12 +54,14 @@ impl Client {
         let poll = async {
             let mut pause = Duration::from_millis(20);
             loop {
+                let turn = self.result_polls().acquire().await;
                 match status(self, id, None, true).await {
                     Ok(it) if it.is_pending() && it.result.is_none() => {}
                     Err(RequestError::Refused(it)) if it.retry == Retry::Later => {}
                     Err(RequestError::Unknown | RequestError::TimedOut) => {}
                     ended => return ended,
                 }
+                drop(turn);
                 sleep(pause).await;
                 pause = Duration::from_secs(1).min(pause * 2);
             }
@@ -78,14 +80,15 @@ impl Job {
     /// The result goes to the queue `QUEUE/results`, which is created with a TTL of 24 hours. After
     /// a lost connection, this waits until the worker receives the job again.
     pub async fn complete(&self, result: impl Into<NewMessage>) -> Result<(), JobError> {
-        let (client, result, mut is_unknown) = (&self.origin.client, result.into(), false);
+        let (client, result) = (&self.origin.client, result.into());
         if result.body().len() > RESULT_BYTES_MAX {
             return Err(Reject::new("the result exceeds the limit of 1 MiB").into());
         }
         let may_retry = || !self.is_cancelled() && !client.current_status().is_closed;
         loop {
             let epoch = self.current_epoch();
-            match self.commit(result.clone(), &mut is_unknown).await {
+            let (done, is_unknown) = (self.commit(result.clone()).await, self.may_have_result());
+            match done {
                 Err(_) if epoch != client.epoch() && may_retry() => sleep(RETRY_AFTER).await,
                 Err(_) if is_unknown && !may_retry() => return Err(RequestError::Unknown.into()),
                 Ok(false) if !is_unknown => return Err("the job is no longer in its queue".into()),
@@ -94,8 +97,8 @@ impl Job {
         }
     }
 
-    /// Returns false if the job has left its queue. Sets `is_unknown` if the commit gets no reply.
-    async fn commit(&self, result: NewMessage, is_unknown: &mut bool) -> Result<bool, JobError> {
+    /// Returns false if the job has left its queue.
+    async fn commit(&self, result: NewMessage) -> Result<bool, JobError> {
         let client = &self.origin.client;
         let (id, queue) = self.id().zip(self.queue()).ok_or("a result requires a named queue")?;
         let copies = status(client, id, Some(queue), false).await?.copies;
@@ -119,10 +122,12 @@ impl Job {
             }
         }
         self.set_complete(true);
+        // The handler can drop this future before the reply.
+        let was_unknown = self.set_may_have_result(true);
         let done = client.commit(both).await;
         self.origin.no_declare.fetch_and(done.is_ok(), Ordering::Relaxed);
         self.set_complete(done.is_ok());
-        *is_unknown |= matches!(done, Err(RequestError::Unknown));
+        self.set_may_have_result(was_unknown || matches!(done, Err(RequestError::Unknown)));
         Ok(done.map(|_| true)?)
     }
 }

@@ -26,11 +26,14 @@ struct State {
     is_cancelled: AtomicBool,
     /// Whether the handler is acking the message together with a result, or has done so.
     is_complete: AtomicBool,
+    /// Whether a commit has had no reply.
+    may_have_result: AtomicBool,
 }
 
 impl Job {
     pub(super) fn new(message: Message) -> Self {
-        Self(Arc::new(State { message, is_cancelled: false.into(), is_complete: false.into() }))
+        let [is_cancelled, is_complete, may_have_result] = [false; 3].map(AtomicBool::new);
+        Self(Arc::new(State { message, is_cancelled, is_complete, may_have_result }))
     }
 
     /// Returns true if the worker has canceled the handler, after losing the lease, after a timeout
@@ -48,6 +51,15 @@ impl Job {
 
     pub(super) fn set_complete(&self, is_complete: bool) {
         self.0.is_complete.store(is_complete, Ordering::Release);
+    }
+
+    pub(super) fn may_have_result(&self) -> bool {
+        self.0.may_have_result.load(Ordering::Acquire)
+    }
+
+    /// Returns the previous value.
+    pub(super) fn set_may_have_result(&self, value: bool) -> bool {
+        self.0.may_have_result.swap(value, Ordering::AcqRel)
     }
 
     pub(super) fn cancel(&self) {

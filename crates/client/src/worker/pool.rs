@@ -310,9 +310,13 @@ impl Pool {
     async fn finish(&mut self, id: Id, result: Result<(), JobError>) {
         let Some(Running { job, delivery, .. }) = self.running.remove(&id) else { return };
         let (outcome, old) = (result.map_err(|JobError(failure)| failure), job.handle());
+        // A plain ack could end the job without its result.
+        let is_in_doubt = outcome.is_ok() && job.may_have_result();
         match delivery {
             // A timeout can interrupt the commit. If that has succeeded, a nack has no effect.
             _ if job.is_complete() && !job.is_cancelled() => {}
+            Delivery::Held(held) if is_in_doubt => give_back(&held).await,
+            _ if is_in_doubt => {}
             Delivery::Held(held) => self.report(&held, outcome).await,
             Delivery::Awaited(_) => self.outcomes.note_lost(Identity::of(&job), outcome, old),
             Delivery::Canceled(_) => {}

@@ -52,6 +52,28 @@ fn a_panic_is_a_failed_attempt_with_its_message_as_the_reason() {
 }
 
 #[test]
+fn a_second_complete_recognizes_the_commit_of_an_abandoned_one() {
+    with_client(async |client| {
+        let jobs = client.declare_queue("jobs", QueueSettings::new()).await.unwrap();
+        client.publish(&jobs, "job").await.unwrap();
+        let ((done, mut outcomes), observer) = (mpsc::channel(1), client.clone());
+        tokio::spawn(client.worker(&jobs).run(async move |_: Bytes, job: Job| {
+            let (id, mut first) = (job.id().unwrap(), Box::pin(job.complete("1")));
+            while observer.job_status(id).await?.state != "acked" {
+                if let Some(early) = futures_util::FutureExt::now_or_never(&mut first) {
+                    return Ok(done.send((id, early.is_ok())).await?);
+                }
+            }
+            drop(first);
+            Ok(done.send((id, job.complete("2").await.is_ok())).await?)
+        }));
+        let (id, has_succeeded) = outcomes.recv().await.unwrap();
+        assert!(has_succeeded);
+        assert_eq!(client.result::<u8>(id, Duration::from_secs(20)).await.unwrap(), 1);
+    });
+}
+
+#[test]
 fn one_worker_handles_several_topics_in_any_codec() {
     with_client(async |client| {
         let topics = ["a", "b"].map(|name| Destination::topic(name).unwrap());
