@@ -187,7 +187,9 @@ impl Session {
     ) -> Option<Result<BrowsedMessage, Refusal>> {
         let mut part = match self.see(queue, (seq.checked_sub(1)?, 1), false).await {
             Ok(part) => part,
-            Err(Refusal::NoSuchQueue | Refusal::NotAllowed) => return None,
+            Err(Refusal::NoSuchQueue | Refusal::NotAllowed | Refusal::QueueExclusive) => {
+                return None;
+            }
             Err(refusal) => return Some(Err(refusal)),
         };
         let (seen, shard) = (part.messages.pop_if(|it| it.seq == seq)?, Arc::clone(&self.shard));

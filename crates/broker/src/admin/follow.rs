@@ -74,7 +74,7 @@ impl Session {
         let is_action = matches!(purpose, Purpose::Cancel | Purpose::Retry);
         let is_routed = status.copies.iter().any(|it| !it.listed.exchange.is_empty());
         let mut scanned = Ok(None);
-        // Callers poll for a result, so that request does not scan for a job that is pending.
+        // Callers poll for a result, so that request does not scan for other copies of a pending job.
         if is_unknown || is_old && (is_action || is_routed && !wants_result || !status.is_pending())
         {
             scanned = self.search(find(FindBy::Id, ordinary_queue(only).map(str::to_owned))).await;
@@ -93,27 +93,28 @@ impl Session {
     }
 
     /// Searches for a result that was stored before the history begins. A pending job can have one
-    /// from another copy. Polls repeat that search only when the history has forgotten more.
+    /// from another copy. Most polls skip that search, because a new result would be in the history.
     async fn forgotten_result(
         &mut self,
         id: MessageId,
         status: &MessageStatus,
         find: Find,
     ) -> Result<Option<FoundMessage>, Refused> {
-        let is_only =
+        let is_sole_copy =
             |it: &FoundMessage| it.listed.exchange.is_empty() && it.first_id == it.listed.id;
+        let user = self.reporter.party.user.clone();
         if !status.is_pending() {
             return self.search(find).await;
         } else if find.queue.is_some()
-            || status.copies.iter().all(is_only)
-            || self.shard.lock().history.has_no_result(id.seq, self.id, status.since)
+            || status.copies.iter().all(is_sole_copy)
+            || self.shard.lock().history.has_searched(id.seq, &user, self.now_ms())
         {
             return Ok(None);
         }
         match self.search(find).await {
             // A search that takes too long must not end the wait for the pending copy.
             Ok(None) | Err(Refused { refusal: Refusal::BadOption, .. }) => {
-                self.shard.lock().history.note_no_result(id.seq, self.id, status.since);
+                self.shard.lock().history.note_search(id.seq, user, self.now_ms());
                 Ok(None)
             }
             found => found,

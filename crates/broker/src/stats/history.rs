@@ -4,12 +4,13 @@
 //! displace them. `docs/decisions/following-messages.md` has the design.
 
 use courant_engine::effect::{Departures, FailedDelivery};
-use courant_engine::{Cause, QueueId, SessionId, delivery::Outcome};
+use courant_engine::{Cause, QueueId, delivery::Outcome};
 use courant_wire::admin::MessageEvent;
 use std::collections::BTreeMap;
 
 /// The most bytes of a consumer's name that are kept.
 const CONSUMER_BYTES_MAX: usize = 80;
+const SEARCH_PAUSE_MS: u64 = 60_000;
 
 /// A map of two generations. When the newer one has `MAX` entries, the older one is dropped.
 #[derive(smart_default::SmartDefault)]
@@ -44,8 +45,8 @@ pub(crate) struct History {
     failure_count: u64,
     /// Maps a block of first sequence numbers, and the distance to later ones, to the members.
     new_seqs: Recent<u64, u64, 30_000>,
-    /// Maps a job and a session to the time before which that session has found no result.
-    no_results: Recent<SessionId, u64, 8_000>,
+    /// When each user has last searched for the result of a pending job without finding one.
+    searches: Recent<String, u64, 8_000>,
     pub(crate) started_ms: u64,
     /// The last sequence number before the start.
     pub(crate) start_seq: u64,
@@ -76,12 +77,13 @@ impl History {
         own.map(move |(distance, _)| first.wrapping_add(*distance))
     }
 
-    pub(crate) fn note_no_result(&mut self, seq: u64, session: SessionId, before_ms: u64) {
-        *self.no_results.entry(seq, session, before_ms) = before_ms;
+    pub(crate) fn note_search(&mut self, seq: u64, user: String, now_ms: u64) {
+        *self.searches.entry(seq, user, now_ms) = now_ms;
     }
 
-    pub(crate) fn has_no_result(&self, seq: u64, session: SessionId, before_ms: u64) -> bool {
-        self.no_results.of(seq).any(|it| it == (&session, &before_ms))
+    /// Returns true if it is too early to repeat a search for a result.
+    pub(crate) fn has_searched(&self, seq: u64, user: &str, now_ms: u64) -> bool {
+        self.searches.of(seq).any(|(by, time_ms)| by == user && now_ms < time_ms + SEARCH_PAUSE_MS)
     }
 
     /// Returns the events of one sequence number. They lack the names of their queues.
@@ -114,6 +116,16 @@ fn event(time: u64, event: &str, cause: &str) -> MessageEvent {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_search_pauses_only_those_of_its_job_and_user() {
+        let mut history = History::default();
+        history.note_search(7, "a".into(), 100);
+        assert!(history.has_searched(7, "a", 99 + SEARCH_PAUSE_MS));
+        for (seq, user, now_ms) in [(8, "a", 100), (7, "b", 100), (7, "a", 100 + SEARCH_PAUSE_MS)] {
+            assert!(!history.has_searched(seq, user, now_ms));
+        }
+    }
 
     #[test]
     fn consecutive_copies_share_an_entry() {
