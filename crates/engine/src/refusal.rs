@@ -91,7 +91,7 @@ catalog! {
     109 AlreadyConnected "already-connected" Nothing Never "the session is already connected" "send CONNECT only once";
     110 UnknownVersion "unknown-version" Connection Changed "protocol version {} is not supported" "use version 1.0" | "the protocol version is not supported";
     111 HandshakeTimeout "handshake-timeout" Connection Later "timed out waiting for the handshake" "send CONNECT as soon as the connection is open";
-    112 IdleTimeout "idle-timeout" Connection Later "the connection was idle for too long" "respond to each PING with PONG";
+    112 IdleTimeout "idle-timeout" Connection Later "the connection was idle for too long" "send heartbeats, or respond to each PING with PONG";
     113 NotSupported "not-supported" Nothing Never "{} is not supported by this version" "omit it, or use a version that supports it" | "the request is not supported by this version";
     114 HeadersTooLarge "headers-too-large" Nothing Changed "the message has too many headers or they are too large" "use at most 256 headers and 64 KiB in total";
     115 CommandTimeout "command-timeout" Connection Later "timed out waiting for the rest of a command" "send each command without long pauses";

@@ -89,7 +89,7 @@ pub(crate) async fn secure(
             let text = "the broker has no TLS certificate. Configure one, or connect without TLS";
             Refused::new(Refusal::NotSupported, text)
         }
-        _ if is_required => Refused::about(Refusal::TlsRequired, ""),
+        _ if is_required => Refusal::TlsRequired.into(),
         _ => return Ok((Reader::Plain(reader), Writer::Plain(writer))),
     };
     Err(reject(Writer::Plain(writer), Some(first), refused))
