@@ -126,8 +126,8 @@ impl Router {
             .rev()
             .filter_map(|id| lists.targets.get(id))
             .filter(|(at, it)| {
-                it.outbox.client.door != "mqtt"
-                    || filters.insert((Arc::as_ptr(&it.outbox), &at.key))
+                let is_unique = found.len() == 1 || it.outbox.client.door != "mqtt";
+                is_unique || filters.insert((Arc::as_ptr(&it.outbox), at.exchange, &at.key))
             })
             .filter(|(_, it)| it.outbox.mqtt_queue.get().is_none_or(|own| !queues.contains(own)))
             .map(|(_, target)| Arc::clone(target))

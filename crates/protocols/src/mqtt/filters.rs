@@ -11,7 +11,7 @@ use smallvec::SmallVec;
 
 use super::topic::{Wanted, binds, matches, overlap};
 
-/// How the messages of a filter reach the client.
+/// How the messages of a filter reach the client. The oldest live filter sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Path {
     /// Directly from the publisher. The number ranks filters by age, and outlasts their changes.

@@ -183,13 +183,18 @@ impl Handler {
         let (before, options) = self.subscriptions.get(text).copied().unzip();
         let parts = self.permitted_parts(text);
         let can_keep = options == Some(wanted) && parts.is_none();
+        // Live messages would overtake the queued ones, which only a lower `QoS` permits.
+        let stays_queued = before == Some(Way::Queue) && options.is_some_and(|it| it.qos == 0);
         let way = match before {
             Some(way @ (Way::Live(_) | Way::Merged(_))) if can_keep => way,
             Some(Way::Shared(tag)) => Way::Shared(tag),
             _ if text.starts_with(SHARE) => Way::Shared(self.join_group(text).await?),
             _ if text.starts_with(QUEUE) => Way::Shared(self.consume_queue(text).await?),
             _ if text.starts_with(sys::PREFIX) => self.listen_to_sys(text, wanted).await?,
-            _ if uses_queue(text, wanted) || parts.as_ref().is_some_and(|it| !it.is_empty()) => {
+            _ if stays_queued
+                || uses_queue(text, wanted)
+                || parts.as_ref().is_some_and(|it| !it.is_empty()) =>
+            {
                 self.have_queue().await?;
                 if before != Some(Way::Queue) || parts.is_some() {
                     self.bind(text).await?;

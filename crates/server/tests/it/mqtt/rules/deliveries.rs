@@ -215,6 +215,21 @@ fn changes_of_live_filters_neither_repeat_nor_lose_a_message() {
 }
 
 #[test]
+fn turning_no_local_off_keeps_the_order() {
+    let broker = start();
+    let mut client = one_at_a_time(&broker, "c");
+    client.subscribe("unacked", 1).unwrap();
+    publish(&broker, ("unacked", ""), 1);
+    let unacked = client.message().unwrap();
+    for (options, payload) in [(4, "1"), (0, "2")] {
+        subscribe_with(&mut client, "t", options, 1);
+        publish(&broker, ("t", payload), 1);
+    }
+    client.answer(PubAck, unacked.id).unwrap();
+    assert_eq!([(); 2].map(|()| client.message().unwrap().payload), ["1", "2"]);
+}
+
+#[test]
 fn a_shared_and_an_ordinary_subscription_deliver_independently() {
     let broker = start();
     let mut client = persistent(&broker, "c");
