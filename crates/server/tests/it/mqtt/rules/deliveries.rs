@@ -226,7 +226,7 @@ fn turning_no_local_off_keeps_the_order() {
         publish(&broker, ("t", payload), 1);
     }
     client.answer(PubAck, unacked.id).unwrap();
-    assert_eq!([(); 2].map(|()| client.message().unwrap().payload), ["1", "2"]);
+    assert_eq!([(); 2].map(|()| client.expect(Publish).unwrap().body.pop().unwrap()), *b"12");
 }
 
 #[test]
