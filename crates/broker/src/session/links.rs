@@ -113,6 +113,17 @@ pub(crate) enum Share {
     Further,
 }
 
+impl Share {
+    /// Returns what `shard` has of a message that goes to `all`, and whose owner is `first`.
+    pub(super) fn of(shard: u16, first: u16, all: ShardSet) -> Self {
+        match all.len() {
+            1 => Self::Whole,
+            _ if shard == first => Self::First,
+            _ => Self::Further,
+        }
+    }
+}
+
 /// The outcome of a message on one or more shards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Outcome {

@@ -80,6 +80,8 @@ pub(crate) struct PublishBuffers {
     /// The envelope of a message with properties.
     pub(super) envelope: Vec<u8>,
     pub(crate) transaction: Transaction,
+    /// Set while a transaction is only checked.
+    pub(crate) is_dry_run: bool,
     /// Set while the batch is a request of a node's home.
     pub(crate) outcome_log: Option<Box<OutcomeLog>>,
     /// Whether any destination's messages also go to other shards.

@@ -259,8 +259,8 @@ impl Session {
         })
     }
 
-    /// Returns true if every message and accompanying operation would succeed. Called with the lock
-    /// held, immediately before they are admitted.
+    /// Returns true if every message and accompanying operation would succeed, except in a dry run.
+    /// Called with the lock held, immediately before they are admitted.
     pub(crate) fn may_go_together(
         &self,
         state: &mut State,
@@ -306,8 +306,10 @@ impl Session {
         if let Err(undone) = checked {
             buffers.outcomes.extend(batch.iter().map(|_| Err(undone.refusal)));
             buffers.transaction = Transaction::Rejected(undone);
+        } else if buffers.is_dry_run {
+            buffers.transaction = Transaction::None;
         }
-        checked.is_ok()
+        buffers.transaction.is_pending()
     }
 
     fn check_messages(

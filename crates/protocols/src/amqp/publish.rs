@@ -212,7 +212,7 @@ impl Channel {
         done
     }
 
-    /// Publishes a batch and applies acks atomically. Unroutable messages are left out, and are
+    /// Publishes a batch and applies acks together. Unroutable messages are left out, and are
     /// returned if they are mandatory. `received` has the messages of the batch.
     pub(super) async fn publish_together(
         &mut self,
@@ -223,7 +223,7 @@ impl Channel {
         loop {
             let mut scratch = Scratch::default();
             let messages = batch.messages(&self.session, &mut scratch);
-            let committed = self.session.start_commit(messages, verdicts).await;
+            let committed = self.session.start_split_commit(messages, verdicts).await;
             let Err(TransactionError { place, refusal }) = committed else { break };
             if refusal == Refusal::CrossShard {
                 return Err(Problem::about(refusal, "the transaction"));

@@ -1,6 +1,6 @@
 //! Transactions (`tx.select`, `tx.commit` and `tx.rollback`), which apply publishes and acks
-//! atomically. If an acked delivery has timed out before the commit, another consumer may have the
-//! message, so the whole transaction fails.
+//! atomically within a shard. If an acked delivery has timed out before the commit, another
+//! consumer may have the message, so the whole transaction fails.
 
 use super::channel::Channel;
 use super::problem::Problem;

@@ -13,16 +13,18 @@ use courant_engine::partition::ShardSet;
 use courant_engine::{Refusal, Selector, Verdict};
 use serde_bytes::{ByteBuf, Bytes};
 
+/// The encoded outcomes of a transaction, and the rejected operation if there is one.
+type Committed = (ByteBuf, Result<(), (usize, Refusal)>);
+
 calls! {
-    /// Commits a transaction, with the deliveries of `queue` or else those of the session. Returns
-    /// the encoded outcomes, and the rejected operation if there is one.
+    /// Commits a transaction, with the deliveries of `queue` or else those of the session.
     async fn commit_at(
         session,
         messages: &Bytes,
         queue: Option<&str>,
         verdicts: Vec<Sent<'_>>,
         ignores_orphans: bool,
-    ) -> (ByteBuf, Result<(), (usize, Refusal)>) {
+    ) -> Committed {
         let Some(received) = Received::read(session, messages) else {
             return (ByteBuf::new(), Err((0, Refusal::NotSupported)));
         };
@@ -47,6 +49,14 @@ calls! {
         session.forget_destinations();
         (encoded.into(), done.map_err(|it| (it.place, it.refusal)))
     }
+
+    /// Like `commit_at`, but changes nothing.
+    async fn check_commit_at(session, messages: &Bytes, verdicts: Vec<Sent<'_>>) -> Committed {
+        session.buffers.is_dry_run = true;
+        let reply = session.commit_at(session.here(), messages, None, verdicts, true).await;
+        session.buffers.is_dry_run = false;
+        reply.unwrap_or_else(|refusal| (ByteBuf::new(), Err((0, refusal))))
+    }
 }
 
 impl Session {
@@ -67,21 +77,41 @@ impl Session {
     ) -> Result<(), TransactionError> {
         let rejected = |(place, refusal)| TransactionError { place, refusal };
         let shard = self.shard_of_transaction(batch, queue, verdicts).await.map_err(rejected)?;
+        let whole: Vec<_> = batch.iter().map(|it| (*it, Share::Whole)).collect();
+        self.commit_on(shard, &whole, (queue, verdicts), false).await
+    }
+
+    /// Commits operations on one shard. A dry run only checks them.
+    pub(super) async fn commit_on(
+        &mut self,
+        shard: u16,
+        batch: &[(Outgoing<'_>, Share)],
+        (queue, verdicts): (Option<&str>, &[(Selector, Verdict)]),
+        is_dry_run: bool,
+    ) -> Result<(), TransactionError> {
+        let rejected = |(place, refusal)| TransactionError { place, refusal };
         if shard == self.here() {
-            for message in batch {
-                self.set_share(message.to, Share::Whole);
+            for (message, share) in batch {
+                self.set_share(message.to, *share);
             }
-            return self.commit_here(batch, queue, verdicts).await;
+            let batch: Vec<_> = batch.iter().map(|it| it.0).collect();
+            self.buffers.is_dry_run = is_dry_run;
+            let done = self.commit_here(&batch, queue, verdicts).await;
+            self.buffers.is_dry_run = false;
+            return done;
         }
-        let mut messages = Vec::new();
-        let whole = batch.iter().map(|it| (it, Share::Whole, None));
-        put_messages(&mut messages, &self.known, |_| true, whole);
+        let (mut messages, shares) = (ByteBuf::new(), batch.iter().map(|it| (&it.0, it.1, None)));
+        put_messages(&mut messages, &self.known, |_| true, shares);
         let verdicts: Vec<_> = verdicts.iter().map(|it| self.to_send((it.0, it.1, ""))).collect();
         let ended = ended_by(&verdicts);
         let ignores_orphans = self.links.as_ref().is_some_and(|links| links.ignores_orphans);
-        let reply = self.commit_at(shard, Bytes::new(&messages), queue, verdicts, ignores_orphans);
+        let reply = if is_dry_run {
+            self.check_commit_at(shard, Bytes::new(&messages), verdicts)
+        } else {
+            self.commit_at(shard, Bytes::new(&messages), queue, verdicts, ignores_orphans)
+        };
         let (outcomes, done) = reply.await.map_err(|refusal| rejected((0, refusal)))?;
-        self.link(shard).filter(|_| done.is_ok()).inspect(|link| link.forget(&ended));
+        self.link(shard).filter(|_| done.is_ok() && !is_dry_run).inspect(|it| it.forget(&ended));
         let mut fields = Fields(&outcomes);
         self.buffers.partial.clear();
         self.buffers.outcomes.clear();
@@ -89,7 +119,7 @@ impl Session {
             .outcomes
             .extend(std::iter::from_fn(|| Some(read_outcome(&mut fields)?.result)));
         if let Err((place, Refusal::NotAllowed)) = done
-            && let Some(message) = batch.get(place)
+            && let Some((message, _)) = batch.get(place)
         {
             self.recall_denial(message.to);
         }

@@ -6,7 +6,7 @@
 //! - `spread.rs` publishes a batch on the shards that `owners.rs` finds. `part.rs` publishes one
 //!   shard's part, and `batch.rs` encodes it for a link.
 //! - `consume.rs` subscribes and claims, and `settle.rs` acknowledges.
-//! - `commit.rs` runs a transaction on the one shard that it concerns.
+//! - `commit.rs` runs a transaction on one shard, and `split_commit.rs` on several.
 //! - `restore.rs` restores the leader's session for a node's home after a leader change.
 
 pub(crate) mod batch;
@@ -16,6 +16,7 @@ pub(crate) mod owners;
 pub(crate) mod part;
 mod restore;
 pub(crate) mod settle;
+mod split_commit;
 mod spread;
 
 use super::Session;

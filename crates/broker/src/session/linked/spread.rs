@@ -22,11 +22,7 @@ use courant_storage::{Ticket, crc32c_seeded};
 
 impl Entry {
     fn share(&self, shard: u16) -> Share {
-        match self.shards.len() {
-            1 => Share::Whole,
-            _ if shard == self.first => Share::First,
-            _ => Share::Further,
-        }
+        Share::of(shard, self.first, self.shards)
     }
 
     /// Returns the ID that the publisher will get, once a queue has the message.

@@ -1,6 +1,7 @@
 //! The clients of a surviving node see a leader change as a pause.
 
 mod mqtt;
+mod transactions;
 mod websocket;
 
 use std::collections::BTreeMap;

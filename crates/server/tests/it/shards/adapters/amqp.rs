@@ -135,27 +135,59 @@ fn an_error_closes_only_its_channel_among_those_in_flight() {
     assert_eq!(shards.drain(&queue), ["1", "2", "3"]);
 }
 
+/// Acks a job and publishes to each destination. Returns the first reply to the commit.
+fn commit(client: &mut Amqp, source: &str, destinations: &[(&str, &str)]) -> Said {
+    client.call(1, MethodId(90, 10), |it| it).unwrap();
+    let (job, mut out) = (client.get(source).unwrap().unwrap(), Vec::new());
+    for (index, to) in destinations.iter().enumerate() {
+        message(&mut out, 1, *to, &index.to_string());
+    }
+    client.send(&out).unwrap();
+    client.say(1, id::ACK, |it| it.u64(job.tag()).u8(0)).unwrap();
+    client.call(1, MethodId(90, 20), |it| it).unwrap()
+}
+
 #[test]
-fn a_transaction_works_within_any_one_shard() {
+fn a_transaction_spans_shards_and_returns_only_what_no_shard_routes() {
     let shards = Shards::start(1);
     let mut client = connect(&shards);
-    let [source, result, other] = [name_on("source", 2), name_on("result", 2), name_on("other", 3)];
-    for queue in [&source, &result, &other] {
+    let queues = [0, 1, 2, 3].map(|shard| name_on("q", shard));
+    for queue in &queues {
         declare(&mut client, queue, DURABLE);
+        shards
+            .client()
+            .line(&format!("BIND exchange:amq.direct queue:{queue} key:{queue}"))
+            .unwrap();
     }
-    client.publish(("", &source), Basic::default(), b"job").unwrap();
-    let commit = |client: &mut Amqp, queue: &str| {
-        client.call(1, MethodId(90, 10), |it| it).unwrap();
-        let got = client.get(&source).unwrap().unwrap();
-        client.publish(("", queue), Basic::default(), b"done").unwrap();
-        client.say(1, id::ACK, |it| it.u64(got.tag()).u8(0)).unwrap();
-        client.call(1, MethodId(90, 20), |it| it).unwrap()
-    };
-    let closed = commit(&mut client, &other);
-    assert!(closed.text().contains("several shards; give the names a common"), "{}", closed.text());
-    reopen(&mut client, &closed, 406);
-    assert_eq!(commit(&mut client, &result).id, id::TX_COMMIT_OK);
-    assert_eq!([&source, &result, &other].map(|it| shards.drain(it).len()), [0, 1, 0]);
+    for (source, result) in queues.iter().flat_map(|a| queues.iter().map(move |b| (a, b))) {
+        shards.client().publish(&format!("queue:{source}"), b"job").unwrap();
+        let all = [("", &**result), ("", "none"), ("amq.direct", "none"), ("amq.direct", result)];
+        assert_eq!(commit(&mut client, source, &all).body(), "1");
+        assert_eq!(client.expect(id::RETURN).unwrap().body(), "2");
+        client.expect(id::TX_COMMIT_OK).unwrap();
+        assert_eq!(shards.drain(result), ["0", "3"]);
+    }
+    client.call(1, id::CHANNEL_CLOSE, |it| it.u16(200).short(b"").u32(0)).unwrap();
+    assert_eq!(queues.map(|it| shards.drain(&it).len()), [0; 4]);
+}
+
+#[test]
+fn a_transaction_that_the_last_shard_rejects_changes_nothing() {
+    let shards = Shards::start(1);
+    let (mut client, mut native) = (connect(&shards), shards.client());
+    let [remote, local, source, full] = [0, 1, 2, 3].map(|shard| name_on("q", shard));
+    for queue in [&remote, &local, &source, &full] {
+        native.line(&format!("DECLARE queue:{queue} max_length:1")).unwrap();
+    }
+    for queue in [&source, &full] {
+        native.publish(&format!("queue:{queue}"), b"job").unwrap();
+    }
+    let missing = name_on("x", 3);
+    for (last, code) in [((&*missing, ""), 404), (("", &*full), 406)] {
+        let closed = commit(&mut client, &source, &[("", &remote), ("", &local), last]);
+        reopen(&mut client, &closed, code);
+    }
+    assert_eq!([remote, local, source, full].map(|it| shards.drain(&it).len()), [0, 0, 1, 1]);
 }
 
 #[test]

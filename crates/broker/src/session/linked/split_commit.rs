@@ -1,0 +1,106 @@
+//! Commits an AMQP transaction that spans shards.
+//!
+//! Each shard first checks its part, so a transaction that is bound to fail changes nothing. Then
+//! the shards commit their messages, and only afterward their acks. A failure can therefore leave
+//! some parts, but never an ack without all messages.
+
+use super::part::combine;
+use crate::message::confirm::ConfirmLevel;
+use crate::session::Session;
+use crate::session::links::Share;
+use crate::session::publish::{Outgoing, Published};
+use crate::session::transaction::TransactionError;
+use courant_engine::Refusal::{CrossShard, NoSuchExchange, NoSuchQueue, NoSuchTopic, NotSupported};
+use courant_engine::{Selector, Verdict};
+use std::collections::BTreeMap;
+
+/// The messages for one shard, each with its index in the transaction.
+type Messages<'a> = Vec<(usize, (Outgoing<'a>, Share))>;
+
+impl Session {
+    /// Like [`Self::start_commit`], but not atomic if it spans shards. An error for a missing
+    /// destination means that nothing has been committed.
+    #[doc(hidden)]
+    pub async fn start_split_commit(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        verdicts: &[(Selector, Verdict)],
+    ) -> Result<(), TransactionError> {
+        match self.start_commit(batch, verdicts).await {
+            Err(it) if it.refusal == CrossShard => {
+                let done = Box::pin(self.commit_parts(batch, verdicts)).await;
+                // A leader of the previous release cannot check its part.
+                done.map_err(|error| if error.refusal == NotSupported { it } else { error })
+            }
+            done => done,
+        }
+    }
+
+    async fn commit_parts(
+        &mut self,
+        batch: &[Outgoing<'_>],
+        verdicts: &[(Selector, Verdict)],
+    ) -> Result<(), TransactionError> {
+        let shards = self.shards_of(&batch.iter().map(|it| it.to).collect::<Vec<_>>()).await;
+        let shards = shards.map_err(|refusal| TransactionError { place: 0, refusal })?;
+        let mut messages = BTreeMap::<u16, Messages<'_>>::new();
+        for (index, (message, all)) in batch.iter().zip(&shards).enumerate() {
+            for shard in all.iter() {
+                let share = Share::of(shard, self.owners(message.to).first, *all);
+                messages.entry(shard).or_default().push((index, (*message, share)));
+            }
+        }
+        let mut acks = BTreeMap::<u16, Vec<_>>::new();
+        for verdict in verdicts {
+            acks.entry(self.delivered_by(verdict.0).unwrap_or(self.here()))
+                .or_default()
+                .push(*verdict);
+        }
+        let nowhere = Published { is_unroutable: true, ..Published::new(ConfirmLevel::Memory) };
+        let mut outcomes = vec![nowhere; batch.len()];
+        for is_dry_run in [true, false] {
+            for (shard, part) in &mut messages {
+                self.commit_messages(*shard, part, is_dry_run).await?;
+                for ((index, _), it) in part.iter().zip(self.outcomes().iter().flatten()) {
+                    outcomes[*index] = combine(outcomes[*index], *it);
+                }
+            }
+            for (shard, part) in &acks {
+                let done = self.commit_on(*shard, &[], (None, part), is_dry_run).await;
+                done.map_err(|it| TransactionError { place: batch.len(), ..it })?;
+            }
+        }
+        for ((message, all), outcome) in batch.iter().zip(shards).zip(&outcomes) {
+            if outcome.is_unroutable && all.len() > 1 {
+                self.reporter.dropped("unroutable", self.name_of(message.to), 1);
+            }
+        }
+        self.buffers.outcomes = outcomes.into_iter().map(Ok).collect();
+        Ok(())
+    }
+
+    /// Commits or checks the messages of one shard. Removes those whose destination may exist only
+    /// on other shards, or has been deleted since the check.
+    async fn commit_messages(
+        &mut self,
+        shard: u16,
+        part: &mut Messages<'_>,
+        is_dry_run: bool,
+    ) -> Result<(), TransactionError> {
+        while !part.is_empty() {
+            let batch: Vec<_> = part.iter().map(|it| it.1).collect();
+            let done = self.commit_on(shard, &batch, (None, &[]), is_dry_run).await;
+            let Err(TransactionError { place, refusal }) = done else { break };
+            let (place, (Outgoing { to, .. }, share)) = *part.get(place).unwrap_or(&part[0]);
+            let is_missing = matches!(refusal, NoSuchQueue | NoSuchTopic | NoSuchExchange);
+            if !is_missing || is_dry_run && share == Share::Whole {
+                return Err(TransactionError { place, refusal });
+            }
+            let count = part.extract_if(.., |(_, (message, _))| message.to == to).count();
+            if share == Share::Whole {
+                self.reporter.dropped("unroutable", self.name_of(to), count as u64);
+            }
+        }
+        Ok(())
+    }
+}
