@@ -92,7 +92,12 @@ impl Job {
                 Err(_) if epoch != client.epoch() && may_retry() => sleep(RETRY_AFTER).await,
                 Err(_) if is_unknown && !may_retry() => return Err(RequestError::Unknown.into()),
                 Ok(false) if !is_unknown => return Err("the job is no longer in its queue".into()),
-                done => return done.map(|_| self.set_complete(true)),
+                Err(error) => return Err(error),
+                Ok(_) => {
+                    self.set_may_have_result(false);
+                    self.set_complete(true);
+                    return Ok(());
+                }
             }
         }
     }
