@@ -74,7 +74,7 @@ impl Session {
         let is_action = matches!(purpose, Purpose::Cancel | Purpose::Retry);
         let is_routed = status.copies.iter().any(|it| !it.listed.exchange.is_empty());
         let mut scanned = Ok(None);
-        // Callers poll for a result, so that request does not scan for other copies of a pending job.
+        // Callers poll for a result, so that request does not scan for copies of a pending job.
         if is_unknown || is_old && (is_action || is_routed && !wants_result || !status.is_pending())
         {
             scanned = self.search(find(FindBy::Id, ordinary_queue(only).map(str::to_owned))).await;
@@ -93,7 +93,7 @@ impl Session {
     }
 
     /// Searches for a result that was stored before the history begins. A pending job can have one
-    /// from another copy. Most polls skip that search, because a new result would be in the history.
+    /// from another copy. Most polls skip that search, because a new ack is in the history.
     async fn forgotten_result(
         &mut self,
         id: MessageId,

@@ -80,8 +80,6 @@ pub(crate) struct PublishBuffers {
     /// The envelope of a message with properties.
     pub(super) envelope: Vec<u8>,
     pub(crate) transaction: Transaction,
-    /// Set while a transaction is only checked.
-    pub(crate) is_dry_run: bool,
     /// Set while the batch is a request of a node's home.
     pub(crate) outcome_log: Option<Box<OutcomeLog>>,
     /// Whether any destination's messages also go to other shards.
@@ -163,7 +161,9 @@ impl Session {
             self.outbox.begin_publishing();
         }
         let traced_ns = self.shard.is_tracing.load(Ordering::Relaxed).then(clock::wall_ns);
-        let done = if let Some(refusal) = self.shard.alarms.refusal() {
+        // A transaction that only acks helps to end an alarm.
+        let alarm = self.shard.alarms.refusal().filter(|_| !batch.is_empty());
+        let done = if let Some(refusal) = alarm {
             self.hold = None;
             Stats::add(&self.shard.stats.alarm_refused, batch.len() as u64);
             buffers.reject_all(batch, refusal)

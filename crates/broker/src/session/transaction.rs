@@ -26,6 +26,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub(crate) enum With {
     /// Verdicts on the session's unacked deliveries.
     Settles(Vec<(Selector, Verdict)>),
+    /// The same, but they and the messages are only checked.
+    DryRun(Vec<(Selector, Verdict)>),
     /// Verdicts on a queue's unacked deliveries, whichever session holds them.
     SettlesIn(QueueId, Vec<(Handle, Verdict)>),
     /// The run of a schedule.
@@ -138,7 +140,7 @@ impl Session {
         if self.links.is_some() {
             return Box::pin(self.commit_linked(batch, None, verdicts)).await;
         }
-        self.commit_here(batch, None, verdicts).await
+        self.commit_here(batch, None, verdicts, false).await
     }
 
     /// Like `commit`, but may return before the sync. All later replies wait for it instead, so
@@ -168,7 +170,7 @@ impl Session {
         if self.links.is_some() {
             return Box::pin(self.commit_linked(batch, Some(queue), &verdicts)).await;
         }
-        self.commit_here(batch, Some(queue), &verdicts).await
+        self.commit_here(batch, Some(queue), &verdicts, false).await
     }
 
     /// Commits on this shard, with the deliveries of `queue` or else those of the session.
@@ -177,8 +179,11 @@ impl Session {
         batch: &[Outgoing<'_>],
         queue: Option<&str>,
         verdicts: &[(Selector, Verdict)],
+        is_dry_run: bool,
     ) -> Result<(), TransactionError> {
-        let with = if let Some(queue) = queue {
+        let with = if is_dry_run {
+            With::DryRun(verdicts.to_vec())
+        } else if let Some(queue) = queue {
             let id = self.shard.lock().engine.queue_of(self.id, Operation::Consume, queue);
             let id = id.map_err(|refusal| TransactionError { place: batch.len(), refusal })?;
             let handles = verdicts.iter().filter_map(|(selector, verdict)| match selector {
@@ -283,7 +288,7 @@ impl Session {
             let engine = &state.engine;
             let undone = |nth, refusal| TransactionError { place: batch.len() + nth, refusal };
             match &buffers.transaction {
-                Transaction::Pending(With::Settles(verdicts)) => {
+                Transaction::Pending(With::Settles(verdicts) | With::DryRun(verdicts)) => {
                     verdicts.iter().enumerate().try_for_each(|(nth, (selector, _))| {
                         engine.may_settle(self.id, *selector).map_err(|why| undone(nth, why))
                     })
@@ -306,7 +311,7 @@ impl Session {
         if let Err(undone) = checked {
             buffers.outcomes.extend(batch.iter().map(|_| Err(undone.refusal)));
             buffers.transaction = Transaction::Rejected(undone);
-        } else if buffers.is_dry_run {
+        } else if let Transaction::Pending(With::DryRun(_)) = buffers.transaction {
             buffers.transaction = Transaction::None;
         }
         buffers.transaction.is_pending()
@@ -375,6 +380,7 @@ impl Shard {
     ) {
         let verdicts = match with {
             With::Settles(verdicts) => verdicts,
+            With::DryRun(_) => return,
             With::SettlesIn(queue, verdicts) => {
                 for (Handle { seq, lease }, verdict) in verdicts {
                     let (said, effects) = (((verdict, ""), now_ms), &mut state.effects);

@@ -282,3 +282,17 @@ async fn interruptions_do_not_prolong_the_wait_of_a_rejected_message() {
     };
     tokio::time::timeout(PATIENCE, wait).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_transaction_that_only_acks_succeeds_during_a_memory_alarm() {
+    let broker = Broker::in_memory(Options::default()).unwrap();
+    let mut client = Client::new(&broker);
+    client.declare("q").await;
+    client.send("q", b"job").await;
+    client.subscribe(Subscribed::Queue("q"), 1, 9).await;
+    let job = courant::Selector::One(client.take(1).await[0].handle);
+    broker.set_limits(marks(MIB, 0));
+    assert_eq!(client.line.wait(1).await, [Event::Blocked(Alarm::Memory)]);
+    assert_eq!(client.session.commit(&[], &[(job, courant::Verdict::Ack)]).await, Ok(()));
+    assert_eq!(client.session.inspect("q").unwrap().leased, 0);
+}

@@ -28,7 +28,7 @@ pub(crate) use trie::{Step, steps};
 pub const ALL_TOPICS: &str = "amq.topic";
 
 /// The names for which [`provided`] returns a type.
-pub(crate) const PROVIDED: [&str; 5] =
+pub const PROVIDED: [&str; 5] =
     [ALL_TOPICS, "amq.direct", "amq.fanout", "amq.headers", "amq.match"];
 
 /// Returns the type of a predeclared exchange, which exists in every namespace. Like

@@ -224,9 +224,21 @@ impl Channel {
             let mut scratch = Scratch::default();
             let messages = batch.messages(&self.session, &mut scratch);
             let committed = self.session.start_split_commit(messages, verdicts).await;
-            let Err(TransactionError { place, refusal }) = committed else { break };
+            let Err(TransactionError { place, refusal }) = committed else {
+                let mut each = messages.iter().zip(publish::final_outcomes(&self.session));
+                received.retain(|message| match each.next() {
+                    Some((it, Err(refusal))) if !is_returned(&message.publish) => {
+                        self.session.drop_rejected(it.to, *refusal);
+                        false
+                    }
+                    Some((_, Ok(published))) => published.is_unroutable,
+                    missing => missing.is_some(),
+                });
+                break;
+            };
             if refusal == Refusal::CrossShard {
-                return Err(Problem::about(refusal, "the transaction"));
+                let text = "the transaction would span several shards; upgrade all nodes first";
+                return Err(Problem::precondition(text));
             }
             let Some(&Outgoing { to, .. }) = messages.get(place) else {
                 return Err(Problem::about(refusal, ""));
@@ -242,9 +254,6 @@ impl Channel {
             self.return_unroutable(&[message]);
             batch.remove(place);
         }
-        let mut outcomes = publish::committed(&self.session);
-        received.retain(|_| outcomes.next().is_some_and(|published| published.is_unroutable));
-        drop(outcomes);
         self.return_unroutable(&received);
         self.publisher.evict_destinations(&mut self.session);
         Ok(())

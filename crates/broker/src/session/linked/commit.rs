@@ -1,5 +1,5 @@
-//! Transactions of a session that can open links. A transaction is one append to one log, so all
-//! its messages and acks must concern the same shard.
+//! Transactions of a session that can open links. An atomic commit is one append to one log, so
+//! all its messages and acks must concern the same shard.
 
 use super::batch::{Received, put_messages, put_outcomes, read_outcome};
 use super::settle::{Sent, ended_by};
@@ -14,7 +14,7 @@ use courant_engine::{Refusal, Selector, Verdict};
 use serde_bytes::{ByteBuf, Bytes};
 
 /// The encoded outcomes of a transaction, and the rejected operation if there is one.
-type Committed = (ByteBuf, Result<(), (usize, Refusal)>);
+type CommitReply = (ByteBuf, Result<(), (usize, Refusal)>);
 
 calls! {
     /// Commits a transaction, with the deliveries of `queue` or else those of the session.
@@ -24,42 +24,54 @@ calls! {
         queue: Option<&str>,
         verdicts: Vec<Sent<'_>>,
         ignores_orphans: bool,
-    ) -> Committed {
-        let Some(received) = Received::read(session, messages) else {
+    ) -> CommitReply {
+        session.commit_received(messages, (queue, verdicts, ignores_orphans), false).await
+    }
+
+    /// Like `commit_at`, but changes nothing.
+    async fn check_commit_at(
+        session,
+        messages: &Bytes,
+        verdicts: Vec<Sent<'_>>,
+        ignores_orphans: bool,
+    ) -> CommitReply {
+        session.commit_received(messages, (None, verdicts, ignores_orphans), true).await
+    }
+}
+
+impl Session {
+    async fn commit_received(
+        &mut self,
+        messages: &[u8],
+        (queue, verdicts, ignores_orphans): (Option<&str>, Vec<Sent<'_>>, bool),
+        is_dry_run: bool,
+    ) -> CommitReply {
+        let Some(received) = Received::read(self, messages) else {
             return (ByteBuf::new(), Err((0, Refusal::NotSupported)));
         };
         let mut headers = received.header_buffers();
         let properties = received.properties(&mut headers);
         let batch = received.messages(&properties);
-        let verdicts = session.with_retry_delays(verdicts).into_iter().map(|it| (it.0, it.1));
-        let is_moot = |it| matches!(it, Selector::One(handle) if session.is_orphan(handle));
+        let verdicts = self.with_retry_delays(verdicts).into_iter().map(|it| (it.0, it.1));
+        let is_moot = |it| matches!(it, Selector::One(handle) if self.is_orphan(handle));
         let verdicts: Vec<_> = verdicts.filter(|it| !(ignores_orphans && is_moot(it.0))).collect();
         let mut encoded = Vec::new();
-        let (outcome_log, stored) = session.begin_outcome_log(batch.len());
-        session.buffers.outcome_log = outcome_log;
+        let (outcome_log, stored) = self.begin_outcome_log(batch.len());
+        self.buffers.outcome_log = outcome_log;
         if let Some(outcomes) = stored {
             put_outcomes(&mut encoded, &outcomes);
             return (encoded.into(), Ok(()));
         }
-        let done = session.commit_here(&batch, queue, &verdicts).await;
-        let outcome = |result: &Result<Published, Refusal>| {
-            Outcome { result: result.map(|it| Published { after: None, ..it }), is_partial: false }
+        let done = self.commit_here(&batch, queue, &verdicts, is_dry_run).await;
+        let outcome = |result: &Result<Published, Refusal>| Outcome {
+            result: result.map(|it| Published { after: None, ..it }),
+            is_partial: false,
         };
-        put_outcomes(&mut encoded, &session.outcomes().iter().map(outcome).collect::<Vec<_>>());
-        session.forget_destinations();
+        put_outcomes(&mut encoded, &self.outcomes().iter().map(outcome).collect::<Vec<_>>());
+        self.forget_destinations();
         (encoded.into(), done.map_err(|it| (it.place, it.refusal)))
     }
 
-    /// Like `commit_at`, but changes nothing.
-    async fn check_commit_at(session, messages: &Bytes, verdicts: Vec<Sent<'_>>) -> Committed {
-        session.buffers.is_dry_run = true;
-        let reply = session.commit_at(session.here(), messages, None, verdicts, true).await;
-        session.buffers.is_dry_run = false;
-        reply.unwrap_or_else(|refusal| (ByteBuf::new(), Err((0, refusal))))
-    }
-}
-
-impl Session {
     /// Makes a transaction on another shard skip the acks of deliveries whose queue has been
     /// deleted. For this shard, the adapter can check that with [`Self::is_orphan`].
     pub fn commit_ignores_orphans(&mut self) {
@@ -95,10 +107,7 @@ impl Session {
                 self.set_share(message.to, *share);
             }
             let batch: Vec<_> = batch.iter().map(|it| it.0).collect();
-            self.buffers.is_dry_run = is_dry_run;
-            let done = self.commit_here(&batch, queue, verdicts).await;
-            self.buffers.is_dry_run = false;
-            return done;
+            return self.commit_here(&batch, queue, verdicts, is_dry_run).await;
         }
         let (mut messages, shares) = (ByteBuf::new(), batch.iter().map(|it| (&it.0, it.1, None)));
         put_messages(&mut messages, &self.known, |_| true, shares);
@@ -106,11 +115,15 @@ impl Session {
         let ended = ended_by(&verdicts);
         let ignores_orphans = self.links.as_ref().is_some_and(|links| links.ignores_orphans);
         let reply = if is_dry_run {
-            self.check_commit_at(shard, Bytes::new(&messages), verdicts)
+            self.check_commit_at(shard, Bytes::new(&messages), verdicts, ignores_orphans)
         } else {
             self.commit_at(shard, Bytes::new(&messages), queue, verdicts, ignores_orphans)
         };
-        let (outcomes, done) = reply.await.map_err(|refusal| rejected((0, refusal)))?;
+        let (outcomes, done) = reply.await.map_err(|refusal| match refusal {
+            // The leader runs the previous release.
+            Refusal::NotSupported if is_dry_run => rejected((0, Refusal::CrossShard)),
+            _ => rejected((0, refusal)),
+        })?;
         self.link(shard).filter(|_| done.is_ok() && !is_dry_run).inspect(|it| it.forget(&ended));
         let mut fields = Fields(&outcomes);
         self.buffers.partial.clear();

@@ -5,21 +5,20 @@
 //! some parts, but never an ack without all messages.
 
 use super::part::combine;
-use crate::message::confirm::ConfirmLevel;
 use crate::session::Session;
 use crate::session::links::Share;
 use crate::session::publish::{Outgoing, Published};
 use crate::session::transaction::TransactionError;
-use courant_engine::Refusal::{CrossShard, NoSuchExchange, NoSuchQueue, NoSuchTopic, NotSupported};
-use courant_engine::{Selector, Verdict};
+use courant_engine::exchange::PROVIDED;
+use courant_engine::{Refusal, Selector, Verdict};
 use std::collections::BTreeMap;
 
 /// The messages for one shard, each with its index in the transaction.
 type Messages<'a> = Vec<(usize, (Outgoing<'a>, Share))>;
 
 impl Session {
-    /// Like [`Self::start_commit`], but not atomic if it spans shards. An error for a missing
-    /// destination means that nothing has been committed.
+    /// Like [`Self::start_commit`], but not atomic if it spans shards. Some parts may then remain
+    /// after an error. A missing queue or built-in exchange only fails the outcome of its message.
     #[doc(hidden)]
     pub async fn start_split_commit(
         &mut self,
@@ -27,10 +26,8 @@ impl Session {
         verdicts: &[(Selector, Verdict)],
     ) -> Result<(), TransactionError> {
         match self.start_commit(batch, verdicts).await {
-            Err(it) if it.refusal == CrossShard => {
-                let done = Box::pin(self.commit_parts(batch, verdicts)).await;
-                // A leader of the previous release cannot check its part.
-                done.map_err(|error| if error.refusal == NotSupported { it } else { error })
+            Err(it) if it.refusal == Refusal::CrossShard => {
+                Box::pin(self.commit_parts(batch, verdicts)).await
             }
             done => done,
         }
@@ -56,14 +53,10 @@ impl Session {
                 .or_default()
                 .push(*verdict);
         }
-        let nowhere = Published { is_unroutable: true, ..Published::new(ConfirmLevel::Memory) };
-        let mut outcomes = vec![nowhere; batch.len()];
+        let mut outcomes = vec![Err(Refusal::NoSuchQueue); batch.len()];
         for is_dry_run in [true, false] {
             for (shard, part) in &mut messages {
-                self.commit_messages(*shard, part, is_dry_run).await?;
-                for ((index, _), it) in part.iter().zip(self.outcomes().iter().flatten()) {
-                    outcomes[*index] = combine(outcomes[*index], *it);
-                }
+                self.commit_messages(*shard, part, is_dry_run, &mut outcomes).await?;
             }
             for (shard, part) in &acks {
                 let done = self.commit_on(*shard, &[], (None, part), is_dry_run).await;
@@ -71,35 +64,39 @@ impl Session {
             }
         }
         for ((message, all), outcome) in batch.iter().zip(shards).zip(&outcomes) {
-            if outcome.is_unroutable && all.len() > 1 {
+            if outcome.is_ok_and(|it| it.is_unroutable) && all.len() > 1 {
                 self.reporter.dropped("unroutable", self.name_of(message.to), 1);
             }
         }
-        self.buffers.outcomes = outcomes.into_iter().map(Ok).collect();
+        self.buffers.outcomes = outcomes;
         Ok(())
     }
 
-    /// Commits or checks the messages of one shard. Removes those whose destination may exist only
-    /// on other shards, or has been deleted since the check.
+    /// Commits or checks the messages of one shard. Removes those that it has no destination for.
     async fn commit_messages(
         &mut self,
         shard: u16,
         part: &mut Messages<'_>,
         is_dry_run: bool,
+        outcomes: &mut [Result<Published, Refusal>],
     ) -> Result<(), TransactionError> {
         while !part.is_empty() {
             let batch: Vec<_> = part.iter().map(|it| it.1).collect();
             let done = self.commit_on(shard, &batch, (None, &[]), is_dry_run).await;
             let Err(TransactionError { place, refusal }) = done else { break };
             let (place, (Outgoing { to, .. }, share)) = *part.get(place).unwrap_or(&part[0]);
-            let is_missing = matches!(refusal, NoSuchQueue | NoSuchTopic | NoSuchExchange);
-            if !is_missing || is_dry_run && share == Share::Whole {
-                return Err(TransactionError { place, refusal });
+            let is_optional = share == Share::Further || PROVIDED.contains(&self.name_of(to));
+            match refusal {
+                Refusal::NoSuchQueue | Refusal::NoSuchTopic => {}
+                Refusal::NoSuchExchange if is_optional => {}
+                _ => return Err(TransactionError { place, refusal }),
             }
-            let count = part.extract_if(.., |(_, (message, _))| message.to == to).count();
-            if share == Share::Whole {
-                self.reporter.dropped("unroutable", self.name_of(to), count as u64);
+            for (index, _) in part.extract_if(.., |(_, (message, _))| message.to == to) {
+                outcomes[index] = outcomes[index].or(Err(refusal));
             }
+        }
+        for (&(index, _), &new) in part.iter().zip(self.outcomes().iter().flatten()) {
+            outcomes[index] = Ok(outcomes[index].map_or(new, |old| combine(old, new)));
         }
         Ok(())
     }

@@ -167,8 +167,13 @@ fn a_transaction_spans_shards_and_returns_only_what_no_shard_routes() {
         client.expect(id::TX_COMMIT_OK).unwrap();
         assert_eq!(shards.drain(result), ["0", "3"]);
     }
+    for queue in &queues {
+        shards.client().line(&format!("BIND exchange:amq.fanout queue:{queue}")).unwrap();
+    }
+    shards.client().publish(&format!("queue:{}", queues[0]), b"job").unwrap();
+    assert_eq!(commit(&mut client, &queues[0], &[("amq.fanout", "")]).id, id::TX_COMMIT_OK);
     client.call(1, id::CHANNEL_CLOSE, |it| it.u16(200).short(b"").u32(0)).unwrap();
-    assert_eq!(queues.map(|it| shards.drain(&it).len()), [0; 4]);
+    assert_eq!(queues.map(|it| shards.drain(&it)), [["0"]; 4]);
 }
 
 #[test]
