@@ -316,7 +316,7 @@ impl Pool {
             Delivery::Held(held) if is_in_doubt => give_back(&held).await,
             _ if is_in_doubt => {}
             // A timeout can interrupt the commit. If that has succeeded, a nack has no effect.
-            _ if job.is_complete() && !job.is_cancelled() => {}
+            _ if job.is_complete() && !job.may_have_result() && !job.is_cancelled() => {}
             Delivery::Held(held) => self.report(&held, outcome).await,
             Delivery::Awaited(_) => self.outcomes.note_lost(Identity::of(&job), outcome, old),
             Delivery::Canceled(_) => {}

@@ -74,6 +74,29 @@ fn a_second_complete_recognizes_the_commit_of_an_abandoned_one() {
 }
 
 #[test]
+fn an_error_after_an_abandoned_complete_fails_the_job() {
+    with_client(async |client| {
+        let jobs =
+            client.declare_queue("jobs", QueueSettings::new().max_attempts(1)).await.unwrap();
+        client.command("DECLARE queue:jobs/results max_message_bytes:1").await.unwrap();
+        client.publish(&jobs, "job").await.unwrap();
+        let observer = client.clone();
+        tokio::spawn(client.worker(&jobs).run(async move |_: Bytes, job: Job| {
+            let mut complete = Box::pin(job.complete("too large"));
+            // Its third request is the commit.
+            for _ in 0..3 {
+                futures_util::FutureExt::now_or_never(&mut complete).transpose()?;
+                observer.queues().await?;
+            }
+            Err("gave up".into())
+        }));
+        let dead = courant_client::Subscribe::new(Destination::queue("jobs/dead").unwrap());
+        let letter = client.subscribe(dead).await.unwrap().next().await.unwrap();
+        assert!(letter.text_header("dead-letter-error").is_some());
+    });
+}
+
+#[test]
 fn one_worker_handles_several_topics_in_any_codec() {
     with_client(async |client| {
         let topics = ["a", "b"].map(|name| Destination::topic(name).unwrap());
