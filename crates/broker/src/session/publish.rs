@@ -161,7 +161,7 @@ impl Session {
             self.outbox.begin_publishing();
         }
         let traced_ns = self.shard.is_tracing.load(Ordering::Relaxed).then(clock::wall_ns);
-        // A transaction that only acks helps to end an alarm.
+        // A transaction that only acks helps to end a memory alarm.
         let alarm = self.shard.alarms.refusal().filter(|_| !batch.is_empty());
         let done = if let Some(refusal) = alarm {
             self.hold = None;
