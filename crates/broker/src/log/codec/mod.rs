@@ -15,6 +15,11 @@ use courant_storage::limits;
 
 pub(crate) use crate::log::codec::decode::{Scratch, decode, first_target};
 
+/// Appends integers in little-endian order, each with the width of its type.
+macro_rules! put {
+    ($out:ident, $($number:expr),+) => {{ $($out.extend_from_slice(&$number.to_le_bytes());)+ }};
+}
+
 /// Defines the constant of each record type, and the functions `kind` and `name`.
 macro_rules! record_types {
     ($($constant:ident = $number:literal, $name:literal, $variant:ident;)*) => {
@@ -191,11 +196,9 @@ pub(crate) fn encode_published(
         flags |= rare_flags(conditions, origin);
     }
     // Write each field directly. Copying a buffer that was just written in pieces stalls the CPU.
-    out.extend_from_slice(&flags.to_le_bytes());
-    out.extend_from_slice(&exchange.0.to_le_bytes());
-    out.extend_from_slice(&admitted_ms.to_le_bytes());
+    put!(out, flags, exchange.0, admitted_ms);
     if deadline_ms != NEVER {
-        out.extend_from_slice(&deadline_ms.to_le_bytes());
+        put!(out, deadline_ms);
     }
     if is_rare {
         put_rare(out, conditions, origin);
@@ -216,18 +219,16 @@ fn rare_flags(conditions: &Conditions, origin: Option<Origin>) -> u16 {
 fn put_rare(out: &mut Vec<u8>, conditions: &Conditions, origin: Option<Origin>) {
     let Conditions { not_before_ms, key, priority, .. } = *conditions;
     for number in [not_before_ms, key].into_iter().filter(|number| *number > 0) {
-        out.extend_from_slice(&number.to_le_bytes());
+        put!(out, number);
     }
     if priority > 0 {
-        out.push(priority);
+        put!(out, priority);
     }
     if let Some(Origin { queue, seq, cause }) = origin {
-        out.extend_from_slice(&queue.0.to_le_bytes());
-        out.extend_from_slice(&seq.to_le_bytes());
-        out.push(cause as u8);
+        put!(out, queue.0, seq, cause as u8);
     }
     if conditions.head_bytes > 0 {
-        out.extend_from_slice(&conditions.head_bytes.to_le_bytes());
+        put!(out, conditions.head_bytes);
     }
 }
 
@@ -238,70 +239,42 @@ pub(crate) fn encode(record: &Record<'_>, out: &mut Vec<u8>) {
             encode_published(out, exchange, (conditions, origin), targets.as_bytes());
         }
         Record::Settled { queue, cause, ranges } => {
-            out.extend_from_slice(&queue.0.to_le_bytes());
-            out.extend_from_slice(&u32::from(cause as u8).to_le_bytes());
+            put!(out, queue.0, u32::from(cause as u8));
             for (first, last) in ranges {
-                out.extend_from_slice(&first.to_le_bytes());
-                out.extend_from_slice(&last.to_le_bytes());
+                put!(out, first, last);
             }
         }
         Record::Acked { each } => out.extend_from_slice(each.as_bytes()),
         Record::Returned { queue, cause, time_ms, messages, .. } => {
-            out.extend_from_slice(&queue.0.to_le_bytes());
-            out.push(cause.map_or(0, |cause| cause as u8));
-            out.extend_from_slice(&time_ms.to_le_bytes());
+            put!(out, queue.0, cause.map_or(0_u8, |cause| cause as u8), time_ms);
             for Back { seq, attempts, not_before_ms } in messages {
-                out.extend_from_slice(&seq.to_le_bytes());
-                out.extend_from_slice(&attempts.deliveries.to_le_bytes());
-                out.extend_from_slice(&attempts.failed.to_le_bytes());
-                out.extend_from_slice(&not_before_ms.to_le_bytes());
+                put!(out, seq, attempts.deliveries, attempts.failed, not_before_ms);
             }
         }
-        Record::Opened { term, block } => {
-            out.extend_from_slice(&term.to_le_bytes());
-            out.extend_from_slice(&block.to_le_bytes());
-        }
-        Record::CutShort { below } => out.extend_from_slice(&below.to_le_bytes()),
-        Record::BlockReserved { block } => out.extend_from_slice(&block.to_le_bytes()),
-        Record::Forked { from, to, first } => {
-            out.extend_from_slice(&from.0.to_le_bytes());
-            out.extend_from_slice(&to.0.to_le_bytes());
-            out.extend_from_slice(&first.to_le_bytes());
-        }
-        Record::Rewound { queue, first, below } => {
-            out.extend_from_slice(&queue.0.to_le_bytes());
-            out.extend_from_slice(&first.to_le_bytes());
-            out.extend_from_slice(&below.to_le_bytes());
-        }
+        Record::Opened { term, block } => put!(out, term, block),
+        Record::CutShort { below } => put!(out, below),
+        Record::BlockReserved { block } => put!(out, block),
+        Record::Forked { from, to, first } => put!(out, from.0, to.0, first),
+        Record::Rewound { queue, first, below } => put!(out, queue.0, first, below),
         Record::KeyUsed { key: UsedKey { hash, seq, until_ms }, time_ms } => {
-            out.extend_from_slice(&hash.to_le_bytes());
-            for number in [seq, until_ms, time_ms] {
-                out.extend_from_slice(&number.to_le_bytes());
-            }
+            put!(out, hash, seq, until_ms, time_ms);
         }
-        Record::ScheduleSet { namespace, name, .. }
-        | Record::ScheduleEnded { namespace, name }
-        | Record::ScheduleRan { namespace, name, .. } => {
-            out.extend_from_slice(&namespace.0.to_le_bytes());
+        Record::ScheduleSet { namespace, name, definition, done_ms, .. } => {
+            put!(out, namespace.0);
             put_name(out, name);
-            put_schedule(record, out);
-        }
-        _ => encode_topology(record, out),
-    }
-}
-
-/// Encodes the fields of a schedule record that follow the name.
-fn put_schedule(record: &Record<'_>, out: &mut Vec<u8>) {
-    match *record {
-        Record::ScheduleSet { definition, done_ms, .. } => {
-            out.extend_from_slice(&done_ms.to_le_bytes());
+            put!(out, done_ms);
             out.extend_from_slice(definition.as_bytes());
         }
-        Record::ScheduleRan { done_ms, ran_ms, .. } => {
-            out.extend_from_slice(&done_ms.to_le_bytes());
-            out.extend_from_slice(&ran_ms.to_le_bytes());
+        Record::ScheduleEnded { namespace, name } => {
+            put!(out, namespace.0);
+            put_name(out, name);
         }
-        _ => {}
+        Record::ScheduleRan { namespace, name, done_ms, ran_ms } => {
+            put!(out, namespace.0);
+            put_name(out, name);
+            put!(out, done_ms, ran_ms);
+        }
+        _ => encode_topology(record, out),
     }
 }
 
@@ -309,20 +282,17 @@ fn put_schedule(record: &Record<'_>, out: &mut Vec<u8>) {
 fn encode_topology(record: &Record<'_>, out: &mut Vec<u8>) {
     match *record {
         Record::NamespaceDeclared { id, name } => {
-            out.extend_from_slice(&id.0.to_le_bytes());
+            put!(out, id.0);
             out.extend_from_slice(name.as_bytes());
         }
         Record::ExchangeDeclared { id, namespace, name, spec } => {
-            out.extend_from_slice(&id.0.to_le_bytes());
-            out.extend_from_slice(&namespace.0.to_le_bytes());
-            out.push(spec.kind as u8);
+            put!(out, id.0, namespace.0, spec.kind as u8);
             put_name(out, name);
             put_tags(out, spec.tags());
         }
-        Record::ExchangeDeleted { id } => out.extend_from_slice(&id.0.to_le_bytes()),
+        Record::ExchangeDeleted { id } => put!(out, id.0),
         Record::QueueDeclared { id, namespace, ref name, ref policies } => {
-            out.extend_from_slice(&id.0.to_le_bytes());
-            out.extend_from_slice(&namespace.0.to_le_bytes());
+            put!(out, id.0, namespace.0);
             put_name(out, name.as_str());
             if policies.is_old() {
                 put_tags(out, policies.old_tags());
@@ -331,30 +301,25 @@ fn encode_topology(record: &Record<'_>, out: &mut Vec<u8>) {
             }
         }
         Record::QueueChanged { id, ref policies } => {
-            out.extend_from_slice(&id.0.to_le_bytes());
+            put!(out, id.0);
             policies.encode(out);
         }
         Record::QueueRenamed { id, ref name } => {
-            out.extend_from_slice(&id.0.to_le_bytes());
+            put!(out, id.0);
             out.extend_from_slice(name.as_str().as_bytes());
         }
         Record::WorkerBegun { id, kind, queue, below } => {
-            out.extend_from_slice(&id.0.to_le_bytes());
-            out.push(kind as u8);
-            out.extend_from_slice(&queue.0.to_le_bytes());
-            out.extend_from_slice(&below.to_le_bytes());
+            put!(out, id.0, kind as u8, queue.0, below);
         }
         Record::Defined(ref definition) => definition.encode(out),
-        Record::WorkerEnded { id } => out.extend_from_slice(&id.0.to_le_bytes()),
-        Record::QueueDeleted { id } => out.extend_from_slice(&id.0.to_le_bytes()),
+        Record::WorkerEnded { id } => put!(out, id.0),
+        Record::QueueDeleted { id } => put!(out, id.0),
         Record::Bound { exchange, queue, key } | Record::Unbound { exchange, queue, key } => {
-            out.extend_from_slice(&exchange.0.to_le_bytes());
-            out.extend_from_slice(&queue.0.to_le_bytes());
+            put!(out, exchange.0, queue.0);
             out.extend_from_slice(key);
         }
         Record::ExchangeBound { from, to, key } | Record::ExchangeUnbound { from, to, key } => {
-            out.extend_from_slice(&from.0.to_le_bytes());
-            out.extend_from_slice(&to.0.to_le_bytes());
+            put!(out, from.0, to.0);
             out.extend_from_slice(key);
         }
         // The other records are about messages and sequence number blocks.
@@ -365,14 +330,13 @@ fn encode_topology(record: &Record<'_>, out: &mut Vec<u8>) {
 fn put_name(out: &mut Vec<u8>, name: &str) {
     // A name has at most 255 bytes.
     let len = u16::try_from(name.len()).unwrap_or(u16::MAX);
-    out.extend_from_slice(&len.to_le_bytes());
+    put!(out, len);
     out.extend_from_slice(name.as_bytes());
 }
 
 fn put_tags(out: &mut Vec<u8>, tags: impl Iterator<Item = (u8, u64)>) {
     for (tag, value) in tags {
-        out.push(tag);
-        out.extend_from_slice(&value.to_le_bytes());
+        put!(out, tag, value);
     }
 }
 
