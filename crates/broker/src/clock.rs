@@ -95,8 +95,9 @@ impl ClusterClock {
 
 /// The place in which the clock reading is stored.
 #[derive(Clone)]
-enum Keeper {
+pub(crate) enum Keeper {
     Disk(Arc<dyn Disk>),
+    /// A store that has no data directory.
     Store(Arc<dyn Store>),
 }
 
@@ -117,35 +118,23 @@ impl Keeper {
     }
 }
 
-/// The place of the clock reading, and the last reading that this run wrote.
-type Kept = (Keeper, Mutex<Option<ClockReading>>);
-
 /// The engine's time.
 pub(crate) struct Clock {
     clocks: Clocks,
     /// The engine's time minus the boot clock.
     offset_ms: AtomicU64,
-    kept: Option<Kept>,
+    keeper: Keeper,
+    /// The last reading that this run wrote.
+    kept: Mutex<Option<ClockReading>>,
     cluster: Option<Arc<ClusterClock>>,
 }
 
 impl Clock {
     /// Resumes from the stored reading, but never before `last_ms`, the last timestamp in the WAL.
-    pub(crate) fn start(clocks: Clocks, disk: Option<Arc<dyn Disk>>, last_ms: u64) -> Self {
-        Self::resume(clocks, disk.map(Keeper::Disk), last_ms)
-    }
-
-    /// Like [`Self::start`], for a store that has no data directory.
-    pub(crate) fn start_in(clocks: Clocks, store: Arc<dyn Store>, last_ms: u64) -> Self {
-        Self::resume(clocks, Some(Keeper::Store(store)), last_ms)
-    }
-
-    fn resume(clocks: Clocks, keeper: Option<Keeper>, last_ms: u64) -> Self {
+    pub(crate) fn start(clocks: Clocks, keeper: Keeper, last_ms: u64) -> Self {
         let now = clocks.read();
-        let kept = keeper.as_ref().and_then(Keeper::read);
-        let offset_ms = go_on(kept, last_ms, &now).wrapping_sub(now.boot_ms).into();
-        let kept = keeper.map(|keeper| (keeper, Mutex::default()));
-        let clock = Self { clocks, offset_ms, kept, cluster: None };
+        let offset_ms = go_on(keeper.read(), last_ms, &now).wrapping_sub(now.boot_ms).into();
+        let clock = Self { clocks, offset_ms, keeper, kept: Mutex::default(), cluster: None };
         clock.keep();
         clock
     }
@@ -160,7 +149,8 @@ impl Clock {
         Self {
             clocks: self.clocks,
             offset_ms: self.offset_ms.load(Ordering::Relaxed).into(),
-            kept: self.kept.as_ref().map(|(keeper, _)| (keeper.clone(), Mutex::default())),
+            keeper: self.keeper.clone(),
+            kept: Mutex::default(),
             cluster: Some(cluster),
         }
     }
@@ -186,8 +176,7 @@ impl Clock {
 
     /// Stores a new reading if the wall clock has been set since the last one. Blocks on disk I/O.
     pub(crate) fn keep(&self) {
-        let Some((keeper, kept)) = &self.kept else { return };
-        let mut kept = kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let now = self.clocks.read();
         let now = ClockReading { caller_ms: self.at(now.boot_ms), ..now };
         let is_as_kept = kept.is_some_and(|kept| {
@@ -197,7 +186,7 @@ impl Clock {
             follows(now.wall_ms, kept.wall_ms) && follows(now.caller_ms, kept.caller_ms)
         });
         // On a full disk, the next call retries the write.
-        if !is_as_kept && keeper.write(&now) {
+        if !is_as_kept && self.keeper.write(&now) {
             *kept = Some(now);
         }
     }

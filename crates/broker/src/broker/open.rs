@@ -1,7 +1,7 @@
 //! Starts a broker: opens the write-ahead log, recovers the state and starts the background jobs.
 
 use super::{Broker, Inner, Opened};
-use crate::clock::{Clock, Stopwatch};
+use crate::clock::{Clock, Keeper, Stopwatch};
 use crate::delivery::client_info::Client;
 use crate::error::OpenError;
 use crate::jobs::Jobs;
@@ -133,10 +133,8 @@ impl Broker {
         Handle::try_current().map_err(|_| OpenError::NoRuntime)?;
         let watch = Stopwatch::start();
         let (engine, replayed) = recovery::replay(&**store, SHARD, options.chunk_bytes_max)?;
-        let clock = match disk {
-            Some(_) => Clock::start(options.clocks(), disk, replayed.last_stamp_ms),
-            None => Clock::start_in(options.clocks(), Arc::clone(store), replayed.last_stamp_ms),
-        };
+        let keeper = disk.map_or_else(|| Keeper::Store(Arc::clone(store)), Keeper::Disk);
+        let clock = Clock::start(options.clocks(), keeper, replayed.last_stamp_ms);
         let was_clean = log.as_ref().is_none_or(|log| log.clean);
         let resumed = Resumed { engine, replayed, clock, was_clean, log, watch, partition };
         Self::resume(store, resumed, options)

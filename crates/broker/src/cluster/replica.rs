@@ -10,7 +10,7 @@ use super::local::{LocalWal, POLL};
 use super::store::{Missing, Peers, Proposer, ReplicatedStore, Shared};
 use crate::broker::Broker;
 use crate::broker::open::Resumed;
-use crate::clock::{Clock, ClusterClock, Stopwatch};
+use crate::clock::{Clock, ClusterClock, Keeper, Stopwatch};
 use crate::delivery::outbox::Outbox;
 use crate::error::OpenError;
 use crate::jobs::compaction::{self, Upkeep};
@@ -106,7 +106,7 @@ impl Replica {
         let corrupt = recovered.rotten_bodies.iter().filter(|body| body.lane == LaneId(SHARD));
         let shared = Arc::new(Shared::new(local, peers, corrupt.map(|it| it.seq.0).collect()));
         let store = Arc::new(ReplicatedStore::follower(Arc::clone(&shared)));
-        let clock = Clock::start(options.clocks(), Some(disk), replayed.last_stamp_ms);
+        let clock = Clock::start(options.clocks(), Keeper::Disk(disk), replayed.last_stamp_ms);
         let shard = Arc::new(Shard::new(SHARD, engine, replayed.last_seq, store, clock));
         let shutdown = Arc::<Shutdown>::default();
         let upkeep = Upkeep::new(Arc::clone(&shard), Arc::clone(&shutdown), &options, &replayed);
