@@ -6,11 +6,13 @@ use super::error::{BackupError, failed};
 use courant_storage::{Backup as Log, Damaged, Disk, RealDisk};
 use std::collections::{HashMap, HashSet};
 use std::io::{self, Read, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Bytes that are read at a time.
 pub(super) const STEP_BYTES: usize = 1 << 20;
+
+type Tar<'a> = tar::Builder<&'a mut dyn Write>;
 
 /// The progress of a backup or restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -71,7 +73,51 @@ impl Started<'_> {
         out: &mut dyn Write,
         watch: &mut dyn FnMut(Progress),
     ) -> Result<Written, BackupError> {
-        self.backup.copy(&self.log, out, watch)
+        let Self { backup, log } = &self;
+        let names: Vec<String> = log.names().map(str::to_owned).collect();
+        let segments = backup.listed(log, &names)?;
+        let full: HashMap<_, _> = segments.iter().map(|listed| (&listed.file, listed)).collect();
+        let is_earlier = |name: &String| full.get(name).is_some_and(|it| it.backup.is_some());
+        let (mut tar, progress) = (Tar::new(out), &mut Progress::default());
+        for (at, name) in names.iter().enumerate().filter(|(_, name)| !is_earlier(name)) {
+            progress.of += full.get(name).map_or_else(|| log.bytes_max(at), |it| it.bytes);
+        }
+        let about = About {
+            format: if backup.shard.is_some() { about::SHARD_FORMAT } else { about::FORMAT },
+            id: id()?,
+            created_ms: backup.created_ms,
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            config: backup.config.as_ref().map(|(name, contents)| ConfigFile::of(name, contents)),
+            shard: backup.shard,
+            segments: segments.clone(),
+        };
+        let about = serde_json::to_vec(&about).map_err(io::Error::from);
+        backup.add_file(&mut tar, about::NAME, &about.map_err(failed("writing", about::NAME))?)?;
+        if let Some((name, contents)) = &backup.config {
+            backup.add_file(&mut tar, name, contents)?;
+        }
+        let mut written = Written::default();
+        for (at, name) in names.iter().enumerate() {
+            if is_earlier(name) {
+                written.earlier += 1;
+                continue;
+            }
+            let verified = log.verify(at)?;
+            let reader =
+                SegmentReader { log, at, offset: 0, bytes: verified.bytes, progress, watch };
+            // Larger reads than tar's own.
+            let reader = io::BufReader::with_capacity(STEP_BYTES, reader);
+            let mut header = backup.header(verified.bytes);
+            tar.append_data(&mut header, name, reader).map_err(failed("copying", name))?;
+            written.segments += 1;
+            written.bytes += verified.bytes;
+            written.damaged.extend(verified.damaged);
+        }
+        for (name, contents) in log.small_files()? {
+            backup.add_file(&mut tar, name, &contents)?;
+        }
+        tar.into_inner().and_then(Write::flush).map_err(failed("writing", "the backup"))?;
+        Ok(written)
     }
 }
 
@@ -121,66 +167,25 @@ impl<'a> Backup<'a> {
     /// Fixes the contents of the backup without writing it, so that the backups of several
     /// directories can be taken at nearly the same moment.
     pub fn start(self) -> Result<Started<'a>, BackupError> {
-        Ok(Started { log: self.log()?, backup: self })
-    }
-
-    fn copy(
-        &self,
-        log: &Log,
-        out: &mut dyn Write,
-        watch: &mut dyn FnMut(Progress),
-    ) -> Result<Written, BackupError> {
-        let names: Vec<String> = log.names().map(str::to_owned).collect();
-        let segments = self.listed(log, &names)?;
-        let full: HashMap<_, _> = segments.iter().map(|listed| (&listed.file, listed)).collect();
-        let is_earlier = |name: &String| full.get(name).is_some_and(|it| it.backup.is_some());
-        let mut copy = Copy {
-            log,
-            tar: tar::Builder::new(out),
-            created_s: self.created_ms / 1000,
-            progress: Progress::default(),
-            watch,
-        };
-        for (at, name) in names.iter().enumerate().filter(|(_, name)| !is_earlier(name)) {
-            copy.progress.of += full.get(name).map_or_else(|| log.bytes_max(at), |it| it.bytes);
-        }
-        let about = About {
-            format: if self.shard.is_some() { about::SHARD_FORMAT } else { about::FORMAT },
-            id: id()?,
-            created_ms: self.created_ms,
-            version: env!("CARGO_PKG_VERSION").to_owned(),
-            config: self.config.as_ref().map(|(name, contents)| ConfigFile::of(name, contents)),
-            shard: self.shard,
-            segments: segments.clone(),
-        };
-        let about = serde_json::to_vec(&about).map_err(io::Error::from);
-        copy.file(about::NAME, &about.map_err(failed("writing", about::NAME))?)?;
-        if let Some((name, contents)) = &self.config {
-            copy.file(name, contents)?;
-        }
-        let mut written = Written::default();
-        for (at, name) in names.iter().enumerate() {
-            if is_earlier(name) {
-                written.earlier += 1;
-                continue;
-            }
-            let verified = log.verify(at)?;
-            copy.segment(at, name, verified.bytes)?;
-            written.segments += 1;
-            written.bytes += verified.bytes;
-            written.damaged.extend(verified.damaged);
-        }
-        for (name, contents) in log.small_files()? {
-            copy.file(name, &contents)?;
-        }
-        copy.tar.into_inner().and_then(Write::flush).map_err(failed("writing", "the backup"))?;
-        Ok(written)
-    }
-
-    fn log(&self) -> Result<Log, BackupError> {
         let disk = RealDisk::read_only(&self.folder).map_err(failed("opening", &self.folder))?;
         let disk: Arc<dyn Disk> = Arc::new(disk);
-        Ok(Log::begin(&disk)?)
+        Ok(Started { log: Log::begin(&disk)?, backup: self })
+    }
+
+    fn header(&self, bytes: u64) -> tar::Header {
+        let mut header = tar::Header::new_gnu();
+        header.set_size(bytes);
+        header.set_uid(0);
+        header.set_gid(0);
+        // The configuration contains secrets, and messages may too.
+        header.set_mode(0o600);
+        header.set_mtime(self.created_ms / 1000);
+        header
+    }
+
+    fn add_file(&self, tar: &mut Tar<'_>, name: &str, contents: &[u8]) -> Result<(), BackupError> {
+        let mut header = self.header(contents.len() as u64);
+        tar.append_data(&mut header, name, contents).map_err(failed("writing", name))
     }
 
     /// The full segments, with the earlier backup that has each.
@@ -207,41 +212,6 @@ impl<'a> Backup<'a> {
 fn id() -> Result<String, BackupError> {
     let number = getrandom::u64().map_err(|error| io::Error::other(error.to_string()));
     Ok(format!("{:016x}", number.map_err(failed("generating", "a random number"))?))
-}
-
-struct Copy<'a> {
-    log: &'a Log,
-    tar: tar::Builder<&'a mut dyn Write>,
-    created_s: u64,
-    progress: Progress,
-    watch: &'a mut dyn FnMut(Progress),
-}
-
-impl Copy<'_> {
-    fn header(&self, bytes: u64) -> tar::Header {
-        let mut header = tar::Header::new_gnu();
-        header.set_size(bytes);
-        header.set_uid(0);
-        header.set_gid(0);
-        // The configuration contains secrets, and messages may too.
-        header.set_mode(0o600);
-        header.set_mtime(self.created_s);
-        header
-    }
-
-    fn file(&mut self, name: &str, contents: &[u8]) -> Result<(), BackupError> {
-        let mut header = self.header(contents.len() as u64);
-        self.tar.append_data(&mut header, name, contents).map_err(failed("writing", name))
-    }
-
-    fn segment(&mut self, at: usize, name: &str, bytes: u64) -> Result<(), BackupError> {
-        let mut header = self.header(bytes);
-        let (progress, watch) = (&mut self.progress, &mut *self.watch);
-        let reader = SegmentReader { log: self.log, at, offset: 0, bytes, progress, watch };
-        // Larger reads than tar's own.
-        let reader = io::BufReader::with_capacity(STEP_BYTES, reader);
-        self.tar.append_data(&mut header, Path::new(name), reader).map_err(failed("copying", name))
-    }
 }
 
 struct SegmentReader<'a> {
