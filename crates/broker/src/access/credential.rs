@@ -10,8 +10,8 @@ use argon2::password_hash::phc::{PasswordHash, Salt};
 use argon2::password_hash::{PasswordHasher, PasswordVerifier};
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD as BASE64, STANDARD_NO_PAD as BASE64_UNPADDED};
+use bytes::Bytes;
 use sha2::{Digest as _, Sha256, Sha512};
-use std::fmt::Write as _;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::{Arc, LazyLock, OnceLock};
 use subtle::ConstantTimeEq;
@@ -98,16 +98,9 @@ pub struct NewToken {
 pub fn new_token() -> Result<NewToken, HashError> {
     let mut bytes = [0; 32];
     getrandom::fill(&mut bytes).map_err(|_| HashError::Randomness)?;
-    let token = hex(&bytes);
-    let hash = hex(&Digest::of(token.as_bytes()).0);
+    let token = format!("{:x}", Bytes::copy_from_slice(&bytes));
+    let hash = format!("{:x}", Bytes::copy_from_slice(&Digest::of(token.as_bytes()).0));
     Ok(NewToken { token, hash })
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// A SHA-256 digest. Comparisons take constant time.

@@ -278,12 +278,12 @@ fn read_subscription_place(text: &str) -> Option<SubscriptionPlace> {
 /// contains. An exchange on its own is the position after all of its bindings.
 pub(super) fn write_place(place: &BindingPlace) -> String {
     let Some((key, target)) = &place.at else { return place.exchange.to_string() };
-    let hex: String = key.iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"));
+    let key = bytes::Bytes::copy_from_slice(key);
     let (word, number) = match target {
         Target::Queue(id) => ("q", id.0),
         Target::Exchange(id) => ("e", id.0),
     };
-    format!("{}\n{hex}\n{word}{number}", place.exchange)
+    format!("{}\n{key:x}\n{word}{number}", place.exchange)
 }
 
 pub(super) fn read_place(text: &str) -> Option<BindingPlace> {

@@ -1,10 +1,10 @@
 //! The metadata of a backup, which is stored in its first file.
 
 use super::error::{BackupError, failed};
+use bytes::Bytes;
 use courant_engine::partition::SHARDS_MAX;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use std::fmt::Write as _;
 use std::io;
 
 /// The name of the metadata file.
@@ -82,10 +82,7 @@ pub(super) struct ConfigFile {
 
 impl ConfigFile {
     pub(super) fn of(file: &str, contents: &[u8]) -> Self {
-        let mut sha256 = String::new();
-        for byte in Sha256::digest(contents) {
-            let _ = write!(sha256, "{byte:02x}");
-        }
+        let sha256 = format!("{:x}", Bytes::copy_from_slice(&Sha256::digest(contents)));
         Self { file: file.to_owned(), sha256 }
     }
 
