@@ -22,15 +22,13 @@ impl Session {
         let Some(partition) = self.shard.partition.get().filter(|it| it.shard != 0) else {
             return Ok(self.local_component_notes(name));
         };
-        let (_, namespace) = self.shard.lock().engine.owner_of(self.id).ok_or(Refusal::Closing)?;
+        let namespace = self.namespace_name()?;
         // A link of its own leaves the session open if shard 0 is unavailable.
         Box::pin(partition.call(0, namespace.as_str(), request::component_notes_at(name))).await
     }
 
     pub(super) fn local_component_notes(&self, name: &str) -> Vec<Finding> {
-        let Some((_, namespace)) = self.shard.lock().engine.owner_of(self.id) else {
-            return Vec::new();
-        };
+        let Ok(namespace) = self.namespace_name() else { return Vec::new() };
         let notes = self.shard.components.notes(namespace.as_str(), name);
         notes.into_iter().map(|sentence| Finding::new(sentence, "")).collect()
     }

@@ -413,7 +413,7 @@ impl Session {
         messages: Vec<MessageId>,
         rate: Option<u32>,
     ) -> Result<u32, Refusal> {
-        let namespace = self.shard.lock().engine.owner_of(self.id).ok_or(Refusal::Closing)?.1;
+        let namespace = self.namespace_name()?;
         let redrives = &self.jobs.redrives;
         let id =
             redrives.begin((self.here(), namespace.to_string()), queue, messages.len() as u64)?;

@@ -25,14 +25,14 @@ crate::delivery::link::calls! {
         to_json(&answer?)
     }
 
-    async fn list_fields_at(session, list: &str, part_bytes: usize)
+    pub(super) async fn list_fields_at(session, list: &str, part_bytes: usize)
         -> Result<Merged<Page<Record>>, Refused>
     {
         let mut twin = twin_with_links(session)?;
         list_fields(twin.as_mut().unwrap_or(session), &from_json(list)?, part_bytes).await
     }
 
-    async fn object_fields_at(session, target: &str) -> Result<Record, Refused> {
+    pub(super) async fn object_fields_at(session, target: &str) -> Result<Record, Refused> {
         object_fields(twin_with_links(session)?.as_mut().unwrap_or(session), target).await
     }
 }
@@ -124,7 +124,7 @@ async fn execute_again(session: &mut Session, request: &Request) -> Result<Answe
     }
 }
 
-fn to_json(value: &impl Serialize) -> Result<String, Refused> {
+pub(super) fn to_json(value: &impl Serialize) -> Result<String, Refused> {
     serde_json::to_string(value).map_err(|it| Refused::bad_option(it.to_string()))
 }
 
@@ -134,16 +134,4 @@ fn from_json<T: DeserializeOwned>(json: &str) -> Result<T, Refused> {
 
 pub(super) async fn execute(session: &mut Session, request: &Request) -> Result<Answer, Refused> {
     from_json(&session.execute_at(0, &to_json(request)?).await??)
-}
-
-pub(super) async fn list(
-    session: &mut Session,
-    list: &List,
-    part_bytes: usize,
-) -> Result<Merged<Page<Record>>, Refused> {
-    session.list_fields_at(0, &to_json(list)?, part_bytes).await?
-}
-
-pub(super) async fn object(session: &mut Session, target: &str) -> Result<Record, Refused> {
-    session.object_fields_at(0, target).await?
 }

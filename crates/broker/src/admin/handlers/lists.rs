@@ -82,7 +82,7 @@ pub async fn list_fields(
 ) -> Result<Merged<Page<Record>>, Refused> {
     if session.is_at_home() && !at_leader::is_routed_by_home(session, &Request::List(list.clone()))
     {
-        return at_leader::list(session, list, part_bytes).await;
+        return session.list_fields_at(0, &at_leader::to_json(list)?, part_bytes).await?;
     }
     let mut merged = fetch(session, list).await?;
     let EntryPage { entries, next } = std::mem::take(&mut merged.value);
@@ -102,7 +102,7 @@ pub async fn list_fields(
 /// Like [`list_fields`], for one queue or exchange. Its name is left out.
 pub async fn object_fields(session: &mut Session, target: &str) -> Result<Record, Refused> {
     if session.is_at_home() {
-        return at_leader::object(session, target).await;
+        return session.object_fields_at(0, target).await?;
     }
     let shown = objects::show(session, input::resource(target, None)?).await;
     let entry = session.describe(shown.map_err(|it| session.with_details(it))?).await?;

@@ -18,7 +18,7 @@ mod schedules;
 mod users;
 
 use crate::admin::convert::input::{self, destination, ids, resource, since};
-use crate::admin::convert::settings;
+use crate::admin::convert::{object, settings};
 use crate::admin::follow::Purpose;
 use crate::error::Refused;
 use crate::options::partition::Boxed;
@@ -145,7 +145,8 @@ async fn run_other(session: &mut Session, request: &Request) -> Result<Answer, R
         }
         Request::Check(it) => {
             let what = resource(&it.target, it.subscriber.as_deref())?;
-            Ok(objects::check(session, what).await?.map_or(Answer::Done, objects::counts))
+            let counts = objects::check(session, what).await?;
+            Ok(counts.map_or(Answer::Done, |it| Answer::Counts(object::counts(&it))))
         }
         Request::List(_) | Request::Stats | Request::Overview { .. } => {
             monitoring::read(session, request).await?.complete()

@@ -49,10 +49,6 @@ pub(super) async fn check(
     found.map_err(|refusal| lookup_error(what, refusal))
 }
 
-pub(super) fn counts(counts: QueueCounts) -> Answer {
-    Answer::Counts(object::counts(&counts))
-}
-
 pub(super) async fn show(session: &mut Session, what: Resource<'_>) -> Result<Item, Refused> {
     if let Resource::Topic(name) | Resource::Exchange(name) = what {
         let found = session.routed().exchange(name).await.map_err(|it| Refused::at(what, it))?;
