@@ -6,30 +6,19 @@ use std::sync::Arc;
 
 use ipnet::IpNet;
 
-/// A listener that can have an anonymous user.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum ListenerKind {
+courant_engine::named_enum! {
+    /// A listener that can have an anonymous user. Its name is that of its configuration section.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub enum ListenerKind;
     /// The text and binary protocols.
-    Native,
+    Native => "native",
     /// AMQP 0-9-1.
-    Amqp,
+    Amqp => "amqp",
     /// MQTT, with or without TLS.
-    Mqtt,
+    Mqtt => "mqtt",
     /// HTTP, gRPC, and every protocol inside a WebSocket.
-    Http,
-}
-
-impl ListenerKind {
-    /// Returns the name of its section in a configuration file.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Native => "native",
-            Self::Amqp => "amqp",
-            Self::Mqtt => "mqtt",
-            Self::Http => "http",
-        }
-    }
+    Http => "http",
 }
 
 /// The user that a listener's clients act as if they present no credentials.

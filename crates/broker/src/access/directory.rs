@@ -254,6 +254,6 @@ impl Directory {
 
 /// Returns the credential of an anonymous user. Changing its networks closes its sessions.
 fn id(rule: &Anonymous) -> [u8; 32] {
-    let (listener, networks) = (rule.listener.name(), rule.networks.list().join(","));
+    let (listener, networks) = (rule.listener.as_str(), rule.networks.list().join(","));
     Digest::of_parts(&[b"anonymous", listener.as_bytes(), networks.as_bytes()]).0
 }

@@ -47,7 +47,7 @@ courant_engine::named_enum! {
     #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
     #[serde(rename_all = "lowercase")]
     #[non_exhaustive]
-    pub enum MessageHeaders;
+    pub enum MessageHeaders: from_word;
 
     /// As one HTTP header each.
     #[default]

@@ -84,8 +84,7 @@ pub(super) fn content_type(text: &str) -> Result<Option<String>, String> {
 }
 
 pub(super) fn message_headers(text: &str) -> Result<MessageHeaders, String> {
-    let all = [MessageHeaders::Separate, MessageHeaders::Json, MessageHeaders::None];
-    let found = all.into_iter().find(|it| it.as_str() == text);
+    let found = MessageHeaders::from_word(text);
     found.ok_or_else(|| "message_headers must be separate, json or none".to_owned())
 }
 

@@ -50,7 +50,7 @@ impl AnonymousUsers {
         self.rules().into_iter().map(|Anonymous { listener, user, networks }| {
             let list = networks.list().join(", ");
             let list = if list.is_empty() { "no network" } else { &list };
-            format!("{} clients from {list} act as {user}", listener.name())
+            format!("{} clients from {list} act as {user}", listener.as_str())
         })
     }
 
@@ -62,6 +62,6 @@ impl AnonymousUsers {
         } else {
             ("networks", "must list the IP addresses or networks to admit, such as 10.0.0.0/8")
         };
-        Some(Fault::invalid(&format!("{}.anonymous_{key}", listener.name()), reason))
+        Some(Fault::invalid(&format!("{}.anonymous_{key}", listener.as_str()), reason))
     }
 }

@@ -23,7 +23,7 @@ pub(crate) fn before_start(settings: &Settings, environment: &Environment) {
     }
     for Anonymous { listener, user, .. } in settings.anonymous.rules() {
         if settings.access.users.iter().all(|it| it.name != user) {
-            let key = format!("{}.anonymous_user", listener.name());
+            let key = format!("{}.anonymous_user", listener.as_str());
             tracing::warn!(user, "{key} is not in the configuration, so it must be a stored user");
         }
     }
@@ -71,7 +71,7 @@ pub(crate) fn after_start(settings: &Settings, addresses: &Addresses) {
             ListenerKind::Mqtt => addresses.mqtt,
             _ => addresses.http,
         };
-        let name = listener.name();
+        let name = listener.as_str();
         let mut others = addresses.additional.iter().filter(|it| it.0.eq_ignore_ascii_case(name));
         let is_local = first.is_some_and(|it| it.ip().is_loopback())
             && others.all(|it| it.1.ip().is_loopback());
