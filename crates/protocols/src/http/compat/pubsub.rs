@@ -4,7 +4,7 @@
 use crate::http::caller::Caller;
 use crate::http::erased::erased;
 use crate::http::input::{self, GoJson};
-use crate::http::mailbox::{Format, LiveFrames, Mailbox};
+use crate::http::mailbox::{Format, LiveFrames};
 use crate::http::message::payload;
 use crate::http::problem::Problem;
 use crate::http::properties::PublishProperties;
@@ -12,15 +12,14 @@ use crate::http::request_headers::RequestHeaders;
 use crate::http::socket::Upgrade;
 use crate::http::v1::claim::write;
 use crate::http::v1::publish;
-use crate::http::v1::websocket::{Listener, run};
+use crate::http::v1::websocket::{Client, Listener, run};
 use axum::Router;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
 use courant::{
     AdminRequest, BindingRule, ConfirmLevel, Destination, ExchangeKind, ExchangeOptions,
-    LiveMessage, Message, MessageId, Outbox, QueueOptions, Resource, Session, SubscribeOptions,
-    Subscribed, Tag,
+    LiveMessage, Message, MessageId, QueueOptions, Resource, SubscribeOptions, Subscribed, Tag,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -175,52 +174,31 @@ struct AskedOf {
     queue_name: String,
 }
 
-struct Client {
-    caller: Caller,
-    session: Session,
-    updates: Arc<Updates>,
-    next_tag: Tag,
-}
-
 async fn open(caller: Caller, upgrade: Upgrade) -> Result<Response, Problem> {
-    let updates = Arc::new(Updates);
-    let (mailbox, outlet) = Mailbox::new(Arc::clone(&updates), caller.client());
-    let session = caller.attach(outlet)?;
-    let mut client = Client { caller, session, updates, next_tag: 0 };
+    let (mut client, mailbox) = Client::new(caller, Updates)?;
     Ok(upgrade.accept(&[], |socket| async move {
         run(socket, &mailbox, &mut client).await;
     }))
 }
 
-impl Listener for Client {
-    async fn hear(&mut self, text: &[u8]) {
-        if let Err(problem) = self.subscribe(text).await {
-            let mut out = Vec::new();
-            crate::http::mailbox::frame(&mut out, |out| write(out, &problem));
-            self.session.outbox().reply(&out, None);
-            self.session.outbox().flush();
+impl Listener for Updates {
+    async fn hear(client: &mut Client<Self>, text: &[u8]) {
+        if let Err(problem) = client.subscribe(text).await {
+            client.tell(&problem, None);
+            client.session.outbox().flush();
         }
-    }
-
-    fn outbox(&self) -> &Arc<Outbox> {
-        self.session.outbox()
-    }
-
-    async fn stopped(&self) {
-        self.caller.connection.gate.stopped().await;
     }
 }
 
-impl Client {
+impl Client<Updates> {
     /// Streams copies of a queue's new messages. The messages stay in the queue.
     async fn subscribe(&mut self, text: &[u8]) -> Result<(), Problem> {
-        crate::http::denial::watch(&self.session);
         let asked: Asked = input::parse(&crate::http::json::with_lowercase_keys(text, 0)?)?;
         if !asked.kind.eq_ignore_ascii_case("SUBSCRIBE") {
             return Err(Problem::bad(format!("unknown type {:?}; use SUBSCRIBE", asked.kind)));
         }
         let queue = &asked.payload.queue_name;
-        let frames = Arc::new(LiveFrames::new(Arc::clone(&self.updates), 0));
+        let frames = Arc::new(LiveFrames::new(Arc::clone(&self.format), 0));
         let tag = self.next_tag;
         let to = Subscribed::Copies(queue, frames);
         let begun = self.session.subscribe(to, tag, SubscribeOptions::default()).await;

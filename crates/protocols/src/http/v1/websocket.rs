@@ -17,8 +17,8 @@ use crate::publish::Scratch;
 use axum::extract::ws::close_code;
 use axum::response::Response;
 use courant::{
-    Alarm, Cause, ConfirmLevel, Destination, Lease, LiveMessage, Message, MessageId, Outbox,
-    Published, Refusal, Session, Settling, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
+    Alarm, Cause, ConfirmLevel, Destination, Lease, LiveMessage, Message, MessageId, Published,
+    Refusal, Session, Settling, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
 };
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
@@ -180,12 +180,8 @@ impl Format for Names {
 
 /// `GET /v1/ws`.
 pub(crate) async fn open(caller: Caller, upgrade: Upgrade) -> Result<Response, Problem> {
-    let names = Arc::new(Names::default());
-    let (mailbox, outlet) = Mailbox::new(Arc::clone(&names), caller.client());
-    let session = caller.attach(outlet)?;
-    let client = Client { caller, names, session, next_tag: 0 };
+    let (mut client, mailbox) = Client::new(caller, Names::default())?;
     Ok(upgrade.accept(&[], |socket| async move {
-        let mut client = client;
         if run(socket, &mailbox, &mut client).await {
             client.session.close();
         } else {
@@ -195,20 +191,18 @@ pub(crate) async fn open(caller: Caller, upgrade: Upgrade) -> Result<Response, P
 }
 
 /// Handles the messages of a WebSocket client.
-pub(crate) trait Listener: Send {
+pub(crate) trait Listener: Format + Sized {
     /// Handles one message.
-    fn hear(&mut self, text: &[u8]) -> impl Future<Output = ()> + Send;
-
-    /// Returns the outbox of the client's session.
-    fn outbox(&self) -> &Arc<Outbox>;
-
-    /// Completes when the listener stops.
-    fn stopped(&self) -> impl Future<Output = ()> + Send;
+    fn hear(client: &mut Client<Self>, text: &[u8]) -> impl Future<Output = ()> + Send;
 }
 
 /// Serves a socket until it ends. Returns true if it was closed in an orderly way.
-pub(crate) async fn run(mut socket: Socket, mailbox: &Mailbox, client: &mut impl Listener) -> bool {
-    let (outbox, has_sent) = (Arc::clone(client.outbox()), AtomicBool::new(false));
+pub(crate) async fn run(
+    mut socket: Socket,
+    mailbox: &Mailbox,
+    client: &mut Client<impl Listener>,
+) -> bool {
+    let (outbox, has_sent) = (Arc::clone(client.session.outbox()), AtomicBool::new(false));
     let abandoned = async {
         outbox.closed().await;
         tokio::time::sleep(LINGER).await;
@@ -245,16 +239,16 @@ async fn send_all(writer: &mut Writer, mailbox: &Mailbox, has_sent: &AtomicBool)
 
 async fn receive_all(
     reader: &mut Reader,
-    client: &mut impl Listener,
+    client: &mut Client<impl Listener>,
     has_sent: &AtomicBool,
 ) -> End {
-    let outbox = Arc::clone(client.outbox());
+    let outbox = Arc::clone(client.session.outbox());
     loop {
         let (mut text, mut memory) = (Vec::new(), outbox.memory().input());
         let is_text = loop {
             let piece = tokio::select! {
                 biased;
-                () = client.stopped() => {
+                () = client.caller.connection.gate.stopped() => {
                     return Some((close_code::AWAY, Refusal::Closing.summary()));
                 }
                 piece = read_or_ping(reader, &mut text, has_sent) => piece?,
@@ -270,7 +264,8 @@ async fn receive_all(
             std::str::from_utf8(&text).ok()?;
         }
         memory = memory.grown(json::parsed_bytes(&text)).await;
-        client.hear(&text).await;
+        denial::watch(&client.session);
+        Listener::hear(client, &text).await;
         drop((text, memory));
         if !outbox.accepts_commands() {
             outbox.drained().await;
@@ -299,43 +294,44 @@ async fn read_or_ping(
     }
 }
 
-struct Client {
+/// The state of a WebSocket client whose messages have the format `F`.
+pub(crate) struct Client<F> {
     caller: Caller,
-    names: Arc<Names>,
-    session: Session,
-    next_tag: Tag,
+    pub(crate) format: Arc<F>,
+    pub(crate) session: Session,
+    pub(crate) next_tag: Tag,
 }
 
-impl Listener for Client {
-    async fn hear(&mut self, text: &[u8]) {
-        denial::watch(&self.session);
-        let (req, done) = match json::check(text, 2).and_then(|()| input::parse::<Asked<'_>>(text))
-        {
-            Ok(asked) => (asked.req, self.act(&asked, text).await),
-            Err(problem) => (None, Err(problem)),
-        };
-        if let Err(problem) = done {
-            self.tell(&Told::Error { req, problem }, None);
-        }
-        self.session.outbox().flush();
+impl<F: Format> Client<F> {
+    pub(crate) fn new(caller: Caller, format: F) -> Result<(Self, Mailbox), Problem> {
+        let format = Arc::new(format);
+        let (mailbox, outlet) = Mailbox::new(Arc::clone(&format), caller.client());
+        let session = caller.attach(outlet)?;
+        Ok((Self { caller, format, session, next_tag: 0 }, mailbox))
     }
 
-    fn outbox(&self) -> &Arc<Outbox> {
-        self.session.outbox()
-    }
-
-    async fn stopped(&self) {
-        self.caller.connection.gate.stopped().await;
-    }
-}
-
-impl Client {
-    fn tell(&self, what: &Told<'_>, after: Option<(Ticket, ConfirmLevel)>) {
+    pub(crate) fn tell(&self, what: &impl Serialize, after: Option<(Ticket, ConfirmLevel)>) {
         let mut out = Vec::new();
         frame(&mut out, |out| write(out, what));
         self.session.outbox().reply(&out, after);
     }
+}
 
+impl Listener for Names {
+    async fn hear(client: &mut Client<Self>, text: &[u8]) {
+        let (req, done) = match json::check(text, 2).and_then(|()| input::parse::<Asked<'_>>(text))
+        {
+            Ok(asked) => (asked.req, client.act(&asked, text).await),
+            Err(problem) => (None, Err(problem)),
+        };
+        if let Err(problem) = done {
+            client.tell(&Told::Error { req, problem }, None);
+        }
+        client.session.outbox().flush();
+    }
+}
+
+impl Client<Names> {
     async fn act(&mut self, asked: &Asked<'_>, text: &[u8]) -> Result<(), Problem> {
         let req = asked.req;
         match &*asked.kind {
@@ -352,7 +348,7 @@ impl Client {
                 self.session.unsubscribe(tag).map_err(|it| Problem::about(it, &subscription))?;
                 // Messages that are on their way from another shard still need the name.
                 self.session.sync_links().await;
-                self.names.set(tag, None);
+                self.format.set(tag, None);
             }
             "prefetch" | "credit" => {
                 let Credit { subscription, more } = input::parse(text)?;
@@ -375,30 +371,30 @@ impl Client {
     }
 
     fn tag(&self, name: &str) -> Result<Tag, Problem> {
-        let tag = self.names.tag(name);
+        let tag = self.format.tag(name);
         tag.ok_or_else(|| Problem::about(Refusal::NoSuchSubscription, name))
     }
 
     async fn subscribe(&mut self, wanted: Subscribe) -> Result<(), Problem> {
         let Subscribe { subscription, to, key, name, credit, auto } = wanted;
-        if self.names.tag(&subscription).is_some() {
+        if self.format.tag(&subscription).is_some() {
             return Err(Problem::about(Refusal::SubscriptionExists, &subscription));
         }
         let to = destination(&to, &key)?;
         let tag = self.next_tag;
         self.next_tag += 1;
-        self.names.set(tag, Some(subscription));
+        self.format.set(tag, Some(subscription));
         let usual = SubscribeOptions::default();
         let options = SubscribeOptions {
             credit: credit.unwrap_or(usual.credit),
             settling: if auto { Settling::Auto } else { Settling::Manual },
             ..usual
         };
-        let live = || Arc::new(LiveFrames::new(Arc::clone(&self.names), tag));
+        let live = || Arc::new(LiveFrames::new(Arc::clone(&self.format), tag));
         let (place, subject) = match (to, &name) {
             (Destination::Queue(queue), None) => (Subscribed::Queue(queue), queue),
             (Destination::Queue(_), Some(_)) => {
-                self.names.set(tag, None);
+                self.format.set(tag, None);
                 return Err(Problem::bad(
                     "cannot set name for a queue; only topics and exchanges have named subscribers",
                 ));
@@ -412,7 +408,7 @@ impl Client {
         };
         let begun = self.session.prepare_subscription(place, tag, options).await;
         begun.map_err(|refusal| {
-            self.names.set(tag, None);
+            self.format.set(tag, None);
             Problem::about(refusal, subject)
         })
     }
