@@ -69,8 +69,8 @@ pub(super) async fn overview(
         "statistics_db_event_queue": 0,
         "default_queue_type": "classic",
         "exchange_types": EXCHANGE_TYPES.map(exchange_type),
-        "message_stats": totals.activity.render(),
-        "queue_totals": totals.backlog.render(),
+        "message_stats": totals.message_stats(),
+        "queue_totals": totals.backlog(),
         "object_totals": {
             "queues": totals.queues,
             "exchanges": exchanges,

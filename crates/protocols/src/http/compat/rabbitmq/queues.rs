@@ -1,12 +1,11 @@
 //! Queues and their statistics.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use axum::Json;
 use axum::http::StatusCode;
 use courant::{
-    AdminRequest, Collection, Details, Entry, Item, ListedQueue, PolicyRule, QueueCounts, Rates,
+    AdminRequest, Collection, Details, Entry, Item, ListedQueue, QueueActivity, QueueCounts,
     Refusal, Resource, Session,
 };
 use serde::Deserialize;
@@ -20,77 +19,57 @@ use crate::http::caller::Caller;
 use crate::http::input::{Path, Query};
 use crate::http::problem::Problem;
 
-/// The messages that queues hold.
+/// The sums of the queues that the caller may inspect.
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(super) struct Totals {
+    pub(super) queues: u64,
+    pub(super) consumers: u64,
     ready: u64,
     unacked: u64,
+    pub(super) activity: QueueActivity,
 }
 
-impl Backlog {
-    fn add(&mut self, counts: &QueueCounts) {
+impl Totals {
+    fn add(&mut self, counts: &QueueCounts, details: &Details) {
+        self.queues += 1;
+        self.consumers += u64::from(counts.subscriptions);
         self.ready += counts.ready + counts.delayed;
         self.unacked += counts.leased;
+        let Some(more) = details.activity else { return };
+        self.activity.published += more.published;
+        self.activity.delivered += more.delivered;
+        self.activity.acked += more.acked;
+        self.activity.rates += more.rates;
     }
 
-    pub(super) fn render(&self) -> Value {
+    /// Renders the messages that the queues hold.
+    pub(super) fn backlog(&self) -> Value {
         json!({
             "messages": self.ready + self.unacked,
             "messages_ready": self.ready,
             "messages_unacknowledged": self.unacked,
         })
     }
-}
 
-/// The messages that have passed through queues, as of the last sample.
-#[derive(Debug, Default)]
-pub(super) struct Activity {
-    pub(super) published: u64,
-    delivered: u64,
-    acked: u64,
-    pub(super) rates: Rates,
-}
-
-impl Activity {
-    fn add(&mut self, details: &Details) {
-        let Some(more) = details.activity else { return };
-        self.published += more.published;
-        self.delivered += more.delivered;
-        self.acked += more.acked;
-        self.rates += more.rates;
-    }
-
-    pub(super) fn render(&self) -> Value {
+    /// Renders the messages that have passed through the queues, as of the last sample.
+    pub(super) fn message_stats(&self) -> Value {
+        let QueueActivity { published, delivered, acked, rates, .. } = self.activity;
         let mut stats = json!({});
         for (name, count, rate) in [
-            ("publish", self.published, self.rates.published),
-            ("deliver", self.delivered, self.rates.delivered),
-            ("deliver_get", self.delivered, self.rates.delivered),
-            ("ack", self.acked, self.rates.settled),
+            ("publish", published, rates.published),
+            ("deliver", delivered, rates.delivered),
+            ("deliver_get", delivered, rates.delivered),
+            ("ack", acked, rates.settled),
         ] {
             stats[name] = count.into();
             stats[format!("{name}_details")] = json!({"rate": (rate * 10.0).round() / 10.0});
         }
         stats
     }
-}
 
-/// The sums of the queues that the caller may inspect.
-#[derive(Debug, Default)]
-pub(super) struct Totals {
-    pub(super) queues: u64,
-    pub(super) consumers: u64,
-    pub(super) backlog: Backlog,
-    pub(super) activity: Activity,
-}
-
-impl Totals {
     pub(super) async fn add_vhost(&mut self, session: &mut Session) -> Result<(), Problem> {
         for (_, queue, details) in of_vhost(session).await? {
-            self.queues += 1;
-            self.consumers += u64::from(queue.counts.subscriptions);
-            self.backlog.add(&queue.counts);
-            self.activity.add(&details);
+            self.add(&queue.counts, &details);
         }
         Ok(())
     }
@@ -109,14 +88,6 @@ fn queue_of(Entry { item, details, .. }: Entry) -> Option<Queue> {
 /// Returns the queues of a namespace that the session may inspect.
 pub(super) async fn of_vhost(session: &mut Session) -> Result<Vec<Queue>, Problem> {
     Ok(all(session, Collection::Queues, None).await?.into_iter().filter_map(queue_of).collect())
-}
-
-/// The policy and the operator policy of a queue.
-pub(super) type Applied = [Option<Arc<PolicyRule>>; 2];
-
-fn applied(details: &Details) -> Applied {
-    let applied = details.applied.as_ref();
-    applied.map(|it| [it.policy.clone(), it.operator_policy.clone()]).unwrap_or_default()
 }
 
 /// The state of a virtual host that its queues are rendered with.
@@ -139,9 +110,8 @@ impl Context {
     }
 
     fn render(&self, (name, queue, details): &Queue) -> Value {
-        let (mut backlog, mut activity) = (Backlog::default(), Activity::default());
-        backlog.add(&queue.counts);
-        activity.add(details);
+        let mut totals = Totals::default();
+        totals.add(&queue.counts, details);
         let mut object = json!({
             "name": name,
             "vhost": self.vhost,
@@ -151,11 +121,11 @@ impl Context {
             "consumers": queue.counts.subscriptions,
             "consumer_details": self.consumers.get(name).map_or(&[][..], Vec::as_slice),
             "message_bytes": queue.counts.bytes,
-            "message_stats": activity.render(),
+            "message_stats": totals.message_stats(),
         });
-        merge(&mut object, backlog.render());
+        merge(&mut object, totals.backlog());
         merge(&mut object, translate::queue(&queue.policies));
-        merge(&mut object, translate::applied_policies(&applied(details)));
+        merge(&mut object, translate::applied_policies(details));
         if object["type"] == "quorum" {
             merge(&mut object, json!({"leader": NODE, "members": [NODE], "online": [NODE]}));
         }

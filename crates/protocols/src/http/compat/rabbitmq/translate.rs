@@ -8,7 +8,6 @@ use courant_wire::amqp::Table;
 use serde_json::{Map, Value, json};
 
 use super::fields::Fields;
-use super::queues::Applied;
 use crate::amqp::arguments::{declared_arguments, parsed};
 use crate::amqp::{self, STAND_IN, arguments_of, declare};
 use crate::http::problem::Problem;
@@ -212,7 +211,8 @@ pub(super) fn policy_definition(rule: &PolicyRule) -> Map<String, Value> {
 }
 
 /// Returns the fields that name the policies of a queue, and their combined definition.
-pub(super) fn applied_policies(policies: &Applied) -> Value {
+pub(super) fn applied_policies(details: &Details) -> Value {
+    let policies = details.applied.iter().flat_map(|it| [&it.policy, &it.operator_policy]);
     let (mut object, mut effective) = (json!({}), Map::new());
     for (field, rule) in ["policy", "operator_policy"].into_iter().zip(policies) {
         let Some(rule) = rule else { continue };

@@ -31,9 +31,9 @@ async fn render(caller: &Caller, name: &str) -> Result<Value, Problem> {
         "tracing": metadata.get("tracing").is_some(),
         "metadata": metadata,
         "cluster_state": {NODE: "running"},
-        "message_stats": totals.activity.render(),
+        "message_stats": totals.message_stats(),
     });
-    merge(&mut object, totals.backlog.render());
+    merge(&mut object, totals.backlog());
     Ok(object)
 }
 
