@@ -2,7 +2,7 @@
 
 use courant_wire::property::{Form, Row};
 use utoipa::openapi::schema::{AdditionalProperties, ArrayBuilder, OneOfBuilder, SchemaType};
-use utoipa::openapi::{KnownFormat, ObjectBuilder, RefOr, Schema, SchemaFormat, Type};
+use utoipa::openapi::{KnownFormat, ObjectBuilder, Schema, SchemaFormat, Type};
 
 /// Names have up to 255 bytes, so names that are not ASCII have fewer characters.
 macro_rules! name {
@@ -19,19 +19,19 @@ fn text(pattern: &str, about: &str) -> ObjectBuilder {
 }
 
 /// Makes a string schema nullable. Null is the same as omitting the field.
-fn or_null(text: ObjectBuilder) -> Schema {
-    text.schema_type(SchemaType::from_iter([Type::String, Type::Null])).build().into()
+fn or_null(text: ObjectBuilder) -> ObjectBuilder {
+    text.schema_type(SchemaType::from_iter([Type::String, Type::Null]))
 }
 
 const NAME: &str = concat!("^", name!(), "$");
 
 /// The name of a queue, exchange, topic, subscriber or namespace.
-pub(crate) fn name() -> Schema {
-    text(NAME, "").build().into()
+pub(crate) fn name() -> ObjectBuilder {
+    text(NAME, "")
 }
 
 /// The name of an alternate exchange, or null.
-pub(crate) fn alternate() -> Schema {
+pub(crate) fn alternate() -> ObjectBuilder {
     or_null(text(
         NAME,
         "The alternate exchange, which receives the messages that match no binding.",
@@ -39,38 +39,37 @@ pub(crate) fn alternate() -> Schema {
 }
 
 /// The name of a namespace, which is `/` by default.
-pub(crate) fn namespace() -> Schema {
-    text(NAME, "").default(Some("/".into())).build().into()
+pub(crate) fn namespace() -> ObjectBuilder {
+    text(NAME, "").default(Some("/".into()))
 }
 
 /// A destination such as `queue:NAME`.
-pub(crate) fn place() -> Schema {
+pub(crate) fn place() -> ObjectBuilder {
     let pattern = concat!("^(queue|topic|exchange):", name!(), "$");
-    text(pattern, "`queue:NAME`, `topic:NAME` or `exchange:NAME`.").build().into()
+    text(pattern, "`queue:NAME`, `topic:NAME` or `exchange:NAME`.")
 }
 
 /// A destination, or null.
-pub(crate) fn some_place() -> Schema {
-    let pattern = concat!("^(queue|topic|exchange):", name!(), "$");
-    or_null(text(pattern, "`queue:NAME`, `topic:NAME` or `exchange:NAME`."))
+pub(crate) fn some_place() -> ObjectBuilder {
+    or_null(place())
 }
 
 const DIED_IN: &str = concat!("^queue:", name!(), "$");
 
 /// The original queue of a dead letter.
-pub(crate) fn died_in() -> Schema {
-    text(DIED_IN, "The original queue of the dead letters, as `queue:NAME`.").build().into()
+pub(crate) fn died_in() -> ObjectBuilder {
+    text(DIED_IN, "The original queue of the dead letters, as `queue:NAME`.")
 }
 
 /// The original queue of a dead letter, or null.
-pub(crate) fn some_died_in() -> Schema {
-    or_null(text(DIED_IN, "The original queue of the dead letters, as `queue:NAME`."))
+pub(crate) fn some_died_in() -> ObjectBuilder {
+    or_null(died_in())
 }
 
 /// The source of a binding.
-pub(crate) fn source() -> Schema {
+pub(crate) fn source() -> ObjectBuilder {
     let pattern = concat!("^(topic|exchange):", name!(), "$");
-    text(pattern, "The source: `topic:NAME` or `exchange:NAME`.").build().into()
+    text(pattern, "The source: `topic:NAME` or `exchange:NAME`.")
 }
 
 /// The destination of dead letters.
@@ -90,12 +89,12 @@ pub(crate) const KEY_WEIGHTS: &str = concat!("^", weight!(), "(,", weight!(), ")
 pub(crate) const SHORT: &str = r"^([\x00-\x7f]{0,255}|[\s\S]{0,63})$";
 
 /// A routing key.
-pub(crate) fn key() -> Schema {
-    text(SHORT, "The routing key.").build().into()
+pub(crate) fn key() -> ObjectBuilder {
+    text(SHORT, "The routing key.")
 }
 
 /// A short text, or null.
-pub(crate) fn some_text() -> Schema {
+pub(crate) fn some_text() -> ObjectBuilder {
     or_null(text(SHORT, ""))
 }
 
@@ -107,37 +106,31 @@ macro_rules! number {
 }
 
 /// A message ID, optionally with the lease of a delivery.
-pub(crate) fn id() -> Schema {
+pub(crate) fn id() -> ObjectBuilder {
     let pattern = concat!("^", number!(14), r"(\.", number!(11), ")?$");
-    text(pattern, "A message ID.").build().into()
+    text(pattern, "A message ID.")
 }
 
 /// The ID of the message at which a rewind or a fork starts, or null.
-pub(crate) fn some_id() -> Schema {
-    let pattern = concat!("^", number!(14), r"(\.", number!(11), ")?$");
-    or_null(text(
-        pattern,
-        "Starts with the message that has this ID. It cannot be combined with `since`.",
-    ))
+pub(crate) fn some_id() -> ObjectBuilder {
+    let about = "Starts with the message that has this ID. It cannot be combined with `since`.";
+    or_null(id()).description(Some(about))
 }
 
 /// A list of message IDs.
-pub(crate) fn ids() -> Schema {
-    ArrayBuilder::new().items(RefOr::T(id())).max_items(Some(SETTLE_MAX)).build().into()
+pub(crate) fn ids() -> ArrayBuilder {
+    ArrayBuilder::new().items(id()).max_items(Some(SETTLE_MAX))
 }
 
 /// A list of message IDs with the leases of their deliveries.
-pub(crate) fn claims() -> Schema {
+pub(crate) fn claims() -> ArrayBuilder {
     let pattern = concat!("^", number!(14), r"\.", number!(11), "$");
-    let id = text(pattern, "A message ID with the lease of its claim.").build();
-    ArrayBuilder::new().items(RefOr::T(id.into())).max_items(Some(SETTLE_MAX)).build().into()
+    ids().items(text(pattern, "A message ID with the lease of its claim."))
 }
 
 /// A list of message IDs, or null.
-pub(crate) fn some_ids() -> Schema {
-    let kinds = SchemaType::from_iter([Type::Array, Type::Null]);
-    let ids = ArrayBuilder::new().schema_type(kinds).items(RefOr::T(id()));
-    ids.max_items(Some(SETTLE_MAX)).build().into()
+pub(crate) fn some_ids() -> ArrayBuilder {
+    ids().schema_type(SchemaType::from_iter([Type::Array, Type::Null]))
 }
 
 const TIME: &str = "^[0-9]{1,6}(ms|s|m|h)?$";
@@ -145,17 +138,17 @@ const TIME: &str = "^[0-9]{1,6}(ms|s|m|h)?$";
 const LEASE: &str = "^([1-9][0-9]{2,6}ms|[1-9][0-9]{0,3}s?|[1-9][0-9]?m|[1-9]h)$";
 
 /// How long to wait.
-pub(crate) fn wait() -> Schema {
+pub(crate) fn wait() -> ObjectBuilder {
     let about = "How long to wait for a message, such as `20s`, up to five minutes. By default, \
                  the request does not wait.";
-    text(TIME, about).examples(["20s"]).build().into()
+    text(TIME, about).examples(["20s"])
 }
 
 /// How long a claim lasts.
-pub(crate) fn lease() -> Schema {
+pub(crate) fn lease() -> ObjectBuilder {
     let about = "How long the claimed messages stay hidden from other consumers, from 100ms to \
                  12h, such as `30s`. The default is the queue's `visibility` setting.";
-    text(LEASE, about).examples(["30s"]).build().into()
+    text(LEASE, about).examples(["30s"])
 }
 
 /// A duration in JSON: a string, a number of seconds, or null.
@@ -179,41 +172,37 @@ pub(crate) fn property(row: &Row) -> ObjectBuilder {
 }
 
 /// A duration, or null. `annotations.rs` describes each field that uses it.
-pub(crate) fn duration() -> Schema {
-    some_time(text(TIME, "")).minimum(Some(0)).build().into()
+pub(crate) fn duration() -> ObjectBuilder {
+    some_time(text(TIME, "")).minimum(Some(0))
 }
 
 /// The duration of an extended lease.
-pub(crate) fn new_lease() -> Schema {
+pub(crate) fn new_lease() -> ObjectBuilder {
     let about = "The new duration of the leases in `extend`, starting now, such as `30s`. A \
                  number means seconds.";
-    some_time(text(LEASE, about)).minimum(Some(1)).maximum(Some(43_200)).build().into()
+    some_time(text(LEASE, about)).minimum(Some(1)).maximum(Some(43_200))
 }
 
 /// Message headers, whose values are strings, numbers, booleans or null.
-pub(crate) fn headers() -> Schema {
+pub(crate) fn headers() -> ObjectBuilder {
     let kinds = [Type::String, Type::Number, Type::Boolean, Type::Null];
     let value = ObjectBuilder::new().schema_type(SchemaType::from_iter(kinds));
     ObjectBuilder::new()
         .property_names(Some(text(SHORT, "")))
         .additional_properties(Some(AdditionalProperties::RefOr(value.build().into())))
         .description(Some("Headers by name. Each value is a string, a number, a boolean or null."))
-        .build()
-        .into()
 }
 
 /// A payload, which can be any JSON value.
-pub(crate) fn payload() -> Schema {
+pub(crate) fn payload() -> ObjectBuilder {
     let any = ObjectBuilder::new().schema_type(SchemaType::AnyValue);
     any.description(Some(
         "The payload. A string is published as text, and any other value as JSON.",
     ))
-    .build()
-    .into()
 }
 
 /// Base64 with optional padding, or null.
-pub(crate) fn base64() -> Schema {
+pub(crate) fn base64() -> ObjectBuilder {
     let pattern = "^([A-Za-z0-9+/]{4})*([A-Za-z0-9+/]{2}(==)?|[A-Za-z0-9+/]{3}=?)?$";
     or_null(text(pattern, "The payload in base64, as an alternative to `payload`."))
 }

@@ -31,14 +31,13 @@ impl PartialSchema for Policies {
                     let words = words.iter().map(|(word, _)| Some(*word)).chain([None]);
                     one.schema_type(or_null(Type::String)).enum_values(Some(words))
                 }
-                PolicyForm::Text if policy.name == "dead_letter" => {
-                    one.schema_type(or_null(Type::String)).pattern(Some(schema::DEAD_LETTER))
-                }
-                PolicyForm::Text if policy.name == "key_weights" => {
-                    one.schema_type(or_null(Type::String)).pattern(Some(schema::KEY_WEIGHTS))
-                }
                 PolicyForm::Text => {
-                    one.schema_type(or_null(Type::String)).pattern(Some(schema::SHORT))
+                    let pattern = match policy.name {
+                        "dead_letter" => schema::DEAD_LETTER,
+                        "key_weights" => schema::KEY_WEIGHTS,
+                        _ => schema::SHORT,
+                    };
+                    one.schema_type(or_null(Type::String)).pattern(Some(pattern))
                 }
                 PolicyForm::Count | PolicyForm::Bytes | PolicyForm::Milliseconds => {
                     one.schema_type(or_null(Type::Integer)).minimum(Some(min)).maximum(Some(max))
