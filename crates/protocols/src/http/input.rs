@@ -12,8 +12,8 @@ use courant::Refusal;
 use courant::memory::SMALL_BYTES_MAX;
 pub(crate) use courant_wire::quantity::some_whole;
 use http_body_util::BodyExt;
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -214,12 +214,6 @@ impl<'de> Deserialize<'de> for Time {
         };
         let wrong = || serde::de::Error::custom("expected a duration such as 5s, 250ms or 1m30s");
         time.map(Self).ok_or_else(wrong)
-    }
-}
-
-impl Serialize for Time {
-    fn serialize<S: serde::Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(&format_args!("{}ms", self.ms()))
     }
 }
 

@@ -78,7 +78,7 @@ pub(crate) struct Received<'a> {
 }
 
 /// A message ID with the optional lease of a delivery, serialized as text.
-#[derive(Debug, Clone, Copy, derive_more::Display)]
+#[derive(Debug, Clone, Copy, derive_more::Display, serde_with::SerializeDisplay)]
 pub(crate) struct Id(Handle);
 
 impl Id {
@@ -120,12 +120,6 @@ impl<'de> Deserialize<'de> for Id {
         }
 
         from.deserialize_str(Text)
-    }
-}
-
-impl Serialize for Id {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        to.collect_str(self)
     }
 }
 
