@@ -56,7 +56,7 @@ pub(crate) fn routes() -> Router {
         let packed = Arc::new(OnceLock::new());
         let serve = async move |headers: HeaderMap| {
             let policy = [(CONTENT_SECURITY_POLICY, POLICY.to_owned() + &dashboard_providers().1)];
-            (policy, answer(&headers, file, || packed.get_or_init(|| Packed::new(file.2))))
+            (policy, answer(&headers, file, packed.get_or_init(|| Packed::new(file.2))))
         };
         router.route(file.0, get(serve))
     })
@@ -79,12 +79,8 @@ impl Packed {
     }
 }
 
-fn answer<'p>(
-    headers: &HeaderMap,
-    (_, kind, bytes): Embedded,
-    packed: impl FnOnce() -> &'p Packed,
-) -> Response {
-    let Packed { etag, gzip } = packed();
+fn answer(headers: &HeaderMap, (_, kind, bytes): Embedded, packed: &Packed) -> Response {
+    let Packed { etag, gzip } = packed;
     let said = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let etag = [(ETAG, etag.clone())];
     if said(IF_NONE_MATCH).split(',').any(|one| one.trim() == etag[0].1) {

@@ -255,11 +255,7 @@ pub(crate) fn received<T>(message: &Message<'_>, show: impl FnOnce(Received<'_>)
     show(Received { id, attempt, redelivered, ..Received::new(place, message.payload, &said) })
 }
 
-/// Like [`received`], for a live message.
-pub(crate) fn received_live<T>(
-    message: &LiveMessage<'_>,
-    show: impl FnOnce(Received<'_>) -> T,
-) -> T {
-    let place = (message.exchange, message.key);
-    show(Received::new(place, message.payload, message.properties))
+/// Returns the JSON form of a live message.
+pub(crate) fn received_live<'a>(message: &LiveMessage<'a>) -> Received<'a> {
+    Received::new((message.exchange, message.key), message.payload, message.properties)
 }

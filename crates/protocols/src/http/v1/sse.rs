@@ -55,7 +55,7 @@ impl Format for Events {
 
     fn live(&self, out: &mut Vec<u8>, _: Tag, message: &LiveMessage<'_>, _: Option<MessageId>) {
         out.extend_from_slice(b"data: ");
-        received_live(message, |shown| write(out, &shown));
+        write(out, &received_live(message));
         out.extend_from_slice(b"\n\n");
     }
 

@@ -153,9 +153,8 @@ impl Format for Names {
     }
 
     fn live(&self, out: &mut Vec<u8>, tag: Tag, message: &LiveMessage<'_>, _: Option<MessageId>) {
-        self.with(tag, |subscription| {
-            received_live(message, |message| write(out, &Told::Message { subscription, message }));
-        });
+        let message = received_live(message);
+        self.with(tag, |subscription| write(out, &Told::Message { subscription, message }));
     }
 
     fn live_prefix(&self, tag: Tag) -> Vec<u8> {
