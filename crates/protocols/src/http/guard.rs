@@ -70,18 +70,12 @@ impl Origin {
 pub(crate) fn preflight<B>(request: &Request<B>) -> Option<Response> {
     let is_asked = request.method() == Method::OPTIONS
         && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD);
-    is_asked.then(|| {
-        let mut response = StatusCode::NO_CONTENT.into_response();
-        let headers = response.headers_mut();
-        for (name, value) in [
-            (ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD, POST, PUT, PATCH, DELETE"),
-            (ACCESS_CONTROL_ALLOW_HEADERS, "*, Authorization"),
-            (ACCESS_CONTROL_MAX_AGE, "600"),
-        ] {
-            headers.insert(name, HeaderValue::from_static(value));
-        }
-        response
-    })
+    let headers = [
+        (ACCESS_CONTROL_ALLOW_METHODS, "GET, HEAD, POST, PUT, PATCH, DELETE"),
+        (ACCESS_CONTROL_ALLOW_HEADERS, "*, Authorization"),
+        (ACCESS_CONTROL_MAX_AGE, "600"),
+    ];
+    is_asked.then(|| (StatusCode::NO_CONTENT, headers).into_response())
 }
 
 /// Returns the host in `name:port` or `[::1]:7531`.

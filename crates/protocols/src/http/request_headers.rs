@@ -78,10 +78,7 @@ fn is_copied(tag: Tag) -> bool {
 impl<S: Send + Sync> FromRequestParts<S> for RequestHeaders {
     type Rejection = Problem;
 
-    fn from_request_parts(
-        parts: &mut Parts,
-        _: &S,
-    ) -> impl Future<Output = Result<Self, Problem>> + Send {
-        std::future::ready(PublishProperties::read(&parts.headers).map(Self))
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        PublishProperties::read(&parts.headers).map(Self)
     }
 }

@@ -4,12 +4,13 @@
 //! The bytes pass through a [`Pipe`] to the listener of that protocol, which also handles the
 //! login.
 
-use super::caller::Connection;
+use super::caller::{Common, Connection};
 use super::problem::Problem;
 use super::socket::{Piece, Socket, Upgrade};
 use crate::net::acceptor::Serve;
 use crate::net::pipe::{FarEnd, Pipe};
 use crate::net::socket::Stream;
+use axum::extract::State;
 use axum::extract::ws::close_code;
 use axum::http::{HeaderMap, Uri};
 use axum::response::Response;
@@ -22,27 +23,15 @@ use std::sync::Arc;
 
 /// Routes `/PROTOCOL` to the listener of that protocol.
 pub(crate) fn route(protocol: &str, door: Arc<dyn Serve>) -> Router {
-    let path = format!("/{protocol}");
-    let protocol = protocol.to_owned();
-    let open = async move |Extension(connection): Extension<Arc<Connection>>,
-                           uri: Uri,
-                           headers: HeaderMap,
-                           upgrade: Upgrade| {
-        open(
-            (door, protocol),
-            &connection,
-            upgrade,
-            super::caller::Common::has_credentials(&uri, &headers),
-        )
-    };
-    Router::new().route(&path, get(open))
+    Router::new().route(&format!("/{protocol}"), get(open)).with_state((door, protocol.to_owned()))
 }
 
-fn open(
-    (door, protocol): (Arc<dyn Serve>, String),
-    connection: &Connection,
+async fn open(
+    State((door, protocol)): State<(Arc<dyn Serve>, String)>,
+    Extension(connection): Extension<Arc<Connection>>,
+    uri: Uri,
+    headers: HeaderMap,
     upgrade: Upgrade,
-    has_credentials: bool,
 ) -> Result<Response, Problem> {
     if connection.is_too_plain {
         return Err(Problem::about(Refusal::TlsRequired, ""));
@@ -50,16 +39,16 @@ fn open(
     let (source, carrier, port) = (connection.source, Carrier::current(), door.port());
     // A forwarded connection counts toward the limits of the node that accepted it.
     let permit = carrier.is_none().then(|| port.admit_socket().ok_or(Refusal::TooManyConnections));
-    let permit = permit.transpose().map_err(|refusal| Problem::about(refusal, ""))?;
+    let permit = permit.transpose()?;
     let counted = match carrier {
         Some(_) => port.sources.admit_forwarded(Source::from(source)),
         None => port.sources.admit(Source::from(source)),
-    };
-    let counted = counted.map_err(|refusal| Problem::about(refusal, ""))?;
+    }?;
     // MQTT 3.1 clients use this subprotocol name.
     let protocols = [protocol, "mqttv3.1".to_owned()];
     let (mut pipe, far_end) = Pipe::new(connection.is_tls);
-    (pipe.writer.is_websocket, pipe.writer.has_http_credentials) = (true, has_credentials);
+    pipe.writer.is_websocket = true;
+    pipe.writer.has_http_credentials = Common::has_credentials(&uri, &headers);
     let gate = Arc::clone(&connection.gate);
     Ok(upgrade.accept(&protocols, async move |mut socket| {
         let work = Arc::clone(&door).serve(Stream::Pipe(Box::new(pipe)), source, counted);

@@ -9,8 +9,8 @@ use courant_wire::admin::{
     Answer, Collection, ExchangeKind, List, NewExchange, Request, Rule, Settings,
 };
 use pb::declare_request::{Exchange, Object};
+use prost_types::Struct;
 use prost_types::value::Kind;
-use prost_types::{ListValue, Struct};
 use serde_json::Value as Json;
 
 async fn run(caller: &Caller, request: Request) -> Result<Answer, Problem> {
@@ -217,15 +217,12 @@ fn to_struct(from: Settings) -> Struct {
 }
 
 fn to_value(json: Json) -> prost_types::Value {
-    let kind = match json {
-        Json::Null => Kind::NullValue(0),
-        Json::Bool(value) => Kind::BoolValue(value),
-        Json::Number(number) => Kind::NumberValue(number.as_f64().unwrap_or_default()),
-        Json::String(text) => Kind::StringValue(text),
-        Json::Array(items) => {
-            Kind::ListValue(ListValue { values: items.into_iter().map(to_value).collect() })
-        }
-        Json::Object(fields) => Kind::StructValue(to_struct(fields)),
-    };
-    prost_types::Value { kind: Some(kind) }
+    match json {
+        Json::Null => Kind::NullValue(0).into(),
+        Json::Bool(value) => value.into(),
+        Json::Number(number) => number.as_f64().unwrap_or_default().into(),
+        Json::String(text) => text.into(),
+        Json::Array(items) => items.into_iter().map(to_value).collect::<Vec<_>>().into(),
+        Json::Object(fields) => Kind::StructValue(to_struct(fields)).into(),
+    }
 }
