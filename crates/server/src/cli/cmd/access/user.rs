@@ -8,7 +8,6 @@ use courant_wire::admin::{Answer, NewUser, Request, Secret, User};
 
 use super::password::read_password;
 use super::{CommonFlags, Named, import, open};
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
 
@@ -27,7 +26,7 @@ Examples:
 
 /// Create, list and remove users
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Users {
     #[command(subcommand)]
     action: Action,
@@ -36,16 +35,15 @@ pub(crate) struct Users {
 #[derive(Debug, Subcommand)]
 enum Action {
     /// Create or change a user. Omitted options keep their values
-    #[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+    #[command(after_help = HELP)]
     Set(Set),
     /// List the users
-    #[command(name = "ls", visible_alias = "list", after_help = COMMON_EXIT_CODES)]
+    #[command(name = "ls", visible_alias = "list")]
     List(CommonFlags),
     /// Remove a user, and close its connections
-    #[command(name = "rm", visible_alias = "delete", after_help = COMMON_EXIT_CODES)]
+    #[command(name = "rm", visible_alias = "delete")]
     Remove(Named),
     /// Create or change many users. If a line is invalid, nothing changes
-    #[command(after_help = COMMON_EXIT_CODES)]
     Import {
         /// One JSON object per line, with the keys of users in a configuration file
         file: PathBuf,
@@ -53,10 +51,8 @@ enum Action {
         common: CommonFlags,
     },
     /// Read a password from stdin, and print its hash for a configuration file or an import
-    #[command(after_help = COMMON_EXIT_CODES)]
     Hash,
     /// Print a new token, and its hash for a configuration file or an import
-    #[command(after_help = COMMON_EXIT_CODES)]
     Token,
 }
 

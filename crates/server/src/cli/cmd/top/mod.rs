@@ -12,7 +12,6 @@ use courant_client::RequestError;
 use courant_wire::admin::{Answer, Overview, QueueSample, Rates, Request, Stuck};
 use serde_json::{Value, json};
 
-use crate::cli::cmd::COMMON_EXIT_CODES;
 use crate::cli::cmd::top::screen::Screen;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{plural, print, size};
@@ -43,7 +42,7 @@ Examples:
 
 /// Monitor message rates, backlog and stuck queues
 #[derive(Debug, Args)]
-#[command(after_help = format!("{HELP}\n{COMMON_EXIT_CODES}"))]
+#[command(after_help = HELP)]
 pub(crate) struct Top {
     /// Column to sort the queues by
     #[arg(long, value_enum, default_value = "ready")]
