@@ -33,15 +33,9 @@ Exit codes:
   2  Invalid usage";
 
 /// Show, check or import the configuration of a broker
-#[derive(Debug, Args)]
-#[command(after_help = HELP)]
-pub(crate) struct Configuration {
-    #[command(subcommand)]
-    command: Command,
-}
-
 #[derive(Debug, Subcommand)]
-enum Command {
+#[command(after_help = HELP)]
+pub(crate) enum Configuration {
     /// Print the values that `courant serve` would use with these flags, and their sources
     #[command(after_help = HELP)]
     Show {
@@ -65,7 +59,7 @@ enum Command {
 }
 
 #[derive(Debug, Subcommand)]
-enum Import {
+pub(crate) enum Import {
     /// Convert the JSON file of a Polestar hub, publisher or consumer
     #[command(after_help = HELP)]
     Polestar(ImportArgs),
@@ -81,14 +75,14 @@ enum Import {
 }
 
 #[derive(Debug, Args)]
-struct Input {
+pub(crate) struct Input {
     /// The other broker's configuration file
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
 
 #[derive(Debug, Args)]
-struct ImportArgs {
+pub(crate) struct ImportArgs {
     #[command(flatten)]
     input: Input,
 
@@ -103,13 +97,13 @@ impl Configuration {
     /// Runs the subcommand.
     pub(crate) fn run(self) -> anyhow::Result<()> {
         let environment = Environment::read();
-        match self.command {
-            Command::Show { json, flags } => {
+        match self {
+            Self::Show { json, flags } => {
                 let sources = Sources { flags, environment };
                 let config = sources.load().context("invalid configuration")?;
                 print(&if json { lines(&config) } else { table(&config) })
             }
-            Command::Check { file } => {
+            Self::Check { file } => {
                 let wrong = "invalid configuration";
                 let said = format!("{} is valid\n", file.display());
                 let sources = Sources { flags: Flags::of_file(file), environment };
@@ -120,7 +114,7 @@ impl Configuration {
                 }
                 print(&said)
             }
-            Command::Import(import) => {
+            Self::Import(import) => {
                 let (ImportArgs { input: Input { file }, anonymous }, convert): (_, Convert) =
                     match import {
                         Import::Polestar(args) => (args, polestar::import),

@@ -43,15 +43,9 @@ Examples:
 ";
 
 /// Inspect, redrive or delete dead letters
-#[derive(Debug, Args)]
-#[command(after_help = HELP)]
-pub(crate) struct DeadLetters {
-    #[command(subcommand)]
-    what: What,
-}
-
 #[derive(Debug, Subcommand)]
-enum What {
+#[command(after_help = HELP)]
+pub(crate) enum DeadLetters {
     /// List the dead letters of a queue, or all dead-letter queues
     #[command(name = "ls", visible_alias = "list")]
     List {
@@ -85,7 +79,7 @@ enum What {
 
 /// Show the details of one dead letter
 #[derive(Debug, Args)]
-struct Show {
+pub(crate) struct Show {
     /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
     queue: Destination,
@@ -100,7 +94,7 @@ struct Show {
 
 /// The dead letters to redrive or delete.
 #[derive(Debug, Args)]
-struct Chosen {
+pub(crate) struct Chosen {
     /// Queue name
     #[arg(value_name = "QUEUE", value_parser = Destination::parse_queue)]
     queue: Destination,
@@ -117,7 +111,7 @@ struct Chosen {
 }
 
 #[derive(Debug, Args)]
-struct Filter {
+pub(crate) struct Filter {
     /// Select only the messages that were dead-lettered for this reason
     #[arg(long, value_parser = ["rejected", "max-attempts", "expired", "overflow"])]
     cause: Option<String>,
@@ -199,21 +193,21 @@ async fn each(
 impl DeadLetters {
     /// Runs the subcommand.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        match self.what {
-            What::List { queue, filter, flags: ListFlags { json, endpoint } } => {
+        match self {
+            Self::List { queue, filter, flags: ListFlags { json, endpoint } } => {
                 let session = Session::open(&endpoint, "courant dlq").await?;
                 match queue {
                     Some(queue) => list(&session, &queue, &filter, json).await,
                     None => queues(&session, json).await,
                 }
             }
-            What::Show(show) => show.run().await,
-            What::Redrive { chosen, to, rate } => {
+            Self::Show(show) => show.run().await,
+            Self::Redrive { chosen, to, rate } => {
                 let rate = rate.map(|rate| rate.min(RATE_MAX));
                 let to = to.as_ref().map(Destination::target);
                 chosen.run(Some(admin::Redrive { to, rate, ..admin::Redrive::default() })).await
             }
-            What::Purge(chosen) => chosen.run(None).await,
+            Self::Purge(chosen) => chosen.run(None).await,
         }
     }
 }

@@ -29,15 +29,9 @@ Examples:
 ";
 
 /// Create a queue, exchange, topic, durable subscriber or namespace
-#[derive(Debug, Args)]
-#[command(after_help = HELP)]
-pub(crate) struct Declare {
-    #[command(subcommand)]
-    what: What,
-}
-
 #[derive(Debug, Subcommand)]
-enum What {
+#[command(after_help = HELP)]
+pub(super) enum Declare {
     /// Create a queue, which delivers each message to one consumer
     Queue {
         /// Queue name. If you omit it, the broker generates a name, which is printed
@@ -151,11 +145,11 @@ pub(super) enum ExchangeKind {
 impl Declare {
     /// Declares the object.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let (kind, _, common) = self.what.parts();
+        let (kind, _, common) = self.parts();
         let session = Session::open(&common.endpoint, "courant declare").await?;
         let declared = format!("{}:{}", kind.name(), Escaped(&self.declare(&session).await?));
-        match &self.what {
-            What::Subscriber { name, .. } => {
+        match &self {
+            Self::Subscriber { name, .. } => {
                 let name = Escaped(name).to_string();
                 print_done(common.json, &[("declared", &declared), ("subscriber", &name)])
             }
@@ -165,9 +159,9 @@ impl Declare {
 
     /// Returns the name of the object, which the broker generates for a queue without one.
     async fn declare(&self, session: &Session) -> anyhow::Result<String> {
-        let (_, name, _) = self.what.parts();
+        let (_, name, _) = self.parts();
         // Invalid settings take the other path, so that the error is the same as with a name.
-        if let (What::Queue { policies, .. }, "") = (&self.what, name)
+        if let (Self::Queue { policies, .. }, "") = (self, name)
             && policies.are_valid()
         {
             let request =
@@ -178,15 +172,13 @@ impl Declare {
             };
         }
         let mut command = Vec::new();
-        self.what.write(&mut command);
+        self.write(&mut command);
         match session.ask(|out| out.extend_from_slice(&command)).await {
             Ok(()) => Ok(name.to_owned()),
             Err(error) => Err(conflict::with_values(error, session, &command).await),
         }
     }
-}
 
-impl What {
     /// Returns the type and the name that DECLARE takes, and the flags of all subcommands.
     fn parts(&self) -> (DestinationKind, &str, &CommonFlags) {
         match self {
@@ -243,7 +235,7 @@ mod tests {
             panic!("no declare");
         };
         let mut out = Vec::new();
-        declare.what.write(&mut out);
+        declare.write(&mut out);
         String::from_utf8(out).unwrap()
     }
 

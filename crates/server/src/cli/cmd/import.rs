@@ -38,15 +38,9 @@ Examples:
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// Import queues, exchanges, bindings and users from another broker
-#[derive(Debug, Args)]
-#[command(after_help = HELP)]
-pub(crate) struct Import {
-    #[command(subcommand)]
-    from: From,
-}
-
 #[derive(Debug, Subcommand)]
-enum From {
+#[command(after_help = HELP)]
+pub(crate) enum Import {
     Rabbitmq(Box<Rabbitmq>),
     Mosquitto(Box<Mosquitto>),
 }
@@ -55,7 +49,7 @@ enum From {
 ///
 /// Prints a Courant configuration in which users keep their passwords.
 #[derive(Debug, Args)]
-struct Mosquitto {
+pub(crate) struct Mosquitto {
     /// Path of mosquitto.conf
     file: PathBuf,
 
@@ -70,7 +64,7 @@ struct Mosquitto {
 #[derive(Debug, Args)]
 #[command(about = "Import a RabbitMQ definitions file into a running broker")]
 #[command(after_help = HELP)]
-struct Rabbitmq {
+pub(crate) struct Rabbitmq {
     /// Path of the exported definitions.json
     file: PathBuf,
 
@@ -97,12 +91,12 @@ struct Rabbitmq {
 impl Import {
     /// Runs the import and reports what is not supported.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        match self.from {
-            From::Rabbitmq(import) => import.run().await,
-            From::Mosquitto(it) if it.store => print(
+        match self {
+            Self::Rabbitmq(import) => import.run().await,
+            Self::Mosquitto(it) if it.store => print(
                 &access::import::configuration(&it.endpoint, &convert_mosquitto(&it.file)?).await?,
             ),
-            From::Mosquitto(it) => print(&convert_mosquitto(&it.file)?),
+            Self::Mosquitto(it) => print(&convert_mosquitto(&it.file)?),
         }
     }
 }

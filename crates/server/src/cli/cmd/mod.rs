@@ -116,12 +116,14 @@ enum Command {
     #[command(after_help = "Example:\n  courant cancel 4000002 4000007\n")]
     Cancel(find::ById),
     Dump(dump::Dump),
+    #[command(subcommand)]
     Declare(declare::Declare),
     Delete(delete::Delete),
     Bind(bind::Bind),
     /// Remove a binding
     Unbind(bind::Bind),
     Set(set::Set),
+    #[command(subcommand)]
     Policy(policy::Policies),
     /// Pause a queue's deliveries. The queue still accepts messages
     Pause(set::Pause),
@@ -130,11 +132,13 @@ enum Command {
     Purge(purge::Purge),
     Rewind(rewind::Rewind),
     Fork(rewind::Fork),
+    #[command(subcommand)]
     Schedule(schedule::Schedule),
+    #[command(subcommand)]
     Push(push::Push),
     #[command(name = "mv", visible_alias = "move")]
     Move(move_messages::Move),
-    #[command(name = "dlq", visible_alias = "dead-letters")]
+    #[command(subcommand, name = "dlq", visible_alias = "dead-letters")]
     DeadLetters(dead_letters::DeadLetters),
     #[command(name = "ls", visible_alias = "list")]
     List(list::List),
@@ -150,14 +154,20 @@ enum Command {
     Copy(copy::CopyStore),
     Check(check::Check),
     Inspect(inspect::Inspect),
+    #[command(subcommand)]
     Import(import::Import),
     Export(topology::Export),
     Plan(topology::Compare),
     Apply(topology::Apply),
+    #[command(subcommand)]
     Sql(sql::Sql),
+    #[command(subcommand)]
     Config(config::Configuration),
+    #[command(subcommand)]
     User(access::user::Users),
+    #[command(subcommand)]
     Token(access::token::Tokens),
+    #[command(subcommand)]
     Role(access::role::Roles),
     Completions(manual::Completions),
     Man(manual::Man),

@@ -28,15 +28,9 @@ Examples:
 ";
 
 /// Apply settings to all queues and exchanges whose names match a pattern
-#[derive(Debug, Args)]
-#[command(after_help = HELP)]
-pub(crate) struct Policies {
-    #[command(subcommand)]
-    action: Action,
-}
-
 #[derive(Debug, Subcommand)]
-enum Action {
+#[command(after_help = HELP)]
+pub(crate) enum Policies {
     /// Create or replace a policy
     #[command(after_help = HELP)]
     Set(Set),
@@ -49,7 +43,7 @@ enum Action {
 }
 
 #[derive(Debug, Args)]
-struct Named {
+pub(crate) struct Named {
     /// The name of the policy
     name: String,
 
@@ -62,7 +56,7 @@ struct Named {
 }
 
 #[derive(Debug, Args)]
-struct Set {
+pub(crate) struct Set {
     #[command(flatten)]
     named: Named,
 
@@ -153,8 +147,8 @@ fn warn_of_ignored_keys(definition: &str) {
 
 impl Policies {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        match self.action {
-            Action::Set(set) => {
+        match self {
+            Self::Set(set) => {
                 warn_of_ignored_keys(set.definition.as_deref().unwrap_or_default());
                 let general = [
                     ("pattern", Some(set.pattern)),
@@ -168,10 +162,8 @@ impl Policies {
                     general.chain(set.settings).map(|(key, value)| (key.to_owned(), value));
                 set.named.change(Some(&options.collect()), "set").await
             }
-            Action::List(ListFlags { json, endpoint }) => {
-                List::policies(json, endpoint).run().await
-            }
-            Action::Delete(named) => named.change(None, "deleted").await,
+            Self::List(ListFlags { json, endpoint }) => List::policies(json, endpoint).run().await,
+            Self::Delete(named) => named.change(None, "deleted").await,
         }
     }
 }

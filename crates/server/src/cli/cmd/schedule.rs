@@ -37,15 +37,9 @@ Examples:
 ";
 
 /// Publish messages on a schedule
-#[derive(Debug, Args)]
-#[command(after_help = HELP)]
-pub(crate) struct Schedule {
-    #[command(subcommand)]
-    what: What,
-}
-
 #[derive(Debug, Subcommand)]
-enum What {
+#[command(after_help = HELP)]
+pub(crate) enum Schedule {
     /// List the schedules and their next runs
     #[command(name = "ls", visible_alias = "list")]
     List(ListFlags),
@@ -65,7 +59,7 @@ enum What {
 /// Create a schedule, or change the specified options of an existing one
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
-struct Set {
+pub(crate) struct Set {
     /// Schedule name
     #[arg(value_parser = parse_name)]
     name: String,
@@ -111,7 +105,7 @@ struct Set {
 }
 
 #[derive(Debug, Args)]
-struct Named {
+pub(crate) struct Named {
     /// Schedule name
     #[arg(value_parser = parse_name)]
     name: String,
@@ -122,7 +116,7 @@ struct Named {
 
 /// Show the next run times of a cron expression. This needs no broker
 #[derive(Debug, Args)]
-struct Next {
+pub(crate) struct Next {
     /// Cron expression, such as '0 6 * * mon-fri'
     #[arg(value_name = "EXPRESSION")]
     cron: String,
@@ -155,14 +149,14 @@ fn parse_name(typed: &str) -> Result<String, String> {
 impl Schedule {
     /// Runs the subcommand.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        match self.what {
-            What::List(flags) => list(flags).await,
-            What::Set(set) => set.run().await,
-            What::Run(named) => named.ask("RUN", None, "ran").await,
-            What::Pause(named) => named.ask("DECLARE", Some(true), "paused").await,
-            What::Resume(named) => named.ask("DECLARE", Some(false), "resumed").await,
-            What::Remove(named) => named.ask("DELETE", None, "deleted").await,
-            What::Next(next) => next.run(),
+        match self {
+            Self::List(flags) => list(flags).await,
+            Self::Set(set) => set.run().await,
+            Self::Run(named) => named.ask("RUN", None, "ran").await,
+            Self::Pause(named) => named.ask("DECLARE", Some(true), "paused").await,
+            Self::Resume(named) => named.ask("DECLARE", Some(false), "resumed").await,
+            Self::Remove(named) => named.ask("DELETE", None, "deleted").await,
+            Self::Next(next) => next.run(),
         }
     }
 }

@@ -19,22 +19,16 @@ Examples:
 ";
 
 /// Print the definitions of the tables that Courant uses in a SQL database
-#[derive(Args)]
-#[command(after_help = HELP)]
-pub(crate) struct Sql {
-    #[command(subcommand)]
-    what: What,
-}
-
 #[derive(Subcommand)]
-enum What {
+#[command(after_help = HELP)]
+pub(crate) enum Sql {
     /// Print the tables of storage.url, an outbox or an inbox
     #[command(after_help = HELP)]
     Schema(Schema),
 }
 
 #[derive(Args)]
-struct Schema {
+pub(crate) struct Schema {
     /// A database URL, or one of sqlite, postgres, mysql, mariadb and turso
     #[arg(value_name = "DATABASE")]
     database: String,
@@ -51,7 +45,7 @@ struct Schema {
 impl Sql {
     /// Prints the statements.
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        let What::Schema(Schema { database, outbox, inbox }) = self.what;
+        let Self::Schema(Schema { database, outbox, inbox }) = self;
         let dialect = dialect(&database)?;
         let tables = [
             (!outbox && !inbox).then(|| schema::storage(dialect)),

@@ -17,7 +17,7 @@ use crate::cli::session::Session;
 use crate::cli::table::{Align, Table, terminal_width};
 
 #[derive(Debug, Args)]
-struct Named {
+pub(crate) struct Named {
     /// The name
     name: String,
 

@@ -18,15 +18,9 @@ Examples:
 ";
 
 /// Create, list and remove roles
-#[derive(Debug, Args)]
-#[command(after_help = HELP)]
-pub(crate) struct Roles {
-    #[command(subcommand)]
-    action: Action,
-}
-
 #[derive(Debug, Subcommand)]
-enum Action {
+#[command(after_help = HELP)]
+pub(crate) enum Roles {
     /// Create or replace a role. The change applies to open connections
     #[command(after_help = HELP)]
     Set(Set),
@@ -39,7 +33,7 @@ enum Action {
 }
 
 #[derive(Debug, Args)]
-struct Set {
+pub(crate) struct Set {
     #[command(flatten)]
     named: Named,
 
@@ -70,8 +64,8 @@ struct Set {
 
 impl Roles {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        match self.action {
-            Action::Set(set) => {
+        match self {
+            Self::Set(set) => {
                 let (Named { name, common }, mut role) = (set.named, Role::default());
                 role.namespace = (!set.all_namespaces).then(|| common.endpoint.namespace().into());
                 let lists = [&set.publish, &set.consume, &set.configure, &set.inspect];
@@ -81,14 +75,14 @@ impl Roles {
                 (role.configure, role.inspect) = (set.configure, set.inspect);
                 common.change(Request::SetRole(role.into()), "set", format!("role:{name}")).await
             }
-            Action::List(common) => {
+            Self::List(common) => {
                 let page = |it| if let Answer::Roles(page) = it { Some(page) } else { None };
                 let session = open(&common.endpoint).await?;
                 let roles =
                     session.all(|after| Request::ListRoles { after, count: Some(200) }, page);
                 common.print(&roles.await?, ["Role", "Source", "Namespace", "Permissions"], row)
             }
-            Action::Remove(Named { name, common }) => {
+            Self::Remove(Named { name, common }) => {
                 let object = format!("role:{name}");
                 common.change(Request::DeleteRole { name }, "removed", object).await
             }

@@ -22,15 +22,9 @@ Examples:
 ";
 
 /// Create, list and remove the tokens of a user
-#[derive(Debug, Args)]
-#[command(after_help = HELP)]
-pub(crate) struct Tokens {
-    #[command(subcommand)]
-    action: Action,
-}
-
 #[derive(Debug, Subcommand)]
-enum Action {
+#[command(after_help = HELP)]
+pub(crate) enum Tokens {
     /// Create a token and print it. It cannot be shown again
     #[command(after_help = HELP)]
     Create {
@@ -57,7 +51,7 @@ enum Action {
 }
 
 #[derive(Debug, Args)]
-struct Owner {
+pub(crate) struct Owner {
     /// The user that the token belongs to
     #[arg(value_name = "USER")]
     owner: String,
@@ -68,8 +62,8 @@ struct Owner {
 
 impl Tokens {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        match self.action {
-            Action::Create { of: Owner { owner, common }, name, expires } => {
+        match self {
+            Self::Create { of: Owner { owner, common }, name, expires } => {
                 let mut new = NewToken::default();
                 (new.user, new.name, new.expires_in_ms) = (owner, name, expires);
                 let Answer::Token(made) = common.ask(Request::CreateToken(new)).await? else {
@@ -81,7 +75,7 @@ impl Tokens {
                 let _ = writeln!(std::io::stderr(), "Save this token. It cannot be shown again.");
                 print(&(made.token.unwrap_or_default().0 + "\n"))
             }
-            Action::List(Owner { owner, common }) => {
+            Self::List(Owner { owner, common }) => {
                 let Answer::User(user) = common.ask(Request::ShowUser { name: owner }).await?
                 else {
                     return Err(RequestError::UnexpectedAnswer.into());
@@ -90,7 +84,7 @@ impl Tokens {
                     |it: &Token| [it.name.clone(), it.expires.map_or("never".into(), moment_text)];
                 common.print(&user.tokens, ["Token", "Expires"], row)
             }
-            Action::Remove { of: Owner { owner, common }, name } => {
+            Self::Remove { of: Owner { owner, common }, name } => {
                 let object = format!("token:{name}");
                 common.change(Request::DeleteToken { user: owner, name }, "removed", object).await
             }

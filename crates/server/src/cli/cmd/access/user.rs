@@ -25,15 +25,9 @@ Examples:
 ";
 
 /// Create, list and remove users
-#[derive(Debug, Args)]
-#[command(after_help = HELP)]
-pub(crate) struct Users {
-    #[command(subcommand)]
-    action: Action,
-}
-
 #[derive(Debug, Subcommand)]
-enum Action {
+#[command(after_help = HELP)]
+pub(crate) enum Users {
     /// Create or change a user. Omitted options keep their values
     #[command(after_help = HELP)]
     Set(Set),
@@ -58,7 +52,7 @@ enum Action {
 
 #[derive(Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "they are flags")]
-struct Set {
+pub(crate) struct Set {
     #[command(flatten)]
     named: Named,
 
@@ -93,8 +87,8 @@ struct Set {
 
 impl Users {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        match self.action {
-            Action::Set(set) => {
+        match self {
+            Self::Set(set) => {
                 let (Named { name, common }, mut new) = (set.named, NewUser::default());
                 (new.name, new.roles) = (name.clone(), set.roles);
                 (new.add_roles, new.remove_roles) = (set.add_roles, set.remove_roles);
@@ -103,17 +97,17 @@ impl Users {
                 new.password = password.or(set.no_password.then(String::new)).map(Secret);
                 common.change(Request::SetUser(new.into()), "set", format!("user:{name}")).await
             }
-            Action::List(common) => {
+            Self::List(common) => {
                 let titles = ["User", "Source", "State", "Password", "Tokens", "Roles"];
                 common.print(&all(&common.endpoint).await?, titles, row)
             }
-            Action::Remove(Named { name, common }) => {
+            Self::Remove(Named { name, common }) => {
                 let object = format!("user:{name}");
                 common.change(Request::DeleteUser { name }, "removed", object).await
             }
-            Action::Import { file, common } => import::file(&file, &common).await,
-            Action::Hash => print(&format!("{}\n", hash_password(&read_password()?)?)),
-            Action::Token => {
+            Self::Import { file, common } => import::file(&file, &common).await,
+            Self::Hash => print(&format!("{}\n", hash_password(&read_password()?)?)),
+            Self::Token => {
                 let made = new_token()?;
                 print(&format!("token: {}\nhash:  {}\n", made.token, made.hash))
             }

@@ -41,15 +41,9 @@ Examples:
 ";
 
 /// Deliver the messages of a queue to a webhook
-#[derive(Args)]
-#[command(after_help = HELP)]
-pub(crate) struct Push {
-    #[command(subcommand)]
-    action: Action,
-}
-
 #[derive(Subcommand)]
-enum Action {
+#[command(after_help = HELP)]
+pub(crate) enum Push {
     Set(Box<Set>),
     /// List the push subscriptions and their states
     #[command(name = "ls", visible_alias = "list")]
@@ -70,7 +64,7 @@ enum Action {
 }
 
 #[derive(Debug, Args)]
-struct Named {
+pub(crate) struct Named {
     /// Name of the push subscription
     #[arg(value_parser = parse_name_of("push"))]
     name: String,
@@ -84,7 +78,7 @@ struct Named {
 #[command(after_help = HELP)]
 // In all other commands, `--url` is an alias of `--addr`.
 #[command(mut_arg("addr", |addr| addr.visible_alias(Resettable::Reset)))]
-struct Set {
+pub(crate) struct Set {
     /// Name of the push subscription
     #[arg(value_parser = parse_name_of("push"))]
     name: String,
@@ -150,9 +144,9 @@ impl Push {
     }
 
     async fn dispatch(self) -> anyhow::Result<()> {
-        match self.action {
-            Action::Set(set) => set.run().await,
-            Action::List(ListFlags { json, endpoint }) => {
+        match self {
+            Self::Set(set) => set.run().await,
+            Self::List(ListFlags { json, endpoint }) => {
                 let pushes = all(&open(&endpoint).await?).await?;
                 if json {
                     pushes.iter().try_for_each(print_json)
@@ -160,19 +154,19 @@ impl Push {
                     print(&text::list(&pushes))
                 }
             }
-            Action::Show(named) => {
+            Self::Show(named) => {
                 let push = object(named.ask(|name| Request::ShowPush { name }).await?)?;
                 if named.common.json { print_json(&push) } else { print(&text::details(&push)) }
             }
-            Action::Test(named) => named.test().await,
-            Action::Rotate(named) => {
+            Self::Test(named) => named.test().await,
+            Self::Rotate(named) => {
                 let push = object(named.ask(|name| Request::RotatePush { name }).await?)?;
                 let note = "The previous secret also signs requests for 24 hours.";
                 report(&push, named.common.json, "rotated", note)
             }
-            Action::Pause(named) => named.set_paused(true, "paused").await,
-            Action::Resume(named) => named.set_paused(false, "resumed").await,
-            Action::Remove(named) => {
+            Self::Pause(named) => named.set_paused(true, "paused").await,
+            Self::Resume(named) => named.set_paused(false, "resumed").await,
+            Self::Remove(named) => {
                 named.ask(|name| Request::DeletePush { name }).await?;
                 print_done(named.common.json, &[("deleted", &word(&named.name))])
             }
