@@ -165,10 +165,11 @@ impl List {
         let mut pages = Pages::of(self.what.collection(), self.of.as_ref());
         pages.request.slow = self.slow;
         pages.request.internal = self.internal;
+        pages.accepts_partial = true;
         let mut columns: Option<Columns> = None;
         let width = terminal_width();
         let mut is_empty = true;
-        while let Some(items) = pages.next_partial(&session).await? {
+        while let Some(items) = pages.next(&session).await? {
             let items = items.iter().map(|item| item.effective(false));
             let items: Vec<_> = match self.what {
                 What::Topics => items.filter_map(Item::into_topic).collect(),
@@ -207,7 +208,9 @@ pub(crate) struct Pages {
     /// The request for the next page.
     pub(super) request: admin::List,
     is_done: bool,
-    /// The shards that [`Self::next_partial`] has left out, in ascending order.
+    /// Whether [`Self::next`] leaves out the shards that do not respond.
+    pub(super) accepts_partial: bool,
+    /// The shards that it has left out, in ascending order.
     missing_shards: Vec<u16>,
 }
 
@@ -216,7 +219,7 @@ impl Pages {
     pub(crate) fn of(what: Collection, of: Option<&Destination>) -> Self {
         let of = of.map(Destination::target);
         let request = admin::List { what, of, count: Some(PAGE), ..admin::List::default() };
-        Self { request, is_done: false, missing_shards: Vec::new() }
+        Self { request, is_done: false, accepts_partial: false, missing_shards: Vec::new() }
     }
 
     /// Returns true if the last page has been received.
@@ -229,7 +232,16 @@ impl Pages {
         if self.is_done {
             return Ok(None);
         }
-        let Page { items, next } = session.page(self.request.clone()).await?;
+        let request = admin::Request::List(self.request.clone());
+        let (answer, missing) = if self.accepts_partial {
+            session.read(request).await?
+        } else {
+            (session.admin(request).await?, Vec::new())
+        };
+        let Page { items, next } = Item::page(answer).ok_or(RequestError::UnexpectedAnswer)?;
+        self.missing_shards.extend(missing);
+        self.missing_shards.sort_unstable();
+        self.missing_shards.dedup();
         self.advance(next);
         Ok(Some(items))
     }
@@ -241,23 +253,6 @@ impl Pages {
             all.extend(items);
         }
         Ok(all)
-    }
-
-    /// Like [`Self::next`], but leaves out the shards that do not respond.
-    pub(crate) async fn next_partial(
-        &mut self,
-        session: &Session,
-    ) -> anyhow::Result<Option<Vec<Item>>> {
-        if self.is_done {
-            return Ok(None);
-        }
-        let (answer, missing) = session.read(admin::Request::List(self.request.clone())).await?;
-        let Page { items, next } = Item::page(answer).ok_or(RequestError::UnexpectedAnswer)?;
-        self.missing_shards.extend(missing);
-        self.missing_shards.sort_unstable();
-        self.missing_shards.dedup();
-        self.advance(next);
-        Ok(Some(items))
     }
 
     /// Returns the next message or schedule with its complete payload, which arrives in parts.

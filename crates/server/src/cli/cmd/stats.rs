@@ -107,11 +107,8 @@ impl Stats {
 async fn slow_sessions(session: &Session) -> anyhow::Result<Vec<Item>> {
     let mut pages = Pages::of(Collection::Sessions, None);
     pages.request.slow = true;
-    let mut found = Vec::new();
-    while let Some(page) = pages.next_partial(session).await? {
-        found.extend(page);
-    }
-    Ok(found)
+    pages.accepts_partial = true;
+    pages.all(session).await
 }
 
 /// Appends the slowest clients, sorted by dropped messages and then by buffered bytes.
