@@ -68,8 +68,13 @@ impl Session {
 
     /// Sends the text protocol command that `write` produces. Use [`Self::admin`] for a result.
     pub(crate) async fn ask(&self, write: impl FnOnce(&mut Vec<u8>)) -> anyhow::Result<()> {
-        match self.request(write).await {
-            Ok(()) => Ok(()),
+        self.explain(self.request(write).await).await
+    }
+
+    /// Explains the error of a request, with a similar name if an object is missing.
+    pub(crate) async fn explain<T>(&self, result: Result<T, RequestError>) -> anyhow::Result<T> {
+        match result {
+            Ok(value) => Ok(value),
             Err(error) => Err(self.with_suggestion(self.failed(error)).await),
         }
     }

@@ -66,10 +66,7 @@ impl Get {
         let mut taken = 0;
         while taken < self.count {
             let wanted = u16::try_from(self.count - taken).unwrap_or(BATCH).min(BATCH);
-            let messages = match session.client.claim(&queue, wanted).await {
-                Ok(messages) => messages,
-                Err(error) => return Err(session.with_suggestion(session.failed(error)).await),
-            };
+            let messages = session.explain(session.client.claim(&queue, wanted).await).await?;
             if messages.is_empty() {
                 if taken == 0 {
                     let Destination { name, .. } = &self.queue;

@@ -174,10 +174,8 @@ impl Subscribe {
         if self.declare {
             session.declare(&self.destination).await?;
         }
-        let subscription = match session.client.subscribe(self.subscribe()?).await {
-            Ok(subscription) => subscription,
-            Err(error) => return Err(session.with_suggestion(session.failed(error)).await),
-        };
+        let subscription =
+            session.explain(session.client.subscribe(self.subscribe()?).await).await?;
         let verdicts = self.manual_ack.then(|| Lines::new(tokio::io::stdin(), VERDICT_BYTES_MAX));
         let run = Run {
             wanted: self.count.unwrap_or(u64::MAX),
