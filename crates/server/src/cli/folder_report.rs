@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use courant::inspect::{Damage, Fault, Gap, Outcome, QueueDetails, QueueSeen, RecordSeen, Report};
 use courant::persistent::RECEIPTS;
 use courant::{MessageId, QueuePolicies};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::cli::item;
@@ -89,6 +90,16 @@ pub(crate) fn policies(options: &QueuePolicies) -> Vec<(&'static str, String)> {
 /// an error.
 pub(crate) fn print(text: &str) -> anyhow::Result<()> {
     print_verbatim(&visible::lines(text))
+}
+
+/// Prints one line of JSON.
+pub(crate) fn print_json(object: &impl Serialize) -> anyhow::Result<()> {
+    print(&format!("{}\n", serde_json::to_string(object)?))
+}
+
+/// Prints a result as one line of JSON, or else as `text`.
+pub(crate) fn print_either(json: bool, object: &impl Serialize, text: &str) -> anyhow::Result<()> {
+    if json { print_json(object) } else { print(text) }
 }
 
 /// Writes to stdout without escaping. A closed pipe is not an error.

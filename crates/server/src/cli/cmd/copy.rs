@@ -10,7 +10,7 @@ use courant::copy::{Copied, Location, copy, copy_restored};
 use courant_sql::{Dialect, Url};
 use serde_json::json;
 
-use crate::cli::folder_report::{plural, print, size};
+use crate::cli::folder_report::{plural, print_either, size};
 use crate::cli::progress::Progress;
 use crate::config::names_database;
 use crate::serve::descriptors;
@@ -76,14 +76,13 @@ impl CopyStore {
         drop(progress);
         let Copied { records, bytes, state_hash, .. } = copied?;
         let (from, to, elapsed) = (source.name(), target.name(), started.elapsed());
-        if self.json {
-            let json = json!({"from": from, "to": to, "records": records, "bytes": bytes,
-                "state_hash": format!("{state_hash:016x}"),
-                "ms": u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)});
-            return print(&format!("{json}\n"));
-        }
+        let json = json!({"from": from, "to": to, "records": records, "bytes": bytes,
+                          "state_hash": format!("{state_hash:016x}"),
+                          "ms": u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX)});
         let (records, seconds) = (plural(records, "record", "records"), elapsed.as_secs_f64());
-        print(&format!("copied {from} to {to}: {records}, {}, in {seconds:.1} s\n", size(bytes)))
+        let text =
+            format!("copied {from} to {to}: {records}, {}, in {seconds:.1} s\n", size(bytes));
+        print_either(self.json, &json, &text)
     }
 
     /// Rejects a missing SQLite source, which opening would create, and a copy onto itself.

@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::CommonFlags;
-use crate::cli::folder_report::{plural, print, size};
+use crate::cli::folder_report::{plural, print_either, size};
 use crate::cli::progress::Progress;
 use crate::cli::session::Session;
 use crate::clock;
@@ -93,13 +93,11 @@ impl Dump {
         let Target { db, namespace, queue, messages, bytes, .. } = target;
         db.close().await;
         let table = MESSAGES.name;
-        if self.common.json {
-            let result = json!({"queue": queue, "namespace": namespace, "table": table,
-                "messages": messages, "bytes": bytes});
-            return print(&format!("{result}\n"));
-        }
+        let json = json!({"queue": queue, "namespace": namespace, "table": table,
+                          "messages": messages, "bytes": bytes});
         let (messages, bytes) = (plural(messages, "message", "messages"), size(bytes));
-        print(&format!("dumped {messages} ({bytes}) from {} to {table}\n", self.queue))
+        let text = format!("dumped {messages} ({bytes}) from {} to {table}\n", self.queue);
+        print_either(self.common.json, &json, &text)
     }
 
     /// Returns the number and the size of the queue's messages, if the user may inspect it.

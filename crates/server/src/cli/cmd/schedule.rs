@@ -13,7 +13,7 @@ use crate::cli::cmd::print_done;
 use crate::cli::cmd::push::with_owner;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::{CommonFlags, ListFlags};
-use crate::cli::folder_report::print;
+use crate::cli::folder_report::{print, print_either};
 use crate::cli::item::Item;
 use crate::cli::moment::parse_moment;
 use crate::cli::session::Session;
@@ -236,15 +236,10 @@ impl Next {
         let calendar = Calendar::new(&self.cron, &self.zone).map_err(|why| anyhow!(why))?;
         let from_ms = self.from.unwrap_or_else(clock::now_ms);
         let times = calendar.upcoming(from_ms, self.count.into());
-        if self.json {
-            let local: Vec<_> = times.iter().map(|ms| calendar.local(*ms)).collect();
-            let object = serde_json::json!({
-                "about": calendar.describe(), "next": times, "local": local,
-            });
-            return print(&format!("{object}\n"));
-        }
+        let local: Vec<_> = times.iter().map(|ms| calendar.local(*ms)).collect();
+        let json = serde_json::json!({"about": calendar.describe(), "next": times, "local": local});
         let mut text = format!("{}\n", calendar.describe());
-        text.extend(times.iter().map(|ms| format!("{}\n", calendar.local(*ms))));
-        print(&text)
+        text.extend(local.iter().map(|time| format!("{time}\n")));
+        print_either(self.json, &json, &text)
     }
 }

@@ -9,7 +9,7 @@ use courant_wire::admin::{NewUser, REQUEST_BYTES_MAX, Request, Role, User};
 
 use super::{CommonFlags, open};
 use crate::cli::endpoint::Endpoint;
-use crate::cli::folder_report::{plural, print, warn};
+use crate::cli::folder_report::{plural, print_either, warn};
 use crate::cli::progress::Progress;
 use crate::encoding;
 
@@ -20,11 +20,7 @@ pub(super) async fn file(path: &Path, common: &CommonFlags) -> anyhow::Result<()
     let users = parse(encoding::text(&bytes).with_context(cannot)?).with_context(cannot)?;
     store(&common.endpoint, &[], &users).await.with_context(cannot)?;
     let (json, count) = (serde_json::json!({"imported": users.len()}), users.len() as u64);
-    print(&if common.json {
-        format!("{json}\n")
-    } else {
-        format!("imported {}\n", plural(count, "user", "users"))
-    })
+    print_either(common.json, &json, &format!("imported {}\n", plural(count, "user", "users")))
 }
 
 fn parse(text: &str) -> anyhow::Result<Vec<NewUser>> {

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use crate::cli::cmd::print_done;
 use crate::cli::endpoint::{CommonFlags, Endpoint};
-use crate::cli::folder_report::print;
+use crate::cli::folder_report::{print, print_json};
 use crate::cli::session::Session;
 use crate::cli::table::{Align, Table, terminal_width};
 
@@ -49,7 +49,7 @@ impl CommonFlags {
         row: impl Fn(&T) -> [String; N],
     ) -> anyhow::Result<()> {
         if self.json {
-            return items.iter().try_for_each(|it| print(&(serde_json::to_string(it)? + "\n")));
+            return items.iter().try_for_each(print_json);
         }
         let table = Table::new(titles.map(|it| (it, Align::Left))).fitted(terminal_width());
         print(&table.text(items.iter().map(row)))

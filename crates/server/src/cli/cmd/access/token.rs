@@ -7,7 +7,7 @@ use courant_client::RequestError;
 use courant_wire::admin::{Answer, NewToken, Request, Token};
 
 use super::CommonFlags;
-use crate::cli::folder_report::print;
+use crate::cli::folder_report::{print, print_json};
 use crate::cli::moment::moment_text;
 use crate::quantity::parse_ms;
 
@@ -70,7 +70,7 @@ impl Tokens {
                     return Err(RequestError::UnexpectedAnswer.into());
                 };
                 if common.json {
-                    return print(&(serde_json::to_string(&made)? + "\n"));
+                    return print_json(&made);
                 }
                 let _ = writeln!(std::io::stderr(), "Save this token. It cannot be shown again.");
                 print(&(made.token.unwrap_or_default().0 + "\n"))

@@ -9,13 +9,12 @@ use clap::{Args, Subcommand};
 use courant::Refusal;
 use courant_client::RequestError;
 use courant_wire::admin::{self as model, Answer, NewPush, Request};
-use serde::Serialize;
 
 use crate::cli::cmd::header::parse_header;
 use crate::cli::cmd::print_done;
 use crate::cli::destination::{Destination, Escaped, parse_name_of};
 use crate::cli::endpoint::{CommonFlags, Endpoint, ListFlags};
-use crate::cli::folder_report::print;
+use crate::cli::folder_report::{print, print_either, print_json};
 use crate::cli::refused::Refused;
 use crate::cli::session::Session;
 use crate::quantity::parse_ms;
@@ -156,7 +155,7 @@ impl Push {
             }
             Self::Show(named) => {
                 let push = object(named.ask(|name| Request::ShowPush { name }).await?)?;
-                if named.common.json { print_json(&push) } else { print(&text::details(&push)) }
+                print_either(named.common.json, &push, &text::details(&push))
             }
             Self::Test(named) => named.test().await,
             Self::Rotate(named) => {
@@ -221,11 +220,7 @@ impl Named {
         else {
             return Err(RequestError::UnexpectedAnswer.into());
         };
-        if self.common.json {
-            print_json(&response)?;
-        } else {
-            print(&format!("{}\n", text::response(&response)))?;
-        }
+        print_either(self.common.json, &response, &format!("{}\n", text::response(&response)))?;
         if response.outcome != "delivered" {
             bail!("the endpoint of {} did not accept the test request", word(&self.name));
         }
@@ -267,10 +262,6 @@ fn object(answer: Answer) -> anyhow::Result<model::Push> {
         Answer::Push(push) => Ok(*push),
         _ => Err(RequestError::UnexpectedAnswer.into()),
     }
-}
-
-fn print_json(object: &impl Serialize) -> anyhow::Result<()> {
-    print(&format!("{}\n", serde_json::to_string(object)?))
 }
 
 /// Prints the result of a change. Only a secret goes to stdout, so that a script can capture it.

@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::cli::cmd::push;
 use crate::cli::endpoint::{CommonFlags, Endpoint};
 use crate::cli::failure::sentence;
-use crate::cli::folder_report::{plural, print, print_verbatim, warn};
+use crate::cli::folder_report::{plural, print, print_either, print_verbatim, warn};
 use crate::cli::refused::Refused;
 use crate::cli::session::Session;
 use crate::encoding;
@@ -160,9 +160,6 @@ impl Compare {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.wanted.common.endpoint, "courant plan").await?;
         let plan = self.wanted.plan(&session).await?;
-        if self.wanted.common.json {
-            return print(&format!("{}\n", plan.json()));
-        }
         let mut text = plan.to_string();
         if !plan.steps.is_empty() {
             let (file, id) = (shell::path(&self.wanted.file), plan.id());
@@ -173,7 +170,7 @@ impl Compare {
                 session.flags
             );
         }
-        print(&text)
+        print_either(self.wanted.common.json, &plan.json(), &text)
     }
 }
 
@@ -216,10 +213,8 @@ impl Apply {
                 ));
             }
         }
-        if self.wanted.common.json {
-            return print(&format!("{}\n", json!({ "changes": plan.steps.len() })));
-        }
-        print(&format!("{} made\n", plural(plan.steps.len() as u64, "change", "changes")))
+        let text = format!("{} made\n", plural(plan.steps.len() as u64, "change", "changes"));
+        print_either(self.wanted.common.json, &json!({ "changes": plan.steps.len() }), &text)
     }
 }
 
