@@ -3,7 +3,7 @@
 use indicatif::{ProgressBar, ProgressFinish, ProgressStyle};
 
 /// A progress bar with bytes, rate and remaining time. It disappears when it is dropped.
-#[derive(Debug)]
+#[derive(Debug, derive_more::Deref)]
 pub(crate) struct Progress(ProgressBar);
 
 impl Progress {
@@ -23,11 +23,6 @@ impl Progress {
     pub(crate) fn with(line: &str) -> Self {
         let style = ProgressStyle::with_template(line).unwrap_or(ProgressStyle::default_bar());
         Self(ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear))
-    }
-
-    /// Hides the bar while `print` runs.
-    pub(crate) fn suspend<T>(&self, print: impl FnOnce() -> T) -> T {
-        self.0.suspend(print)
     }
 
     /// Updates the completed and total bytes.

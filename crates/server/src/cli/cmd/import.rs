@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail};
 use clap::{Args, Subcommand};
-use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::cli::cmd::access;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{plural, print, warn};
+use crate::cli::progress::Progress;
 use crate::cli::refused::Refused;
 use crate::cli::session::Session;
 use crate::encoding;
@@ -179,9 +179,8 @@ impl Rabbitmq {
     /// Sends the commands, with one session per namespace. A rejected command is recorded and does
     /// not stop the import.
     async fn carry_out(&self, plan: &mut Plan) -> anyhow::Result<()> {
-        let style = ProgressStyle::with_template("{bar:40} {pos}/{len} {msg}");
-        let bar = ProgressBar::new(plan.steps.len() as u64);
-        bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()));
+        let bar = Progress::with("{bar:40} {pos}/{len} {msg}");
+        bar.set_length(plan.steps.len() as u64);
         let mut session: Option<(String, Session)> = None;
         let (mut refused, mut without_policies) = (Vec::new(), None);
         for step in std::mem::take(&mut plan.steps) {
@@ -213,7 +212,6 @@ impl Rabbitmq {
                 plan.steps.push(step);
             }
         }
-        bar.finish_and_clear();
         plan.refused = refused;
         Ok(())
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use courant_load::figure::short;
 use courant_load::watch::Watch;
-use indicatif::{ProgressBar, ProgressStyle};
 
+use crate::cli::progress::Progress;
 use crate::serve::signals::Signals;
 
 /// How often the bar is drawn.
@@ -25,15 +25,13 @@ pub(super) async fn run<T: Send + 'static>(
     let watch = Arc::new(Watch::default());
     let theirs = Arc::clone(&watch);
     let mut running = tokio::task::spawn_blocking(move || work(&theirs));
-    let bar = bar(loads);
+    let bar = Progress::with("{bar:30} {msg}");
+    bar.set_length(loads as u64 * PARTS);
     let mut tick = tokio::time::interval(TICK);
     let mut arrived = 0;
     loop {
         tokio::select! {
-            done = &mut running => {
-                bar.finish_and_clear();
-                return done.context("the workload panicked")?;
-            }
+            done = &mut running => return done.context("the workload panicked")?,
             () = signals.wait() => {
                 if watch.is_ended() {
                     bail!("aborted. Queues and topics whose names begin with \"bench.\" may remain \
@@ -52,15 +50,8 @@ pub(super) async fn run<T: Send + 'static>(
     }
 }
 
-/// On a terminal only.
-fn bar(loads: usize) -> ProgressBar {
-    let bar = ProgressBar::new(loads as u64 * PARTS);
-    let style = ProgressStyle::with_template("{bar:30} {msg}").ok();
-    bar.with_style(style.unwrap_or_else(ProgressStyle::default_bar))
-}
-
 /// Which load it is, and how fast it is now.
-fn show(bar: &ProgressBar, watch: &Watch, more: u64) {
+fn show(bar: &Progress, watch: &Watch, more: u64) {
     let Some(step) = watch.step() else { return };
     let rate = courant_load::figure::float(more) / TICK.as_secs_f64();
     #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "0 to 1000")]
