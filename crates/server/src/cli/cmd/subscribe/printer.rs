@@ -13,9 +13,11 @@ use std::time::Duration;
 use courant_client::Message;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
-use tokio::io::{AsyncWriteExt, Interest, Stdout};
+use tokio::io::Interest;
 use tokio::net::unix::pipe;
 use tokio::time::{Instant, sleep};
+
+use crate::cli::folder_report::write_stdout;
 
 /// The slow start ends after this many messages have been read.
 const SLOW_START_MESSAGES: usize = 1000;
@@ -32,16 +34,15 @@ pub(super) struct Page {
 }
 
 /// The result is true if the reader is known to have read the page.
-type Writing = Pin<Box<dyn Future<Output = (Stdout, Page, io::Result<bool>)>>>;
+type Writing = Pin<Box<dyn Future<Output = (Page, io::Result<bool>)>>>;
 
-async fn write(mut stdout: Stdout, page: Page, waits: bool) -> (Stdout, Page, io::Result<bool>) {
-    let written = async {
-        stdout.write_all(&page.text).await?;
-        stdout.flush().await?;
+async fn write(mut page: Page, waits: bool) -> (Page, io::Result<bool>) {
+    let text = std::mem::take(&mut page.text);
+    let written = async move {
+        tokio::task::spawn_blocking(move || write_stdout(&text)).await??;
         if waits { wait_until_read().await } else { Ok(false) }
     };
-    let written = written.await;
-    (stdout, page, written)
+    (page, written.await)
 }
 
 /// Waits until the pipe is empty. Returns false on timeout, and fails if the reader closes it.
@@ -65,15 +66,9 @@ async fn wait_until_read() -> io::Result<bool> {
 
 /// Writes to stdout.
 pub(super) struct Printer {
-    state: State,
+    writing: Option<Writing>,
     /// The number of messages that have been read, until the slow start ends.
     read: Option<usize>,
-}
-
-enum State {
-    Resting(Stdout),
-    Writing(Writing),
-    Gone,
 }
 
 impl Printer {
@@ -82,11 +77,11 @@ impl Printer {
         let is_pipe = fstat(io::stdout())
             .is_ok_and(|stat| FileType::from_raw_mode(stat.st_mode) == FileType::Fifo);
         let read = (starts_slowly && is_pipe).then_some(0);
-        Self { state: State::Resting(tokio::io::stdout()), read }
+        Self { writing: None, read }
     }
 
     pub(super) fn is_resting(&self) -> bool {
-        matches!(self.state, State::Resting(_))
+        self.writing.is_none()
     }
 
     /// Returns true if the pending write detects a closed pipe itself.
@@ -101,21 +96,18 @@ impl Printer {
 
     /// Starts to write a page, unless another one is still being written.
     pub(super) fn start(&mut self, page: &mut Page) {
-        self.state = match std::mem::replace(&mut self.state, State::Gone) {
-            State::Resting(stdout) => {
-                State::Writing(Box::pin(write(stdout, std::mem::take(page), self.read.is_some())))
-            }
-            busy => busy,
-        };
+        if self.is_resting() {
+            self.writing = Some(Box::pin(write(std::mem::take(page), self.read.is_some())));
+        }
     }
 
     /// Waits for the pending write, or forever if there is none. This is cancel safe.
     pub(super) async fn finish(&mut self) -> (Page, io::Result<()>) {
-        let State::Writing(writing) = &mut self.state else {
+        let Some(writing) = &mut self.writing else {
             return std::future::pending().await;
         };
-        let (stdout, page, written) = writing.await;
-        self.state = State::Resting(stdout);
+        let (page, written) = writing.await;
+        self.writing = None;
         let read = self.read.map(|read| read + page.messages.len());
         self.read = read.filter(|read| matches!(written, Ok(true)) && *read < SLOW_START_MESSAGES);
         (page, written.map(drop))
