@@ -111,21 +111,15 @@ fn parse_present(typed: &str) -> Result<Pair, String> {
 }
 
 impl Bind {
-    /// Creates the binding.
-    pub(crate) async fn bind(self) -> anyhow::Result<()> {
-        Session::once(&self.common.endpoint, "courant bind", |out| self.write(out, b"BIND"))
-            .await?;
-        self.print("bound", "to")
-    }
-
-    /// Removes the binding.
-    pub(crate) async fn unbind(self) -> anyhow::Result<()> {
-        let write = |out: &mut Vec<u8>| self.write(out, b"UNBIND");
-        Session::once(&self.common.endpoint, "courant unbind", write).await?;
-        self.print("unbound", "from")
-    }
-
-    fn print(&self, done: &str, link: &str) -> anyhow::Result<()> {
+    /// Creates or else removes the binding.
+    pub(crate) async fn run(self, is_bind: bool) -> anyhow::Result<()> {
+        let (command, verb, done, link) = if is_bind {
+            ("courant bind", "BIND", "bound", "to")
+        } else {
+            ("courant unbind", "UNBIND", "unbound", "from")
+        };
+        let write = |out: &mut Vec<u8>| self.write(out, verb.as_bytes());
+        Session::once(&self.common.endpoint, command, write).await?;
         let (source, target) = (self.source.to_string(), self.target.to_string());
         print_done(self.common.json, &[(done, source.as_str()), (link, target.as_str())])
     }

@@ -33,7 +33,7 @@ Examples:
 #[command(group = clap::ArgGroup::new("start").required(true))]
 pub(crate) struct Rewind {
     #[command(flatten)]
-    of: Of,
+    pub(super) of: Of,
 
     /// Start at this time, such as 14:05, '2026-12-20 14:05', or 10m for 10 minutes ago
     #[arg(long, value_name = "TIME", value_parser = parse_past, group = "start")]
@@ -60,7 +60,7 @@ pub(crate) struct Rewind {
 #[command(after_help = HELP)]
 pub(crate) struct Fork {
     #[command(flatten)]
-    of: Of,
+    pub(super) of: Of,
 
     /// Name of the new queue
     #[arg(value_name = "NEW", value_parser = Destination::parse_queue)]
@@ -80,7 +80,7 @@ pub(crate) struct Fork {
 
 /// The queue or subscriber to replay.
 #[derive(Debug, Args)]
-struct Of {
+pub(super) struct Of {
     /// Queue name, or topic:NAME with --subscriber
     #[arg(value_name = "DEST", value_parser = Destination::parse_any)]
     of: Destination,
@@ -91,7 +91,8 @@ struct Of {
 }
 
 impl Of {
-    fn check(&self, command: &str) -> Result<(), clap::Error> {
+    /// Checks the combinations of arguments that the parser cannot check.
+    pub(super) fn check(&self, command: &str) -> Result<(), clap::Error> {
         match (self.of.kind, &self.subscriber) {
             (DestinationKind::Queue, None) | (DestinationKind::Topic, Some(_)) => Ok(()),
             _ => Err(usage(
@@ -136,11 +137,6 @@ impl Of {
 }
 
 impl Rewind {
-    /// Checks the combinations of arguments that the parser cannot check.
-    pub(crate) fn check(&self) -> Result<(), clap::Error> {
-        self.of.check("rewind")
-    }
-
     /// Rewinds the queue, and prints the number of messages to be redelivered.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.common.endpoint, "courant rewind").await?;
@@ -165,11 +161,6 @@ impl Rewind {
 }
 
 impl Fork {
-    /// Checks the combinations of arguments that the parser cannot check.
-    pub(crate) fn check(&self) -> Result<(), clap::Error> {
-        self.of.check("fork")
-    }
-
     /// Creates the queue, and prints the number of its messages.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.common.endpoint, "courant fork").await?;
