@@ -3,7 +3,6 @@
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use courant::{Calendar, Missed};
-use courant_wire::Text;
 use courant_wire::admin::{Collection, NewSchedule, Request};
 use courant_wire::envelope::Envelope;
 use courant_wire::text::{DestinationKind, Line};
@@ -11,7 +10,7 @@ use courant_wire::text::{DestinationKind, Line};
 use crate::cli::cmd::list::Pages;
 use crate::cli::cmd::print_done;
 use crate::cli::cmd::push::with_owner;
-use crate::cli::destination::Destination;
+use crate::cli::destination::{self, Destination};
 use crate::cli::endpoint::{CommonFlags, ListFlags};
 use crate::cli::folder_report::{print, print_either};
 use crate::cli::item::Item;
@@ -142,8 +141,7 @@ pub(crate) struct Next {
 /// The name of a schedule, also as the broker prints it: `schedule:NAME`.
 fn parse_name(typed: &str) -> Result<String, String> {
     let Some(escaped) = typed.strip_prefix("schedule:") else { return Ok(typed.to_owned()) };
-    let name = Text::new(escaped.as_bytes()).name(&mut Vec::new()).map(str::to_owned);
-    name.map_err(|error| error.to_string())
+    destination::parse_name(escaped)
 }
 
 impl Schedule {

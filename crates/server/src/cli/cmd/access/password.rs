@@ -20,7 +20,7 @@ pub(super) fn read_password() -> anyhow::Result<String> {
     if silence.is_some() {
         let _ = write!(io::stderr(), "password: ");
     }
-    let line = read_line(&mut stdin.lock(), interrupt);
+    let line = read_line(stdin.lock(), interrupt);
     if silence.is_some() {
         // The line end that was typed was not shown either.
         let _ = writeln!(io::stderr());
@@ -40,17 +40,12 @@ pub(super) fn read_password() -> anyhow::Result<String> {
 }
 
 /// Reads up to and including a line feed or `end`.
-fn read_line(input: &mut impl BufRead, end: Option<u8>) -> io::Result<Vec<u8>> {
+fn read_line(input: impl BufRead, end: Option<u8>) -> io::Result<Vec<u8>> {
     let mut line = Vec::new();
-    while line.len() <= LINE_BYTES_MAX {
-        let come = input.fill_buf()?;
-        let is_end = |byte: &u8| *byte == b'\n' || Some(*byte) == end;
-        let found = come.iter().position(is_end);
-        let count = found.map_or(come.len(), |at| at + 1);
-        line.extend_from_slice(&come[..count]);
-        let is_over = found.is_some() || count == 0;
-        input.consume(count);
-        if is_over {
+    for byte in input.bytes().take(LINE_BYTES_MAX + 1) {
+        let byte = byte?;
+        line.push(byte);
+        if byte == b'\n' || Some(byte) == end {
             break;
         }
     }
