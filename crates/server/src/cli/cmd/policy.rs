@@ -101,13 +101,13 @@ pub(super) fn options_of(item: &Item) -> PolicyOptions {
 /// Writes the command that sets a policy, or deletes it if there are no options.
 pub(super) fn write(
     out: &mut Vec<u8>,
-    (is_operator, name): (bool, &str),
+    (is_operator, name): &(bool, String),
     options: Option<&PolicyOptions>,
 ) {
     let verb = if options.is_some() { "DECLARE" } else { "DELETE" };
     let mut line =
         Line::new(out, verb.as_bytes()).destination(DestinationKind::Policy, name.as_bytes());
-    if is_operator {
+    if *is_operator {
         line = line.yes_no("operator", true);
     }
     let options = options.into_iter().flatten();
@@ -170,7 +170,7 @@ impl Policies {
 
 impl Named {
     async fn change(&self, options: Option<&PolicyOptions>, done: &str) -> anyhow::Result<()> {
-        let command = |out: &mut Vec<u8>| write(out, (self.operator, &self.name), options);
+        let command = |out: &mut Vec<u8>| write(out, &(self.operator, self.name.clone()), options);
         Session::once(&self.common.endpoint, "courant policy", command).await?;
         print_done(self.common.json, &[(done, &format!("policy:{}", self.name))])
     }

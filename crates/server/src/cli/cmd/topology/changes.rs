@@ -256,12 +256,8 @@ impl Step {
     fn write(&self, out: &mut Vec<u8>) {
         let queue = DestinationKind::Queue;
         match self {
-            Self::SetPolicy((is_operator, name), options) => {
-                policy::write(out, (*is_operator, name), Some(options));
-            }
-            Self::DeletePolicy((is_operator, name)) => {
-                policy::write(out, (*is_operator, name), None);
-            }
+            Self::SetPolicy(key, options) => policy::write(out, key, Some(options)),
+            Self::DeletePolicy(key) => policy::write(out, key, None),
             Self::MakeExchange(name, exchange) => {
                 let line = request::declare_line(out, DestinationKind::Exchange, name.as_bytes());
                 exchange.write(line).end();
