@@ -5,15 +5,29 @@ use crate::frame::{LaneId, Seq};
 use crate::store::Living;
 
 /// The first and the last seq of a lane in a segment, and the position of that segment.
-pub(crate) type Span = (LaneId, Seq, Seq, usize);
+type Span = (LaneId, Seq, Seq, usize);
 
-/// Collects the live frames within `spans`, and calls `count` once for each with the position of
-/// its segment and the size of its body. Returns `None` if `living` gives up.
-pub(crate) fn census(
-    mut spans: Vec<Span>,
+/// The live frames of one segment.
+#[derive(Default)]
+pub(crate) struct Tally {
+    pub(crate) frames: u64,
+    pub(crate) bodies_bytes: u64,
+}
+
+/// Collects the live frames within each segment's spans, and counts them in that segment's tally.
+/// Returns `None` if there are no segments or if `living` gives up.
+pub(crate) fn census<'a, S: Iterator<Item = (LaneId, Seq, Seq)>>(
+    segments: impl Iterator<Item = (S, &'a mut Tally)>,
     living: &mut Living<'_>,
-    mut count: impl FnMut(usize, u64),
 ) -> Option<LiveSeqs> {
+    let (mut spans, mut tallies) = (Vec::<Span>::new(), Vec::new());
+    for (at, (own, tally)) in segments.enumerate() {
+        spans.extend(own.map(|(lane, first, last)| (lane, first, last, at)));
+        tallies.push(tally);
+    }
+    if tallies.is_empty() {
+        return None;
+    }
     spans.sort_unstable();
     let (mut live, mut at) = (LiveSeqs::default(), 0);
     let is_complete = living(&mut |lane, seq, body_bytes| {
@@ -24,8 +38,10 @@ pub(crate) fn census(
         }
         if let Some(&(.., segment)) = spans.get(at).filter(|span| has_seq(span))
             && live.insert(lane, seq)
+            && let Some(tally) = tallies.get_mut(segment)
         {
-            count(segment, body_bytes.into());
+            tally.frames += 1;
+            tally.bodies_bytes += u64::from(body_bytes);
         }
     });
     is_complete.then_some(live)

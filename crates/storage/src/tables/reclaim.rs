@@ -10,7 +10,7 @@ use std::ops::Range;
 
 use crate::error::KeepError;
 use crate::frame::{Frame, origin};
-use crate::living::{self, LiveSeqs};
+use crate::living::{LiveSeqs, Tally, census};
 use crate::store::{Living, Reclaimed};
 use crate::tables::block::{Packed, Packer};
 use crate::tables::catalog::{Catalog, Segment};
@@ -36,19 +36,18 @@ struct Part {
     position: usize,
     total: Stretch,
     is_damaged: bool,
-    live_frames: u64,
-    live_bodies_bytes: u64,
+    live: Tally,
 }
 
 impl Part {
     /// Estimates the size of the live frames, with an average share of the heads.
     fn live_bytes(&self) -> u64 {
         let Stretch { frames, bytes, bodies_bytes, .. } = self.total;
-        if self.live_frames >= u64::from(frames) {
+        if self.live.frames >= u64::from(frames) {
             return bytes;
         }
-        let heads = bytes.saturating_sub(bodies_bytes) * self.live_frames / u64::from(frames);
-        (self.live_bodies_bytes + heads).min(bytes)
+        let heads = bytes.saturating_sub(bodies_bytes) * self.live.frames / u64::from(frames);
+        (self.live.bodies_bytes + heads).min(bytes)
     }
 }
 
@@ -56,11 +55,11 @@ impl Part {
 pub(super) fn reclaim(catalog: &Catalog, living: &mut Living<'_>) -> Result<Reclaimed, KeepError> {
     let mut reclaimed = Reclaimed::default();
     let mut parts = candidates(catalog);
-    let live = if parts.is_empty() { None } else { census(&mut parts, living) };
-    if let Some(live) = live {
+    let tallies = parts.iter_mut().map(|it| (it.total.spans.iter().copied(), &mut it.live));
+    if let Some(live) = census(tallies, living) {
         reclaimed.live_bytes = parts.iter().map(Part::live_bytes).sum();
         reclaimed.used_bytes = parts.iter().map(|part| part.total.bytes).sum();
-        let dead: Vec<&Part> = parts.iter().filter(|part| part.live_frames == 0).collect();
+        let dead: Vec<&Part> = parts.iter().filter(|part| part.live.frames == 0).collect();
         replace(catalog, &dead, None)?;
         reclaimed.removed_segments = dead.len() as u64;
         reclaimed.freed_bytes = dead.iter().map(|part| part.total.bytes).sum();
@@ -87,24 +86,9 @@ fn candidates(catalog: &Catalog) -> Vec<Part> {
         position,
         total: segment.index.total.clone(),
         is_damaged: segment.is_damaged,
-        live_frames: 0,
-        live_bodies_bytes: 0,
+        live: Tally::default(),
     };
     below.map(part).collect()
-}
-
-/// Counts the live frames of each part. Returns `None` if `living` gives up.
-fn census(parts: &mut [Part], living: &mut Living<'_>) -> Option<LiveSeqs> {
-    let mut spans = Vec::new();
-    for (at, part) in parts.iter().enumerate() {
-        spans.extend(part.total.spans.iter().map(|&(lane, first, last)| (lane, first, last, at)));
-    }
-    living::census(spans, living, |at, body_bytes| {
-        if let Some(part) = parts.get_mut(at) {
-            part.live_frames += 1;
-            part.live_bodies_bytes += body_bytes;
-        }
-    })
 }
 
 fn rewrite_some(
@@ -140,7 +124,7 @@ fn groups(parts: &[Part], segment_bytes: u64) -> Vec<Vec<&Part>> {
     let mut next = None;
     for part in parts {
         let is_adjacent = next.take() == Some(part.position);
-        if part.live_frames == 0 {
+        if part.live.frames == 0 {
             next = is_adjacent.then_some(part.position + 1);
             continue;
         }

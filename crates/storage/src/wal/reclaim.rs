@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use crate::error::KeepError;
 use crate::limits::SECTOR_BYTES;
-use crate::living::{self, LiveSeqs};
+use crate::living::{LiveSeqs, Tally, census};
 use crate::store::{Living, Reclaimed};
 use crate::wal::directory::{Directory, Indexed};
 use crate::wal::reserve::Need;
@@ -34,14 +34,13 @@ pub(crate) struct Part {
     pub(crate) indexed: Indexed,
     /// Where it ends.
     pub(crate) end: u64,
-    live_frames: u64,
-    live_bodies_bytes: u64,
+    live: Tally,
 }
 
 impl Part {
     fn new(indexed: Indexed) -> Option<Part> {
         let end = indexed.segment.sealed_at()?;
-        Some(Part { indexed, end, live_frames: 0, live_bodies_bytes: 0 })
+        Some(Part { indexed, end, live: Tally::default() })
     }
 
     pub(crate) fn segment(&self) -> &Arc<Segment> {
@@ -52,22 +51,8 @@ impl Part {
     fn live_bytes(&self) -> u64 {
         let counts = self.indexed.index.counts;
         let heads = counts.frames_bytes.saturating_sub(counts.bodies_bytes);
-        self.live_bodies_bytes + heads * self.live_frames / counts.frames.max(1)
+        self.live.bodies_bytes + heads * self.live.frames / counts.frames.max(1)
     }
-}
-
-/// Counts the live frames of each part. Returns `None` if `living` gives up.
-fn census(parts: &mut [Part], living: &mut Living<'_>) -> Option<LiveSeqs> {
-    let mut spans = Vec::new();
-    for (at, part) in parts.iter().enumerate() {
-        spans.extend(part.indexed.index.spans().map(|(lane, first, last)| (lane, first, last, at)));
-    }
-    living::census(spans, living, |at, body_bytes| {
-        if let Some(part) = parts.get_mut(at) {
-            part.live_frames += 1;
-            part.live_bodies_bytes += body_bytes;
-        }
-    })
 }
 
 /// Gives space back, a bounded amount.
@@ -77,15 +62,15 @@ pub(crate) fn reclaim(
 ) -> Result<Reclaimed, KeepError> {
     let mut parts: Vec<Part> =
         directory.below_origins().into_iter().filter_map(Part::new).collect();
-    let census = if parts.is_empty() { None } else { census(&mut parts, living) };
-    let Some(census) = census else { return Ok(Reclaimed::default()) };
+    let tallies = parts.iter_mut().map(|it| (it.indexed.index.spans(), &mut it.live));
+    let Some(census) = census(tallies, living) else { return Ok(Reclaimed::default()) };
     let mut reclaimed = Reclaimed {
         live_bytes: parts.iter().map(Part::live_bytes).sum(),
         used_bytes: parts.iter().map(|part| part.end).sum(),
         ..Reclaimed::default()
     };
     let (live, dead): (Vec<Part>, Vec<Part>) =
-        parts.into_iter().partition(|part| part.live_frames > 0);
+        parts.into_iter().partition(|part| part.live.frames > 0);
     directory.swap(&dead.iter().collect::<Vec<_>>(), None)?;
     reclaimed.removed_segments = dead.len() as u64;
     reclaimed.freed_bytes = dead.iter().map(|part| part.end).sum();
