@@ -1,6 +1,8 @@
 //! The set of live seqs in each lane. Dense ranges take one bit per seq, and sparse ranges take two
 //! bytes per member.
 
+use std::collections::BTreeMap;
+
 use crate::frame::{LaneId, Seq};
 use crate::store::Living;
 
@@ -50,23 +52,17 @@ pub(crate) fn census<'a, S: Iterator<Item = (LaneId, Seq, Seq)>>(
 /// What is needed, by lane.
 #[derive(Debug, Default)]
 pub(crate) struct LiveSeqs {
-    lanes: Vec<(LaneId, SeqSet)>,
+    lanes: BTreeMap<LaneId, SeqSet>,
 }
 
 impl LiveSeqs {
     /// Adds a seq of a lane; says whether it is new.
     pub(crate) fn insert(&mut self, lane: LaneId, seq: Seq) -> bool {
-        let known = self.lanes.iter().position(|(known, _)| *known == lane);
-        let at = known.unwrap_or_else(|| {
-            self.lanes.push((lane, SeqSet::default()));
-            self.lanes.len() - 1
-        });
-        self.lanes.get_mut(at).is_some_and(|(_, seqs)| seqs.insert(seq.0))
+        self.lanes.entry(lane).or_default().insert(seq.0)
     }
 
     pub(crate) fn contains(&self, lane: LaneId, seq: Seq) -> bool {
-        let found = self.lanes.iter().find(|(known, _)| *known == lane);
-        found.is_some_and(|(_, seqs)| seqs.contains(seq.0))
+        self.lanes.get(&lane).is_some_and(|seqs| seqs.contains(seq.0))
     }
 }
 

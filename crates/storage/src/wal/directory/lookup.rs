@@ -1,5 +1,6 @@
 //! Finds the segment and the offset of a frame, and reads frames.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{Directory, Indexed};
@@ -16,7 +17,7 @@ pub(super) struct Known {
     /// The segments, by ID.
     pub(super) segments: Vec<Indexed>,
     /// For each lane, the first seq and the ID of each segment that has frames of it.
-    pub(super) lanes: Vec<(LaneId, Vec<(Seq, u64)>)>,
+    pub(super) lanes: BTreeMap<LaneId, Vec<(Seq, u64)>>,
     pub(super) origins: Vec<(LaneId, Seq)>,
 }
 
@@ -29,7 +30,34 @@ impl Directory {
         frames: impl Iterator<Item = (LaneId, Seq, u64)>,
         counts: Counts,
     ) {
-        self.known.write().note(segment.id, frames, counts);
+        let mut known = self.known.write();
+        let Known { segments, lanes, .. } = &mut *known;
+        let Some(at) = segments.iter().rposition(|it| it.segment.id == segment.id) else { return };
+        let before = at.checked_sub(1).and_then(|before| segments.get_mut(before));
+        if let Some(before) = before.filter(|before| !before.complete) {
+            before.complete = true;
+            before.segment.release();
+        }
+        let Some(indexed) = segments.get_mut(at) else { return };
+        let index = Arc::make_mut(&mut indexed.index);
+        index.counts.add(counts);
+        for (lane, seq, at) in frames {
+            if index.note(lane, seq, at) {
+                lanes.entry(lane).or_default().push((seq, segment.id));
+            }
+        }
+    }
+
+    /// Adds the index of a full segment without scanning it. Segments must be added in ID order.
+    pub(crate) fn add_index(&self, segment: &Segment, index: SegmentIndex) {
+        let mut known = self.known.write();
+        for (lane, first, _) in index.spans() {
+            known.lanes.entry(lane).or_default().push((first, segment.id));
+        }
+        if let Some(indexed) = known.get_mut(segment.id) {
+            indexed.index = Arc::new(index);
+            (indexed.complete, indexed.summed_up) = (true, true);
+        }
     }
 
     /// Indexes all frames of the batch at offset `at`.
@@ -53,7 +81,7 @@ impl Directory {
     /// Returns the segment that may hold a frame, and the offset at which to start searching.
     pub(crate) fn find(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Segment>, u64)> {
         let known = self.known.read();
-        let (_, firsts) = known.lanes.iter().find(|(known, _)| *known == lane)?;
+        let firsts = known.lanes.get(&lane)?;
         let above = firsts.partition_point(|&(first, _)| first <= seq);
         let &(_, id) = firsts.get(above.checked_sub(1)?)?;
         let indexed = known.segments.get(known.place(id)?)?;
@@ -126,12 +154,12 @@ impl Known {
 
     pub(super) fn swap(&mut self, is_part: &dyn Fn(u64) -> bool, by: Option<Indexed>) {
         self.segments.retain(|known| !is_part(known.segment.id));
-        for (_, firsts) in &mut self.lanes {
+        for firsts in self.lanes.values_mut() {
             firsts.retain(|&(_, id)| !is_part(id));
         }
         let Some(by) = by else { return };
         for (lane, first, _) in by.index.spans() {
-            if let Some((_, firsts)) = self.lanes.iter_mut().find(|(known, _)| *known == lane) {
+            if let Some(firsts) = self.lanes.get_mut(&lane) {
                 let at = firsts.partition_point(|&(other, _)| other < first);
                 firsts.insert(at, (first, by.segment.id));
             }
@@ -142,50 +170,5 @@ impl Known {
 
     pub(super) fn is_below(&self, index: &SegmentIndex) -> bool {
         index.spans().all(|(lane, _, last)| last < origin(&self.origins, lane))
-    }
-
-    pub(super) fn set_index(&mut self, id: u64, index: SegmentIndex) {
-        for (lane, first, _) in index.spans() {
-            self.note_first(lane, first, id);
-        }
-        if let Some(indexed) = self.get_mut(id) {
-            indexed.index = Arc::new(index);
-            (indexed.complete, indexed.summed_up) = (true, true);
-        }
-    }
-
-    fn note_first(&mut self, lane: LaneId, first: Seq, segment: u64) {
-        match self.lanes.iter_mut().find(|(known, _)| *known == lane) {
-            Some((_, firsts)) => firsts.push((first, segment)),
-            None => self.lanes.push((lane, vec![(first, segment)])),
-        }
-    }
-
-    fn note(
-        &mut self,
-        segment: u64,
-        frames: impl Iterator<Item = (LaneId, Seq, u64)>,
-        counts: Counts,
-    ) {
-        let Some(at) = self.segments.iter().rposition(|known| known.segment.id == segment) else {
-            return;
-        };
-        let before = at.checked_sub(1).and_then(|before| self.segments.get_mut(before));
-        if let Some(before) = before.filter(|before| !before.complete) {
-            before.complete = true;
-            before.segment.release();
-        }
-        let Some(indexed) = self.segments.get_mut(at) else { return };
-        let index = Arc::make_mut(&mut indexed.index);
-        index.counts.add(counts);
-        let mut firsts = Vec::new();
-        for (lane, seq, at) in frames {
-            if index.note(lane, seq, at) {
-                firsts.push((lane, seq));
-            }
-        }
-        for (lane, first) in firsts {
-            self.note_first(lane, first, segment);
-        }
     }
 }

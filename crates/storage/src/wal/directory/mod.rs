@@ -109,11 +109,6 @@ impl Directory {
         self.known.write().segments.push(indexed);
     }
 
-    /// Adds the index of a full segment without scanning it. Segments must be added in ID order.
-    pub(crate) fn add_index(&self, segment: &Segment, index: SegmentIndex) {
-        self.known.write().set_index(segment.id, index);
-    }
-
     /// Marks a segment as full and completely indexed.
     pub(crate) fn complete(&self, segment: &Segment) {
         if let Some(indexed) = self.known.write().get_mut(segment.id) {
