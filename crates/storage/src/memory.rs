@@ -22,7 +22,7 @@ use crate::tail::Tail;
 
 /// A store without files.
 pub struct Memory {
-    content: Arc<Content>,
+    kept: Arc<RwLock<Kept>>,
     pipeline: Pipeline,
     options: MemoryOptions,
 }
@@ -39,10 +39,6 @@ pub struct MemoryOptions {
 }
 
 const BYTES_MAX: usize = 1 << 30;
-
-struct Content {
-    kept: RwLock<Kept>,
-}
 
 struct Kept {
     batches: Vec<Arc<Batch>>,
@@ -71,17 +67,17 @@ impl Memory {
     pub fn bounded(options: MemoryOptions) -> Memory {
         let found = Tail::new(usize::MAX);
         let kept = Kept { batches: Vec::new(), held_bytes: 0, origins: Vec::new(), found };
-        Memory::over(Arc::new(Content { kept: RwLock::new(kept) }), options)
+        Memory::over(Arc::new(RwLock::new(kept)), options)
     }
 
     /// Closes the store and opens another one on the same content, as a restart would.
     #[must_use]
     pub fn reopened(&self) -> Memory {
         let _ = self.close();
-        Memory::over(Arc::clone(&self.content), self.options)
+        Memory::over(Arc::clone(&self.kept), self.options)
     }
 
-    fn over(content: Arc<Content>, options: MemoryOptions) -> Memory {
+    fn over(kept: Arc<RwLock<Kept>>, options: MemoryOptions) -> Memory {
         let waits = PipelineOptions {
             in_flight_bytes_max: options.in_flight_bytes_max,
             cache_bytes_max: 0,
@@ -90,13 +86,7 @@ impl Memory {
             seal_delay: Duration::from_hours(1),
         };
         let pipeline = Pipeline::new(waits, Arc::new(Room::endless()));
-        Memory { content, pipeline, options }
-    }
-}
-
-impl Content {
-    fn find(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Batch>, Offset)> {
-        self.kept.read().found.find(lane, seq)
+        Memory { kept, pipeline, options }
     }
 }
 
@@ -126,14 +116,14 @@ impl Kept {
 }
 
 struct MemorySink {
-    content: Arc<Content>,
+    kept: Arc<RwLock<Kept>>,
     bytes_max: usize,
     in_flight_bytes: usize,
 }
 
 impl Sink for MemorySink {
     fn write(&mut self, batch: &mut OpenBatch) -> Result<(), Poison> {
-        let held = self.content.kept.read().held_bytes;
+        let held = self.kept.read().held_bytes;
         self.in_flight_bytes += batch.len_bytes();
         if held + self.in_flight_bytes > self.bytes_max {
             // Not as on a full disk, which may get room: here nothing can be settled any more.
@@ -148,7 +138,7 @@ impl Sink for MemorySink {
     }
 
     fn committed(&mut self, batches: &[Arc<Batch>]) {
-        let mut kept = self.content.kept.write();
+        let mut kept = self.kept.write();
         for batch in batches {
             kept.keep(batch);
         }
@@ -179,11 +169,11 @@ impl Store for Memory {
     }
 
     fn cached(&self, lane: LaneId, seq: Seq) -> Option<(Arc<Batch>, Offset)> {
-        self.content.find(lane, seq)
+        self.kept.read().found.find(lane, seq)
     }
 
     fn read(&self, lane: LaneId, seq: Seq, into: &mut Vec<u8>) -> Result<(), ReadError> {
-        let (batch, at) = self.content.find(lane, seq).ok_or(ReadError::NotFound)?;
+        let (batch, at) = self.kept.read().found.find(lane, seq).ok_or(ReadError::NotFound)?;
         into.extend_from_slice(batch.body(at));
         Ok(())
     }
@@ -194,7 +184,7 @@ impl Store for Memory {
         (first, last): (Seq, Seq),
         visit: &mut dyn FnMut(Frame<'_>),
     ) -> Result<(), ReadError> {
-        let batches = self.content.kept.read().batches.clone();
+        let batches = self.kept.read().batches.clone();
         for batch in &batches {
             for &(seq, at) in batch.entries(lane) {
                 if (first..=last).contains(&seq) {
@@ -206,7 +196,7 @@ impl Store for Memory {
     }
 
     fn scan(&self, visit: &mut dyn FnMut(Frame<'_>) -> ControlFlow<()>) -> Result<(), ScanError> {
-        let kept = self.content.kept.read();
+        let kept = self.kept.read();
         let (batches, origins) = (kept.batches.clone(), kept.origins.clone());
         drop(kept);
         for batch in &batches {
@@ -221,11 +211,11 @@ impl Store for Memory {
     }
 
     fn origins(&self) -> Vec<(LaneId, Seq)> {
-        self.content.kept.read().origins.clone()
+        self.kept.read().origins.clone()
     }
 
     fn raise_origins(&self, origins: &[(LaneId, Seq)]) -> Result<(), KeepError> {
-        let mut kept = self.content.kept.write();
+        let mut kept = self.kept.write();
         for &(lane, origin) in origins {
             raise(&mut kept.origins, lane, origin);
         }
@@ -243,7 +233,7 @@ impl Store for Memory {
         if !done {
             return Ok(Reclaimed::default());
         }
-        let mut kept = self.content.kept.write();
+        let mut kept = self.kept.write();
         let used_bytes = kept.held_bytes as u64;
         kept.drop_dead(&live);
         let freed_bytes = used_bytes - kept.held_bytes as u64;
@@ -256,7 +246,7 @@ impl Store for Memory {
 
     fn start(&self, listener: Arc<dyn Listener>) -> Result<(), StartError> {
         let sink = MemorySink {
-            content: Arc::clone(&self.content),
+            kept: Arc::clone(&self.kept),
             bytes_max: self.options.bytes_max,
             in_flight_bytes: 0,
         };
