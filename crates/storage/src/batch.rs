@@ -19,7 +19,7 @@ use crate::limits::{
 use crate::store::Ticket;
 
 /// The offsets of one lane's frames in a batch, by seq.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 struct LaneIndex {
     lane: LaneId,
     entries: Vec<(Seq, Offset)>,
@@ -70,11 +70,7 @@ impl Lanes {
     }
 
     fn compacted(&self) -> Lanes {
-        let copy = |index: &LaneIndex| LaneIndex {
-            lane: index.lane,
-            entries: index.entries.as_slice().to_vec(),
-        };
-        Lanes { lanes: self.iter().map(copy).collect(), used: self.used }
+        Lanes { lanes: self.iter().cloned().collect(), used: self.used }
     }
 
     fn capacity_bytes(&self) -> usize {

@@ -56,8 +56,10 @@ struct Written {
     last_row: Option<(u32, u32)>,
 }
 
+#[derive(smart_default::SmartDefault)]
 struct Health {
     /// When the last successful renewal was sent.
+    #[default(Instant::now())]
     renewed: Instant,
     /// The start and the latest cause of each group's outage.
     outages: [Option<(Instant, String)>; 3],
@@ -82,13 +84,6 @@ pub(super) struct Link {
 
 impl Link {
     pub(super) fn new(tables: Arc<dyn Tables>, options: TableOptions, id: u64, epoch: u64) -> Link {
-        let health = Health {
-            renewed: Instant::now(),
-            outages: [None, None, None],
-            failure: None,
-            is_closing: false,
-            is_closed: false,
-        };
         Link {
             name: tables.name(),
             tables,
@@ -97,7 +92,7 @@ impl Link {
             written: Mutex::new(Written { epoch, ..Written::default() }),
             is_suspect: AtomicBool::new(false),
             is_stale: AtomicBool::new(false),
-            health: Mutex::new(health),
+            health: Mutex::default(),
             changed: Condvar::new(),
         }
     }

@@ -27,6 +27,7 @@ pub(crate) const ROOM_BYTES: u64 = 2 * STEP_BYTES as u64;
 const FILE_BYTES_MAX: u64 = 128 << 20;
 
 /// The files of the two copies, if they exist.
+#[derive(Default)]
 pub(crate) struct Copies {
     files: [Option<Arc<dyn File>>; 2],
     /// The copy to write first. The other one holds the current manifest.
@@ -37,17 +38,12 @@ pub(crate) struct Copies {
 type Found = (Result<Manifest, ManifestFault>, usize);
 
 impl Copies {
-    /// No file is there yet.
-    pub(crate) fn none() -> Copies {
-        Copies { files: [None, None], first: 0 }
-    }
-
     /// Reads both copies and returns the intact one with the higher generation. Also returns the
     /// name of a missing or damaged copy.
     pub(crate) fn read(
         disk: &dyn Disk,
     ) -> Result<(Copies, Manifest, Option<&'static str>), OpenError> {
-        let mut copies = Copies::none();
+        let mut copies = Copies::default();
         let mut found: Vec<Found> = Vec::new();
         for (at, (name, slot)) in NAMES.iter().zip(&mut copies.files).enumerate() {
             let io = |source| OpenError::Io { what: "reading", file: (*name).to_owned(), source };

@@ -102,7 +102,7 @@ fn create(disk: Arc<dyn Disk>, options: WalOptions, names: &[String]) -> Result<
     }
     let file = disk.create(checkpoint::NAME).map_err(failed("creating", checkpoint::NAME))?;
     let checkpoint = CheckpointFile::create(file).map_err(failed("writing", checkpoint::NAME))?;
-    let directory = Directory::new(disk, options, Manifest::default(), Copies::none());
+    let directory = Directory::new(disk, options, Manifest::default(), Copies::default());
     let segment = directory.prepare_after(0).map_err(unprepared("the data directory"))?;
     let chain = segment.seed;
     let end = End { segment, offset: FIRST_BATCH_AT, chain };

@@ -46,6 +46,7 @@ pub(crate) struct Directory {
     handles: Handles,
 }
 
+#[derive(Default)]
 struct Listed {
     manifest: Manifest,
     copies: Copies,
@@ -80,9 +81,7 @@ impl Directory {
         copies: Copies,
     ) -> Directory {
         let known = Known { origins: manifest.origins.clone(), ..Known::default() };
-        let (unlisted, doubtful, doubts, failed) = (None, Vec::new(), 0, None);
-        let listed = Listed { manifest, copies, unlisted, doubtful, doubts, failed };
-        let listed = Mutex::new(listed);
+        let listed = Mutex::new(Listed { manifest, copies, ..Listed::default() });
         // If the volume cannot be queried, the first write reports the same problem.
         let volume = disk.space().ok().flatten();
         let options = volume.map_or(options.clone(), |volume| options.on(volume));
