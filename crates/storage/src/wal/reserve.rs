@@ -146,7 +146,6 @@ impl Reserve {
     pub(crate) fn lend<T>(
         &self,
         bytes: u64,
-        need: Need,
         mut act: impl FnMut() -> Result<T, Poison>,
     ) -> Result<T, Poison> {
         let full = match act() {
@@ -154,7 +153,7 @@ impl Reserve {
             done => return done,
         };
         let _lent = self.lending.lock().unwrap_or_else(PoisonError::into_inner);
-        if self.give(bytes + self.margin_bytes(), need) { act() } else { Err(full) }
+        if self.give(bytes + self.margin_bytes(), Need::Anything) { act() } else { Err(full) }
     }
 
     /// Bytes for one segment of the log, if not more is needed.
@@ -181,7 +180,7 @@ mod tests {
         let reserve = Reserve::new(disk.mount(), room, 256 << 10);
         reserve.open().unwrap();
         let mut acts = 0;
-        let lent = reserve.lend(4 << 10, Need::Anything, || {
+        let lent = reserve.lend(4 << 10, || {
             acts += 1;
             if acts == 1 {
                 return Err(Poison::DiskFull { file: "a".into(), offset: 0 });

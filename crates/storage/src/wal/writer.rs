@@ -23,7 +23,6 @@ use crate::wal::checkpoint::{self, CheckpointFile};
 use crate::wal::defect::Defect;
 use crate::wal::directory::{Directory, synced, written};
 use crate::wal::filler::Filler;
-use crate::wal::reserve::Need;
 use crate::wal::segment::{FIRST_BATCH_AT, Mark, SEAL_BYTES, Segment};
 
 /// Why a seal is written; the first byte of its head.
@@ -161,7 +160,7 @@ impl Writer {
         };
         // A file system that copies on writing, or counts per user, may find no space even here.
         // What was written of it is then written once more.
-        self.directory.reserve.lend(bytes.len() as u64, Need::Anything, put)?;
+        self.directory.reserve.lend(bytes.len() as u64, put)?;
         (self.end.offset, self.end.chain) = (after, chain);
         self.state_rest();
         if let Some(filler) = &self.filler {
@@ -235,7 +234,7 @@ impl Writer {
                 let allocated = segment.file().and_then(|file| file.allocate(bytes));
                 allocated.map_err(written(name, held))
             };
-            self.directory.reserve.lend(bytes.saturating_sub(held), Need::Anything, allocate)?;
+            self.directory.reserve.lend(bytes.saturating_sub(held), allocate)?;
         }
         segment.state_size(bytes);
         Ok(())

@@ -238,7 +238,7 @@ impl Directory {
         let copies = &mut listed.copies;
         let skips_sync = Defect::MissingManifestSync.is_in(&self.options);
         let replace = || copies.replace(&*self.disk, &manifest, skips_sync);
-        let replaced = self.reserve.lend(copies::ROOM_BYTES, Need::Anything, replace);
+        let replaced = self.reserve.lend(copies::ROOM_BYTES, replace);
         if replaced.is_err() {
             // One copy may already contain it, so the next manifest must be newer.
             listed.manifest.generation = manifest.generation;
