@@ -69,11 +69,6 @@ impl Index {
         }
     }
 
-    /// Returns true if the segment may have frames of a lane between two seqs.
-    pub(super) fn overlaps(&self, lane: LaneId, first: Seq, last: Seq) -> bool {
-        overlaps(&self.total, lane, first, last)
-    }
-
     /// Returns the position of the only stretch that can hold a frame.
     pub(super) fn find(&self, lane: LaneId, seq: Seq) -> Option<usize> {
         // A segment has a few hundred stretches, and this runs once for each query.

@@ -154,7 +154,7 @@ impl Reader {
     /// Returns the segment of a frame, the rows of its stretch, and the rows to fetch.
     fn locate(&self, lane: LaneId, seq: Seq) -> Option<(u32, Range<u32>, Range<u32>)> {
         let segments = self.catalog.segments.read();
-        let segment = segments.all.iter().find(|it| it.index.overlaps(lane, seq, seq))?;
+        let segment = segments.all.iter().find(|it| overlaps(&it.index.total, lane, seq, seq))?;
         let (id, index) = (segment.entry.id, &segment.index);
         let (first, later) = index.stretches.get(index.find(lane, seq)?..)?.split_first()?;
         let (mut rows, mut bytes) = (first.rows.clone(), first.bytes);

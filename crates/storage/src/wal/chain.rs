@@ -86,14 +86,9 @@ pub(crate) enum Bodies {
     Kept,
 }
 
-/// Completes a batch that has `frames` frames in `bytes`, padded to sectors. Gives the chain value
-/// for the batch behind it.
-pub(crate) fn complete(bytes: &mut [u8], frames: u32, durable: Mark, prev: u32, seed: u32) -> u32 {
-    complete_with(Bodies::Fresh, bytes, frames, durable, prev, seed)
-}
-
-/// The same, with a choice.
-pub(crate) fn complete_with(
+/// Completes a batch that has `frames` frames in `bytes`, padded to sectors. Returns the chain
+/// value for the next batch.
+pub(crate) fn complete(
     bodies: Bodies,
     bytes: &mut [u8],
     frames: u32,
@@ -164,7 +159,7 @@ mod tests {
         open.push(meta, &[b"fa", b"ct"], &[b"body"]);
         open.pad();
         let durable = Mark { segment: 1, offset: 1024 };
-        let chain = complete(open.bytes_mut(), 1, durable, 0xaabb_ccdd, 0x1122_3344);
+        let chain = complete(Bodies::Fresh, open.bytes_mut(), 1, durable, 0xaabb_ccdd, 0x1122_3344);
         let mut header = vec![0xc7, b'b', b'a', b't', 0, 2, 0, 0, 1, 0, 0, 0];
         header.extend([1, 0, 0, 0, 0, 0, 0, 0, 0, 4, 0, 0, 0, 0, 0, 0]);
         header.extend([0xdd, 0xcc, 0xbb, 0xaa]);

@@ -176,7 +176,7 @@ impl Output {
         self.bytes.resize(self.bytes.len().next_multiple_of(SECTOR_BYTES), 0);
         let (bytes, frames) = (&mut self.bytes, self.frames);
         let (start, before, seed) = (self.start, self.chain, self.seed);
-        self.chain = chain::complete_with(Bodies::Kept, bytes, frames, start, before, seed);
+        self.chain = chain::complete(Bodies::Kept, bytes, frames, start, before, seed);
         write_full(&*self.file, bytes, self.at)?;
         self.at += bytes.len() as u64;
         self.bytes.truncate(BATCH_HEADER_BYTES);

@@ -81,7 +81,14 @@ mod tests {
         }
         open.pad();
         let frames = crate::batch::small(open.len());
-        let chain = chain::complete(open.bytes_mut(), frames, Mark::default(), 7, seed);
+        let chain = chain::complete(
+            chain::Bodies::Fresh,
+            open.bytes_mut(),
+            frames,
+            Mark::default(),
+            7,
+            seed,
+        );
         (open.bytes_mut().clone(), places, chain)
     }
 

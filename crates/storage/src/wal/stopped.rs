@@ -36,7 +36,9 @@ impl Check {
         let (id, generation) = (listed.entry.id, listed.entry.generation);
         let header = SegmentHeader { id, generation, salt: 0 };
         let name = listed.entry.name.as_str().into();
-        let segment = Segment::new(&self.disk, &header, name).seeded(listed.seed?);
+        let mut segment = Segment::new(&self.disk, &header, name);
+        // The header may be corrupt, so use the seed that the check found.
+        segment.seed = listed.seed?;
         Some((segment, listed.file.as_ref()?))
     }
 }

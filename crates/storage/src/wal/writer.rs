@@ -18,7 +18,7 @@ use crate::error::Poison;
 use crate::frame::{FrameMeta, LaneId, Seq};
 use crate::kind;
 use crate::pipeline::{Sink, Waker};
-use crate::wal::chain;
+use crate::wal::chain::{self, Bodies};
 use crate::wal::checkpoint::{self, CheckpointFile};
 use crate::wal::defect::Defect;
 use crate::wal::directory::{Directory, synced, written};
@@ -150,7 +150,8 @@ impl Writer {
         let End { segment, offset: at, chain } = &self.end;
         let at = *at;
         let bytes = batch.bytes_mut();
-        let chain = chain::complete(bytes, frames, self.durable, *chain, segment.seed);
+        let chain =
+            chain::complete(Bodies::Fresh, bytes, frames, self.durable, *chain, segment.seed);
         let after = at + bytes.len() as u64;
         segment.claim_for_log(after);
         let takes_all = Defect::NoSpaceTakenAsWritten.is_in(&self.directory.options);
