@@ -125,17 +125,6 @@ struct Walk<'a> {
     placed: Vec<(LaneId, Seq, u64)>,
 }
 
-/// How a segment ended.
-enum Stop {
-    /// With a seal that marks it as full.
-    Rolled,
-    At {
-        offset: u64,
-        chain: u32,
-        fault: Option<(u64, &'static str)>,
-    },
-}
-
 impl<'a> Walk<'a> {
     fn new(
         directory: &'a Directory,
@@ -163,12 +152,10 @@ impl<'a> Walk<'a> {
         let mut rolled = passed.checked_sub(1).and_then(|last| segments.get(last));
         for segment in segments.iter().skip(passed) {
             self.recovered.walked_segments += 1;
-            match self.segment(segment)? {
-                Stop::Rolled => rolled = Some(segment),
-                Stop::At { offset, chain, fault } => {
-                    return self.stop(segment, offset, chain, fault);
-                }
+            if let Some(end) = self.segment(segment)? {
+                return Ok(end);
             }
+            rolled = Some(segment);
         }
         // All segments are full, so the crash happened before the next one was created.
         let last = rolled.map_or(0, |segment| segment.last);
@@ -229,26 +216,24 @@ impl<'a> Walk<'a> {
         Ok(End { segment: Arc::clone(segment), offset, chain })
     }
 
-    fn segment(&mut self, segment: &Arc<Segment>) -> Result<Stop, OpenError> {
+    /// Walks a segment. Returns the end of the WAL, or `None` if a seal marks the segment as full.
+    fn segment(&mut self, segment: &Arc<Segment>) -> Result<Option<End>, OpenError> {
         let reading = failed("reading", &segment.name);
         let mut window = Window::open(segment).map_err(reading)?;
         let (mut at, mut chain) = (FIRST_BATCH_AT, segment.seed);
-        loop {
-            let stop = |fault| Ok(Stop::At { offset: at, chain, fault });
+        let fault = loop {
             let header = match window.batch(at).map_err(reading)? {
                 Found::Batch(header) => header,
-                Found::Nothing => return stop(None),
-                Found::Bad(what) => return stop(Some((at, what))),
+                Found::Nothing => break None,
+                Found::Bad(what) => break Some((at, what)),
             };
             let bytes = window.bytes(at, header.len as usize).map_err(reading)?;
             let (after, rotten_bodies) = match reader::verify(bytes, &header, chain) {
-                Verdict::Bad { at: inside, what } => {
-                    return stop(Some((at + inside as u64, what)));
-                }
+                Verdict::Bad { at: inside, what } => break Some((at + inside as u64, what)),
                 Verdict::Intact { chain, rotten_bodies } => (chain, rotten_bodies),
             };
             if rotten_bodies && !self.is_durable(segment, at)? {
-                return stop(Some((at, "body checksum mismatch")));
+                break Some((at, "body checksum mismatch"));
             }
             chain = after;
             self.durable = self.durable.max(header.durable);
@@ -261,9 +246,11 @@ impl<'a> Walk<'a> {
             if rolled {
                 segment.seal(at);
                 self.directory.complete(segment);
-                return Ok(Stop::Rolled);
+                return Ok(None);
             }
-        }
+        };
+        drop(window);
+        self.stop(segment, at, chain, fault).map(Some)
     }
 
     /// Indexes all frames of a batch, and returns whether it ends its segment.
