@@ -14,7 +14,7 @@ use std::io;
 
 use crate::checksum::{STAMP_BYTES, stamp};
 use crate::disk::{Disk, read_full, write_full};
-use crate::frame::le_u64;
+use crate::frame::Fields;
 
 /// The file.
 pub(crate) const NAME: &str = "clock";
@@ -69,12 +69,14 @@ impl ClockReading {
         if bytes[..STAMP_BYTES] != stamp(MAGIC, VERSION, &bytes[STAMP_BYTES..]) {
             return None;
         }
-        Some(ClockReading {
-            caller_ms: le_u64(bytes, 16),
-            wall_ms: le_u64(bytes, 24),
-            boot_ms: le_u64(bytes, 32),
-            boot_id: u128::from(le_u64(bytes, 48)) << 64 | u128::from(le_u64(bytes, 40)),
-        })
+        ClockReading::take(&mut Fields(&bytes[STAMP_BYTES..]))
+    }
+
+    /// Decodes the fields, which a database stores in the same layout as the file.
+    pub(crate) fn take(fields: &mut Fields<'_>) -> Option<ClockReading> {
+        let (caller_ms, wall_ms, boot_ms) = (fields.u64()?, fields.u64()?, fields.u64()?);
+        let boot_id = u128::from_le_bytes(fields.array()?);
+        Some(ClockReading { caller_ms, wall_ms, boot_ms, boot_id })
     }
 }
 

@@ -95,12 +95,7 @@ impl State {
             return None;
         }
         let (generation, flags, next_segment) = (fields.u64()?, fields.u8()?, fields.u32()?);
-        let clock = ClockReading {
-            caller_ms: fields.u64()?,
-            wall_ms: fields.u64()?,
-            boot_ms: fields.u64()?,
-            boot_id: u128::from_le_bytes(fields.array()?),
-        };
+        let clock = ClockReading::take(&mut fields)?;
         let state = State {
             version,
             is_running: flags & IS_RUNNING != 0,
