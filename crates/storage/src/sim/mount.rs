@@ -69,14 +69,14 @@ impl World {
 }
 
 /// A simulated disk as one process sees it: it ends with the next crash or kill.
+#[derive(Clone)]
 pub(super) struct Mount {
     pub(super) world: Arc<Mutex<World>>,
     epoch: u64,
 }
 
 struct SimFile {
-    world: Arc<Mutex<World>>,
-    epoch: u64,
+    mount: Mount,
     file: usize,
     /// Failed syncs that this handle knows of.
     told: AtomicU64,
@@ -84,33 +84,8 @@ struct SimFile {
 
 impl SimFile {
     fn with<T>(&self, then: impl FnOnce(&mut World, usize) -> io::Result<T>) -> io::Result<T> {
-        let mut world = self.world.lock().unwrap_or_else(PoisonError::into_inner);
-        if world.epoch != self.epoch {
-            return Err(gone());
-        }
+        let mut world = self.mount.world()?;
         then(&mut world, self.file)
-    }
-
-    fn sync(&self) -> io::Result<()> {
-        self.with(|world, file| {
-            let fault = world.faults.begin(Action::Sync);
-            let contents = world.folder.files.get_mut(file).ok_or_else(gone)?;
-            let failed = contents.failed_syncs;
-            match fault {
-                None if self.told.swap(failed, Ordering::Relaxed) < failed => Err(io_error()),
-                None => {
-                    world.perform(Op::File(file, FileOp::Sync));
-                    Ok(())
-                }
-                Some(Fault::FailedSync) => {
-                    self.told.store(failed + 1, Ordering::Relaxed);
-                    let seed = world.faults.operations();
-                    world.perform(Op::File(file, FileOp::FailedSync { seed }));
-                    Err(io_error())
-                }
-                Some(other) => Err(told(other)),
-            }
-        })
     }
 }
 
@@ -167,11 +142,29 @@ impl File for SimFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.sync()
+        self.with(|world, file| {
+            let fault = world.faults.begin(Action::Sync);
+            let contents = world.folder.files.get_mut(file).ok_or_else(gone)?;
+            let failed = contents.failed_syncs;
+            match fault {
+                None if self.told.swap(failed, Ordering::Relaxed) < failed => Err(io_error()),
+                None => {
+                    world.perform(Op::File(file, FileOp::Sync));
+                    Ok(())
+                }
+                Some(Fault::FailedSync) => {
+                    self.told.store(failed + 1, Ordering::Relaxed);
+                    let seed = world.faults.operations();
+                    world.perform(Op::File(file, FileOp::FailedSync { seed }));
+                    Err(io_error())
+                }
+                Some(other) => Err(told(other)),
+            }
+        })
     }
 
     fn sync_all(&self) -> io::Result<()> {
-        self.sync()
+        self.sync_data()
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -204,15 +197,11 @@ impl File for SimFile {
     }
 }
 
-struct SimLock {
-    world: Arc<Mutex<World>>,
-    epoch: u64,
-}
+struct SimLock(Mount);
 
 impl Drop for SimLock {
     fn drop(&mut self) {
-        let mut world = self.world.lock().unwrap_or_else(PoisonError::into_inner);
-        if world.epoch == self.epoch {
+        if let Ok(mut world) = self.0.world() {
             world.locked = false;
         }
     }
@@ -233,8 +222,7 @@ impl Mount {
         let contents = world.folder.files.get_mut(file).ok_or_else(gone)?;
         contents.handles += 1;
         let told = AtomicU64::new(contents.failed_syncs);
-        let world = Arc::clone(&self.world);
-        Ok(Arc::new(SimFile { world, epoch: self.epoch, file, told }))
+        Ok(Arc::new(SimFile { mount: self.clone(), file, told }))
     }
 
     /// Changes a name, unless an error is due. Power may go behind the change.
@@ -302,7 +290,7 @@ impl Disk for Mount {
         if std::mem::replace(&mut world.locked, true) {
             return Ok(None);
         }
-        Ok(Some(Box::new(SimLock { world: Arc::clone(&self.world), epoch: self.epoch })))
+        Ok(Some(Box::new(SimLock(self.clone()))))
     }
 
     fn entropy(&self) -> u64 {
