@@ -37,7 +37,7 @@ use crate::conditions::{Conditions, NEVER};
 use crate::delivery::{Attempts, Cause, ReturnCause};
 use crate::effect::Effects;
 use crate::id::SubscriptionId;
-use crate::limits::STEP_MESSAGES_MAX;
+use crate::limits::{CHUNK_ENTRIES, STEP_MESSAGES_MAX};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 pub use crate::setting::options::{Overflow, QueueOptions};
 pub use crate::setting::policies::{AmqpOverflow, Backoff, DeadLetters, QueuePolicies, QueueType};
@@ -54,7 +54,7 @@ use ready::{Rank, Ready};
 use retention::Retention;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
-use stored::{Appended, Past, Stored};
+use stored::{Past, Stored};
 use suspects::CrashSuspects;
 use totals::Totals;
 
@@ -354,7 +354,10 @@ impl Queue {
         } else {
             (conditions.size_in(&self.policies, size), Some(conditions.in_queue(&self.policies)))
         };
-        let Appended { position, is_edge } = self.stored.append(seq, size, here.as_ref());
+        let position = self.stored.chunks.push(seq, size, here.as_ref());
+        let (_, index) = split(position);
+        // A chunk begins or ends with a message at its edge.
+        let is_edge = index == 0 || index == CHUNK_ENTRIES - 1;
         self.totals.published += 1;
         self.needs |= Need::Turn as u8 | if is_edge { Need::Memory as u8 } else { 0 };
         if let Some(here) = here {

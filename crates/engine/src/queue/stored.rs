@@ -3,9 +3,8 @@
 
 use crate::conditions::Conditions;
 use crate::delivery::Attempts;
-use crate::limits::CHUNK_ENTRIES;
 use crate::name::QueueId;
-use crate::queue::chunks::{Chunks, Next, Position, split};
+use crate::queue::chunks::{Chunks, Next, Position};
 use crate::queue::page::LoadError;
 use crate::queue::retention::Fate;
 use crate::record::{Back, SeqRange};
@@ -34,28 +33,7 @@ pub(crate) struct Past {
     pub(crate) notes: [u64; NOTES],
 }
 
-/// Where a message went.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Appended {
-    pub(crate) position: Position,
-    /// Whether a chunk began or ended with it.
-    pub(crate) is_edge: bool,
-}
-
 impl Stored {
-    /// Appends a message; its conditions, if it has any.
-    #[inline]
-    pub(crate) fn append(
-        &mut self,
-        seq: u64,
-        size: u32,
-        conditions: Option<&Conditions>,
-    ) -> Appended {
-        let position = self.chunks.push(seq, size, conditions);
-        let (_, index) = split(position);
-        Appended { position, is_edge: index == 0 || index == CHUNK_ENTRIES - 1 }
-    }
-
     /// Removes every message in ranges of numbers, or keeps it as one that was handled; says how
     /// many there were, and their bytes. Of chunks that are not in memory, those that lie in a
     /// range as a whole.
