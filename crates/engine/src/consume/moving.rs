@@ -15,7 +15,7 @@ use crate::limits::{NAME_BYTES_MAX, STEP_MESSAGES_MAX};
 use crate::setting::rule::DEAD_SUFFIX;
 
 use crate::name::{Name, NamespaceId, QueueId};
-use crate::queue::chunks::{Entry, Next};
+use crate::queue::chunks::Next;
 use crate::queue::ready::Rank;
 use crate::queue::{DeadLetters, Leaving, Need, Overflow, Queue, QueuePolicies};
 use crate::refusal::Refusal;
@@ -253,14 +253,6 @@ impl Queue {
         true
     }
 
-    /// An entry that is on its way out. Its chunk is in memory as long as it is held.
-    fn leaving_entry(&self, seq: u64) -> Option<Entry> {
-        match self.stored.chunks.at_or_after(seq) {
-            Next::Entry(entry) if entry.seq == seq => Some(entry),
-            _ => None,
-        }
-    }
-
     fn take_to_move(
         &mut self,
         seq: u64,
@@ -281,7 +273,8 @@ impl Queue {
     }
 
     fn end_leaving(&mut self, leaving: &Leaving, is_moved: bool, effects: &mut Effects) {
-        if let Some(entry) = self.leaving_entry(leaving.seq) {
+        // The chunk of a leaving entry stays in memory as long as the entry is held.
+        if let Some(entry) = self.stored.chunks.get(leaving.seq) {
             self.unsettle(entry.size);
             effects.note_departure(self.id, entry.seq, leaving.cause, is_moved);
             self.end(entry, leaving.cause, effects);
@@ -289,7 +282,7 @@ impl Queue {
     }
 
     fn keep_leaving(&mut self, leaving: &Leaving) {
-        if let Some(entry) = self.leaving_entry(leaving.seq) {
+        if let Some(entry) = self.stored.chunks.get(leaving.seq) {
             self.unsettle(entry.size);
             self.stored.chunks.set_held(entry.position, false);
             self.oldest = self.oldest.min(entry.position);

@@ -30,10 +30,7 @@ impl Engine {
 
     /// Names of the durable queues that have a message, as far as their chunks are in memory.
     pub fn queues_of(&self, seq: u64) -> Vec<Name> {
-        let has = |queue: &&Queue| match queue.stored.chunks.at_or_after(seq) {
-            Next::Entry(entry) => queue.id.is_durable() && entry.seq == seq,
-            _ => false,
-        };
+        let has = |queue: &&Queue| queue.id.is_durable() && queue.stored.chunks.get(seq).is_some();
         self.queues.all.values().filter(has).map(|queue| queue.name.clone()).collect()
     }
 

@@ -370,6 +370,14 @@ impl Chunks {
         self.next(Position(place.number * CHUNK_ENTRIES as u64 + index as u64))
     }
 
+    /// Returns the entry with this seq, if it is alive and its chunk is in memory.
+    pub(crate) fn get(&self, seq: u64) -> Option<Entry> {
+        match self.at_or_after(seq) {
+            Next::Entry(entry) if entry.seq == seq => Some(entry),
+            _ => None,
+        }
+    }
+
     /// Looks up a message that is not held. `Cold` means that a chunk must be loaded to decide.
     pub(crate) fn find_free(&self, seq: u64) -> Next {
         match self.at_or_after(seq) {

@@ -28,7 +28,7 @@ use crate::effect::Effects;
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::QueueId;
 use crate::queue::chunk::Rare;
-use crate::queue::chunks::{Entry, Next, Place, Position, split};
+use crate::queue::chunks::{Entry, Place, Position, split};
 use crate::queue::ready::{Delayed, Rank, Ready};
 use crate::queue::{DeadLetters, Need, Queue};
 use std::collections::{BTreeSet, VecDeque};
@@ -193,9 +193,9 @@ impl Queue {
             return;
         }
         for (seq, past) in self.stored.past.iter().filter(|(_, past)| past.not_before_ms > 0) {
-            let Next::Entry(entry) = self.stored.chunks.at_or_after(*seq) else { continue };
+            let Some(entry) = self.stored.chunks.get(*seq) else { continue };
             let has = self.conditions_of(entry.position);
-            if entry.seq == *seq && has.key == 0 {
+            if has.key == 0 {
                 let rank = Rank::new(has.priority, entry.position);
                 self.ready.delayed.insert((past.not_before_ms, rank), entry.size);
             }

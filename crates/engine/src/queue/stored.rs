@@ -96,8 +96,7 @@ impl Stored {
     pub(crate) fn note_returned(&mut self, messages: &[Back], note: u64) -> u64 {
         let mut noted = 0;
         for Back { seq, attempts, not_before_ms } in messages {
-            if let Next::Entry(entry) = self.chunks.at_or_after(*seq)
-                && entry.seq == *seq
+            if let Some(entry) = self.chunks.get(*seq)
                 && !self.chunks.is_retained(entry.position)
             {
                 let past = self.past.entry(*seq).or_default();
