@@ -70,10 +70,7 @@ impl Engine {
         }
         for id in gone {
             if id.is_recorded() {
-                if let Some(worker) = volatile.workers.get_mut(&id) {
-                    worker.is_over = true;
-                    volatile.ended.push(id);
-                }
+                volatile.ended.push(id);
             } else {
                 volatile.workers.remove(&id);
             }
