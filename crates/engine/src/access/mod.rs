@@ -171,30 +171,27 @@ impl Principal {
         patterns.any(|pattern| pattern.applies(Operation::Configure, name))
     }
 
+    /// Returns the patterns of the grants that permit an operation in a namespace.
+    fn patterns(&self, operation: Operation, namespace: &str) -> impl Iterator<Item = &Pattern> {
+        let grants = self.grants.iter().filter(move |grant| grant.operations.has(operation));
+        grants.filter(move |grant| grant.covers(namespace)).map(|grant| &grant.pattern)
+    }
+
     fn plain(&self, operation: Operation, namespace: &str) -> impl Iterator<Item = &Pattern> {
-        let grants = self.grants.iter().filter(move |grant| grant.covers(namespace));
-        let grants = grants.filter(move |grant| grant.operations.has(operation));
-        grants.map(|grant| &grant.pattern).filter(|pattern| pattern.is_plain())
+        self.patterns(operation, namespace).filter(|pattern| pattern.is_plain())
     }
 
     /// Returns true if the operation is permitted on `name`.
     pub fn may(&self, operation: Operation, namespace: &Name, name: &str) -> bool {
-        self.grants.iter().any(|grant| {
-            grant.operations.has(operation)
-                && grant.covers(namespace.as_str())
-                && grant.pattern.applies(operation, name)
-        })
+        self.patterns(operation, namespace.as_str()).any(|it| it.applies(operation, name))
     }
 
     /// Returns true if publishing to a destination of that type is permitted. Without a name, one
     /// grant must permit every destination of the type.
     pub(crate) fn may_publish(&self, namespace: &Name, scope: Scope, name: Option<&str>) -> bool {
-        self.grants.iter().any(|Grant { namespace: only, pattern, operations }| {
-            operations.has(Operation::Publish)
-                && only.as_ref().is_none_or(|only| only == namespace)
-                && pattern.has_scope(scope)
-                && name
-                    .map_or(pattern.has_every_name(), |it| pattern.applies(Operation::Publish, it))
+        self.patterns(Operation::Publish, namespace.as_str()).any(|pattern| {
+            let applies = |name| pattern.applies(Operation::Publish, name);
+            pattern.has_scope(scope) && name.map_or(pattern.has_every_name(), applies)
         })
     }
 
@@ -241,9 +238,7 @@ impl Principal {
 
     /// Returns true if one grant permits the operation on every name of a namespace.
     pub fn may_with_all(&self, operation: Operation, namespace: &str) -> bool {
-        self.grants.iter().any(|grant| {
-            grant.operations.has(operation) && grant.covers(namespace) && grant.pattern.is_every()
-        })
+        self.patterns(operation, namespace).any(Pattern::is_every)
     }
 }
 
