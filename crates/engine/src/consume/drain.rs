@@ -4,6 +4,7 @@
 //! alternates: sessions that do not finish soon stay paused, and the others resume until the slow
 //! ones are done. Exclusive queues keep delivering, because a job may be waiting for a reply.
 
+use crate::consume::isolation::unacked;
 use crate::engine::Engine;
 use crate::id::SessionId;
 use crate::state::session::Drain;
@@ -37,11 +38,7 @@ impl Engine {
         let mut waiting = 0;
         for session in sessions {
             let Some(who) = self.volatile.sessions.get_mut(session.0) else { continue };
-            let (before, mut jobs) = (who.drain, 0);
-            let own = who.subscriptions.iter().filter(|id| Some(**id) != who.claims);
-            for it in own.filter_map(|id| self.volatile.subscriptions.get(id.0)) {
-                jobs += if it.runs_jobs { u64::from(it.credit.messages) } else { 0 };
-            }
+            let (before, mut jobs) = (who.drain, unacked(who, &self.volatile.subscriptions));
             let claims = who.claims.and_then(|id| self.volatile.subscriptions.get(id.0));
             jobs += claims.filter(|_| !drains_claims).map_or(0, |it| u64::from(it.credit.messages));
             waiting += who.drain.step(pauses_all, jobs);
