@@ -84,7 +84,7 @@ impl Engine {
             }
             self.queues.edit(id, |queue| {
                 queue.filed &= !(Need::Mover as u8);
-                queue.take_dead(&mut left, &mut |leaving| found.push(leaving));
+                queue.take_dead(&mut left, &mut found);
             });
         }
         self.queues.lists.dead.extend(waiting);

@@ -194,12 +194,9 @@ impl Engine {
         effects: &mut Effects,
     ) -> usize {
         let Some(claims) = self.volatile.subscriptions.get(id.0) else { return max };
-        let mut revoked: Vec<Lease> = Vec::new();
-        for open in self.volatile.leases.iter(claims.open) {
-            if revoked.len() < max && !self.may_consume(session, open.queue) {
-                revoked.push(open.lease);
-            }
-        }
+        let all = self.volatile.leases.iter(claims.open);
+        let denied = all.filter(|open| !self.may_consume(session, open.queue));
+        let revoked: Vec<Lease> = denied.take(max).map(|open| open.lease).collect();
         let left = max - revoked.len();
         for lease in revoked {
             self.close((id, lease), &Outcome::Ready(ReturnCause::Released).into(), effects);

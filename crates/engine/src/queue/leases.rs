@@ -199,11 +199,6 @@ impl Leases {
 
     /// The open deliveries of a list, oldest first.
     pub(crate) fn iter(&self, list: OpenList) -> impl Iterator<Item = &Open> {
-        let mut slot = list.first;
-        std::iter::from_fn(move || {
-            let open = self.slots.get(slot as usize)?;
-            slot = open.next;
-            Some(open)
-        })
+        std::iter::successors(self.first(list), |open| self.slots.get(open.next as usize))
     }
 }

@@ -370,13 +370,10 @@ impl Queue {
     }
 
     /// Gives the dead letters that nobody moves yet, as many as are `left`.
-    pub(crate) fn take_dead(&mut self, left: &mut usize, see: &mut dyn FnMut(Leaving)) {
-        while *left > 0
-            && let Some(leaving) = self.dead.pop_front()
-        {
-            see(leaving);
-            *left -= 1;
-        }
+    pub(crate) fn take_dead(&mut self, left: &mut usize, found: &mut Vec<Leaving>) {
+        let count = self.dead.len().min(*left);
+        found.extend(self.dead.drain(..count));
+        *left -= count;
         if !self.dead.is_empty() {
             self.needs(Need::Mover);
         }
