@@ -67,11 +67,6 @@ impl Chunk {
         next_bit(&self.retained.as_ref()?.bits, from)
     }
 
-    /// The same, without those that are about to be forgotten.
-    fn next_staying(&self, from: usize) -> Option<usize> {
-        self.retained.as_ref()?.next_staying(from)
-    }
-
     /// Lets all entries that were kept live as if nobody had handled them.
     fn revive_all(&mut self) {
         let Some(kept) = self.retained.take() else { return };
@@ -131,7 +126,7 @@ impl Chunks {
 
     /// The first message at or after a position that is kept, and not about to be forgotten.
     fn next_staying(&self, from: Position) -> Next {
-        self.search(from, Chunk::next_staying)
+        self.search(from, |chunk, index| chunk.retained.as_ref()?.next_staying(index))
     }
 
     /// Lets messages live again that were kept and have numbers from `from` on and below `below`.
