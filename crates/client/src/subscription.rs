@@ -90,12 +90,9 @@ impl Subscribe {
         /// If the process crashes, messages that were read but not processed are lost. Unread
         /// messages are redelivered.
         pub fn auto_ack() => is_auto = true;
-    }
 
-    /// Tells the broker that the messages are independent jobs.
-    pub(crate) fn for_worker(mut self) -> Self {
-        self.is_worker = true;
-        self
+        /// Tells the broker that the messages are independent jobs.
+        pub(crate) fn for_worker() => is_worker = true;
     }
 
     pub(crate) fn is_live(&self) -> bool {

@@ -7,7 +7,7 @@ macro_rules! setters {
         $vis:vis fn $name:ident($($argument:ident: $type:ty),*) => $($field:ident).+ = $value:expr;
     )*) => {$(
         $(#[$attribute])*
-        #[must_use]
+        #[must_use = "this method returns the changed value"]
         $vis fn $name(mut self, $($argument: $type),*) -> Self {
             self.$($field).+ = $value;
             self

@@ -26,6 +26,7 @@ use crate::destination::Destination;
 use crate::error::{EndOfSubscription, RequestError};
 use crate::limits::{LEASE_MAX, LEASE_MIN, PREFETCH_MAX, SHUTDOWN_STEP_WITHIN, milliseconds};
 use crate::message::Message;
+use crate::options::setters::setters;
 use crate::subscription::{Mode, Subscribe, Subscription};
 
 /// The pause before each attempt to restore a subscription.
@@ -104,43 +105,28 @@ impl Worker {
         Self { client, sources, mode, settings, stop: Box::pin(pending()) }
     }
 
-    /// Consumes topics as the durable subscriber with this name, which keeps collecting messages
-    /// while no worker runs. Workers with the same name share the messages.
-    pub fn subscriber(mut self, name: impl Into<String>) -> Self {
-        self.mode = Mode::Durable(name.into());
-        self
-    }
+    setters! {
+        /// Consumes topics as the durable subscriber with this name, which keeps collecting
+        /// messages while no worker runs. Workers with the same name share the messages.
+        pub fn subscriber(name: impl Into<String>) => mode = Mode::Durable(name.into());
 
-    /// Sets the maximum number of handlers that run at a time. The default is 1.
-    pub fn concurrency(mut self, handlers: usize) -> Self {
-        self.settings.concurrency = handlers.max(1);
-        self
-    }
+        /// Sets the maximum number of handlers that run at a time. The default is 1.
+        pub fn concurrency(handlers: usize) => settings.concurrency = handlers.max(1);
 
-    /// Sets the number of messages that wait for a free handler. The default is 0. The prefetch
-    /// limit of each source is the concurrency plus this number.
-    pub fn buffer(mut self, messages: usize) -> Self {
-        self.settings.buffer = messages;
-        self
-    }
+        /// Sets the number of messages that wait for a free handler. The default is 0. The prefetch
+        /// limit of each source is the concurrency plus this number.
+        pub fn buffer(messages: usize) => settings.buffer = messages;
 
-    /// Sets how long the broker waits for a worker that hangs before it redelivers its messages.
-    /// The default is 60 seconds, and the range is 100 milliseconds to 12 hours.
-    pub fn lease(mut self, lease: Duration) -> Self {
-        self.settings.lease = lease.clamp(LEASE_MIN, LEASE_MAX);
-        self
-    }
+        /// Sets how long the broker waits for a worker that hangs before it redelivers its
+        /// messages. The default is 60 seconds, and the range is 100 milliseconds to 12 hours.
+        pub fn lease(lease: Duration) => settings.lease = lease.clamp(LEASE_MIN, LEASE_MAX);
 
-    /// Sets how long a handler may run before it is canceled and fails. The default is 30 minutes.
-    pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.settings.timeout = timeout;
-        self
-    }
+        /// Sets how long a handler may run before it is canceled and fails. The default is 30
+        /// minutes.
+        pub fn timeout(timeout: Duration) => settings.timeout = timeout;
 
-    /// Sets how long a shutdown waits for running handlers. The default is 25 seconds.
-    pub fn grace(mut self, grace: Duration) -> Self {
-        self.settings.grace = grace;
-        self
+        /// Sets how long a shutdown waits for running handlers. The default is 25 seconds.
+        pub fn grace(grace: Duration) => settings.grace = grace;
     }
 
     /// Sets the retry delay for queues without a `retry_delay` setting. It starts at `min` and
