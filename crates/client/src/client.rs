@@ -251,13 +251,15 @@ impl Client {
     pub async fn subscribe(&self, subscribe: Subscribe) -> Result<Subscription, RequestError> {
         subscribe.check()?;
         let sub = self.inner.last_sub.fetch_add(1, Ordering::Relaxed) + 1;
-        let inbox = Arc::new(Inbox::new(&subscribe));
+        let inbox = Inbox::new(subscribe, None);
         // Create this first, so that dropping it unsubscribes if the caller stops waiting.
-        let origin =
-            Origin { client: self.clone(), queue: subscribe.queue(), no_declare: false.into() };
+        let origin = Origin {
+            client: self.clone(),
+            queue: inbox.subscribe.queue(),
+            no_declare: false.into(),
+        };
         let subscription = Subscription::new(origin, sub, Arc::clone(&inbox));
-        let command = |answer| Command::Subscribe { sub, subscribe, inbox, answer };
-        self.request_of_task(command).await?;
+        self.request_of_task(|answer| Command::Subscribe { sub, inbox, answer }).await?;
         Ok(subscription)
     }
 
@@ -268,9 +270,9 @@ impl Client {
         pending: &Arc<PendingReplies>,
     ) -> Result<Arc<Inbox>, RequestError> {
         let sub = self.inner.last_sub.fetch_add(1, Ordering::Relaxed) + 1;
-        let replies = Arc::new(Inbox::of_replies(&subscribe, Arc::clone(pending)));
+        let replies = Inbox::new(subscribe, Some(Arc::clone(pending)));
         let inbox = Arc::clone(&replies);
-        self.request_of_task(|answer| Command::Subscribe { sub, subscribe, inbox, answer }).await?;
+        self.request_of_task(|answer| Command::Subscribe { sub, inbox, answer }).await?;
         Ok(replies)
     }
 

@@ -217,7 +217,7 @@ impl Subscription {
             while let Some(delivered) = self.ready.pop_front() {
                 // Skip messages from an earlier connection, which will be redelivered. Live
                 // messages are never redelivered, so keep those.
-                if delivered.epoch == self.origin.client.epoch() || self.inbox.is_live {
+                if delivered.epoch == self.origin.client.epoch() || self.inbox.subscribe.is_live() {
                     return Some(self.hand_out(delivered));
                 }
             }
@@ -231,7 +231,7 @@ impl Subscription {
 
     #[inline]
     fn hand_out(&self, mut delivered: Delivered) -> Message {
-        if self.inbox.is_auto
+        if self.inbox.subscribe.is_auto
             && let Some(handle) = delivered.open()
         {
             delivered.is_settled = true;
@@ -297,12 +297,7 @@ impl Drop for Subscription {
 /// The message buffer between the connection task and a subscription's reader.
 #[derive(Debug)]
 pub(crate) struct Inbox {
-    waiting_max: usize,
-    bytes_max: usize,
-    /// Messages are not redelivered after a disconnect.
-    is_live: bool,
-    /// Messages are acked as they are read.
-    is_auto: bool,
+    pub(crate) subscribe: Subscribe,
     /// Set if the messages are replies, which go directly to the waiting callers.
     replies: Option<Arc<PendingReplies>>,
     state: Mutex<InboxState>,
@@ -324,15 +319,9 @@ struct InboxState {
 }
 
 impl Inbox {
-    pub(crate) fn new(subscribe: &Subscribe) -> Self {
-        let (waiting_max, bytes_max) = subscribe.waiting_max();
-        let (is_live, is_auto) = (subscribe.is_live(), subscribe.is_auto);
-        let (replies, state) = (None, Mutex::default());
-        Self { waiting_max, bytes_max, is_live, is_auto, replies, state }
-    }
-
-    pub(crate) fn of_replies(subscribe: &Subscribe, pending: Arc<PendingReplies>) -> Self {
-        Self { replies: Some(pending), ..Self::new(subscribe) }
+    /// With `replies`, the inbox passes its messages to the pending requests.
+    pub(crate) fn new(subscribe: Subscribe, replies: Option<Arc<PendingReplies>>) -> Arc<Self> {
+        Arc::new(Self { subscribe, replies, state: Mutex::default() })
     }
 
     fn lock(&self) -> MutexGuard<'_, InboxState> {
@@ -347,10 +336,11 @@ impl Inbox {
             return Ok(());
         }
         let mut state = self.lock();
-        let has_room = state.messages < self.waiting_max && state.bytes < self.bytes_max;
+        let (waiting_max, bytes_max) = self.subscribe.waiting_max();
+        let has_room = state.messages < waiting_max && state.bytes < bytes_max;
         // Messages that arrive after the reader stopped are requeued with the rest. That happens
         // after the UNSUBSCRIBE, so that the broker does not count a failed attempt.
-        let is_kept = if state.is_left { !self.is_live } else { has_room };
+        let is_kept = if state.is_left { !self.subscribe.is_live() } else { has_room };
         if !is_kept {
             return Err(run);
         }
@@ -384,10 +374,6 @@ impl Inbox {
         let mut state = self.lock();
         state.end.get_or_insert(end);
         wake(state);
-    }
-
-    pub(crate) fn is_live(&self) -> bool {
-        self.is_live
     }
 
     pub(crate) fn is_ended(&self) -> bool {

@@ -130,7 +130,7 @@ impl Task {
         let left_over = match self.subscriptions.inbox(sub) {
             Some(inbox) => match inbox.add(run) {
                 Ok(()) => return Ok(()),
-                Err(run) if inbox.is_live() && !inbox.is_left() => {
+                Err(run) if inbox.subscribe.is_live() && !inbox.is_left() => {
                     *self.live_lost.entry(sub).or_default() += u64::try_from(messages).unwrap_or(0);
                     run
                 }

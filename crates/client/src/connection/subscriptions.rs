@@ -9,7 +9,7 @@ use crate::connection::link::Link;
 use crate::connection::task::Responder;
 use crate::error::{EndOfSubscription, Refusal, RequestError};
 use crate::message::Delivered;
-use crate::subscription::{Inbox, Subscribe};
+use crate::subscription::Inbox;
 
 /// All subscriptions of a client. Dropping this value notifies their readers.
 #[derive(Debug, Default)]
@@ -19,21 +19,14 @@ pub(crate) struct Subscriptions {
 
 #[derive(Debug)]
 struct Entry {
-    subscribe: Subscribe,
     inbox: Arc<Inbox>,
     /// The caller that is waiting for the broker to accept the subscription.
     answer: Option<Responder<()>>,
 }
 
 impl Subscriptions {
-    pub(crate) fn add(
-        &mut self,
-        sub: u32,
-        subscribe: Subscribe,
-        inbox: Arc<Inbox>,
-        answer: Responder<()>,
-    ) {
-        self.all.insert(sub, Entry { subscribe, inbox, answer: Some(answer) });
+    pub(crate) fn add(&mut self, sub: u32, inbox: Arc<Inbox>, answer: Responder<()>) {
+        self.all.insert(sub, Entry { inbox, answer: Some(answer) });
     }
 
     pub(crate) fn numbers(&self) -> Vec<u32> {
@@ -49,7 +42,7 @@ impl Subscriptions {
     /// Appends the SUBSCRIBE frame for a subscription.
     pub(crate) fn write(&self, sub: u32, req: u32, link: &mut Link) {
         if let Some(entry) = self.all.get(&sub) {
-            let mut frame = entry.subscribe.wire(sub);
+            let mut frame = entry.inbox.subscribe.wire(sub);
             frame.is_worker &= link.knows_workers;
             // invariant: the names were validated when the subscription was requested.
             let _ = request::subscribe(&mut link.out, req, &frame);
@@ -88,7 +81,7 @@ impl Subscriptions {
     /// Discards unread messages after a disconnect, because they will be redelivered. Live
     /// subscriptions keep theirs.
     pub(crate) fn clear(&self) {
-        for entry in self.all.values().filter(|entry| !entry.subscribe.is_live()) {
+        for entry in self.all.values().filter(|entry| !entry.inbox.subscribe.is_live()) {
             entry.inbox.clear();
         }
     }

@@ -36,7 +36,7 @@ use crate::limits::{
     SILENT_TICKS_MAX, WATCHED_READ_MIN,
 };
 use crate::message::Delivered;
-use crate::subscription::{Inbox, Subscribe};
+use crate::subscription::Inbox;
 use crate::transaction::Transaction;
 
 /// The channel for a command's response.
@@ -46,7 +46,7 @@ pub(crate) type Responder<T> = oneshot::Sender<Result<T, RequestError>>;
 #[derive(Debug)]
 pub(crate) enum Command {
     Settle { verdict: Verdict, reason: String, handles: Vec<Handle>, answer: Responder<Settled> },
-    Subscribe { sub: u32, subscribe: Subscribe, inbox: Arc<Inbox>, answer: Responder<()> },
+    Subscribe { sub: u32, inbox: Arc<Inbox>, answer: Responder<()> },
     Unsubscribe { sub: u32, answer: Option<Responder<()>> },
     Claim { queue: Destination, count: u16, answer: Responder<Vec<Delivered>> },
     Line { line: String, answer: Responder<Answer> },
@@ -343,8 +343,8 @@ impl Task {
                 }
                 open.end(&mut link.out);
             }
-            Command::Subscribe { sub, subscribe, inbox, answer } => {
-                self.subscriptions.add(sub, subscribe, inbox, answer);
+            Command::Subscribe { sub, inbox, answer } => {
+                self.subscriptions.add(sub, inbox, answer);
                 let req = self.requests.add(Pending::Subscribe(sub));
                 self.subscriptions.write(sub, req, link);
             }
