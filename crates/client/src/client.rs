@@ -253,11 +253,7 @@ impl Client {
         let sub = self.inner.last_sub.fetch_add(1, Ordering::Relaxed) + 1;
         let inbox = Inbox::new(subscribe, None);
         // Create this first, so that dropping it unsubscribes if the caller stops waiting.
-        let origin = Origin {
-            client: self.clone(),
-            queue: inbox.subscribe.queue(),
-            no_declare: false.into(),
-        };
+        let origin = Origin::new(self, inbox.subscribe.queue());
         let subscription = Subscription::new(origin, sub, Arc::clone(&inbox));
         self.request_of_task(|answer| Command::Subscribe { sub, inbox, answer }).await?;
         Ok(subscription)
@@ -299,12 +295,7 @@ impl Client {
         queue: &Destination,
         count: u16,
     ) -> Result<Vec<Message>, RequestError> {
-        let origin = Origin {
-            client: self.clone(),
-            queue: Some(queue.name().to_owned()),
-            no_declare: false.into(),
-        };
-        let origin = Arc::new(origin);
+        let origin = Origin::new(self, Some(queue.name().to_owned()));
         let (queue, count) = (queue.clone(), count.clamp(1, CLAIM_MAX));
         let taken = self.request_of_task(|answer| Command::Claim { queue, count, answer }).await?;
         let message = |delivered| Message::new(delivered, Arc::clone(&origin));

@@ -41,6 +41,12 @@ pub(crate) struct Origin {
     pub(crate) no_declare: std::sync::atomic::AtomicBool,
 }
 
+impl Origin {
+    pub(crate) fn new(client: &Client, queue: Option<String>) -> Arc<Self> {
+        Arc::new(Self { client: client.clone(), queue, no_declare: false.into() })
+    }
+}
+
 /// A received message without a reference to the client.
 #[derive(Debug)]
 pub(crate) struct Delivered {

@@ -108,10 +108,7 @@ impl Requester {
             }
         };
         let delivered = delivered.map_err(|_| PublishError::Closed)?;
-        Ok(Message::new(
-            delivered,
-            Arc::new(Origin { client: client.clone(), queue: None, no_declare: false.into() }),
-        ))
+        Ok(Message::new(delivered, Origin::new(client, None)))
     }
 
     /// Returns the reply-to address. Creates the subscription and the exchange if necessary,

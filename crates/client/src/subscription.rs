@@ -161,9 +161,8 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    pub(crate) fn new(origin: Origin, sub: u32, inbox: Arc<Inbox>) -> Self {
-        let ready = VecDeque::new();
-        Self { origin: Arc::new(origin), sub, inbox, ready, run: None, is_over: false }
+    pub(crate) fn new(origin: Arc<Origin>, sub: u32, inbox: Arc<Inbox>) -> Self {
+        Self { origin, sub, inbox, ready: VecDeque::new(), run: None, is_over: false }
     }
 
     /// Returns the number that identifies this subscription in events.
