@@ -11,7 +11,7 @@ use crate::message::Delivered;
 /// A sequence of consecutive frames.
 #[derive(Debug)]
 pub(crate) struct Run {
-    frames: Bytes,
+    pub(crate) frames: Bytes,
     /// The number of messages in the frames.
     pub(crate) messages: usize,
     /// Identifies the connection that delivered the frames.
@@ -19,10 +19,6 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    pub(crate) fn new(frames: Bytes, messages: usize, epoch: u64) -> Self {
-        Self { frames, messages, epoch }
-    }
-
     /// Returns the size of the remaining frames.
     pub(crate) fn bytes(&self) -> usize {
         self.frames.len()

@@ -1,7 +1,6 @@
 //! Batches of messages with the same destination and mode, encoded as in a PUBLISH frame. Each
 //! batch has one buffer and is accounted for as a unit.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use courant_wire::binary::PublishHead;
@@ -245,30 +244,25 @@ impl Batch {
         let start = self.answered;
         let end = start.saturating_add(count).min(self.ends.len());
         self.answered = end;
-        self.part(start..end)
-    }
-
-    /// Returns the messages without a result, for resending.
-    pub(crate) fn rest(mut self) -> Self {
-        if self.answered == 0 { self } else { self.split_off(usize::MAX) }
-    }
-
-    fn part(&mut self, places: Range<usize>) -> Self {
-        let from = self.start_of(places.start);
-        let bytes = self.bytes.get(from..self.start_of(places.end)).unwrap_or_default().to_vec();
-        let ends = self.ends.get(places.clone()).unwrap_or_default();
+        let from = self.start_of(start);
+        let bytes = self.bytes.get(from..self.start_of(end)).unwrap_or_default().to_vec();
+        let ends = self.ends.get(start..end).unwrap_or_default();
         let recipients = match &mut self.recipients {
-            Recipients::Publisher { account, first } => Recipients::Publisher {
-                account: Arc::clone(account),
-                first: *first + place(places.start),
-            },
+            Recipients::Publisher { account, first } => {
+                Recipients::Publisher { account: Arc::clone(account), first: *first + place(start) }
+            }
             Recipients::Waiters(waiters) => {
-                let part = waiters.get_mut(places).unwrap_or_default();
+                let part = waiters.get_mut(start..end).unwrap_or_default();
                 Recipients::Waiters(part.iter_mut().map(Option::take).collect())
             }
         };
         let ends = ends.iter().map(|end| end - from).collect();
         Self { to: self.to.clone(), mode: self.mode, bytes, ends, recipients, answered: 0 }
+    }
+
+    /// Returns the messages without a result, for resending.
+    pub(crate) fn rest(mut self) -> Self {
+        if self.answered == 0 { self } else { self.split_off(usize::MAX) }
     }
 
     /// Returns the start offset of a message in `bytes`.

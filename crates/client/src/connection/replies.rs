@@ -126,7 +126,7 @@ impl Task {
         if messages == 0 {
             return Ok(());
         }
-        let run = Run::new(frames.slice(start..end), messages, self.epoch());
+        let run = Run { frames: frames.slice(start..end), messages, epoch: self.epoch() };
         let left_over = match self.subscriptions.inbox(sub) {
             Some(inbox) => match inbox.add(run) {
                 Ok(()) => return Ok(()),

@@ -55,13 +55,10 @@ impl Requests {
 
     pub(crate) fn add(&mut self, pending: Pending) -> u32 {
         let req = self.number();
+        if matches!(pending, Pending::Claim { .. }) {
+            self.claims.push_back(req);
+        }
         self.pending.insert(req, pending);
-        req
-    }
-
-    pub(crate) fn claim(&mut self, answer: Responder<Vec<Delivered>>) -> u32 {
-        let req = self.add(Pending::Claim { answer, taken: Vec::new() });
-        self.claims.push_back(req);
         req
     }
 

@@ -350,7 +350,7 @@ impl Task {
             }
             Command::Unsubscribe { sub, answer } => self.unsubscribe(sub, answer, link),
             Command::Claim { queue, count, answer } => {
-                let req = self.requests.claim(answer);
+                let req = self.requests.add(Pending::Claim { answer, taken: Vec::new() });
                 let get = Get { is_auto: false, count, destination: queue.wire() };
                 // invariant: the name was validated when the destination was created.
                 let _ = request::get(&mut link.out, req, &get);
