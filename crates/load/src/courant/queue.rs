@@ -185,6 +185,14 @@ impl Parser for BinaryParser {
     }
 }
 
+/// Responds to a PING of the text protocol. Any other line is an error.
+fn expect_ping(line: &[u8], answer: &mut Vec<u8>) -> Result<()> {
+    let line = String::from_utf8_lossy(line);
+    ensure!(line == "PING", "unexpected reply from the broker: {line:?}");
+    request::pong(answer);
+    Ok(())
+}
+
 /// A publisher of the text protocol: an OK for each message.
 struct ConfirmParser;
 
@@ -201,10 +209,8 @@ impl Parser for ConfirmParser {
         let has_more = |id: &[u8]| memchr::memchr(b' ', id).is_some();
         if line.strip_prefix(b"OK ").is_some_and(|id| !has_more(id)) {
             on_event(Event::Confirmed(1))?;
-        } else if line == b"PING" {
-            answer.extend_from_slice(b"PONG\n");
         } else {
-            bail!("unexpected reply from the broker: {:?}", String::from_utf8_lossy(line));
+            expect_ping(line, answer)?;
         }
         Ok(Some(end + 1))
     }
@@ -228,12 +234,7 @@ impl Parser for DeliveryParser {
         let Some(end) = memchr::memchr(b'\n', input) else { return Ok(None) };
         let line = &input[..end];
         let Some(rest) = line.strip_prefix(&self.prefix[..]) else {
-            ensure!(
-                line == b"PING",
-                "unexpected reply from the broker: {:?}",
-                String::from_utf8_lossy(line)
-            );
-            answer.extend_from_slice(b"PONG\n");
+            expect_ping(line, answer)?;
             return Ok(Some(end + 1));
         };
         let mut words = rest.splitn(2, |byte| *byte == b' ');

@@ -102,11 +102,18 @@ struct Letter<'a> {
 /// The first item in the input, which is a message or a PING, and its length.
 type Taken<'a> = Option<(usize, Option<Letter<'a>>)>;
 
-fn take(door: Door, input: &[u8]) -> Result<Taken<'_>> {
-    match door {
-        Door::Binary => take_frame(input),
-        Door::Text => take_reply(input),
+/// Takes the first item, and responds to it in `answer` unless it is a message.
+fn take<'a>(door: Door, input: &'a [u8], answer: &mut Vec<u8>) -> Result<Taken<'a>> {
+    let taken = match door {
+        Door::Binary => take_frame(input)?,
+        Door::Text => take_reply(input)?,
+    };
+    match (&taken, door) {
+        (Some((_, None)), Door::Binary) => binary_request::pong(answer),
+        (Some((_, None)), Door::Text) => request::pong(answer),
+        _ => {}
     }
+    Ok(taken)
 }
 
 fn take_frame(input: &[u8]) -> Result<Taken<'_>> {
@@ -157,13 +164,6 @@ fn take_reply(input: &[u8]) -> Result<Taken<'_>> {
     }
 }
 
-fn pong(door: Door, answer: &mut Vec<u8>) {
-    match door {
-        Door::Binary => binary_request::pong(answer),
-        Door::Text => request::pong(answer),
-    }
-}
-
 /// Counts the replies, which come in the order of the requests.
 struct Requester {
     door: Door,
@@ -178,11 +178,8 @@ impl Parser for Requester {
         answer: &mut Vec<u8>,
         on_event: OnEvent<'_>,
     ) -> Result<Option<usize>> {
-        let Some((consumed, letter)) = take(self.door, input)? else { return Ok(None) };
-        let Some(letter) = letter else {
-            pong(self.door, answer);
-            return Ok(Some(consumed));
-        };
+        let Some((consumed, letter)) = take(self.door, input, answer)? else { return Ok(None) };
+        let Some(letter) = letter else { return Ok(Some(consumed)) };
         let next = self.answered % circle(self.body_bytes) as u64;
         let expected = crate::chunk::body(next, self.body_bytes.min(16));
         ensure!(
@@ -211,9 +208,8 @@ impl Parser for Responder {
         answer: &mut Vec<u8>,
         on_event: OnEvent<'_>,
     ) -> Result<Option<usize>> {
-        let Some((consumed, request)) = take(self.door, input)? else { return Ok(None) };
+        let Some((consumed, request)) = take(self.door, input, answer)? else { return Ok(None) };
         let Some(Letter { correlation, reply_to, body }) = request else {
-            pong(self.door, answer);
             return Ok(Some(consumed));
         };
         on_event(Event::Message(body))?;
