@@ -108,7 +108,9 @@ pub fn run(path: &dyn LivePath, load: &LiveLoad, watch: &Watch, mark: Mark<'_>) 
     let begun = clock::now();
     let (sent, arrived) = std::thread::scope(|scope| {
         let reader = scope.spawn(|| {
-            let mut reading = Reading::new(&mut subscribers, &expected, path);
+            let (sockets, buffer) = (subscribers.as_mut_slice(), vec![0; READ_BYTES]);
+            let (bytes, tails) = (vec![0; sockets.len()], vec![Vec::new(); sockets.len()]);
+            let mut reading = Reading { sockets, expected: &expected, path, bytes, tails, buffer };
             let read = reading.run(&window, watch);
             window.close();
             read.map(|arrived| (arrived, reading.tails))
@@ -218,16 +220,7 @@ struct Reading<'a> {
     buffer: Vec<u8>,
 }
 
-impl<'a> Reading<'a> {
-    fn new(
-        sockets: &'a mut [Box<dyn Socket>],
-        expected: &'a Chunk,
-        path: &'a dyn LivePath,
-    ) -> Self {
-        let (bytes, tails) = (vec![0; sockets.len()], vec![Vec::new(); sockets.len()]);
-        Reading { sockets, expected, path, bytes, tails, buffer: vec![0; READ_BYTES] }
-    }
-
+impl Reading<'_> {
     /// Reads until the streams end. Returns the lowest message count of any subscriber.
     fn run(&mut self, window: &Window, watch: &Watch) -> Result<u64> {
         let frame = self.expected.frame_bytes as u64;
