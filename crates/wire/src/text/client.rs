@@ -184,54 +184,43 @@ impl<'a> Fields<'a> {
 
 /// Decodes the reply at the beginning of `input`. Borrows and allocates nothing.
 pub fn decode_reply<'a>(input: &'a [u8], limits: &Limits) -> DecodedReply<'a> {
+    try_decode(input, limits).unwrap_or_else(|error| DecodedReply::Malformed { error })
+}
+
+fn try_decode<'a>(input: &'a [u8], limits: &Limits) -> Result<DecodedReply<'a>, ReplyError> {
     let bytes_max = limits.reply_line_bytes_max;
     let (line, end) = match take_line(input, bytes_max) {
         TakenLine::Whole { line, end } => (line, end),
-        TakenLine::Partial => return DecodedReply::Incomplete { wanted: 0 },
-        TakenLine::TooLong => {
-            return DecodedReply::Malformed { error: ReplyError::LineTooLong { bytes_max } };
-        }
+        TakenLine::Partial => return Ok(DecodedReply::Incomplete { wanted: 0 }),
+        TakenLine::TooLong => return Err(ReplyError::LineTooLong { bytes_max }),
     };
     let mut rest = line;
     let Some(word) = next_word(&mut rest) else {
-        return DecodedReply::Blank { consumed: end };
+        return Ok(DecodedReply::Blank { consumed: end });
     };
     let fields = Fields { raw: rest };
     let reply = match word {
         b"MSG" => {
-            return match parse_msg(rest) {
-                Some((destination, fields, size)) => {
-                    let whole = |body| Reply::Msg { destination, fields, body };
-                    decode_body(input, (end, size), limits, whole)
-                }
-                None => DecodedReply::Malformed { error: ReplyError::BadMsg },
-            };
+            let (destination, fields, size) = parse_msg(rest).ok_or(ReplyError::BadMsg)?;
+            let whole = |body| Reply::Msg { destination, fields, body };
+            return Ok(decode_body(input, (end, size), limits, whole));
         }
         b"RETURN" => {
-            return match split_size(rest) {
-                Some((fields, size)) => {
-                    decode_body(input, (end, size), limits, |body| Reply::Return { fields, body })
-                }
-                None => DecodedReply::Malformed { error: ReplyError::BadMsg },
-            };
+            let (fields, size) = split_size(rest).ok_or(ReplyError::BadMsg)?;
+            let whole = |body| Reply::Return { fields, body };
+            return Ok(decode_body(input, (end, size), limits, whole));
         }
         b"OK" => Reply::Ok { fields },
-        b"ERR" => match parse_err(rest) {
-            Some(reply) => reply,
-            None => return DecodedReply::Malformed { error: ReplyError::BadErr },
-        },
+        b"ERR" => parse_err(rest).ok_or(ReplyError::BadErr)?,
         b"PING" => Reply::Ping,
         b"PONG" => Reply::Pong { fields },
         b"CANCEL" => Reply::Cancel { fields },
         b"ITEM" => Reply::Item { fields },
         b"BLOCKED" => Reply::Blocked { fields },
         b"UNBLOCKED" => Reply::Unblocked { fields },
-        _ => {
-            let error = ReplyError::UnknownReply { word: Excerpt::from(word) };
-            return DecodedReply::Malformed { error };
-        }
+        _ => return Err(ReplyError::UnknownReply { word: Excerpt::from(word) }),
     };
-    DecodedReply::Reply { reply, consumed: end }
+    Ok(DecodedReply::Reply { reply, consumed: end })
 }
 
 /// Decodes a reply that consists of a line and a body of `size` bytes.
