@@ -128,12 +128,8 @@ impl<'o> Line<'o> {
     /// Adds at most `bytes_max` bytes of free text, always on one line.
     pub(super) fn sentence(self, sentence: &str, bytes_max: usize) -> Self {
         self.out.push(b' ');
-        let mut length = 0;
-        for character in sentence.chars() {
-            length += character.len_utf8();
-            if length > bytes_max {
-                break;
-            }
+        let (kept, _) = sentence.split_at(sentence.floor_char_boundary(bytes_max));
+        for character in kept.chars() {
             let shown = if character.is_control() { ' ' } else { character };
             self.out.extend_from_slice(shown.encode_utf8(&mut [0; 4]).as_bytes());
         }

@@ -6,6 +6,7 @@
 
 use super::verb::Verb;
 use crate::limits::MS_MAX;
+use crate::named_enum::named_enum;
 
 /// The form of an option's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,23 +65,14 @@ impl HeaderForm {
     }
 }
 
-/// How the broker treats a valid option.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Support {
+named_enum! {
+    /// How the broker treats a valid option. Its name is the word in the specification.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Support;
     /// The broker acts on it.
-    Acts,
+    Acts => "acts",
     /// The broker carries it to the consumer and does not look at it.
-    Carried,
-}
-
-impl Support {
-    /// The word for it in the specification.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Acts => "acts",
-            Self::Carried => "carried",
-        }
-    }
+    Carried => "carried",
 }
 
 /// One row of [`OPTIONS`].
