@@ -230,13 +230,10 @@ impl<'a> Method<'a> {
             10 | 20 | 30 => Self::connection(id, &mut fields),
             40 => Self::exchange(id, &mut fields),
             50 => Self::queue(id, &mut fields),
-            85 | 90 => match (id.0, id.1) {
-                (85, 10) => Ok(Self::ConfirmSelect { no_wait: fields.u8()? != 0 }),
-                (90, 10) => Ok(Self::TxSelect),
-                (90, 20) => Ok(Self::TxCommit),
-                (90, 30) => Ok(Self::TxRollback),
-                _ => Err(WireError::Method(id)),
-            },
+            85 if id.1 == 10 => Ok(Self::ConfirmSelect { no_wait: fields.u8()? != 0 }),
+            90 if id.1 == 10 => Ok(Self::TxSelect),
+            90 if id.1 == 20 => Ok(Self::TxCommit),
+            90 if id.1 == 30 => Ok(Self::TxRollback),
             _ => Err(WireError::Method(id)),
         }
     }

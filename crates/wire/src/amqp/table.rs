@@ -95,21 +95,13 @@ fn check(field: Field<'_>, depth: usize) -> Result<(), WireError> {
     if depth == 0 {
         return Err(WireError::Syntax("field table (nested too deeply)"));
     }
-    match field {
-        Field::List(List(bytes)) => {
-            let mut fields = Fields::new(bytes, TABLE);
-            while !fields.left.is_empty() {
-                check(value(&mut fields)?, depth - 1)?;
-            }
+    let (Field::List(List(bytes)) | Field::Table(Table(bytes))) = field else { return Ok(()) };
+    let mut fields = Fields::new(bytes, TABLE);
+    while !fields.left.is_empty() {
+        if matches!(field, Field::Table(_)) {
+            fields.short()?;
         }
-        Field::Table(Table(bytes)) => {
-            let mut fields = Fields::new(bytes, TABLE);
-            while !fields.left.is_empty() {
-                fields.short()?;
-                check(value(&mut fields)?, depth - 1)?;
-            }
-        }
-        _ => {}
+        check(value(&mut fields)?, depth - 1)?;
     }
     Ok(())
 }

@@ -7,7 +7,7 @@
 //! table, and checks for options that conflict. Only an invalid line length, size or body
 //! terminator breaks the framing.
 
-use super::command::{Command, Decoded, Listed, Publish, Settle};
+use super::command::{Command, Decoded, Listed, Publish, Settle, SubMode};
 use super::destination::{Destination, DestinationKind};
 use super::error::WireError;
 use super::frame::{TakenBody, TakenLine, take_body, take_line};
@@ -267,12 +267,10 @@ fn with_destination<'a>(
     };
     match verb {
         Verb::Sub => {
-            if options.get(Key::Mode).is_some_and(|mode| mode.raw() == b"live") {
-                conflict(Key::Name, "mode:live")?;
-                conflict(Key::Ack, "mode:live")?;
-                conflict(Key::Visibility, "mode:live")?;
-                conflict(Key::Credit, "mode:live")?;
-                conflict(Key::CreditBytes, "mode:live")?;
+            if options.sub_mode() == SubMode::Live {
+                for key in [Key::Name, Key::Ack, Key::Visibility, Key::Credit, Key::CreditBytes] {
+                    conflict(key, "mode:live")?;
+                }
             }
             if destination.kind == DestinationKind::Queue {
                 conflict(Key::Mode, "a queue")?;
