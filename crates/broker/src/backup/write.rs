@@ -3,6 +3,7 @@
 use super::about::{self, About, ConfigFile, Listed, ShardLabel};
 use super::archive::Archive;
 use super::error::{BackupError, failed};
+use crate::log::skip;
 use courant_storage::{Backup as Log, Damaged, Disk, RealDisk};
 use std::collections::{HashMap, HashSet};
 use std::io::{self, Read, Write};
@@ -82,9 +83,10 @@ impl Started<'_> {
         for (at, name) in names.iter().enumerate().filter(|(_, name)| !is_earlier(name)) {
             progress.of += full.get(name).map_or_else(|| log.bytes_max(at), |it| it.bytes);
         }
+        let id = skip::random().map_err(failed("generating", "a random number"))?;
         let about = About {
             format: if backup.shard.is_some() { about::SHARD_FORMAT } else { about::FORMAT },
-            id: id()?,
+            id: format!("{id:016x}"),
             created_ms: backup.created_ms,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             config: backup.config.as_ref().map(|(name, contents)| ConfigFile::of(name, contents)),
@@ -206,12 +208,6 @@ impl<'a> Backup<'a> {
         }
         Ok(all)
     }
-}
-
-/// Returns a random ID for a new backup.
-fn id() -> Result<String, BackupError> {
-    let number = getrandom::u64().map_err(|error| io::Error::other(error.to_string()));
-    Ok(format!("{:016x}", number.map_err(failed("generating", "a random number"))?))
 }
 
 struct SegmentReader<'a> {

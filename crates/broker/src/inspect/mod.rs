@@ -12,6 +12,7 @@ mod describe;
 
 use crate::clock::Clocks;
 use crate::error::OpenError;
+use crate::limits::SHARD;
 use crate::log::codec::{self, Scratch};
 use crate::log::rebuild::rebuild;
 use crate::log::recovery;
@@ -31,7 +32,6 @@ use std::sync::Arc;
 pub use courant_storage::{CheckError as FolderError, Damage, Damaged, Fault, Gap, Outcome};
 pub use courant_storage::{Checked, SegmentSeen, SetAside, Span};
 
-const SHARD: u16 = 0;
 /// Memory for the entries of long queues.
 const CHUNK_BYTES_MAX: u64 = 64 << 20;
 /// The most corrupt messages that are listed per queue. Further ones are only counted.
@@ -196,10 +196,8 @@ impl Roots {
     }
 
     fn origins(&self) -> Vec<(LaneId, Seq)> {
-        let both = |(first, covers): (u64, u64)| {
-            [(LaneId(SHARD), Seq(covers + 1)), (state_lane(SHARD), Seq(first))]
-        };
-        self.newest.map_or(Vec::new(), |newest| both(newest).to_vec())
+        let Some((first, covers)) = self.newest else { return Vec::new() };
+        vec![(LaneId(SHARD), Seq(covers + 1)), (state_lane(SHARD), Seq(first))]
     }
 }
 

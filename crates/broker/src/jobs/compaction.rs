@@ -328,13 +328,12 @@ impl Upkeep {
         if self.reclaimed_at != Some(freeing) {
             self.reclaim_pause_ms = self.reclaim_pause_ms.max(PAUSE_MS);
         }
-        let Reclaimed { removed_segments, rewritten_segments, freed_bytes, .. } = total;
-        let Reclaimed { live_bytes, used_bytes, .. } = total;
-        Stats::add(&self.shard.stats.segments_removed, removed_segments);
-        Stats::add(&self.shard.stats.segments_rewritten, rewritten_segments);
-        if removed_segments + rewritten_segments > 0 {
-            let (removed, rewritten, ms) =
-                (removed_segments, rewritten_segments, watch.passed_ms());
+        let Reclaimed { removed_segments: removed, rewritten_segments: rewritten, .. } = total;
+        let Reclaimed { freed_bytes, live_bytes, used_bytes, .. } = total;
+        Stats::add(&self.shard.stats.segments_removed, removed);
+        Stats::add(&self.shard.stats.segments_rewritten, rewritten);
+        if removed + rewritten > 0 {
+            let ms = watch.passed_ms();
             tracing::info!(
                 removed,
                 rewritten,
@@ -407,8 +406,7 @@ impl Upkeep {
             Err(error @ ReadError::Io { .. }) => return Err(error),
             Err(error) => error.to_string(),
         };
-        let found = shard.rebuild(cold, &why)?;
-        for (seq, size, _) in found {
+        for (seq, size, _) in shard.rebuild(cold, &why)? {
             see(seq, size);
         }
         Ok(())

@@ -65,19 +65,16 @@ pub(crate) struct Skip {
 impl Skip {
     /// Chooses the block for a store whose last record is `last_seq`, and which was separated from
     /// its original no earlier than the wall-clock time `since_ms`.
-    pub(crate) fn new(last_seq: u64, term: u64, since_ms: Option<u64>) -> io::Result<Self> {
-        Self::within(blocks_of(None), last_seq, term, since_ms)
-    }
-
-    /// Like `new`, for a store that can use only these blocks.
-    fn within(
-        blocks: Range<u64>,
+    /// The block is one of `shard`, if the store is one of several shards.
+    pub(crate) fn new(
+        shard: Option<u16>,
         last_seq: u64,
         term: u64,
         since_ms: Option<u64>,
     ) -> io::Result<Self> {
         let now_ms = (Clocks::of_machine().wall_ms)();
         let age_ms = now_ms.saturating_sub(since_ms.unwrap_or(now_ms));
+        let blocks = blocks_of(shard);
         let last = blocks.start.max(last_seq / SEQ_BLOCK);
         Ok(Self { term, block: target(last..blocks.end, age_ms, random()?) })
     }
@@ -101,7 +98,7 @@ pub(crate) fn first_block(shard: Option<u16>) -> io::Result<u64> {
     Ok(blocks_of(shard).start + offset)
 }
 
-fn random() -> io::Result<u64> {
+pub(crate) fn random() -> io::Result<u64> {
     getrandom::u64().map_err(|error| io::Error::other(error.to_string()))
 }
 
@@ -131,7 +128,7 @@ pub(crate) fn append(
 ) -> io::Result<()> {
     let (wal, Recovered { lanes, last_term, .. }) = opened;
     let last = lanes.iter().find(|(lane, _)| *lane == LaneId(SHARD)).map_or(0, |(_, seq)| seq.0);
-    let skip = Skip::within(blocks_of(shard), last, last_term.saturating_add(1), since_ms)?;
+    let skip = Skip::new(shard, last, last_term.saturating_add(1), since_ms)?;
     let failure = Arc::<Failure>::default();
     wal.start(Arc::clone(&failure) as Arc<dyn Listener>).map_err(io::Error::other)?;
     let appended = wal.append(Urgency::Now, Purpose::Upkeep, &mut |open| skip.put(open));
@@ -175,7 +172,7 @@ mod tests {
             // A shard that has never had a leader has no record yet.
             let mut last_seq = 0;
             for _ in 0..200 {
-                let skip = Skip::within(blocks_of(Some(shard)), last_seq, 1, Some(0)).unwrap();
+                let skip = Skip::new(Some(shard), last_seq, 1, Some(0)).unwrap();
                 assert!(skip.block * SEQ_BLOCK > last_seq);
                 last_seq = skip.block * SEQ_BLOCK;
                 assert_eq!(courant_engine::partition::shard_of_seq(last_seq), shard);

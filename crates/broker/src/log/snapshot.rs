@@ -53,13 +53,12 @@ pub(crate) struct Writing {
     /// The seq of the last record of the data lane that it covers.
     pub(crate) covers: u64,
     snapshot: Snapshot,
-    /// Pages that were appended.
+    /// The number of frames that were appended: first the pages, then the parts of the root.
     done: usize,
     /// Bytes of what is still to be appended.
     left_bytes: usize,
     /// Seq of the first part of the root, known once all pages have their numbers.
     pub(crate) root_seq: u64,
-    parts_done: usize,
 }
 
 impl Writing {
@@ -71,20 +70,10 @@ impl Writing {
         next_seq: &mut u64,
     ) -> Self {
         let root_seq = *next_seq;
-        let (done, parts_done) = (0, 0);
         let pages_bytes: usize = snapshot.pages.iter().map(Page::size).sum();
         let left_bytes = pages_bytes + COPIES * snapshot.root.len();
-        let writing = Self {
-            shard,
-            term,
-            stamp_ms,
-            covers,
-            snapshot,
-            done,
-            left_bytes,
-            root_seq,
-            parts_done,
-        };
+        let writing =
+            Self { shard, term, stamp_ms, covers, snapshot, done: 0, left_bytes, root_seq };
         *next_seq += (COPIES * writing.parts()) as u64;
         writing
     }
@@ -106,7 +95,7 @@ impl Writing {
 
     /// Returns true if everything was appended.
     pub(crate) fn is_done(&self) -> bool {
-        self.done == self.snapshot.pages.len() && self.parts_done == COPIES * self.parts()
+        self.done == self.snapshot.pages.len() + COPIES * self.parts()
     }
 
     /// Appends the next piece.
@@ -116,11 +105,8 @@ impl Writing {
             && let Some(page) = self.snapshot.pages.get(self.done)
         {
             let before = open.len_bytes();
-            open.push_with(
-                meta(self.shard, page.kind(), page.number, self.term),
-                |_| {},
-                |out| page.encode(out),
-            );
+            let meta = meta(self.shard, page.kind(), page.number, self.term);
+            open.push_with(meta, |_| {}, |out| page.encode(out));
             bytes += open.len_bytes() - before;
             self.left_bytes -= page.size();
             self.done += 1;
@@ -131,15 +117,12 @@ impl Writing {
     }
 
     fn append_part(&mut self, open: &mut OpenBatch) {
-        let (part, parts) = (self.parts_done, self.parts());
-        let seq = self.root_seq + part as u64;
-        let from = part % parts * PIECE_BYTES;
-        let root = &self.snapshot.root;
-        let bytes = &root[from.min(root.len())..(from + PIECE_BYTES).min(root.len())];
+        let (part, parts) = (self.done - self.snapshot.pages.len(), self.parts());
+        let bytes = self.snapshot.root.chunks(PIECE_BYTES).nth(part % parts).unwrap_or_default();
         self.left_bytes -= bytes.len();
         let left = u32::try_from(COPIES * parts - part - 1).unwrap_or(u32::MAX) | TWICE;
         open.push_with(
-            meta(self.shard, codec::SNAPSHOT_ROOT, seq, self.term),
+            meta(self.shard, codec::SNAPSHOT_ROOT, self.root_seq + part as u64, self.term),
             |head| {
                 head.extend_from_slice(&u32::try_from(part).unwrap_or(u32::MAX).to_le_bytes());
                 head.extend_from_slice(&u32::try_from(parts).unwrap_or(u32::MAX).to_le_bytes());
@@ -153,7 +136,7 @@ impl Writing {
                 body.extend_from_slice(bytes);
             },
         );
-        self.parts_done += 1;
+        self.done += 1;
     }
 }
 
@@ -177,12 +160,16 @@ pub(crate) struct Root {
     pub(crate) is_damaged: bool,
 }
 
-/// Returns the number of parts per copy, given the `left` field of the `nth` part.
-fn parts_told_by(nth: u64, left: u32) -> Result<u64, OpenError> {
+/// Returns the number of parts per copy and the stamp, according to the `nth` part of the root that
+/// starts at the seq `first`.
+fn fixed(part: &[u8], first: u64, nth: u64) -> Result<(u64, u64), OpenError> {
+    let fixed = part.first_chunk::<PART_FIXED>().ok_or(OpenError::Root { seq: first })?;
+    let [a, b, c, d, stamp @ ..] = *fixed;
+    let left = u32::from_le_bytes([a, b, c, d]);
     if left & TWICE == 0 {
         return Err(OpenError::Outdated);
     }
-    Ok((nth + 1 + u64::from(left & !TWICE)) / COPIES as u64)
+    Ok(((nth + 1 + u64::from(left & !TWICE)) / COPIES as u64, u64::from_le_bytes(stamp)))
 }
 
 /// Reads the current root, if there is one.
@@ -193,7 +180,7 @@ pub(crate) fn read_root(store: &dyn Store, shard: u16) -> Result<Option<Root>, O
         return Ok(None);
     };
     let mut part = Vec::new();
-    let parts = find_parts(store, lane, first, &mut part)?;
+    let parts = find_parts(store, lane, first)?;
     let next_seq = first.saturating_add(parts * COPIES as u64);
     let mut root = Root { bytes: Vec::new(), stamp_ms: 0, next_seq, is_damaged: false };
     for nth in 0..parts {
@@ -202,8 +189,8 @@ pub(crate) fn read_root(store: &dyn Store, shard: u16) -> Result<Option<Root>, O
             part.clear();
             error = fetch(store, lane, first.saturating_add(nth), &mut part).err();
             let Some(error) = &error else {
-                let (left, stamp_ms) = fixed(&part).ok_or(OpenError::Root { seq: first })?;
-                if parts_told_by(nth, left)? != parts {
+                let (count, stamp_ms) = fixed(&part, first, nth)?;
+                if count != parts {
                     return Err(OpenError::Root { seq: first });
                 }
                 root.stamp_ms = stamp_ms;
@@ -221,30 +208,16 @@ pub(crate) fn read_root(store: &dyn Store, shard: u16) -> Result<Option<Root>, O
 }
 
 /// Returns the number of parts per copy, according to the first readable part.
-fn find_parts(
-    store: &dyn Store,
-    lane: LaneId,
-    first: u64,
-    part: &mut Vec<u8>,
-) -> Result<u64, OpenError> {
+fn find_parts(store: &dyn Store, lane: LaneId, first: u64) -> Result<u64, OpenError> {
     let mut error = None;
     for nth in 0..SEARCH_MAX {
-        part.clear();
-        match fetch(store, lane, first.saturating_add(nth), part) {
-            Ok(()) => {
-                let (left, _) = fixed(part).ok_or(OpenError::Root { seq: first })?;
-                return parts_told_by(nth, left);
-            }
+        let mut part = Vec::new();
+        match fetch(store, lane, first.saturating_add(nth), &mut part) {
+            Ok(()) => return Ok(fixed(&part, first, nth)?.0),
             Err(damage) => error = error.or(Some(damage)),
         }
     }
     Err(error.map_or(OpenError::Root { seq: first }, OpenError::Snapshot))
-}
-
-/// `left` and the stamp of a part.
-fn fixed(part: &[u8]) -> Option<(u32, u64)> {
-    let [a, b, c, d, stamp @ ..] = *part.first_chunk::<PART_FIXED>()?;
-    Some((u32::from_le_bytes([a, b, c, d]), u64::from_le_bytes(stamp)))
 }
 
 /// Returns the hash of the durable state, reading evicted chunks. Returns 0 if one is unreadable.

@@ -130,7 +130,7 @@ fn transfer(
                 progress(bytes, total.max(bytes));
             }
         });
-        written.is_ok()
+        if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
     written.map_err(writing)?;
     let facts = read.map_err(reading)?;
@@ -138,7 +138,7 @@ fn transfer(
     if skips_ids {
         // The clock was stored when the broker last started, which was before the dump was taken.
         let since_ms = facts.clock.map(|clock| clock.wall_ms);
-        let skip = Skip::new(replayed.last_seq, last_term.saturating_add(1), since_ms);
+        let skip = Skip::new(None, replayed.last_seq, last_term.saturating_add(1), since_ms);
         let mut open = OpenBatch::new();
         text(skip).map_err(writing)?.put(&mut open);
         let (batch, mut replay) = (open.seal(), Replay::new(SHARD, CHUNK_BYTES_MAX, replayed));
@@ -154,11 +154,6 @@ fn transfer(
 
 /// The approximate size of a frame without its head and its body.
 const FRAME_BYTES: usize = 40;
-
-/// Recovers the state of a store, and returns its hash.
-fn hash_of(store: &dyn Store) -> Result<u64, String> {
-    hash(&recover(store)?.0, store)
-}
 
 fn recover(store: &dyn Store) -> Result<(Engine, Replayed), String> {
     recovery::replay(store, SHARD, CHUNK_BYTES_MAX).map_err(|error| match store.database() {

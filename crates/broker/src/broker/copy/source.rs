@@ -86,17 +86,13 @@ impl Source {
         }
     }
 
-    /// Shows the frames in append order until `visit` returns false. Fails if any is corrupt.
+    /// Shows the frames in append order until `visit` breaks. Fails if any is corrupt.
     pub(super) fn read(
         &mut self,
-        visit: &mut dyn FnMut(&Frame<'_>) -> bool,
+        visit: &mut dyn FnMut(&Frame<'_>) -> ControlFlow<()>,
     ) -> Result<Facts, String> {
         let mut show = |frame: &Frame<'_>| {
-            if !kind::is_callers(frame.kind) || visit(frame) {
-                ControlFlow::Continue(())
-            } else {
-                ControlFlow::Break(())
-            }
+            if kind::is_callers(frame.kind) { visit(frame) } else { ControlFlow::Continue(()) }
         };
         match self {
             Self::Tables { store, is_clean } => {

@@ -5,7 +5,7 @@
 //! and no manifest.
 
 use super::source::Facts;
-use super::{FRAME_BYTES, Location, hash_of, not_opened, text, unless_down};
+use super::{FRAME_BYTES, Location, hash, not_opened, recover, text, unless_down};
 use crate::log::skip::Failure;
 use courant_storage::tables::{TableOptions, TableStore};
 use courant_storage::{
@@ -122,7 +122,7 @@ impl Target {
         }
         text(self.store.raise_origins(&facts.origins))?;
         let verify = |store: &dyn Store| {
-            let is_same = hash_of(store)? == state_hash;
+            let is_same = hash(&recover(store)?.0, store)? == state_hash;
             is_same.then_some(()).ok_or_else(|| "the copy differs from its source".to_owned())
         };
         match &self.place {

@@ -314,13 +314,9 @@ impl Sampler {
                     && row.backlog() > known.map_or(0, Row::backlog);
                 let rounds = &mut row.trend.growing_rounds;
                 *rounds = if is_growing { *rounds + 1 } else { 0 };
-                row.since_ms = match known {
-                    Some(known) if known.queue.oldest == row.queue.oldest => known.since_ms,
-                    _ => None,
-                };
-                if let (None, Some(seq)) = (row.since_ms, row.queue.oldest) {
-                    row.since_ms = self.time_of(seq, &mut lookups);
-                }
+                let unchanged = known.filter(|known| known.queue.oldest == row.queue.oldest);
+                let known_ms = unchanged.and_then(|known| known.since_ms);
+                row.since_ms = known_ms.or_else(|| self.time_of(row.queue.oldest?, &mut lookups));
                 if sample.rows.len() < IDLE_MAX || !row.is_idle() {
                     sample.rows.push(row);
                 }
@@ -346,12 +342,9 @@ impl Sampler {
         if is_first {
             kept.started_ms = sample.time_ms;
         } else {
-            let point = Point {
-                waiting: sum(|row| row.queue.counts.ready),
-                bytes: sum(|row| row.queue.counts.bytes),
-                ..done(&before.totals, &sample.totals)
-            };
-            kept.all.push(point, POINTS);
+            let waiting = sum(|row| row.queue.counts.ready);
+            let bytes = sum(|row| row.queue.counts.bytes);
+            kept.all.push(Point { waiting, bytes, ..done(&before.totals, &sample.totals) }, POINTS);
         }
         if self.rounds.is_multiple_of(ROUNDS_A_POINT) {
             kept.minute_ms = sample.time_ms;
