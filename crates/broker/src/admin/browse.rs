@@ -1,9 +1,7 @@
 //! Browses messages without consuming them, and removes individual messages.
 
-use crate::admin::redrive::Died;
 use crate::delivery::link::calls;
 use crate::limits::SHARD;
-use crate::message::dead_letter::LastDeath;
 use crate::message::envelope;
 use crate::platform::threads;
 use crate::session::Session;
@@ -76,11 +74,6 @@ impl BrowsedMessage {
 
     pub(super) fn stored_first_id(&self) -> Option<envelope::FirstId> {
         envelope::stored_first_id(envelope::decode(&self.body)?.properties)
-    }
-
-    /// Returns true if this is a dead letter that matches the filter.
-    pub(crate) fn died(&self, how: &Died<'_>) -> bool {
-        LastDeath::read(&self.body).is_some_and(|death| how.takes(&death))
     }
 
     /// Returns the message properties. The headers are decoded into the buffer `headers`.

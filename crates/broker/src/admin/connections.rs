@@ -162,30 +162,19 @@ impl Session {
         let (found, more) = state.engine.list_sessions(self.id, after, count)?;
         let reports = found.into_iter().filter_map(|listed| {
             let outbox = state.outbox_of(listed.id)?;
-            let (client, since_ms) = (outbox.client.clone(), outbox.since_ms);
             let channels = state.engine.channels_of(listed.id).filter_map(|id| state.outbox_of(id));
-            let is_stalled = listed.is_stalled;
-            let mut report = SessionReport {
+            let all: Vec<_> = channels.chain([Arc::clone(&outbox)]).collect();
+            Some(SessionReport {
+                client: outbox.client.clone(),
+                since_ms: outbox.since_ms,
+                lives: all.iter().map(|it| it.lives()).sum(),
+                bytes: all.iter().map(|it| it.pressure() as u64).sum(),
+                is_stalled: listed.is_stalled || all.iter().any(|it| it.is_behind()),
+                dropped: all.iter().map(|it| it.dropped()).sum(),
+                published: all.iter().map(|it| it.done().0).sum(),
+                settled: all.iter().map(|it| it.done().1).sum(),
                 listed,
-                client,
-                since_ms,
-                lives: 0,
-                bytes: 0,
-                is_stalled,
-                dropped: 0,
-                published: 0,
-                settled: 0,
-            };
-            for outbox in channels.chain([outbox]) {
-                let (published, settled) = outbox.done();
-                report.is_stalled |= outbox.is_behind();
-                report.lives += outbox.lives();
-                report.bytes += outbox.pressure() as u64;
-                report.dropped += outbox.dropped();
-                report.published += published;
-                report.settled += settled;
-            }
-            Some(report)
+            })
         });
         Ok((reports.collect(), more))
     }
@@ -299,18 +288,12 @@ impl Session {
         let (listed, more) = state.engine.list_subscriptions(self.id, of, after, count)?;
         let found = listed.into_iter().filter_map(|listed| {
             let outbox = state.outbox_of(listed.session)?;
-            Some((
-                state.engine.connection_of(listed.session),
-                outbox,
-                state.tag_of(listed.id),
-                Listening::Queue(listed),
-            ))
+            let connection = state.engine.connection_of(listed.session);
+            Some((connection, outbox, state.tag_of(listed.id), Listening::Queue(listed)))
         });
-        let next = if matches!(of, Some(BindTo::Queue(_))) {
-            None
-        } else {
-            (!self.shard.router.after(None, 1).is_empty()).then_some(SubscriptionPlace::Lives)
-        };
+        let is_of_queue = matches!(of, Some(BindTo::Queue(_)));
+        let has_lives = !is_of_queue && !self.shard.router.after(None, 1).is_empty();
+        let next = has_lives.then_some(SubscriptionPlace::Lives);
         Ok((found.collect(), more.map(SubscriptionPlace::Queue).or(next)))
     }
 

@@ -227,28 +227,22 @@ impl Session {
         }
         let (consumers, _) =
             self.subscriptions(Some(BindTo::Queue(name)), None, LOOKED_AT_MAX).ok()?;
-        let subscriptions = format!("courant ls consumers {place}");
-        if consumers.iter().all(SubscriptionReport::is_busy) {
-            let sentence = "All consumers have reached their prefetch limit. They are either still \
-                            processing their messages or not acknowledging them.";
-            return Some(Finding::new(sentence, subscriptions));
-        }
-        if queue.policies.single_active && consumers.iter().any(SubscriptionReport::is_busy) {
-            let sentence = "The single active consumer has reached its prefetch limit. A standby \
-                            gets messages only after that consumer disconnects.";
-            return Some(Finding::new(sentence, subscriptions));
-        }
-        if consumers.iter().all(|consumer| consumer.is_stalled) {
-            let sentence = "The consumers are not reading from their connections.";
-            return Some(Finding::new(sentence, subscriptions));
-        }
-        let waiting = self.look(name).await;
-        let mut free = waiting.iter().filter(|message| message.state == MessageState::Ready);
-        if free.next().is_none() && !waiting.is_empty() {
+        let sentence = if consumers.iter().all(SubscriptionReport::is_busy) {
+            "All consumers have reached their prefetch limit. They are either still processing \
+             their messages or not acknowledging them."
+        } else if queue.policies.single_active && consumers.iter().any(SubscriptionReport::is_busy)
+        {
+            "The single active consumer has reached its prefetch limit. A standby gets messages \
+             only after that consumer disconnects."
+        } else if consumers.iter().all(|consumer| consumer.is_stalled) {
+            "The consumers are not reading from their connections."
+        } else {
+            let waiting = self.look(name).await;
+            let has_ready = waiting.iter().any(|message| message.state == MessageState::Ready);
             let sentence = format!("The next messages are blocked. Each is {}.", held_up(queue));
-            return Some(Finding::new(sentence, states));
-        }
-        None
+            return (!has_ready && !waiting.is_empty()).then(|| Finding::new(sentence, states));
+        };
+        Some(Finding::new(sentence, format!("courant ls consumers {place}")))
     }
 
     /// Describes the messages that a queue has dead-lettered, and those that it has discarded.
@@ -282,10 +276,8 @@ impl Session {
 
     /// Returns the first messages of a queue, or none if this session may not browse it.
     async fn look(&mut self, queue: &str) -> Vec<Seen> {
-        self.see(queue, (0, LOOKED_AT_MAX), false)
-            .await
-            .map(|seen| seen.messages)
-            .unwrap_or_default()
+        let part = self.see(queue, (0, LOOKED_AT_MAX), false).await;
+        part.map(|it| it.messages).unwrap_or_default()
     }
 
     pub(super) fn explain_alarms(&self) -> Option<Finding> {
@@ -375,13 +367,8 @@ calls! {
 impl SubscriptionReport {
     /// Returns true if the subscription has reached its prefetch limit.
     fn is_busy(&self) -> bool {
-        match &self.listening {
-            Listening::Queue(queue) => {
-                let bytes = queue.credit_bytes.is_some_and(|max| queue.open_bytes >= max);
-                queue.open >= queue.credit || bytes
-            }
-            Listening::Live(..) => false,
-        }
+        let Listening::Queue(queue) = &self.listening else { return false };
+        queue.open >= queue.credit || queue.credit_bytes.is_some_and(|max| queue.open_bytes >= max)
     }
 }
 

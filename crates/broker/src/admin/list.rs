@@ -7,9 +7,9 @@ use crate::admin::redrive::Died;
 use crate::error::Refused;
 use crate::jobs::report::WorkerReport;
 use crate::limits::SHARD;
+use crate::message::dead_letter::LastDeath;
 use crate::schedule::ScheduleReport;
 use crate::session::Session;
-use crate::session::subscriber::subscriber_queue;
 use courant_engine::exchange::Target;
 use courant_engine::{
     BindTo, BindingPlace, Engine, ExchangeId, ListedBinding, ListedExchange, ListedQueue,
@@ -174,15 +174,9 @@ impl Session {
         &mut self,
         wanted: &ListRequest<'_>,
     ) -> Result<Page, Refused> {
-        let name = match wanted.of {
-            Some(Resource::Queue(name)) => name.to_owned(),
-            Some(Resource::Subscriber(topic, name)) => subscriber_queue(topic, name),
-            _ => {
-                return Err(Refused::bad_option(
-                    "only the messages of a queue or a subscriber can be listed",
-                ));
-            }
-        };
+        let name = wanted.of.and_then(|of| of.queue_name().ok()).ok_or_else(|| {
+            Refused::bad_option("only the messages of a queue or a subscriber can be listed")
+        })?;
         let after = read(wanted.after, |text| text.parse().ok());
         let after = after.map_err(|refusal| Refused::about(refusal, "after:"))?;
         let mut after = after.map(|seq| MessageId { shard: SHARD, seq });
@@ -194,17 +188,16 @@ impl Session {
             return Ok(page((found, next), |message| Item::Message(Box::new(message))));
         };
         let mut items = Vec::new();
-        for _ in 0..SEARCHED_MAX {
+        'search: for _ in 0..SEARCHED_MAX {
             let browsed = self.browse(&name, after, 1000).await;
             let (found, has_more) = browsed.map_err(|refusal| Refused::about(refusal, &name))?;
             for message in found {
                 after = Some(message.id);
-                if message.died(died) {
+                if LastDeath::read(&message.body).is_some_and(|death| died.takes(&death)) {
                     items.push(Item::Message(Box::new(message)));
                 }
                 if items.len() == count {
-                    let next = after.map(|last| last.seq.to_string());
-                    return Ok(Page { items, next });
+                    break 'search;
                 }
             }
             if !has_more {

@@ -198,16 +198,10 @@ impl Shard {
         }
         problems.extend(self.components.all().iter().find_map(|it| it.problem()));
         let on = self.alarms.on();
-        problems.extend(Alarm::ALL.into_iter().filter(|alarm| on.has(*alarm)).map(|alarm| {
-            match alarm {
-                Alarm::Memory => MEMORY_LOW,
-                Alarm::Disk => DISK_LOW,
-            }
-        }));
+        problems.extend(on.has(Alarm::Memory).then_some(MEMORY_LOW));
+        problems.extend(on.has(Alarm::Disk).then_some(DISK_LOW));
         let state = self.lock();
-        let is_ending = state.is_closing || state.engine.is_draining();
-        drop(state);
-        if is_ending {
+        if state.is_closing || state.engine.is_draining() {
             problems.push(SHUTTING_DOWN);
         }
         problems
@@ -256,16 +250,12 @@ impl View {
 
     /// Checks that the user may inspect everything in all namespaces.
     pub fn allow_everywhere(&self) -> Result<(), Refusal> {
-        let may = self.principal.may_everywhere(Operation::Inspect);
-        if may {
+        let operation = Operation::Inspect;
+        if self.principal.may_everywhere(operation) {
             return Ok(());
         }
-        self.last_denial.set(Denial {
-            operation: Operation::Inspect,
-            kind: "everywhere",
-            name: None,
-            is_reported: false,
-        });
+        let denial = Denial { operation, kind: "everywhere", name: None, is_reported: false };
+        self.last_denial.set(denial);
         Err(Refusal::NotAllowed)
     }
 
@@ -358,13 +348,9 @@ impl Session {
     pub fn view(&self) -> Result<View, Refusal> {
         let who = self.shard.lock().engine.principal_of(self.id);
         let (principal, namespace, namespace_name) = who.ok_or(Refusal::Closing)?;
-        Ok(View {
-            principal,
-            namespace,
-            namespace_name,
-            sample: self.jobs.samples.last(),
-            last_denial: self.reporter.last.clone(),
-        })
+        let sample = self.jobs.samples.last();
+        let last_denial = self.reporter.last.clone();
+        Ok(View { principal, namespace, namespace_name, sample, last_denial })
     }
 
     /// Like [`Self::view`], but with current counts if there are few queues.

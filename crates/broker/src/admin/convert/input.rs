@@ -62,10 +62,8 @@ pub fn resource<'a>(target: &'a str, subscriber: Option<&'a str>) -> Result<Reso
 
 /// Parses a message ID. The lease of a handle is ignored.
 pub(crate) fn id(text: &str) -> Result<MessageId, Refused> {
-    let handle = Handle::parse(text.as_bytes());
-    handle
-        .map(|it| super::id::from_wire(it.id))
-        .map_err(|_| Refused::about(Refusal::BadHandle, text))
+    let bad_handle = |_| Refused::about(Refusal::BadHandle, text);
+    Ok(super::id::from_wire(Handle::parse(text.as_bytes()).map_err(bad_handle)?.id))
 }
 
 pub(crate) fn ids(texts: &[String]) -> Result<Vec<MessageId>, Refused> {

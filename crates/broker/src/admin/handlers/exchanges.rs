@@ -71,12 +71,8 @@ pub(super) async fn declare_with(session: &mut Session, new: &ExchangeWith) -> R
         ("hash_property", existing.hash_property != extras.hash_property),
         ("alternate_name", existing_alternate != alternate),
     ];
-    match differences.into_iter().find(|(_, differs)| *differs) {
-        Some((option, _)) => {
-            Err(Refused::declared_otherwise(Resource::Exchange(name), Some(option)))
-        }
-        None => Ok(()),
-    }
+    let Some((option, _)) = differences.iter().find(|(_, differs)| *differs) else { return Ok(()) };
+    Err(Refused::declared_otherwise(Resource::Exchange(name), Some(option)))
 }
 
 fn extras(new: &ExchangeWith) -> Result<ExchangeExtras, Refused> {

@@ -106,10 +106,8 @@ async fn declaration_error(
     if refusal != Refusal::DeclaredOtherwise {
         return settings_error(refusal, name, settings);
     }
-    Refused::declared_otherwise(
-        Resource::Queue(name),
-        session.routed().difference(name, settings).await,
-    )
+    let option = session.routed().difference(name, settings).await;
+    Refused::declared_otherwise(Resource::Queue(name), option)
 }
 
 fn settings_error(refusal: Refusal, name: &str, settings: &QueuePolicies) -> Refused {
