@@ -7,7 +7,7 @@
 
 use super::backoff::Backoff;
 use super::credential::{Credentials, Digest, PasswordCheck};
-use super::directory::Directory;
+use super::directory::{CERTIFICATE, Directory};
 use super::hashing::Hashing;
 use super::jwt::{Jwt, TokenVerifier, is_jwt};
 use super::stored::Update;
@@ -139,7 +139,7 @@ impl Authenticator {
             }
             Credentials::Token(token) => self.token(None, token).ok_or(Refusal::BadCredentials),
             Credentials::Certificate(user) => {
-                self.directory().certified(user).ok_or(Refusal::BadCredentials)
+                self.directory().admit(user, CERTIFICATE).ok_or(Refusal::BadCredentials)
             }
             Credentials::Password { user, password } if open.is_none() => {
                 match self.token(Some(user), password) {

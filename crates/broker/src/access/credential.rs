@@ -169,6 +169,37 @@ enum Hash {
 }
 
 impl Hash {
+    /// Parses a PHC string, or a hash from `RabbitMQ` or Mosquitto.
+    fn parse(text: &str) -> Result<Self, HashError> {
+        if let Some(hex) = text.strip_prefix(RABBITMQ) {
+            return Self::rabbitmq(hex).ok_or(HashError::Syntax);
+        }
+        for begin in MOSQUITTO {
+            if let Some(rest) = text.strip_prefix(begin) {
+                return Self::mosquitto(rest, begin == MOSQUITTO[0]);
+            }
+        }
+        let (text, long_salt) = match split_long_salt(text) {
+            Some((text, salt)) => (text, Some(salt)),
+            None => (text.to_owned(), None),
+        };
+        let hash = PasswordHash::new(&text).map_err(|_| HashError::Syntax)?;
+        if argon2::Algorithm::try_from(hash.algorithm.as_str()).is_err() {
+            return Err(HashError::Algorithm);
+        }
+        let costs = argon2::Params::try_from(&hash).map_err(|_| HashError::Costs)?;
+        if costs.m_cost() > MEMORY_KIB_MAX {
+            return Err(HashError::Costs);
+        }
+        if hash.hash.is_none() || hash.salt.is_none() {
+            return Err(HashError::Syntax);
+        }
+        Ok(match long_salt {
+            Some(salt) => Self::Argon2LongSalt(Box::new(hash), salt),
+            None => Self::Argon2(Box::new(hash)),
+        })
+    }
+
     fn is_of(&self, password: &str) -> bool {
         match self {
             Self::Argon2(hash) => {
@@ -247,39 +278,6 @@ struct Check {
     id: [u8; 32],
     /// The digest of the password, once it has been verified.
     verified: OnceLock<Digest>,
-}
-
-impl Hash {
-    /// Parses a PHC string, or a hash from `RabbitMQ` or Mosquitto.
-    fn parse(text: &str) -> Result<Self, HashError> {
-        if let Some(hex) = text.strip_prefix(RABBITMQ) {
-            return Self::rabbitmq(hex).ok_or(HashError::Syntax);
-        }
-        for begin in MOSQUITTO {
-            if let Some(rest) = text.strip_prefix(begin) {
-                return Self::mosquitto(rest, begin == MOSQUITTO[0]);
-            }
-        }
-        let (text, long_salt) = match split_long_salt(text) {
-            Some((text, salt)) => (text, Some(salt)),
-            None => (text.to_owned(), None),
-        };
-        let hash = PasswordHash::new(&text).map_err(|_| HashError::Syntax)?;
-        if argon2::Algorithm::try_from(hash.algorithm.as_str()).is_err() {
-            return Err(HashError::Algorithm);
-        }
-        let costs = argon2::Params::try_from(&hash).map_err(|_| HashError::Costs)?;
-        if costs.m_cost() > MEMORY_KIB_MAX {
-            return Err(HashError::Costs);
-        }
-        if hash.hash.is_none() || hash.salt.is_none() {
-            return Err(HashError::Syntax);
-        }
-        Ok(match long_salt {
-            Some(salt) => Self::Argon2LongSalt(Box::new(hash), salt),
-            None => Self::Argon2(Box::new(hash)),
-        })
-    }
 }
 
 /// Returns a hash that no password matches.

@@ -18,7 +18,7 @@ use std::sync::{Arc, LazyLock, Weak};
 /// The credential of a session in which the broker or another node acts for a user.
 const DELEGATED: [u8; 32] = [0; 32];
 /// The credential of a certificate. Tokens, passwords and anonymous users have digests.
-const CERTIFICATE: [u8; 32] = [1; 32];
+pub(super) const CERTIFICATE: [u8; 32] = [1; 32];
 
 /// The sources of the users and roles that requests cannot change.
 pub(crate) const CONFIG_SOURCE: &str = "config";
@@ -144,13 +144,10 @@ impl Directory {
             Some((owner, token)) => owner == name && token.expires.is_none_or(|it| it > wall_ms()),
             None if credential == CERTIFICATE => self.config.takes_certificates,
             None => {
+                let is_its_rule = |it: &Anonymous| it.user == name && id(it) == credential;
                 credential == DELEGATED
                     || user.password.as_ref().is_some_and(|it| it.id() == credential)
-                    || self
-                        .config
-                        .anonymous
-                        .iter()
-                        .any(|it| it.user == name && id(it) == credential)
+                    || self.config.anonymous.iter().any(is_its_rule)
             }
         };
         let (name, origin) = (name.to_owned(), Origin::Credential(credential));
@@ -160,16 +157,11 @@ impl Directory {
 
     /// Returns the principal of a verified JWT, unless it is invalid by now or names a local user.
     pub(super) fn admit_jwt(&self, digest: [u8; 32]) -> Option<Arc<Principal>> {
-        let jwt = self
-            .jwts
-            .get(&digest)
-            .filter(|it| it.is_valid() && self.user(&it.claims.user).is_none())?;
+        let is_usable = |it: &&Jwt| it.is_valid() && self.user(&it.claims.user).is_none();
+        let jwt = self.jwts.get(&digest).filter(is_usable)?;
         let grants = self.grants(&jwt.claims.roles).iter().chain(&jwt.grants).cloned().collect();
-        Some(Arc::new(Principal {
-            name: jwt.claims.user.clone(),
-            grants,
-            origin: Origin::Jwt(Some(digest)),
-        }))
+        let name = jwt.claims.user.clone();
+        Some(Arc::new(Principal { name, grants, origin: Origin::Jwt(Some(digest)) }))
     }
 
     /// Removes expired JWTs, and those whose key is gone. Returns the users of all these tokens.
@@ -200,10 +192,6 @@ impl Directory {
 
     pub(crate) fn open_principal(&self) -> Option<Arc<Principal>> {
         self.is_open().then(|| Arc::clone(&OPEN))
-    }
-
-    pub(super) fn certified(&self, user: &str) -> Option<Arc<Principal>> {
-        self.admit(user, CERTIFICATE)
     }
 
     /// Returns the listener's anonymous user, if it admits clients from `source`.

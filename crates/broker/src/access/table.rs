@@ -80,11 +80,8 @@ impl Role {
         let role = || definition.name.clone();
         let namespace = definition.namespace.as_ref().map(|name| {
             let namespace = name.clone();
-            Name::new(name.as_bytes()).map_err(|reason| AccessError::Namespace {
-                role: role(),
-                namespace,
-                reason,
-            })
+            let invalid = |reason| AccessError::Namespace { role: role(), namespace, reason };
+            Name::new(name.as_bytes()).map_err(invalid)
         });
         let namespace = namespace.transpose()?;
         let model::Role { publish, consume, configure, inspect, .. } = &definition;
@@ -140,10 +137,9 @@ impl Table {
         }
         let digests = user.record.tokens.iter().filter_map(TokenRecord::digest);
         self.tokens.extend(digests.enumerate().map(|(at, it)| (it, (Arc::clone(&name), at))));
-        user.record
-            .roles
-            .iter()
-            .for_each(|it| *self.users_per_role.entry(it.clone()).or_default() += 1);
+        for role in &user.record.roles {
+            *self.users_per_role.entry(role.clone()).or_default() += 1;
+        }
         self.users.insert(name, user);
     }
 

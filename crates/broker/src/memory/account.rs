@@ -41,9 +41,7 @@ impl Accounts {
         if let Some(account) = self.by_namespace.get(namespace) {
             return Arc::clone(account);
         }
-        let account = Arc::new(Account::default());
-        self.by_namespace.insert(namespace.into(), Arc::clone(&account));
-        account
+        Arc::clone(self.by_namespace.entry(namespace.into()).or_default())
     }
 }
 

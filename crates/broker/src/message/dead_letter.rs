@@ -51,11 +51,7 @@ impl LastDeath {
         let mut headers = Vec::new();
         let letter = Letter::read(body, &mut headers)?;
         let text = |name| letter.text(name).unwrap_or_default().to_owned();
-        let time = letter.properties.headers.iter().find(|header| header.name == TIME);
-        let time_ms = match time.map(|header| header.value) {
-            Some(Value::Time(ms)) => ms,
-            _ => 0,
-        };
+        let time_ms = if let Some(Value::Time(ms)) = letter.header(TIME) { ms } else { 0 };
         let queue = letter.text(QUEUE)?.to_owned();
         Some(Self { queue, cause: text(CAUSE), error: text(ERROR), time_ms })
     }
@@ -85,13 +81,6 @@ pub struct Hop {
     pub last_exchange: Option<String>,
 }
 
-impl Hop {
-    /// Returns true if a consumer caused this death.
-    fn is_judged(&self) -> bool {
-        [Cause::Rejected, Cause::MaxAttempts].iter().any(|cause| cause.as_str() == self.cause)
-    }
-}
-
 /// A decoded message that is about to be moved.
 pub(crate) struct Letter<'a> {
     pub(crate) envelope: Envelope<'a>,
@@ -111,9 +100,12 @@ impl<'a> Letter<'a> {
         Some(Self { envelope, properties })
     }
 
+    fn header(&self, name: &str) -> Option<Value<'a>> {
+        Some(self.properties.headers.iter().find(|header| header.name == name)?.value)
+    }
+
     fn text(&self, name: &str) -> Option<&'a str> {
-        let header = self.properties.headers.iter().find(|header| header.name == name)?;
-        if let Value::Text(text) = header.value { Some(text) } else { None }
+        if let Value::Text(text) = self.header(name)? { Some(text) } else { None }
     }
 
     /// Returns the headers, except for the dead-letter history.
@@ -213,6 +205,8 @@ impl Note {
     /// Returns the queues that the dead letter must not enter, to prevent a cycle. These are the
     /// queues that it has passed through since a consumer last handled it.
     pub(crate) fn barred(&self) -> Vec<&str> {
-        self.hops.iter().take_while(|hop| !hop.is_judged()).map(|hop| &*hop.queue).collect()
+        let by_consumer = [Cause::Rejected, Cause::MaxAttempts].map(Cause::as_str);
+        let since = self.hops.iter().take_while(|hop| !by_consumer.contains(&hop.cause.as_str()));
+        since.map(|hop| &*hop.queue).collect()
     }
 }

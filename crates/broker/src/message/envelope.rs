@@ -129,11 +129,8 @@ pub(crate) fn encode_with_id(
     let write = |out: &mut Vec<u8>| {
         if let Some(FirstId { id, checksum, was_dead_lettered }) = first {
             let (shard, seq) = (&id.shard.to_le_bytes(), &id.seq.to_le_bytes());
-            put(
-                out,
-                tag::FIRST_ID,
-                &[shard, seq, &checksum.to_le_bytes(), &[was_dead_lettered.into()]],
-            );
+            let checksum = &checksum.to_le_bytes();
+            put(out, tag::FIRST_ID, &[shard, seq, checksum, &[was_dead_lettered.into()]]);
         }
         encode_properties(out, properties);
     };

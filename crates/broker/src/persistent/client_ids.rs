@@ -80,12 +80,8 @@ impl ClientIds {
         entry.close_holder();
         let turn = Arc::clone(&entry.turn).lock_owned().await;
         drop(waiting);
-        let guard = ClientIdGuard {
-            all: Arc::clone(self),
-            client_id: client_id.into(),
-            entry,
-            _turn: turn,
-        };
+        let client_id = client_id.into();
+        let guard = ClientIdGuard { all: Arc::clone(self), client_id, entry, _turn: turn };
         if guard.entry.waiting.load(Ordering::SeqCst) > 0 {
             return Err(Refusal::TakenOver);
         }

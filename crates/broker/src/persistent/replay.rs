@@ -88,11 +88,8 @@ impl Persistent {
             if start.dropped <= before.dropped {
                 break;
             }
-            step = Step {
-                replay: Replay { start, ..replay },
-                newer_than: before.version,
-                after: String::new(),
-            };
+            let replay = Replay { start, ..replay };
+            step = Step { replay, newer_than: before.version, after: String::new() };
         }
         link.inspect(|it| it.set_format(tag, None));
         Ok(())

@@ -239,12 +239,9 @@ impl Retained {
             self.topics.write().remove(retain.topic)
         } else {
             let id = writer.store_record(RETAINED, &body, deadline_ms).await?;
-            self.topics.write().insert(RetainedMessage {
-                id,
-                topic: retain.topic.into(),
-                deadline_ms,
-                body: body.into(),
-            })
+            let topic = retain.topic.into();
+            let stored = RetainedMessage { id, topic, deadline_ms, body: body.into() };
+            self.topics.write().insert(stored)
         };
         replaced.extend(before.map(|it| it.id));
         // After a deletion or an expiry, no newer message would hide the replaced ones.
@@ -297,12 +294,8 @@ impl Retained {
 
     /// Returns the retained message of a topic.
     pub fn get(&self, topic: &str, now_ms: u64) -> Option<Arc<RetainedMessage>> {
-        self.topics
-            .read()
-            .all
-            .get(topic)
-            .filter(|it| it.deadline_ms.is_none_or(|ms| ms > now_ms))
-            .cloned()
+        let message = self.topics.read().all.get(topic).cloned();
+        message.filter(|it| it.deadline_ms.is_none_or(|ms| ms > now_ms))
     }
 
     /// Returns the next topics that begin with `prefix`, in order. The list is empty at the end.

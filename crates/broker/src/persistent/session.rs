@@ -299,42 +299,40 @@ impl ClientState {
                 continue;
             }
             let mut parts = record.payload().splitn(2, |byte| *byte == b'\n');
-            match serde_json::from_slice(parts.next().unwrap_or_default()) {
+            let older = match serde_json::from_slice(parts.next().unwrap_or_default()) {
                 Ok(SessionRecord::Client { user, subscriptions, is_stored }) => {
                     self.is_owner_stored = is_stored;
                     self.filters.retain(|_, (_, record)| record.is_some());
-                    self.filters.extend(
-                        subscriptions.into_iter().map(|it| (it.filter, (it.options, None))),
-                    );
-                    replaced.extend(self.owner.replace((user, id)).map(|(_, older)| older));
+                    let filters =
+                        subscriptions.into_iter().map(|it| (it.filter, (it.options, None)));
+                    self.filters.extend(filters);
+                    self.owner.replace((user, id)).map(|(_, older)| older)
                 }
                 Ok(SessionRecord::Subscription(Filter { filter, options })) => {
-                    replaced.extend(
-                        self.filters
-                            .insert(filter, (options, Some(id)))
-                            .and_then(|(_, older)| older),
-                    );
+                    self.filters.insert(filter, (options, Some(id))).and_then(|(_, older)| older)
                 }
                 Ok(SessionRecord::Received { packet_id, seq }) => {
                     let sent = SentDelivery { packet_id, seq, qos: 2, ..SentDelivery::default() };
-                    replaced.extend(self.add_delivery(sent, id, Progress::Released));
+                    self.add_delivery(sent, id, Progress::Released)
                 }
                 Ok(SessionRecord::Sent(sent)) => {
                     let copy = parts.next().map(|body| MessageCopy(body.to_vec()));
                     let progress = copy.map_or(Progress::Queued, Progress::Copied);
-                    replaced.extend(self.add_delivery(sent, id, progress));
+                    self.add_delivery(sent, id, progress)
                 }
                 Ok(SessionRecord::Unacked(all)) => {
-                    replaced.extend(self.unacked.replace((id, all)).map(|(older, _)| older));
+                    self.unacked.replace((id, all)).map(|(older, _)| older)
                 }
                 Ok(SessionRecord::Forwarding { packet_id }) => {
-                    replaced.extend(self.forwarding.insert(packet_id, id));
+                    self.forwarding.insert(packet_id, id)
                 }
                 Err(error) => {
                     let queue = &self.state_queue;
                     tracing::warn!(queue, %error, "cannot read a session record");
+                    None
                 }
-            }
+            };
+            replaced.extend(older);
         }
         for id in replaced {
             session.remove_record(&self.state_queue, id).await?;

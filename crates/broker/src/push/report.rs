@@ -2,7 +2,7 @@
 
 use super::definition::{MessageHeaders, PushDefinition, Secret};
 use super::registry::Registry;
-use super::status::{PushCounts, PushOutcome, PushResponse, PushState};
+use super::status::{PushCounts, PushOutcome, PushResponse, PushState, Reported};
 use crate::stats::components::Reading;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -130,10 +130,7 @@ impl Registry {
         let (mut all, mut states) = (Vec::new(), BTreeMap::new());
         for (index, push) in pushes.iter().enumerate() {
             let status = self.peek(&push.id);
-            let (reported, counts) = {
-                let reported = status.lock();
-                (reported.state, reported.counts)
-            };
+            let Reported { state: reported, counts, .. } = *status.lock();
             let state = self.state(push, reported).as_str();
             *states.entry((push.namespace.as_str(), state)).or_insert(0) += 1;
             if index >= SAMPLED_MAX {

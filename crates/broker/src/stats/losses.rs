@@ -204,14 +204,10 @@ impl Losses {
         });
         if !table.others.is_empty() && table.others_next_ms <= now_ms {
             table.others_next_ms = now_ms.saturating_add(PERIOD_MS);
-            let line = |(loss, count)| Line {
-                loss,
-                party: Party::default(),
-                object: "(others)".to_owned(),
-                count,
-                next_ms: 0,
-            };
-            due.extend(table.others.drain().map(line));
+            for (loss, count) in table.others.drain() {
+                let object = "(others)".to_owned();
+                due.push(Line { loss, party: Party::default(), object, count, next_ms: 0 });
+            }
         }
         due
     }
@@ -282,10 +278,8 @@ impl Reporter {
 
     /// Counts and logs a denial that the adapter has decided itself.
     pub fn denied(&self, operation: Operation, object: &str) {
-        self.count(
-            &Denial { operation, kind: "", name: Some(object.to_owned()), is_reported: true },
-            1,
-        );
+        let name = Some(object.to_owned());
+        self.count(&Denial { operation, kind: "", name, is_reported: true }, 1);
     }
 
     /// Starts the audit entry of a change that is in progress.
