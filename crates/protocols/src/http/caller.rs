@@ -3,9 +3,8 @@
 //! A connection caches the session that last published or acknowledged, so that the next request
 //! can reuse it.
 
-use super::input::invalid_query;
 use super::problem::Problem;
-use super::{denial, memory};
+use super::{denial, input, memory};
 use crate::net::acceptor::Gate;
 use crate::net::log::Stranger;
 use crate::net::source::CountedConnection;
@@ -39,7 +38,7 @@ pub(crate) struct Connection {
     pub(crate) source: IpAddr,
     pub(crate) is_tls: bool,
     /// Whether the connection is plaintext although TLS is required.
-    pub(crate) is_too_plain: bool,
+    is_too_plain: bool,
     counted: Arc<Mutex<CountedConnection>>,
     /// The cached session and its user.
     idle: Arc<Mutex<Option<Idle>>>,
@@ -70,10 +69,7 @@ pub(super) struct Common {
 
 impl Common {
     pub(super) fn of(uri: &axum::http::Uri) -> Result<Self, Problem> {
-        if uri.query().is_none() {
-            return Ok(Self::default());
-        }
-        Ok(axum::extract::Query::try_from_uri(uri).map_err(|error| invalid_query(&error))?.0)
+        if uri.query().is_none() { Ok(Self::default()) } else { input::query(uri) }
     }
 
     /// Returns true unless it is certain that the request has no credentials.
@@ -129,6 +125,11 @@ impl Connection {
         }
     }
 
+    /// Fails if the connection is plaintext although TLS is required.
+    pub(super) fn check_tls(&self) -> Result<(), Refusal> {
+        if self.is_too_plain { Err(Refusal::TlsRequired) } else { Ok(()) }
+    }
+
     pub(super) fn anonymous_user(&self) -> Option<Arc<Principal>> {
         self.gate.anonymous_user(ListenerKind::Http, self.source)
     }
@@ -158,9 +159,7 @@ impl Caller {
         uri: &axum::http::Uri,
         metadata: &axum::http::HeaderMap,
     ) -> Result<Self, Problem> {
-        if connection.is_too_plain {
-            return Err(Problem::about(Refusal::TlsRequired, ""));
-        }
+        connection.check_tls()?;
         // The host check counts a token in the query as a credential, so the login must too.
         let (common, mut decoded) = (Common::of(uri)?, None);
         let principal = connection.login(&common.credentials(metadata, &mut decoded)?).await?;
@@ -300,7 +299,8 @@ impl Caller {
 
     /// Caches a session for the next request that publishes or acknowledges. The session of a
     /// canceled request is not cached.
-    pub(crate) fn keep(self, session: Session) {
+    pub(crate) fn keep(self, mut session: Session) {
+        session.forget_destinations();
         let Self { connection, principal, namespace, .. } = self;
         let idle = Idle { principal, namespace, session };
         *connection.idle.lock().unwrap_or_else(PoisonError::into_inner) = Some(idle);
@@ -313,9 +313,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
         let connection = parts.extensions.get::<Arc<Connection>>().map(Arc::clone);
         let connection = connection.ok_or_else(|| Problem::about(Refusal::Closing, ""))?;
-        if connection.is_too_plain {
-            return Err(Problem::about(Refusal::TlsRequired, ""));
-        }
+        connection.check_tls()?;
         let (common, mut decoded) = (Common::of(&parts.uri)?, None);
         let credentials = common.credentials(&parts.headers, &mut decoded)?;
         let is_open = !connection.gate.broker.has_credentials();

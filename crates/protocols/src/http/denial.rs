@@ -4,7 +4,6 @@
 //! latest one is kept here. Every error with the status 403 passes through [`report`].
 
 use std::cell::RefCell;
-use std::future::Future;
 
 use courant::{Reporter, Session};
 

@@ -3,11 +3,10 @@
 use super::problem::Problem;
 use super::{json, memory};
 use axum::body::{Body, Bytes};
-use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::header::{CONTENT_ENCODING, CONTENT_LENGTH};
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use courant::Refusal;
 use courant::memory::SMALL_BYTES_MAX;
 pub(crate) use courant_wire::quantity::some_whole;
@@ -36,6 +35,9 @@ pub(crate) struct Query<T>(pub(crate) T);
 
 /// The decoded path parameters.
 pub(crate) struct Path<T>(pub(crate) T);
+
+/// The parameters of a path that has two names, such as a virtual host and a queue.
+pub(crate) type Names = Path<(String, String)>;
 
 impl<S: Send + Sync, T: DeserializeOwned, const DEPTH: usize> FromRequest<S> for Json<T, DEPTH> {
     type Rejection = Problem;
@@ -81,18 +83,17 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Query<T> {
     type Rejection = Problem;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
-        match axum::extract::Query::try_from_uri(&parts.uri) {
-            Ok(axum::extract::Query(query)) => Ok(Self(query)),
-            Err(error) => Err(invalid_query(&error)),
-        }
+        query(&parts.uri).map(Self)
     }
 }
 
-/// Returns the error for a query that cannot be parsed.
-pub(crate) fn invalid_query(error: &QueryRejection) -> Problem {
-    let text = error.body_text();
-    let cause = text.trim_start_matches("Failed to deserialize query string: ");
-    Problem::bad(format!("invalid query: {cause}"))
+/// Parses the query parameters of a request.
+pub(crate) fn query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Problem> {
+    axum::extract::Query::try_from_uri(uri).map(|query| query.0).map_err(|error| {
+        let text = error.body_text();
+        let cause = text.trim_start_matches("Failed to deserialize query string: ");
+        Problem::bad(format!("invalid query: {cause}"))
+    })
 }
 
 impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T> {
@@ -100,7 +101,7 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Path<T>
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Problem> {
         let path = axum::extract::Path::<T>::from_request_parts(parts, state).await;
-        path.map(|axum::extract::Path(path)| Self(path)).map_err(|error: PathRejection| {
+        path.map(|axum::extract::Path(path)| Self(path)).map_err(|error| {
             Problem::new(Refusal::BadName, format!("invalid path: {}", error.body_text()))
         })
     }
@@ -130,10 +131,8 @@ pub(crate) async fn read(headers: &HeaderMap, body: Body, max: usize) -> Result<
             return Err(Problem::new(Refusal::CommandTimeout, detail));
         };
         let Some(frame) = frame else { break };
-        let frame = frame.map_err(|error| {
-            Problem::bad(format!("cannot read the request body: {error}"))
-                .with(StatusCode::BAD_REQUEST)
-        })?;
+        let frame =
+            frame.map_err(|it| Problem::bad(format!("cannot read the request body: {it}")))?;
         let Ok(data) = frame.into_data() else { continue };
         let length = first.len() + all.len() + data.len();
         if length > max {

@@ -9,7 +9,6 @@ use courant::{
     Alarm, Cause, Client, Flush, LiveFormat, LiveMessage, Message, Outlet, Refusal, Tag,
 };
 use parking_lot::Mutex;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -52,16 +51,12 @@ pub(crate) fn frame(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
 /// Returns the frames of a buffer, except empty ones.
 pub(crate) fn frames(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
-        loop {
-            let (length, rest) = bytes.split_first_chunk::<4>()?;
-            let length = u32::from_le_bytes(*length) as usize;
-            let (frame, rest) = rest.split_at_checked(length)?;
-            bytes = rest;
-            if length > 0 {
-                return Some(frame);
-            }
-        }
+        let (length, rest) = bytes.split_first_chunk::<4>()?;
+        let (frame, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        bytes = rest;
+        Some(frame)
     })
+    .filter(|frame| !frame.is_empty())
 }
 
 #[derive(Debug, Default)]
@@ -74,6 +69,17 @@ struct Held {
     is_closed_by_admin: bool,
     /// Whether the receiving end has been dropped.
     is_abandoned: bool,
+}
+
+impl Held {
+    /// Returns whether the session may continue to deliver.
+    fn state(&self) -> Flush {
+        match self.frames.len() + self.taken {
+            _ if self.is_abandoned => Flush::Gone,
+            ..=FULL_BYTES => Flush::Done,
+            _ => Flush::Blocked,
+        }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -144,23 +150,19 @@ impl<F: Format> Outlet for Post<F> {
     }
 
     fn deliver(&mut self, tag: Tag, message: &Message<'_>) {
-        let mut held = self.shared.held.lock();
-        frame(&mut held.frames, |out| self.format.message(out, tag, message));
+        frame(&mut self.shared.held.lock().frames, |out| self.format.message(out, tag, message));
     }
 
     fn cancelled(&mut self, tag: Tag, cause: Cause) {
-        let mut held = self.shared.held.lock();
-        frame(&mut held.frames, |out| self.format.ended(out, tag, cause));
+        frame(&mut self.shared.held.lock().frames, |out| self.format.ended(out, tag, cause));
     }
 
     fn blocked(&mut self, alarm: Alarm) {
-        let mut held = self.shared.held.lock();
-        frame(&mut held.frames, |out| self.format.blocked(out, Some(alarm)));
+        frame(&mut self.shared.held.lock().frames, |out| self.format.blocked(out, Some(alarm)));
     }
 
     fn unblocked(&mut self) {
-        let mut held = self.shared.held.lock();
-        frame(&mut held.frames, |out| self.format.blocked(out, None));
+        frame(&mut self.shared.held.lock().frames, |out| self.format.blocked(out, None));
     }
 
     fn refused(&mut self, refusal: Refusal) {
@@ -182,16 +184,9 @@ impl<F: Format> Outlet for Post<F> {
     }
 
     fn flush(&mut self) -> Flush {
-        let (is_full, is_abandoned) = {
-            let held = self.shared.held.lock();
-            (held.frames.len() + held.taken > FULL_BYTES, held.is_abandoned)
-        };
+        let state = self.shared.held.lock().state();
         self.shared.news.notify_waiters();
-        match (is_abandoned, is_full) {
-            (true, _) => Flush::Gone,
-            (_, true) => Flush::Blocked,
-            _ => Flush::Done,
-        }
+        state
     }
 
     fn writable(&self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
@@ -199,11 +194,8 @@ impl<F: Format> Outlet for Post<F> {
         Box::pin(async move {
             loop {
                 let room = shared.room.notified();
-                {
-                    let held = shared.held.lock();
-                    if held.frames.len() + held.taken <= FULL_BYTES || held.is_abandoned {
-                        return;
-                    }
+                if !matches!(shared.held.lock().state(), Flush::Blocked) {
+                    return;
                 }
                 room.await;
             }

@@ -193,7 +193,7 @@ pub(crate) struct Waiting {
     until: Option<u64>,
     /// When the message entered the queue, in milliseconds since 1970. For a queue that is not
     /// durable, this is an estimate.
-    pub(crate) enqueued: Option<u64>,
+    enqueued: Option<u64>,
     /// The priority that the publisher set.
     priority: Option<u8>,
     /// The number of times that the message was delivered.
@@ -215,7 +215,7 @@ pub(crate) struct Waiting {
 }
 
 impl Waiting {
-    pub(crate) fn new(message: &BrowsedMessage) -> Self {
+    pub(crate) fn new(message: &BrowsedMessage, enqueued: Option<u64>) -> Self {
         let mut room = Vec::new();
         let place = (message.exchange(), message.key());
         let properties = message.properties(&mut room);
@@ -229,7 +229,7 @@ impl Waiting {
             id: Id::new(message.id, Lease::NONE),
             state: message.state.as_str(),
             until,
-            enqueued: None,
+            enqueued,
             priority: properties.priority,
             deliveries: message.deliveries,
             failed: message.failed,

@@ -2,16 +2,15 @@
 //! which `dashboard.rs` serves, displays it.
 
 use super::erased::erased;
-use super::problem::Problem;
+use super::problem::{Problem, Refusals};
 use super::{annotations, schema};
-use crate::http::problem::Refusals;
 use crate::http::v1::websocket;
 use axum::Router;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::routing::get;
 use utoipa::OpenApi;
 use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
-use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityRequirement, SecurityScheme};
+use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
 use utoipa::openapi::{OpenApi as Document, Ref, RefOr, Required, Response};
 use utoipa_axum::router::OpenApiRouter;
 
@@ -53,6 +52,7 @@ macro_rules! routes {
         (name = "users", description = "Manage users, their tokens, and roles."),
         (name = "overview", description = "Monitor the broker, its clients and its users."),
     ),
+    security((), ("password" = []), ("token" = [])),
     components(schemas(Problem, courant::cluster::ClusterStatus), responses(Refusals))
 )]
 struct Api;
@@ -60,17 +60,9 @@ struct Api;
 /// Adds the authentication schemes that every route accepts.
 fn add_security(api: &mut Document) {
     let components = api.components.get_or_insert_default();
-    let ways = [("password", HttpAuthScheme::Basic), ("token", HttpAuthScheme::Bearer)];
-    for (name, way) in ways {
-        let scheme = SecurityScheme::Http(Http::new(way));
-        components.add_security_scheme(name, scheme);
+    for (name, way) in [("password", HttpAuthScheme::Basic), ("token", HttpAuthScheme::Bearer)] {
+        components.add_security_scheme(name, SecurityScheme::Http(Http::new(way)));
     }
-    let none: [&str; 0] = [];
-    api.security = Some(vec![
-        SecurityRequirement::default(),
-        SecurityRequirement::new("password", none),
-        SecurityRequirement::new("token", none),
-    ]);
 }
 
 /// Adds the parameters, schemas and descriptions that all operations share.

@@ -1,7 +1,7 @@
 //! Error responses as `application/problem+json` (RFC 9457).
 
 use crate::status::Status;
-use axum::http::header::{ALLOW, CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use courant::Refusal;
@@ -102,6 +102,12 @@ impl IntoResponse for Problem {
     }
 }
 
+/// Returns the error for an object that has no error of its own in the catalog.
+pub(crate) fn not_found(kind: &str, name: &str) -> Problem {
+    let detail = format!("{kind} {name:?} does not exist");
+    Problem::new(Refusal::BadName, detail).with(StatusCode::NOT_FOUND)
+}
+
 /// Responds to a path that has no route.
 pub(crate) async fn no_route(uri: axum::http::Uri) -> Problem {
     let detail =
@@ -110,14 +116,11 @@ pub(crate) async fn no_route(uri: axum::http::Uri) -> Problem {
 }
 
 /// Responds to a method that the path does not support.
-pub(crate) async fn no_method(method: axum::http::Method, uri: axum::http::Uri) -> Response {
+pub(crate) async fn no_method(method: axum::http::Method, uri: axum::http::Uri) -> Problem {
     let path = uri.path();
     let detail = format!("{path} does not support {method}; use a method from the Allow header");
-    let problem = Problem::new(Refusal::UnknownVerb, detail);
-    let mut response = problem.with(StatusCode::METHOD_NOT_ALLOWED).into_response();
     // The router adds the supported methods.
-    response.headers_mut().remove(ALLOW);
-    response
+    Problem::new(Refusal::UnknownVerb, detail).with(StatusCode::METHOD_NOT_ALLOWED)
 }
 
 /// Returns the fix for an error whose catalog entry suggests a command of another protocol.

@@ -23,8 +23,12 @@ const KEY_SEPARATOR: u8 = 0xff;
 pub(crate) struct RequestHeaders(PublishProperties);
 
 impl RequestHeaders {
-    /// Fails if copying the headers to so many messages would take too much memory.
-    pub(crate) fn check(&self, messages: usize) -> Result<(), Problem> {
+    /// Completes the properties of all messages in the request. Fails if copying the headers to so
+    /// many messages would take too much memory.
+    pub(crate) fn give_to_all<'a>(
+        &self,
+        messages: impl ExactSizeIterator<Item = &'a mut PublishProperties>,
+    ) -> Result<(), Problem> {
         let Self(head) = self;
         let texts = head.named.properties().filter(|it| is_copied(it.tag()));
         let texts = texts.map(|property| match Scalar::of(property) {
@@ -36,9 +40,10 @@ impl RequestHeaders {
             .iter()
             .map(|(name, value)| 100 + name.len() + value.as_str().map_or(0, str::len));
         let bytes: usize = texts.chain(headers).sum();
-        if bytes.saturating_mul(messages) > COPIED_BYTES_MAX {
+        if bytes.saturating_mul(messages.len()) > COPIED_BYTES_MAX {
             return Err(Problem::about(courant::Refusal::HeadersTooLarge, ""));
         }
+        messages.enumerate().for_each(|(index, message)| self.give_to(message, index));
         Ok(())
     }
 

@@ -33,9 +33,7 @@ async fn open(
     headers: HeaderMap,
     upgrade: Upgrade,
 ) -> Result<Response, Problem> {
-    if connection.is_too_plain {
-        return Err(Problem::about(Refusal::TlsRequired, ""));
-    }
+    connection.check_tls()?;
     let (source, carrier, port) = (connection.source, Carrier::current(), door.port());
     // A forwarded connection counts toward the limits of the node that accepted it.
     let permit = carrier.is_none().then(|| port.admit_socket().ok_or(Refusal::TooManyConnections));

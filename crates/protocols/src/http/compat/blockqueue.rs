@@ -6,7 +6,7 @@
 
 use crate::http::caller::Caller;
 use crate::http::erased::erased;
-use crate::http::input::{GoJson, Path, Query, duration};
+use crate::http::input::{GoJson, Names, Path, Query, Time, duration};
 use crate::http::message::Id;
 use crate::http::problem::Problem;
 use crate::http::properties::PublishProperties;
@@ -92,15 +92,16 @@ impl Options {
         let mut policies =
             QueueOptions { max_attempts: self.max_attempts, ..QueueOptions::default() };
         if let Some(text) = &self.visibility_duration {
-            let time = duration(text).ok_or_else(|| {
-                Problem::bad(format!(
-                    "visibility_duration must be a duration such as 5m, not {text:?}"
-                ))
-            })?;
-            policies.visibility_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
+            policies.visibility_ms = Time(time("visibility_duration", text, "5m")?).ms();
         }
         Ok(policies)
     }
+}
+
+/// Parses the duration in a field. The error shows `example` as a valid value.
+fn time(field: &str, text: &str, example: &str) -> Result<Duration, Problem> {
+    let invalid = || format!("{field} must be a duration such as {example}, not {text:?}");
+    duration(text).ok_or_else(|| Problem::bad(invalid()))
 }
 
 async fn make_topic(caller: Caller, GoJson(new): GoJson<NewTopic>) -> Answer {
@@ -110,9 +111,8 @@ async fn make_topic(caller: Caller, GoJson(new): GoJson<NewTopic>) -> Answer {
         return Err(problem.with(StatusCode::CONFLICT));
     }
     // Validate all subscribers before anything is created.
-    let policies: Result<Vec<_>, _> =
-        new.subscribers.iter().map(|it| it.option.policies()).collect();
-    let policies = policies?;
+    let policies =
+        new.subscribers.iter().map(|it| it.option.policies()).collect::<Result<_, _>>()?;
     let options = ExchangeOptions::of(ExchangeKind::Fanout);
     session.admin(AdminRequest::DeclareExchange(&new.name, options)).await?;
     subscribe(&mut session, &new.name, &new.subscribers, policies).await?;
@@ -155,17 +155,12 @@ async fn make_subscribers(
     Ok(success(None))
 }
 
-#[derive(Serialize)]
-struct Topic {
-    name: String,
-}
-
-async fn topics(caller: Caller) -> Answer<Vec<Topic>> {
+async fn topics(caller: Caller) -> Answer<Vec<serde_json::Value>> {
     let exchanges = items(&mut caller.session()?, Collection::Exchanges, None).await?;
     let topics = exchanges.into_iter().filter_map(|item| {
         let Item::Exchange(name, exchange) = item else { return None };
         let is_topic = exchange.spec.kind == ExchangeKind::Fanout && !name.starts_with("amq.");
-        is_topic.then_some(Topic { name })
+        is_topic.then(|| serde_json::json!({ "name": name }))
     });
     Ok(success(Some(topics.collect())))
 }
@@ -232,10 +227,7 @@ async fn status(caller: Caller, Path(topic): Path<String>) -> Answer<Vec<Status>
     Ok(success(Some(all)))
 }
 
-async fn delete_subscriber(
-    caller: Caller,
-    Path((topic, subscriber)): Path<(String, String)>,
-) -> Answer {
+async fn delete_subscriber(caller: Caller, Path((topic, subscriber)): Names) -> Answer {
     remove_subscriber(&mut with_topic(&caller, &topic).await?, &topic, &subscriber).await?;
     Ok(success(None))
 }
@@ -290,16 +282,10 @@ async fn publish_all(
             "a request has at most {BATCH_MAX} messages; split it into several"
         )));
     }
-    head.check(new.len())?;
+    let mut described: Vec<_> = new.iter().map(|_| PublishProperties::default()).collect();
+    head.give_to_all(described.iter_mut())?;
     let mut session = caller.kept_session()?;
     let to = session.destination(Destination::Topic(topic));
-    let described: Vec<_> = (0..new.len())
-        .map(|index| {
-            let mut it = PublishProperties::default();
-            head.give_to(&mut it, index);
-            it
-        })
-        .collect();
     let (mut batch, mut scratch) = (Batch::<(), _>::default(), Scratch::default());
     for (new, described) in new.iter().zip(&described) {
         described.check()?;
@@ -312,7 +298,6 @@ async fn publish_all(
     for outcome in publish(&mut session, batch).await {
         outcome.map_err(|refusal| Problem::about(refusal, topic))?;
     }
-    session.forget_destinations();
     caller.keep(session);
     Ok(success(None))
 }
@@ -336,16 +321,11 @@ struct Wait {
 
 async fn read(
     caller: Caller,
-    Path((topic, subscriber)): Path<(String, String)>,
+    Path((topic, subscriber)): Names,
     Query(Wait { timeout }): Query<Wait>,
 ) -> Result<Response, Problem> {
     with_topic(&caller, &topic).await?;
-    let wait = match &timeout {
-        Some(text) => duration(text).ok_or_else(|| {
-            Problem::bad(format!("timeout must be a duration such as 5s, not {text:?}"))
-        })?,
-        None => Duration::ZERO,
-    };
+    let wait = timeout.map_or(Ok(Duration::ZERO), |text| time("timeout", &text, "5s"))?;
     let queue = subscriber_queue(&topic, &subscriber);
     let wanted = Wanted { wait, count: READ_MAX, lease_ms: None };
     let claimed = claim(&caller, &queue, wanted).await;
@@ -370,7 +350,7 @@ async fn delete_message(
 
 async fn delete_messages(
     caller: Caller,
-    Path((topic, subscriber)): Path<(String, String)>,
+    Path((topic, subscriber)): Names,
     GoJson(ids): GoJson<Vec<Id>>,
 ) -> Answer {
     acknowledge(caller, (&topic, &subscriber), &ids).await
@@ -390,8 +370,8 @@ async fn acknowledge(caller: Caller, (topic, name): (&str, &str), ids: &[Id]) ->
     }
     session.sync_settles().await?;
     // Acknowledging a message that is already gone is not an error.
-    let failed = results.into_iter().filter_map(Result::err);
-    match failed.into_iter().find(|refusal| *refusal != Refusal::NoSuchMessage) {
+    let mut failed = results.into_iter().filter_map(Result::err);
+    match failed.find(|refusal| *refusal != Refusal::NoSuchMessage) {
         Some(refusal) => Err(Problem::about(refusal, &queue)),
         None => Ok(success(None)),
     }

@@ -14,7 +14,6 @@ use crate::http::v1::claim::write;
 use crate::http::v1::publish;
 use crate::http::v1::websocket::{Client, Listener, run};
 use axum::Router;
-use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::{get, post};
 use courant::{
@@ -49,10 +48,7 @@ struct NewExchange {
     kind: String,
 }
 
-async fn make_exchange(
-    caller: Caller,
-    GoJson(new): GoJson<NewExchange>,
-) -> Result<StatusCode, Problem> {
+async fn make_exchange(caller: Caller, GoJson(new): GoJson<NewExchange>) -> Result<(), Problem> {
     let word = new.kind.to_ascii_lowercase();
     let kind = ExchangeKind::from_word(&word);
     let kind = kind.ok_or_else(|| {
@@ -60,7 +56,7 @@ async fn make_exchange(
     })?;
     let request = AdminRequest::DeclareExchange(&new.name, ExchangeOptions::of(kind));
     caller.session()?.admin(request).await?;
-    Ok(StatusCode::OK)
+    Ok(())
 }
 
 #[derive(Deserialize)]
@@ -70,10 +66,10 @@ struct NewQueue {
     durable: bool,
 }
 
-async fn make_queue(caller: Caller, GoJson(new): GoJson<NewQueue>) -> Result<StatusCode, Problem> {
+async fn make_queue(caller: Caller, GoJson(new): GoJson<NewQueue>) -> Result<(), Problem> {
     let policies = QueueOptions { durable: new.durable, ..QueueOptions::default() };
     caller.session()?.admin(AdminRequest::DeclareQueue(&new.name, policies.into())).await?;
-    Ok(StatusCode::OK)
+    Ok(())
 }
 
 #[derive(Deserialize)]
@@ -84,15 +80,12 @@ struct NewBinding {
     key: String,
 }
 
-async fn make_binding(
-    caller: Caller,
-    GoJson(new): GoJson<NewBinding>,
-) -> Result<StatusCode, Problem> {
+async fn make_binding(caller: Caller, GoJson(new): GoJson<NewBinding>) -> Result<(), Problem> {
     let from = Resource::Exchange(&new.exchange_name);
     let rule = BindingRule::Key(new.key.as_bytes());
     let request = AdminRequest::Bind(from, Resource::Queue(&new.queue_name), rule);
     caller.session()?.admin(request).await?;
-    Ok(StatusCode::OK)
+    Ok(())
 }
 
 #[derive(Deserialize)]
@@ -109,7 +102,7 @@ async fn publish_one(
     caller: Caller,
     head: RequestHeaders,
     GoJson(new): GoJson<NewMessage>,
-) -> Result<StatusCode, Problem> {
+) -> Result<(), Problem> {
     let is_text = new.payload.as_ref().is_some_and(|payload| payload.get().starts_with('"'));
     let mut said = PublishProperties::default();
     said.named.content_type = (!is_text).then(|| JSON.to_owned());
@@ -120,7 +113,7 @@ async fn publish_one(
     head.give_to(&mut said, 0);
     let to = (Destination::Exchange(&new.exchange_name, new.key.as_bytes()), &*new.exchange_name);
     publish::publish_one(caller, to, &said, &payload, ConfirmLevel::Committed).await?;
-    Ok(StatusCode::OK)
+    Ok(())
 }
 
 /// Encodes messages in the format of `pub-sub`.

@@ -1,7 +1,7 @@
 //! The administrative methods. Each becomes one request of the admin model in `courant_wire`.
 
 use super::claim::check_queue;
-use super::pb;
+use super::{Reply, pb};
 use crate::http::caller::Caller;
 use crate::http::problem::Problem;
 use crate::http::v1::settings::reject_exclusive;
@@ -25,7 +25,7 @@ fn given(text: String) -> Option<String> {
 pub(super) async fn declare(
     caller: &Caller,
     request: pb::DeclareRequest,
-) -> Result<pb::DeclareResponse, Problem> {
+) -> Reply<pb::DeclareResponse> {
     let request = match request.object {
         Some(Object::Queue(it)) => {
             Request::DeclareQueue { name: it.name, settings: settings(it.settings)? }
@@ -71,25 +71,19 @@ fn exchange(new: Exchange) -> Result<NewExchange, Problem> {
 pub(super) async fn delete(
     caller: &Caller,
     request: pb::DeleteRequest,
-) -> Result<pb::DeleteResponse, Problem> {
+) -> Reply<pb::DeleteResponse> {
     let pb::DeleteRequest { target, subscriber, if_empty, if_unused } = request;
     let subscriber = given(subscriber);
     run(caller, Request::Delete { target, subscriber, if_empty, if_unused }).await?;
     Ok(pb::DeleteResponse {})
 }
 
-pub(super) async fn bind(
-    caller: &Caller,
-    it: pb::BindRequest,
-) -> Result<pb::BindResponse, Problem> {
+pub(super) async fn bind(caller: &Caller, it: pb::BindRequest) -> Reply<pb::BindResponse> {
     run(caller, Request::Bind { from: it.source, to: it.destination, rule: rule(it.rule) }).await?;
     Ok(pb::BindResponse {})
 }
 
-pub(super) async fn unbind(
-    caller: &Caller,
-    it: pb::UnbindRequest,
-) -> Result<pb::UnbindResponse, Problem> {
+pub(super) async fn unbind(caller: &Caller, it: pb::UnbindRequest) -> Reply<pb::UnbindResponse> {
     let rule = rule(it.rule);
     run(caller, Request::Unbind { from: it.source, to: it.destination, rule }).await?;
     Ok(pb::UnbindResponse {})
@@ -105,10 +99,7 @@ fn rule(rule: Option<pb::BindingRule>) -> Rule {
     }
 }
 
-pub(super) async fn purge(
-    caller: &Caller,
-    request: pb::PurgeRequest,
-) -> Result<pb::PurgeResponse, Problem> {
+pub(super) async fn purge(caller: &Caller, request: pb::PurgeRequest) -> Reply<pb::PurgeResponse> {
     check_queue(&request.queue)?;
     Ok(match run(caller, Request::Purge { queue: request.queue }).await? {
         Answer::Count { messages } => pb::PurgeResponse { messages },
@@ -116,10 +107,7 @@ pub(super) async fn purge(
     })
 }
 
-pub(super) async fn list(
-    caller: &Caller,
-    request: pb::ListRequest,
-) -> Result<pb::ListResponse, Problem> {
+pub(super) async fn list(caller: &Caller, request: pb::ListRequest) -> Reply<pb::ListResponse> {
     let pb::ListRequest { what, of, after, count } = request;
     let list = List {
         what: collection(&what)?,
@@ -130,14 +118,8 @@ pub(super) async fn list(
     };
     let mut page = fields_of(&run(caller, Request::List(list)).await?);
     let next = page.get("next").and_then(Json::as_str).map(str::to_owned);
-    let items = match page.remove("items") {
-        Some(Json::Array(items)) => items,
-        _ => Vec::new(),
-    };
-    let items = items.into_iter().filter_map(|item| match item {
-        Json::Object(fields) => Some(to_struct(fields)),
-        _ => None,
-    });
+    let items = page.get_mut("items").and_then(Json::as_array_mut).into_iter().flatten();
+    let items = items.filter_map(Json::as_object_mut).map(std::mem::take).map(to_struct);
     Ok(pb::ListResponse { items: items.collect(), next })
 }
 
@@ -153,10 +135,7 @@ fn collection(what: &str) -> Result<Collection, Problem> {
     })
 }
 
-pub(super) async fn stats(
-    caller: &Caller,
-    request: pb::StatsRequest,
-) -> Result<pb::StatsResponse, Problem> {
+pub(super) async fn stats(caller: &Caller, request: pb::StatsRequest) -> Reply<pb::StatsResponse> {
     let request = match given(request.target) {
         Some(target) => Request::Show { target, subscriber: given(request.subscriber) },
         None => Request::Stats,
@@ -175,7 +154,7 @@ pub(super) async fn stats(
 pub(super) async fn explain(
     caller: &Caller,
     request: pb::ExplainRequest,
-) -> Result<pb::ExplainResponse, Problem> {
+) -> Reply<pb::ExplainResponse> {
     let pb::ExplainRequest { target, message_id, routing_key } = request;
     let request = Request::Explain { target, message: given(message_id), key: routing_key };
     let Answer::Findings { findings } = run(caller, request).await? else {

@@ -125,13 +125,8 @@ impl<'a> Messages<'a> {
                     last = Some((place, to));
                     let (payload, is_durable) = (&message.payload[..], !message.transient);
                     valid.describe_next(Described(message, trace));
-                    valid.push(Outgoing {
-                        to,
-                        properties: &Properties::NONE,
-                        payload,
-                        level,
-                        is_durable,
-                    });
+                    let properties = &Properties::NONE;
+                    valid.push(Outgoing { to, properties, payload, level, is_durable });
                 }
                 Err(problem) => invalid.push((index, problem)),
             }

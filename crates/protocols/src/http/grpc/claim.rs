@@ -2,7 +2,7 @@
 
 use super::batch::{self, MESSAGES_MAX, Messages, Trace};
 use super::frame::{BATCH_BYTES_MAX, Reader};
-use super::{delivery, pb, publish, status};
+use super::{Reply, delivery, pb, publish, status};
 use crate::http::caller::Caller;
 use crate::http::message::Id;
 use crate::http::problem::Problem;
@@ -14,10 +14,7 @@ use courant::limits::{VISIBILITY_MS_MAX, VISIBILITY_MS_MIN};
 use courant::{Claimed, ConfirmLevel, Refusal, Verdict};
 use std::time::Duration;
 
-pub(super) async fn claim(
-    caller: &Caller,
-    request: pb::ClaimRequest,
-) -> Result<pb::ClaimResponse, Problem> {
+pub(super) async fn claim(caller: &Caller, request: pb::ClaimRequest) -> Reply<pb::ClaimResponse> {
     let pb::ClaimRequest { queue, max, timeout_ms, lease_ms } = request;
     check_queue(&queue)?;
     if max > CLAIM_MAX {
@@ -35,27 +32,21 @@ pub(super) async fn claim(
     Ok(pb::ClaimResponse { messages: messages.collect() })
 }
 
-pub(super) async fn ack(caller: Caller, it: pb::AckRequest) -> Result<pb::AckResponse, Problem> {
+pub(super) async fn ack(caller: Caller, it: pb::AckRequest) -> Reply<pb::AckResponse> {
     Ok(pb::AckResponse { failures: settle(caller, &it.queue, &it.ids, (Verdict::Ack, "")).await? })
 }
 
-pub(super) async fn nack(caller: Caller, it: pb::NackRequest) -> Result<pb::NackResponse, Problem> {
+pub(super) async fn nack(caller: Caller, it: pb::NackRequest) -> Reply<pb::NackResponse> {
     let verdict = (nack_verdict(it.delay_ms, it.snooze), it.reason.as_str());
     Ok(pb::NackResponse { failures: settle(caller, &it.queue, &it.ids, verdict).await? })
 }
 
-pub(super) async fn reject(
-    caller: Caller,
-    it: pb::RejectRequest,
-) -> Result<pb::RejectResponse, Problem> {
+pub(super) async fn reject(caller: Caller, it: pb::RejectRequest) -> Reply<pb::RejectResponse> {
     let verdict = (Verdict::Reject, it.reason.as_str());
     Ok(pb::RejectResponse { failures: settle(caller, &it.queue, &it.ids, verdict).await? })
 }
 
-pub(super) async fn extend(
-    caller: Caller,
-    it: pb::ExtendRequest,
-) -> Result<pb::ExtendResponse, Problem> {
+pub(super) async fn extend(caller: Caller, it: pb::ExtendRequest) -> Reply<pb::ExtendResponse> {
     let verdict = (Verdict::Extend(lease(it.lease_ms)?), "");
     Ok(pb::ExtendResponse { failures: settle(caller, &it.queue, &it.ids, verdict).await? })
 }
@@ -68,16 +59,8 @@ async fn settle(
     verdict: (Verdict, &str),
 ) -> Result<Vec<pb::Failure>, Problem> {
     check_queue(queue)?;
-    check_count(texts)?;
-    let (mut valid, mut ids, mut failures) = (Vec::new(), Vec::new(), Vec::new());
-    for text in texts {
-        if let Ok(id) = Id::parse(text) {
-            valid.push(text);
-            ids.push(id);
-        } else {
-            failures.push(status::failure(text, Refusal::BadHandle));
-        }
-    }
+    let mut ids = Vec::new();
+    let (valid, mut failures) = parse_ids(texts, |id| ids.push(id))?;
     let mut session = caller.kept_session()?;
     let results = shared::settle(&mut session, queue, &ids, verdict).await?;
     let pairs = valid.into_iter().zip(results);
@@ -94,7 +77,7 @@ pub(super) async fn commit(
     caller: Caller,
     mut reader: Reader,
     trace: &Trace,
-) -> Result<pb::CommitResponse, Problem> {
+) -> Reply<pb::CommitResponse> {
     let received = reader.single(BATCH_BYTES_MAX).await?;
     let request: pb::CommitRequest = batch::decode(&received)?;
     let (ack, reject) = (ids(&request.ack)?, ids(&request.reject)?);
@@ -111,7 +94,6 @@ pub(super) async fn commit(
     let mut scratch = Scratch::default();
     let outgoing = batch.valid.messages(&session, &mut scratch);
     let confirms = transact(&mut session, queue, (&ack, &reject), outgoing).await?;
-    session.forget_destinations();
     caller.keep(session);
     Ok(pb::CommitResponse { outcomes: confirms.iter().map(publish::outcome).collect() })
 }
@@ -128,15 +110,28 @@ pub(super) fn check_queue(queue: &str) -> Result<(), Problem> {
     Ok(())
 }
 
-/// Fails if a request has too many IDs.
-pub(super) fn check_count(ids: &[String]) -> Result<(), Problem> {
-    let count = ids.len();
+/// Passes the valid IDs of a request to `add`, and returns their texts and the failures of the
+/// others. Fails if the request has too many IDs.
+pub(super) fn parse_ids(
+    texts: &[String],
+    mut add: impl FnMut(Id),
+) -> Result<(Vec<&String>, Vec<pb::Failure>), Problem> {
+    let count = texts.len();
     if count > MESSAGES_MAX {
         return Err(Problem::bad(format!(
             "the request has {count} IDs, but the limit is {MESSAGES_MAX}; split it into several"
         )));
     }
-    Ok(())
+    let (mut valid, mut failures) = (Vec::with_capacity(count), Vec::new());
+    for text in texts {
+        if let Ok(id) = Id::parse(text) {
+            valid.push(text);
+            add(id);
+        } else {
+            failures.push(status::failure(text, Refusal::BadHandle));
+        }
+    }
+    Ok((valid, failures))
 }
 
 /// Validates a `lease_ms` field, in which 0 selects the queue's setting.

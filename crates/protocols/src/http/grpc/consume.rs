@@ -1,18 +1,16 @@
 //! `Consume` and `Subscribe`, the streams that deliver messages.
 
-use super::claim::{check_count, lease, nack_verdict};
+use super::batch::MESSAGES_MAX;
+use super::claim::{lease, nack_verdict, parse_ids};
 use super::delivery::Live;
 use super::feed::{Feed, Method};
 use super::frame::{self, REQUEST_BYTES_MAX, Reader};
 use super::stream::{Handler, Stream};
-use super::{pb, status};
+use super::{Reply, pb, status};
 use crate::consumer;
 use crate::http::caller::Caller;
-use crate::http::message::Id;
 use crate::http::problem::Problem;
 use crate::http::v1::publish::destination;
-use axum::body::Body;
-use axum::http::Response;
 use courant::limits::CREDIT_MAX;
 use courant::{Destination, Refusal, Session, SubscribeOptions, Subscribed, Tag, Verdict};
 use courant_wire::text::DestinationKind;
@@ -23,7 +21,7 @@ use std::sync::Arc;
 const TAG: Tag = 0;
 
 /// Starts a stream that consumes with acks.
-pub(super) fn consume(caller: &Caller, reader: Reader) -> Result<Response<Body>, Problem> {
+pub(super) fn consume(caller: &Caller, reader: Reader) -> Reply {
     let stream = Stream::open(caller, Method::Consume)?;
     let feed = Arc::clone(&stream.feed);
     Ok(stream.start(Consumer { reader, feed }))
@@ -125,17 +123,9 @@ async fn apply(session: &mut Session, command: &Command) -> Result<Vec<pb::Failu
             return Err(Problem::bad("start cannot be repeated; open another Consume call"));
         }
     };
-    check_count(ids)?;
-    let mut failures = Vec::new();
-    let (mut valid, mut verdicts) = (Vec::with_capacity(ids.len()), Vec::with_capacity(ids.len()));
-    for text in ids {
-        if let Ok(id) = Id::parse(text) {
-            valid.push(text);
-            verdicts.push((id.selector(), verdict, reason));
-        } else {
-            failures.push(status::failure(text, Refusal::BadHandle));
-        }
-    }
+    let mut verdicts = Vec::with_capacity(ids.len().min(MESSAGES_MAX));
+    let (valid, mut failures) =
+        parse_ids(ids, |id| verdicts.push((id.selector(), verdict, reason)))?;
     let mut results = Vec::with_capacity(verdicts.len());
     session.settle_checked(&verdicts, &mut results).await;
     let pairs = valid.into_iter().zip(results);
@@ -144,10 +134,7 @@ async fn apply(session: &mut Session, command: &Command) -> Result<Vec<pb::Failu
 }
 
 /// Starts a live subscription.
-pub(super) async fn subscribe(
-    caller: &Caller,
-    request: pb::SubscribeRequest,
-) -> Result<Response<Body>, Problem> {
+pub(super) async fn subscribe(caller: &Caller, request: pb::SubscribeRequest) -> Reply {
     let (kind, name) = source(&request.to, &request.routing_key)?;
     if kind == DestinationKind::Queue {
         return Err(Problem::bad("cannot use Subscribe with a queue; use Consume or Claim"));

@@ -13,7 +13,6 @@ use hyper::body::Frame;
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::convert::Infallible;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};

@@ -1,11 +1,10 @@
 //! The standard service `grpc.health.v1.Health`, which reports the same state as `/readyz`.
 
 use super::frame::{self, Reader};
-use super::status;
+use super::{Reply, status};
 use crate::http::problem::Problem;
 use crate::net::acceptor::Port;
 use axum::body::{Body, Bytes};
-use axum::http::Response;
 use courant::Refusal;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
@@ -42,7 +41,7 @@ fn report(is_known: bool, is_ready: bool) -> HealthCheckResponse {
     HealthCheckResponse { status: status.into() }
 }
 
-pub(super) async fn check(body: Body, is_ready: Readiness) -> Result<Response<Body>, Problem> {
+pub(super) async fn check(body: Body, is_ready: Readiness) -> Reply {
     if !is_known(body).await? {
         let detail = "unknown service; use an empty name or courant.v1.BrokerService";
         return Err(Problem { grpc: tonic::Code::NotFound, ..Problem::bad(detail) });
@@ -51,11 +50,7 @@ pub(super) async fn check(body: Body, is_ready: Readiness) -> Result<Response<Bo
 }
 
 /// Streams the current state and each change, until the listener stops.
-pub(super) async fn watch(
-    body: Body,
-    port: Port,
-    is_ready: Readiness,
-) -> Result<Response<Body>, Problem> {
+pub(super) async fn watch(body: Body, port: Port, is_ready: Readiness) -> Reply {
     let watch = Watch { is_known: is_known(body).await?, port, is_ready, last: None };
     let frames = futures_util::stream::unfold(Some(watch), |watch| async move {
         let mut watch = watch?;

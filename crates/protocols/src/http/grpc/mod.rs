@@ -42,6 +42,9 @@ use std::sync::Arc;
 /// The start of the path of every method of the broker's service.
 const PREFIX: &str = "/courant.v1.BrokerService/";
 
+/// The result of a method: a message, or by default a whole response.
+type Reply<T = Response<Body>> = Result<T, Problem>;
+
 /// Returns true if a request has the content type of gRPC and the path `/package.Service/Method`.
 /// The content type alone is not enough, because a published message can have any.
 pub(super) fn is_call<B>(request: &Request<B>) -> bool {
@@ -84,12 +87,7 @@ pub(super) async fn respond(request: Request<Body>, connection: Arc<Connection>)
     called.unwrap_or_else(|problem| status::response(&problem))
 }
 
-async fn call(
-    path: &str,
-    caller: Caller,
-    mut reader: Reader,
-    trace: Trace,
-) -> Result<Response<Body>, Problem> {
+async fn call(path: &str, caller: Caller, mut reader: Reader, trace: Trace) -> Reply {
     Ok(match path.strip_prefix(PREFIX).unwrap_or_default() {
         "Publish" => unary(&publish::once(caller, reader, &trace).await?),
         "PublishStream" => publish::stream(&caller, reader, trace)?,

@@ -4,13 +4,11 @@ use super::batch::{self, Messages, Trace};
 use super::feed::Method;
 use super::frame::{self, BATCH_BYTES_MAX, Reader};
 use super::stream::{Handler, Stream};
-use super::{pb, status};
+use super::{Reply, pb, status};
 use crate::http::caller::Caller;
 use crate::http::problem::Problem;
 use crate::http::v1::publish::{self as shared, Confirm, Confirmed};
 use crate::publish::Scratch;
-use axum::body::Body;
-use axum::http::Response;
 use courant::{ConfirmLevel, Outgoing, Published, Refusal, Session};
 use std::sync::Arc;
 
@@ -19,7 +17,7 @@ pub(super) async fn once(
     caller: Caller,
     mut reader: Reader,
     trace: &Trace,
-) -> Result<pb::PublishResponse, Problem> {
+) -> Reply<pb::PublishResponse> {
     let received = reader.single(BATCH_BYTES_MAX).await?;
     let request: pb::PublishRequest = batch::decode(&received)?;
     let level = level(request.confirm)?;
@@ -29,17 +27,12 @@ pub(super) async fn once(
     let outgoing = batch.valid.messages(&session, &mut scratch);
     let results = shared::publish(&mut session, outgoing).await;
     let outcomes = outcomes(&session, &batch, outgoing, results);
-    session.forget_destinations();
     caller.keep(session);
     Ok(pb::PublishResponse { outcomes })
 }
 
 /// Starts a stream of batches.
-pub(super) fn stream(
-    caller: &Caller,
-    reader: Reader,
-    trace: Trace,
-) -> Result<Response<Body>, Problem> {
+pub(super) fn stream(caller: &Caller, reader: Reader, trace: Trace) -> Reply {
     Ok(Stream::open(caller, Method::Publish)?.start(Publisher { reader, trace }))
 }
 

@@ -10,7 +10,6 @@ use crate::refusal::CLOSED_BY_ADMIN;
 use axum::body::Body;
 use axum::http::Response;
 use courant::{Cause, Refusal, Refused, Session};
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -62,11 +62,7 @@ pub(crate) async fn browse(
     });
     let items: Vec<_> = items.collect();
     let times = session.arrival_times(&items).await;
-    let items = items.iter().zip(times).map(|(message, time)| {
-        let mut shown = Waiting::new(message);
-        shown.enqueued = time;
-        shown
-    });
+    let items = items.iter().zip(times).map(|(message, time)| Waiting::new(message, time));
     Ok(Answer(Page::new(items.collect(), page.next)))
 }
 

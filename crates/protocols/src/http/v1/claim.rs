@@ -2,11 +2,10 @@
 //! message can be acknowledged by queue and ID even after a restart.
 
 use crate::http::caller::Caller;
-use crate::http::input::{Json, Path, Query, Time};
+use crate::http::input::{Json, Names, Path, Query, Time};
 use crate::http::message::{Id, Received, received};
 use crate::http::problem::Problem;
-use crate::http::schema;
-use crate::http::schema::SETTLE_MAX;
+use crate::http::schema::{self, SETTLE_MAX};
 use axum::http::HeaderValue;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -283,7 +282,7 @@ pub(crate) async fn settle_some(
 )]
 pub(crate) async fn acknowledge(
     caller: Caller,
-    Path((queue, id)): Path<(String, String)>,
+    Path((queue, id)): Names,
 ) -> Result<axum::http::StatusCode, Problem> {
     let mut session = caller.session()?;
     let results = settle(&mut session, &queue, &[Id::parse(&id)?], (Verdict::Ack, "")).await?;

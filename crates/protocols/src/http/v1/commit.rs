@@ -5,8 +5,7 @@ use crate::http::input::{Json, Path};
 use crate::http::message::Id;
 use crate::http::problem::Problem;
 use crate::http::request_headers::RequestHeaders;
-use crate::http::schema;
-use crate::http::schema::SETTLE_MAX;
+use crate::http::schema::{self, SETTLE_MAX};
 use crate::http::v1::publish::{Confirmed, NewMessage, Prepared};
 use crate::publish::Scratch;
 use axum::Json as Answer;
@@ -61,17 +60,13 @@ pub(crate) async fn commit(
             "a transaction can have at most {SETTLE_MAX} acks, rejects and messages in total"
         )));
     }
-    head.check(messages.len())?;
-    for (index, message) in messages.iter_mut().enumerate() {
-        head.give_to(&mut message.properties, index);
-    }
+    head.give_to_all(messages.iter_mut().map(|it| &mut it.properties))?;
     let mut session = caller.kept_session()?;
     let prepared =
         Prepared::new(&mut session, &messages).map_err(|(index, it)| it.of_message(index))?;
     let (batch, mut scratch) = (prepared.batch(ConfirmLevel::Committed), Scratch::default());
     let batch = batch.messages(&session, &mut scratch);
     let messages = transact(&mut session, Some(&queue), (&ack, &reject), batch).await?;
-    session.forget_destinations();
     caller.keep(session);
     Ok(Answer(Committed { settled: ack.len() + reject.len(), messages }))
 }

@@ -2,12 +2,11 @@
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Path, Query};
-use crate::http::problem::Problem;
+use crate::http::problem::{Problem, not_found};
 use crate::http::schema;
 use crate::http::v1::reply::{Page, Reply, run};
 use crate::http::v1::settings::Policies;
 use axum::Json as Answer;
-use axum::http::StatusCode;
 use courant::Refusal;
 use courant::convert::object;
 use courant_wire::admin::{self as model, Policy, Request};
@@ -45,9 +44,7 @@ pub(crate) struct NewPolicy {
 
 /// Returns the error for a policy that does not exist.
 pub(crate) fn no_such_policy(name: &str, is_operator: bool) -> Problem {
-    let kind = if is_operator { "operator policy" } else { "policy" };
-    Problem::new(Refusal::BadName, format!("{kind} {name:?} does not exist"))
-        .with(StatusCode::NOT_FOUND)
+    not_found(if is_operator { "operator policy" } else { "policy" }, name)
 }
 
 /// List policies

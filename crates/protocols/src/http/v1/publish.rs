@@ -9,9 +9,7 @@ use crate::http::request_headers::RequestHeaders;
 use crate::http::schema;
 use crate::publish::{Batch, Scratch};
 use axum::Json as Answer;
-use axum::body::Body;
 use axum::extract::Request;
-use axum::http::StatusCode;
 use courant::convert::properties::properties_of;
 use courant::memory::SMALL_BYTES_MAX;
 use courant::{
@@ -280,7 +278,6 @@ pub(crate) async fn publish_one(
     let (to, is_durable) = (session.destination(to), said.durable.unwrap_or(true));
     let message = Outgoing { to, properties, payload, level, is_durable };
     let outcome = publish(&mut session, &[message]).await.pop().unwrap_or(Err(Refusal::Closing));
-    session.forget_destinations();
     let published = outcome.map_err(|refusal| Problem::about(refusal, name))?;
     if published.id.is_some() {
         caller.keep(session);
@@ -307,7 +304,7 @@ pub(crate) async fn to_queue(
     caller: Caller,
     Path(queue): Path<String>,
     Query(how): Query<HowToPublish>,
-    request: Request<Body>,
+    request: Request,
 ) -> Result<Answer<Confirmed>, Problem> {
     publish_body(caller, (Destination::Queue(&queue), &queue), how.confirm, request).await
 }
@@ -325,7 +322,7 @@ pub(crate) async fn to_topic(
     caller: Caller,
     Path(topic): Path<String>,
     Query(how): Query<HowToPublish>,
-    request: Request<Body>,
+    request: Request,
 ) -> Result<Answer<Confirmed>, Problem> {
     publish_body(caller, (Destination::Topic(&topic), &topic), how.confirm, request).await
 }
@@ -343,7 +340,7 @@ pub(crate) async fn to_exchange(
     caller: Caller,
     Path(exchange): Path<String>,
     Query(how): Query<HowToRoute>,
-    request: Request<Body>,
+    request: Request,
 ) -> Result<Answer<Confirmed>, Problem> {
     let to = Destination::Exchange(&exchange, how.key.as_bytes());
     publish_body(caller, (to, &exchange), how.confirm, request).await
@@ -395,16 +392,11 @@ impl<'a> Prepared<'a> {
 
     pub(crate) fn batch(&self, level: ConfirmLevel) -> Batch<'_, (), &PublishProperties> {
         let mut batch = Batch::default();
-        for (NewMessage { properties, .. }, (to, payload)) in self.0.iter().zip(&self.1) {
-            let is_durable = properties.durable.unwrap_or(true);
-            batch.describe_next(properties);
-            batch.push(Outgoing {
-                to: *to,
-                properties: &Properties::NONE,
-                payload,
-                level,
-                is_durable,
-            });
+        let properties = &Properties::NONE;
+        for (NewMessage { properties: own, .. }, (to, payload)) in self.0.iter().zip(&self.1) {
+            let is_durable = own.durable.unwrap_or(true);
+            batch.describe_next(own);
+            batch.push(Outgoing { to: *to, properties, payload, level, is_durable });
         }
         batch
     }
@@ -423,11 +415,8 @@ pub(crate) async fn many(
     Query(how): Query<HowToPublish>,
     head: RequestHeaders,
     Json(NewMessages { mut messages }): Json<NewMessages, 3>,
-) -> Result<(StatusCode, Answer<Outcomes>), Problem> {
-    head.check(messages.len())?;
-    for (index, message) in messages.iter_mut().enumerate() {
-        head.give_to(&mut message.properties, index);
-    }
+) -> Result<Answer<Outcomes>, Problem> {
+    head.give_to_all(messages.iter_mut().map(|it| &mut it.properties))?;
     let mut session = caller.kept_session()?;
     let prepared =
         Prepared::new(&mut session, &messages).map_err(|(index, it)| it.of_message(index))?;
@@ -441,7 +430,6 @@ pub(crate) async fn many(
         }
     });
     let outcomes = Outcomes { outcomes: outcomes.collect() };
-    session.forget_destinations();
     caller.keep(session);
-    Ok((StatusCode::OK, Answer(outcomes)))
+    Ok(Answer(outcomes))
 }

@@ -55,11 +55,8 @@ fn set_paused(name: String, is_paused: bool) -> Request {
 #[utoipa::path(
     get, path = "/v1/pushes", params(After), responses((status = 200, body = Page<Push>))
 )]
-pub(crate) async fn list_pushes(
-    caller: Caller,
-    Query(After { after, count }): Query<After>,
-) -> Reply {
-    run(&caller, Request::ListPushes { after, count }).await
+pub(crate) async fn list_pushes(caller: Caller, Query(page): Query<After>) -> Reply {
+    run(&caller, Request::ListPushes { after: page.after, count: page.count }).await
 }
 
 /// Get a push subscription

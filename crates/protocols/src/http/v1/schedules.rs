@@ -19,8 +19,9 @@ use utoipa::{IntoParams, ToSchema};
 
 /// How the schedule handles runs that were missed while the broker was down: `once` publishes one
 /// message, `all` publishes one per run (up to the last 1,000), and `skip` publishes none.
-#[derive(Debug, Clone, Copy, Deserialize, Serialize, ToSchema)]
+#[derive(Debug, Clone, Copy, Deserialize, Serialize, ToSchema, derive_more::Display)]
 #[serde(rename_all = "lowercase")]
+#[display(rename_all = "lowercase")]
 pub(crate) enum MissedRuns {
     /// Runs once for all missed runs.
     Once,
@@ -91,11 +92,7 @@ pub(crate) async fn set_schedule(
         name,
         cron: body.cron,
         zone: body.zone,
-        missed: body.missed.map(|missed| match missed {
-            MissedRuns::Once => "once".into(),
-            MissedRuns::All => "all".into(),
-            MissedRuns::Skip => "skip".into(),
-        }),
+        missed: body.missed.map(|missed| missed.to_string()),
         paused: body.paused,
         to: body.to,
         key: body.key,

@@ -7,7 +7,7 @@
 
 use super::sent::{Sent, SentEvents};
 use crate::http::caller::{Caller, Connection};
-use crate::http::input::{Path, Query};
+use crate::http::input::{Names, Path, Query};
 use crate::http::mailbox::{Format, LiveFrames, Mailbox, frames};
 use crate::http::memory;
 use crate::http::message::{Id, received, received_live};
@@ -26,6 +26,7 @@ use courant::{
 };
 use serde::Deserialize;
 use std::convert::Infallible;
+use std::io::Write as _;
 use std::sync::Arc;
 use std::time::Duration;
 use utoipa::IntoParams;
@@ -46,9 +47,7 @@ struct Events(Sent);
 impl Format for Events {
     fn message(&self, out: &mut Vec<u8>, _: Tag, message: &Message<'_>) {
         self.0.push(message.id);
-        out.extend_from_slice(b"id: ");
-        out.extend_from_slice(Id::new(message.id, Lease::NONE).to_string().as_bytes());
-        out.extend_from_slice(b"\ndata: ");
+        let _ = write!(out, "id: {}\ndata: ", Id::new(message.id, Lease::NONE));
         received(message, |shown| write(out, &shown));
         out.extend_from_slice(b"\n\n");
     }
@@ -101,10 +100,13 @@ impl Stream {
         Some(events.into())
     }
 
-    fn answer(self) -> Response {
-        let outbox = Arc::clone(self.session.outbox());
+    /// Returns the response that streams the events of a session, and ends after `left` messages.
+    fn answer(caller: Caller, mailbox: Mailbox, session: Session, left: Option<u32>) -> Response {
+        let this =
+            Self { mailbox, session, connection: caller.connection, taken: Vec::new(), left };
+        let outbox = Arc::clone(this.session.outbox());
         let abort = async move { outbox.revocation_deadline().await };
-        let stream = futures_util::stream::unfold(self, |mut stream| async move {
+        let stream = futures_util::stream::unfold(this, |mut stream| async move {
             stream.next().await.map(|bytes| (Ok::<_, Infallible>(bytes), stream))
         });
         let headers = [
@@ -148,9 +150,7 @@ pub(crate) async fn of_topic(
     let to = Subscribed::Live(&topic, listen.key.as_bytes(), frames);
     let begun = session.subscribe(to, 0, SubscribeOptions::default()).await;
     begun.map_err(|refusal| Problem::about(refusal, &topic))?;
-    let connection = Arc::clone(&caller.connection);
-    let (taken, left) = (Vec::new(), None);
-    Ok(Stream { mailbox, session, connection, taken, left }.answer())
+    Ok(Stream::answer(caller, mailbox, session, None))
 }
 
 /// Stream the messages of a durable subscriber
@@ -167,7 +167,7 @@ pub(crate) async fn of_topic(
 )]
 pub(crate) async fn of_subscriber(
     caller: Caller,
-    Path((topic, subscriber)): Path<(String, String)>,
+    Path((topic, subscriber)): Names,
     Extension(streams): Extension<Arc<SentEvents>>,
     headers: HeaderMap,
 ) -> Result<Response, Problem> {
@@ -194,7 +194,5 @@ pub(crate) async fn of_subscriber(
     streams.add(key, sent);
     session.deliver_as_stream();
     session.begin_deliveries();
-    let connection = Arc::clone(&caller.connection);
-    let (taken, left) = (Vec::new(), Some(UNACKNOWLEDGED_MAX));
-    Ok(Stream { mailbox, session, connection, taken, left }.answer())
+    Ok(Stream::answer(caller, mailbox, session, Some(UNACKNOWLEDGED_MAX)))
 }

@@ -1,7 +1,7 @@
 //! Routes for topics and their durable subscribers.
 
 use crate::http::caller::Caller;
-use crate::http::input::{Json, Path, Query};
+use crate::http::input::{Json, Names, Path, Query};
 use crate::http::v1::queues::Conditions;
 use crate::http::v1::reply::{Named, Reply, run};
 use crate::http::v1::settings::Policies;
@@ -43,7 +43,7 @@ pub(crate) async fn delete_topic(
 )]
 pub(crate) async fn make_subscriber(
     caller: Caller,
-    Path((topic, name)): Path<(String, String)>,
+    Path((topic, name)): Names,
     Json(body): Json<Policies>,
 ) -> Reply {
     run(&caller, Request::DeclareSubscriber { topic, name, settings: body.declared()? }).await
@@ -54,10 +54,7 @@ pub(crate) async fn make_subscriber(
     get, path = "/v1/topics/{topic}/subscribers/{subscriber}",
     responses((status = 200, body = Queue))
 )]
-pub(crate) async fn subscriber(
-    caller: Caller,
-    Path((topic, name)): Path<(String, String)>,
-) -> Reply {
+pub(crate) async fn subscriber(caller: Caller, Path((topic, name)): Names) -> Reply {
     run(&caller, Request::Show { target: format!("topic:{topic}"), subscriber: Some(name) }).await
 }
 
@@ -67,7 +64,7 @@ pub(crate) async fn subscriber(
 #[utoipa::path(delete, path = "/v1/topics/{topic}/subscribers/{subscriber}", params(Conditions))]
 pub(crate) async fn delete_subscriber(
     caller: Caller,
-    Path((topic, name)): Path<(String, String)>,
+    Path((topic, name)): Names,
     Query(conditions): Query<Conditions>,
 ) -> Reply {
     run(&caller, conditions.delete(format!("topic:{topic}"), Some(name))).await

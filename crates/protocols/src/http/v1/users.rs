@@ -1,7 +1,7 @@
 //! Users, their tokens, and roles.
 
 use crate::http::caller::Caller;
-use crate::http::input::{Json, Path, Query};
+use crate::http::input::{Json, Names, Path, Query};
 use crate::http::v1::reply::{After, Page, Reply, run};
 use courant_wire::admin::{NewToken, NewUser, Request, Role, Token, User};
 
@@ -52,10 +52,7 @@ pub(crate) async fn create_token(
 ///
 /// This closes the connections that use it.
 #[utoipa::path(delete, path = "/v1/users/{user}/tokens/{token}")]
-pub(crate) async fn delete_token(
-    caller: Caller,
-    Path((user, name)): Path<(String, String)>,
-) -> Reply {
+pub(crate) async fn delete_token(caller: Caller, Path((user, name)): Names) -> Reply {
     run(&caller, Request::DeleteToken { user, name }).await
 }
 

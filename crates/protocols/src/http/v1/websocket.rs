@@ -132,12 +132,8 @@ impl Names {
         show(self.0.read().get(&tag).map_or("", String::as_str))
     }
 
-    fn set(&self, tag: Tag, name: Option<String>) {
-        let mut names = self.0.write();
-        match name {
-            Some(name) => drop(names.insert(tag, name)),
-            None => drop(names.remove(&tag)),
-        }
+    fn remove(&self, tag: Tag) {
+        self.0.write().remove(&tag);
     }
 
     fn tag(&self, name: &str) -> Option<Tag> {
@@ -166,7 +162,7 @@ impl Format for Names {
             write(out, &Told::Ended { subscription, reason: cause.as_str() });
         });
         // The name is free again.
-        self.set(tag, None);
+        self.remove(tag);
     }
 
     fn blocked(&self, out: &mut Vec<u8>, alarm: Option<Alarm>) {
@@ -347,7 +343,7 @@ impl Client<Names> {
                 self.session.unsubscribe(tag).map_err(|it| Problem::about(it, &subscription))?;
                 // Messages that are on their way from another shard still need the name.
                 self.session.sync_links().await;
-                self.format.set(tag, None);
+                self.format.remove(tag);
             }
             "prefetch" | "credit" => {
                 let Credit { subscription, more } = input::parse(text)?;
@@ -382,7 +378,7 @@ impl Client<Names> {
         let to = destination(&to, &key)?;
         let tag = self.next_tag;
         self.next_tag += 1;
-        self.format.set(tag, Some(subscription));
+        self.format.0.write().insert(tag, subscription);
         let usual = SubscribeOptions::default();
         let options = SubscribeOptions {
             credit: credit.unwrap_or(usual.credit),
@@ -393,7 +389,7 @@ impl Client<Names> {
         let (place, subject) = match (to, &name) {
             (Destination::Queue(queue), None) => (Subscribed::Queue(queue), queue),
             (Destination::Queue(_), Some(_)) => {
-                self.format.set(tag, None);
+                self.format.remove(tag);
                 return Err(Problem::bad(
                     "cannot set name for a queue; only topics and exchanges have named subscribers",
                 ));
@@ -407,7 +403,7 @@ impl Client<Names> {
         };
         let begun = self.session.prepare_subscription(place, tag, options).await;
         begun.map_err(|refusal| {
-            self.format.set(tag, None);
+            self.format.remove(tag);
             Problem::about(refusal, subject)
         })
     }

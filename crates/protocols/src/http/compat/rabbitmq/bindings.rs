@@ -18,11 +18,11 @@ use serde_json::{Map, Value, json};
 use super::exchanges::{from_path, provide, unused};
 use super::fields::Fields;
 use super::listing::{Listing, Scope, all};
-use super::translate::{Encoded, SHORT_BYTES_MAX};
+use super::translate::{Encoded, short};
 use super::{Answer, Reply, Status, queues};
 use crate::amqp::{self, STAND_IN};
 use crate::http::caller::Caller;
-use crate::http::input::Path;
+use crate::http::input::{Names, Path};
 use crate::http::problem::Problem;
 use courant::convert::object::header_value;
 
@@ -91,11 +91,7 @@ impl Binding {
     ) -> Result<Self, Problem> {
         let mut binding = Self::new(source, destination, is_to_queue);
         fields.text("routing_key")?.unwrap_or_default().clone_into(&mut binding.routing_key);
-        if binding.routing_key.len() > SHORT_BYTES_MAX {
-            return Err(Problem::bad(format!(
-                "routing_key can have at most {SHORT_BYTES_MAX} bytes"
-            )));
-        }
+        short("routing_key", &binding.routing_key)?;
         binding.arguments = fields.object("arguments")?;
         let encoded = Encoded::new(&binding.arguments)?;
         let rule = (binding.routing_key.as_bytes(), encoded.table()?);
@@ -192,7 +188,7 @@ pub(super) async fn list(caller: Caller, scope: Scope, listing: Listing) -> Repl
 
 pub(super) async fn list_of_queue(
     caller: Caller,
-    Path((vhost, queue)): Path<(String, String)>,
+    Path((vhost, queue)): Names,
     listing: Listing,
 ) -> Reply {
     let mut found =

@@ -12,12 +12,11 @@ use courant::{
 };
 use serde_json::{Value, json};
 
-use super::error::not_found;
 use super::listing::{Listing, Scope, all};
-use super::{Answer, NODE, Reply};
+use super::{Answer, NODE, Reply, Status};
 use crate::http::caller::Caller;
 use crate::http::input::Path;
-use crate::http::problem::Problem;
+use crate::http::problem::{Problem, not_found};
 
 /// A connection and its virtual host.
 type Connection = (String, SessionReport);
@@ -111,7 +110,7 @@ pub(super) async fn show(caller: Caller, Path(name): Path<String>, listing: List
     Ok(Json(listing.select(render(&find(&caller, &name).await?))))
 }
 
-pub(super) async fn close(caller: Caller, Path(name): Path<String>) -> Result<StatusCode, Problem> {
+pub(super) async fn close(caller: Caller, Path(name): Path<String>) -> Status {
     let all = connections(&caller, &Scope(None)).await?;
     // A user without the permission is denied even if the connection is unknown.
     let (session, id) = match all.iter().find(|(_, report)| self::name(report) == name) {

@@ -4,7 +4,6 @@ use axum::body::Body;
 use axum::http::header::{CONTENT_LENGTH, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, Method, StatusCode};
 use axum::response::Response;
-use courant::Refusal;
 use serde_json::json;
 
 use crate::http::problem::Problem;
@@ -35,12 +34,6 @@ pub(crate) fn translate(method: &Method, mut response: Response) -> Response {
     response.headers_mut().remove(CONTENT_LENGTH);
     *response.body_mut() = Body::from(body.to_string());
     response
-}
-
-/// Returns the error for an object that has no error of its own in the catalog.
-pub(super) fn not_found(kind: &str, name: &str) -> Problem {
-    Problem::new(Refusal::BadName, format!("{kind} {name:?} does not exist"))
-        .with(StatusCode::NOT_FOUND)
 }
 
 /// Returns the status of a successful `PUT`.

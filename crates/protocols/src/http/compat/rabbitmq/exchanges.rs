@@ -12,7 +12,7 @@ use super::queues::Conditions;
 use super::{Answer, Reply, Status, translate};
 use crate::amqp::STAND_IN;
 use crate::http::caller::Caller;
-use crate::http::input::{Path, Query};
+use crate::http::input::{Names, Path, Query};
 use crate::http::problem::Problem;
 
 /// Returns the exchange that a name in a path refers to. The default exchange has the empty name.
@@ -84,11 +84,7 @@ pub(super) async fn list(caller: Caller, scope: Scope, listing: Listing) -> Repl
     listing.values(found)
 }
 
-pub(super) async fn show(
-    caller: Caller,
-    Path((vhost, name)): Path<(String, String)>,
-    listing: Listing,
-) -> Answer {
+pub(super) async fn show(caller: Caller, Path((vhost, name)): Names, listing: Listing) -> Answer {
     let mut session = caller.session_in(&vhost)?;
     if let Some(exchange) = unused(&mut session, &vhost, from_path(&name)).await {
         return Ok(Json(listing.select(exchange)));
@@ -99,11 +95,7 @@ pub(super) async fn show(
     Ok(Json(listing.select(render(&vhost, &entry).ok_or(Refusal::Closing)?)))
 }
 
-pub(super) async fn declare(
-    caller: Caller,
-    Path((vhost, name)): Path<(String, String)>,
-    fields: Fields,
-) -> Status {
+pub(super) async fn declare(caller: Caller, Path((vhost, name)): Names, fields: Fields) -> Status {
     let mut session = caller.session_in(&vhost)?;
     provide(&mut session, &name).await?;
     translate::declare_exchange(&mut session, from_path(&name), &fields).await.map(declared)
@@ -111,7 +103,7 @@ pub(super) async fn declare(
 
 pub(super) async fn delete(
     caller: Caller,
-    Path((vhost, name)): Path<(String, String)>,
+    Path((vhost, name)): Names,
     Query(conditions): Query<Conditions>,
 ) -> Status {
     let mut session = caller.session_in(&vhost)?;

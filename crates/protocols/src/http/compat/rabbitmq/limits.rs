@@ -9,7 +9,7 @@ use super::listing::{Listing, Scope};
 use super::{Reply, Status};
 use crate::amqp::vhost::{self, LIMITS};
 use crate::http::caller::Caller;
-use crate::http::input::Path;
+use crate::http::input::{Names, Path};
 use crate::http::problem::Problem;
 
 pub(super) async fn list(caller: Caller, scope: Scope, listing: Listing) -> Reply {
@@ -21,17 +21,13 @@ pub(super) async fn list(caller: Caller, scope: Scope, listing: Listing) -> Repl
     listing.values(found)
 }
 
-pub(super) async fn put(
-    caller: Caller,
-    Path(limit): Path<(String, String)>,
-    fields: Fields,
-) -> Status {
+pub(super) async fn put(caller: Caller, Path(limit): Names, fields: Fields) -> Status {
     let value =
         fields.integer("value")?.ok_or_else(|| Problem::bad("the field \"value\" is missing"));
     set(&caller, limit, Some(value?)).await
 }
 
-pub(super) async fn delete(caller: Caller, Path(limit): Path<(String, String)>) -> Status {
+pub(super) async fn delete(caller: Caller, Path(limit): Names) -> Status {
     set(&caller, limit, None).await
 }
 

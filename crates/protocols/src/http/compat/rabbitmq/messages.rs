@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 
 use super::exchanges::{from_path, provide};
 use super::fields::Fields;
-use super::translate::SHORT_BYTES_MAX;
+use super::translate::short;
 use super::{Answer, properties};
 use crate::amqp::message::{PublishProperties, copies};
 use crate::http::caller::{BASE64, Caller};
-use crate::http::input::Path;
+use crate::http::input::{Names, Path};
 use crate::http::problem::Problem;
 use courant::convert::properties::properties_of;
 
@@ -23,7 +23,7 @@ const GET_BYTES_MAX: usize = 16 << 20;
 
 pub(super) async fn publish(
     caller: Caller,
-    Path((vhost, exchange)): Path<(String, String)>,
+    Path((vhost, exchange)): Names,
     fields: Fields,
 ) -> Answer {
     let (key, text) = (fields.required("routing_key")?, fields.required("payload")?);
@@ -37,9 +37,7 @@ pub(super) async fn publish(
     if payload.len() > Limits::DEFAULT.body_bytes_max {
         return Err(Problem::about(Refusal::MessageTooLarge, ""));
     }
-    if key.len() > SHORT_BYTES_MAX {
-        return Err(Problem::bad(format!("routing_key can have at most {SHORT_BYTES_MAX} bytes")));
-    }
+    short("routing_key", key)?;
     let header = properties::encode(&Fields(fields.object("properties")?))?;
     let mut session = caller.session_in(&vhost)?;
     let routed =
@@ -76,10 +74,8 @@ async fn send(
     let properties = &properties_of(Some(&described), &mut headers, session.now_ms());
     let (level, is_durable) = (ConfirmLevel::Committed, basic.delivery_mode == Some(2));
     session.publish_mode_mut().partial_delivery = PartialDelivery::IfTooLargeOrFull;
-    let published = match session
-        .send(Outgoing { to, properties, payload, level, is_durable })
-        .await
-    {
+    let message = Outgoing { to, properties, payload, level, is_durable };
+    let published = match session.send(message).await {
         Ok(published) => published,
         Err(Refusal::NoSuchQueue | Refusal::BadName) if exchange.is_empty() => return Ok(false),
         Err(refusal) => return Err(session.rejection(to, refusal).into()),
@@ -93,11 +89,7 @@ async fn send(
     Ok(!published.is_unroutable)
 }
 
-pub(super) async fn get(
-    caller: Caller,
-    Path((vhost, queue)): Path<(String, String)>,
-    fields: Fields,
-) -> Answer {
+pub(super) async fn get(caller: Caller, Path((vhost, queue)): Names, fields: Fields) -> Answer {
     // Messages without a verdict are requeued when the session ends, and that is not an attempt.
     let verdict = match fields.required("ackmode")? {
         "ack_requeue_true" | "reject_requeue_true" => None,

@@ -6,13 +6,12 @@ use axum::{Extension, Json};
 use courant::{Alarm, Operation, SortBy};
 use serde_json::{Value, json};
 
-use super::error::not_found;
 use super::listing::{Listing, Scope, merge};
 use super::queues::Totals;
 use super::{Answer, Listener, NODE, Reply, VERSION, connections, exchanges, health};
 use crate::http::caller::Caller;
 use crate::http::input::Path;
-use crate::http::problem::Problem;
+use crate::http::problem::{Problem, not_found};
 
 const CLUSTER: &str = "courant";
 const EXCHANGE_TYPES: [&str; 6] =

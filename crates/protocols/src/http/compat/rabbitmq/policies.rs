@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::routing::get;
-use axum::{Extension, Json, Router};
+use axum::{Json, Router};
 use courant::{PolicyRule, Session};
 use serde_json::{Value, json};
 
@@ -14,28 +14,26 @@ use super::listing::{Listing, Scope};
 use super::{Answer, Reply, Status, translate};
 use crate::http::caller::Caller;
 use crate::http::erased::erased;
-use crate::http::input::Path;
+use crate::http::input::{Names, Path};
 use crate::http::problem::Problem;
 use crate::http::v1::policies::no_such_policy;
 
 /// The component of the parameter that holds an operator policy in a definitions file.
 pub(super) const OPERATOR_POLICY: &str = "operator_policy";
 
-/// Tells a route whether it serves the operator policies.
-#[derive(Debug, Clone, Copy)]
-struct IsOperator(bool);
-
 pub(super) fn routes() -> Router {
-    let policy = get(erased!(show)).put(erased!(declare)).delete(erased!(delete));
-    let ordinary = Router::new()
-        .route("/api/policies", get(erased!(list)))
-        .route("/api/policies/{vhost}", get(erased!(list)))
-        .route("/api/policies/{vhost}/{policy}", policy.clone());
-    let operator = Router::new()
-        .route("/api/operator-policies", get(erased!(list)))
-        .route("/api/operator-policies/{vhost}", get(erased!(list)))
-        .route("/api/operator-policies/{vhost}/{policy}", policy);
-    ordinary.layer(Extension(IsOperator(false))).merge(operator.layer(Extension(IsOperator(true))))
+    routes_at::<false>("/api/policies").merge(routes_at::<true>("/api/operator-policies"))
+}
+
+/// `OPERATOR` tells a route whether it serves the operator policies.
+fn routes_at<const OPERATOR: bool>(path: &str) -> Router {
+    let policy = get(erased!(show::<OPERATOR>))
+        .put(erased!(declare::<OPERATOR>))
+        .delete(erased!(delete::<OPERATOR>));
+    Router::new()
+        .route(path, get(erased!(list::<OPERATOR>)))
+        .route(&format!("{path}/{{vhost}}"), get(erased!(list::<OPERATOR>)))
+        .route(&format!("{path}/{{vhost}}/{{policy}}"), policy)
 }
 
 fn value(rule: &PolicyRule) -> Value {
@@ -75,32 +73,23 @@ pub(super) fn definitions(caller: &Caller, vhost: &str) -> Result<[Vec<Value>; 2
     Ok([parameters, policies])
 }
 
-async fn list(
-    caller: Caller,
-    Extension(IsOperator(is_operator)): Extension<IsOperator>,
-    scope: Scope,
-    listing: Listing,
-) -> Reply {
+async fn list<const OPERATOR: bool>(caller: Caller, scope: Scope, listing: Listing) -> Reply {
     let mut found = Vec::new();
     for vhost in scope.vhosts(&caller).await? {
         let rules = match scope.0 {
             Some(_) => caller.session_in(&vhost)?.policies()?,
             None => visible(&caller, &vhost)?,
         };
-        let rules = rules.iter().filter(|rule| rule.is_operator == is_operator);
+        let rules = rules.iter().filter(|rule| rule.is_operator == OPERATOR);
         found.extend(rules.map(|rule| render(&vhost, rule)));
     }
     listing.values(found)
 }
 
-async fn show(
-    caller: Caller,
-    Extension(IsOperator(is_operator)): Extension<IsOperator>,
-    Path((vhost, name)): Path<(String, String)>,
-) -> Answer {
+async fn show<const OPERATOR: bool>(caller: Caller, Path((vhost, name)): Names) -> Answer {
     let rules = caller.session_in(&vhost)?.policies()?;
-    let rule = rules.iter().find(|rule| rule.name == name && rule.is_operator == is_operator);
-    rule.map(|rule| Json(render(&vhost, rule))).ok_or_else(|| no_such_policy(&name, is_operator))
+    let rule = rules.iter().find(|rule| rule.name == name && rule.is_operator == OPERATOR);
+    rule.map(|rule| Json(render(&vhost, rule))).ok_or_else(|| no_such_policy(&name, OPERATOR))
 }
 
 /// Creates or replaces a policy.
@@ -124,23 +113,18 @@ pub(super) async fn set(
     Ok(())
 }
 
-async fn declare(
+async fn declare<const OPERATOR: bool>(
     caller: Caller,
-    Extension(IsOperator(is_operator)): Extension<IsOperator>,
-    Path((vhost, name)): Path<(String, String)>,
+    Path((vhost, name)): Names,
     fields: Fields,
 ) -> Status {
     let rules = visible(&caller, &vhost)?;
-    let exists = rules.iter().any(|rule| rule.name == name && rule.is_operator == is_operator);
-    set(&mut caller.session_in(&vhost)?, &name, is_operator, &fields).await?;
+    let exists = rules.iter().any(|rule| rule.name == name && rule.is_operator == OPERATOR);
+    set(&mut caller.session_in(&vhost)?, &name, OPERATOR, &fields).await?;
     Ok(declared(!exists))
 }
 
-async fn delete(
-    caller: Caller,
-    Extension(IsOperator(is_operator)): Extension<IsOperator>,
-    Path((vhost, name)): Path<(String, String)>,
-) -> Status {
-    let existed = caller.session_in(&vhost)?.delete_policy(&name, is_operator).await?;
-    existed.then_some(StatusCode::NO_CONTENT).ok_or_else(|| no_such_policy(&name, is_operator))
+async fn delete<const OPERATOR: bool>(caller: Caller, Path((vhost, name)): Names) -> Status {
+    let existed = caller.session_in(&vhost)?.delete_policy(&name, OPERATOR).await?;
+    existed.then_some(StatusCode::NO_CONTENT).ok_or_else(|| no_such_policy(&name, OPERATOR))
 }

@@ -5,19 +5,15 @@ use courant_wire::amqp::{Basic, ContentHeader, Field, frame};
 use serde_json::{Value, json};
 
 use super::fields::Fields;
-use super::translate::{Encoded, SHORT_BYTES_MAX};
+use super::translate::{Encoded, short};
 use crate::amqp::delivery::{Recipient, write_header};
 use crate::amqp::message::json;
 use crate::http::problem::Problem;
 
 /// Encodes properties as a header frame.
 pub(super) fn encode(fields: &Fields) -> Result<Vec<u8>, Problem> {
-    let text = |key| match fields.text(key)? {
-        Some(text) if text.len() > SHORT_BYTES_MAX => Err(Problem::bad(format!(
-            "the property {key} can have at most {SHORT_BYTES_MAX} bytes"
-        ))),
-        text => Ok(text),
-    };
+    let text =
+        |key| fields.text(key)?.map(|it| short(format_args!("the property {key}"), it)).transpose();
     let headers = Encoded::new(&fields.object("headers")?)?;
     let basic = Basic {
         content_type: text("content_type")?,

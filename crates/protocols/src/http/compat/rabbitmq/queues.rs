@@ -16,7 +16,7 @@ use super::fields::Fields;
 use super::listing::{Listing, Scope, all, merge};
 use super::{Answer, NODE, Reply, Status, connections, translate};
 use crate::http::caller::Caller;
-use crate::http::input::{Path, Query};
+use crate::http::input::{Names, Path, Query};
 use crate::http::problem::Problem;
 
 /// The sums of the queues that the caller may inspect.
@@ -79,10 +79,8 @@ impl Totals {
 pub(super) type Queue = (String, Box<ListedQueue>, Details);
 
 fn queue_of(Entry { item, details, .. }: Entry) -> Option<Queue> {
-    match item {
-        Item::Queue(name, queue) => Some((name, queue, details)),
-        _ => None,
-    }
+    let Item::Queue(name, queue) = item else { return None };
+    Some((name, queue, details))
 }
 
 /// Returns the queues of a namespace that the session may inspect.
@@ -148,11 +146,7 @@ pub(super) async fn list(caller: Caller, scope: Scope, listing: Listing) -> Repl
     )
 }
 
-pub(super) async fn show(
-    caller: Caller,
-    Path((vhost, name)): Path<(String, String)>,
-    listing: Listing,
-) -> Answer {
+pub(super) async fn show(caller: Caller, Path((vhost, name)): Names, listing: Listing) -> Answer {
     let mut session = caller.session_in(&vhost)?;
     let queue = session.routed().queue(&name).await;
     let queue = Box::new(queue.map_err(|refusal| Problem::about(refusal, &name))?);
@@ -162,11 +156,7 @@ pub(super) async fn show(
     Ok(Json(listing.select(context.render(&queue))))
 }
 
-pub(super) async fn declare(
-    caller: Caller,
-    Path((vhost, name)): Path<(String, String)>,
-    fields: Fields,
-) -> Status {
+pub(super) async fn declare(caller: Caller, Path((vhost, name)): Names, fields: Fields) -> Status {
     translate::declare_queue(&mut caller.session_in(&vhost)?, &name, &fields).await.map(declared)
 }
 
@@ -186,14 +176,14 @@ impl Conditions {
 
 pub(super) async fn delete(
     caller: Caller,
-    Path((vhost, name)): Path<(String, String)>,
+    Path((vhost, name)): Names,
     Query(conditions): Query<Conditions>,
 ) -> Status {
     caller.session_in(&vhost)?.admin(conditions.delete(Resource::Queue(&name))).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub(super) async fn purge(caller: Caller, Path((vhost, name)): Path<(String, String)>) -> Status {
+pub(super) async fn purge(caller: Caller, Path((vhost, name)): Names) -> Status {
     caller.session_in(&vhost)?.admin(AdminRequest::Purge(&name)).await?;
     Ok(StatusCode::NO_CONTENT)
 }

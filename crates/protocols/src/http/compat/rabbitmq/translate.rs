@@ -13,7 +13,7 @@ use crate::amqp::{self, STAND_IN, arguments_of, declare};
 use crate::http::problem::Problem;
 
 /// AMQP's limit on names and other short strings.
-pub(super) const SHORT_BYTES_MAX: usize = 255;
+const SHORT_BYTES_MAX: usize = 255;
 const TABLE_DEPTH_MAX: usize = 8;
 const TABLE_BYTES_MAX: usize = 64 << 10;
 
@@ -44,6 +44,12 @@ impl From<amqp::problem::Problem> for Problem {
             refusal => Self::new(refusal, text.to_owned()),
         }
     }
+}
+
+/// Returns a text if it fits into a short string. The error calls it `what`.
+pub(super) fn short(what: impl std::fmt::Display, text: &str) -> Result<&str, Problem> {
+    let too_long = || Problem::bad(format!("{what} can have at most {SHORT_BYTES_MAX} bytes"));
+    (text.len() <= SHORT_BYTES_MAX).then_some(text).ok_or_else(too_long)
 }
 
 /// A JSON object in the encoding of an AMQP table.

@@ -6,14 +6,14 @@ use courant::{Operation, Principal, Refusal};
 use courant_wire::admin::{self as model, NewUser, Request, Secret, User};
 use serde_json::{Value, json};
 
-use super::error::{declared, not_found};
+use super::error::declared;
 use super::fields::Fields;
 use super::listing::{Listing, Scope};
 use super::{Answer, Reply, Status};
 use crate::amqp::permission::{Permission, TAGS, TopicPermission, password_hash, role, role_name};
 use crate::http::caller::Caller;
-use crate::http::input::Path;
-use crate::http::problem::Problem;
+use crate::http::input::{Names, Path};
+use crate::http::problem::{Problem, not_found};
 
 /// The value that is returned for the hash of a stored password. Sending it back changes nothing.
 const HIDDEN: &str = "hidden";
@@ -72,12 +72,8 @@ fn render(caller: &Caller, user: &User) -> Value {
     let implied = TAGS.into_iter().filter(|it| is_held(it.1) && !tags.contains(&it.0));
     tags.extend(implied.map(|it| it.0).collect::<Vec<_>>());
     if user.source != "stored" {
-        tags = caller
-            .connection
-            .gate
-            .broker
-            .principal(&user.name)
-            .map_or(tags, |it| self::tags(&it).into());
+        let principal = caller.connection.gate.broker.principal(&user.name);
+        tags = principal.map_or(tags, |it| self::tags(&it).into());
     }
     let hash = if user.has_password && user.source == "stored" { HIDDEN } else { "" };
     json!({"name": user.name, "tags": tags, "limits": {}, "password_hash": hash,
@@ -137,7 +133,7 @@ pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Status {
 
 pub(super) async fn put_permission(
     caller: Caller,
-    Path((vhost, name)): Path<(String, String)>,
+    Path((vhost, name)): Names,
     mut fields: Fields,
 ) -> Status {
     fields.0.extend([("user".to_owned(), json!(name)), ("vhost".to_owned(), json!(vhost))]);
@@ -174,10 +170,7 @@ pub(super) async fn set_permission(
     ask(caller, request).await.map(|_| is_new)
 }
 
-pub(super) async fn delete_permission(
-    caller: Caller,
-    Path((vhost, name)): Path<(String, String)>,
-) -> Status {
+pub(super) async fn delete_permission(caller: Caller, Path((vhost, name)): Names) -> Status {
     let user = user(&caller, &name).await?;
     if clear_permission(&caller, &vhost, &name).await? {
         Ok(StatusCode::NO_CONTENT)
@@ -291,10 +284,7 @@ pub(super) async fn permissions_of(caller: Caller, Path(name): Path<String>, it:
     it.values(permissions(&caller, &[user(&caller, &name).await?], Scope(None)).await?)
 }
 
-pub(super) async fn show_permission(
-    caller: Caller,
-    Path((vhost, name)): Path<(String, String)>,
-) -> Answer {
+pub(super) async fn show_permission(caller: Caller, Path((vhost, name)): Names) -> Answer {
     let mut found =
         permissions(&caller, &[user(&caller, &name).await?], Scope(Some(vhost))).await?;
     found.pop().map(Json).ok_or_else(|| not_found("the permission of user", &name))
