@@ -3,9 +3,9 @@
 use super::{PROTOCOL, UdpOptions};
 use crate::clock;
 use courant::{Component, Note, Reading};
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -13,9 +13,8 @@ use tokio::time::Instant;
 const LOG_EVERY: Duration = Duration::from_secs(10);
 /// The shortest time between two updates of a cause's latest error, which has to be formatted.
 const DETAIL_EVERY: Duration = Duration::from_millis(1);
-const CAUSES: usize = Cause::ALL.len();
 
-/// The reason for a drop.
+/// The reason for a drop. It is an index into [`CAUSES`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Cause {
     Kernel,
@@ -27,40 +26,23 @@ pub(super) enum Cause {
     NoLeader,
 }
 
-impl Cause {
-    const ALL: [Self; 7] = [
-        Self::Kernel,
-        Self::Source,
-        Self::Rate,
-        Self::Overload,
-        Self::Malformed,
-        Self::Rejected,
-        Self::NoLeader,
-    ];
+/// The metric's label, the unit that is counted, and the explanation.
+type Text = (&'static str, &'static str, &'static str);
 
-    /// Returns the metric's label, the unit that is counted, and the explanation.
-    fn text(self) -> (&'static str, &'static str, &'static str) {
-        match self {
-            Self::Kernel => (
-                "kernel",
-                "datagram",
-                "the socket's buffer was full. Raise the sysctl net.core.rmem_max, and restart",
-            ),
-            Self::Source => ("source", "datagram", "the source address is not in udp.from"),
-            Self::Rate => ("rate", "datagram", "the senders exceeded udp.rate"),
-            Self::Overload => {
-                ("overload", "datagram", "the broker could not publish as fast as they arrived")
-            }
-            Self::Malformed => ("malformed", "datagram", "of invalid syntax"),
-            Self::Rejected => ("rejected", "message", "publishing failed"),
-            Self::NoLeader => (
-                "no-leader",
-                "message",
-                "the leader was changing or unreachable, or has no udp.address",
-            ),
-        }
-    }
-}
+/// The text of each [`Cause`], in the order of its variants.
+const CAUSES: [Text; 7] = [
+    (
+        "kernel",
+        "datagram",
+        "the socket's buffer was full. Raise the sysctl net.core.rmem_max, and restart",
+    ),
+    ("source", "datagram", "the source address is not in udp.from"),
+    ("rate", "datagram", "the senders exceeded udp.rate"),
+    ("overload", "datagram", "the broker could not publish as fast as they arrived"),
+    ("malformed", "datagram", "of invalid syntax"),
+    ("rejected", "message", "publishing failed"),
+    ("no-leader", "message", "the leader was changing or unreachable, or has no udp.address"),
+];
 
 /// The counts of one node. A follower moves them to the leader, which serves the metrics.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,7 +50,7 @@ impl Cause {
 pub(super) struct Counts {
     received: u64,
     published: u64,
-    /// The number of drops and the latest error, in the order of [`Cause::ALL`].
+    /// The number of drops and the latest error, in the order of [`CAUSES`].
     dropped: Vec<(u64, String)>,
 }
 
@@ -87,7 +69,7 @@ struct State {
     published: u64,
     /// The kernel's count when it was last read.
     kernel_seen: u32,
-    drops: [Drops; CAUSES],
+    drops: [Drops; CAUSES.len()],
 }
 
 #[derive(Debug, Default)]
@@ -108,16 +90,12 @@ impl Counters {
         Self { address, namespace, inode, state: Mutex::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn received(&self, datagrams: u64) {
-        self.state().received += datagrams;
+        self.state.lock().received += datagrams;
     }
 
     pub(super) fn published(&self, messages: u64) {
-        self.state().published += messages;
+        self.state.lock().published += messages;
     }
 
     /// Counts drops. `detail` returns a sentence about the latest, or nothing.
@@ -133,7 +111,7 @@ impl Counters {
         count: u64,
         detail: impl FnOnce() -> (String, Option<String>),
     ) {
-        let drops = &mut self.state().drops[cause as usize];
+        let drops = &mut self.state.lock().drops[cause as usize];
         drops.count += count;
         drops.unlogged += count;
         if drops.detailed.is_none_or(|then| clock::since(then) >= DETAIL_EVERY) {
@@ -153,9 +131,9 @@ impl Counters {
     }
 
     fn log_after(&self, pause: Duration) {
-        for (cause, drops) in Cause::ALL.into_iter().zip(&mut self.current().drops) {
+        for (cause, drops) in CAUSES.into_iter().zip(&mut self.current().drops) {
             if drops.unlogged > 0 && drops.logged.is_none_or(|then| clock::since(then) >= pause) {
-                let (count, cause_name) = (std::mem::take(&mut drops.unlogged), cause.text().0);
+                let (count, cause_name) = (std::mem::take(&mut drops.unlogged), cause.0);
                 drops.logged = Some(clock::now());
                 let reason = sentence(cause, count, &drops.detail);
                 tracing::warn!(cause = cause_name, count, reason, "UDP input dropped");
@@ -167,7 +145,7 @@ impl Counters {
     fn current(&self) -> MutexGuard<'_, State> {
         let table = super::platform::socket_table(self.address);
         let total = self.inode.as_ref().and_then(|inode| kernel_drops(&table, inode));
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // The count wraps, and another thread may have read a later one.
         let new = total.map(|total| total.wrapping_sub(state.kernel_seen));
         if let Some(new) = new.filter(|new| *new < u32::MAX / 2) {
@@ -181,7 +159,7 @@ impl Counters {
 
     /// Removes the counts, or returns `None` if all are zero.
     pub(super) fn take(&self) -> Option<Counts> {
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         if state.received + state.published == 0 && state.drops.iter().all(|it| it.count == 0) {
             return None;
         }
@@ -195,7 +173,7 @@ impl Counters {
 
     /// Adds the counts of another node, which has logged them.
     pub(super) fn add(&self, counts: Counts) {
-        let state = &mut *self.state();
+        let state = &mut *self.state.lock();
         state.received += counts.received;
         state.published += counts.published;
         for (drops, (count, detail)) in state.drops.iter_mut().zip(counts.dropped) {
@@ -217,9 +195,9 @@ impl Component for Counters {
 
     fn readings(&self) -> Vec<Reading> {
         let state = self.current();
-        let dropped = Cause::ALL.into_iter().zip(&state.drops).map(|(cause, drops)| {
+        let dropped = CAUSES.into_iter().zip(&state.drops).map(|(cause, drops)| {
             let help = "Datagrams, or messages in them, that were dropped.";
-            Reading::new("udp_dropped_total", help, drops.count).label("cause", cause.text().0)
+            Reading::new("udp_dropped_total", help, drops.count).label("cause", cause.0)
         });
         let totals = [
             Reading::new("udp_datagrams_total", "Datagrams that were read.", state.received),
@@ -236,7 +214,7 @@ impl Component for Counters {
             plural(state.received, "datagram"),
             plural(state.published, "message")
         ))];
-        for (cause, drops) in Cause::ALL.into_iter().zip(&state.drops) {
+        for (cause, drops) in CAUSES.into_iter().zip(&state.drops) {
             if drops.count > 0 {
                 let note = Note::new(sentence(cause, drops.count, &drops.detail));
                 notes.push(drops.destination.iter().fold(note, Note::about));
@@ -246,8 +224,7 @@ impl Component for Counters {
     }
 }
 
-fn sentence(cause: Cause, count: u64, detail: &str) -> String {
-    let (_, unit, reason) = cause.text();
+fn sentence((_, unit, reason): Text, count: u64, detail: &str) -> String {
     let sentence = format!("UDP dropped {} because {reason}. {detail}", plural(count, unit));
     sentence.trim_end().to_owned()
 }
