@@ -6,6 +6,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use courant::convert::object::header_value;
 use courant::convert::properties::delivered_rows;
 use courant::push::{MessageHeaders, PushDefinition};
 use courant::span::{TRACEPARENT, TRACESTATE};
@@ -154,14 +155,9 @@ fn write_bundle(out: &mut Vec<u8>, headers: &[(&str, Value<'_>)]) {
 }
 
 fn member(name: &str, value: Value<'_>) -> String {
-    let value: serde_json::Value = match value {
-        Value::Null => ().into(),
-        Value::Bool(value) => value.into(),
-        Value::Int(value) => value.into(),
-        Value::Float(value) => value.into(),
-        Value::Time(ms) => ms.into(),
+    let value = match value {
         Value::Bytes(bytes) => STANDARD.encode(bytes).into(),
-        Value::Text(text) => text.into(),
+        _ => header_value(&value),
     };
     let mut ascii = String::new();
     for unit in format!("{}:{value}", serde_json::Value::from(name)).encode_utf16() {

@@ -7,8 +7,7 @@
 //! `shard` label, except those that describe the process.
 
 use courant::cluster::{ClusterStatus, NodeRole, NodeStatus};
-use courant::{Alarm, Broker};
-use courant::{Histogram, QueueMetrics, Reading};
+use courant::{Alarm, Broker, Histogram, QueueMetrics, Reading};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -92,16 +91,12 @@ impl Metric {
 pub(crate) fn of_cluster(status: &ClusterStatus) -> Vec<Metric> {
     let members = || status.nodes.iter().filter(|node| node.role != NodeRole::Peer);
     let per_node = |name: &str, help: &str, value: fn(&NodeStatus) -> Option<u64>| {
-        let label = |node: &NodeStatus| Labels::from([("node", node.address.clone())]);
         // A node and its replacement have the same address. The one that is online wins.
         let mut nodes: Vec<_> = members().collect();
         nodes.sort_by_key(|node| (&node.address, !node.online));
         nodes.dedup_by_key(|node| &node.address);
-        Metric::new(
-            name,
-            help,
-            nodes.into_iter().filter_map(|node| Some((label(node), value(node)?))),
-        )
+        let sample = |node: &NodeStatus| Some((label("node", &node.address), value(node)?));
+        Metric::new(name, help, nodes.into_iter().filter_map(sample))
     };
     let (has_leader, online) = (status.leader.is_some(), members().filter(|it| it.online).count());
     let is_leader = has_leader && status.leader == status.node;
@@ -233,11 +228,8 @@ fn of_components(broker: &Broker, is_visible: &dyn Fn(&str) -> bool) -> Vec<Metr
     let components = broker.components().all();
     let visible = components.iter().filter(|it| is_visible(it.namespace()));
     let pushes = broker.push_readings(is_visible);
-    of_readings(pushes.into_iter().chain(visible.flat_map(|it| it.readings())))
-}
-
-/// Groups the samples of components by metric.
-fn of_readings(readings: impl IntoIterator<Item = Reading>) -> Vec<Metric> {
+    let readings = pushes.into_iter().chain(visible.flat_map(|it| it.readings()));
+    // Groups the samples of components by metric.
     let mut all = BTreeMap::new();
     for Reading { name, help, labels, value, .. } in readings {
         let scale = if name.ends_with("_seconds") { 1000 } else { 1 };
