@@ -7,31 +7,23 @@ use crate::error::{Error, ErrorKind};
 /// The longest identifier, in bytes. PostgreSQL silently truncates longer ones.
 const IDENTIFIER_MAX: usize = 63;
 
-/// A database and its variant of SQL.
+/// A database and its variant of SQL. It displays as the product name, such as `PostgreSQL`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, derive_more::Display)]
-#[display("{}", self.name())]
 pub enum Dialect {
     /// SQLite, in a local file.
+    #[display("SQLite")]
     Sqlite,
     /// PostgreSQL.
+    #[display("PostgreSQL")]
     Postgres,
     /// MySQL or MariaDB.
+    #[display("MySQL")]
     MySql,
     /// Turso or libSQL, over HTTP. Its SQL is that of SQLite.
     Turso,
 }
 
 impl Dialect {
-    /// Returns the product name, such as `PostgreSQL`.
-    pub const fn name(self) -> &'static str {
-        match self {
-            Self::Sqlite => "SQLite",
-            Self::Postgres => "PostgreSQL",
-            Self::MySql => "MySQL",
-            Self::Turso => "Turso",
-        }
-    }
-
     /// Replaces each `?` outside quotes with this dialect's placeholder.
     pub fn bind(self, sql: &str) -> String {
         if self != Self::Postgres {

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use futures_util::TryStreamExt;
 use futures_util::future::{BoxFuture, join3};
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
+use tokio::task::JoinSet;
 use tokio_postgres::config::{ChannelBinding, SslMode, TargetSessionAttrs};
 use tokio_postgres::error::{DbError, Severity, SqlState};
 use tokio_postgres::types::Type;
@@ -44,16 +44,9 @@ pub(super) struct Postgres {
     prepared: HashMap<String, tokio_postgres::Statement>,
     is_in_transaction: bool,
     notifications: Arc<Notify>,
-    socket: SocketTask,
-}
-
-/// The task that owns the socket. It would otherwise wait forever for a silent server.
-struct SocketTask(JoinHandle<()>);
-
-impl Drop for SocketTask {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
+    /// The task that owns the socket. It would otherwise wait forever for a silent server.
+    /// Dropping the set aborts it.
+    socket: JoinSet<()>,
 }
 
 impl Postgres {
@@ -125,7 +118,8 @@ impl Postgres {
             config.connect(connector).await.map_err(|error| translate_login(&error))?;
         let notifications = Arc::new(Notify::new());
         let signal = Arc::clone(&notifications);
-        let socket = SocketTask(tokio::spawn(async move {
+        let mut socket = JoinSet::new();
+        socket.spawn(async move {
             while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
                 if matches!(message, AsyncMessage::Notification(_)) {
                     signal.notify_one();
@@ -133,7 +127,7 @@ impl Postgres {
             }
             drop(connection);
             signal.notify_one();
-        }));
+        });
         Ok(Self {
             client,
             local_settings: String::new(),
@@ -248,8 +242,7 @@ impl Driver for Postgres {
         let Self { client, mut socket, .. } = *self;
         drop(client);
         Box::pin(async move {
-            let _ = (&mut socket.0).await;
-            drop(socket);
+            socket.join_next().await;
         })
     }
 
