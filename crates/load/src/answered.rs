@@ -71,6 +71,9 @@ pub enum Event<'a> {
 /// The callback for events.
 pub type OnEvent<'a> = &'a mut dyn FnMut(Event<'_>) -> Result<()>;
 
+/// The number of bytes that a parser consumed, or `None` if the first reply is incomplete.
+pub type Parsed = Result<Option<usize>>;
+
 /// Parses what the broker sends on one connection.
 pub trait Parser: Send {
     /// Parses at least the first reply in the input, if it is complete, and returns the bytes
@@ -78,12 +81,7 @@ pub trait Parser: Send {
     ///
     /// # Errors
     /// Fails if the reply is an error or is unknown.
-    fn take(
-        &mut self,
-        input: &[u8],
-        answer: &mut Vec<u8>,
-        on_event: OnEvent<'_>,
-    ) -> Result<Option<usize>>;
+    fn take(&mut self, input: &[u8], answer: &mut Vec<u8>, on_event: OnEvent<'_>) -> Parsed;
 }
 
 /// The parameters of a run.
@@ -301,7 +299,8 @@ impl<'a> Publisher<'a> {
                 Some(pace) => Some(pace.due(self.sent)),
                 None => Some(now),
             };
-            if until.is_none_or(|until| self.connection.has_answer_by(until).unwrap_or(true)) {
+            let tcp = self.connection.socket.tcp();
+            if until.is_none_or(|until| is_readable_by(tcp, until).unwrap_or(true)) {
                 self.read_answers(&mut flight)?;
             }
         }
@@ -472,10 +471,6 @@ impl Connection {
             IoSlice::advance_slices(&mut left, count);
         }
         Ok(())
-    }
-
-    fn has_answer_by(&self, until: Instant) -> Result<bool> {
-        is_readable_by(self.socket.tcp(), until)
     }
 
     /// Reads once and sends all responses together. Returns false at the end of the stream.

@@ -1,6 +1,6 @@
 //! The only module of this crate that reads a clock.
 
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
@@ -10,11 +10,6 @@ pub(crate) fn now() -> Instant {
 
 pub(crate) fn since(earlier: Instant) -> Duration {
     earlier.elapsed()
-}
-
-/// Since 1970, for people's eyes.
-pub(crate) fn wall() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
 }
 
 /// Processor time that this process used, all threads together.

@@ -146,8 +146,7 @@ fn remarks(reports: &[Named]) -> Vec<String> {
         if (&ours.processor, ours.cores, &ours.system)
             != (&theirs.processor, theirs.cores, &theirs.system)
         {
-            let names = (&first.name, &other.name);
-            remarks.push(format!("{} and {} ran on different machines", names.0, names.1));
+            remarks.push(format!("{} and {} ran on different machines", first.name, other.name));
         }
         for load in &first.report.loads {
             let theirs = find(&other.report, &load.name);

@@ -146,8 +146,8 @@ impl Run<'_> {
                 latency.saturating_record(self.pace.late_ns(number, now));
             }
             self.watch.note_arrived(arrived - done);
+            self.window.arrived_more(arrived - done);
             done = arrived;
-            self.window.arrived(done);
             if now.saturating_duration_since(signed) > SIGN_EVERY {
                 signed = now;
                 socket.write_all(self.path.sign_of_life())?;

@@ -242,7 +242,7 @@ impl Reading<'_> {
                 is_open &= self.read(at)?;
             }
             let least = self.bytes.iter().min().copied().unwrap_or_default() / frame;
-            window.arrived(least);
+            window.arrived_more(least - noted);
             watch.note_arrived((least - noted) * copies);
             noted = least;
             self.sign(&mut signed)?;

@@ -55,17 +55,13 @@ pub fn file_system(folder: &Path) -> Option<String> {
 
 /// The last of the longest paths that the folder is below: later mounts hide earlier ones.
 fn mounted(mounts: &str, folder: &Path) -> Option<String> {
-    let mut found: Option<(usize, &str)> = None;
-    for line in mounts.lines() {
+    let above = mounts.lines().filter_map(|line| {
         let mut words = line.split(' ').skip(1);
-        let Some((path, kind)) = words.next().zip(words.next()) else { continue };
         // Spaces are written in octal.
-        let path = path.replace("\\040", " ");
-        if folder.starts_with(&path) && found.is_none_or(|(length, _)| path.len() >= length) {
-            found = Some((path.len(), kind));
-        }
-    }
-    found.map(|(_, kind)| kind.to_owned())
+        let (path, kind) = (words.next()?.replace("\\040", " "), words.next()?);
+        folder.starts_with(&path).then_some((path.len(), kind))
+    });
+    above.max_by_key(|(length, _)| *length).map(|(_, kind)| kind.to_owned())
 }
 
 #[cfg(test)]

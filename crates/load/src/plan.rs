@@ -60,7 +60,7 @@ impl<'a> Bench<'a> {
     /// Begins a session.
     pub fn open(access: &'a dyn Access, door: Door, watch: &'a Watch) -> Result<Bench<'a>> {
         let control = Control::open(access)?;
-        let tag = format!("{:04x}", RandomState::new().hash_one(clock::wall()) >> 48);
+        let tag = format!("{:04x}", RandomState::new().hash_one(clock::now()) >> 48);
         let (remarks, faults) = (Vec::new(), Vec::new());
         Ok(Bench { access, door, watch, control, tag, remarks, faults })
     }
@@ -250,16 +250,13 @@ fn clean(control: &Control, load: &Measured, name: &str) -> Result<()> {
         Err(error) if !error.is::<Refused>() => Err(error),
         _ => Ok(()),
     };
-    match load.kind {
-        Kind::Queue | Kind::Durable => delete(&format!("queue:{name}")),
-        Kind::Live | Kind::Latency => delete(&format!("topic:{name}")),
-        Kind::Request => {
-            for requester in 0..load.settings.publishers {
-                delete(&format!("topic:{name}.reply{requester}"))?;
-            }
-            delete(&format!("topic:{name}"))
+    if load.kind == Kind::Request {
+        for requester in 0..load.settings.publishers {
+            delete(&format!("topic:{name}.reply{requester}"))?;
         }
     }
+    let is_queue = matches!(load.kind, Kind::Queue | Kind::Durable);
+    delete(&format!("{}:{name}", if is_queue { "queue" } else { "topic" }))
 }
 
 /// Describes the broker's own message counts for a failed workload.

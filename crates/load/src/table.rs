@@ -70,11 +70,12 @@ fn speed(load: &Measured, report: &Report) -> Vec<String> {
         return vec![load.name.clone(), size, missing(load, report)];
     };
     let bytes = float(load.settings.size_bytes as u64);
+    let range = format!("{} – {}", short(rate.low), short(rate.high));
     vec![
         load.name.clone(),
         size,
         precise(rate.median),
-        if load.rounds.len() > 1 { range(rate) } else { String::new() },
+        if load.rounds.len() > 1 { range } else { String::new() },
         precise(rate.median * bytes / 1e6),
         shown(load.spread(|round| round.broker_cpu_us)),
         shown(load.spread(|round| Some(round.load_cpu_us))),
@@ -88,11 +89,6 @@ fn speed(load: &Measured, report: &Report) -> Vec<String> {
 fn missing(load: &Measured, report: &Report) -> String {
     let has_failed = report.faults.iter().any(|fault| fault.contains(&load.name));
     if has_failed { "failed".to_owned() } else { "not run".to_owned() }
-}
-
-/// The lowest and the highest.
-pub(crate) fn range(spread: Spread) -> String {
-    format!("{} – {}", short(spread.low), short(spread.high))
 }
 
 fn shown(spread: Option<Spread>) -> String {

@@ -27,12 +27,6 @@ pub(crate) struct Window {
 }
 
 impl Window {
-    /// Records the total number of received messages.
-    pub(crate) fn arrived(&self, in_all: u64) {
-        self.arrived.store(in_all, Ordering::SeqCst);
-        self.wake();
-    }
-
     /// Records additional received messages.
     pub(crate) fn arrived_more(&self, more: u64) {
         self.arrived.fetch_add(more, Ordering::SeqCst);
@@ -126,7 +120,7 @@ mod tests {
     fn nobody_waits_for_what_will_not_come() {
         let window = Window::default();
         window.send(3, 3).unwrap();
-        window.arrived(2);
+        window.arrived_more(2);
         window.close();
         let error = window.drain().unwrap_err().to_string();
         assert_eq!(error, "the connection closed early (messages received: 2 of 3)");

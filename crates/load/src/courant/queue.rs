@@ -6,7 +6,7 @@
 
 use anyhow::{Context, Result, bail, ensure};
 use courant_wire::binary::{
-    DecodedReply, Destination, PublishHead, Reply, Verdict, decode_reply, request as binary_request,
+    DecodedReply, PublishHead, Reply, Verdict, decode_reply, request as binary_request,
 };
 use courant_wire::text::{Confirm, DestinationKind, reply, request};
 use courant_wire::{BATCH_MAX, Limits};
@@ -14,7 +14,7 @@ use courant_wire::{BATCH_MAX, Limits};
 use super::access::{Door, Place};
 use super::link::{Link, Refused, refused_binary, unexpected_frame};
 use super::topic::{head, subscribe};
-use crate::answered::{AnsweredPath, Event, OnEvent, Parser};
+use crate::answered::{AnsweredPath, Event, OnEvent, Parsed, Parser};
 use crate::socket::Socket;
 
 /// An unused queue is deleted after this time, even if the benchmark crashed.
@@ -54,11 +54,6 @@ impl<'a> Queue<'a> {
         place.control.ask(&line)?;
         Ok(Queue { place, options })
     }
-
-    fn destination(&self) -> Destination<'_> {
-        let raw_name = self.place.name.as_bytes();
-        Destination { kind: DestinationKind::Queue, raw_name, key: b"" }
-    }
 }
 
 impl AnsweredPath for Queue<'_> {
@@ -84,7 +79,8 @@ impl AnsweredPath for Queue<'_> {
         if self.place.door == Door::Text {
             return;
         }
-        let head = PublishHead { destination: self.destination(), ..head(self.place.name, false) };
+        let mut head = head(self.place.name, false);
+        head.destination.kind = DestinationKind::Queue;
         let req = u32::from(self.options.is_durable);
         // Our own names are short, so this cannot fail.
         let _ = begin_frame(out, req, &head, bytes);
@@ -140,12 +136,7 @@ struct BinaryParser {
 }
 
 impl Parser for BinaryParser {
-    fn take(
-        &mut self,
-        input: &[u8],
-        answer: &mut Vec<u8>,
-        on_event: OnEvent<'_>,
-    ) -> Result<Option<usize>> {
+    fn take(&mut self, input: &[u8], answer: &mut Vec<u8>, on_event: OnEvent<'_>) -> Parsed {
         let (reply, consumed) = match decode_reply(input, &Limits::DEFAULT) {
             DecodedReply::Reply { reply, consumed } => (reply, consumed),
             DecodedReply::Incomplete { .. } => return Ok(None),
@@ -197,12 +188,7 @@ fn expect_ping(line: &[u8], answer: &mut Vec<u8>) -> Result<()> {
 struct ConfirmParser;
 
 impl Parser for ConfirmParser {
-    fn take(
-        &mut self,
-        input: &[u8],
-        answer: &mut Vec<u8>,
-        on_event: OnEvent<'_>,
-    ) -> Result<Option<usize>> {
+    fn take(&mut self, input: &[u8], answer: &mut Vec<u8>, on_event: OnEvent<'_>) -> Parsed {
         let Some(end) = memchr::memchr(b'\n', input) else { return Ok(None) };
         let line = &input[..end];
         // An extra field after the ID is a lower confirm level.
@@ -225,12 +211,7 @@ struct DeliveryParser {
 
 impl Parser for DeliveryParser {
     #[inline]
-    fn take(
-        &mut self,
-        input: &[u8],
-        answer: &mut Vec<u8>,
-        on_event: OnEvent<'_>,
-    ) -> Result<Option<usize>> {
+    fn take(&mut self, input: &[u8], answer: &mut Vec<u8>, on_event: OnEvent<'_>) -> Parsed {
         let Some(end) = memchr::memchr(b'\n', input) else { return Ok(None) };
         let line = &input[..end];
         let Some(rest) = line.strip_prefix(&self.prefix[..]) else {
@@ -262,7 +243,7 @@ impl Parser for DeliveryParser {
 
 #[cfg(test)]
 mod tests {
-    use courant_wire::binary::{Command, Decoded, decode};
+    use courant_wire::binary::{Command, Decoded, Destination, decode};
 
     use super::*;
     use crate::answered::testing::{cut_anywhere, is_refused};

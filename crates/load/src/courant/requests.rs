@@ -10,7 +10,7 @@ use super::access::{Door, Place};
 use super::link::{refused, refused_binary, unexpected_frame};
 use super::queue::begin_frame;
 use super::topic::{head, subscribe};
-use crate::answered::{AnsweredPath, Event, OnEvent, Parser};
+use crate::answered::{AnsweredPath, Event, OnEvent, Parsed, Parser};
 use crate::chunk::{circle, number};
 use crate::socket::Socket;
 
@@ -172,12 +172,7 @@ struct Requester {
 }
 
 impl Parser for Requester {
-    fn take(
-        &mut self,
-        input: &[u8],
-        answer: &mut Vec<u8>,
-        on_event: OnEvent<'_>,
-    ) -> Result<Option<usize>> {
+    fn take(&mut self, input: &[u8], answer: &mut Vec<u8>, on_event: OnEvent<'_>) -> Parsed {
         let Some((consumed, letter)) = take(self.door, input, answer)? else { return Ok(None) };
         let Some(letter) = letter else { return Ok(Some(consumed)) };
         let next = self.answered % circle(self.body_bytes) as u64;
@@ -202,12 +197,7 @@ struct Responder {
 }
 
 impl Parser for Responder {
-    fn take(
-        &mut self,
-        input: &[u8],
-        answer: &mut Vec<u8>,
-        on_event: OnEvent<'_>,
-    ) -> Result<Option<usize>> {
+    fn take(&mut self, input: &[u8], answer: &mut Vec<u8>, on_event: OnEvent<'_>) -> Parsed {
         let Some((consumed, request)) = take(self.door, input, answer)? else { return Ok(None) };
         let Some(Letter { correlation, reply_to, body }) = request else {
             return Ok(Some(consumed));
