@@ -19,11 +19,6 @@ pub(crate) struct Run {
 }
 
 impl Run {
-    /// Returns the size of the remaining frames.
-    pub(crate) fn bytes(&self) -> usize {
-        self.frames.len()
-    }
-
     /// Decodes the next frame's messages into `into`. Returns false if no frames remain.
     pub(crate) fn next(&mut self, into: &mut VecDeque<Delivered>) -> bool {
         // invariant: the frames are valid, because they were decoded once when they arrived.

@@ -251,10 +251,8 @@ fn check_supported(
         (message.timeout.is_some(), "a timeout"),
         (to.kind != DestinationKind::Exchange && !to.key.is_empty(), "a key for a queue or topic"),
     ];
-    match unsupported.into_iter().find(|(is_set, _)| *is_set) {
-        Some((_, what)) => Err(SqlError::Unsupported(what)),
-        None => Ok(()),
-    }
+    let found = unsupported.into_iter().find(|(is_set, _)| *is_set);
+    found.map_or(Ok(()), |(_, what)| Err(SqlError::Unsupported(what)))
 }
 
 /// Converts a key to the value of a text column.

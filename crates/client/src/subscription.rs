@@ -344,7 +344,7 @@ impl Inbox {
             return Err(run);
         }
         state.messages += run.messages;
-        state.bytes += run.bytes();
+        state.bytes += run.frames.len();
         state.runs.push_back(run);
         wake(state);
         Ok(())
@@ -354,7 +354,7 @@ impl Inbox {
         let mut state = self.lock();
         let run = state.runs.pop_front()?;
         state.messages -= run.messages;
-        state.bytes -= run.bytes();
+        state.bytes -= run.frames.len();
         Some(run)
     }
 
