@@ -171,8 +171,6 @@ pub(crate) fn nearest<'a>(word: &str, known: impl Iterator<Item = &'a str>) -> O
 }
 
 /// All errors of a configuration, displayed one per line.
-#[derive(Debug, derive_more::Display)]
-#[display("{}", _0.iter().map(Fault::to_string).collect::<Vec<_>>().join("\n"))]
+#[derive(Debug, thiserror::Error)]
+#[error("{}", self.0.iter().map(Fault::to_string).collect::<Vec<_>>().join("\n"))]
 pub(crate) struct Faults(pub(crate) Vec<Fault>);
-
-impl std::error::Error for Faults {}

@@ -19,13 +19,6 @@ pub(crate) struct Flags {
     pub(super) values: Vec<(&'static str, String)>,
 }
 
-impl Flags {
-    /// Returns the flags for `--config FILE` alone.
-    pub(crate) fn of_file(file: PathBuf) -> Self {
-        Self { file: Some(file), values: Vec::new() }
-    }
-}
-
 const FILE: &str = "config";
 
 impl Args for Flags {

@@ -74,11 +74,12 @@ pub(crate) enum Origin {
 }
 
 /// The settings, and where each came from.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, smart_default::SmartDefault)]
 pub(crate) struct Config {
     /// The values.
     pub(crate) settings: Settings,
     /// For each row of [`OPTIONS`].
+    #[default(vec![Origin::Default; OPTIONS.len()])]
     pub(crate) origins: Vec<Origin>,
     /// The file that was read.
     pub(crate) file: Option<PathBuf>,
@@ -119,8 +120,7 @@ pub(crate) struct Sources {
 impl Sources {
     /// Returns the sources of a broker that is started with no flag except `--config`.
     pub(crate) fn of_file(file: Option<PathBuf>) -> Self {
-        let flags = file.map(Flags::of_file).unwrap_or_default();
-        Self { flags, environment: Environment::read() }
+        Self { flags: Flags { file, ..Flags::default() }, environment: Environment::read() }
     }
 
     /// The file that is named, if one is.
@@ -146,8 +146,7 @@ impl Sources {
 /// Reads one file alone, over the defaults.
 #[cfg(test)]
 pub(crate) fn check(path: &Path, environment: &Environment) -> Result<Config, Faults> {
-    let (flags, environment) = (Flags::of_file(path.to_owned()), environment.clone());
-    Sources { flags, environment }.load()
+    Sources { environment: environment.clone(), ..Sources::of_file(Some(path.to_owned())) }.load()
 }
 
 /// A configuration that is being read.
@@ -161,16 +160,7 @@ struct Load<'a> {
 
 impl<'a> Load<'a> {
     fn new(environment: &'a Environment) -> Self {
-        let origins = vec![Origin::Default; OPTIONS.len()];
-        let settings = Settings::default();
-        let config = Config {
-            settings,
-            origins,
-            file: None,
-            is_file_blank: false,
-            built_in_roles: Vec::new(),
-        };
-        Self { environment, config, faults: Vec::new(), keys: BTreeSet::new() }
+        Self { environment, config: Config::default(), faults: Vec::new(), keys: BTreeSet::new() }
     }
 
     fn file(&mut self, path: &Path) {

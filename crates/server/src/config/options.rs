@@ -108,12 +108,8 @@ impl Row {
 
 /// Every key that a file may have.
 pub(super) fn known_keys() -> impl Iterator<Item = &'static str> {
-    OPTIONS.iter().map(|option| option.key).chain([
-        USERS.name,
-        ROLES.name,
-        OUTBOXES.name,
-        super::jwt::JWT.name,
-    ])
+    let lists = [USERS.name, ROLES.name, OUTBOXES.name, super::jwt::JWT.name];
+    OPTIONS.iter().map(|option| option.key).chain(lists)
 }
 
 /// Returns true if some key begins with it and a dot.

@@ -96,18 +96,16 @@ type Convert = fn(&Path, &AnonymousNetworks) -> Result<String, polestar::ImportE
 impl Configuration {
     /// Runs the subcommand.
     pub(crate) fn run(self) -> anyhow::Result<()> {
-        let environment = Environment::read();
         match self {
             Self::Show { json, flags } => {
-                let sources = Sources { flags, environment };
+                let sources = Sources { flags, environment: Environment::read() };
                 let config = sources.load().context("invalid configuration")?;
                 print(&if json { lines(&config) } else { table(&config) })
             }
             Self::Check { file } => {
                 let wrong = "invalid configuration";
                 let said = format!("{} is valid\n", file.display());
-                let sources = Sources { flags: Flags::of_file(file), environment };
-                let config = sources.load().context(wrong)?;
+                let config = Sources::of_file(Some(file)).load().context(wrong)?;
                 config.prepare().and_then(|_| config.check_resources()).context(wrong)?;
                 if config.is_file_blank {
                     warn("the file is empty, so it sets no options and defines no users");
@@ -115,15 +113,13 @@ impl Configuration {
                 print(&said)
             }
             Self::Import(import) => {
-                let (ImportArgs { input: Input { file }, anonymous }, convert): (_, Convert) =
-                    match import {
-                        Import::Polestar(args) => (args, polestar::import),
-                        Import::BlockQueue(args) => (args, blockqueue::import),
-                        Import::Mosquitto(Input { file }) => {
-                            return print(&convert_mosquitto(&file)?);
-                        }
-                        Import::PubSub(args) => (args, pub_sub::import),
-                    };
+                let (args, convert): (_, Convert) = match import {
+                    Import::Polestar(args) => (args, polestar::import),
+                    Import::BlockQueue(args) => (args, blockqueue::import),
+                    Import::Mosquitto(Input { file }) => return print(&convert_mosquitto(&file)?),
+                    Import::PubSub(args) => (args, pub_sub::import),
+                };
+                let ImportArgs { input: Input { file }, anonymous } = args;
                 let text = convert(&file, &AnonymousNetworks::new(&anonymous));
                 print(&text.with_context(|| format!("cannot import {}", file.display()))?)
             }
@@ -149,20 +145,18 @@ fn lines(config: &Config) -> String {
         if let Some(bytes) = option.field.part_bytes(&mut settings) {
             row["bytes"] = json!(bytes);
         }
-        row.to_string()
+        row
     });
     let AccessOptions { users, roles } = &config.settings.access;
     let users = users.iter().map(|user| {
         let (has_password, tokens) = (user.password_hash.is_some(), user.token_hashes.len());
         json!({"user": user.name, "roles": user.roles, "has_password": has_password,
             "tokens": tokens})
-        .to_string()
     });
     let roles = roles.iter().map(|role| {
         json!({"role": role.name, "namespace": role.namespace, "publish": role.publish,
             "consume": role.consume, "configure": role.configure, "inspect": role.inspect,
             "built_in": config.built_in_roles.contains(&role.name)})
-        .to_string()
     });
     let outboxes = config.settings.outboxes.iter().map(|outbox| {
         let [_, rest @ ..] = outbox.shown();
@@ -170,9 +164,9 @@ fn lines(config: &Config) -> String {
         for (key, value) in rest {
             row[key] = json!(value);
         }
-        row.to_string()
+        row
     });
-    lines.chain(users).chain(roles).chain(outboxes).map(|line| line + "\n").collect()
+    lines.chain(users).chain(roles).chain(outboxes).map(|line| line.to_string() + "\n").collect()
 }
 
 fn list(name: &str, items: &[String]) -> String {
