@@ -16,14 +16,6 @@ use crate::import::output::{comments, title};
 use crate::import::page::NO_WORKERS;
 use crate::visible::one_line;
 
-/// The type of Polestar process that a file configures.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Role {
-    Hub,
-    Publisher,
-    Consumer,
-}
-
 /// How a key is imported.
 #[derive(Clone, Copy)]
 enum Fate {
@@ -123,23 +115,25 @@ pub(crate) enum ImportError {
 /// Converts the file at `path` to TOML.
 pub(crate) fn import(path: &Path, networks: &AnonymousNetworks) -> Result<String, ImportError> {
     let keys = Keys(file::read_with(path, json_with_comments)?.table);
-    let role = keys.role().ok_or(ImportError::Nobody)?;
-    let known = match role {
-        Role::Hub => HUB,
-        Role::Publisher => PUBLISHER,
-        Role::Consumer => CONSUMER,
+    let mut text = title(path, "polestar");
+    // The keys show which type of Polestar process the file configures.
+    let has = |key| keys.get(key).is_some();
+    let (known, written) = if has("ip") {
+        (HUB, hub(&keys, networks, &mut text))
+    } else if has("hubAddress") || has("hubPort") || has("topics") {
+        (CONSUMER, consumer(&keys, &mut text))
+    } else if has("address") {
+        (PUBLISHER, publisher(&keys, &mut text))
+    } else {
+        return Err(ImportError::Nobody);
     };
     for (key, fate) in known {
-        if matches!(fate, Needed) && keys.get(key).is_none() {
+        if matches!(fate, Needed) && !has(key) {
             return Err(ImportError::Missing(key));
         }
     }
-    let mut text = title(path, "polestar");
-    match role {
-        Role::Hub => hub(&keys, networks, &mut text)?,
-        Role::Publisher => publisher(&keys, &mut text)?,
-        Role::Consumer => consumer(&keys, &mut text)?,
-    }
+    // A missing key is reported before an invalid value.
+    written?;
     Ok(text + &comments("Not imported", &left(&keys, known)))
 }
 
@@ -148,17 +142,6 @@ struct Keys(Vec<(String, Node)>);
 impl Keys {
     fn get(&self, key: &str) -> Option<&Node> {
         self.0.iter().find(|(name, _)| is_same_key(name, key)).map(|(_, node)| node)
-    }
-
-    fn role(&self) -> Option<Role> {
-        let roles = [
-            ("ip", Role::Hub),
-            ("hubAddress", Role::Consumer),
-            ("hubPort", Role::Consumer),
-            ("topics", Role::Consumer),
-            ("address", Role::Publisher),
-        ];
-        roles.into_iter().find(|(key, _)| self.get(key).is_some()).map(|(_, role)| role)
     }
 
     /// Returns a port, which can also be a variable. It is empty if the key is missing.

@@ -24,9 +24,10 @@ pub(super) struct Full {
     pub(super) has_moved: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(super) struct Blocked {
     reasons: BTreeMap<String, String>,
+    #[default(DELAY_MIN)]
     delay: Duration,
     /// Whether a blocked destination has accepted a message since the last retry.
     has_moved: bool,
@@ -36,10 +37,6 @@ pub(super) struct Blocked {
 }
 
 impl Blocked {
-    pub(super) fn new() -> Self {
-        Self { reasons: BTreeMap::new(), delay: DELAY_MIN, has_moved: false, retry_at: None }
-    }
-
     /// Returns the reason why each destination is blocked.
     pub(super) fn reasons(&self) -> &BTreeMap<String, String> {
         &self.reasons

@@ -78,7 +78,7 @@ impl Relay {
             fence: Fence::new(&settings, claims)?,
             settings,
             status,
-            blocked: Blocked::new(),
+            blocked: Blocked::default(),
             unavailable: Unavailable::default(),
             backoff: BACKOFF_MIN,
             count_at: Instant::now(),
