@@ -1,5 +1,6 @@
 //! The connection options that all client commands share: the broker's address and the credentials.
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,8 +99,8 @@ impl FromArgMatches for Endpoint {
     /// separate option overrides a URL from the same source.
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let flags = ConnectionFlags::from_arg_matches(matches)?;
-        let (addr, addr_source, addr_option) = match (matches.value_source("addr"), url_variable())
-        {
+        let url = inherited(URL_VARIABLE).map(|url| url.to_string_lossy().into_owned());
+        let (addr, addr_source, addr_option) = match (matches.value_source("addr"), url) {
             (Some(ValueSource::DefaultValue), Some(url)) => {
                 (url, Some(ValueSource::EnvVariable), URL_VARIABLE)
             }
@@ -182,8 +183,6 @@ impl Endpoint {
     /// Returns the flags that point a suggested command at this broker and namespace, each with a
     /// leading space. Credentials are never included.
     pub(crate) fn flags(&self) -> String {
-        let environment = Environment::read();
-        let inherited = |name: &str| environment.get(name).filter(|value| !value.is_empty());
         let inherits_other = inherited("COURANT_NAMESPACE").is_some_and(|it| it != "/")
             || self.url_namespace.as_ref().is_some_and(|it| it != "/");
         let root = inherits_other.then(|| "/".to_owned());
@@ -193,8 +192,6 @@ impl Endpoint {
 
     /// Like [`Self::flags`], without the namespace.
     pub(crate) fn address_flags(&self) -> String {
-        let environment = Environment::read();
-        let inherited = |name: &str| environment.get(name).filter(|value| !value.is_empty());
         let mut flags = Vec::new();
         let inherited_addr = inherited("COURANT_ADDR").or_else(|| inherited(URL_VARIABLE));
         let is_other = inherited_addr.map_or(self.addr != ADDRESS_DEFAULT, |it| *it != *self.addr);
@@ -279,9 +276,9 @@ impl Endpoint {
     }
 }
 
-fn url_variable() -> Option<String> {
-    let url = Environment::read().get(URL_VARIABLE)?.to_string_lossy().into_owned();
-    (!url.is_empty()).then_some(url)
+/// Returns an environment variable, unless it is empty.
+fn inherited(name: &str) -> Option<OsString> {
+    Environment::read().get(name).filter(|value| !value.is_empty()).cloned()
 }
 
 // The last options of a command that prints one result. A doc comment would become help text.

@@ -34,7 +34,8 @@ const HTTP_PORT: u16 = 7531;
 const CONNECT_WITHIN: Duration = Duration::from_secs(3);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// The HTTP listeners of one or more brokers.
+/// The HTTP listeners of one or more brokers, in the order in which they were given.
+#[derive(derive_more::Deref)]
 pub(crate) struct Nodes(Vec<Node>);
 
 /// The HTTP listener of a broker. It has no `Debug`, because it contains credentials.
@@ -134,11 +135,6 @@ impl Nodes {
             nodes.push(Node { location, tls, authorization: authorization.clone() });
         }
         Ok(Self(nodes))
-    }
-
-    /// Returns the nodes in the order in which they were given.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Node> {
-        self.0.iter()
     }
 }
 

@@ -39,8 +39,8 @@ const PUSH_FLAGS: &[(&str, &str)] = &[
 ];
 
 /// An error that the broker returned.
-#[derive(Clone, Debug, PartialEq, Eq, derive_more::Display)]
-#[display("error {} {}: {}", refusal.number, refusal.name, self.sentence())]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("error {} {}: {}", refusal.number, refusal.name, self.sentence())]
 pub(crate) struct Refused {
     refusal: Refusal,
     /// The name of the failed command, such as `purge`, if it is known.
@@ -206,8 +206,6 @@ fn with_quoted_name(sentence: &str) -> Option<String> {
     let (name, rest) = rest.split_at(end);
     Some(format!("{kind} \"{name}\"{rest}"))
 }
-
-impl std::error::Error for Refused {}
 
 #[cfg(test)]
 mod tests {

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::anyhow;
 use courant_client::{Client, ConnectError, Lost, Options, RequestError, TlsError};
-use courant_wire::admin::{Answer, Collection, List, Overview, Page, Request};
+use courant_wire::admin::{Answer, Collection, List, Page, Request};
 use courant_wire::text::{DestinationKind, request};
 use parking_lot::Mutex;
 
@@ -20,6 +20,17 @@ use crate::cli::refused::Refused;
 use crate::cli::similar;
 use crate::cli::url::{PORT_DEFAULT, port_advice};
 use crate::shell;
+
+/// Returns the contents of the named variant of an [`Answer`]. Any other variant is an error.
+macro_rules! expect_answer {
+    ($variant:ident, $answer:expr) => {
+        match $answer {
+            courant_wire::admin::Answer::$variant(contents) => Ok(contents),
+            _ => Err(courant_client::RequestError::UnexpectedAnswer),
+        }
+    };
+}
+pub(crate) use expect_answer;
 
 /// A session.
 #[derive(Debug)]
@@ -91,12 +102,11 @@ impl Session {
     pub(crate) async fn all<T>(
         &self,
         request: fn(Option<String>) -> Request,
-        page: fn(Answer) -> Option<Page<T>>,
+        page: fn(Answer) -> Result<Page<T>, RequestError>,
     ) -> anyhow::Result<Vec<T>> {
         let (mut all, mut after) = (Vec::new(), None);
         loop {
-            let answer = self.admin(request(after)).await?;
-            let page = page(answer).ok_or(RequestError::UnexpectedAnswer)?;
+            let page = page(self.admin(request(after)).await?)?;
             all.extend(page.items);
             let Some(next) = page.next else { return Ok(all) };
             after = Some(next);
@@ -162,21 +172,6 @@ impl Session {
     pub(crate) async fn show(&self, kind: DestinationKind, name: &str) -> anyhow::Result<Item> {
         let request = Request::Show { target: format!("{}:{name}", kind.name()), subscriber: None };
         Ok(Item::single(&self.admin(request).await?).ok_or(RequestError::UnexpectedAnswer)?)
-    }
-
-    /// Returns one page of a list.
-    pub(crate) async fn page(&self, list: List) -> anyhow::Result<Page<Item>> {
-        let answer = self.admin(Request::List(list)).await?;
-        Ok(Item::page(answer).ok_or(RequestError::UnexpectedAnswer)?)
-    }
-
-    /// Returns the broker's status, and `count` queues that rank highest by `sort`.
-    pub(crate) async fn overview(&self, sort: &str, count: usize) -> anyhow::Result<Overview> {
-        let request = Request::Overview { sort: Some(sort.to_owned()), count: Some(count) };
-        match self.admin(request).await? {
-            Answer::Overview(overview) => Ok(*overview),
-            _ => Err(RequestError::UnexpectedAnswer.into()),
-        }
     }
 
     /// Adds a similar name to an error about a missing queue, topic or exchange.

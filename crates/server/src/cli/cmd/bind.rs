@@ -134,27 +134,22 @@ impl Bind {
         if let Some(weight) = self.weight {
             line = line.number("weight", u64::from(weight));
         }
-        self.filter.write(line).end();
-    }
-}
-
-impl Filter {
-    fn write<'o>(&self, mut line: Line<'o>) -> Line<'o> {
-        if let Some(mode) = self.mode.and_then(|mode| mode.to_possible_value()) {
+        let Filter { mode, texts, ints, bools, present } = &self.filter;
+        if let Some(mode) = mode.and_then(|mode| mode.to_possible_value()) {
             line = line.token("match", mode.get_name().as_bytes());
         }
         let headers = [
-            (HeaderForm::Text, &self.texts),
-            (HeaderForm::Int, &self.ints),
-            (HeaderForm::Bool, &self.bools),
-            (HeaderForm::Null, &self.present),
+            (HeaderForm::Text, texts),
+            (HeaderForm::Int, ints),
+            (HeaderForm::Bool, bools),
+            (HeaderForm::Null, present),
         ];
         for (form, pairs) in headers {
             for (name, value) in pairs {
                 line = line.typed_header(form, name.as_bytes(), value.as_bytes());
             }
         }
-        line
+        line.end();
     }
 }
 

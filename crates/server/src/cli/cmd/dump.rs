@@ -13,7 +13,7 @@ use crate::cli::destination::Destination;
 use crate::cli::endpoint::CommonFlags;
 use crate::cli::folder_report::{plural, print_either, size};
 use crate::cli::progress::Progress;
-use crate::cli::session::Session;
+use crate::cli::session::{Session, expect_answer};
 use crate::clock;
 use crate::sql::report_table::{MESSAGES, count, text, time};
 
@@ -74,9 +74,7 @@ impl Dump {
             Target::open(&url, self.common.endpoint.namespace(), &self.queue.name).await?;
         let progress = Progress::new();
         loop {
-            let Answer::Messages(page) = answer else {
-                return Err(RequestError::UnexpectedAnswer.into());
-            };
+            let page = expect_answer!(Messages, answer)?;
             let messages = with_payloads(&session.client, &list, page.items).await;
             target.write(messages.map_err(|error| session.failed(error))?).await?;
             if let Some((messages, bytes)) = total {
@@ -131,9 +129,7 @@ async fn with_payload(
     list.after = Some(seq(&message).saturating_sub(1).to_string());
     while !is_complete(&message) {
         list.offset = Some(message.message.payload.len());
-        let Answer::Messages(page) = client.admin(Request::List(list.clone())).await? else {
-            return Err(RequestError::UnexpectedAnswer);
-        };
+        let page = expect_answer!(Messages, client.admin(Request::List(list.clone())).await?)?;
         match page.items.into_iter().find(|part| part.id == message.id) {
             None => return Ok(None),
             Some(part) if part.message.payload.is_empty() => {

@@ -1,9 +1,8 @@
 //! `courant find`, `status`, `cancel` and `retry`, which work without the name of a queue.
 
 use clap::Args;
-use courant_client::RequestError;
 use courant_wire::admin::Request::{Cancel, Retry};
-use courant_wire::admin::{self as model, Answer, FindBy, FoundMessage, Request};
+use courant_wire::admin::{self as model, FindBy, FoundMessage, Request};
 
 use crate::cli::cmd::move_messages::parse_id;
 use crate::cli::cmd::print_done;
@@ -12,7 +11,7 @@ use crate::cli::endpoint::CommonFlags;
 use crate::cli::folder_report::{plural, print, print_verbatim, warn};
 use crate::cli::item::{Kind, shown};
 use crate::cli::progress::Progress;
-use crate::cli::session::Session;
+use crate::cli::session::{Session, expect_answer};
 use crate::cli::table::{Align, Table, pairs, terminal_width};
 
 const HELP: &str = "\
@@ -61,9 +60,8 @@ impl Find {
         let mut table = message_table();
         let (progress, mut scanned, mut found) = (Progress::with("{human_pos} scanned"), 0, 0);
         loop {
-            let Answer::Found(mut page) = session.admin(Request::Find(find.clone())).await? else {
-                return Err(RequestError::UnexpectedAnswer.into());
-            };
+            let mut page =
+                expect_answer!(Found, session.admin(Request::Find(find.clone())).await?)?;
             page.items.truncate(count - found);
             let mut text = String::new();
             if common.json {
@@ -107,9 +105,7 @@ impl ById {
         for id in self.ids {
             let (name, queue) = (format!("Message {id}"), queue.clone());
             let request = Request::MessageStatus { id, queue, result: false };
-            let Answer::MessageStatus(it) = session.admin(request).await? else {
-                return Err(RequestError::UnexpectedAnswer.into());
-            };
+            let it = expect_answer!(MessageStatus, session.admin(request).await?)?;
             if common.json {
                 print_verbatim(&format!("{}\n", serde_json::json!(it)))?;
                 continue;

@@ -3,11 +3,9 @@
 /// Parses `NAME=VALUE` or `NAME: VALUE`.
 pub(super) fn parse_header(typed: &str) -> Result<(String, String), String> {
     let colon = typed.find(": ").or_else(|| typed.find(':').filter(|_| !typed.contains('=')));
-    let equals = typed.find('=');
-    let split = match (colon, equals) {
-        (Some(colon), Some(equals)) if equals < colon => typed.split_once('='),
-        (Some(colon), _) => Some((&typed[..colon], typed[colon + 1..].trim_start())),
-        (None, _) => typed.split_once('='),
+    let split = match colon.filter(|colon| !typed[..*colon].contains('=')) {
+        Some(colon) => Some((&typed[..colon], typed[colon + 1..].trim_start())),
+        None => typed.split_once('='),
     };
     match split {
         Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),

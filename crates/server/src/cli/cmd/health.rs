@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use clap::parser::ValueSource;
+use courant_wire::admin::Request;
 use hyper::Method;
 use serde::Deserialize;
 
@@ -14,7 +15,7 @@ use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
 use crate::cli::http::{HTTP_HELP, Node, Nodes};
 use crate::cli::refused::Refused;
-use crate::cli::session::Session;
+use crate::cli::session::{Session, expect_answer};
 use crate::config::{Address, Config, Origin, Sources};
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
@@ -146,7 +147,8 @@ impl Health {
     async fn check_native(&self) -> anyhow::Result<Vec<String>> {
         let problems = tokio::time::timeout(LOGIN_WITHIN, async {
             let session = Session::open(&self.endpoint, "courant health").await?;
-            anyhow::Ok(session.overview("ready", 0).await?.problems)
+            let request = Request::Overview { sort: Some("ready".to_owned()), count: Some(0) };
+            anyhow::Ok(expect_answer!(Overview, session.admin(request).await?)?.problems)
         });
         let timed_out = |_| Err(anyhow!("no response within {} seconds", LOGIN_WITHIN.as_secs()));
         let is_denied = |error: &anyhow::Error| {

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 
 use crate::cli::cmd::access;
@@ -145,11 +145,9 @@ impl Rabbitmq {
             self.carry_out(&mut plan).await?;
         }
         self.report(&plan)?;
-        match plan.refused.len() {
-            0 => Ok(()),
-            1 => bail!("the broker rejected 1 definition"),
-            count => bail!("the broker rejected {count} definitions"),
-        }
+        let rejected = plural(plan.refused.len() as u64, "definition", "definitions");
+        ensure!(plan.refused.is_empty(), "the broker rejected {rejected}");
+        Ok(())
     }
 
     fn read(&self) -> anyhow::Result<Definitions> {
@@ -190,13 +188,10 @@ impl Rabbitmq {
                 refused.push(format!("{}: skipped, because an earlier policy failed", step.what));
                 continue;
             }
-            let open = if let Some((_, open)) =
-                session.take_if(|(namespace, _)| *namespace == step.namespace)
-            {
-                open
-            } else {
-                let endpoint = self.endpoint.in_namespace(&step.namespace);
-                Session::open(&endpoint, "courant import").await?
+            let endpoint = self.endpoint.in_namespace(&step.namespace);
+            let open = match session.take_if(|(namespace, _)| *namespace == step.namespace) {
+                Some((_, open)) => open,
+                None => Session::open(&endpoint, "courant import").await?,
             };
             let asked = open.ask(|out| out.extend_from_slice(&step.line)).await;
             session = Some((step.namespace.clone(), open));

@@ -117,16 +117,6 @@ impl What {
             Self::Messages => Collection::Messages,
         }
     }
-
-    /// Returns the broker's name for the list, which selects its columns.
-    fn list(self) -> String {
-        match self {
-            Self::Topics => "exchanges".to_owned(),
-            Self::Consumers => "subscriptions".to_owned(),
-            Self::Connections => "sessions".to_owned(),
-            other => value_name(&other),
-        }
-    }
 }
 
 impl List {
@@ -166,6 +156,7 @@ impl List {
         pages.request.slow = self.slow;
         pages.request.internal = self.internal;
         pages.accepts_partial = true;
+        let what = value_name(&self.what);
         let mut columns: Option<Columns> = None;
         let width = terminal_width();
         let mut is_empty = true;
@@ -183,8 +174,7 @@ impl List {
             if self.json {
                 text.extend(items.iter().map(|item| format!("{}\n", item.json())));
             } else if !items.is_empty() {
-                let columns =
-                    columns.get_or_insert_with(|| Columns::of(&self.what.list(), &items, width));
+                let columns = columns.get_or_insert_with(|| Columns::of(&what, &items, width));
                 columns.write(&mut text, &items);
             }
             print(&text)?;
@@ -196,7 +186,7 @@ impl List {
         }
         if is_empty && !self.json {
             let which = if self.slow { "slow " } else { "" };
-            print(&format!("no {which}{}\n", value_name(&self.what)))?;
+            print(&format!("no {which}{what}\n"))?;
         }
         Ok(())
     }
@@ -264,7 +254,8 @@ impl Pages {
         while !self.is_done {
             let offset = partial.as_ref().map_or(0, |item| item.payload.len());
             let request = admin::List { offset: Some(offset), ..self.request.clone() };
-            let Page { mut items, next } = session.page(request).await?;
+            let page = Item::page(session.admin(admin::Request::List(request)).await?);
+            let Page { mut items, next } = page.ok_or(RequestError::UnexpectedAnswer)?;
             let item = match (partial.take(), items.pop()) {
                 (None, Some(item)) => item,
                 (Some(mut item), Some(part)) if part.continues(&item) => {
@@ -305,15 +296,15 @@ fn first_columns(what: &str) -> &'static [&'static str] {
     match what {
         "bindings" => &["from", "queue", "exchange", "key", "weight", "match"],
         "queues" => QUEUE_COLUMNS,
-        "exchanges" => &["exchange", "topic", "kind", "bindings"],
+        "exchanges" | "topics" => &["exchange", "topic", "kind", "bindings"],
         "workers" => &["worker", "kind", "queue", "done", "ready"],
         "policies" => &["policy", "pattern", "apply_to", "priority", "operator"],
         "schedules" => &["schedule", "cron", "zone", "next", "ran", "to", "key", "owner"],
         "messages" => &["msg_id", "state", "bytes", "payload", "deliveries", "failed"],
-        "subscriptions" => {
+        "consumers" | "subscriptions" => {
             &["queue", "exchange", "session", "credit", "open", "client_id", "key", "mode"]
         }
-        "sessions" => &[
+        "connections" => &[
             "session",
             "client_id",
             "user",

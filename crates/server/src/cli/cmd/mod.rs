@@ -8,6 +8,7 @@ use anyhow::Context;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use futures_util::FutureExt as _;
+use tokio::runtime::{Builder, Runtime};
 
 use crate::cli::folder_report::print;
 use crate::cli::item;
@@ -157,7 +158,9 @@ enum Command {
     #[command(subcommand)]
     Import(import::Import),
     Export(topology::Export),
-    Plan(topology::Compare),
+    /// Show the changes that a topology file would make
+    #[command(after_help = topology::HELP)]
+    Plan(topology::Wanted),
     Apply(topology::Apply),
     #[command(subcommand)]
     Sql(sql::Sql),
@@ -242,7 +245,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Inspect(inspect) => inspect.run(),
         Command::Import(import) => run_client(import.run()),
         Command::Export(export) => run_client(export.run()),
-        Command::Plan(compare) => run_client(compare.run()),
+        Command::Plan(wanted) => run_client(wanted.print_plan()),
         Command::Apply(apply) => run_client(apply.run()),
         Command::Sql(sql) => sql.run(),
         Command::Config(config) => config.run(),
@@ -294,12 +297,13 @@ fn usage(command: &str, sentence: &str) -> clap::Error {
     }
 }
 
+fn start_runtime(mut builder: Builder) -> anyhow::Result<Runtime> {
+    builder.enable_all().build().context("cannot start the runtime")
+}
+
 /// Runs a broker on a thread for each core.
 fn run_broker(broker: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?;
+    let runtime = start_runtime(Builder::new_multi_thread())?;
     let outcome = runtime.block_on(broker);
     runtime.shutdown_timeout(STRAGGLERS_TIME_MAX);
     outcome
@@ -307,10 +311,7 @@ fn run_broker(broker: impl Future<Output = anyhow::Result<()>>) -> anyhow::Resul
 
 /// Runs a client on this thread alone.
 fn run_client(client: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?;
+    let runtime = start_runtime(Builder::new_current_thread())?;
     // With the box, all commands share one copy of the runtime's code.
     let outcome = runtime.block_on(client.boxed_local());
     // A read of stdin, or a write into a pipe that nobody empties, may never return: it is left

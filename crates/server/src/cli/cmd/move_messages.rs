@@ -2,15 +2,14 @@
 //! [`Done`].
 
 use clap::Args;
-use courant_client::RequestError;
 use courant_wire::Handle;
-use courant_wire::admin::{Answer, Moved, Request};
+use courant_wire::admin::{Moved, Request};
 
 use crate::cli::cmd::print_done;
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::CommonFlags;
 use crate::cli::folder_report::plural;
-use crate::cli::session::Session;
+use crate::cli::session::{Session, expect_answer};
 
 /// The most IDs per request.
 const TOGETHER_MAX: usize = 100;
@@ -73,9 +72,7 @@ pub(crate) struct Done {
 impl Done {
     /// Runs a request that moves or deletes messages, and adds its result.
     pub(crate) async fn add(&mut self, session: &Session, request: Request) -> anyhow::Result<()> {
-        let Answer::Moved(Moved { moved, refused }) = session.admin(request).await? else {
-            return Err(RequestError::UnexpectedAnswer.into());
-        };
+        let Moved { moved, refused } = expect_answer!(Moved, session.admin(request).await?)?;
         self.messages += moved;
         self.refused.extend(refused.iter().map(|it| format!("{}: {}", it.id, it.name)));
         Ok(())

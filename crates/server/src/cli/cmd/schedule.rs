@@ -159,10 +159,6 @@ impl Schedule {
     }
 }
 
-fn line<'o>(out: &'o mut Vec<u8>, verb: &str, name: &str) -> Line<'o> {
-    Line::new(out, verb.as_bytes()).destination(DestinationKind::Schedule, name.as_bytes())
-}
-
 async fn list(ListFlags { json, endpoint }: ListFlags) -> anyhow::Result<()> {
     let session = Session::open(&endpoint, "courant schedule").await?;
     let mut pages = Pages::of(Collection::Schedules, None);
@@ -221,7 +217,8 @@ impl Set {
 impl Named {
     async fn ask(self, verb: &str, paused: Option<bool>, done: &str) -> anyhow::Result<()> {
         let write = |out: &mut Vec<u8>| {
-            let line = line(out, verb, &self.name);
+            let line = Line::new(out, verb.as_bytes());
+            let line = line.destination(DestinationKind::Schedule, self.name.as_bytes());
             paused.into_iter().fold(line, |line, paused| line.yes_no("paused", paused)).end();
         };
         Session::once(&self.common.endpoint, "courant schedule", write).await?;

@@ -66,16 +66,18 @@ impl Stats {
         loop {
             let (answer, missing_shards) = session.read(Request::Stats).await?;
             let counters = Item::single(&answer).ok_or(RequestError::UnexpectedAnswer)?;
-            let mut text = self.page(before.as_ref(), &counters);
-            if !self.json {
+            if self.json {
+                print(&format!("{}\n", counters.json()))?;
+            } else {
+                let mut text = table(&counters, before.as_ref().zip(self.watch));
                 let slow = slow_sessions(&session).await?;
                 slow_clients(&slow, &session.flags, terminal_width(), &mut text);
+                if before.is_some() {
+                    // On a terminal, each page replaces the previous one.
+                    print_verbatim(if io::stdout().is_terminal() { "\x1b[H\x1b[J" } else { "\n" })?;
+                }
+                print(&text)?;
             }
-            if before.is_some() && !self.json {
-                // On a terminal, each page replaces the previous one.
-                print_verbatim(if io::stdout().is_terminal() { "\x1b[H\x1b[J" } else { "\n" })?;
-            }
-            print(&text)?;
             let incomplete =
                 (!missing_shards.is_empty()).then(|| session.incomplete(&missing_shards));
             let Some(seconds) = self.watch else {
@@ -92,15 +94,6 @@ impl Stats {
                 () = signals.wait() => return Ok(()),
             }
         }
-    }
-
-    /// Formats the counters, with their increase since `before`.
-    fn page(&self, before: Option<&Item>, counters: &Item) -> String {
-        if self.json {
-            return counters.json() + "\n";
-        }
-        let before = before.map(|before| (before, self.watch.unwrap_or(1)));
-        table(counters, before)
     }
 }
 

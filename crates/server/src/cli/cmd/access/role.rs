@@ -1,10 +1,11 @@
 //! `courant role`: manages stored roles.
 
 use clap::{Args, Subcommand};
-use courant_wire::admin::{Answer, Request, Role};
+use courant_wire::admin::{Request, Role};
 
 use super::{CommonFlags, Named, open};
 use crate::cli::folder_report::warn;
+use crate::cli::session::expect_answer;
 
 const HELP: &str = "\
 A role applies to the namespace in --namespace, which is / by default. Repeat an
@@ -76,7 +77,7 @@ impl Roles {
                 common.change(Request::SetRole(role.into()), "set", format!("role:{name}")).await
             }
             Self::List(common) => {
-                let page = |it| if let Answer::Roles(page) = it { Some(page) } else { None };
+                let page = |answer| expect_answer!(Roles, answer);
                 let session = open(&common.endpoint).await?;
                 let roles =
                     session.all(|after| Request::ListRoles { after, count: Some(200) }, page);

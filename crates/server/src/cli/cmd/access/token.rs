@@ -3,12 +3,12 @@
 use std::io::Write as _;
 
 use clap::{Args, Subcommand};
-use courant_client::RequestError;
-use courant_wire::admin::{Answer, NewToken, Request, Token};
+use courant_wire::admin::{NewToken, Request, Token};
 
 use super::CommonFlags;
 use crate::cli::folder_report::{print, print_json};
 use crate::cli::moment::moment_text;
+use crate::cli::session::expect_answer;
 use crate::quantity::parse_ms;
 
 const HELP: &str = "\
@@ -66,9 +66,7 @@ impl Tokens {
             Self::Create { of: Owner { owner, common }, name, expires } => {
                 let mut new = NewToken::default();
                 (new.user, new.name, new.expires_in_ms) = (owner, name, expires);
-                let Answer::Token(made) = common.ask(Request::CreateToken(new)).await? else {
-                    return Err(RequestError::UnexpectedAnswer.into());
-                };
+                let made = expect_answer!(Token, common.ask(Request::CreateToken(new)).await?)?;
                 if common.json {
                     return print_json(&made);
                 }
@@ -76,13 +74,10 @@ impl Tokens {
                 print(&(made.token.unwrap_or_default().0 + "\n"))
             }
             Self::List(Owner { owner, common }) => {
-                let Answer::User(user) = common.ask(Request::ShowUser { name: owner }).await?
-                else {
-                    return Err(RequestError::UnexpectedAnswer.into());
-                };
+                let answer = common.ask(Request::ShowUser { name: owner }).await?;
                 let row =
                     |it: &Token| [it.name.clone(), it.expires.map_or("never".into(), moment_text)];
-                common.print(&user.tokens, ["Token", "Expires"], row)
+                common.print(&expect_answer!(User, answer)?.tokens, ["Token", "Expires"], row)
             }
             Self::Remove { of: Owner { owner, common }, name } => {
                 let object = format!("token:{name}");

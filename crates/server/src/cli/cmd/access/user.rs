@@ -4,12 +4,13 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use courant::access::{hash_password, new_token};
-use courant_wire::admin::{Answer, NewUser, Request, Secret, User};
+use courant_wire::admin::{NewUser, Request, Secret, User};
 
 use super::password::read_password;
 use super::{CommonFlags, Named, import, open};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::print;
+use crate::cli::session::expect_answer;
 
 const HELP: &str = "\
 The broker stores these users, and changes apply at once on all nodes. A change
@@ -117,7 +118,7 @@ impl Users {
 
 /// Returns all users.
 pub(super) async fn all(endpoint: &Endpoint) -> anyhow::Result<Vec<User>> {
-    let page = |it| if let Answer::Users(page) = it { Some(page) } else { None };
+    let page = |answer| expect_answer!(Users, answer);
     open(endpoint).await?.all(|after| Request::ListUsers { after, count: Some(200) }, page).await
 }
 

@@ -7,7 +7,6 @@ use anyhow::{Context as _, anyhow, bail};
 use clap::builder::Resettable;
 use clap::{Args, Subcommand};
 use courant::Refusal;
-use courant_client::RequestError;
 use courant_wire::admin::{self as model, Answer, NewPush, Request};
 
 use crate::cli::cmd::header::parse_header;
@@ -16,7 +15,7 @@ use crate::cli::destination::{Destination, Escaped, parse_name_of};
 use crate::cli::endpoint::{CommonFlags, Endpoint, ListFlags};
 use crate::cli::folder_report::{print, print_either, print_json};
 use crate::cli::refused::Refused;
-use crate::cli::session::Session;
+use crate::cli::session::{Session, expect_answer};
 use crate::quantity::parse_ms;
 use crate::visible::one_line;
 use crate::{encoding, shell};
@@ -216,10 +215,8 @@ impl Named {
     }
 
     async fn test(self) -> anyhow::Result<()> {
-        let Answer::PushResponse(response) = self.ask(|name| Request::TestPush { name }).await?
-        else {
-            return Err(RequestError::UnexpectedAnswer.into());
-        };
+        let answer = self.ask(|name| Request::TestPush { name }).await?;
+        let response = expect_answer!(PushResponse, answer)?;
         print_either(self.common.json, &response, &format!("{}\n", text::response(&response)))?;
         if response.outcome != "delivered" {
             bail!("the endpoint of {} did not accept the test request", word(&self.name));
@@ -248,7 +245,7 @@ async fn open(endpoint: &Endpoint) -> anyhow::Result<Session> {
 
 /// Returns all push subscriptions that the user may see.
 pub(super) async fn all(session: &Session) -> anyhow::Result<Vec<model::Push>> {
-    let page = |it| if let Answer::Pushes(page) = it { Some(page) } else { None };
+    let page = |answer| expect_answer!(Pushes, answer);
     session.all(|after| Request::ListPushes { after, count: None }, page).await
 }
 
@@ -258,10 +255,7 @@ pub(super) fn word(name: &str) -> String {
 }
 
 fn object(answer: Answer) -> anyhow::Result<model::Push> {
-    match answer {
-        Answer::Push(push) => Ok(*push),
-        _ => Err(RequestError::UnexpectedAnswer.into()),
-    }
+    Ok(*expect_answer!(Push, answer)?)
 }
 
 /// Prints the result of a change. Only a secret goes to stdout, so that a script can capture it.

@@ -272,7 +272,7 @@ impl Run {
             tokio::select! {
                 (page, written) = printer.finish() => match written {
                     Ok(()) => {
-                        self.ack(&page).await;
+                        self.is_acked = self.session.client.ack_all(&page.messages).await.is_ok();
                         idle = self.idle();
                     }
                     Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
@@ -364,10 +364,6 @@ impl Run {
         if self.wanted == 0 {
             self.stop(None).await;
         }
-    }
-
-    async fn ack(&mut self, page: &Page) {
-        self.is_acked = self.session.client.ack_all(&page.messages).await.is_ok();
     }
 
     async fn take_verdicts(&mut self) -> anyhow::Result<()> {

@@ -8,15 +8,14 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use courant::convert::fields;
-use courant_client::RequestError;
-use courant_wire::admin::{Answer, Overview, QueueSample, Rates, Request, Stuck};
+use courant_wire::admin::{Overview, QueueSample, Rates, Request, Stuck};
 use serde_json::{Value, json};
 
 use crate::cli::cmd::top::screen::Screen;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{plural, print, size};
 use crate::cli::item::Item;
-use crate::cli::session::Session;
+use crate::cli::session::{Session, expect_answer};
 use crate::cli::suggested::Suggestions;
 use crate::cli::table::{Align, Table, terminal_width};
 use crate::clock;
@@ -227,11 +226,9 @@ impl Top {
 
     async fn view(&self, session: &Session, sort: Sort, count: usize) -> anyhow::Result<View> {
         let request = Request::Overview { sort: Some(sort.to_string()), count: Some(count) };
-        let (Answer::Overview(overview), missing_shards) = session.read(request).await? else {
-            return Err(RequestError::UnexpectedAnswer.into());
-        };
+        let (answer, missing_shards) = session.read(request).await?;
         let suggestions = Suggestions::of(&self.endpoint);
-        Ok(View { overview: *overview, suggestions, missing_shards })
+        Ok(View { overview: *expect_answer!(Overview, answer)?, suggestions, missing_shards })
     }
 
     async fn watch(&self, session: &Session) -> anyhow::Result<()> {

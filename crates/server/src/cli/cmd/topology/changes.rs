@@ -76,8 +76,7 @@ impl Plan {
                      the file, or drain and delete the queue first"
                 ),
                 Some(now) if !changes(now, policies).is_empty() => {
-                    let changes = changes(now, policies);
-                    plan.steps.push(Step::ChangeQueue(name.clone(), changes));
+                    plan.steps.push(Step::ChangeQueue(name.clone(), changes(now, policies)));
                 }
                 Some(_) => {}
             }
@@ -172,14 +171,9 @@ impl Plan {
         let exchanges = exchanges.cloned().map(Step::DeleteExchange);
         let stays = |binding: &&Binding| {
             let (is_queue, name) = &binding.to;
-            let has_target = if *is_queue {
-                wanted.queues.contains_key(name)
-            } else {
-                wanted.exchanges.contains_key(name)
-            };
             let has_source = wanted.exchanges.contains_key(&binding.from)
                 || !now.exchanges.contains_key(&binding.from);
-            has_target && has_source
+            wanted.contains(*is_queue, name) && has_source
         };
         // The other bindings are deleted with their source or target.
         let bindings = now.bindings.difference(&wanted.bindings).filter(stays);

@@ -77,6 +77,11 @@ struct FiledBinding {
 }
 
 impl Topology {
+    /// Returns whether there is a queue, or else an exchange, with this name.
+    pub(super) fn contains(&self, is_queue: bool, name: &str) -> bool {
+        if is_queue { self.queues.contains_key(name) } else { self.exchanges.contains_key(name) }
+    }
+
     /// Reads a file.
     pub(super) fn read(text: &str) -> anyhow::Result<Self> {
         let file: File =

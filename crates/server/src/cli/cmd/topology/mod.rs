@@ -29,7 +29,7 @@ use crate::cli::cmd::topology::file::Topology;
 use crate::cli::cmd::topology::there::There;
 use crate::shell;
 
-const HELP: &str = "\
+pub(super) const HELP: &str = "\
 A topology file lists the queues, exchanges, bindings, policies, schedules and push
 subscriptions that should exist. A setting that the file omits is reset to its
 default, except for the headers of a push subscription.
@@ -79,14 +79,6 @@ pub(crate) struct Export {
     endpoint: Endpoint,
 }
 
-/// Show the changes that a topology file would make
-#[derive(Debug, Args)]
-#[command(after_help = HELP)]
-pub(crate) struct Compare {
-    #[command(flatten)]
-    wanted: Wanted,
-}
-
 /// Change the broker to match a topology file
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
@@ -100,7 +92,7 @@ pub(crate) struct Apply {
 }
 
 #[derive(Debug, Args)]
-struct Wanted {
+pub(crate) struct Wanted {
     /// Topology file, or - for stdin
     file: PathBuf,
 
@@ -155,25 +147,6 @@ fn is_permanent(refused: &Refused) -> bool {
     refused.number() != courant::Refusal::ShardUnavailable.number()
 }
 
-impl Compare {
-    /// Prints the plan and does nothing.
-    pub(crate) async fn run(self) -> anyhow::Result<()> {
-        let session = Session::open(&self.wanted.common.endpoint, "courant plan").await?;
-        let plan = self.wanted.plan(&session).await?;
-        let mut text = plan.to_string();
-        if !plan.steps.is_empty() {
-            let (file, id) = (shell::path(&self.wanted.file), plan.id());
-            let delete = self.wanted.delete_flags();
-            let _ = writeln!(
-                text,
-                "\nTo apply exactly this plan, run: courant apply {file}{delete} --plan {id}{}",
-                session.flags
-            );
-        }
-        print_either(self.wanted.common.json, &plan.json(), &text)
-    }
-}
-
 impl Apply {
     /// Makes the changes in order, and prints each one when it is complete.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
@@ -219,6 +192,23 @@ impl Apply {
 }
 
 impl Wanted {
+    /// Prints the plan and does nothing.
+    pub(crate) async fn print_plan(self) -> anyhow::Result<()> {
+        let session = Session::open(&self.common.endpoint, "courant plan").await?;
+        let plan = self.plan(&session).await?;
+        let mut text = plan.to_string();
+        if !plan.steps.is_empty() {
+            let (file, id) = (shell::path(&self.file), plan.id());
+            let delete = self.delete_flags();
+            let _ = writeln!(
+                text,
+                "\nTo apply exactly this plan, run: courant apply {file}{delete} --plan {id}{}",
+                session.flags
+            );
+        }
+        print_either(self.common.json, &plan.json(), &text)
+    }
+
     fn delete_flags(&self) -> &'static str {
         match (self.delete, self.allow_empty) {
             (true, true) => " --delete --allow-empty",

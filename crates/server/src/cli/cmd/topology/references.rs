@@ -58,14 +58,6 @@ impl Reference {
         all
     }
 
-    fn is_in(&self, topology: &Topology) -> bool {
-        if self.is_queue {
-            topology.queues.contains_key(&self.name)
-        } else {
-            topology.exchanges.contains_key(&self.name)
-        }
-    }
-
     /// Asks the broker, because its lists omit the objects that the user cannot inspect.
     async fn is_missing(&self, session: &Session) -> bool {
         let kind = if self.is_queue { DestinationKind::Queue } else { DestinationKind::Exchange };
@@ -124,15 +116,16 @@ pub(super) async fn check(
         needed.extend(kept.iter().filter_map(Reference::of_push));
         existing.extend(kept.iter().filter_map(Reference::of_push));
     }
-    for reference in needed.iter().filter(|it| !it.is_in(wanted)) {
+    for reference in needed.iter().filter(|it| !wanted.contains(it.is_queue, &it.name)) {
         let (name, needs) = (reference.name.as_str(), reference.describe());
         // The broker can create these objects itself.
         let is_automatic = name.is_empty()
             || is_own(name)
             || name.strip_suffix("/dead").is_some_and(|of| wanted.queues.contains_key(of));
+        let is_listed = there.contains(reference.is_queue, name);
         if deleted.contains(&(reference.is_queue, name)) {
             warn(&format!("{needs}, which --delete removes. To keep it, add it to the file"));
-        } else if !is_automatic && !reference.is_in(there) && reference.is_missing(session).await {
+        } else if !is_automatic && !is_listed && reference.is_missing(session).await {
             let sentence = format!("{needs}, which is neither in the file nor on the broker");
             if !existing.contains(reference) {
                 bail!("{sentence}. Correct the name, or add it to the file. Nothing was changed");
