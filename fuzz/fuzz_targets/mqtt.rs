@@ -16,7 +16,7 @@ const PACKET_BYTES_MAX: usize = 500;
 
 fn look(properties: Properties<'_>) {
     let mut again = Vec::new();
-    for (id, value) in properties {
+    for (id, value) in properties.iter() {
         courant_wire::mqtt::property::put(&mut again, id, value);
     }
     assert_eq!(again, properties.bytes());

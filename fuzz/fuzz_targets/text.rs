@@ -34,7 +34,7 @@ fn look(command: &Command<'_>) {
             assert!(publish.body.len() <= LIMITS.body_bytes_max);
             let _ = publish.destination.name(&mut buffer);
         }
-        Command::Ack(settle) | Command::Nack(settle) | Command::Reject(settle) => {
+        Command::Settle(settle) => {
             assert!(settle.handles().count() > 0 || settle.upto().is_some());
         }
         _ => {}

@@ -64,9 +64,7 @@ pub fn unescape_into(raw: &[u8], out: &mut Vec<u8>) -> Result<(), EscapeError> {
         let [_, high, low, tail @ ..] = escaped else {
             return Err(EscapeError);
         };
-        let (Some(high), Some(low)) = (hex_value(*high), hex_value(*low)) else {
-            return Err(EscapeError);
-        };
+        let (high, low) = hex_value(*high).zip(hex_value(*low)).ok_or(EscapeError)?;
         out.push(high << 4 | low);
         rest = tail;
     }
@@ -76,17 +74,8 @@ pub fn unescape_into(raw: &[u8], out: &mut Vec<u8>) -> Result<(), EscapeError> {
 
 /// Returns true if each `%` in `raw` is followed by two hexadecimal digits.
 pub(crate) fn is_well_formed(raw: &[u8]) -> bool {
-    let mut rest = raw;
-    while let Some(at) = memchr::memchr(b'%', rest) {
-        let Some([_, high, low, tail @ ..]) = rest.get(at..) else {
-            return false;
-        };
-        if hex_value(*high).is_none() || hex_value(*low).is_none() {
-            return false;
-        }
-        rest = tail;
-    }
-    true
+    let is_hex = |digits: &[u8]| digits.iter().all(u8::is_ascii_hexdigit);
+    memchr::memchr_iter(b'%', raw).all(|at| raw.get(at + 1..at + 3).is_some_and(is_hex))
 }
 
 /// A name as it is after unescaping: 1 to 255 bytes of UTF-8 without control characters.
@@ -137,10 +126,7 @@ impl<'a> Text<'a> {
 
     /// Returns the unescaped bytes. They are borrowed from the line if nothing is escaped, and
     /// otherwise replace the contents of `buffer`.
-    pub fn bytes<'b>(&self, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], EscapeError>
-    where
-        'a: 'b,
-    {
+    pub fn bytes(&self, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], EscapeError> {
         if !self.escaped {
             return Ok(self.raw);
         }
@@ -150,10 +136,7 @@ impl<'a> Text<'a> {
     }
 
     /// As [`Text::bytes`], and checked by [`validate_name`].
-    pub fn name<'b>(&self, buffer: &'b mut Vec<u8>) -> Result<&'b str, NameError>
-    where
-        'a: 'b,
-    {
+    pub fn name(&self, buffer: &'a mut Vec<u8>) -> Result<&'a str, NameError> {
         validate_name(self.bytes(buffer).map_err(|_| NameError::BadEscape)?)
     }
 }

@@ -71,9 +71,7 @@ impl MessageId {
     /// Appends the canonical form: 1 to 16 bytes.
     #[inline]
     pub fn write(self, out: &mut Vec<u8>) {
-        let mut digits = Digits::new();
-        digits.push_id(self);
-        out.extend_from_slice(digits.as_slice());
+        Handle::from(self).write(out);
     }
 
     fn from_number(value: u128) -> Self {
@@ -134,7 +132,7 @@ impl fmt::Display for Handle {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut digits = Digits::new();
         digits.push_handle(*self);
-        formatter.write_str(digits.as_str())
+        formatter.write_str(std::str::from_utf8(digits.as_slice()).unwrap_or_default())
     }
 }
 
@@ -225,10 +223,6 @@ impl Digits {
     #[inline]
     fn as_slice(&self) -> &[u8] {
         self.bytes.get(self.start..).unwrap_or_default()
-    }
-
-    fn as_str(&self) -> &str {
-        std::str::from_utf8(self.as_slice()).unwrap_or_default()
     }
 }
 

@@ -56,12 +56,6 @@ impl Limits {
     };
 }
 
-impl Default for Limits {
-    fn default() -> Self {
-        Self::DEFAULT
-    }
-}
-
 const _: () = {
     let limits = Limits::DEFAULT;
     // A name that is all escapes, twice (BIND), and a few tokens fit on a line.

@@ -2,8 +2,7 @@
 
 use super::channel::Channel;
 use super::delivery::{Recipient, write_content};
-use super::problem::queue_problem;
-use super::problem::{Problem, code};
+use super::problem::{Problem, code, queue_problem};
 use super::publish::REPLY_TO;
 use crate::consumer::Verdicts;
 use crate::subscriptions::Subscription;

@@ -6,7 +6,7 @@ use crate::amqp::handler::Handler;
 use crate::amqp::outlet::{Agreed, ChannelOutlet, Line, write_close};
 use crate::amqp::problem::{Problem, code};
 use crate::clock::ahead;
-use crate::net::handshake::{secure, within};
+use crate::net::handshake::{Connected, secure, within};
 use crate::net::log::Stranger;
 use crate::net::read_buffer::read_more;
 use crate::net::socket::{Reader, Stream, Writer};
@@ -36,13 +36,6 @@ const RABBITMQ: (&str, &str) = ("RabbitMQ", "3.13.7");
 /// The time allowed for sending the error to a rejected client.
 const REASON_WITHIN: Duration = Duration::from_secs(2);
 
-/// A connection whose handshake has succeeded.
-pub(super) struct Connected {
-    pub(super) handler: Handler,
-    pub(super) reader: Reader,
-    pub(super) writer: Arc<Writer>,
-}
-
 /// The reason why a handshake failed.
 #[derive(Debug)]
 enum Parted {
@@ -57,12 +50,6 @@ enum Parted {
 impl From<Problem> for Parted {
     fn from(problem: Problem) -> Self {
         Self::Problem(problem, MethodId::default())
-    }
-}
-
-impl From<courant_wire::amqp::WireError> for Parted {
-    fn from(error: courant_wire::amqp::WireError) -> Self {
-        Problem::from(error).into()
     }
 }
 
@@ -82,7 +69,7 @@ pub(super) async fn accept(
     stream: Stream,
     carry: &mut Vec<u8>,
     (door, (source, counted)): (&AmqpDoor, (IpAddr, &mut CountedConnection)),
-) -> Option<Connected> {
+) -> Option<Connected<Handler>> {
     let deadline = ahead(door.door.handshake_within);
     let (reader, writer) = secure(stream, source, deadline, &door.door).await.ok()?;
     let writer = Arc::new(writer);
@@ -160,7 +147,7 @@ impl Greeting<'_> {
         loop {
             match frame::read(self.carry, self.frame_max) {
                 Read::Incomplete(_) => self.read_more().await?,
-                Read::Refused(error) => return Err(error.into()),
+                Read::Refused(error) => return Err(Problem::from(error).into()),
                 Read::Frame(frame) if frame.kind == FrameKind::Heartbeat => {
                     let size = frame.size();
                     self.carry.drain(..size);
@@ -171,7 +158,7 @@ impl Greeting<'_> {
                         return Err(Problem::connection(code::UNEXPECTED_FRAME, text).into());
                     }
                     let cause = Method::id(frame.payload);
-                    let method = Method::read(frame.payload)?;
+                    let method = Method::read(frame.payload).map_err(Problem::from)?;
                     if let Method::Close { .. } = method {
                         let mut ok = Vec::new();
                         method::plain(&mut ok, 0, id::CLOSE_OK);

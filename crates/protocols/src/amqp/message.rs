@@ -4,6 +4,7 @@
 //! only AMQP has is a header whose name begins with `amqp-`. Whatever these would not reproduce
 //! exactly is also stored as it was sent, in the [`AmqpExtension`]. `delivery.rs` translates back.
 
+use super::arguments::object;
 use super::death::HOPS;
 use super::problem::Problem;
 use super::publish::REPLY_TO;
@@ -290,9 +291,7 @@ pub(super) fn field_of(value: Value<'_>) -> Field<'_> {
 pub(crate) fn json(field: Field<'_>) -> serde_json::Value {
     match field {
         Field::List(list) => list.iter().map(json).collect(),
-        Field::Table(table) => {
-            table.iter().map(|(name, field)| (name.to_owned(), json(field))).collect()
-        }
+        Field::Table(table) => object(table).into(),
         Field::Time(seconds) => seconds.into(),
         field => match value_of(field) {
             Value::Bool(is_so) => is_so.into(),

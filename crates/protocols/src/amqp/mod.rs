@@ -32,6 +32,7 @@ pub(crate) mod vhost;
 use crate::net::acceptor::{Listening, Port, Serve, Work};
 use crate::net::connection::converse;
 use crate::net::door::Door;
+use crate::net::handshake::Connected;
 use crate::net::input::Input;
 use crate::net::linger;
 use crate::net::log::End;
@@ -95,8 +96,7 @@ impl Serve for AmqpDoor {
             let mut carry = Vec::new();
             let from = (source, &mut counted);
             let connected = handshake::accept(stream, &mut carry, (&self, from)).await;
-            let Some(connected) = connected else { return };
-            let handshake::Connected { mut handler, mut reader, writer } = connected;
+            let Some(Connected { mut handler, mut reader, writer }) = connected else { return };
             let user = handler.user.clone();
             let end =
                 converse(&mut handler, Input::new(&mut reader, &mut carry), &self.door, &user)

@@ -33,8 +33,8 @@ impl Handler {
             self.session.routed().allow_hearing(ALL_TOPICS, key_of(filter).as_bytes()).await?;
             return Err(Refusal::NotAllowed);
         } else if parts.is_some() {
-            let namespace = Name::new(self.door.state().namespace().as_bytes())
-                .map_err(|_| Refusal::BadName)?;
+            let namespace =
+                Name::new(self.door.state.namespace().as_bytes()).map_err(|_| Refusal::BadName)?;
             let deliveries = Arc::clone(&self.deliveries);
             self.session.check_topics_on_delivery(move |user| {
                 let mut state = deliveries.lock();

@@ -71,7 +71,7 @@ impl Handler {
             self.session.set_credit(Some(0), None);
             &mut self.session
         } else {
-            writer = self.door.state().writer_for(&self.state)?;
+            writer = self.door.state.writer_for(&self.state)?;
             writer.session()
         };
         if !is_ended {

@@ -304,7 +304,7 @@ impl Handler {
         if said.reason == reason::SUCCESS
             && let Some(mut will) = self.will.take()
         {
-            self.door.state().set_will(&mut self.session, &mut will.id, None).await?;
+            self.door.state.set_will(&mut self.session, &mut will.id, None).await?;
         }
         if let Some(expiry_s) = said.session_expiry_s.filter(|wanted| *wanted != self.expiry_s) {
             if self.expiry_s == 0 {
@@ -314,7 +314,7 @@ impl Handler {
             self.expiry_s = expiry_s;
             self.store_will().await?;
             if expiry_s > 0 {
-                let expiry_s = expiry_s.min(self.door.state().session_limits().expiry_max_s);
+                let expiry_s = expiry_s.min(self.door.state.session_limits().expiry_max_s);
                 self.state.set_expiry(&mut self.session, expiry_s).await?;
             }
         }

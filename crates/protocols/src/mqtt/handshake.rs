@@ -10,9 +10,8 @@ use crate::mqtt::login::{log_in, not_admitted};
 use crate::mqtt::outlet::{Agreed, MqttOutlet};
 use crate::mqtt::problem::{Problem, connect_code};
 use crate::mqtt::publish::ALIAS_MAX;
-use crate::net::handshake::{secure, within};
-use crate::net::log::End;
-use crate::net::log::Stranger;
+use crate::net::handshake::{Connected, secure, within};
+use crate::net::log::{End, Stranger};
 use crate::net::read_buffer::read_more;
 use crate::net::socket::{Reader, Stream, Writer};
 use crate::net::source::CountedConnection;
@@ -39,19 +38,12 @@ const IN_FLIGHT: u32 = 20;
 /// How long the reason may take to reach a client that is not let in.
 const REASON_WITHIN: Duration = Duration::from_secs(2);
 
-/// What a connection that was let in begins with.
-pub(super) struct Connected {
-    pub(super) handler: Handler,
-    pub(super) reader: Reader,
-    pub(super) writer: Arc<Writer>,
-}
-
 /// Opens a connection. `None` if it does not go on.
 pub(super) async fn accept(
     stream: Stream,
     carry: &mut Vec<u8>,
     (door, (source, counted)): (&Arc<MqttDoor>, (IpAddr, &mut CountedConnection)),
-) -> Option<Connected> {
+) -> Option<Connected<Handler>> {
     let deadline = ahead(door.door.handshake_within);
     let (mut reader, writer) = secure(stream, source, deadline, &door.door).await.ok()?;
     let writer = Arc::new(writer);
@@ -176,7 +168,7 @@ fn agree(door: &MqttDoor, connect: &Connect<'_>, is_bridge: bool) -> Agreed {
         wants_reasons: connect.version == Version::V5 && number(id::PROBLEM_INFORMATION) != Some(0),
         is_bridge,
         is_at_home: door.door.gate.broker.is_home(),
-        clock: door.state().clock(),
+        clock: door.state.clock(),
     }
 }
 
@@ -221,7 +213,7 @@ async fn open(
     let (principal, namespace) = log_in(door, connect, (source, writer)).await?;
     let door = &door.of(namespace);
     let client_id = client_id(door, connect)?;
-    let limits = door.state().session_limits();
+    let limits = door.state.session_limits();
     let expiry_s = requested_expiry(connect).min(limits.expiry_max_s);
     let client = Client {
         id: client_id.as_str().into(),
@@ -235,8 +227,7 @@ async fn open(
         Will::check(door, (&principal, &client), will.message.topic)?;
     }
     let deliveries = Arc::new(Deliveries::new(receive_maximum(connect, agreed.version)));
-    let id_guard =
-        door.state().take_client_id(&client, &principal.name).await.map_err(no_session)?;
+    let id_guard = door.state.take_client_id(&client, &principal.name).await.map_err(no_session)?;
     let outlet = MqttOutlet::new(
         Arc::clone(writer),
         Arc::clone(&deliveries),
@@ -249,7 +240,7 @@ async fn open(
     *session.publish_mode_mut() = publish_mode();
     let _ = deliveries.reporter.set(session.reporter().clone());
     let lifetime = (expiry_s, limits.max_length);
-    let state = door.state().open_client(&mut session, &id_guard, connect.is_clean, lifetime);
+    let state = door.state.open_client(&mut session, &id_guard, connect.is_clean, lifetime);
     let state = state.await.map_err(no_session)?;
     let out = acceptance((connect, &agreed), (&client_id, expiry_s), state.is_resumed())?;
     let mut handler = Handler {

@@ -56,7 +56,7 @@ impl<'a> PublishProperties<'a> {
         if properties.number(id::PAYLOAD_FORMAT) == Some(1) {
             flags |= MqttExtension::TEXT;
         }
-        let response = properties.into_iter().find_map(|(it, value)| match value {
+        let response = properties.iter().find_map(|(it, value)| match value {
             mqtt::Value::Text(topic) if it == id::RESPONSE_TOPIC => Some(place_of(topic)),
             _ => None,
         });
@@ -68,7 +68,7 @@ impl<'a> PublishProperties<'a> {
 
 impl Describe for PublishProperties<'_> {
     fn describe<'s>(&'s self, draft: &mut Draft<'s, '_>) {
-        for (it, value) in self.properties {
+        for (it, value) in self.properties.iter() {
             match value {
                 mqtt::Value::Pair(name, text) => draft.add_header(name, Value::Text(text)),
                 mqtt::Value::Text(text) if it == id::CONTENT_TYPE => {

@@ -34,6 +34,7 @@ mod will;
 use crate::net::acceptor::{Listening, Port, Serve, Work};
 use crate::net::connection::converse;
 use crate::net::door::Door;
+use crate::net::handshake::Connected;
 use crate::net::input::Input;
 use crate::net::options::NativeOptions;
 use crate::net::socket::Stream;
@@ -106,10 +107,6 @@ impl MqttDoor {
         })
     }
 
-    fn state(&self) -> &Persistent {
-        &self.state
-    }
-
     /// An id for a client that has none: no other has it now.
     fn new_client_id(&self) -> String {
         let number = self.last_id.fetch_add(1, Ordering::Relaxed);
@@ -138,8 +135,7 @@ impl Serve for MqttDoor {
             let connected = handshake::accept(stream, &mut carry, (&self, from));
             // What it needs is much, and not needed any more when it is done.
             let connected = Box::pin(connected).await;
-            let Some(connected) = connected else { return };
-            let handshake::Connected { mut handler, mut reader, writer } = connected;
+            let Some(Connected { mut handler, mut reader, writer }) = connected else { return };
             let user = handler.principal.name.clone();
             let recorder = handler.recorder();
             let input = Input::new(&mut reader, &mut carry);
@@ -173,10 +169,10 @@ pub(crate) async fn adapter(door: Door) -> Arc<dyn Serve> {
     if door.door.gate.broker.is_home() {
         return door;
     }
-    for namespace in door.state().namespaces() {
+    for namespace in door.state.namespaces() {
         recover(door.of(&namespace)).await;
     }
-    door.state().set_adapter(Arc::downgrade(&door) as Weak<MqttDoor>);
+    door.state.set_adapter(Arc::downgrade(&door) as Weak<MqttDoor>);
     door
 }
 
@@ -189,8 +185,8 @@ async fn recover(door: Arc<MqttDoor>) {
         );
     }
     crate::task::spawn(async move {
-        let groups = door.state().groups(door.group_queues()).await.map(drop);
-        if let Err(refusal) = groups.and(door.state().limit_session_expiry().await)
+        let groups = door.state.groups(door.group_queues()).await.map(drop);
+        if let Err(refusal) = groups.and(door.state.limit_session_expiry().await)
             && !refusal.is_shutdown()
         {
             tracing::warn!(

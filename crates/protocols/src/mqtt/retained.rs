@@ -37,7 +37,7 @@ pub(super) async fn publish(
         topic: publish.topic,
         properties: &properties_of(stored.as_ref(), &mut stored_headers, now_ms),
     };
-    let _ = door.state().retain(session, message, retain).await?;
+    let _ = door.state.retain(session, message, retain).await?;
     Ok(publish::final_outcomes(session).first().copied())
 }
 
@@ -95,6 +95,6 @@ impl Handler {
     ) -> Result<(), Refusal> {
         let (format, tag) = (Arc::new(self.retained_format(options)), self.new_tag());
         let replay = Replay { filter, options, queue: self.state.queue(), start };
-        self.door.state().replay(&mut self.session, replay, tag, format).await
+        self.door.state.replay(&mut self.session, replay, tag, format).await
     }
 }

@@ -65,7 +65,7 @@ impl Handler {
         let queue_of = self.door.group_queues();
         let ((_, filter), queue) = split(text).zip(queue_of(text)).ok_or(Refusal::BadName)?;
         let (key, tag, mut settings) = (key_of(filter), self.new_tag(), group_settings());
-        let session_max = self.door.state().session_limits().max_length;
+        let session_max = self.door.state.session_limits().max_length;
         settings.options.max_length = settings.max_length.max(Some(session_max));
         for left in (0..JOIN_TRIES).rev() {
             let mut joined =
@@ -129,6 +129,6 @@ impl Handler {
 
     async fn set_membership(&mut self, group: &str, is_member: bool) -> Result<(), Refusal> {
         let (queues, queue_of) = ((group, self.state.state_queue()), self.door.group_queues());
-        self.door.state().set_membership(&mut self.session, queue_of, queues, is_member).await
+        self.door.state.set_membership(&mut self.session, queue_of, queues, is_member).await
     }
 }

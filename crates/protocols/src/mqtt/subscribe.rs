@@ -87,7 +87,7 @@ impl Handler {
             });
         }
         self.session.finish_changes().await?;
-        let start = self.door.state().replay_start(&mut self.session).await?;
+        let start = self.door.state.replay_start(&mut self.session).await?;
         self.answer_filters((PacketKind::SubAck, subscribe.id), &reasons, error.as_deref())?;
         self.session.begin_deliveries();
         for (filter, wanted) in early {
@@ -309,7 +309,7 @@ impl Handler {
             policies.max_priority = 0;
             if self.session.is_at_home() {
                 // The queue is normally on disk, where no share of memory limits a stalled client.
-                policies.options.max_length = Some(self.door.state().session_limits().max_length);
+                policies.options.max_length = Some(self.door.state.session_limits().max_length);
                 policies.options.overflow = Overflow::DropOldest;
             }
             self.session.declare_queue_with(self.state.queue(), &policies).await?;

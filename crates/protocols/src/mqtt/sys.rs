@@ -58,7 +58,7 @@ pub(super) async fn listen(door: &Arc<MqttDoor>) -> Result<Arc<Listener>, Refusa
 }
 
 async fn publish(door: &MqttDoor, session: &mut Session) -> Result<(), Refusal> {
-    if !door.state().take_sys_turn(session, EVERY.as_secs() * 1000).await? {
+    if !door.state.take_sys_turn(session, EVERY.as_secs() * 1000).await? {
         return Ok(());
     }
     let values = values(door).await?;
@@ -88,7 +88,7 @@ async fn publish(door: &MqttDoor, session: &mut Session) -> Result<(), Refusal> 
 pub(super) async fn values(door: &MqttDoor) -> Result<Vec<(&'static str, String)>, Refusal> {
     let mut session = internal_session(door)?;
     let ClientCounts { retained, sessions, connected: (connected, persistent) } =
-        door.state().client_counts(session.session()).await?;
+        door.state.client_counts(session.session()).await?;
     let away = sessions.persistent.saturating_sub(persistent);
     let uptime_s = wall_ms().saturating_sub(door.sys.started_ms) / 1000;
     let session = &*session.session();
@@ -123,5 +123,5 @@ pub(super) async fn values(door: &MqttDoor) -> Result<Vec<(&'static str, String)
 
 fn internal_session(door: &MqttDoor) -> Result<EmbeddedSession, Refusal> {
     let principal = Arc::new(Principal::unrestricted("mqtt"));
-    door.door.gate.broker.internal_session(door.state().namespace(), &principal, Client::default())
+    door.door.gate.broker.internal_session(door.state.namespace(), &principal, Client::default())
 }

@@ -51,11 +51,9 @@ impl Will {
         if topic::is_bridge_state(name) {
             return Ok(());
         }
-        let mut session = door.door.gate.broker.internal_session(
-            door.state().namespace(),
-            principal,
-            client.clone(),
-        )?;
+        let broker = &door.door.gate.broker;
+        let mut session =
+            broker.internal_session(door.state.namespace(), principal, client.clone())?;
         let session = session.session();
         if topic::is_reserved(name) {
             session.reporter().denied(courant::Operation::Publish, name);
@@ -69,9 +67,7 @@ impl Will {
     pub(super) fn new((client_id, user): (&str, &str), will: &mqtt::Will<'_>) -> Self {
         let Publish { qos, is_retained, topic, payload, .. } = will.message;
         let (mut properties, mut packet) = (Vec::new(), Vec::new());
-        for (it, value) in
-            will.message.properties.into_iter().filter(|(it, _)| *it != id::WILL_DELAY)
-        {
+        for (it, value) in will.message.properties.iter().filter(|(it, _)| *it != id::WILL_DELAY) {
             property::put(&mut properties, it, value);
         }
         let (topic, properties) = (topic.as_bytes(), Some(&properties[..]));
@@ -97,7 +93,7 @@ impl Will {
             Client { id: self.stored.client_id.as_str().into(), door: "mqtt", ..Client::default() };
         let broker = &door.door.gate.broker;
         let start = |user: &Arc<Principal>| {
-            broker.internal_session(door.state().namespace(), user, client.clone())
+            broker.internal_session(door.state.namespace(), user, client.clone())
         };
         // A token that expires or is removed is an ordinary way to lose a connection.
         let started = principal.map(|it| match start(it) {
@@ -190,10 +186,10 @@ impl Will {
         id: WillId,
         due: WillDue,
     ) -> Result<WillId, Refusal> {
-        if id.due() == Some(due) || !door.state().is_replicated() {
+        if id.due() == Some(due) || !door.state.is_replicated() {
             return Ok(id);
         }
-        let wills = door.state().wills().await?;
+        let wills = door.state.wills().await?;
         let new = wills.add_due(&self.stored, Some(due)).await?;
         wills.remove(id).await.map(|()| new)
     }
@@ -203,7 +199,7 @@ impl Will {
     /// publishes.
     pub(super) fn leave(door: &Arc<MqttDoor>, left: LeftWill) {
         let LeftWill { mut id, stored, principal, id_guard, is_outage } = left;
-        let now_ms = door.state().clock().now_ms();
+        let now_ms = door.state.clock().now_ms();
         let outage_s = if is_outage { OUTAGE_DELAY_S } else { 0 };
         let after = |s: u32| WillDue { at_ms: now_ms + u64::from(s) * 1000, is_outage };
         let due = match id.due() {
@@ -225,7 +221,7 @@ impl Will {
                         tries = 0;
                     },
                     () = delay => {
-                        door.state().client_ids().forget_will(&will.stored.client_id);
+                        door.state.client_ids().forget_will(&will.stored.client_id);
                     }
                     // The next leader or start recovers the will.
                     () = door.door.gate.stopped() => return,
@@ -254,7 +250,7 @@ impl Will {
                     }
                 }
             }
-            if let Ok(wills) = door.state().wills().await
+            if let Ok(wills) = door.state.wills().await
                 && let Err(refusal) = wills.remove(id).await
                 && !refusal.is_shutdown()
             {
@@ -292,7 +288,7 @@ impl Handler {
     pub(super) async fn store_will(&mut self) -> Result<(), Refusal> {
         let Some(Will { id, stored }) = &mut self.will else { return Ok(()) };
         let stored = StoredWill { delay_s: stored.delay_s.min(self.expiry_s), ..stored.clone() };
-        self.door.state().set_will(&mut self.session, id, Some(&stored)).await
+        self.door.state.set_will(&mut self.session, id, Some(&stored)).await
     }
 
     /// Publishes the will of this connection, whose session has been closed.
@@ -308,7 +304,7 @@ impl Handler {
 
 /// Publishes the wills of the clients that were connected when the broker stopped, and are not now.
 pub(super) async fn recover(door: &Arc<MqttDoor>) -> Result<(), Refusal> {
-    let (wills, client_ids) = (door.state().wills().await?, door.state().client_ids());
+    let (wills, client_ids) = (door.state.wills().await?, door.state.client_ids());
     let all = wills.recover().await?;
     // A crash can interrupt the replacement of a record.
     let dated = all.iter().enumerate().filter(|(_, (id, _))| id.due().is_some());
@@ -320,7 +316,7 @@ pub(super) async fn recover(door: &Arc<MqttDoor>) -> Result<(), Refusal> {
         }
         let id_guard = client_ids.take(&stored.client_id, &stored.user).await?;
         let principal = door.door.gate.broker.principal(&stored.user);
-        let is_outage = door.state().is_replicated();
+        let is_outage = door.state.is_replicated();
         Will::leave(door, LeftWill { id, stored, principal, id_guard, is_outage });
     }
     Ok(())

@@ -7,7 +7,7 @@ use courant::{
 };
 use courant_wire::Excerpt;
 use courant_wire::amqp::Table;
-use courant_wire::text::{Command, Destination, DestinationKind, Key, Options};
+use courant_wire::text::{Command, Destination, DestinationKind, Key, Options, Verb};
 use serde_json::{Map, Value};
 
 use crate::amqp::arguments::encode_json;
@@ -18,12 +18,12 @@ use crate::native::request::{self, ARGUMENTS, object};
 /// Runs a command if it is one of these, and returns whether it was.
 pub(super) async fn run(session: &mut Session, command: &Command<'_>) -> Result<bool, Refused> {
     match command {
-        Command::Declare { destination, options }
+        Command::Manage { verb: Verb::Declare, destination, options }
             if destination.kind == DestinationKind::Policy =>
         {
             declare_policy(session, &request::name(destination)?, options).await?;
         }
-        Command::Declare { destination, options }
+        Command::Manage { verb: Verb::Declare, destination, options }
             if destination.kind == DestinationKind::Namespace =>
         {
             let name = request::name(destination)?;
@@ -32,7 +32,7 @@ pub(super) async fn run(session: &mut Session, command: &Command<'_>) -> Result<
             let fields = Map::from_iter([("metadata".to_owned(), metadata.into())]);
             amqp::vhost::declare(session, &name, &fields).await?;
         }
-        Command::Bind { source, target, options } => {
+        Command::ManagePair { verb: Verb::Bind, source, target, options } => {
             let Some(arguments) = object(options, ARGUMENTS)? else { return Ok(false) };
             bind(session, source, target, options, &arguments).await?;
         }

@@ -23,6 +23,10 @@ pub(super) struct NewSubscription<'a> {
     pub(super) priority: i32,
 }
 
+pub(super) fn settling(is_auto: bool) -> Settling {
+    if is_auto { Settling::Auto } else { Settling::Manual }
+}
+
 impl<D: Dialect> Handler<D> {
     /// Starts a subscription, whose deliveries follow [`Self::begin_deliveries`]. `prefix` returns
     /// its [`Subscription::prefix`], and is told whether the name is a pattern of topics.

@@ -18,6 +18,10 @@ pub(super) trait Encoder: Default + Send + Sync + 'static {
     const NAME: &str;
     /// The protocol's [`LiveFormat::door`].
     const NUMBER: u8;
+    /// Writes the notice that an alarm blocks publishing, with its reason.
+    const WRITE_BLOCKED: fn(&mut Vec<u8>, &str);
+    /// Writes the notice that the alarm has ended.
+    const WRITE_UNBLOCKED: fn(&mut Vec<u8>);
 
     /// Writes a delivery. `is_plain` is the result of [`Subscription::is_plain`].
     fn deliver(
@@ -35,9 +39,6 @@ pub(super) trait Encoder: Default + Send + Sync + 'static {
     fn live(&self, out: &mut Vec<u8>, to: &Subscription, key: &[u8], message: &LiveMessage<'_>);
 
     fn cancel(out: &mut Vec<u8>, subscription: &Subscription, reason: &str);
-
-    /// Writes the start of an alarm, or its end.
-    fn alarm(out: &mut Vec<u8>, alarm: Option<Alarm>);
 
     /// Writes an error that is not about a command.
     fn error(out: &mut Vec<u8>, refused: &Refused);
@@ -100,11 +101,11 @@ impl<E: Encoder> Outlet for NativeOutlet<E> {
     }
 
     fn blocked(&mut self, alarm: Alarm) {
-        E::alarm(&mut self.sending().out, Some(alarm));
+        E::WRITE_BLOCKED(&mut self.sending().out, alarm.as_str());
     }
 
     fn unblocked(&mut self) {
-        E::alarm(&mut self.sending().out, None);
+        E::WRITE_UNBLOCKED(&mut self.sending().out);
     }
 
     fn refused(&mut self, refusal: Refusal) {

@@ -41,43 +41,47 @@ pub(super) fn of(command: &Command<'_>) -> Result<Option<Request>, Refused> {
     let start = || ids(options).into_iter().next().filter(|_| since.is_none());
     let partial = |request| Request::Partial { request: Box::new(request) };
     Ok(Some(match command {
-        Command::Declare { destination, .. } => declare(destination, options)?,
-        Command::Delete { destination, .. } => delete(destination, options)?,
-        Command::Bind { source, target: to, .. } => {
+        Command::Manage { verb: Verb::Declare, destination, .. } => declare(destination, options)?,
+        Command::Manage { verb: Verb::Delete, destination, .. } => delete(destination, options)?,
+        Command::ManagePair { verb: Verb::Bind, source, target: to, .. } => {
             Request::Bind { from: target(source)?, to: target(to)?, rule: rule(options)? }
         }
-        Command::Unbind { source, target: to, .. } => {
+        Command::ManagePair { verb: Verb::Unbind, source, target: to, .. } => {
             Request::Unbind { from: target(source)?, to: target(to)?, rule: rule(options)? }
         }
-        Command::Purge { destination, .. } => match (queue(destination)?, ids(options)) {
-            (queue, ids) if ids.is_empty() => Request::Purge { queue },
-            (queue, ids) => Request::Remove { queue, ids },
-        },
+        Command::Manage { verb: Verb::Purge, destination, .. } => {
+            match (queue(destination)?, ids(options)) {
+                (queue, ids) if ids.is_empty() => Request::Purge { queue },
+                (queue, ids) => Request::Remove { queue, ids },
+            }
+        }
         Command::Move { source, target: to, .. } => {
             let is_exchange = to.is_some_and(|it| it.kind == DestinationKind::Exchange);
             let key = Some(key()?).filter(|_| is_exchange).unwrap_or_default();
             let (queue, to) = (queue(source)?, to.as_ref().map(target).transpose()?);
             Request::Move { queue, ids: ids(options), to, key }
         }
-        Command::Explain { destination, .. } => {
+        Command::Manage { verb: Verb::Explain, destination, .. } => {
             let (key, message) = (key()?, ids(options).pop());
             Request::Explain { target: target(destination)?, message, key }
         }
-        Command::Rewind { destination, .. } => Request::Rewind {
+        Command::Manage { verb: Verb::Rewind, destination, .. } => Request::Rewind {
             target: target(destination)?,
             subscriber: subscriber(destination, options)?,
             since,
             message: start(),
             dry_run: is_set(options, Key::DryRun),
         },
-        Command::Fork { source, target: new, .. } => Request::Fork {
+        Command::ManagePair { verb: Verb::Fork, source, target: new, .. } => Request::Fork {
             target: target(source)?,
             subscriber: subscriber(source, options)?,
             name: queue(new)?,
             since,
             message: start(),
         },
-        Command::Run { destination, .. } => Request::RunSchedule { name: name(destination)? },
+        Command::Manage { verb: Verb::Run, destination, .. } => {
+            Request::RunSchedule { name: name(destination)? }
+        }
         Command::Stats { destination: None, .. } => partial(Request::Stats),
         Command::List { what: Listed::Overview, .. } => {
             let (sort, count) = (text(options, Key::Sort)?, size(options, Key::Count));
@@ -94,22 +98,11 @@ pub(super) fn list(
     options: &Options<'_>,
 ) -> Result<Option<List>, Refused> {
     let [count, offset] = [Key::Count, Key::Offset].map(|key| size(options, key));
-    if offset.is_some() && !matches!(what, Listed::Messages | Listed::Schedules) {
+    let takes_offset = matches!(what, Listed::Page(Collection::Messages | Collection::Schedules));
+    if offset.is_some() && !takes_offset {
         return Err(Refused::bad_option("offset: applies only to messages and schedules"));
     }
-    let what = match what {
-        Listed::Queues => Collection::Queues,
-        Listed::Exchanges => Collection::Exchanges,
-        Listed::Bindings => Collection::Bindings,
-        Listed::Subscriptions => Collection::Subscriptions,
-        Listed::Sessions => Collection::Sessions,
-        Listed::Workers => Collection::Workers,
-        Listed::Namespaces => Collection::Namespaces,
-        Listed::Messages => Collection::Messages,
-        Listed::Schedules => Collection::Schedules,
-        Listed::Policies => Collection::Policies,
-        Listed::Overview => return Ok(None),
-    };
+    let Listed::Page(what) = what else { return Ok(None) };
     if options.get(Key::Sort).is_some() {
         return Err(Refused::bad_option("sort: does not apply to this list"));
     }

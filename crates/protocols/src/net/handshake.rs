@@ -3,13 +3,20 @@
 use crate::net::acceptor::Port;
 use crate::net::log::Stranger;
 use crate::net::proxy;
-use crate::net::socket;
-use crate::net::socket::{Reader, Stream, Writer};
+use crate::net::socket::{self, Reader, Stream, Writer};
 use courant::{Refusal, Refused};
+use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 
 /// The first byte of a client that wants TLS: a record of its handshake. No command begins so.
 pub(crate) const TLS_FIRST_BYTE: u8 = 0x16;
+
+/// A connection whose client has logged in, with the handler of its protocol.
+pub(crate) struct Connected<H> {
+    pub(crate) handler: H,
+    pub(crate) reader: Reader,
+    pub(crate) writer: Arc<Writer>,
+}
 
 /// Waits no longer than that, nor for a door that lets nobody in any more.
 pub(crate) async fn within<T>(

@@ -1,7 +1,6 @@
 //! The accept loop, which starts one task per connection, up to the connection limit.
 
-use crate::net::acceptor::Serve;
-use crate::net::acceptor::Work;
+use crate::net::acceptor::{Serve, Work};
 use crate::net::descriptors::Descriptor;
 use crate::net::log::{self, Stranger};
 use crate::net::proxy;

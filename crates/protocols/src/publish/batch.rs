@@ -10,9 +10,11 @@ type Short<T> = SmallVec<[T; 4]>;
 
 /// Messages that go to the broker together. `T` is the receipt of a command, and `D` holds the
 /// properties of a message.
-#[derive(Debug, smart_default::SmartDefault)]
+#[derive(Debug, smart_default::SmartDefault, derive_more::Deref, derive_more::DerefMut)]
 pub(crate) struct Batch<'a, T, D> {
-    /// Their properties are in `described`.
+    /// Their properties are in `described`. The batch dereferences to a slice of them.
+    #[deref(forward)]
+    #[deref_mut(forward)]
     pub(super) messages: Short<Outgoing<'a>>,
     /// The properties of the messages that have any, each with its index.
     pub(super) described: Vec<(usize, D)>,
@@ -42,22 +44,6 @@ pub(crate) struct Scratch<'s> {
 }
 
 impl<'a, T: Copy, D: Describe> Batch<'a, T, D> {
-    #[inline]
-    pub(crate) fn len(&self) -> usize {
-        self.messages.len()
-    }
-
-    #[inline]
-    pub(crate) fn is_empty(&self) -> bool {
-        self.messages.is_empty()
-    }
-
-    /// Returns the most recently added message, without its properties.
-    #[inline]
-    pub(crate) fn last_mut(&mut self) -> Option<&mut Outgoing<'a>> {
-        self.messages.last_mut()
-    }
-
     /// Sets the properties of the message that is added next.
     pub(crate) fn describe_next(&mut self, properties: D) {
         self.described.push((self.messages.len(), properties));

@@ -351,11 +351,11 @@ fn bind<'a>(fields: &mut Fields<'a>, has_no_wait: bool) -> Result<Bind<'a>, Wire
 
 /// Writes the arguments of a method.
 #[derive(Debug)]
+#[must_use]
 pub struct Arguments<'o>(&'o mut Vec<u8>);
 
 impl Arguments<'_> {
     /// A byte, or bits that share one.
-    #[must_use]
     #[inline]
     pub fn u8(self, number: u8) -> Self {
         self.0.push(number);
@@ -363,7 +363,6 @@ impl Arguments<'_> {
     }
 
     /// Two bytes.
-    #[must_use]
     #[inline]
     pub fn u16(self, number: u16) -> Self {
         self.0.extend_from_slice(&number.to_be_bytes());
@@ -371,7 +370,6 @@ impl Arguments<'_> {
     }
 
     /// Four bytes.
-    #[must_use]
     #[inline]
     pub fn u32(self, number: u32) -> Self {
         self.0.extend_from_slice(&number.to_be_bytes());
@@ -379,7 +377,6 @@ impl Arguments<'_> {
     }
 
     /// Eight bytes.
-    #[must_use]
     #[inline]
     pub fn u64(self, number: u64) -> Self {
         self.0.extend_from_slice(&number.to_be_bytes());
@@ -387,7 +384,6 @@ impl Arguments<'_> {
     }
 
     /// Writes a short string, truncated to 255 bytes.
-    #[must_use]
     #[inline]
     pub fn short(self, bytes: &[u8]) -> Self {
         put_short(self.0, bytes);
@@ -395,14 +391,12 @@ impl Arguments<'_> {
     }
 
     /// Writes a long string.
-    #[must_use]
     pub fn long(self, bytes: &[u8]) -> Self {
         put_long(self.0, bytes);
         self
     }
 
     /// A table.
-    #[must_use]
     pub fn table(self, fill: impl FnOnce(&mut TableWriter<'_>)) -> Self {
         TableWriter::write(self.0, fill);
         self
@@ -420,7 +414,7 @@ pub fn write(
     frame::write(out, FrameKind::Method, channel, |out| {
         out.extend_from_slice(&id.0.to_be_bytes());
         out.extend_from_slice(&id.1.to_be_bytes());
-        fill(Arguments(out));
+        let _ = fill(Arguments(out));
     });
 }
 

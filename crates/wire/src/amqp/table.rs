@@ -48,7 +48,50 @@ pub enum Field<'a> {
 impl Field<'_> {
     /// Appends the type and the value.
     pub fn write(self, out: &mut Vec<u8>) {
-        put_value(out, self);
+        let mut put = |kind: u8, bytes: &[u8]| {
+            out.push(kind);
+            out.extend_from_slice(bytes);
+        };
+        match self {
+            Field::Void => put(b'V', &[]),
+            Field::Bool(value) => put(b't', &[u8::from(value)]),
+            Field::Int(kind, number) => {
+                let [.., b4, b5, b6, b7] = number.to_be_bytes();
+                match kind {
+                    b'b' | b'B' => put(kind, &[b7]),
+                    b's' | b'u' => put(kind, &[b6, b7]),
+                    b'I' | b'i' => put(kind, &[b4, b5, b6, b7]),
+                    _ => put(b'l', &number.to_be_bytes()),
+                }
+            }
+            Field::Float(number) => put(b'f', &number.to_be_bytes()),
+            Field::Double(number) => put(b'd', &number.to_be_bytes()),
+            Field::Decimal(places, digits) => {
+                put(b'D', &[places]);
+                out.extend_from_slice(&digits.to_be_bytes());
+            }
+            Field::Time(seconds) => put(b'T', &seconds.to_be_bytes()),
+            Field::Text(bytes) => {
+                out.push(b'S');
+                put_long(out, bytes);
+            }
+            Field::Bytes(bytes) => {
+                out.push(b'x');
+                put_long(out, bytes);
+            }
+            Field::List(list) => {
+                out.push(b'A');
+                push_str32(out, |out| list.iter().for_each(|field| field.write(out)));
+            }
+            Field::Table(table) => {
+                out.push(b'F');
+                TableWriter::write(out, |writer| {
+                    for (name, field) in table.entries() {
+                        writer.add_entry(name, field);
+                    }
+                });
+            }
+        }
     }
 
     /// Returns the value as an integer, if it is one.
@@ -179,7 +222,7 @@ impl TableWriter<'_> {
     /// Adds a field whose name need not be UTF-8.
     pub fn add_entry(&mut self, name: &[u8], field: Field<'_>) -> &mut Self {
         put_short(self.0, name);
-        put_value(self.0, field);
+        field.write(self.0);
         self
     }
 
@@ -221,56 +264,9 @@ impl TableWriter<'_> {
         self.0.push(b'A');
         push_str32(self.0, |out| {
             for text in texts {
-                put_value(out, Field::Text(text));
+                Field::Text(text).write(out);
             }
         });
         self
-    }
-}
-
-fn put_value(out: &mut Vec<u8>, field: Field<'_>) {
-    let mut put = |kind: u8, bytes: &[u8]| {
-        out.push(kind);
-        out.extend_from_slice(bytes);
-    };
-    match field {
-        Field::Void => put(b'V', &[]),
-        Field::Bool(value) => put(b't', &[u8::from(value)]),
-        Field::Int(kind, number) => {
-            let [.., b4, b5, b6, b7] = number.to_be_bytes();
-            match kind {
-                b'b' | b'B' => put(kind, &[b7]),
-                b's' | b'u' => put(kind, &[b6, b7]),
-                b'I' | b'i' => put(kind, &[b4, b5, b6, b7]),
-                _ => put(b'l', &number.to_be_bytes()),
-            }
-        }
-        Field::Float(number) => put(b'f', &number.to_be_bytes()),
-        Field::Double(number) => put(b'd', &number.to_be_bytes()),
-        Field::Decimal(places, digits) => {
-            put(b'D', &[places]);
-            out.extend_from_slice(&digits.to_be_bytes());
-        }
-        Field::Time(seconds) => put(b'T', &seconds.to_be_bytes()),
-        Field::Text(bytes) => {
-            out.push(b'S');
-            put_long(out, bytes);
-        }
-        Field::Bytes(bytes) => {
-            out.push(b'x');
-            put_long(out, bytes);
-        }
-        Field::List(list) => {
-            out.push(b'A');
-            push_str32(out, |out| list.iter().for_each(|field| put_value(out, field)));
-        }
-        Field::Table(table) => {
-            out.push(b'F');
-            TableWriter::write(out, |writer| {
-                for (name, field) in table.entries() {
-                    writer.add_entry(name, field);
-                }
-            });
-        }
     }
 }

@@ -88,7 +88,7 @@ pub(super) fn number_bytes(number: usize) -> usize {
 }
 
 /// The largest number that can be written.
-pub(super) const NUMBER_MAX: usize = (1 << 28) - 1;
+const NUMBER_MAX: usize = (1 << 28) - 1;
 
 /// Writes a number as [`Fields::number`] reads it.
 pub(super) fn put_number(out: &mut Vec<u8>, number: usize) {

@@ -2,67 +2,49 @@
 
 use super::fields::Fields;
 use super::{Version, WireError, reason};
+use crate::named_enum::named_enum;
 
-/// The packet type, numbered as in the MQTT specification.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(u8)]
-pub enum PacketKind {
+named_enum! {
+    /// The packet type, numbered as in the MQTT specification.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    #[repr(u8)]
+    pub enum PacketKind;
+
     /// A connection request.
-    Connect = 1,
+    Connect = 1 => "CONNECT",
     /// The response to a connection request.
-    ConnAck,
+    ConnAck => "CONNACK",
     /// A message.
-    Publish,
+    Publish => "PUBLISH",
     /// The acknowledgment of a `QoS` 1 message.
-    PubAck,
+    PubAck => "PUBACK",
     /// The first acknowledgment of a `QoS` 2 message.
-    PubRec,
+    PubRec => "PUBREC",
     /// The sender will not send it again.
-    PubRel,
+    PubRel => "PUBREL",
     /// The final acknowledgment of a `QoS` 2 message.
-    PubComp,
+    PubComp => "PUBCOMP",
     /// A subscribe request.
-    Subscribe,
+    Subscribe => "SUBSCRIBE",
     /// The response to a subscribe request.
-    SubAck,
+    SubAck => "SUBACK",
     /// An unsubscribe request.
-    Unsubscribe,
+    Unsubscribe => "UNSUBSCRIBE",
     /// The response to an unsubscribe request.
-    UnsubAck,
+    UnsubAck => "UNSUBACK",
     /// A keepalive request.
-    PingReq,
+    PingReq => "PINGREQ",
     /// Yes.
-    PingResp,
+    PingResp => "PINGRESP",
     /// Somebody goes.
-    Disconnect,
+    Disconnect => "DISCONNECT",
     /// A step of enhanced authentication.
-    Auth,
+    Auth => "AUTH",
 }
 
 impl PacketKind {
     fn of(first: u8) -> Option<Self> {
-        use PacketKind::{
-            Auth, ConnAck, Connect, Disconnect, PingReq, PingResp, PubAck, PubComp, PubRec, PubRel,
-            Publish, SubAck, Subscribe, UnsubAck, Unsubscribe,
-        };
-        let all = [
-            Connect,
-            ConnAck,
-            Publish,
-            PubAck,
-            PubRec,
-            PubRel,
-            PubComp,
-            Subscribe,
-            SubAck,
-            Unsubscribe,
-            UnsubAck,
-            PingReq,
-            PingResp,
-            Disconnect,
-            Auth,
-        ];
-        all.get(usize::from(first >> 4).checked_sub(1)?).copied()
+        Self::VARIANTS.get(usize::from(first >> 4).checked_sub(1)?).copied()
     }
 
     /// Returns the required flags, or `None` for PUBLISH, whose flags vary.

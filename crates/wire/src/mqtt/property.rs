@@ -141,11 +141,6 @@ pub struct Properties<'a> {
 }
 
 impl<'a> Properties<'a> {
-    /// Wraps bytes that [`Self::bytes`] returned.
-    pub fn of(bytes: &'a [u8]) -> Self {
-        Self { bytes }
-    }
-
     /// Reads them; `allowed` are those that the packet may have.
     pub(super) fn read(fields: &mut Fields<'a>, allowed: u64) -> Result<Self, WireError> {
         let length = fields.short_number()?;
@@ -180,9 +175,18 @@ impl<'a> Properties<'a> {
         self.bytes
     }
 
+    /// Returns the identifier and value of each property, in the order of the packet.
+    pub fn iter(&self) -> impl Iterator<Item = (u8, Value<'a>)> + use<'a> {
+        let mut left = Fields::new(self.bytes);
+        std::iter::from_fn(move || {
+            let id = left.u8().ok()?;
+            Some((id, Value::read(id, &mut left).ok()?))
+        })
+    }
+
     /// Returns the value of a numeric property.
     pub fn number(self, id: u8) -> Option<u32> {
-        self.into_iter().find_map(|(it, value)| match value {
+        self.iter().find_map(|(it, value)| match value {
             Value::Number(number) if it == id => Some(number),
             _ => None,
         })
@@ -190,31 +194,7 @@ impl<'a> Properties<'a> {
 
     /// Returns true if there is such a property.
     pub fn has(self, id: u8) -> bool {
-        self.into_iter().any(|(it, _)| it == id)
-    }
-}
-
-impl<'a> IntoIterator for Properties<'a> {
-    type Item = (u8, Value<'a>);
-    type IntoIter = Each<'a>;
-
-    fn into_iter(self) -> Each<'a> {
-        Each { left: Fields::new(self.bytes) }
-    }
-}
-
-/// The properties of a packet, one after the other.
-#[derive(Debug)]
-pub struct Each<'a> {
-    left: Fields<'a>,
-}
-
-impl<'a> Iterator for Each<'a> {
-    type Item = (u8, Value<'a>);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let id = self.left.u8().ok()?;
-        Some((id, Value::read(id, &mut self.left).ok()?))
+        self.iter().any(|(it, _)| it == id)
     }
 }
 

@@ -1,11 +1,8 @@
 //! Encodes the packets that a broker sends.
 
-use super::fields::{NUMBER_MAX, number_bytes, put_bytes, put_number};
+use super::fields::{number_bytes, put_bytes, put_number};
 use super::property::{self, Value, id};
 use super::{PacketKind, Version, reason};
-
-/// Bytes of the largest packet that there can be.
-pub const PACKET_BYTES_MAX: usize = NUMBER_MAX + 5;
 
 fn packet(out: &mut Vec<u8>, kind: PacketKind, flags: u8, length: usize) {
     out.push((kind as u8) << 4 | flags);

@@ -4,7 +4,7 @@
 
 use super::destination::Destination;
 use super::frame::{TakenBody, TakenLine, take_body, take_line};
-use super::options::{Headers, next_word, split_at_colon, trim_spaces, words};
+use super::options::{HeaderField, next_word, split_at_colon, trim_spaces, words};
 use crate::decimal;
 use crate::escape::Text;
 use crate::excerpt::Excerpt;
@@ -177,8 +177,8 @@ impl<'a> Fields<'a> {
     }
 
     /// The headers, in order.
-    pub fn headers(&self) -> Headers<'a> {
-        Headers { rest: self.raw }
+    pub fn headers(&self) -> impl Iterator<Item = HeaderField<'a>> + use<'a> {
+        words(self.raw).filter_map(HeaderField::parse)
     }
 }
 

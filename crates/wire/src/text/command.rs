@@ -4,8 +4,11 @@ use super::destination::Destination;
 use super::error::WireError;
 use super::options::{Handles, Options};
 use super::verb::Verb;
+use crate::admin::Collection;
 use crate::id::Handle;
 use crate::named_enum::named_enum;
+use serde::Deserialize;
+use serde::de::value::{Error, StrDeserializer};
 
 /// What the beginning of some input is.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -69,14 +72,13 @@ pub enum Command<'a> {
         /// `req` only.
         options: Options<'a>,
     },
-    /// `ACK msg_id:H… [upto:H] [confirm:synced]`
-    Ack(Settle<'a>),
-    /// `NACK msg_id:H… [requeue:yes] [reason:…]`
-    Nack(Settle<'a>),
-    /// `REJECT msg_id:H… [reason:…]`
-    Reject(Settle<'a>),
-    /// `EXTEND msg_id:H… [ms:N]`
-    Extend(Settle<'a>),
+    /// One of these commands:
+    ///
+    /// - `ACK msg_id:H… [upto:H] [confirm:synced]`
+    /// - `NACK msg_id:H… [requeue:yes] [reason:…]`
+    /// - `REJECT msg_id:H… [reason:…]`
+    /// - `EXTEND msg_id:H… [ms:N]`
+    Settle(Settle<'a>),
     /// `CREDIT sub_id:ID n:N`, or `CREDIT [n:N] [bytes:N]` for the session's own
     Credit {
         /// The subscription; none is the session.
@@ -94,36 +96,36 @@ pub enum Command<'a> {
     },
     /// `PONG`, the answer to the server's PING; has no reply.
     Pong,
-    /// `DECLARE destination [options]`
-    Declare {
-        /// What to make.
+    /// A management command for one destination:
+    ///
+    /// - `DECLARE destination [options]`
+    /// - `DELETE destination [options]`
+    /// - `PURGE queue:Q [msg_id:ID…]`
+    /// - `EXPLAIN destination [msg_id:ID] [key:K]`
+    /// - `REWIND destination [name:S] [since:MS|msg_id:ID]`
+    /// - `RUN schedule:NAME`
+    Manage {
+        /// Which of these commands it is.
+        verb: Verb,
+        /// The object of the command. A topic with `name:` means that subscriber.
         destination: Destination<'a>,
-        /// All of DECLARE.
+        /// The options of the verb.
         options: Options<'a>,
     },
-    /// `DELETE destination [options]`
-    Delete {
-        /// What to delete.
-        destination: Destination<'a>,
-        /// All of DELETE.
-        options: Options<'a>,
-    },
-    /// `BIND source target [key:K]`
-    Bind {
-        /// The exchange or topic messages come from.
+    /// A management command for two destinations:
+    ///
+    /// - `BIND source target [key:K]`
+    /// - `UNBIND source target [key:K]`
+    /// - `FORK destination queue:NEW [name:S] [since:MS|msg_id:ID]`
+    ManagePair {
+        /// Which of these commands it is.
+        verb: Verb,
+        /// The exchange or topic that messages come from. For FORK, it is a queue or the topic of a
+        /// subscriber.
         source: Destination<'a>,
-        /// The queue or exchange they go to.
+        /// The queue or exchange that messages go to. For FORK, it is the queue to create.
         target: Destination<'a>,
-        /// `key` and `req`.
-        options: Options<'a>,
-    },
-    /// `UNBIND source target [key:K]`
-    Unbind {
-        /// As of BIND.
-        source: Destination<'a>,
-        /// As of BIND.
-        target: Destination<'a>,
-        /// `key` and `req`.
+        /// The options of the verb.
         options: Options<'a>,
     },
     /// `GET destination [options]`
@@ -131,13 +133,6 @@ pub enum Command<'a> {
         /// The queue.
         destination: Destination<'a>,
         /// All of GET.
-        options: Options<'a>,
-    },
-    /// `PURGE queue:Q [msg_id:ID…]`
-    Purge {
-        /// The queue.
-        destination: Destination<'a>,
-        /// `msg_id` and `req`.
         options: Options<'a>,
     },
     /// `MOVE queue:Q [destination] msg_id:ID…`
@@ -158,40 +153,10 @@ pub enum Command<'a> {
         /// All of LIST.
         options: Options<'a>,
     },
-    /// `EXPLAIN destination [msg_id:ID] [key:K]`
-    Explain {
-        /// A queue, or where somebody wants to publish.
-        destination: Destination<'a>,
-        /// `msg_id`, `key` and `req`.
-        options: Options<'a>,
-    },
     /// `STATS [destination]`
     Stats {
         /// What to show; everything if there is none.
         destination: Option<Destination<'a>>,
-        /// `req` only.
-        options: Options<'a>,
-    },
-    /// `REWIND destination [name:S] [since:MS|msg_id:ID]`
-    Rewind {
-        /// The queue, or the topic of a subscriber.
-        destination: Destination<'a>,
-        /// All of REWIND.
-        options: Options<'a>,
-    },
-    /// `FORK destination queue:NEW [name:S] [since:MS|msg_id:ID]`
-    Fork {
-        /// The queue, or the topic of a subscriber.
-        source: Destination<'a>,
-        /// The queue to make.
-        target: Destination<'a>,
-        /// All of FORK.
-        options: Options<'a>,
-    },
-    /// `RUN schedule:NAME`
-    Run {
-        /// The schedule.
-        destination: Destination<'a>,
         /// `req` only.
         options: Options<'a>,
     },
@@ -232,26 +197,15 @@ impl<'a> Command<'a> {
             Self::Publish(_) => Verb::Pub,
             Self::Subscribe { .. } => Verb::Sub,
             Self::Unsubscribe { .. } => Verb::Unsub,
-            Self::Ack(_) => Verb::Ack,
-            Self::Nack(_) => Verb::Nack,
-            Self::Reject(_) => Verb::Reject,
-            Self::Extend(_) => Verb::Extend,
+            Self::Settle(settle) => settle.verb,
             Self::Credit { .. } => Verb::Credit,
             Self::Ping { .. } => Verb::Ping,
             Self::Pong => Verb::Pong,
-            Self::Declare { .. } => Verb::Declare,
-            Self::Delete { .. } => Verb::Delete,
-            Self::Bind { .. } => Verb::Bind,
-            Self::Unbind { .. } => Verb::Unbind,
+            Self::Manage { verb, .. } | Self::ManagePair { verb, .. } => *verb,
             Self::Get { .. } => Verb::Get,
-            Self::Purge { .. } => Verb::Purge,
             Self::Move { .. } => Verb::Move,
-            Self::Explain { .. } => Verb::Explain,
             Self::List { .. } => Verb::List,
             Self::Stats { .. } => Verb::Stats,
-            Self::Rewind { .. } => Verb::Rewind,
-            Self::Fork { .. } => Verb::Fork,
-            Self::Run { .. } => Verb::Run,
             Self::Begin { .. } => Verb::Begin,
             Self::Commit { .. } => Verb::Commit,
             Self::Rollback { .. } => Verb::Rollback,
@@ -264,29 +218,19 @@ impl<'a> Command<'a> {
     pub fn options(&self) -> Options<'a> {
         match self {
             Self::Publish(publish) => publish.options,
-            Self::Ack(settle)
-            | Self::Nack(settle)
-            | Self::Reject(settle)
-            | Self::Extend(settle) => settle.options,
+            Self::Settle(settle) => settle.options,
             Self::Pong => Options::EMPTY,
             Self::Connect { options, .. }
             | Self::Subscribe { options, .. }
             | Self::Unsubscribe { options, .. }
             | Self::Credit { options, .. }
             | Self::Ping { options }
-            | Self::Declare { options, .. }
-            | Self::Delete { options, .. }
-            | Self::Bind { options, .. }
-            | Self::Unbind { options, .. }
+            | Self::Manage { options, .. }
+            | Self::ManagePair { options, .. }
             | Self::Get { options, .. }
-            | Self::Purge { options, .. }
             | Self::Move { options, .. }
-            | Self::Explain { options, .. }
             | Self::List { options, .. }
             | Self::Stats { options, .. }
-            | Self::Rewind { options, .. }
-            | Self::Fork { options, .. }
-            | Self::Run { options, .. }
             | Self::Begin { options }
             | Self::Commit { options }
             | Self::Rollback { options }
@@ -301,32 +245,21 @@ impl<'a> Command<'a> {
     }
 }
 
-named_enum! {
-    /// What LIST lists.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-    #[allow(missing_docs)]
-    pub enum Listed;
-
-    Queues => "queues",
-    Exchanges => "exchanges",
-    Bindings => "bindings",
-    Subscriptions => "subscriptions",
-    Sessions => "sessions",
-    Workers => "workers",
-    Namespaces => "namespaces",
-    Messages => "messages",
-    Overview => "overview",
-    Schedules => "schedules",
-    Policies => "policies",
+/// What LIST lists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Listed {
+    /// A page of a collection, which has the same name as in an admin request.
+    Page(Collection),
+    /// The overview of the broker.
+    Overview,
 }
 
 impl Listed {
-    /// All of them.
-    pub const ALL: [Self; 11] = Self::VARIANTS;
-
     /// The list that `word` names.
     pub fn parse(word: &[u8]) -> Option<Self> {
-        Self::ALL.into_iter().find(|list| list.name().as_bytes() == word)
+        let name = StrDeserializer::<Error>::new(std::str::from_utf8(word).ok()?);
+        let page = Collection::deserialize(name).ok().map(Self::Page);
+        page.or((word == b"overview").then_some(Self::Overview))
     }
 }
 
@@ -344,6 +277,8 @@ pub struct Publish<'a> {
 /// Deliveries to settle or extend.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Settle<'a> {
+    /// ACK, NACK, REJECT or EXTEND.
+    pub verb: Verb,
     /// Set where the line is nothing but one `msg_id:`; the options are then empty.
     pub(crate) single: Option<Handle>,
     /// All of the verb.
@@ -382,22 +317,4 @@ impl Confirm {
     pub fn parse(word: &[u8]) -> Option<Self> {
         Self::VARIANTS.into_iter().find(|level| level.name().as_bytes() == word)
     }
-}
-
-/// Who acknowledges.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum AckMode {
-    /// The client.
-    Manual,
-    /// The server, by sending.
-    Auto,
-}
-
-/// How a subscription gets its messages.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SubMode {
-    /// Through a queue.
-    Session,
-    /// Straight to the connection, at most once.
-    Live,
 }

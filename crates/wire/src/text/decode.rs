@@ -7,7 +7,7 @@
 //! table, and checks for options that conflict. Only an invalid line length, size or body
 //! terminator breaks the framing.
 
-use super::command::{Command, Decoded, Listed, Publish, Settle, SubMode};
+use super::command::{Command, Decoded, Listed, Publish, Settle};
 use super::destination::{Destination, DestinationKind};
 use super::error::WireError;
 use super::frame::{TakenBody, TakenLine, take_body, take_line};
@@ -15,6 +15,7 @@ use super::option::Key;
 use super::options::{Options, find_req, next_word, split_at_colon, trim_spaces};
 use super::scan::{line_end, plain_word_end, short_number};
 use super::verb::Verb;
+use crate::admin::Collection::{Bindings, Messages, Subscriptions};
 use crate::decimal::{self, DecimalError};
 use crate::escape::is_well_formed;
 use crate::excerpt::Excerpt;
@@ -82,8 +83,8 @@ fn fast_ack<'a>(input: &'a [u8], limits: &Limits) -> Option<Decoded<'a>> {
     if line_bytes > limits.line_bytes_max {
         return None;
     }
-    let command = Command::Ack(Settle { single: Some(handle), options: Options::EMPTY });
-    Some(Decoded::Command { command, consumed: line_bytes + line_end })
+    let ack = Settle { verb: Verb::Ack, single: Some(handle), options: Options::EMPTY };
+    Some(Decoded::Command { command: Command::Settle(ack), consumed: line_bytes + line_end })
 }
 
 fn decode_line<'a>(input: &'a [u8], limits: &Limits) -> Decoded<'a> {
@@ -206,22 +207,16 @@ pub(crate) fn decode_rest<'a>(
             let source = take_destination(verb, &mut rest)?;
             let target = take_destination(verb, &mut rest)?;
             let options = Options::check(rest, verb, limits)?;
-            if verb == Verb::Fork {
-                check_since(verb, &options)?;
-                return Ok(Command::Fork { source, target, options });
-            }
-            check_binding(verb, &options)?;
-            Ok(match verb {
-                Verb::Bind => Command::Bind { source, target, options },
-                _ => Command::Unbind { source, target, options },
-            })
+            let check = if verb == Verb::Fork { check_since } else { check_binding };
+            check(verb, &options)?;
+            Ok(Command::ManagePair { verb, source, target, options })
         }
         Verb::List => {
             let word = next_word(&mut rest).unwrap_or_default();
             let what = Listed::parse(word)
                 .ok_or_else(|| WireError::UnknownList { word: Excerpt::from(word) })?;
             let of = match what {
-                Listed::Bindings | Listed::Subscriptions | Listed::Messages => {
+                Listed::Page(Bindings | Subscriptions | Messages) => {
                     take_optional_destination(verb, &mut rest)?
                 }
                 _ => None,
@@ -267,7 +262,7 @@ fn with_destination<'a>(
     };
     match verb {
         Verb::Sub => {
-            if options.sub_mode() == SubMode::Live {
+            if options.is_live() {
                 for key in [Key::Name, Key::Ack, Key::Visibility, Key::Credit, Key::CreditBytes] {
                     conflict(key, "mode:live")?;
                 }
@@ -277,25 +272,14 @@ fn with_destination<'a>(
                 conflict(Key::Name, "a queue")?;
                 conflict(Key::RoutingKey, "a queue")?;
             }
-            Ok(Command::Subscribe { destination, options })
+            return Ok(Command::Subscribe { destination, options });
         }
-        Verb::Declare => {
-            check_subject(verb, destination, &options)?;
-            Ok(Command::Declare { destination, options })
-        }
-        Verb::Delete => {
-            check_subject(verb, destination, &options)?;
-            Ok(Command::Delete { destination, options })
-        }
-        Verb::Purge => Ok(Command::Purge { destination, options }),
-        Verb::Rewind => {
-            check_since(verb, &options)?;
-            Ok(Command::Rewind { destination, options })
-        }
-        Verb::Run => Ok(Command::Run { destination, options }),
-        Verb::Explain => Ok(Command::Explain { destination, options }),
-        _ => Ok(Command::Get { destination, options }),
+        Verb::Get => return Ok(Command::Get { destination, options }),
+        Verb::Declare | Verb::Delete => check_subject(verb, destination, &options)?,
+        Verb::Rewind => check_since(verb, &options)?,
+        _ => {}
     }
+    Ok(Command::Manage { verb, destination, options })
 }
 
 /// Somebody goes back to a time or to a message.
@@ -361,10 +345,6 @@ fn check_binding(verb: Verb, options: &Options<'_>) -> Result<(), WireError> {
 fn without_destination(verb: Verb, options: Options<'_>) -> Result<Command<'_>, WireError> {
     let missing = |key: Key| WireError::MissingOption { verb, key };
     let sub_id = || options.token(Key::SubId).ok_or(missing(Key::SubId));
-    let settle = || {
-        let named = options.get(Key::MsgId).or_else(|| options.get(Key::Upto)).is_some();
-        if named { Ok(Settle { single: None, options }) } else { Err(missing(Key::MsgId)) }
-    };
     Ok(match verb {
         Verb::Unsub => Command::Unsubscribe { sub_id: sub_id()?, options },
         Verb::Credit => {
@@ -379,10 +359,12 @@ fn without_destination(verb: Verb, options: Options<'_>) -> Result<Command<'_>, 
             }
             Command::Credit { sub_id, n, options }
         }
-        Verb::Ack => Command::Ack(settle()?),
-        Verb::Nack => Command::Nack(settle()?),
-        Verb::Reject => Command::Reject(settle()?),
-        Verb::Extend => Command::Extend(settle()?),
+        Verb::Ack | Verb::Nack | Verb::Reject | Verb::Extend => {
+            if options.get(Key::MsgId).is_none() && options.get(Key::Upto).is_none() {
+                return Err(missing(Key::MsgId));
+            }
+            Command::Settle(Settle { verb, single: None, options })
+        }
         Verb::Ping => Command::Ping { options },
         Verb::Pong => Command::Pong,
         Verb::Begin => Command::Begin { options },

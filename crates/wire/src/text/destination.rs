@@ -80,10 +80,7 @@ impl<'a> Destination<'a> {
     }
 
     /// The name, unescaped into `buffer` where it has to be, and valid.
-    pub fn name<'b>(&self, buffer: &'b mut Vec<u8>) -> Result<&'b str, NameError>
-    where
-        'a: 'b,
-    {
+    pub fn name(&self, buffer: &'a mut Vec<u8>) -> Result<&'a str, NameError> {
         self.raw_name.name(buffer)
     }
 }

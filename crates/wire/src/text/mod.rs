@@ -21,7 +21,7 @@ mod scan;
 mod verb;
 
 pub use client::{DecodedReply, Fields, Reply, ReplyError, decode_reply};
-pub use command::{AckMode, Command, Confirm, Decoded, Listed, Publish, Settle, SubMode};
+pub use command::{Command, Confirm, Decoded, Listed, Publish, Settle};
 pub use datagram::{DatagramError, append_datagram};
 pub use decode::decode;
 pub(crate) use decode::{decode_rest, split_verb};
@@ -30,5 +30,5 @@ pub use error::WireError;
 pub use line::Line;
 pub use login::{Login, LoginError};
 pub use option::{Form, HeaderForm, Key, OPTIONS, OptionSpec, Support};
-pub use options::{Handles, HeaderField, Headers, Options};
+pub use options::{Handles, HeaderField, Options};
 pub use verb::Verb;

@@ -154,7 +154,8 @@ const BYTES: &str = "a positive number of bytes";
 macro_rules! keys {
     ($($key:ident($($argument:expr),* $(,)?) $(.$modifier:ident())*;)*) => {
         /// The name of an option.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, derive_more::Display)]
+        #[display("{}", self.name())]
         #[allow(missing_docs)]
         pub enum Key { $($key,)* }
 
@@ -263,11 +264,5 @@ impl Key {
     /// A set of one.
     pub(crate) const fn bit(self) -> u64 {
         1 << self as u64
-    }
-}
-
-impl std::fmt::Display for Key {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str(self.name())
     }
 }

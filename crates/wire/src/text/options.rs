@@ -1,7 +1,7 @@
 //! The options of one command, as a slice of its line. They are validated during decoding and
 //! parsed again only on demand, so a command without options has no overhead.
 
-use super::command::{AckMode, Confirm, SubMode};
+use super::command::Confirm;
 use super::error::WireError;
 use super::option::{Form, HeaderForm, Key};
 use super::verb::Verb;
@@ -141,37 +141,27 @@ impl<'a> Options<'a> {
         self.get(Key::Confirm).is_some_and(|value| value.raw() == b"synced")
     }
 
-    /// `ack:`, manual if it is not given.
-    pub fn ack_mode(&self) -> AckMode {
-        match self.get(Key::Ack) {
-            Some(value) if value.raw() == b"auto" => AckMode::Auto,
-            _ => AckMode::Manual,
-        }
+    /// Returns true for `ack:auto`, with which the server acknowledges by sending. The default is
+    /// `manual`.
+    pub fn is_auto(&self) -> bool {
+        self.get(Key::Ack).is_some_and(|value| value.raw() == b"auto")
     }
 
-    /// `mode:`, session if it is not given.
-    pub fn sub_mode(&self) -> SubMode {
-        match self.get(Key::Mode) {
-            Some(value) if value.raw() == b"live" => SubMode::Live,
-            _ => SubMode::Session,
-        }
+    /// Returns true for `mode:live`, which delivers without a queue and at most once. The default
+    /// is `session`.
+    pub fn is_live(&self) -> bool {
+        self.get(Key::Mode).is_some_and(|value| value.raw() == b"live")
     }
 
     /// The headers, in the order of the line.
-    pub fn headers(&self) -> Headers<'a> {
-        Headers { rest: self.raw }
+    pub fn headers(&self) -> impl Iterator<Item = HeaderField<'a>> + use<'a> {
+        words(self.raw).filter_map(HeaderField::parse)
     }
 
     #[inline]
     pub(crate) fn upto(&self) -> Option<Handle> {
         Handle::parse(self.get(Key::Upto)?.raw()).ok()
     }
-}
-
-/// The headers of a message: see [`Options::headers`].
-#[derive(Clone, Debug)]
-pub struct Headers<'a> {
-    pub(super) rest: &'a [u8],
 }
 
 /// A header as it stands on its line.
@@ -187,7 +177,7 @@ pub struct HeaderField<'a> {
 
 impl<'a> HeaderField<'a> {
     /// The header that a word is, if it is one.
-    fn parse(word: &'a [u8]) -> Option<Self> {
+    pub(super) fn parse(word: &'a [u8]) -> Option<Self> {
         // Most words are not; the others cost a second look.
         if word.first() != Some(&b'h') {
             return None;
@@ -201,19 +191,6 @@ impl<'a> HeaderField<'a> {
     /// The value of one of [`HeaderForm::Int`].
     pub fn int(&self) -> Option<i64> {
         std::str::from_utf8(self.value.raw()).ok()?.parse().ok()
-    }
-}
-
-impl<'a> Iterator for Headers<'a> {
-    type Item = HeaderField<'a>;
-
-    fn next(&mut self) -> Option<Self::Item> {
-        loop {
-            let word = next_word(&mut self.rest)?;
-            if let Some(header) = HeaderField::parse(word) {
-                return Some(header);
-            }
-        }
     }
 }
 

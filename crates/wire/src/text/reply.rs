@@ -30,20 +30,13 @@ pub struct Published {
     pub level: Confirm,
     /// The number of queues it went to.
     pub queues: u32,
+    /// Whether the id is that of an earlier message with the same deduplication key.
+    pub is_duplicate: bool,
 }
 
-/// `OK [req:T] msg_id:ID [level:L] [queues:N]`. A level that is not there is
+/// `OK [req:T] msg_id:ID [level:L] [queues:N] [duplicate:yes]`. A level that is not there is
 /// `committed`; a number of queues that is not there is one.
 pub fn published(out: &mut Vec<u8>, req: Option<&[u8]>, published: &Published) {
-    confirm(out, req, published).end();
-}
-
-/// The same with `duplicate:yes`: the id is that of the first message with its deduplication key.
-pub fn duplicate(out: &mut Vec<u8>, req: Option<&[u8]>, published: &Published) {
-    confirm(out, req, published).yes_no("duplicate", true).end();
-}
-
-fn confirm<'o>(out: &'o mut Vec<u8>, req: Option<&[u8]>, published: &Published) -> Line<'o> {
     let mut line = Line::ok(out, req).id("msg_id", published.id);
     if published.level != Confirm::Committed {
         line = line.token("level", published.level.name().as_bytes());
@@ -51,7 +44,10 @@ fn confirm<'o>(out: &'o mut Vec<u8>, req: Option<&[u8]>, published: &Published) 
     if published.queues != 1 {
         line = line.number("queues", u64::from(published.queues));
     }
-    line
+    if published.is_duplicate {
+        line = line.yes_no("duplicate", true);
+    }
+    line.end();
 }
 
 /// A refusal as it goes over the wire.
@@ -163,11 +159,6 @@ pub fn blocked(out: &mut Vec<u8>, reason: &str) {
 /// `UNBLOCKED`: publishing goes on.
 pub fn unblocked(out: &mut Vec<u8>) {
     out.extend_from_slice(b"UNBLOCKED\n");
-}
-
-/// `ITEM`, open for fields: one thing of a LIST.
-pub fn item(out: &mut Vec<u8>) -> Line<'_> {
-    Line::new(out, b"ITEM")
 }
 
 /// `CANCEL sub_id:S reason:WORD`: the subscription ended, and not because the client said so. No

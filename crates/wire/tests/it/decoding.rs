@@ -1,8 +1,9 @@
 //! Literal bytes in, commands and refusals out.
 
+use courant_wire::admin::Collection;
 use courant_wire::text::{
-    AckMode, Command, Confirm, Decoded, DestinationKind, HeaderField, HeaderForm, Key, Listed,
-    Login, LoginError, OPTIONS, Options, SubMode, Verb, WireError, decode,
+    Command, Confirm, Decoded, DestinationKind, HeaderField, HeaderForm, Key, Listed, Login,
+    LoginError, OPTIONS, Options, Settle, Verb, WireError, decode,
 };
 use courant_wire::{Excerpt, Handle, Limits, NameError};
 
@@ -92,15 +93,15 @@ fn all_options_of_a_publish() {
 #[test]
 fn subscriptions() {
     let Command::Subscribe { options, .. } = command(b"SUB topic:e\n") else { panic!() };
-    assert_eq!((options.sub_mode(), options.ack_mode()), (SubMode::Session, AckMode::Manual));
+    assert_eq!((options.is_live(), options.is_auto()), (false, false));
     let line = b"SUB topic:e name:billing credit:10 ack:auto visibility:30000 sub_id:s\n";
     let Command::Subscribe { options, .. } = command(line) else { panic!() };
-    assert_eq!(options.ack_mode(), AckMode::Auto);
+    assert!(options.is_auto());
     assert_eq!(options.number(Key::Credit), Some(10));
     assert_eq!(options.number(Key::Visibility), Some(30_000));
     assert_eq!(options.get(Key::Name).unwrap().name(&mut Vec::new()), Ok("billing"));
     let Command::Subscribe { options, .. } = command(b"SUB topic:e mode:live\n") else { panic!() };
-    assert_eq!(options.sub_mode(), SubMode::Live);
+    assert!(options.is_live());
     let Command::Unsubscribe { sub_id, .. } = command(b"UNSUB sub_id:a%b\n") else { panic!() };
     assert_eq!(sub_id, b"a%b");
     let Command::Credit { sub_id, n, .. } = command(b"CREDIT n:7 sub_id:s\n") else { panic!() };
@@ -132,7 +133,7 @@ fn headers_have_types() {
 #[test]
 fn declarations() {
     let declared = |line: &'static [u8]| match command(line) {
-        Command::Declare { destination, options } => (destination, options),
+        Command::Manage { verb: Verb::Declare, destination, options } => (destination, options),
         other => panic!("{other:?}"),
     };
     let (queue, options) = declared(
@@ -166,10 +167,25 @@ fn declarations() {
 fn bindings_purges_and_lists() {
     command(b"BIND exchange:e queue:q match:all-with-x h:a=1 hi:b=2 hn:c=\n");
     command(b"UNBIND exchange:e exchange:f weight:1000\n");
-    let Command::Purge { destination, .. } = command(b"PURGE queue:q req:1\n") else { panic!() };
+    let Command::Manage { verb: Verb::Purge, destination, .. } = command(b"PURGE queue:q req:1\n")
+    else {
+        panic!()
+    };
     assert_eq!(destination.raw_name.raw(), b"q");
-    for list in Listed::ALL {
-        let line = format!("LIST {} after:a%20b count:1000\n", list.name());
+    for (name, list) in [
+        ("queues", Listed::Page(Collection::Queues)),
+        ("exchanges", Listed::Page(Collection::Exchanges)),
+        ("bindings", Listed::Page(Collection::Bindings)),
+        ("subscriptions", Listed::Page(Collection::Subscriptions)),
+        ("sessions", Listed::Page(Collection::Sessions)),
+        ("workers", Listed::Page(Collection::Workers)),
+        ("namespaces", Listed::Page(Collection::Namespaces)),
+        ("messages", Listed::Page(Collection::Messages)),
+        ("schedules", Listed::Page(Collection::Schedules)),
+        ("policies", Listed::Page(Collection::Policies)),
+        ("overview", Listed::Overview),
+    ] {
+        let line = format!("LIST {name} after:a%20b count:1000\n");
         let Command::List { what, of, options } = command(line.as_bytes()) else { panic!() };
         assert_eq!((what, of, options.number(Key::Count)), (list, None, Some(1000)));
         assert_eq!(options.get(Key::After).unwrap().bytes(&mut Vec::new()).unwrap(), b"a b");
@@ -196,24 +212,40 @@ fn every_option_can_be_decoded_for_each_of_its_verbs() {
 #[test]
 fn settles() {
     let handle = |text: &str| Handle::parse(text.as_bytes()).unwrap();
-    let Command::Ack(one) = command(b"ACK msg_id:1f.2\n") else { panic!() };
+    let Command::Settle(one @ Settle { verb: Verb::Ack, .. }) = command(b"ACK msg_id:1f.2\n")
+    else {
+        panic!()
+    };
     assert_eq!(one.handles().collect::<Vec<_>>(), [handle("1f.2")]);
     assert_eq!(one.upto(), None);
-    let Command::Ack(one) = command(b"ACK msg_id:1F.2\r\n") else { panic!() };
+    let Command::Settle(one @ Settle { verb: Verb::Ack, .. }) = command(b"ACK msg_id:1F.2\r\n")
+    else {
+        panic!()
+    };
     assert_eq!(one.handles().collect::<Vec<_>>(), [handle("1f.2")]);
     let line = b"ACK msg_id:1.1 msg_id:2.2 req:x upto:3.3 confirm:synced\n";
-    let Command::Ack(many) = command(line) else { panic!() };
+    let Command::Settle(many @ Settle { verb: Verb::Ack, .. }) = command(line) else { panic!() };
     assert_eq!(many.handles().collect::<Vec<_>>(), [handle("1.1"), handle("2.2")]);
     assert_eq!(many.upto(), Some(handle("3.3")));
     assert!(many.options.confirm_synced());
-    let Command::Nack(nack) = command(b"NACK msg_id:1.1 requeue:yes\n") else { panic!() };
+    let Command::Settle(nack @ Settle { verb: Verb::Nack, .. }) =
+        command(b"NACK msg_id:1.1 requeue:yes\n")
+    else {
+        panic!()
+    };
     assert_eq!(nack.options.yes_no(Key::Requeue), Some(true));
-    let Command::Reject(reject) = command(b"REJECT msg_id:1.1 reason:no%20good\n") else {
+    let Command::Settle(reject @ Settle { verb: Verb::Reject, .. }) =
+        command(b"REJECT msg_id:1.1 reason:no%20good\n")
+    else {
         panic!()
     };
     let reason = reject.options.get(Key::Reason).unwrap();
     assert_eq!(reason.bytes(&mut Vec::new()), Ok(&b"no good"[..]));
-    let Command::Extend(extend) = command(b"EXTEND msg_id:1.1 ms:5000\n") else { panic!() };
+    let Command::Settle(extend @ Settle { verb: Verb::Extend, .. }) =
+        command(b"EXTEND msg_id:1.1 ms:5000\n")
+    else {
+        panic!()
+    };
     assert_eq!(extend.options.number(Key::Ms), Some(5000));
 }
 

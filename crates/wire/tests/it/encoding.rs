@@ -23,7 +23,7 @@ fn decode(input: &[u8]) -> Reply<'_> {
 #[test]
 fn confirms() {
     let id = MessageId { shard: 0, seq: 1000 };
-    let mut confirm = Published { id, level: Confirm::Committed, queues: 1 };
+    let mut confirm = Published { id, level: Confirm::Committed, queues: 1, is_duplicate: false };
     assert_eq!(written(reply::ok), "OK\n");
     assert_eq!(written(|out| reply::ok_req(out, b"7")), "OK req:7\n");
     assert_eq!(written(|out| reply::published(out, None, &confirm)), "OK msg_id:z8\n");
@@ -122,7 +122,8 @@ fn notices() {
     assert_eq!(written(reply::unblocked), "UNBLOCKED\n");
     assert!(matches!(decode(b"BLOCKED reason:disk\n"), Reply::Blocked { .. }));
     assert!(matches!(decode(b"UNBLOCKED\n"), Reply::Unblocked { .. }));
-    let item = written(|out| reply::item(out).text("queue", b"a b").number("ready", 3).end());
+    let item =
+        written(|out| Line::new(out, b"ITEM").text("queue", b"a b").number("ready", 3).end());
     assert_eq!(item, "ITEM queue:a%20b ready:3\n");
     let Reply::Item { fields } = decode(item.as_bytes()) else { panic!() };
     assert_eq!(fields.number("ready"), Some(3));
@@ -143,7 +144,7 @@ fn returned_messages() {
 #[test]
 fn typed_headers_come_back() {
     let line = written(|out| {
-        reply::item(out)
+        Line::new(out, b"ITEM")
             .typed_header(HeaderForm::Int, b"n", b"-1")
             .typed_header(HeaderForm::Null, b"=", b"")
             .header(b"t", b"x")

@@ -14,7 +14,7 @@ const SMALL: Limits =
 /// A command in words that do not depend on the way it was read.
 fn told(command: &Command<'_>) -> String {
     match command {
-        Command::Ack(settle) => {
+        Command::Settle(settle) if settle.verb == Verb::Ack => {
             format!("Ack {:?} {:?}", settle.handles().collect::<Vec<_>>(), settle.upto())
         }
         command => format!("{command:?}"),
@@ -250,7 +250,8 @@ proptest! {
         handles.iter().fold(Line::new(&mut out, b"ACK"), |line, handle| {
             line.handle("msg_id", *handle)
         }).end();
-        let Decoded::Command { command: Command::Ack(settle), .. } = decode(&out, &Limits::DEFAULT)
+        let decoded = decode(&out, &Limits::DEFAULT);
+        let Decoded::Command { command: Command::Settle(settle), .. } = decoded
         else {
             panic!()
         };

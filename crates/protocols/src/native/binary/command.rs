@@ -3,11 +3,11 @@
 use crate::native::admin;
 use crate::native::binary::Handler;
 use crate::native::binary::encoder::{Frames, write_delivery};
-use crate::native::consume::NewSubscription;
+use crate::native::consume::{NewSubscription, settling};
 use crate::native::outlet::Encoder;
 use crate::net::log::End;
 use crate::net::protocol::Next;
-use courant::{Refusal, Refused, Settling, SubscribeOptions};
+use courant::{Refusal, Refused, SubscribeOptions};
 use courant_wire::binary::{Command, Get, Subscribe, reply};
 use courant_wire::validate_name;
 
@@ -102,8 +102,4 @@ impl Handler {
         frames.end_run(&mut self.replies);
         Ok(count)
     }
-}
-
-fn settling(is_auto: bool) -> Settling {
-    if is_auto { Settling::Auto } else { Settling::Manual }
 }

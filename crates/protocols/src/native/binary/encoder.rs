@@ -9,7 +9,7 @@ use courant::convert::id;
 use courant::convert::properties::{all_delivered, value_out};
 use courant::limits::NAME_BYTES_MAX;
 use courant::persistent::short_key;
-use courant::{Alarm, LiveMessage, Message, Properties, Refused, Value};
+use courant::{LiveMessage, Message, Properties, Refused, Value};
 use courant_wire::binary::{self, Closes, DeliveryHead, OpenFrame, Property, Retry, reply};
 
 /// A DELIVER of this size gets no more deliveries.
@@ -24,6 +24,8 @@ pub(crate) struct Frames {
 impl Encoder for Frames {
     const NAME: &str = "binary";
     const NUMBER: u8 = 2;
+    const WRITE_BLOCKED: fn(&mut Vec<u8>, &str) = reply::blocked;
+    const WRITE_UNBLOCKED: fn(&mut Vec<u8>) = reply::unblocked;
 
     fn deliver(
         &mut self,
@@ -55,13 +57,6 @@ impl Encoder for Frames {
 
     fn cancel(out: &mut Vec<u8>, subscription: &Subscription, reason: &str) {
         reply::cancel(out, number_of(subscription), reason);
-    }
-
-    fn alarm(out: &mut Vec<u8>, alarm: Option<Alarm>) {
-        match alarm {
-            Some(alarm) => reply::blocked(out, alarm.as_str()),
-            None => reply::unblocked(out),
-        }
     }
 
     fn error(out: &mut Vec<u8>, refused: &Refused) {

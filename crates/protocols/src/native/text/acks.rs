@@ -8,25 +8,14 @@ use courant::{Refused, Selector, Verdict};
 use courant_wire::Limits;
 use courant_wire::text::{Command, Decoded, Key, Options, Settle, Verb, decode};
 
-/// Returns the arguments of an ACK, NACK, REJECT or EXTEND.
-pub(super) fn settle_of<'c, 'a>(command: &'c Command<'a>) -> Option<&'c Settle<'a>> {
-    match command {
-        Command::Ack(settle)
-        | Command::Nack(settle)
-        | Command::Reject(settle)
-        | Command::Extend(settle) => Some(settle),
-        _ => None,
-    }
-}
-
 /// Returns the ack commands at the start of the input, each with its size.
-pub(super) fn leading_acks(mut input: &[u8]) -> impl Iterator<Item = (Command<'_>, usize)> {
-    std::iter::from_fn(move || {
-        let Decoded::Command { command, consumed } = decode(input, &Limits::DEFAULT) else {
-            return None;
-        };
-        input = &input[consumed..];
-        settle_of(&command).is_some().then_some((command, consumed))
+pub(super) fn leading_acks(mut input: &[u8]) -> impl Iterator<Item = (Settle<'_>, usize)> {
+    std::iter::from_fn(move || match decode(input, &Limits::DEFAULT) {
+        Decoded::Command { command: Command::Settle(settle), consumed } => {
+            input = &input[consumed..];
+            Some((settle, consumed))
+        }
+        _ => None,
     })
 }
 
@@ -34,12 +23,11 @@ impl Handler {
     /// Adds an ack command to a batch. An error leaves the batch unchanged.
     pub(super) fn add_ack<'a>(
         &self,
-        command: &Command<'_>,
+        settle: &Settle<'_>,
         token: Token<'a>,
         batch: &mut AckBatch<Token<'a>>,
     ) -> Result<(), Refused> {
-        let Some(settle) = settle_of(command) else { return Ok(()) };
-        let (verb, options) = (command.verb(), &settle.options);
+        let (verb, options) = (settle.verb, &settle.options);
         let (delay_ms, snooze_ms) = (options.number(Key::DelayMs), options.number(Key::Snooze));
         let fallback_ms = if verb == Verb::Nack { fallback_delay(options)? } else { None };
         let verdict = match (verb, delay_ms.or(fallback_ms), snooze_ms) {
@@ -76,9 +64,9 @@ impl Handler {
     /// Runs consecutive ack commands as one batch, and waits for the results of all shards.
     pub(super) async fn run_acks(&mut self, input: &[u8]) {
         let mut batch = AckBatch::default();
-        for (command, _) in leading_acks(input) {
-            let token = self.next_token(&command);
-            if let Err(refused) = self.add_ack(&command, token, &mut batch) {
+        for (settle, _) in leading_acks(input) {
+            let token = self.next_token(&Command::Settle(settle));
+            if let Err(refused) = self.add_ack(&settle, token, &mut batch) {
                 self.acknowledge_checked(&mut batch).await;
                 let _ = self.reject(refused, token);
             }

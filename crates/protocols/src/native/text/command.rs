@@ -1,15 +1,15 @@
 //! Runs the commands that may have to wait: all but PUB, the acks, PING and PONG.
 
 use crate::native::admin;
-use crate::native::consume::NewSubscription;
+use crate::native::consume::{NewSubscription, settling};
 use crate::native::option::text;
 use crate::native::text::Handler;
 use crate::native::text::encoder::{Lines, write_message};
 use crate::native::text::transaction::Transaction;
 use crate::net::log::End;
 use crate::net::protocol::Next;
-use courant::{Refusal, Refused, Settling, SubscribeOptions};
-use courant_wire::text::{AckMode, Command, Destination, Key, Line, Options, SubMode, reply};
+use courant::{Refusal, Refused, SubscribeOptions};
+use courant_wire::text::{Command, Destination, Key, Line, Options, reply};
 
 impl Handler {
     /// Runs a command and writes its replies.
@@ -79,7 +79,7 @@ impl Handler {
         let subscriber = text(options, Key::Name)?;
         let sub_id = &given.map_or_else(|| self.consumer.unused_id().into_bytes(), <[u8]>::to_vec);
         let credit = options.number(Key::Credit).and_then(|credit| u32::try_from(credit).ok());
-        let is_live = options.sub_mode() == SubMode::Live;
+        let is_live = options.is_live();
         let new = NewSubscription {
             sub_id,
             kind: destination.kind,
@@ -89,7 +89,7 @@ impl Handler {
             subscriber: subscriber.as_deref(),
             options: SubscribeOptions {
                 credit: credit.unwrap_or(SubscribeOptions::default().credit),
-                settling: settling(options),
+                settling: settling(options.is_auto()),
                 visibility_ms: options.number(Key::Visibility),
                 credit_bytes: options.number(Key::CreditBytes),
             },
@@ -121,10 +121,10 @@ impl Handler {
         let queue = (destination.kind, destination.name(&mut buffer)?);
         let count = options.number(Key::Count).and_then(|count| u32::try_from(count).ok());
         reply::msg_prefix(&mut prefix, &spelling(destination), None, options.req());
-        let got =
-            self.get(queue, count.unwrap_or(1), settling(options), |out, message, is_plain| {
-                write_message(out, &prefix, message, is_plain);
-            });
+        let settling = settling(options.is_auto());
+        let got = self.get(queue, count.unwrap_or(1), settling, |out, message, is_plain| {
+            write_message(out, &prefix, message, is_plain);
+        });
         got.await
     }
 }
@@ -132,11 +132,4 @@ impl Handler {
 /// Returns a destination as the client has written it.
 fn spelling(destination: &Destination<'_>) -> Vec<u8> {
     [destination.kind.name().as_bytes(), b":", destination.raw_name.raw()].concat()
-}
-
-fn settling(options: &Options<'_>) -> Settling {
-    match options.ack_mode() {
-        AckMode::Auto => Settling::Auto,
-        AckMode::Manual => Settling::Manual,
-    }
 }

@@ -5,7 +5,7 @@ use crate::native::outlet::Encoder;
 use crate::native::text::{Token, write_error};
 use crate::subscriptions::Subscription;
 use courant::convert::id;
-use courant::{Alarm, LiveMessage, Message, Refused};
+use courant::{LiveMessage, Message, Refused};
 use courant_wire::text::{Line, reply};
 
 #[derive(Default)]
@@ -14,6 +14,8 @@ pub(crate) struct Lines;
 impl Encoder for Lines {
     const NAME: &str = "text";
     const NUMBER: u8 = 1;
+    const WRITE_BLOCKED: fn(&mut Vec<u8>, &str) = reply::blocked;
+    const WRITE_UNBLOCKED: fn(&mut Vec<u8>) = reply::unblocked;
 
     fn deliver(
         &mut self,
@@ -38,13 +40,6 @@ impl Encoder for Lines {
 
     fn cancel(out: &mut Vec<u8>, subscription: &Subscription, reason: &str) {
         reply::cancel(out, subscription.sub_id(), reason);
-    }
-
-    fn alarm(out: &mut Vec<u8>, alarm: Option<Alarm>) {
-        match alarm {
-            Some(alarm) => reply::blocked(out, alarm.as_str()),
-            None => reply::unblocked(out),
-        }
     }
 
     fn error(out: &mut Vec<u8>, refused: &Refused) {

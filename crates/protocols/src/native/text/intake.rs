@@ -2,7 +2,7 @@
 
 use crate::native::acks::AckBatch;
 use crate::native::dialect::{Batches, Dialect};
-use crate::native::text::acks::{handle_text, leading_acks, settle_of};
+use crate::native::text::acks::{handle_text, leading_acks};
 use crate::native::text::publish::{self, Receipt};
 use crate::native::text::transaction::Transaction;
 use crate::native::text::{Handler, Text, Token, write_error};
@@ -72,7 +72,7 @@ impl Dialect for Text {
         let Decoded::Command { command, .. } = decode(input, &Limits::DEFAULT) else {
             return Next::Close(End::Disconnected);
         };
-        if settle_of(&command).is_some() {
+        if matches!(command, Command::Settle(_)) {
             Box::pin(handler.run_acks(input)).await;
             return Next::Go;
         }
@@ -122,11 +122,11 @@ impl Backpressured for Handler {
             Decoded::Incomplete { .. } | Decoded::Refused { .. } => return Turn::Stop,
         };
         let has_reply = self.dialect.is_verbose || command.req().is_some();
-        match (&command, settle_of(&command)) {
-            (Command::Publish(_), _) => Turn::InOrder(bytes),
-            (Command::Ping { .. } | Command::Pong, _) => Turn::Now(bytes),
-            (_, Some(ack)) if !has_reply && !ack.options.confirm_synced() => Turn::Now(bytes),
-            (_, Some(ack)) if self.may_ack_early(ack.handles().chain(ack.upto())) => {
+        match &command {
+            Command::Publish(_) => Turn::InOrder(bytes),
+            Command::Ping { .. } | Command::Pong => Turn::Now(bytes),
+            Command::Settle(ack) if !has_reply && !ack.options.confirm_synced() => Turn::Now(bytes),
+            Command::Settle(ack) if self.may_ack_early(ack.handles().chain(ack.upto())) => {
                 Turn::InOrder(bytes)
             }
             _ => Turn::Stop,
@@ -213,18 +213,17 @@ impl Handler {
             self.acknowledge(&mut batches.acks);
             return self.add(publish, token, &mut batches.publishes);
         }
-        let ack = settle_of(command);
-        if ack.is_none() || !batches.publishes.is_empty() {
+        if !matches!(command, Command::Settle(_)) || !batches.publishes.is_empty() {
             self.finish(batches)?;
         }
-        match (command, ack) {
-            (Command::Ping { .. }, _) => pong(self.session.outbox(), token.req),
-            (Command::Pong, _) => {}
-            (_, Some(ack))
+        match command {
+            Command::Ping { .. } => pong(self.session.outbox(), token.req),
+            Command::Pong => {}
+            Command::Settle(ack)
                 if !(self.is_elsewhere(ack.handles().chain(ack.upto()))
                     && self.may_await_acks()) =>
             {
-                self.add_ack(command, token, &mut batches.acks)?;
+                self.add_ack(ack, token, &mut batches.acks)?;
                 self.acknowledge_if_due(&mut batches.acks);
             }
             _ => return Err(Untaken::MayWait),

@@ -131,12 +131,8 @@ pub(crate) fn add_message<'a, T: Copy>(
 fn write_published(out: &mut Vec<u8>, req: Option<&[u8]>, published: &Published) {
     let Some(id) = published.id else { return Line::ok(out, req).end() };
     let (id, level) = (id::to_wire(id), level_out(published.level));
-    let published_as = reply::Published { id, level, queues: published.queues };
-    if published.is_duplicate {
-        reply::duplicate(out, req, &published_as);
-    } else {
-        reply::published(out, req, &published_as);
-    }
+    let Published { queues, is_duplicate, .. } = *published;
+    reply::published(out, req, &reply::Published { id, level, queues, is_duplicate });
 }
 
 /// Returns the unescaped properties among the options of a PUB.

@@ -9,7 +9,7 @@ use crate::native::transaction::{BYTES_MAX, OPERATIONS_MAX};
 use crate::publish::Batch;
 use courant::{ConfirmLevel, Operation, Outgoing, Refusal, Refused};
 use courant_wire::Limits;
-use courant_wire::text::{Command, Decoded, decode};
+use courant_wire::text::{Command, Decoded, Verb, decode};
 
 /// Commands that wait for COMMIT.
 #[derive(Debug, Default)]
@@ -21,7 +21,7 @@ pub(crate) struct Transaction {
 impl Transaction {
     /// Returns true if a command waits for COMMIT.
     pub(super) fn takes(command: &Command<'_>) -> bool {
-        let is_settle = matches!(command, Command::Ack(_) | Command::Nack(_) | Command::Reject(_));
+        let is_settle = matches!(command, Command::Settle(it) if it.verb != Verb::Extend);
         is_settle || matches!(command, Command::Publish(_))
     }
 
@@ -63,7 +63,8 @@ impl Handler {
                         Outgoing { level: ConfirmLevel::Committed, ..message(to, publish) };
                     add_message(&mut publishes, committed, &publish.options)?;
                 }
-                ack => self.add_ack(ack, Token::default(), &mut acks)?,
+                Command::Settle(ack) => self.add_ack(ack, Token::default(), &mut acks)?,
+                _ => {}
             }
         }
         self.commit_batches(&publishes, &acks.verdicts).await

@@ -248,7 +248,7 @@ fn one_message_on_every_door() {
     let publish = Publish::read(&packet, Version::V5).expect("a message");
     assert_eq!((publish.topic, publish.payload), ("$queue/q", &b"hello"[..]));
     let mut told = BTreeMap::new();
-    for (id, value) in publish.properties {
+    for (id, value) in publish.properties.iter() {
         told.entry(id).or_insert_with(Vec::new).push(value);
     }
     let pairs = [("a", "1"), ("a", "2"), ("x-priority", "4"), ("x-ordering-key", "anna")];
