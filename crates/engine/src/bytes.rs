@@ -35,7 +35,7 @@ impl<'a> Input<'a> {
         Ok(taken)
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Bad> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Bad> {
         let at = self.at;
         let taken = self.take(N)?;
         taken.try_into().map_err(|_| Bad { at, what: "unexpected end of data" })

@@ -11,8 +11,9 @@ use std::sync::Arc;
 use thiserror::Error;
 
 /// A validated name of a namespace, exchange, queue, topic or subscriber.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, derive_more::Debug)]
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, derive_more::Debug)]
 #[debug("{_0:?}")]
+#[serde(transparent)]
 pub struct Name(Arc<str>);
 
 /// The reason why a name is invalid.

@@ -64,10 +64,7 @@ impl<T> Slab<T> {
 
     /// Every value and its key.
     pub fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
-        self.slots.iter().zip(0..).filter_map(|(slot, index)| {
-            let key = Key { index, generation: slot.generation };
-            slot.value.as_ref().map(|value| (key, value))
-        })
+        self.slots_from(0).filter_map(|(key, value)| Some((key, value?)))
     }
 
     /// Slots from one on, those without a value too.

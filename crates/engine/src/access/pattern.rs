@@ -155,11 +155,7 @@ impl Pattern {
             }
             segments.push(filled.into());
         }
-        Some(Self {
-            segments: segments.into(),
-            scope: self.scope,
-            expression: self.expression.clone(),
-        })
+        Some(Self { segments: segments.into(), ..self.clone() })
     }
 
     /// Returns true if the pattern matches every name, of queues and exchanges alike.

@@ -272,7 +272,10 @@ impl Engine {
         key: Key,
         target: Target,
     ) -> Option<ListedBinding> {
-        let to = self.target_name(target)?;
+        let to = match target {
+            Target::Queue(id) => self.queues.get(id)?.name.clone(),
+            Target::Exchange(id) => self.exchange_name(id)?.clone(),
+        };
         Some(ListedBinding { exchange: from.name.clone(), kind: from.spec.kind, key, target, to })
     }
 
@@ -289,13 +292,6 @@ impl Engine {
         all.sort_unstable();
         all.truncate(wanted);
         all
-    }
-
-    fn target_name(&self, target: Target) -> Option<Name> {
-        match target {
-            Target::Queue(id) => self.queues.get(id).map(|queue| queue.name.clone()),
-            Target::Exchange(id) => self.exchange_name(id).cloned(),
-        }
     }
 
     /// Exchanges and topics behind a name, at most `count`, each with the name of its alternate.

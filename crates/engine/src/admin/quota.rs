@@ -2,11 +2,10 @@
 
 use crate::engine::Engine;
 use crate::id::SessionId;
-use crate::name::{ExchangeId, Name, NamespaceId};
+use crate::name::{ExchangeId, NamespaceId};
 use crate::queue::Queue;
 use crate::refusal::Refusal;
 use crate::state::quota::{LimitReader, Quotas, Usage};
-use std::collections::BTreeMap;
 
 impl Engine {
     /// Puts a queue there that is not there yet.
@@ -51,7 +50,7 @@ impl Engine {
         let (there, pending) = (queues.of(&namespace), &self.volatile.pending.queues);
         let own = self.own_limit(namespace, "max-queues");
         within(quotas.queues_per_namespace_max.min(own), there, pending.len(), || {
-            count_of(pending, namespace)
+            pending.keys().filter(|(space, _)| *space == namespace).count()
         })
     }
 
@@ -98,9 +97,4 @@ fn within(
     } else {
         Err(Refusal::NamespaceQuota)
     }
-}
-
-/// Names in flight in a namespace.
-fn count_of<T>(pending: &BTreeMap<(NamespaceId, Name), T>, namespace: NamespaceId) -> usize {
-    pending.keys().filter(|(space, _)| *space == namespace).count()
 }

@@ -177,10 +177,8 @@ impl Engine {
     fn holder(&self, session: SessionId, handle: Handle) -> Result<SubscriptionId, Refusal> {
         let open = self.volatile.leases.get(handle.lease, handle.seq).ok_or(Refusal::NotOpen)?;
         let holder = self.volatile.subscriptions.get(open.subscription.0);
-        match holder {
-            Some(subscription) if subscription.session == session.0 => Ok(open.subscription),
-            _ => Err(Refusal::NotOpen),
-        }
+        let is_own = holder.is_some_and(|it| it.session == session.0);
+        if is_own { Ok(open.subscription) } else { Err(Refusal::NotOpen) }
     }
 
     /// The handle of the only open delivery of a message in a session.
@@ -476,8 +474,7 @@ impl Engine {
                 && let Some(subscription) = self.volatile.subscriptions.get_mut(id.0)
                 && subscription.alarm_ms.is_none()
             {
-                subscription.alarm_ms = Some(next);
-                self.volatile.alarms.insert((next, id));
+                subscription.set_alarm(id, next, &mut self.volatile.alarms);
             }
         }
         self.expire_messages(now_ms, &mut left, effects)

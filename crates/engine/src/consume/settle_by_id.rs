@@ -5,7 +5,6 @@
 //! than the one that received it, or after a restart. A lease that has ended never affects a later
 //! delivery of its message, except that it can ack a claim that a leader change has deferred.
 
-use crate::access::Operation;
 use crate::consume::settle::{check_verdict, claim_end_ms};
 use crate::delivery::{Cause, Handle, Lease, Outcome, ReturnCause, Verdict, outcome};
 use crate::effect::Effects;
@@ -157,8 +156,7 @@ impl Engine {
     fn may_settle_in(&self, session: SessionId, queue: QueueId) -> Result<(), Refusal> {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
-        who.allow_queue(session.0, Operation::Consume, there)?;
-        if who.is_shut_out(session.0, there) { Err(Refusal::QueueExclusive) } else { Ok(()) }
+        who.allow_consuming(session.0, there)
     }
 
     /// Looks for a message that nobody holds.

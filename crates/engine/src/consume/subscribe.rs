@@ -1,6 +1,5 @@
 //! Consumers: subscriptions, their prefetch limits, and claims without a subscription.
 
-use crate::access::Operation;
 use crate::consume::dispatch::delivery;
 use crate::delivery::{Cause, Lease};
 use crate::effect::{Delivery, Effects};
@@ -30,10 +29,7 @@ impl Engine {
             return Err(Refusal::TooManySubscriptions);
         }
         let there = self.queues.all.get_mut(&queue).ok_or(Refusal::NoSuchQueue)?;
-        who.allow_queue(session.0, Operation::Consume, there)?;
-        if who.is_shut_out(session.0, there) {
-            return Err(Refusal::QueueExclusive);
-        }
+        who.allow_consuming(session.0, there)?;
         if there.consumers.alone.is_some() {
             return Err(Refusal::QueueInUse);
         }
@@ -324,10 +320,7 @@ impl Engine {
     ) -> Result<SubscriptionId, Refusal> {
         let who = self.volatile.sessions.get_mut(session.0).ok_or(Refusal::Closing)?;
         let there = self.queues.get(queue).ok_or(Refusal::NoSuchQueue)?;
-        who.allow_queue(session.0, Operation::Consume, there)?;
-        if who.is_shut_out(session.0, there) {
-            return Err(Refusal::QueueExclusive);
-        }
+        who.allow_consuming(session.0, there)?;
         if let Some(id) = who.claims.filter(|_| !is_ended) {
             return Ok(id);
         }

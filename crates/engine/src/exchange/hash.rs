@@ -9,7 +9,6 @@
 use crate::exchange::headers::put_value;
 use crate::exchange::{Endpoint, ExchangeExtras};
 use crate::message::Properties;
-use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 /// The highest weight of a binding.
@@ -58,17 +57,10 @@ impl Draw {
         Self { weight: u64::from(weight), length: length(mixed) }
     }
 
-    fn cmp(self, other: Self) -> Ordering {
-        let (ours, theirs) = (
-            u128::from(self.weight) * u128::from(other.length),
-            u128::from(other.weight) * u128::from(self.length),
-        );
-        ours.cmp(&theirs)
-    }
-
     /// Returns true if this one wins; of equal ones the first.
     pub(crate) fn beats(self, other: Self) -> bool {
-        self.cmp(other) == Ordering::Greater
+        u128::from(self.weight) * u128::from(other.length)
+            > u128::from(other.weight) * u128::from(self.length)
     }
 }
 

@@ -95,7 +95,8 @@ impl<'a> HeaderFilter<'a> {
         let mut last: &[u8] = &[];
         while !rest.is_empty() {
             let begin = rest;
-            let (name, after) = split_name(rest)?;
+            let (name, after) = split_sized(rest)?;
+            let name = std::str::from_utf8(name).ok()?;
             let (kind, after) = after.split_first()?;
             let (value, after) = split_sized(after)?;
             let entry = &begin[..begin.len() - after.len()];
@@ -164,11 +165,6 @@ pub(super) fn put_value(value: &Value<'_>, out: &mut Vec<u8>) -> Option<u8> {
     };
     out.extend_from_slice(bytes);
     Some(kind)
-}
-
-fn split_name(bytes: &[u8]) -> Option<(&str, &[u8])> {
-    let (name, rest) = split_sized(bytes)?;
-    Some((std::str::from_utf8(name).ok()?, rest))
 }
 
 fn split_sized(bytes: &[u8]) -> Option<(&[u8], &[u8])> {

@@ -32,15 +32,6 @@ pub(crate) struct Trie<T> {
     ends: Tally<T>,
 }
 
-impl<T> Trie<T> {
-    fn is_empty(&self) -> bool {
-        self.literals.is_empty()
-            && self.one.is_none()
-            && self.any.is_none()
-            && self.ends.0.is_empty()
-    }
-}
-
 /// The steps of a pattern, runs of wildcards in their one form.
 pub(crate) fn steps(pattern: &[u8]) -> Vec<Step<'_>> {
     let mut steps = Vec::new();
@@ -100,6 +91,13 @@ impl<T: Endpoint> Trie<T> {
             };
         }
         node.ends.add(&end);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.literals.is_empty()
+            && self.one.is_none()
+            && self.any.is_none()
+            && self.ends.0.is_empty()
     }
 
     /// Takes that back.

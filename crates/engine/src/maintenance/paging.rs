@@ -13,6 +13,7 @@ use crate::queue::Need;
 use crate::queue::chunk::{Columns, Entries, Row};
 use crate::queue::chunks::Place;
 use crate::queue::page::{self, Cold, PageError};
+use crate::queue::stored::Stored;
 use crate::record::Record;
 use crate::state::queues::Queues;
 use std::sync::Arc;
@@ -163,44 +164,34 @@ impl Engine {
     /// Pages that have to be installed before a record is replayed. Live records need none.
     pub fn pages_for(&self, record: &Record<'_>) -> Vec<u64> {
         let mut pages = Vec::new();
-        let stored = |id| self.queues.get(id).map(|queue| &queue.stored);
+        // A deleted queue has no pages, like an empty one.
+        let empty = Stored::default();
+        let stored = |id| self.queues.get(id).map_or(&empty, |queue| &queue.stored);
         match *record {
             Record::Settled { queue, ranges, .. } => {
-                if let Some(stored) = stored(queue) {
-                    for range in ranges {
-                        stored.pages_cut(*range, &mut pages);
-                    }
+                let stored = stored(queue);
+                for range in ranges {
+                    stored.pages_cut(*range, &mut pages);
                 }
             }
             Record::Acked { each } => {
                 for (queue, seq) in each.iter() {
-                    if let Some(stored) = stored(queue) {
-                        stored.pages_cut((seq, seq), &mut pages);
-                    }
+                    stored(queue).pages_cut((seq, seq), &mut pages);
                 }
             }
             Record::Returned { queue, messages, .. } => {
-                if let Some(stored) = stored(queue) {
-                    for back in messages {
-                        stored.page_with(back.seq, &mut pages);
-                    }
+                let stored = stored(queue);
+                for back in messages {
+                    stored.page_with(back.seq, &mut pages);
                 }
             }
             Record::Published { origin: Some(origin), .. } => {
-                if let Some(stored) = stored(origin.queue) {
-                    stored.page_with(origin.seq, &mut pages);
-                }
+                stored(origin.queue).page_with(origin.seq, &mut pages);
             }
             Record::Rewound { queue, first, below } => {
-                if let Some(stored) = stored(queue) {
-                    stored.pages_cut((first, below.saturating_sub(1)), &mut pages);
-                }
+                stored(queue).pages_cut((first, below.saturating_sub(1)), &mut pages);
             }
-            Record::Forked { from, first, .. } => {
-                if let Some(stored) = stored(from) {
-                    stored.page_with(first, &mut pages);
-                }
-            }
+            Record::Forked { from, first, .. } => stored(from).page_with(first, &mut pages),
             _ => {}
         }
         pages

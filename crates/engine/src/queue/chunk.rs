@@ -104,11 +104,6 @@ impl Rare {
             head_bytes: 0,
         }
     }
-
-    /// The least deadline.
-    fn earliest(&self) -> u64 {
-        self.deadlines.iter().copied().min().unwrap_or(NEVER)
-    }
 }
 
 fn push<T: Copy + PartialEq>(column: &mut Vec<T>, len: usize, value: T, none: T) {
@@ -119,11 +114,6 @@ fn push<T: Copy + PartialEq>(column: &mut Vec<T>, len: usize, value: T, none: T)
 }
 
 impl Columns {
-    /// Distance and size of an entry.
-    pub(crate) fn at(&self, index: usize) -> Option<(u32, u32)> {
-        self.rows.get(index).map(|row| (row.delta, row.size))
-    }
-
     /// Adds an entry.
     #[inline]
     pub(crate) fn push(&mut self, row: Row, conditions: Option<&Conditions>) {
@@ -154,7 +144,8 @@ impl Columns {
             priorities.insert(*priority);
         }
         let begun_ms = rare.times.first().copied().unwrap_or(0);
-        Outline { mask: rare.mask(), earliest: rare.earliest(), priorities, begun_ms }
+        let earliest = rare.deadlines.iter().copied().min().unwrap_or(NEVER);
+        Outline { mask: rare.mask(), earliest, priorities, begun_ms }
     }
 }
 
@@ -427,7 +418,7 @@ impl Chunk {
     /// Distance and size of a living entry; `None` if the chunk is cold.
     pub(crate) fn entry(&self, index: usize) -> Option<(u32, u32)> {
         match self.columns() {
-            Some(columns) => columns.at(index),
+            Some(columns) => columns.rows.get(index).map(|row| (row.delta, row.size)),
             None => self.kept(index),
         }
     }
@@ -438,13 +429,11 @@ impl Chunk {
             return Conditions::default();
         }
         match &self.entries {
-            Entries::Growing(columns) => columns.rare.as_ref().map(|rare| rare.at(index)),
-            Entries::Whole(columns) => columns.rare.as_ref().map(|rare| rare.at(index)),
             Entries::Sparse(kept, rare) => {
                 let at = kept.binary_search_by_key(&index, |kept| usize::from(kept.index));
                 at.ok().and_then(|at| rare.as_ref().map(|rare| rare.at(at)))
             }
-            Entries::Cold => None,
+            _ => self.columns().and_then(|columns| columns.rare.as_ref()).map(|it| it.at(index)),
         }
         .unwrap_or_default()
     }

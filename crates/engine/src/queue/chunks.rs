@@ -398,19 +398,15 @@ impl Chunks {
     /// Says how many there were.
     pub(crate) fn drop_cold(&mut self, position: Position, (first, last): (u64, u64)) -> u64 {
         let (number, _) = split(position);
-        let slot = self.slot(number);
-        let Some(place) = self.places.get(slot).filter(|place| place.number == number) else {
-            return 0;
-        };
+        let Some(place) = self.place(number) else { return 0 };
         if !place.chunk.is_cold() || place.base < first || place.last() > last {
             return 0;
         }
+        let Some(place) = self.places.remove(self.slot(number)) else { return 0 };
         let gone = u64::from(place.chunk.alive);
         self.alive -= gone;
         self.bytes -= place.chunk.bytes;
-        if let Some(place) = self.places.remove(slot) {
-            self.uncount_retained(retained_in(&place.chunk));
-        }
+        self.uncount_retained(retained_in(&place.chunk));
         gone
     }
 

@@ -112,8 +112,7 @@ impl Leases {
 
     /// The open delivery with that lease, of that message.
     pub(crate) fn get(&self, lease: Lease, seq: u64) -> Option<&Open> {
-        let open = self.slots.get(lease.slot() as usize)?;
-        (open.is_live && open.lease == lease && open.taken.seq == seq).then_some(open)
+        self.at(lease).filter(|open| open.taken.seq == seq)
     }
 
     /// The open delivery with that lease.
@@ -175,10 +174,7 @@ impl Leases {
     #[inline]
     pub(crate) fn close(&mut self, list: &mut OpenList, lease: Lease) -> Option<Open> {
         let slot = lease.slot();
-        let open = *self.slots.get(slot as usize)?;
-        if !open.is_live || open.lease != lease {
-            return None;
-        }
+        let open = *self.at(lease)?;
         self.slots[slot as usize].is_live = false;
         match self.slots.get_mut(open.previous as usize) {
             Some(previous) => previous.next = open.next,

@@ -122,16 +122,13 @@ pub(crate) fn put_keys(out: &mut Vec<u8>, keys: &[UsedKey]) {
 
 /// Reads deduplication keys.
 pub(crate) fn take_keys(bytes: &[u8]) -> Option<Vec<UsedKey>> {
-    let (whole, rest) = bytes.as_chunks::<{ UsedKey::BYTES }>();
-    let mut keys: Vec<UsedKey> = Vec::with_capacity(whole.len());
-    for key in whole {
-        let (hash, numbers) = key.split_first_chunk::<16>()?;
-        let (numbers, _) = numbers.as_chunks::<8>();
-        let [seq, until_ms] = numbers else { return None };
-        let (seq, until_ms) = (u64::from_le_bytes(*seq), u64::from_le_bytes(*until_ms));
-        keys.push(UsedKey { hash: u128::from_le_bytes(*hash), seq, until_ms });
+    let mut input = Input::new(bytes);
+    let mut keys = Vec::with_capacity(bytes.len() / UsedKey::BYTES);
+    while input.left() > 0 {
+        let hash = u128::from_le_bytes(input.array().ok()?);
+        keys.push(UsedKey { hash, seq: input.u64().ok()?, until_ms: input.u64().ok()? });
     }
-    rest.is_empty().then_some(keys)
+    Some(keys)
 }
 
 /// Reads the rare columns for a number of entries.
@@ -289,18 +286,13 @@ impl Cold {
         let is_rising = columns.rows.is_sorted_by(|a, b| a.delta < b.delta);
         let is_last = columns.rows.last().map(|row| row.delta) == Some(self.last_delta);
         let is_alike = columns.outline() == self.outline;
-        if is_rising && is_last && is_alike && self.sum(&columns) == self.bytes {
+        // No bit is set after the last entry, because decoding the root checked that.
+        let alive = set_bits(&self.bits).filter_map(|at| columns.rows.get(at));
+        let alive_bytes: u64 = alive.map(|row| u64::from(row.size)).sum();
+        if is_rising && is_last && is_alike && alive_bytes == self.bytes {
             Ok(columns)
         } else {
             Err(PageError::Entries { queue, base })
         }
-    }
-
-    fn sum(&self, columns: &Columns) -> u64 {
-        // No bit is set after the last entry, because decoding the root checked that.
-        set_bits(&self.bits)
-            .filter_map(|at| columns.rows.get(at))
-            .map(|it| u64::from(it.size))
-            .sum()
     }
 }

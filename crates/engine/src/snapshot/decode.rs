@@ -11,7 +11,7 @@ use crate::exchange::{Exchange, ExchangeKind, ExchangeSpec, Table, Target};
 use crate::id::WorkerId;
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
-use crate::queue::chunk::{Bits, Chunk, Entries, Outline, Rare, Retained, Row, next_bit};
+use crate::queue::chunk::{Bits, Chunk, Entries, Outline, Rare, Retained, Row, set_bits};
 use crate::queue::chunks::Chunks;
 use crate::queue::page::{row_bytes, take_rare};
 use crate::queue::priorities::Priorities;
@@ -242,16 +242,8 @@ fn take_flagged(input: &mut Input<'_>, flags: u8, chunk: &mut Chunk) -> Result<(
         let bits = take_words(input, len as usize)?;
         let count: u32 = bits.iter().map(|word| word.count_ones()).sum();
         let is_alive = bits.iter().zip(&chunk.bits).all(|(kept, alive)| kept & !alive == 0);
-        let sum = |bits: &Bits| {
-            let mut bytes = 0;
-            let mut next = next_bit(bits, 0);
-            while let Some(index) = next {
-                bytes += chunk.entry(index).map_or(0, |(_, size)| u64::from(size));
-                next = next_bit(bits, index + 1);
-            }
-            bytes
-        };
-        let (told, bytes) = sums.unwrap_or_else(|| (count, sum(&bits)));
+        let size = |index| chunk.entry(index).map_or(0, |(_, size)| u64::from(size));
+        let (told, bytes) = sums.unwrap_or_else(|| (count, set_bits(&bits).map(size).sum()));
         if !is_alive || count == 0 || told != count || bytes > chunk.bytes {
             return Err(input.bad("invalid retention data in a chunk"));
         }
@@ -329,13 +321,12 @@ fn take_paged(input: &mut Input<'_>, tag: u8, (added, mask): (u8, u8)) -> Result
     if chunk.page == 0 || !fits || chunk.bytes > u64::from(chunk.alive) * u64::from(u32::MAX) {
         return Err(input.bad("invalid chunk totals"));
     }
-    for (nth, word) in chunk.bits[..len.div_ceil(64)].iter_mut().enumerate() {
-        let ends = (len - nth * 64).min(64);
-        let all = u64::MAX >> (64 - ends);
-        *word = if tag == ALL_ALIVE { all } else { input.u64()? };
-        if *word & !all != 0 {
-            return Err(input.bad("a bit is set after the last entry"));
+    if tag == ALL_ALIVE {
+        for (nth, word) in chunk.bits[..len.div_ceil(64)].iter_mut().enumerate() {
+            *word = u64::MAX >> (64 - (len - nth * 64).min(64));
         }
+    } else {
+        chunk.bits = take_words(input, len)?;
     }
     let alive: u32 = chunk.bits.iter().map(|word| word.count_ones()).sum();
     if alive != chunk.alive || alive == 0 {

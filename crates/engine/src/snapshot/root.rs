@@ -50,7 +50,7 @@ use crate::exchange::{Exchange, Table, Target};
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::{Name, QueueId};
 use crate::queue::Queue;
-use crate::queue::chunk::{Bits, Chunk, Columns, Entries, Rare, Retained, Row};
+use crate::queue::chunk::{Bits, Chunk, Columns, Entries, Outline, Rare, Retained, Row};
 use crate::queue::chunks::Place;
 use crate::queue::page::{Contents, Page, put_rare};
 use crate::queue::stored::Past;
@@ -103,7 +103,7 @@ pub(crate) fn version_of<'a>(queues: impl Iterator<Item = &'a Queue>) -> u32 {
         let mut past = queue.stored.past.values();
         let mut chunks = queue.stored.chunks.places.iter().map(|place| &*place.chunk);
         let is_new = |past: &Past| past.not_before_ms > 0 || past.notes[0] > 0;
-        let has_more = |chunk: &Chunk| chunk.alive > 0 && added_for(chunk) == WITH_MORE;
+        let has_more = |chunk: &Chunk| chunk.alive > 0 && added_for(chunk.outline) == WITH_MORE;
         let is_newest = |chunk: &Chunk| {
             let has_times = chunk.outline.mask & Rare::TIMES != 0;
             chunk.alive > 0 && (has_times || chunk.retained.is_some() || chunk.lender.is_some())
@@ -123,8 +123,8 @@ pub(crate) fn version_of<'a>(queues: impl Iterator<Item = &'a Queue>) -> u32 {
 }
 
 /// What is added to the kind of a chunk for what its entries have.
-fn added_for(chunk: &Chunk) -> u8 {
-    match chunk.outline.mask {
+fn added_for(outline: Outline) -> u8 {
+    match outline.mask {
         0 => 0,
         Rare::DEADLINES => WITH_DEADLINES,
         _ => WITH_MORE,
@@ -207,16 +207,12 @@ fn put_exchange(exchange: &Exchange, bindings: Option<&Table<Target>>, out: &mut
     put_tags(out, spec.tags());
     put_count(out, bindings.map_or(0, Table::len));
     for (key, target) in bindings.into_iter().flat_map(Table::iter) {
-        match target {
-            Target::Queue(id) => {
-                out.push(TO_QUEUE);
-                put_u32(out, id.0);
-            }
-            Target::Exchange(id) => {
-                out.push(TO_EXCHANGE);
-                put_u32(out, id.0);
-            }
-        }
+        let (tag, id) = match target {
+            Target::Queue(id) => (TO_QUEUE, id.0),
+            Target::Exchange(id) => (TO_EXCHANGE, id.0),
+        };
+        out.push(tag);
+        put_u32(out, id);
         put_count(out, key.len());
         out.extend_from_slice(key);
     }
@@ -274,11 +270,7 @@ fn put_inline(place: &Place, out: &mut Vec<u8>) {
         living.push(Row { delta: 0, size }, Some(&has));
     });
     let first = entries.first().map_or(0, |(seq, ..)| *seq);
-    let added = match living.outline().mask {
-        0 => 0,
-        Rare::DEADLINES => WITH_DEADLINES,
-        _ => WITH_MORE,
-    };
+    let added = added_for(living.outline());
     let kept = place.chunk.retained.as_deref();
     out.push(INLINE + added + if kept.is_some() { WITH_RETAINED } else { 0 });
     put_u64(out, first);
@@ -304,12 +296,9 @@ fn put_inline(place: &Place, out: &mut Vec<u8>) {
 
 /// Which of the living entries are kept, counted without the dead.
 fn packed(chunk: &Chunk, kept: &Retained) -> Bits {
-    let (mut bits, mut nth) = ([0; _], 0);
-    let mut next = chunk.next_alive(0);
-    while let Some(index) = next {
+    let mut bits = [0; _];
+    for (nth, index) in chunk.alive_indexes().enumerate() {
         bits[nth / 64] |= (kept.bits[index / 64] >> (index % 64) & 1) << (nth % 64);
-        nth += 1;
-        next = chunk.next_alive(index + 1);
     }
     bits
 }
@@ -338,7 +327,7 @@ fn put_paged(queue: QueueId, place: &Place, paging: &mut Paging<'_>, out: &mut V
     }
     paging.all.push(page);
     let tag = if chunk.alive == len { ALL_ALIVE } else { WITH_BITS };
-    let (added, outline) = (added_for(chunk), chunk.outline);
+    let (added, outline) = (added_for(chunk.outline), chunk.outline);
     let lender = chunk.lender.filter(|_| chunk.page_len == len);
     let flags =
         chunk.retained.as_ref().map_or(0, |_| WITH_RETAINED) | lender.map_or(0, |_| WITH_LENDER);

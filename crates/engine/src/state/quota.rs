@@ -38,19 +38,14 @@ impl Quotas {
     };
 }
 
-impl Default for Quotas {
-    fn default() -> Self {
-        Self::NONE
-    }
-}
-
 /// Returns the limit with the given name from the metadata of a namespace.
 pub(crate) type LimitReader = fn(&str, &str) -> Option<usize>;
 
 /// What is on the floor, by whom it counts for.
-#[derive(Debug, Default)]
+#[derive(Debug, smart_default::SmartDefault)]
 pub(crate) struct Usage {
     /// What is allowed.
+    #[default(Quotas::NONE)]
     pub(crate) quotas: Quotas,
     pub(crate) read_limit: Option<LimitReader>,
     pub(crate) sessions: Tally<NamespaceId>,

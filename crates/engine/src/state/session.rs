@@ -316,6 +316,12 @@ impl Session {
         }
     }
 
+    /// Checks that the session may consume from a queue that no other connection owns.
+    pub(crate) fn allow_consuming(&self, id: Key, queue: &Queue) -> Result<(), Refusal> {
+        self.allow_queue(id, Operation::Consume, queue)?;
+        if self.is_shut_out(id, queue) { Err(Refusal::QueueExclusive) } else { Ok(()) }
+    }
+
     /// Checks the permission to consume from an exchange with a binding key. For `amq.topic`, the
     /// permission for all topics that the key matches is enough.
     pub(crate) fn allow_hearing(&self, exchange: &str, key: &[u8]) -> Result<(), Refusal> {
