@@ -10,7 +10,7 @@
 use std::sync::Arc;
 
 use crate::encoded::Encoded;
-use crate::frame::{Frame, FrameHeader, FrameMeta, LaneId, Offset, Seq};
+use crate::frame::{Frame, FrameHeader, FrameMeta, LaneId, Offset, Seq, put};
 use crate::kind;
 use crate::limits::{
     BATCH_BYTES_MAX, BATCH_HEADER_BYTES, BODY_BYTES_MAX, FRAME_ALIGN_BYTES, FRAME_HEADER_BYTES,
@@ -195,9 +195,7 @@ impl OpenBatch {
         assert!(head_len <= HEAD_BYTES_MAX && body_len <= BODY_BYTES_MAX, "frame too large");
         assert!(end <= BATCH_BYTES_MAX, "batch too large");
         let header = FrameHeader::unsealed(meta, small(head_len), small(body_len)).encode();
-        if let Some(room) = self.bytes.get_mut(start..head_start) {
-            room.copy_from_slice(&header);
-        }
+        put(&mut self.bytes, start, &header);
         self.frames_end = end.next_multiple_of(FRAME_ALIGN_BYTES);
         self.bytes.resize(self.frames_end, 0);
         self.frames += 1;
@@ -233,11 +231,9 @@ impl OpenBatch {
         Batch { open: self, ticket }
     }
 
-    /// Reuses the allocations of a batch that is no longer needed.
+    /// Reuses the allocations of a batch that is no longer needed. The caller clears it.
     pub(crate) fn recycle(batch: Batch) -> OpenBatch {
-        let mut open = batch.open;
-        open.clear();
-        open
+        batch.open
     }
 
     /// Empties the batch and keeps its allocations.

@@ -13,7 +13,7 @@
 use std::io;
 
 use crate::checksum::{STAMP_BYTES, stamp};
-use crate::disk::{Disk, read_full, write_full};
+use crate::disk::{Disk, open_or_create, read_full, write_full};
 use crate::frame::Fields;
 
 /// The file.
@@ -46,10 +46,7 @@ impl ClockReading {
 
     /// Replaces it durably.
     pub fn write(&self, disk: &dyn Disk) -> io::Result<()> {
-        let file = match disk.open(NAME) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => disk.create(NAME),
-            opened => opened,
-        }?;
+        let file = open_or_create(disk, NAME)?;
         write_full(&*file, &self.encode(), 0)?;
         file.sync_data()
     }

@@ -228,9 +228,7 @@ impl RealDisk {
         let (lock, staging) = (OnceLock::new(), Arc::default());
         Ok(RealDisk { folder, handle, identity, access: OFlags::RDONLY, lock, staging })
     }
-}
 
-impl RealDisk {
     fn open_with(&self, name: &str, flags: OFlags) -> io::Result<fs::File> {
         let flags = flags | self.access | OFlags::CLOEXEC;
         let open = || rustix::fs::openat(&self.handle, name, flags, Mode::from_raw_mode(0o640));
@@ -365,4 +363,17 @@ impl File for RealFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len())
     }
+}
+
+/// Turns the error for a missing file into `None`.
+pub(crate) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Opens a file, and creates it if it is missing.
+pub(crate) fn open_or_create(disk: &dyn Disk, name: &str) -> io::Result<Arc<dyn File>> {
+    if_exists(disk.open(name))?.map_or_else(|| disk.create(name), Ok)
 }

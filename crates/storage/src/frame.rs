@@ -249,3 +249,11 @@ impl<'a> Fields<'a> {
         (0..self.u32()?).map(|_| item(self)).collect()
     }
 }
+
+/// Overwrites the bytes at `at` with `field`, if it fits.
+#[inline]
+pub(crate) fn put(bytes: &mut [u8], at: usize, field: &[u8]) {
+    if let Some(room) = bytes.get_mut(at..at + field.len()) {
+        room.copy_from_slice(field);
+    }
+}

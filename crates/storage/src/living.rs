@@ -125,7 +125,11 @@ impl Page {
                 let Err(at) = list.binary_search(&place) else { return false };
                 list.insert(at, place);
                 if list.len() > FEW_MAX {
-                    *self = Page::many(list);
+                    let places = std::mem::take(list);
+                    *self = Page::Many(Box::new([0; WORDS]));
+                    for place in places {
+                        self.insert(place);
+                    }
                 }
                 true
             }
@@ -137,14 +141,6 @@ impl Page {
                 is_new
             }
         }
-    }
-
-    fn many(list: &[u16]) -> Page {
-        let mut page = Page::Many(Box::new([0; WORDS]));
-        for &place in list {
-            page.insert(place);
-        }
-        page
     }
 
     fn contains(&self, place: u16) -> bool {

@@ -16,7 +16,6 @@ use crate::frame::{Frame, LaneId, Offset, Seq, origin, raise};
 use crate::limits::{IN_FLIGHT_BYTES_MAX, WRITE_DELAY_MS};
 use crate::living::LiveSeqs;
 use crate::pipeline::{Pipeline, PipelineOptions, Sink};
-use crate::room::Room;
 use crate::store::{Listener, Living, Purpose, Reclaimed, Store, Ticket, Urgency, Usage};
 use crate::tail::Tail;
 
@@ -85,7 +84,7 @@ impl Memory {
             sync_delay: Duration::ZERO,
             seal_delay: Duration::from_hours(1),
         };
-        let pipeline = Pipeline::new(waits, Arc::new(Room::endless()));
+        let pipeline = Pipeline::unbounded(waits);
         Memory { kept, pipeline, options }
     }
 }

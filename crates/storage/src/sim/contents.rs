@@ -269,9 +269,7 @@ fn put(into: &mut Vec<u8>, bytes: &[u8], offset: usize) {
     if into.len() < offset + bytes.len() {
         into.resize(offset + bytes.len(), 0);
     }
-    if let Some(room) = into.get_mut(offset..offset + bytes.len()) {
-        room.copy_from_slice(bytes);
-    }
+    crate::frame::put(into, offset, bytes);
 }
 
 fn blocks(offset: usize, len: usize) -> std::ops::Range<usize> {

@@ -107,6 +107,11 @@ impl Faults {
         self.no_space_next = fault == Fault::ShortWrite;
         Some(fault)
     }
+
+    /// Begins an operation that has no effect if it fails.
+    pub(super) fn check(&mut self, action: Action) -> io::Result<()> {
+        self.begin(action).map_or(Ok(()), |fault| Err(told(fault)))
+    }
 }
 
 pub(super) fn gone() -> io::Error {

@@ -102,9 +102,7 @@ impl Drop for SimFile {
 impl File for SimFile {
     fn read_at(&self, into: &mut [u8], offset: u64) -> io::Result<usize> {
         self.with(|world, file| {
-            if let Some(fault) = world.faults.begin(Action::Read) {
-                return Err(told(fault));
-            }
+            world.faults.check(Action::Read)?;
             let file = world.folder.files.get(file).ok_or_else(gone)?;
             let wanted = offset as usize..offset as usize + into.len();
             if file.broken.iter().any(|bad| bad.start < wanted.end && wanted.start < bad.end) {
@@ -168,20 +166,16 @@ impl File for SimFile {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.with(|world, file| match world.faults.begin(Action::Write) {
-            None => {
-                world.perform(Op::File(file, FileOp::Resize { len: len as usize }));
-                Ok(())
-            }
-            Some(fault) => Err(told(fault)),
+        self.with(|world, file| {
+            world.faults.check(Action::Write)?;
+            world.perform(Op::File(file, FileOp::Resize { len: len as usize }));
+            Ok(())
         })
     }
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         self.with(|world, file| {
-            if let Some(fault) = world.faults.begin(Action::Write) {
-                return Err(told(fault));
-            }
+            world.faults.check(Action::Write)?;
             if world.room(file, 0, len as usize) < len as usize {
                 return Err(no_space());
             }
@@ -276,13 +270,9 @@ impl Disk for Mount {
 
     fn sync_folder(&self) -> io::Result<()> {
         let mut world = self.world()?;
-        match world.faults.begin(Action::Sync) {
-            None => {
-                world.perform(Op::SyncFolder);
-                Ok(())
-            }
-            Some(fault) => Err(told(fault)),
-        }
+        world.faults.check(Action::Sync)?;
+        world.perform(Op::SyncFolder);
+        Ok(())
     }
 
     fn lock(&self, _name: &str) -> io::Result<Option<Box<dyn Send + Sync>>> {

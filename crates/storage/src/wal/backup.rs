@@ -14,7 +14,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::clock_file;
-use crate::disk::{Disk, File, read_full};
+use crate::disk::{Disk, File, if_exists, read_full};
 use crate::frame::{LaneId, Seq};
 use crate::limits::SECTOR_BYTES;
 use crate::store::{Damage, Damaged};
@@ -259,10 +259,8 @@ fn read_manifest(disk: &dyn Disk) -> Result<Manifest, CheckError> {
         tries += 1;
         let (mut newest, mut is_there): (Option<Manifest>, _) = (None, false);
         for name in manifest::NAMES {
-            let bytes = match whole(disk, name) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                other => other.map_err(failed("reading", name))?,
-            };
+            let bytes = if_exists(whole(disk, name)).map_err(failed("reading", name))?;
+            let Some(bytes) = bytes else { continue };
             is_there = true;
             match Manifest::decode(&bytes) {
                 Ok(read) if newest.as_ref().is_none_or(|it| it.generation < read.generation) => {

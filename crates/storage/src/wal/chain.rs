@@ -14,7 +14,7 @@
 //! therefore be omitted, moved or resurrected undetected.
 
 use crate::checksum::{crc32c, crc32c_seeded};
-use crate::frame::{BODY_CRC_AT, COVERED_FROM, FrameHeader, PREV_AT, le_u32, le_u64};
+use crate::frame::{BODY_CRC_AT, COVERED_FROM, FrameHeader, PREV_AT, le_u32, le_u64, put};
 use crate::limits::{BATCH_BYTES_MAX, BATCH_HEADER_BYTES, SECTOR_BYTES};
 use crate::wal::segment::Mark;
 
@@ -118,16 +118,10 @@ fn complete_frame(frame: &mut [u8], header: &FrameHeader, prev: u32, bodies: Bod
         Bodies::Fresh => crc32c(body),
         Bodies::Kept => header.body_crc,
     };
-    if let Some(room) = frame.get_mut(PREV_AT..BODY_CRC_AT) {
-        room.copy_from_slice(&prev.to_le_bytes());
-    }
-    if let Some(room) = frame.get_mut(BODY_CRC_AT..BODY_CRC_AT + 4) {
-        room.copy_from_slice(&body_crc.to_le_bytes());
-    }
+    put(frame, PREV_AT, &prev.to_le_bytes());
+    put(frame, BODY_CRC_AT, &body_crc.to_le_bytes());
     let crc = frame.get(COVERED_FROM..header.headed_len()).map_or(0, crc32c);
-    if let Some(room) = frame.first_chunk_mut::<4>() {
-        *room = crc.to_le_bytes();
-    }
+    put(frame, 0, &crc.to_le_bytes());
     crc
 }
 

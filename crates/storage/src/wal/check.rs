@@ -11,7 +11,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use crate::disk::{Disk, File, read_all, read_full};
+use crate::disk::{Disk, File, if_exists, read_all, read_full};
 use crate::frame::{Frame, FrameHeader, LaneId, Seq, le_u32};
 use crate::limits::SECTOR_BYTES;
 use crate::store::{Damage, Damaged};
@@ -284,10 +284,8 @@ impl Layout {
         let mut version = None;
         let mut damaged = Vec::new();
         for name in manifest::NAMES {
-            let bytes = match whole(disk, name) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-                other => other.map_err(failed("reading", name))?,
-            };
+            let bytes = if_exists(whole(disk, name)).map_err(failed("reading", name))?;
+            let bytes = bytes.unwrap_or_default();
             match Manifest::decode(&bytes) {
                 Ok(manifest) => {
                     let known = newest.as_ref().map(|newest| newest.generation);
@@ -315,10 +313,7 @@ impl Layout {
         let mut is_passing = true;
         for listed in &mut self.segments {
             let name = summary::name_beside(&listed.entry.name);
-            let bytes = match whole(disk, &name) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-                other => Some(other.map_err(failed("reading", &name))?),
-            };
+            let bytes = if_exists(whole(disk, &name)).map_err(failed("reading", &name))?;
             let found = bytes.as_ref().zip(listed.seed);
             let index = found.and_then(|(bytes, seed)| summary::decode(bytes, seed));
             let manifest = &self.manifest;
@@ -336,10 +331,8 @@ impl Layout {
 
     fn read_checkpoint(&mut self, disk: &dyn Disk) -> Result<(), CheckError> {
         let name = checkpoint::NAME;
-        let slots = match disk.open(name).and_then(|file| checkpoint::slots(&*file)) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => [None; 2],
-            other => other.map_err(failed("reading", name))?,
-        };
+        let slots = disk.open(name).and_then(|file| checkpoint::slots(&*file));
+        let slots = if_exists(slots).map_err(failed("reading", name))?.unwrap_or_default();
         let outcome =
             if slots.iter().any(Option::is_some) { Outcome::Mended } else { Outcome::Refused };
         for (slot, number) in slots.iter().zip(0u64..) {
@@ -356,11 +349,7 @@ impl Layout {
 
     fn read_segment(&mut self, disk: &dyn Disk, entry: Entry) -> Result<(), CheckError> {
         let name = entry.name.clone();
-        let file = match disk.open(&name) {
-            Ok(file) => Some(file),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-            Err(error) => return Err(failed("opening", &name)(error)),
-        };
+        let file = if_exists(disk.open(&name)).map_err(failed("opening", &name))?;
         let mut listed =
             Listed { entry, file: None, file_bytes: 0, seed: None, fault: None, is_passed: false };
         let Some(file) = file else {
@@ -375,8 +364,9 @@ impl Layout {
         let read = read_full(&*file, &mut sectors, 0).map_err(failed("reading", &name))?;
         let (first, second) = sectors.split_at(SECTOR_BYTES);
         let is_there = read >= SECTOR_BYTES;
+        let Entry { id, generation, .. } = listed.entry;
         listed.seed = match SegmentHeader::decode(first) {
-            Ok((header, seed)) if is_there && header_is_of(&header, &listed.entry) => Some(seed),
+            Ok((it, seed)) if is_there && (it.id, it.generation) == (id, generation) => Some(seed),
             _ => {
                 let seed = proven_seed(second);
                 listed.fault = seed.is_none().then_some(self.faults.len());
@@ -389,10 +379,6 @@ impl Layout {
         self.segments.push(listed);
         Ok(())
     }
-}
-
-fn header_is_of(header: &SegmentHeader, entry: &Entry) -> bool {
-    (header.id, header.generation) == (entry.id, entry.generation)
 }
 
 /// The seed of a segment whose header is damaged: its first batch has it as `prev`, and is intact

@@ -14,7 +14,7 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::disk::{Disk, File, read_all, write_full};
+use crate::disk::{Disk, File, if_exists, read_all, write_full};
 use crate::error::{OpenError, Poison};
 use crate::wal::directory::{folder, synced, written};
 use crate::wal::manifest::{FORMAT_VERSION, Manifest, ManifestFault, NAMES, NEW_NAME};
@@ -47,15 +47,10 @@ impl Copies {
         let mut found: Vec<Found> = Vec::new();
         for (at, (name, slot)) in NAMES.iter().zip(&mut copies.files).enumerate() {
             let io = |source| OpenError::Io { what: "reading", file: (*name).to_owned(), source };
-            match disk.open(name) {
-                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                Err(error) => return Err(io(error)),
-                Ok(file) => {
-                    let bytes = read_all(&*file, FILE_BYTES_MAX).map_err(io)?;
-                    found.push((Manifest::decode(&bytes), at));
-                    *slot = Some(file);
-                }
-            }
+            let Some(file) = if_exists(disk.open(name)).map_err(io)? else { continue };
+            let bytes = read_all(&*file, FILE_BYTES_MAX).map_err(io)?;
+            found.push((Manifest::decode(&bytes), at));
+            *slot = Some(file);
         }
         let lost =
             (0..NAMES.len()).find(|&at| !found.iter().any(|(read, of)| *of == at && read.is_ok()));

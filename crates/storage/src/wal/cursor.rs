@@ -38,7 +38,7 @@ impl SegmentCursor<'_> {
         &mut self,
         at: u64,
     ) -> Result<Result<BatchHeader, &'static str>, CheckError> {
-        let seed = self.window.seed();
+        let seed = self.window.seed;
         let sector = self.bytes(at, SECTOR_BYTES)?;
         let why = || if is_zero(sector) { "missing batch" } else { "invalid batch header" };
         Ok(BatchHeader::decode(sector, seed).ok_or_else(why))
@@ -51,7 +51,7 @@ pub(crate) fn reading(listed: &Listed) -> impl Fn(io::Error) -> CheckError + Cop
 
 /// Returns the first intact batch header after the sector at `at`, with its offset.
 pub(crate) fn next_header(window: &mut Window, at: u64) -> io::Result<Option<(u64, BatchHeader)>> {
-    let (seed, mut found) = (window.seed(), None);
+    let (seed, mut found) = (window.seed, None);
     each_sector(window, at + SECTOR_BYTES as u64, &mut |at, sector| {
         found = BatchHeader::decode(sector, seed).map(|header| (at, header));
         found.is_some()
@@ -61,7 +61,7 @@ pub(crate) fn next_header(window: &mut Window, at: u64) -> io::Result<Option<(u6
 
 /// Returns the furthest durable mark in the intact batch headers at or after `from`.
 pub(crate) fn durable_mark(mut window: Window, from: u64) -> io::Result<Mark> {
-    let (seed, mut durable) = (window.seed(), Mark::default());
+    let (seed, mut durable) = (window.seed, Mark::default());
     each_sector(&mut window, from, &mut |_, sector| {
         if let Some(header) = BatchHeader::decode(sector, seed) {
             durable = durable.max(header.durable);

@@ -14,9 +14,11 @@
 //! WAL's own sync. Here, an error only stops the filling. The WAL writes everything that it needs
 //! itself, and overwrites whatever a failed fill left behind.
 
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
 
 use crate::direct::ALIGN_BYTES;
 use crate::disk::write_full;
@@ -102,7 +104,7 @@ impl Filler {
 
     /// The log was written up to `written_to`.
     pub(crate) fn advance(&self, segment: &Arc<Segment>, written_to: u64) {
-        let mut progress = self.shared.progress();
+        let mut progress = self.shared.progress.lock();
         if progress.segment.id != segment.id {
             progress.segment = Arc::clone(segment);
             progress.written_to = 0;
@@ -123,7 +125,7 @@ impl Filler {
 
 impl Drop for Filler {
     fn drop(&mut self) {
-        self.shared.progress().stopped = true;
+        self.shared.progress.lock().stopped = true;
         self.shared.wake.notify_one();
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
@@ -140,10 +142,6 @@ impl Progress {
 }
 
 impl Shared {
-    fn progress(&self) -> std::sync::MutexGuard<'_, Progress> {
-        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn run(&self) {
         let buffer = vec![0; usize::try_from(STEP_BYTES).unwrap_or(0) + ALIGN_BYTES];
         let zeros = buffer.get(buffer.as_ptr().align_offset(ALIGN_BYTES)..).unwrap_or(&buffer);
@@ -151,7 +149,7 @@ impl Shared {
             let done = match task {
                 Task::Fill { segment, up_to } => match self.fill(&segment, up_to, zeros) {
                     Err(Poison::DiskFull { .. }) => {
-                        self.progress().fills = false;
+                        self.progress.lock().fills = false;
                         Ok(())
                     }
                     filled => filled,
@@ -173,8 +171,7 @@ impl Shared {
 
     fn pause(&self) {
         let pause = Duration::from_millis(FULL_DISK_PAUSE_MS);
-        let waited = self.wake.wait_timeout_while(self.progress(), pause, |it| !it.stopped);
-        drop(waited);
+        self.wake.wait_while_for(&mut self.progress.lock(), |it| !it.stopped, pause);
     }
 
     fn is_full(&self) -> bool {
@@ -203,7 +200,7 @@ impl Shared {
     }
 
     fn next(&self) -> Option<Task> {
-        let mut progress = self.progress();
+        let mut progress = self.progress.lock();
         loop {
             if progress.stopped {
                 return None;
@@ -212,13 +209,11 @@ impl Shared {
                 return Some(task);
             }
             if !self.is_full() {
-                progress = self.wake.wait(progress).unwrap_or_else(PoisonError::into_inner);
+                self.wake.wait(&mut progress);
                 continue;
             }
             progress.pauses = true;
-            let pause = Duration::from_millis(FULL_DISK_PAUSE_MS);
-            let waited = self.wake.wait_timeout(progress, pause);
-            progress = waited.unwrap_or_else(PoisonError::into_inner).0;
+            self.wake.wait_for(&mut progress, Duration::from_millis(FULL_DISK_PAUSE_MS));
             progress.pauses = false;
             if !progress.stopped && self.is_full() {
                 return Some(Task::Regain { after: progress.segment.id });

@@ -12,7 +12,7 @@
 //! There are two identical copies (`copies`). The version applies to the whole directory.
 
 use crate::checksum::{crc32c, crc32c_seeded};
-use crate::frame::{Fields, LaneId, Seq, le_u32, le_u64, origin, raise};
+use crate::frame::{Fields, LaneId, Seq, le_u32, le_u64, origin, put, raise};
 use crate::wal::segment::Segment;
 
 /// The highest version of a folder that this code reads.
@@ -130,12 +130,6 @@ impl Manifest {
     /// Raises the origin of a lane. Returns true if that changed anything.
     pub(crate) fn raise(&mut self, lane: LaneId, origin: Seq) -> bool {
         raise(&mut self.origins, lane, origin)
-    }
-}
-
-fn put(bytes: &mut [u8], at: usize, field: &[u8]) {
-    if let Some(room) = bytes.get_mut(at..at + field.len()) {
-        room.copy_from_slice(field);
     }
 }
 

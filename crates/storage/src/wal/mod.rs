@@ -344,8 +344,7 @@ impl Store for Wal {
     fn start(&self, listener: Arc<dyn Listener>) -> Result<(), StartError> {
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         let mut writer = writer.take().ok_or(StartError::Started)?;
-        writer.begin().map_err(StartError::Poisoned)?;
-        writer.fill_ahead(self.pipeline.waker());
+        writer.begin(self.pipeline.waker()).map_err(StartError::Poisoned)?;
         self.pipeline.start(writer, listener)
     }
 

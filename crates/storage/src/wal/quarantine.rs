@@ -14,7 +14,7 @@ use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use crate::disk::{Disk, read_full, write_full};
+use crate::disk::{Disk, if_exists, read_full, write_full};
 use crate::frame::{LaneId, Seq, raise};
 use crate::kind;
 use crate::store::Damage;
@@ -99,9 +99,8 @@ impl Check {
         }
         let name = format!("{number:04}-{}-{}", at.file, at.offset);
         let (reading, writing) = (failed("reading", &at.file), failed("writing", &name));
-        let from = match self.disk.open(&at.file) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            opened => opened.map_err(reading)?,
+        let Some(from) = if_exists(self.disk.open(&at.file)).map_err(reading)? else {
+            return Ok(());
         };
         let to = aside.create(&name).map_err(writing)?;
         let (mut done, mut bytes) = (0, vec![0; STEP_BYTES]);
@@ -124,11 +123,9 @@ impl Check {
 
     fn open_checkpoint(&self) -> Result<CheckpointFile, CheckError> {
         let name = checkpoint::NAME;
-        let opened = match self.disk.open(name) {
-            Ok(file) => CheckpointFile::open(file).map_err(failed("reading", name))?,
-            Err(_) => None,
-        };
-        if let Some(opened) = opened {
+        if let Ok(file) = self.disk.open(name)
+            && let Some(opened) = CheckpointFile::open(file).map_err(failed("reading", name))?
+        {
             return Ok(opened);
         }
         let file = self.disk.create(name).map_err(failed("creating", name))?;
@@ -154,7 +151,6 @@ impl Check {
             output: None,
             done: Vec::new(),
             lasts: Vec::new(),
-            outcome: Ok(()),
         };
         let done = copier.run(&self.layout)?;
         self.disk.sync_folder().map_err(failed("syncing", "the data directory"))?;
@@ -238,7 +234,6 @@ struct Copier<'a> {
     done: Vec<(Entry, u64)>,
     /// The seqs of a lane must increase, whatever the damaged data contains.
     lasts: Vec<(LaneId, Seq)>,
-    outcome: Result<(), CheckError>,
 }
 
 impl Copier<'_> {
@@ -246,13 +241,13 @@ impl Copier<'_> {
         if self.damaged.is_empty() {
             return Ok(self.done);
         }
+        let mut outcome = Ok(());
         let mut copy = |seen: &Seen<'_>| {
-            self.outcome = self.copy(seen);
-            if self.outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            outcome = self.copy(seen);
+            if outcome.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         };
         Walk::new(layout, &mut copy).run_from(0)?;
-        self.outcome?;
-        self.outcome = Ok(());
+        outcome?;
         self.finish()?;
         Ok(self.done)
     }

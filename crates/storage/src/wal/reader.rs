@@ -35,11 +35,11 @@ pub(crate) enum Found {
 /// A window that moves over a segment, so that it is read once and in large pieces.
 pub(crate) struct Window {
     file: Arc<dyn File>,
-    seed: u32,
+    pub(crate) seed: u32,
     bytes: Vec<u8>,
     start: u64,
     held: usize,
-    file_len: u64,
+    pub(crate) file_len: u64,
 }
 
 impl Window {
@@ -51,14 +51,6 @@ impl Window {
     pub(crate) fn over(file: Arc<dyn File>, seed: u32) -> io::Result<Window> {
         let file_len = file.len()?;
         Ok(Window { file, seed, bytes: Vec::new(), start: 0, held: 0, file_len })
-    }
-
-    pub(crate) fn seed(&self) -> u32 {
-        self.seed
-    }
-
-    pub(crate) fn file_len(&self) -> u64 {
-        self.file_len
     }
 
     /// `len` bytes at `at`, or as many as the file has.

@@ -242,7 +242,7 @@ impl<'a> Walk<'a> {
             }
             let rolled = self.batch(segment, at, bytes, &header)?;
             at += u64::from(header.len);
-            self.walked(header.len, window.file_len());
+            self.walked(header.len, window.file_len);
             if rolled {
                 segment.seal(at);
                 self.directory.complete(segment);

@@ -5,10 +5,9 @@
 //! only on demand, so that other users of the volume cannot take the rest. When space becomes
 //! available, the reserve is restored before anything else uses that space.
 
-use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use crate::disk::{Disk, File, is_full};
+use crate::disk::{Disk, File, is_full, open_or_create};
 use crate::error::Poison;
 use crate::room::{Room, floor_bytes, margin_bytes, piece_bytes};
 use crate::wal::directory::{folder, written};
@@ -37,7 +36,7 @@ pub(crate) struct Reserve {
     /// away what was just given.
     lending: Mutex<()>,
     /// Only a defect keeps it all.
-    is_stuck: bool,
+    pub(crate) is_stuck: bool,
 }
 
 #[derive(Default)]
@@ -53,22 +52,13 @@ impl Reserve {
         Reserve { disk, room, whole_bytes, held, lending, is_stuck: false }
     }
 
-    /// The same, which gives nothing back if it is a defect.
-    pub(crate) fn stuck(self, is_stuck: bool) -> Reserve {
-        Reserve { is_stuck, ..self }
-    }
-
     /// Takes up the file, or makes it, as far as there is space.
     pub(crate) fn open(&self) -> Result<(), Poison> {
         if self.whole_bytes == 0 {
             return Ok(());
         }
         let mut held = self.held.lock().unwrap_or_else(PoisonError::into_inner);
-        let opened = match self.disk.open(NAME) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => self.disk.create(NAME),
-            opened => opened,
-        };
-        match opened {
+        match open_or_create(&*self.disk, NAME) {
             Err(error) if is_full(&error) => return Ok(()),
             opened => held.file = Some(opened.map_err(folder("opening", NAME))?),
         }

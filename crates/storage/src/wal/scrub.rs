@@ -41,7 +41,7 @@ pub(crate) fn scrub(
             *cursor = Cursor { segment: segment.id, ..Cursor::default() };
         }
         let read = read(&segment, end, cursor, bytes, &mut scrubbed);
-        if read.is_err() {
+        if read.is_err() || cursor.offset >= end {
             // The next call begins behind it.
             *cursor = Cursor { segment: segment.id + 1, ..Cursor::default() };
         }
@@ -88,9 +88,6 @@ fn read(
             }
         };
         scrubbed.read_bytes += cursor.offset - at;
-    }
-    if cursor.offset >= end {
-        *cursor = Cursor { segment: segment.id + 1, ..Cursor::default() };
     }
     Ok(())
 }

@@ -146,13 +146,9 @@ impl<'a> Walk<'a> {
         let is_short = bytes.len() < header.len as usize;
         let verdict = reader::verify(bytes, &header, header.prev);
         let is_in_order = cursor.chain.is_none_or(|chain| chain == header.prev);
-        let is_good = !is_short && is_in_order;
-        if is_good && let Verdict::Intact { chain, rotten_bodies: false } = verdict {
-            self.durable = self.durable.max(header.durable);
-            cursor.chain = Some(chain);
-            return self.show(cursor, &header);
-        }
-        if !self.is_durable(cursor.listed, at)? {
+        let is_intact = matches!(verdict, Verdict::Intact { rotten_bodies: false, .. });
+        let is_good = !is_short && is_in_order && is_intact;
+        if !is_good && !self.is_durable(cursor.listed, at)? {
             return Ok(Flow::End(at));
         }
         if !is_in_order {
@@ -198,12 +194,9 @@ impl<'a> Walk<'a> {
         fault.frames = Some(u64::from(header.frames).saturating_sub(found));
         self.checked.faults.push(fault);
         self.lose(self.checked.faults.len() - 1);
-        let flow = match resumed {
-            Some(part) => self.show_part(cursor, part, len)?,
-            None => Flow::On,
-        };
+        let flow = resumed.map_or(Ok(Flow::On), |part| self.show_part(cursor, part, len))?;
         cursor.at = at + u64::from(header.len);
-        self.used(cursor.at.min(cursor.window.file_len()));
+        self.used(cursor.at.min(cursor.window.file_len));
         Ok(flow)
     }
 
@@ -231,10 +224,7 @@ impl<'a> Walk<'a> {
         self.checked.faults.push(fault(place, why, cursor.refused()));
         self.lose(self.checked.faults.len() - 1);
         cursor.chain = next.as_ref().map(|(_, header)| header.prev);
-        let flow = match resumed {
-            Some(part) => self.show_part(cursor, part, len)?,
-            None => Flow::On,
-        };
+        let flow = resumed.map_or(Ok(Flow::On), |part| self.show_part(cursor, part, len))?;
         let flow = if next.is_some() || matches!(flow, Flow::Stopped) { flow } else { Flow::Next };
         cursor.at = to;
         self.used(to);

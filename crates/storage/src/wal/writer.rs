@@ -96,13 +96,16 @@ impl Writer {
 
     /// Makes sure of space, and states in the checkpoint that the log is being written from here
     /// on. Needs no new space: what a full disk has not is not there.
-    pub(crate) fn begin(&mut self) -> Result<(), Poison> {
+    pub(crate) fn begin(&mut self, wake_log: Waker) -> Result<(), Poison> {
         self.directory.reserve.open()?;
         self.make_sure_of_space()?;
         if let Some(next) = self.directory.after(self.end.segment.id) {
             self.directory.room.state_next(next.id, next.room());
         }
-        self.put_checkpoint(false)
+        self.put_checkpoint(false)?;
+        // Keeps zeros written ahead from now on, if that is wanted.
+        self.filler = Filler::start(&self.directory, &self.end.segment, self.end.offset, wake_log);
+        Ok(())
     }
 
     /// The file of a folder that was copied may have holes, and one that was not preallocated ends
@@ -132,11 +135,6 @@ impl Writer {
         let End { segment, offset, .. } = &self.end;
         let rest = segment.size().saturating_sub(offset + SEAL_BYTES);
         self.directory.room.state_rest(segment.id, rest);
-    }
-
-    /// Keeps zeros written ahead from now on, if that is wanted.
-    pub(crate) fn fill_ahead(&mut self, wake_log: Waker) {
-        self.filler = Filler::start(&self.directory, &self.end.segment, self.end.offset, wake_log);
     }
 
     fn mark(&self) -> Mark {

@@ -90,8 +90,8 @@ impl Directory {
             Some(_) => Room::on(Arc::clone(&disk), options.segment_bytes, options.reserve_bytes),
         });
         let held = if volume.is_some() { options.reserve_bytes } else { 0 };
-        let reserve = Reserve::new(Arc::clone(&disk), Arc::clone(&room), held)
-            .stuck(Defect::ReserveNotReleased.is_in(&options));
+        let mut reserve = Reserve::new(Arc::clone(&disk), Arc::clone(&room), held);
+        reserve.is_stuck = Defect::ReserveNotReleased.is_in(&options);
         let (known, handles) = (RwLock::new(known), Handles::default());
         Directory { disk, options, room, reserve, listed, known, handles }
     }
