@@ -24,6 +24,7 @@ use crate::state::denial::LastDenial;
 use crate::state::durable::DurableState;
 use crate::state::queues::Queues;
 pub use crate::state::route::{Publish, Route};
+use crate::state::routing_table::RoutingItem;
 use crate::state::session::Presence;
 use crate::state::session::Session;
 use crate::state::snapshots::Snapshots;
@@ -368,6 +369,8 @@ impl Engine {
     fn loosen(&mut self, record: &Record<'_>) -> Vec<ExchangeId> {
         let Record::ExchangeDeleted { id } = *record else { return Vec::new() };
         self.exchange_changed(id);
+        // The exchanges whose alternate it was have changed too.
+        self.volatile.unreported.take_if(|_| self.durable.alternates.contains_key(&id));
         if let Some(queue) = self.holding_queue(id) {
             self.mark_deleted(queue);
         }
@@ -427,6 +430,7 @@ impl Engine {
                 self.add_queue(queue);
             }
             Record::ExchangeDeclared { id, namespace, name, .. } => {
+                self.mark_unreported(RoutingItem::Exchange(id));
                 self.exchange_appeared(namespace, name);
                 let Ok(name) = Name::new(name.as_bytes()) else { return };
                 let key = (namespace, name);

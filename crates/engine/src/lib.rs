@@ -105,6 +105,7 @@ pub use admin::list::{BindingPlace, ListedBinding, ListedExchange, ListedQueue, 
 pub use admin::push::ListedPush;
 pub use admin::rewind::{Decided, Since};
 pub use admin::route_preview::Trace;
+pub use admin::routing_report::RoutingChange;
 pub use admin::sample::{Round, SampledQueue};
 pub use conditions::{Conditions, NEVER};
 pub use consume::moving::{DEAD_LETTERS_MAX, dead_letter_queue};
@@ -147,8 +148,10 @@ pub use setting::rule::{AppliedPolicies, ApplyTo, PolicyRule};
 pub use snapshot::{OUTDATED, RestoreError, Snapshot};
 pub use state::dedup::DEDUP_KEYS_MAX;
 pub use state::denial::{Denial, LastDenial};
+pub use state::plan::Plan;
 pub use state::quota::Quotas;
 pub use state::route::{Publish, Route, RouteBy};
+pub use state::routing_table::{FullName, RoutingEntry, RoutingItem, RoutingTable};
 pub use state::schedule::{SCHEDULES_MAX, Schedule};
 #[doc(hidden)]
 pub use state::serialized::SentTopology;

@@ -92,6 +92,11 @@ impl ShardSet {
         Self(self.0 | other.0)
     }
 
+    /// Adds the shards of another set.
+    pub fn add(&mut self, other: Self) {
+        self.0 |= other.0;
+    }
+
     /// Returns true if the set has no shard.
     pub fn is_empty(self) -> bool {
         self.0 == 0

@@ -3,7 +3,8 @@
 use super::authenticator::Affected;
 use super::directory::Directory;
 use super::table::{Role, Table, User};
-use courant_engine::{Account, Accounts};
+use crate::delivery::link::{Link, Request};
+use courant_engine::{Account, Accounts, Refusal};
 use serde::{Deserialize, Serialize};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -12,7 +13,10 @@ use std::sync::Arc;
 pub(crate) const USER: &str = "user:";
 pub(crate) const ROLE: &str = "role:";
 
-/// The difference between two versions of the stored users and roles.
+/// The most bytes of entries in one reply.
+pub(crate) const PAGE_BYTES_MAX: usize = 4 << 20;
+
+/// The difference between two versions of the stored users and roles, or of the routing table.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Update {
     pub(crate) version: u64,
@@ -71,6 +75,24 @@ impl Update {
         });
         let (version, is_whole) = (accounts.version(), changes.is_none());
         Self { version, is_whole, entries: changes.unwrap_or_else(|| page.collect()) }
+    }
+
+    /// Fetches the changes after the version `known`, with a request for [`Self::after`].
+    pub(crate) async fn fetch(
+        link: &Link,
+        known: Option<u64>,
+        request: fn(Option<u64>, &str) -> Request<Self>,
+    ) -> Result<Self, Refusal> {
+        let mut update = link.call(request(known, "")).await?;
+        // Later pages may be newer than the first. The next update then repeats their changes.
+        while let Some((key, _)) = update.entries.last().filter(|_| update.is_whole) {
+            let page = link.call(request(None, key)).await?;
+            if page.entries.is_empty() {
+                break;
+            }
+            update.entries.extend(page.entries);
+        }
+        Ok(update)
     }
 
     pub(super) fn parse(self) -> Parsed {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use courant_engine::limits::{POLICIES_COMPILED_BYTES_MAX, POLICIES_MAX};
 use courant_engine::{
-    BindTo, ExchangeExtras, ExchangeOptions, Name, PolicyRule, Refusal, split_label,
+    BindTo, ExchangeExtras, ExchangeOptions, Name, PolicyRule, Refusal, Topology, split_label,
 };
 use serde_bytes::Bytes;
 
@@ -82,33 +82,43 @@ impl Session {
             return declared.await.map_err(|refusal| Refused::about(refusal, name))?;
         }
         let alternate = options.alternate.or(extras.alternate.as_ref().map(Name::as_str));
-        let mut written = self.write_exchange(name, options, extras).await;
-        if let (Err(Refusal::CrossShard), Some(alternate)) = (written, alternate) {
-            // Other shards may still be registered for bindings that no longer exist.
-            let released = Box::pin(self.release_unused(alternate)).await;
-            released.map_err(|refusal| self.explained(refusal, alternate))?;
-            written = self.write_exchange(name, options, extras).await;
-        }
+        let written = self.write_exchange(name, options, extras).await;
         written.map_err(|refusal| match refusal {
             Refusal::CrossShard => Refused::distant_alternate(name, alternate),
             refusal => self.explained(refusal, name),
         })
     }
 
-    async fn write_exchange(
+    pub(crate) async fn write_exchange(
         &mut self,
         name: &str,
-        options: ExchangeOptions<'_>,
+        mut options: ExchangeOptions<'_>,
         extras: &ExchangeExtras,
     ) -> Result<bool, Refusal> {
         let (id, mut extras) = (self.id, extras.clone());
         if extras.arguments.is_some() && self.written_format_or_warn(name).is_err() {
             extras.arguments = None;
         }
-        self.write_records(|engine, effects| {
+        self.shard.start_routing_table().await?;
+        // An exchange of another shard has no ID here, so its name is stored instead.
+        if let Some(alternate) = options.alternate.filter(|it| !self.is_own(it)) {
+            self.shard
+                .lock()
+                .engine
+                .permit_change(id, &Topology::DeclareExchange(name, options))?;
+            let old = self.shard.lock().engine.probe_exchange(id, name).map(|it| it.0.alternate);
+            (extras.alternate, options.alternate) = (Name::new(alternate.as_bytes()).ok(), None);
+            if !Box::pin(self.has_source(alternate)).await {
+                return Err(Refusal::NoSuchExchange);
+            } else if old.is_ok_and(|it| it != extras.alternate) {
+                return Err(Refusal::DeclaredOtherwise);
+            }
+        }
+        let written = self.write_records(|engine, effects| {
             engine.admit_exchange(id, (name, options, &extras), effects)
-        })
-        .await
+        });
+        let is_new = written.await?;
+        self.report_routes().await.map(|()| is_new)
     }
 
     /// Returns the labels of a binding. A binding that was made without one has none.

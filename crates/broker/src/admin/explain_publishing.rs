@@ -6,6 +6,7 @@ use crate::delivery::link::calls;
 use crate::message::destination::Destination;
 use crate::session::Session;
 use courant_engine::Refusal;
+use courant_engine::partition::ShardSet;
 use serde::{Deserialize, Serialize};
 
 /// The most queues that one finding names.
@@ -41,7 +42,7 @@ impl Session {
         to: Destination<'_>,
     ) -> Result<Vec<Finding>, Refusal> {
         let mut parts = Vec::new();
-        for shard in self.shards_on_route(to).await? {
+        for shard in self.shards_on_route(to, ShardSet::NONE).await? {
             parts.push(self.reach_at(shard, to).await?);
         }
         let parts = match routed_parts(parts) {
@@ -55,7 +56,7 @@ impl Session {
     fn reach_of(&self, to: Destination<'_>) -> Result<Reach, Refusal> {
         let (names, count) = {
             let state = self.shard.lock();
-            let route = state.engine.resolve(self.id, to.publish())?;
+            let route = state.engine.resolve_with(self.id, to.publish(), Some(&[]))?;
             let names = route.queues().filter_map(|id| state.engine.policies_of(id));
             let visible =
                 names.filter(|(name, _)| state.engine.list_queue(self.id, name.as_str()).is_ok());

@@ -8,7 +8,6 @@ use crate::clock::Stopwatch;
 use crate::error::Refused;
 use crate::message::dead_letter::QUEUE;
 use crate::message::destination::Destination;
-use crate::platform::threads;
 use crate::session::Session;
 use courant_engine::internal::DELAYED;
 use courant_engine::partition::{ShardSet, shard_of_seq};
@@ -287,10 +286,8 @@ crate::delivery::link::calls! {
             return Ok(vec![Ok(())]);
         }
         if queue.starts_with(DELAYED) {
-            let (it, shard) = (session.take_to_move(queue, message).await?, session.shard.clone());
-            let route =
-                move || shard.route_delayed(&it, |_| Ok(())).inspect_err(|_| shard.keep(&it));
-            return Ok(vec![threads::blocking(route).await]);
+            let leaving = session.take_to_move(queue, message).await?;
+            return Ok(vec![session.route_early(leaving).await]);
         }
         session.move_messages(queue, &[message], Some(Destination::Queue(queue))).await
     }

@@ -36,7 +36,7 @@ impl Drop for Taken {
 }
 
 /// A message that is ready to be sent to other shards, or the reason why it is not moved.
-type Plan = Result<(Forwarded, Progress), Refusal>;
+type Prepared = Result<(Forwarded, Progress), Refusal>;
 
 crate::delivery::link::calls! {
     /// Moves messages out of a queue of one shard, and waits until that is on disk.
@@ -100,18 +100,17 @@ impl Session {
         let mut results = Vec::with_capacity(messages.len());
         while results.len() < messages.len() {
             let taken = self.take_batch(queue, &messages[results.len()..]).await?;
-            let (to, session, place) = (Arc::clone(to), self.id, partition.clone());
+            let (to, session) = (Arc::clone(to), self.id);
             let (mut taken, mut plans) = threads::blocking(move || {
                 let mut read = Ok(());
                 let plan = |leaving: &Result<Leaving, Refusal>| {
                     read?;
                     let leaving = leaving.as_ref().map_err(|refusal| *refusal)?;
-                    let plan =
-                        taken.shard.plan_move((&place, session), leaving, to.as_ref().as_ref());
+                    let plan = taken.shard.plan_move(session, leaving, to.as_ref().as_ref());
                     read = taken.shard.check_read(&plan);
                     plan
                 };
-                let plans: Vec<Plan> = taken.messages.iter().map(plan).collect();
+                let plans: Vec<Prepared> = taken.messages.iter().map(plan).collect();
                 (taken, plans)
             })
             .await;
@@ -122,6 +121,21 @@ impl Session {
             results.last().map_or(Ok(()), |last| self.shard.check_read(last))?;
         }
         Ok(results)
+    }
+
+    /// Routes a message of a delayed exchange before it is due.
+    pub(super) async fn route_early(&self, leaving: Leaving) -> Result<(), Refusal> {
+        let mut taken =
+            Taken { shard: Arc::clone(&self.shard), messages: vec![Ok(leaving.clone())] };
+        let (shard, it) = (Arc::clone(&self.shard), leaving.clone());
+        let prepare = move || shard.with_delayed(&it, |moved, how| shard.prepare(&it, moved, how));
+        let mut prepared = threads::blocking(prepare).await?;
+        if let Some(partition) = self.shard.partition.get() {
+            let all = std::slice::from_mut(&mut prepared);
+            send_plans(partition, &self.reporter.party.namespace, all).await;
+        }
+        taken.messages.clear();
+        self.shard.finish_move(&leaving, prepared)
     }
 
     /// Takes the first of these messages, up to the limits of a batch.
@@ -149,7 +163,7 @@ impl Session {
 
 /// Sends messages to their owners and then to the listeners that those name. A message that one
 /// shard rejects is not sent to further ones.
-async fn send_plans(partition: &Partition, namespace: &str, plans: &mut [Plan]) {
+async fn send_plans(partition: &Partition, namespace: &str, plans: &mut [Prepared]) {
     loop {
         let mut calls = Vec::new();
         for shard in partition.others().iter() {
@@ -209,27 +223,26 @@ impl Shard {
     }
 
     /// Checks the permission for a move, and encodes the message.
-    fn plan_move(
-        &self,
-        (partition, session): (&Partition, SessionId),
-        leaving: &Leaving,
-        to: Option<&Target>,
-    ) -> Plan {
+    fn plan_move(&self, session: SessionId, leaving: &Leaving, to: Option<&Target>) -> Prepared {
         self.with_moved(leaving, to, |moved| {
-            let progress = {
-                let state = self.lock();
-                match state.engine.resolve_with(session, moved.to, Some(moved.properties.headers)) {
-                    Err(refusal) if !is_unroutable(refusal) => return Err(refusal),
-                    _ => Progress::new((partition, &state.engine), leaving, moved.to, &[]),
-                }
-            };
-            // Each message has its own group, because each has its own result.
-            Ok((Forwarded::new(leaving, moved, Forwarding::default(), leaving.seq), progress))
+            match self.lock().engine.resolve_with(session, moved.to, Some(moved.properties.headers))
+            {
+                Err(refusal) if !is_unroutable(refusal) => return Err(refusal),
+                _ => {}
+            }
+            self.prepare(leaving, moved, Forwarding::default())
         })
     }
 
+    fn prepare(&self, leaving: &Leaving, moved: &Moved<'_>, how: Forwarding<'_>) -> Prepared {
+        let (progress, plan) = Progress::new(self, leaving, moved, how)?;
+        let how = Forwarding { plan: plan.as_ref(), ..how };
+        // Each message has its own group, because each has its own result.
+        Ok((Forwarded::new(leaving, moved, how, leaving.seq), progress))
+    }
+
     /// Completes a move on this shard after the others. If it has failed, the message stays.
-    fn finish_move(&self, leaving: &Leaving, plan: Plan) -> Result<(), Refusal> {
+    fn finish_move(&self, leaving: &Leaving, plan: Prepared) -> Result<(), Refusal> {
         let moved = plan.and_then(|(forwarded, mut progress)| {
             progress.rejection().map_or(Ok(()), Err)?;
             match forwarded.open(|moved, how| self.forward(leaving, moved, how)) {

@@ -3,6 +3,8 @@
 use crate::delivery::link::calls;
 use crate::message::destination::{Destination, Target, name_of};
 use crate::session::Session;
+use crate::session::links::Way;
+use crate::session::publish::Outgoing;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Header, ListedBinding, Name, Refusal};
@@ -40,7 +42,8 @@ impl Session {
         headers: &[Header<'_>],
     ) -> Result<Trace, Refusal> {
         let mut parts = Vec::new();
-        for shard in self.shards_on_route(to).await? {
+        // A shard without recipients can still have a binding between exchanges.
+        for shard in self.shards_on_route(to, self.shards()).await? {
             parts.push(self.trace_at(shard, to, headers.to_vec()).await?);
         }
         let mut all = Trace { steps: Vec::new(), queues: Vec::new(), lives: 0 };
@@ -53,14 +56,17 @@ impl Session {
         Ok(all)
     }
 
-    /// Returns the owner of a destination, followed by the other shards that route its messages.
+    /// Returns the shards that the messages of a destination can go to, and `more` if they pass
+    /// through the routing table.
     pub(super) async fn shards_on_route(
         &mut self,
         to: Destination<'_>,
+        more: ShardSet,
     ) -> Result<Vec<u16>, Refusal> {
-        let owner = self.owner(deciding_name(to));
-        let listeners = self.route_listeners_at(owner, to).await?;
-        Ok([owner].into_iter().chain(listeners.without(owner).iter()).collect())
+        let to = self.destination(Destination::of(Target::from(to).publish(b"")));
+        let Way { first, shards, plan } = self.way_of(&Outgoing::empty(to)).await?;
+        let shards = plan.map_or(shards, |_| shards.union(more));
+        Ok([first].into_iter().chain(shards.without(first).iter()).collect())
     }
 }
 

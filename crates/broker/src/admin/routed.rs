@@ -4,11 +4,11 @@ use crate::admin::definition::Binding;
 use crate::admin::explain::Finding;
 use crate::admin::route_preview::{Trace, deciding_name};
 use crate::delivery::link::calls;
-use crate::message::confirm::ConfirmLevel;
 use crate::message::destination::{Destination, Target};
 use crate::session::Session;
 use crate::session::publish::Outgoing;
 use courant_engine::exchange::has_wildcard;
+use courant_engine::partition::ShardSet;
 use courant_engine::{
     BindTo, ExchangeKind, ExchangeOptions, Header, ListedExchange, MessageId, Operation, Policy,
     Properties, QueueOptions, QueuePolicies, Refusal,
@@ -191,7 +191,7 @@ impl Routed<'_> {
             return has_subscribers(self.0, topic);
         }
         let mut of_owner = None;
-        for shard in self.0.shards_on_route(Destination::Topic(topic)).await? {
+        for shard in self.0.shards_on_route(Destination::Topic(topic), ShardSet::NONE).await? {
             match self.0.look_up_has_subscribers(shard, topic).await? {
                 Ok(true) => return Ok(true),
                 other => of_owner = of_owner.or(Some(other)),
@@ -208,12 +208,13 @@ impl Routed<'_> {
         self.0.explain_publishing(to)
     }
 
-    /// See [`Session::original_of`]. This asks only the shard that owns the destination.
+    /// See [`Session::original_of`]. This asks only the first shard of the message.
     pub async fn original_of(self, message: &Outgoing<'_>) -> Option<(MessageId, u32)> {
-        let to = Destination::of(self.0.known.get(message.to.0 as usize)?.publish());
-        let Some(shard) = self.0.other_shard(deciding_name(to)) else {
+        let shard = self.0.way_of(message).await.ok()?.first;
+        if shard == self.0.here() {
             return self.0.original_of(message);
-        };
+        }
+        let to = Destination::of(self.0.known.get(message.to.0 as usize)?.publish());
         let (to, key) = (Target::from(to), Bytes::new(message.properties.dedup_key?));
         let (to, headers) = (Destination::of(to.publish(b"")), message.properties.headers.to_vec());
         self.0.look_up_original(shard, to, key, headers).await.ok()?
@@ -222,10 +223,7 @@ impl Routed<'_> {
 
 fn has_subscribers(session: &mut Session, topic: &str) -> Result<bool, Refusal> {
     let to = session.destination(Destination::Topic(topic));
-    let (properties, level) =
-        (&courant_engine::Properties::NONE, crate::message::confirm::ConfirmLevel::Committed);
-    let message = Outgoing { to, properties, payload: b"", level, is_durable: true };
-    session.local_route(&message).map(|route| route.is_some())
+    session.local_route(&Outgoing::empty(to)).map(|route| route.is_some())
 }
 
 calls! {
@@ -275,7 +273,7 @@ calls! {
     ) -> Option<(MessageId, u32)> {
         let dedup_key = Some(&key[..]);
         let properties = &Properties { headers: &headers, dedup_key, ..Properties::NONE };
-        let (to, level) = (session.destination(to), ConfirmLevel::Committed);
-        session.original_of(&Outgoing { to, properties, payload: b"", level, is_durable: true })
+        let to = session.destination(to);
+        session.original_of(&Outgoing { properties, ..Outgoing::empty(to) })
     }
 }

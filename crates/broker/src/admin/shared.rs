@@ -13,7 +13,6 @@ use crate::options::partition::Partition;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::stats::audit::Audit;
-use courant_engine::partition::ShardSet;
 use courant_engine::{Name, NamespaceState, PolicyRule, Refusal, Topology};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
@@ -91,7 +90,7 @@ impl Session {
         })?;
         let mut done = self.set_namespace_at(0, name, state).await.flatten();
         if let (Ok(()), Some(partition)) = (done, self.shard.partition.get()) {
-            let spread = partition.run_on_the_rest(name, request::copy_policies_at());
+            let spread = partition.run_on(1, name, request::copy_policies_at());
             done = spread.await.map_err(|(_, refusal)| refusal);
         }
         done.map_err(|refusal| self.explained(refusal, name))
@@ -125,7 +124,8 @@ impl Session {
         let Some(partition) = self.shard.partition.get() else { return Ok(()) };
         let namespace = self.namespace_name().map_err(|refusal| Refused::about(refusal, name))?;
         let step = request::copy_policies_at();
-        let spread = partition.run_on_the_rest(namespace.as_str(), step).await;
+        // Shard 0 has the policies already, but they can change its part of the routing table.
+        let spread = partition.run_on(0, namespace.as_str(), step).await;
         spread.map_err(|(shard, refusal)| Refused {
             refusal,
             sentence: format!(
@@ -140,7 +140,7 @@ impl Session {
     async fn copy_policies(&mut self) -> Result<(), Refusal> {
         let (shard, namespace) = (Arc::clone(&self.shard), self.namespace_name()?);
         let Some(partition) = shard.partition.get().filter(|it| it.shard != 0) else {
-            return Ok(());
+            return self.report_routes().await;
         };
         // Without the lock, an older state could be written after a newer one.
         let _alone = shard.copying_policies.lock().await;
@@ -158,7 +158,7 @@ impl Session {
         for records in records.chunks(PAGE_MAX) {
             self.write_records(|_, _| Ok(records.to_vec())).await?;
         }
-        Ok(())
+        self.report_routes().await
     }
 
     pub(super) fn namespace_name(&self) -> Result<Name, Refusal> {
@@ -178,16 +178,16 @@ impl Refused {
 impl Partition {
     async fn declare_namespace(&self, name: &str) -> Result<(), Refusal> {
         let step = request::declare_namespace_at(name);
-        self.run_on_the_rest("/", step.clone()).await.map_err(|(_, refusal)| refusal)?;
+        self.run_on(1, "/", step.clone()).await.map_err(|(_, refusal)| refusal)?;
         self.run_step(0, "/", step).await
     }
 
-    /// Runs a step on all shards except shard 0, in parallel. Returns the first that has failed.
-    async fn run_on_the_rest(&self, namespace: &str, step: Step) -> Result<(), (u16, Refusal)> {
-        let shards = ShardSet::all(self.count).without(0);
-        let steps = shards.iter().map(|shard| self.run_step(shard, namespace, step.clone()));
+    /// Runs a step on the shards from `first` on, in parallel. Returns the first that has failed.
+    async fn run_on(&self, first: u16, namespace: &str, step: Step) -> Result<(), (u16, Refusal)> {
+        let shards = first..self.count;
+        let steps = shards.clone().map(|shard| self.run_step(shard, namespace, step.clone()));
         let results = join_all(steps).await;
-        shards.iter().zip(results).try_for_each(|(shard, result)| result.map_err(|it| (shard, it)))
+        shards.zip(results).try_for_each(|(shard, result)| result.map_err(|it| (shard, it)))
     }
 
     async fn run_step(&self, shard: u16, namespace: &str, step: Step) -> Result<(), Refusal> {

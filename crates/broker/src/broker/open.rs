@@ -273,6 +273,7 @@ impl Broker {
         if inner.shard.partition.get().is_some_and(|it| !it.is_home()) {
             inner.runtime.spawn(crate::admin::shared::reconcile(Arc::downgrade(&inner.shard)));
         }
+        crate::session::change::routing_table::start(&inner.shard);
         Ok(Self { inner })
     }
 }

@@ -1,7 +1,7 @@
 //! The users of a cluster node, which all of its brokers share.
 
 use crate::access::authenticator::Authenticator;
-use crate::access::stored::Update;
+use crate::access::stored::{PAGE_BYTES_MAX, Update};
 use crate::access::{Access, Credentials, ListenerKind, Revoked, TokenVerifier};
 use crate::broker::Broker;
 use crate::clock::Stopwatch;
@@ -13,8 +13,6 @@ use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The most bytes of users and roles in one reply.
-const PAGE_BYTES_MAX: usize = 4 << 20;
 /// How long shard 0 waits for a change before it replies that there is none.
 const POLL_TIME: Duration = Duration::from_secs(10);
 /// The pause after shard 0 has failed to reply.
@@ -94,7 +92,7 @@ async fn follow(authenticator: Weak<Authenticator>, partition: Partition) -> Opt
         let link = Link::open(&partition, 0, &Hello::internal("/"), None);
         let refusal = loop {
             let known = authenticator.upgrade()?.directory().version;
-            match fetch(&link, known).await {
+            match Update::fetch(&link, known, request::users_after_at).await {
                 Ok(update) => authenticator.upgrade()?.update(update),
                 Err(refusal) => break refusal,
             }
@@ -106,19 +104,6 @@ async fn follow(authenticator: Weak<Authenticator>, partition: Partition) -> Opt
         }
         tokio::time::sleep(RETRY).await;
     }
-}
-
-async fn fetch(link: &Link, known: Option<u64>) -> Result<Update, Refusal> {
-    let mut update = link.call(request::users_after_at(known, "")).await?;
-    // Later pages may be newer than the first. The next update then repeats their changes.
-    while let Some((key, _)) = update.entries.last().filter(|_| update.is_whole) {
-        let page = link.call(request::users_after_at(None, key)).await?;
-        if page.entries.is_empty() {
-            break;
-        }
-        update.entries.extend(page.entries);
-    }
-    Ok(update)
 }
 
 crate::delivery::link::calls! {

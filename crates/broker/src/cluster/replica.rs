@@ -304,6 +304,8 @@ impl Promotion {
             Broker::resume(&store, resumed, options).inspect_err(|_| drop(store.close()))?;
         let cluster = Arc::clone(&peers);
         let _ = broker.shard().cluster_problems.set(Box::new(move || cluster.problems()));
+        let raft = Arc::clone(&peers);
+        let _ = broker.shard().routing.is_leader.set(Box::new(move || raft.has_lease()));
         let check = move |format: u32| peers.check_format(format);
         let _ = broker.shard().pushes.format_check.set(Box::new(check));
         Ok(broker)

@@ -60,6 +60,11 @@ pub trait Peers: Send + Sync {
         Ok(())
     }
 
+    /// Returns true if a majority has answered this leader so recently that there is no other.
+    fn has_lease(&self) -> bool {
+        true
+    }
+
     /// Returns the problems of the cluster and its nodes, each with a fix.
     fn problems(&self) -> Vec<String> {
         Vec::new()

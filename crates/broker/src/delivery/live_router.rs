@@ -148,6 +148,10 @@ impl Router {
         targets.into()
     }
 
+    pub(crate) fn has_subscribers(&self, exchange: ExchangeId) -> bool {
+        self.lists.read().tables.contains_key(&exchange)
+    }
+
     /// Adds a subscriber. The key must be a valid binding key for the exchange.
     pub(crate) fn add(
         &self,
@@ -225,8 +229,8 @@ impl Router {
 
     /// Removes and returns the subscribers of a deleted exchange.
     pub(crate) fn remove_exchange(&self, exchange: ExchangeId) -> Vec<Arc<LiveTarget>> {
-        let table = self.lists.read().tables.contains_key(&exchange);
-        if table { self.remove_where(|place, _| place.exchange == exchange) } else { Vec::new() }
+        let has_any = self.has_subscribers(exchange);
+        if has_any { self.remove_where(|place, _| place.exchange == exchange) } else { Vec::new() }
     }
 
     fn remove_where(&self, is_it: impl Fn(&Place, &LiveTarget) -> bool) -> Vec<Arc<LiveTarget>> {

@@ -1,4 +1,5 @@
-//! Moves the dead letters that go to other shards.
+//! Moves the dead letters that go to other shards. The due messages of delayed exchanges take the
+//! same path.
 //!
 //! A dead letter stays in its old queue until every other shard has committed its copy. One local
 //! record then removes it and adds it to this shard's queues. After a crash it is sent again, and
@@ -20,7 +21,7 @@ use crate::options::partition::Partition;
 use crate::shard::Shard;
 use crate::stats::Stats;
 use courant_engine::partition::ShardSet;
-use courant_engine::{Leaving, Name, QueueId, Refusal};
+use courant_engine::{Cause, Leaving, Name, Plan, QueueId, Refusal};
 use foldhash::fast::FixedState;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -50,6 +51,7 @@ struct Letter {
     time_ms: u64,
     group: u64,
     progress: Progress,
+    plan: Option<Arc<Plan>>,
     /// Whether it also goes to a queue of this shard.
     is_local: bool,
 }
@@ -128,24 +130,22 @@ impl Crossing {
         self.sources.get(&queue).is_some_and(|letters| letters.len() >= SOURCE_LETTERS_MAX)
     }
 
-    /// Takes over a dead letter and returns true, unless it can be moved within this shard now.
+    /// Takes over a dead letter, or moves it if that is possible within this shard now.
     pub(super) fn take(
         &mut self,
         shard: &Shard,
         (leaving, death): (&Leaving, &Death),
         moved: &Moved<'_>,
         how: Forwarding<'_>,
-    ) -> bool {
-        let (progress, namespace) = {
-            let state = shard.lock();
-            let Some((namespace, _)) = state.engine.queue_name(leaving.queue) else { return false };
-            let place = (&self.partition, &state.engine);
-            (Progress::new(place, leaving, moved.to, how.more_keys), namespace.clone())
-        };
+    ) -> Result<(), Refusal> {
+        let (progress, plan) = Progress::new(shard, leaving, moved, how)?;
+        let how = Forwarding { plan: plan.as_ref(), ..how };
         // A local dead letter must not overtake the earlier ones of its queue.
         if progress.left.is_empty() && !self.sources.contains_key(&leaving.queue) {
-            return false;
+            return shard.move_dead_letter(leaving, death, moved, how);
         }
+        let namespace = shard.lock().engine.queue_name(leaving.queue).map(|it| it.0.clone());
+        let namespace = namespace.ok_or(Refusal::NoSuchQueue)?;
         self.last_number += 1;
         let (number, group) = (self.last_number, hash((leaving.queue.0, moved.name)));
         let letter = Letter {
@@ -155,13 +155,14 @@ impl Crossing {
             group,
             progress,
             is_local: shard.local_capacity(leaving, moved, how).is_some(),
+            plan,
         };
         self.sources.entry(leaving.queue).or_default().insert(number, letter);
         self.enqueue(progress.left, &namespace, (leaving.queue, number), group);
         if progress.left.is_empty() {
             self.changed.insert(leaving.queue);
         }
-        true
+        Ok(())
     }
 
     fn enqueue(
@@ -289,6 +290,7 @@ impl Crossing {
         if let Some(death) = letter.death(shard, waiting) {
             let leaving = &letter.leaving;
             let packed = shard.with_dead_letter(leaving, &death, |moved, how| {
+                let how = Forwarding { plan: letter.plan.as_ref(), ..how };
                 let fits_here = || shard.local_capacity(leaving, moved, how) == Some(true);
                 let is_routed =
                     how.skips_full && (letter.progress.is_routed || letter.is_local && fits_here());
@@ -351,9 +353,9 @@ impl Letter {
         let mut is_removed = false;
         if self.is_local {
             let Some(death) = self.death(shard, waiting) else { return Ok(()) };
-            let is_routed = progress.is_routed;
+            let (is_routed, plan) = (progress.is_routed, self.plan.as_ref());
             let forwarded = shard.with_dead_letter(leaving, &death, |moved, how| {
-                shard.forward(leaving, moved, Forwarding { is_routed, ..how })
+                shard.forward(leaving, moved, Forwarding { is_routed, plan, ..how })
             });
             match forwarded.flatten() {
                 Err(refusal) if may_pass(refusal) => return Err(refusal),
@@ -367,7 +369,7 @@ impl Letter {
             waiting.extend(shard.redirect_or_drop(leaving));
             return Ok(());
         }
-        Stats::add(&shard.stats.dead_lettered, 1);
+        Stats::add(&shard.stats.dead_lettered, u64::from(leaving.cause != Cause::Moved));
         let _ = shard.update(|state| {
             if let Some(refusal) = progress.rejection() {
                 state.report_drop(shard, leaving.queue, refusal.name());

@@ -6,10 +6,11 @@ use crate::message::envelope::{self, FirstId};
 use crate::shard::Shard;
 use crate::shard::state::State;
 use courant_engine::{
-    Engine, Header, Leaving, NoRoom, Origin, Properties, Publish, QueueId, Record, Refusal, Route,
-    RouteBy, UsedKey,
+    Engine, Header, Leaving, NoRoom, Origin, Plan, Properties, Publish, QueueId, Record, Refusal,
+    Route, RouteBy, UsedKey,
 };
 use courant_storage::{OpenBatch, Purpose, Urgency};
+use std::sync::Arc;
 
 /// A message as it comes into its new queues.
 pub(crate) struct Moved<'a> {
@@ -36,6 +37,7 @@ pub(crate) struct Forwarding<'a> {
     pub(crate) skips_full: bool,
     /// Whether a queue of another shard takes the message.
     pub(crate) is_routed: bool,
+    pub(crate) plan: Option<&'a Arc<Plan>>,
 }
 
 impl Moved<'_> {
@@ -47,7 +49,8 @@ impl Moved<'_> {
     ) -> T {
         let headers = how.headers.unwrap_or(self.properties.headers);
         let seen = Properties { headers, ..*self.properties };
-        resolve(RouteBy { more_keys: how.more_keys, properties: Some(&seen), is_forwarded: true })
+        let (more_keys, plan) = (how.more_keys, how.plan.map(Arc::as_ref));
+        resolve(RouteBy { more_keys, properties: Some(&seen), is_forwarded: true, plan })
     }
 
     /// Encodes everything but the payload.

@@ -105,27 +105,14 @@ impl Shard {
         warnings: &mut Warnings,
     ) -> Result<(), Group> {
         let mut group = Group::Unread;
-        let mut check_order = |moved: &Moved<'_>| {
-            group = Group::Route(hash(moved.name));
-            if paused.contains_key(&group) { Err(Refusal::QueueFull) } else { Ok(()) }
-        };
-        if leaving.cause == Cause::Moved {
-            match self.route_delayed(leaving, check_order) {
-                Ok(()) => {}
-                Err(refusal) if may_pass(refusal) => return Err(group),
-                Err(_) => self.drop_leaving(leaving, "unroutable"),
-            }
-            return Ok(());
-        }
         let Some(death) = self.death_of(leaving) else { return Ok(()) };
         let moved = self.with_dead_letter(leaving, &death, |moved, how| {
-            check_order(moved)?;
-            let crossing = crossing.filter(|_| !death.is_own);
-            if !crossing.is_some_and(|it| it.take(self, (leaving, &death), moved, how)) {
-                self.move_dead_letter(leaving, &death, moved, how)?;
-                Stats::add(&self.stats.dead_lettered, 1);
+            group = Group::Route(hash(moved.name));
+            match crossing.filter(|_| !death.is_own) {
+                _ if paused.contains_key(&group) => Err(Refusal::QueueFull),
+                Some(crossing) => crossing.take(self, (leaving, &death), moved, how),
+                None => self.move_dead_letter(leaving, &death, moved, how),
             }
-            Ok(())
         });
         match moved {
             Ok(Ok(())) => {
@@ -166,17 +153,18 @@ impl Shard {
         if !leaving.is_unroutable && self.lock().engine.must_keep(leaving) {
             return Some(Leaving { is_unroutable: true, ..leaving.clone() });
         }
-        Stats::add(&self.stats.dead_letters_lost, 1);
-        self.drop_leaving(leaving, "dead-letter-unroutable");
+        let is_dead = leaving.cause != Cause::Moved;
+        Stats::add(&self.stats.dead_letters_lost, is_dead.into());
+        self.drop_leaving(leaving, if is_dead { "dead-letter-unroutable" } else { "unroutable" });
         None
     }
 
-    /// Routes a message that a delayed exchange has held until now.
-    pub(crate) fn route_delayed(
+    /// Reads a message that a delayed exchange has held until now, and passes it to `send`.
+    pub(crate) fn with_delayed<T>(
         &self,
         leaving: &Leaving,
-        check_order: impl FnOnce(&Moved<'_>) -> Result<(), Refusal>,
-    ) -> Result<(), Refusal> {
+        send: impl FnOnce(&Moved<'_>, Forwarding<'_>) -> T,
+    ) -> Result<T, Refusal> {
         let body = self.body_to_move(leaving)?;
         let envelope = envelope::decode(&body).ok_or(Refusal::BodyUnreadable)?;
         let mut room = Vec::new();
@@ -195,13 +183,8 @@ impl Shard {
             stored.deliver_at_ms.map(|it| if it > self.clock.now_ms() { 0 } else { it });
         let properties = &Properties { headers: &headers, deliver_at_ms, ..stored };
         let moved = Moved { to, name, publisher, first, is_transient, properties, payload };
-        check_order(&moved)?;
         let more_keys = &AmqpExtension::of(&stored).more_keys();
-        self.forward(
-            leaving,
-            &moved,
-            Forwarding { more_keys, skips_full: true, ..Forwarding::default() },
-        )
+        Ok(send(&moved, Forwarding { more_keys, skips_full: true, ..Forwarding::default() }))
     }
 
     /// Returns the details for moving a dead letter, or `None` if its queue has been deleted or no
@@ -212,6 +195,8 @@ impl Shard {
             let (queue, policies) = state.engine.policies_of(leaving.queue)?;
             let must_keep = state.engine.must_keep(leaving);
             let (to, is_own) = match policies.dead_letters() {
+                // The message of a delayed exchange names its own destination.
+                _ if leaving.cause == Cause::Moved => (Some(Target::Queue(String::new())), false),
                 DeadLetters::None if !must_keep => (None, false),
                 DeadLetters::Own if !must_keep && state.engine.has_enough_dead_letters(leaving) => {
                     (None, false)
@@ -238,6 +223,9 @@ impl Shard {
         death: &Death,
         send: impl FnOnce(&Moved<'_>, Forwarding<'_>) -> T,
     ) -> Result<T, Refusal> {
+        if leaving.cause == Cause::Moved {
+            return self.with_delayed(leaving, send);
+        }
         let body = self.body_to_move(leaving)?;
         let mut headers = Vec::new();
         let letter = Letter::read(&body, &mut headers).ok_or(Refusal::BodyUnreadable)?;
@@ -261,7 +249,7 @@ impl Shard {
             more_keys: &more_keys,
             headers: Some(&routing_headers),
             skips_full: death.skips_full,
-            is_routed: false,
+            ..Forwarding::default()
         };
         let Envelope { publisher, is_transient, payload, .. } = letter.envelope;
         let mut first = letter.envelope.first_id(self.number, leaving.seq);
@@ -273,7 +261,7 @@ impl Shard {
         Ok(send(&Moved { to, name, publisher, first, is_transient, properties, payload }, how))
     }
 
-    fn move_dead_letter(
+    pub(super) fn move_dead_letter(
         &self,
         leaving: &Leaving,
         death: &Death,
@@ -283,10 +271,12 @@ impl Shard {
         match self.forward(leaving, moved, how) {
             Err(Refusal::NoSuchQueue) if death.is_own => {
                 self.declare_dead_letter_queue(leaving)?;
-                self.forward(leaving, moved, Forwarding::default())
+                self.forward(leaving, moved, Forwarding::default())?;
             }
-            forwarded => forwarded,
+            forwarded => forwarded?,
         }
+        Stats::add(&self.stats.dead_lettered, u64::from(leaving.cause != Cause::Moved));
+        Ok(())
     }
 
     /// Returns when a dead letter is due, if it has an `x-delay` and goes to a delayed exchange.

@@ -5,13 +5,15 @@ use crate::jobs::forward::{Forwarding, Moved};
 use crate::message::destination::Destination;
 use crate::message::envelope::{self, Envelope};
 use crate::options::partition::Partition;
+use crate::shard::Shard;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::internal::is_internal;
 use courant_engine::partition::ShardSet;
-use courant_engine::{Engine, Leaving, Properties, Publish, Refusal};
+use courant_engine::{Leaving, Plan, Properties, Publish, Refusal};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use sha2::{Digest, Sha512_256};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The most messages in one call.
@@ -73,6 +75,7 @@ pub(crate) struct Parcel {
     pub(crate) body: ByteBuf,
     /// Identifies the message in repeated calls. Consumers do not see it.
     pub(crate) key: ByteBuf,
+    pub(crate) plan: Option<Arc<Plan>>,
 }
 
 impl Parcel {
@@ -95,7 +98,7 @@ impl Parcel {
         let mut body = Vec::with_capacity(head.len() + moved.payload.len());
         envelope::put_envelope(&mut body, &head, moved.is_transient);
         body.extend_from_slice(moved.payload);
-        Self { to: moved.to.into(), body: ByteBuf::from(body), key: ByteBuf::from(key) }
+        Self { to: moved.to.into(), body: ByteBuf::from(body), key: ByteBuf::from(key), plan: None }
     }
 }
 
@@ -133,7 +136,7 @@ impl Forwarded {
             ByteBuf::from(out)
         });
         Self {
-            parcel: Parcel::of(moved, &key.concat()),
+            parcel: Parcel { plan: how.plan.cloned(), ..Parcel::of(moved, &key.concat()) },
             group,
             is_manual: leaving.cause == courant_engine::Cause::Moved,
             headers,
@@ -168,8 +171,8 @@ impl Forwarded {
             headers.map(|it| envelope::decode_properties(it.properties, &mut seen).headers);
         let barred: Vec<_> = self.barred.iter().map(String::as_str).collect();
         let Self { skips_full, is_routed, .. } = *self;
-        let more_keys = &self.more_keys();
-        let how = Forwarding { barred: &barred, more_keys, headers, skips_full, is_routed };
+        let (more_keys, plan) = (&self.more_keys(), self.parcel.plan.as_ref());
+        let how = Forwarding { barred: &barred, more_keys, headers, skips_full, is_routed, plan };
         let (to, name) = (self.parcel.to.publish(), (exchange, key));
         put(&Moved { to, name, publisher, first, is_transient, properties, payload }, how)
     }
@@ -205,7 +208,7 @@ pub(crate) fn owning_name(to: Publish<'_>) -> &str {
 }
 
 /// The progress of one message on the other shards.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Progress {
     /// The shards that do not have the message yet.
     pub(crate) left: ShardSet,
@@ -218,23 +221,30 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Starts with the owners of a leaving message's destinations and the listeners that this shard
-    /// knows. The owners name the other listeners in their replies.
+    /// Routes a leaving message. Without a routing table, this finds the owners of its destinations
+    /// and the listeners that this shard knows. The owners name the others in their replies.
     pub(crate) fn new(
-        (partition, engine): (&Partition, &Engine),
+        shard: &Shard,
         leaving: &Leaving,
-        to: Publish<'_>,
-        more_keys: &[&[u8]],
-    ) -> Self {
-        let here = partition.shard;
-        let mut known = ShardSet::of(here);
-        if let Some((namespace, _)) = engine.queue_name(leaving.queue) {
-            for to in destinations(to, more_keys) {
-                let owner = owner_of(partition, namespace.as_str(), to);
-                known = known.with(owner).union(engine.listeners_from(leaving.queue, to));
-            }
+        moved: &Moved<'_>,
+        how: Forwarding<'_>,
+    ) -> Result<(Self, Option<Arc<Plan>>), Refusal> {
+        let Some(partition) = shard.partition.get() else { return Ok(Default::default()) };
+        if !matches!(moved.to, Publish::Queue(_)) && shard.routing_method().is_none() {
+            return Err(Refusal::LeaderChanged);
         }
-        Self { left: known.without(here), known, is_routed: false, error: None }
+        let (here, engine) = (partition.shard, &shard.lock().engine);
+        let namespace = &engine.namespace_of(leaving.queue);
+        let plan = moved.route(how, |by| engine.plan(namespace, moved.to, by)).map(Arc::new);
+        let mut known = plan.as_ref().map_or(ShardSet::NONE, |it| it.shards()).with(here);
+        for to in destinations(moved.to, how.more_keys).filter(|_| plan.is_none()) {
+            let owner = owner_of(partition, namespace, to);
+            known.add(engine.listeners_from(leaving.queue, to).with(owner));
+        }
+        if engine.holds_for_own_queues(leaving, owning_name(moved.to)) {
+            known = ShardSet::of(here);
+        }
+        Ok((Self { left: known.without(here), known, is_routed: false, error: None }, plan))
     }
 
     /// Adds listeners, and returns those that are new.

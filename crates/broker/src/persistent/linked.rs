@@ -19,7 +19,7 @@ use crate::message::envelope;
 use crate::session::Session;
 use crate::session::linked::batch::{Received, put_messages, put_outcomes, read_outcome};
 use crate::session::linked::consume::LinkFormat;
-use crate::session::links::{Outcome, Share};
+use crate::session::links::{Outcome, Way};
 use crate::session::publish::{Backpressure, Outgoing, Published};
 use crate::session::publish_mode::PublishMode;
 use crate::shard::phase::Phase;
@@ -279,8 +279,8 @@ impl Persistent {
             return self.retained().await?.publish(session, message, retain).await;
         }
         let (mut encoded, mut stored, mode) = (Vec::new(), Vec::new(), session.mode.encode(true));
-        let whole = [(&message, Share::Whole, None)].into_iter();
-        put_messages(&mut encoded, &session.known, |_| true, whole);
+        let whole = [(&message, &Way::default(), None)];
+        put_messages(&mut encoded, &session.known, (0, |_: &str| true), whole.into_iter());
         envelope::encode_properties(&mut stored, retain.properties);
         let retain = (retain.topic, Bytes::new(&stored));
         let reply = session.retain_at(0, Bytes::new(&encoded), mode, retain).await??;

@@ -23,6 +23,7 @@ use crate::jobs::parcel::{Address, BATCH_BYTES_MAX, CALL_TIME_MAX, Parcel, is_un
 use crate::message::confirm::ConfirmLevel;
 use crate::options::partition::Partition;
 use crate::session::Session;
+use crate::session::links::Way;
 use crate::session::publish::Outgoing;
 use crate::session::transaction::With;
 
@@ -116,7 +117,8 @@ impl ShardReceipts {
         session: &mut Session,
         batch: &[(&[u8], Outgoing<'_>)],
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
-        let mut rows = self.plan(session, batch).await?;
+        let ways = session.ways_of(&batch.iter().map(|it| it.1).collect::<Vec<_>>()).await?;
+        let mut rows = self.plan(session, batch, &ways)?;
         for shard in 0..self.partition.count {
             let places: Vec<_> = (0..rows.len()).filter(|at| rows[*at].left.has(shard)).collect();
             // The destinations whose rows have to wait on this shard.
@@ -130,7 +132,7 @@ impl ShardReceipts {
                         rows[at].note(*refusal);
                         continue;
                     }
-                    let parcel = session.parcel_of(&batch[at].1, &self.last[at])?;
+                    let parcel = session.parcel_of(&batch[at].1, &ways[at], &self.last[at])?;
                     bytes += parcel.body.len();
                     parcels.push(parcel);
                     sent.push(at);
@@ -156,30 +158,19 @@ impl ShardReceipts {
     }
 
     /// Finds the shards that still need each row.
-    async fn plan(
+    fn plan(
         &mut self,
-        session: &mut Session,
+        session: &Session,
         batch: &[(&[u8], Outgoing<'_>)],
+        ways: &[Way],
     ) -> Result<Vec<Row>, Refusal> {
         self.last.clear();
-        let (mut rows, mut known) = (Vec::new(), HashMap::new());
-        for (key, message) in batch {
+        let mut rows = Vec::new();
+        for ((key, message), Way { shards, .. }) in batch.iter().zip(ways) {
             let route = session.known.get(message.to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
             let to = Address::from(route.publish());
             let id = to.hash_key("", key).to_le_bytes();
             self.last.push(id);
-            // Only the key of `amq.topic` affects the shards.
-            let place = match to {
-                Address::Exchange(name, _) if name != courant_engine::exchange::ALL_TOPICS => {
-                    Address::Exchange(name, ByteBuf::new())
-                }
-                to => to,
-            };
-            let shards = match known.get(&place) {
-                Some(shards) => *shards,
-                None => session.shards_for(message.to).await?,
-            };
-            known.insert(place, shards);
             let stored = self.stored.get(&id).copied().unwrap_or_default();
             let left = ShardSet(shards.0 & !stored.0);
             rows.push(Row { left, is_accepted: !stored.is_empty(), error: None });
@@ -318,7 +309,7 @@ impl Session {
         }
         let (mut results, mut pending) = (Vec::new(), Vec::new());
         for (parcel, (properties, payload, is_durable)) in parcels.iter().zip(&contents) {
-            let (to, level) = (self.destination(parcel.to.destination()), ConfirmLevel::Committed);
+            let (to, level) = (self.destination_of(parcel), ConfirmLevel::Committed);
             let message = Outgoing { to, properties, payload, level, is_durable: *is_durable };
             let stored = self.check_route(&message);
             if stored == Ok(true) {

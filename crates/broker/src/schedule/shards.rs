@@ -14,8 +14,8 @@ use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
 use crate::session::keyed::Sent;
 use crate::session::transaction::{Run, With};
-use courant_engine::Refusal;
 use courant_engine::exchange::ALL_TOPICS;
+use courant_engine::{Publish, Refusal};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -115,15 +115,12 @@ impl Session {
         }
     }
 
-    /// Returns one of the other shards that a schedule's message goes to, if there are any.
+    /// Returns the owner of a schedule's destination, unless that is a queue of this shard.
     pub(super) fn remote_shard_for(&self, definition: &Definition) -> Option<u16> {
         let (partition, target) = (self.shard.partition.get()?, Target::from(definition.to()));
         let to = target.publish(b"");
         let owner = owner_of(partition, &self.reporter.party.namespace, to);
-        if owner != self.here() {
-            return Some(owner);
-        }
-        self.shard.lock().engine.listeners(self.id, to).iter().next()
+        (owner != self.here() || !matches!(to, Publish::Queue(_))).then_some(owner)
     }
 
     /// Runs a schedule on request. The session of a link does not reach other shards by itself.
@@ -153,7 +150,9 @@ impl Session {
         let (mut headers, times) = (Vec::new(), (due_ms, self.now_ms()));
         let (properties, payload) = message_of(body, definition, times, &mut headers);
         let message = outgoing(to, &properties, payload);
-        self.publish_beyond(message, key.as_bytes(), sent).await?;
+        let way = self.way_of(&message).await?;
+        self.publish_beyond((message, &way), key.as_bytes(), sent).await?;
+        let message = self.own_part(&message, &way);
         let is_local = match self.local_route(&message) {
             Ok(route) => route.is_some(),
             Err(refusal) if is_unroutable(refusal) && !sent.shards.is_empty() => false,

@@ -6,7 +6,7 @@ use crate::session::route_cache::RouteKey;
 use crate::shard::Shard;
 use crate::shard::state::State;
 use courant_engine::exchange::ALL_TOPICS;
-use courant_engine::{Engine, MessageId, Properties, Record, Route, UsedKey};
+use courant_engine::{Engine, ExchangeId, MessageId, Properties, Record, Route, UsedKey};
 use courant_storage::OpenBatch;
 use sha2::{Digest, Sha256};
 
@@ -80,6 +80,9 @@ fn used_key(
         // Queues are distinguished by their IDs.
         hasher.update(&route.durable);
         route.transient.iter().for_each(|queue| hasher.update(queue.0.to_le_bytes()));
+    } else if exchange == ExchangeId::DEFAULT {
+        // The exchange is on another shard, so no ID tells its namespace.
+        hasher.update(engine.namespace_of(route.queues().next()?));
     }
     hasher.update(name.len().to_le_bytes());
     hasher.update(name);

@@ -28,6 +28,7 @@ impl Session {
                     let result = pause.map_or_else(|| self.accept_one(state, message), Err);
                     let more_keys = message.more_keys();
                     let all = destinations(message.parcel.to.publish(), &more_keys);
+                    let all = all.filter(|_| message.parcel.plan.is_none());
                     let listeners = all.map(|to| state.engine.listeners(self.id, to));
                     (result, listeners.fold(ShardSet::NONE, ShardSet::union))
                 })?;
@@ -59,12 +60,13 @@ impl Session {
         message.open(|moved, how| {
             let (engine, headers) = (&state.engine, moved.properties.headers);
             let mut properties: Properties<'_> = *moved.properties;
-            if message.is_manual {
+            if message.is_manual && how.plan.is_none() {
                 match engine.resolve_with(self.id, moved.to, Some(headers)) {
                     Err(refusal) if !is_unroutable(refusal) => return Err(refusal),
                     _ => {}
                 }
             } else if let Some((exchange, delay_ms)) = requested_delay(moved.to, headers)
+                && how.plan.is_none()
                 && engine.has_delayed_exchange(self.id, exchange)
             {
                 properties.deliver_at_ms = Some(now_ms + delay_ms);

@@ -6,7 +6,8 @@ use crate::jobs::parcel::{Address, Parcel, is_unroutable};
 use crate::message::confirm::ConfirmLevel;
 use crate::message::envelope;
 use crate::session::Session;
-use crate::session::publish::{Outgoing, REFUSED_PAUSE};
+use crate::session::links::Way;
+use crate::session::publish::{DestinationId, Outgoing, REFUSED_PAUSE};
 use crate::session::publish_mode::{PartialDelivery, PublishMode};
 use crate::session::transaction::With;
 use courant_engine::partition::ShardSet;
@@ -76,9 +77,9 @@ impl Session {
         let random = self.is_at_home().then(|| RandomState::new().hash_one(0).to_le_bytes());
         let key =
             random.as_ref().filter(|_| key.is_empty() && message.is_durable).map_or(key, |it| it);
-        let mut sent = Sent::default();
+        let (way, mut sent) = (self.way_of(&message).await?, Sent::default());
         let published = loop {
-            match Box::pin(self.publish_beyond(message, key, &mut sent)).await {
+            match Box::pin(self.publish_beyond((message, &way), key, &mut sent)).await {
                 // Waiting here keeps the message from the shards that already have it.
                 Err(refusal) if self.mode.waits_after(refusal) && !self.outbox().is_closed() => {
                     tokio::time::sleep(REFUSED_PAUSE).await;
@@ -107,21 +108,20 @@ impl Session {
     /// Like [`Self::publish_elsewhere`], but skips the shards in `sent` and adds the others to it.
     pub(crate) async fn publish_beyond(
         &mut self,
-        message: Outgoing<'_>,
+        (message, way): (Outgoing<'_>, &Way),
         key: &[u8],
         sent: &mut Sent,
     ) -> Result<(), Refusal> {
         sent.missing = None;
-        let shards = self.shards_for(message.to).await?.without(self.local_shard());
-        let mut rejection = None;
+        let (shards, mut rejection) = (way.shards.without(self.local_shard()), None);
         for shard in ShardSet(shards.0 & !sent.shards.0).iter() {
-            let parcel = self.parcel_of(&message, key)?;
+            let parcel = self.parcel_of(&message, way, key)?;
             let mut reply =
                 self.publish_with_modes_at(shard, parcel, self.mode.encode(false)).await;
             if reply == Err(Refusal::NotSupported) {
                 // That shard's leader runs an earlier release.
                 let accepts_partial = self.mode.partial_delivery.tolerates(Refusal::QueueFull);
-                let parcel = self.parcel_of(&message, key)?;
+                let parcel = self.parcel_of(&message, way, key)?;
                 reply = self.publish_keyed_at(shard, parcel, accepts_partial).await;
             }
             match reply? {
@@ -142,10 +142,22 @@ impl Session {
     }
 
     /// Encodes a message for another shard.
-    pub(crate) fn parcel_of(&self, message: &Outgoing<'_>, key: &[u8]) -> Result<Parcel, Refusal> {
+    pub(crate) fn parcel_of(
+        &self,
+        message: &Outgoing<'_>,
+        way: &Way,
+        key: &[u8],
+    ) -> Result<Parcel, Refusal> {
         let known = self.known.get(message.to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
         let content = (message.properties, message.payload);
-        Ok(Parcel::new(known.publish(), content, !message.is_durable, key))
+        let parcel = Parcel::new(known.publish(), content, !message.is_durable, key);
+        Ok(Parcel { plan: way.plan.clone(), ..parcel })
+    }
+
+    /// Returns the destination of a message from another shard.
+    pub(crate) fn destination_of(&mut self, parcel: &Parcel) -> DestinationId {
+        let (to, here) = (self.destination(parcel.to.destination()), self.here());
+        parcel.plan.as_ref().map_or(to, |plan| self.known.planned(to, here, plan.part(here)))
     }
 
     /// Starts a session of the same user that publishes only on this shard. Its destinations and
@@ -192,7 +204,7 @@ impl Session {
     async fn publish_keyed(&mut self, parcel: &Parcel) -> Result<bool, Refusal> {
         let mut headers = Vec::new();
         let (properties, payload, is_durable) = parcel.content(&mut headers)?;
-        let (to, level) = (self.destination(parcel.to.destination()), ConfirmLevel::Committed);
+        let (to, level) = (self.destination_of(parcel), ConfirmLevel::Committed);
         let message = Outgoing { to, properties: &properties, payload, level, is_durable };
         let hash = self.hash_of(&parcel.to, &parcel.key);
         let (route, now_ms) = (self.local_route(&message), self.now_ms());

@@ -6,8 +6,8 @@ use crate::delivery::link::stream::Stream;
 use crate::delivery::link::{Hello, Link, Pending};
 use crate::delivery::outbox::Outbox;
 use crate::options::partition::Partition;
-use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
+use courant_engine::{Plan, Refusal};
 use courant_storage::Ticket;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -54,8 +54,10 @@ pub(super) struct Connection {
 pub(super) struct Spread {
     /// Its messages whose outcomes have not been returned.
     pub(super) entries: Vec<Entry>,
-    /// The shards of each run of messages with the same destination, while owners are being asked.
-    pub(super) runs: Vec<ShardSet>,
+    /// Whether no shard has been sent its part yet.
+    pub(super) is_unsent: bool,
+    /// The end of the wait for a current routing table.
+    pub(super) table_deadline: Option<tokio::time::Instant>,
     pub(super) questions: Vec<Question>,
     pub(super) sent: Vec<(u16, Pending)>,
     /// How many of `entries` the requests in `sent` cover.
@@ -77,16 +79,13 @@ pub(super) struct Entry {
     /// A checksum of the destination and the payload. It keeps an adapter that has given up on a
     /// batch from taking its outcomes for those of other messages.
     pub(super) checksum: u32,
-    /// Its index in [`Spread::runs`].
-    pub(super) run: usize,
-    pub(super) first: u16,
-    pub(super) shards: ShardSet,
+    pub(super) way: Way,
     /// The shards that have not reported an outcome.
     pub(super) left: ShardSet,
     pub(super) outcome: Option<Outcome>,
 }
 
-/// A question to one owner, about the destinations with these indexes.
+/// A question to one owner, about the messages with these indexes.
 pub(super) struct Question {
     pub(super) pending: Pending,
     pub(super) indexes: Vec<usize>,
@@ -113,13 +112,23 @@ pub(crate) enum Share {
     Further,
 }
 
-impl Share {
-    /// Returns what `shard` has of a message that goes to `all`, and whose owner is `first`.
-    pub(super) fn of(shard: u16, first: u16, all: ShardSet) -> Self {
-        match all.len() {
-            1 => Self::Whole,
-            _ if shard == first => Self::First,
-            _ => Self::Further,
+/// The shards that a message goes to.
+#[derive(Clone, Default)]
+pub(crate) struct Way {
+    /// The shard that counts it as published.
+    pub(crate) first: u16,
+    /// A message without recipients still needs one shard to check it.
+    pub(crate) shards: ShardSet,
+    /// Set for an exchange or a topic, unless each shard routes by its own bindings.
+    pub(crate) plan: Option<Arc<Plan>>,
+}
+
+impl Way {
+    pub(super) fn share(&self, shard: u16) -> Share {
+        match self.shards.len() {
+            0 | 1 => Share::Whole,
+            _ if shard == self.first => Share::First,
+            _ => Share::Further,
         }
     }
 }

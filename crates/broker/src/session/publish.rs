@@ -123,24 +123,22 @@ impl Session {
     /// `wants_ids` is true, every accepted message gets an ID.
     #[inline]
     pub fn publish(&mut self, batch: &[Outgoing<'_>], wants_ids: bool) -> Result<(), Backpressure> {
-        if self.mode.skips_offline_sessions && batch.iter().all(|message| !message.is_durable) {
-            let destinations = batch.iter().map(|message| message.to);
-            return self.without_offline_sessions(&destinations, |it| {
-                it.publish_on_shards(batch, wants_ids)
-            });
+        if self.links.is_some() {
+            return self.publish_linked(batch, wants_ids);
         }
-        self.publish_on_shards(batch, wants_ids)
+        self.publish_online(batch, wants_ids)
     }
 
-    /// Publishes a batch on the shards that it concerns.
+    /// Like [`Self::publish_here`], but leaves out offline sessions if the mode says so.
     #[inline]
-    fn publish_on_shards(
+    pub(super) fn publish_online(
         &mut self,
         batch: &[Outgoing<'_>],
         wants_ids: bool,
     ) -> Result<(), Backpressure> {
-        if self.links.is_some() {
-            return self.publish_linked(batch, wants_ids);
+        if self.mode.skips_offline_sessions && batch.iter().all(|message| !message.is_durable) {
+            let all = batch.iter().map(|message| message.to);
+            return self.without_offline_sessions(&all, |it| it.publish_here(batch, wants_ids));
         }
         self.publish_here(batch, wants_ids)
     }
@@ -297,5 +295,13 @@ impl Published {
     pub(super) fn new(level: ConfirmLevel) -> Self {
         let (is_unroutable, is_duplicate) = (false, false);
         Self { id: None, level, queues: 0, is_unroutable, after: None, is_duplicate }
+    }
+}
+
+impl Outgoing<'_> {
+    /// Returns a message without content, for looking up its route.
+    pub(crate) fn empty(to: DestinationId) -> Self {
+        let level = ConfirmLevel::Committed;
+        Self { to, properties: &Properties::NONE, payload: b"", level, is_durable: true }
     }
 }

@@ -14,7 +14,9 @@ use crate::session::publish::DestinationId;
 use courant_engine::Denial;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::exchange::generations::Slots;
-use courant_engine::{Engine, Properties, Publish, QueueId, Refusal, Route, RouteBy, SessionId};
+use courant_engine::{
+    Engine, Plan, Properties, Publish, QueueId, Refusal, Route, RouteBy, SessionId,
+};
 use derive_more::{Deref, DerefMut};
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
@@ -46,6 +48,10 @@ pub(crate) struct CachedRoute {
     pub(super) owners: Owners,
     /// What this shard has of the current messages.
     pub(super) share: Share,
+    /// The recipients that the sender has chosen, and the last batch that has used them.
+    plan: Option<(Arc<Plan>, u32)>,
+    /// The recipients by this broker's routing table, and the number of route changes at the time.
+    pub(super) last_plan: Option<(Arc<Plan>, u64)>,
 }
 
 /// The exchange, the key, and the envelope of a message without properties. They share one
@@ -120,6 +126,8 @@ impl CachedRoute {
             live_version: u64::MAX,
             owners: Owners::default(),
             share: Share::Whole,
+            plan: None,
+            last_plan: None,
         }
     }
 
@@ -182,7 +190,8 @@ impl CachedRoute {
         properties: Option<&Properties<'_>>,
     ) -> Result<Route, Refusal> {
         let more_keys: Vec<_> = self.more_keys.iter().map(|key| &**key).collect();
-        let by = RouteBy { more_keys: &more_keys, properties, is_forwarded: false };
+        let plan = self.plan.as_ref().map(|it| &*it.0);
+        let by = RouteBy { more_keys: &more_keys, properties, is_forwarded: false, plan };
         let route = engine.resolve_by(session, self.publish(), by);
         if let Some(queues) = &self.pinned {
             let mut route = engine.redirect(route?, queues);
@@ -219,6 +228,8 @@ pub(crate) struct Destinations {
     counted: usize,
     /// The state of the random generator that selects entries to evict.
     dice: u64,
+    /// Counts the chances to evict, which come between batches.
+    batch: u32,
 }
 
 impl Destinations {
@@ -231,6 +242,7 @@ impl Destinations {
             shared,
             counted: 0,
             dice: 1,
+            batch: 0,
         }
     }
 
@@ -241,18 +253,54 @@ impl Destinations {
             Destination::Topic(name) => (Kind::Topic, name.as_bytes(), &b""[..]),
             Destination::Exchange(name, key) => (Kind::Exchange, name.as_bytes(), key),
         };
-        let Self { all, publisher, names, hasher, .. } = self;
-        let hash = hasher.hash_one(named);
-        let is_it = |number: &u32| all.get(*number as usize).is_some_and(|it| it.named() == named);
-        if let Some(number) = names.find(hash, is_it) {
-            return DestinationId(*number);
+        let found = self.find(named, false);
+        found.unwrap_or_else(|| self.insert(CachedRoute::new(named, &self.publisher)))
+    }
+
+    #[inline]
+    fn find(&self, named: Named<'_>, is_planned: bool) -> Option<DestinationId> {
+        let is_it = |it: &CachedRoute| it.named() == named && it.plan.is_some() == is_planned;
+        let is_at = |number: &u32| self.all.get(*number as usize).is_some_and(is_it);
+        self.names.find(self.hasher.hash_one(named), is_at).copied().map(DestinationId)
+    }
+
+    fn insert(&mut self, known: CachedRoute) -> DestinationId {
+        let id = self.push(known);
+        let hash = |number: &u32| self.hasher.hash_one(self.all[*number as usize].named());
+        self.names.insert_unique(hash(&id.0), id.0, hash);
+        id
+    }
+
+    /// Returns an ID for `to`, whose messages go to the recipients in this shard's part of a plan.
+    pub(crate) fn planned(
+        &mut self,
+        to: DestinationId,
+        here: u16,
+        part: (u8, &[u8]),
+    ) -> DestinationId {
+        let Some(original) = self.all.get(to.0 as usize) else { return to };
+        let is_plain = original.more_keys.is_empty() && original.also_queue.is_none();
+        let cached = self.find(original.named(), true).filter(|_| is_plain);
+        let new_plan = || Arc::new(Plan::from_part(here, part));
+        if let Some(id) = cached
+            && let CachedRoute { plan: Some((plan, batch)), version, .. } =
+                &mut self.all[id.0 as usize]
+        {
+            // Earlier messages of the same batch keep their recipients.
+            if plan.part(here) != part && *batch != self.batch {
+                (*plan, *version) = (new_plan(), u64::MAX);
+            }
+            *batch = self.batch;
+            if plan.part(here) == part {
+                return id;
+            }
         }
-        let number = u32::try_from(all.len()).unwrap_or(u32::MAX);
-        all.push(CachedRoute::new(named, publisher));
-        names.insert_unique(hash, number, |number| {
-            all.get(*number as usize).map_or(0, |known| hasher.hash_one(known.named()))
-        });
-        DestinationId(number)
+        let original = &self.all[to.0 as usize];
+        let mut known = CachedRoute::new(original.named(), &self.publisher);
+        (known.more_keys, known.also_queue) =
+            (original.more_keys.clone(), original.also_queue.clone());
+        known.plan = Some((new_plan(), self.batch));
+        if is_plain && cached.is_none() { self.insert(known) } else { self.push(known) }
     }
 
     /// Returns an ID for an exchange with several keys, or for several queues if the name is empty.
@@ -288,6 +336,7 @@ impl Destinations {
 
     /// Evicts routes if there are too many, which invalidates the IDs.
     pub(crate) fn forget_some(&mut self) -> bool {
+        self.batch = self.batch.wrapping_add(1);
         if self.all.len() <= ROUTES_MIN {
             return false;
         }

@@ -95,6 +95,7 @@ impl Session {
         if let Some(shard) = self.other_shard(to.name()) {
             return Box::pin(self.subscribe_linked(shard, to, (tag, options))).await;
         }
+        let is_routed = matches!(to, Subscribed::Topic(..) | Subscribed::Live(..));
         let held = match to {
             Subscribed::Queue(name) => {
                 self.subscribe_queue(name, tag, options, Engine::subscribe)?
@@ -113,8 +114,9 @@ impl Session {
             }
             Subscribed::Live(name, key, format) => {
                 let (name, key) = self.listen_at(name, key).await?;
-                let state = self.shard.lock();
+                let mut state = self.shard.lock();
                 let exchange = state.engine.live_place(self.id, name, key)?;
+                state.engine.note_subscriber(exchange.0);
                 let outbox = Arc::clone(&self.outbox);
                 let target = LiveTarget { outbox, tag, format, dropped: AtomicU64::new(0) };
                 Held::Live(self.shard.router.add(exchange, key, target))
@@ -128,6 +130,9 @@ impl Session {
             }
         };
         self.held.insert(tag, held);
+        if is_routed && self.is_sharded() {
+            self.report_routes().await.inspect_err(|_| _ = self.unsubscribe(tag))?;
+        }
         Ok(())
     }
 

@@ -70,7 +70,9 @@ impl Session {
             let sent = self.change_at(shard, request.into());
             return sent.await?;
         }
-        self.change_one(request).await
+        let is_new = !self.shard.lock().engine.has_exchange(self.id, exchange);
+        self.change_one(request).await?;
+        if is_new { self.report_routes().await } else { Ok(()) }
     }
 
     /// Creates a durable subscriber of a topic or exchange, or verifies that it exists with the

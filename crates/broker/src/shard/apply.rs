@@ -105,6 +105,9 @@ impl Shard {
             Record::Defined(ref it) if matches!(**it, Definition::Accounts(..)) => {
                 self.users.changes.send_replace(());
             }
+            Record::Defined(ref it) if matches!(**it, Definition::Routes(..)) => {
+                self.routing.changes.send_replace(());
+            }
             _ => {}
         }
     }

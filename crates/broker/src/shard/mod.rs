@@ -18,6 +18,7 @@ pub(crate) mod phase;
 pub(crate) mod reader;
 pub(crate) mod rebuild;
 pub(crate) mod receiver;
+pub(crate) mod routing;
 pub(crate) mod state;
 pub(crate) mod tracer;
 pub(crate) mod transient;
@@ -83,6 +84,7 @@ pub(crate) struct Shard {
     pub(crate) cluster_problems: OnceLock<Box<dyn Fn() -> Vec<String> + Send + Sync>>,
     pub(crate) pushes: Registry,
     pub(crate) users: users::Users,
+    pub(crate) routing: routing::Routing,
     /// The broker's `Persistent`, which is in a higher layer.
     pub(crate) mqtt_state: OnceLock<std::sync::Weak<dyn std::any::Any + Send + Sync>>,
     pub(crate) memory_bounds: MemoryBounds,
@@ -161,6 +163,7 @@ impl Shard {
             cluster_problems: OnceLock::new(),
             pushes: Registry::default(),
             users: users::Users::default(),
+            routing: routing::Routing::default(),
             mqtt_state: OnceLock::new(),
             memory_bounds: MemoryBounds::default(),
             pools: Arc::default(),
@@ -381,7 +384,10 @@ impl Shard {
         if state.engine.has_settles() && state.settle_pace.is_due(now_ms) {
             self.flush_settles(state);
         }
-        self.routes.follow(state.engine.generations());
+        if self.routes.changes() != state.engine.generations().changes() {
+            self.routes.follow(state.engine.generations());
+            self.routing.requested.send_modify(|count| *count += 1);
+        }
     }
 
     /// Replaces the memory and disk limits.

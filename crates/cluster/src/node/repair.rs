@@ -172,6 +172,11 @@ impl Peers for Others {
             || self.health.is_majority_low.load(Ordering::Relaxed)
     }
 
+    fn has_lease(&self) -> bool {
+        let Some(core) = self.core.upgrade() else { return false };
+        core.member(self.shard).is_some_and(|it| super::timers::has_lease(&core, &it))
+    }
+
     fn problems(&self) -> Vec<String> {
         self.core.upgrade().map(|core| super::status::report(&core).problems).unwrap_or_default()
     }

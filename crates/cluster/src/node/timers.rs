@@ -53,3 +53,10 @@ impl Timers {
         raft.heartbeat(own.is_none() || !matches!(leases % 4, 1 | 2));
     }
 }
+
+/// Returns true if a member leads, and a majority would still refuse to elect another one.
+pub(super) fn has_lease(core: &Core, member: &Member) -> bool {
+    let acked = member.metrics(|it| it.last_quorum_acked);
+    let is_recent = acked.is_some_and(|it| it.elapsed() < lease(core.options.election_timeout));
+    member.is_leading() && (is_recent || member.voters() == [member.id])
+}

@@ -32,12 +32,16 @@ impl Engine {
         if self.volatile.partition.is_none() {
             return Ok(());
         }
+        let is_free = self.volatile.routing_table.is_started();
         match *request {
+            Topology::DeclareExchange(name, _) if is_free && name != ALL_TOPICS => {
+                require(self.owns_name(namespace, name))
+            }
             Topology::DeclareExchange(name, options) => {
                 self.check_declaration(namespace, name, options)
             }
             Topology::DeleteExchange { name, .. } => require(self.is_unshared(namespace, name)),
-            Topology::Bind { exchange, to: BindTo::Queue(_), .. } => {
+            Topology::Bind { exchange, to, .. } if is_free || matches!(to, BindTo::Queue(_)) => {
                 require(exchange == ALL_TOPICS || self.owns_name(namespace, exchange))
             }
             Topology::Bind { exchange, to: BindTo::Exchange(to), .. } => require(
@@ -78,7 +82,8 @@ impl Engine {
             return Ok(());
         }
         require(name != ALL_TOPICS || !extras.is_delayed && extras.alternate.is_none())?;
-        require(extras.alternate.as_ref().is_none_or(|it| self.is_unshared(namespace, it.as_str())))
+        let alternate = extras.alternate.as_ref().filter(|_| self.routes_by_listeners());
+        require(alternate.is_none_or(|it| self.is_unshared(namespace, it.as_str())))
     }
 
     /// Returns the exchanges of this shard whose listeners rule out a policy. Fails if the policy
@@ -91,7 +96,7 @@ impl Engine {
         rule: &PolicyRule,
     ) -> Result<Vec<Name>, Refusal> {
         let namespace = self.session(session)?.namespace;
-        let alternate = rule.effective_alternate().filter(|_| self.volatile.partition.is_some());
+        let alternate = rule.effective_alternate().filter(|_| self.routes_by_listeners());
         let Some(alternate) = alternate else { return Ok(Vec::new()) };
         let matches = rule.matcher();
         require(alternate != ALL_TOPICS && !matches(ALL_TOPICS))?;
@@ -111,6 +116,10 @@ impl Engine {
     /// Checks that other shards can have bindings from an exchange.
     pub(super) fn check_shareable(&self, exchange: &Exchange) -> Result<(), Refusal> {
         let (namespace, name) = (exchange.namespace, exchange.name.as_str());
+        require(self.owns_name(namespace, name))?;
+        if !self.routes_by_listeners() {
+            return Ok(());
+        }
         let policies = &self.durable.policies;
         let has_alternate =
             has_own_alternate(exchange) || policies.alternates(namespace, name).next().is_some();
@@ -119,8 +128,12 @@ impl Engine {
             || policies.of(namespace).any(|rule| rule.effective_alternate() == Some(name));
         let is_chained = self.durable.bindings.is_chained(exchange.id);
         let is_hash = exchange.spec.kind == ExchangeKind::Hash;
-        require(self.owns_name(namespace, name))?;
         require(!(is_hash || has_alternate || is_alternate || is_chained))
+    }
+
+    /// Returns true for one of several shards that have no routing table yet.
+    pub fn routes_by_listeners(&self) -> bool {
+        self.volatile.partition.is_some() && !self.volatile.routing_table.is_started()
     }
 
     /// Returns true if this shard has all bindings from the exchange with this name.

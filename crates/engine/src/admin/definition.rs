@@ -278,6 +278,8 @@ impl Engine {
         for (id, own) in changed {
             self.set_policies(id, &own);
         }
+        // Alternates may have changed.
+        self.volatile.unreported = None;
         self.forget_routes();
     }
 }

@@ -15,6 +15,7 @@ pub(crate) mod quota;
 mod quota_tests;
 pub(crate) mod rewind;
 pub(crate) mod route_preview;
+pub(crate) mod routing_report;
 pub(crate) mod sample;
 pub(crate) mod schedule;
 mod shared;

@@ -6,10 +6,11 @@ use crate::engine::Engine;
 use crate::exchange::{Exchange, ExchangeKind, Key, Table, Target};
 use crate::id::SessionId;
 use crate::limits::LOOKED_AT_MAX;
-use crate::message::Header;
+use crate::message::{Header, Properties};
 use crate::name::Name;
 use crate::refusal::Refusal;
-use crate::state::route::{Publish, Route};
+use crate::state::plan::BY_KEY;
+use crate::state::route::{Publish, Route, RouteBy};
 use serde::{Deserialize, Serialize};
 
 /// The way of a message, as far as a session may look at it.
@@ -41,13 +42,25 @@ impl Engine {
         let route = self.resolve_in(who.namespace, to, headers, false)?;
         let sees = |name: &Name| who.may(Operation::Inspect, name.as_str());
         let mut steps = Vec::new();
-        for (at, id) in route.through.iter().enumerate() {
-            let key = if at < route.with_key { key } else { name.as_bytes() };
-            if let Some(exchange) = self.durable.exchanges.get(id).filter(|there| sees(&there.name))
-            {
+        let properties = Some(&Properties { headers, ..Properties::NONE });
+        let plan = self.plan_in(who.namespace, to, RouteBy { properties, ..RouteBy::default() });
+        let visited = plan.iter().flat_map(|it| &it.through);
+        let planned = visited
+            .clone()
+            .map(|(it, how)| (self.exchange_named(who.namespace, it.as_str()), *how == BY_KEY));
+        let local = route.through.iter().enumerate().filter(|_| plan.is_none());
+        let local = local.map(|(at, id)| (self.durable.exchanges.get(id), at < route.with_key));
+        for (exchange, is_by_key) in planned.chain(local) {
+            let key = if is_by_key { key } else { name.as_bytes() };
+            if let Some(exchange) = exchange.filter(|there| sees(&there.name)) {
                 self.trace_from(exchange, key, headers, &mut steps);
             }
         }
+        // A hash exchange or an alternate also depends on the bindings of other shards.
+        steps.retain(|step| match step.target {
+            Target::Queue(id) => plan.is_none() || route.queues().any(|it| it == id),
+            Target::Exchange(_) => plan.is_none() || visited.clone().any(|it| it.0 == step.to),
+        });
         steps.retain(|step| sees(&step.to));
         let queues = route.queues().filter_map(|id| self.queues.get(id).map(|it| it.name.clone()));
         let queues = queues.filter(|name| sees(name)).collect();

@@ -206,7 +206,9 @@ impl Engine {
     /// Returns true if a queue's namespace has a delayed exchange with this name.
     pub fn is_delayed_exchange(&self, queue: QueueId, name: &str) -> bool {
         let exchange = self.queues.get(queue).and_then(|it| self.find_exchange(it.namespace, name));
-        exchange.and_then(|id| self.holding_queue(id)).is_some()
+        let found = self.queue_name(queue).and_then(|it| self.routing_table().find(it.0, name));
+        let is_local = || exchange.and_then(|id| self.holding_queue(id)).is_some();
+        found.map_or_else(is_local, |it| it.extras.is_delayed)
     }
 
     /// Returns true if a session's namespace has a delayed exchange with this name.

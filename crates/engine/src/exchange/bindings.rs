@@ -13,11 +13,13 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Debug, Default)]
 pub(crate) struct Bindings {
     from: BTreeMap<ExchangeId, (NamespaceId, Table<Target>)>,
-    to: BTreeSet<(Target, ExchangeId, Key)>,
+    pub(crate) to: BTreeSet<Ends>,
     counts: Tally<NamespaceId>,
     /// AMQP distinguishes bindings by arguments that do not affect routing. Such a binding is
     /// stored once, with a label for each variant.
     pub(crate) labels: BTreeMap<Ends, BTreeSet<Key>>,
+    /// The bindings that have come or gone, if the shard reports to a routing table.
+    pub(crate) changed: Option<Vec<Ends>>,
 }
 
 impl Bindings {
@@ -33,6 +35,7 @@ impl Bindings {
         let key = Key::from(key);
         let is_new = table.bind(&key, target);
         if is_new {
+            self.changed.iter_mut().for_each(|it| it.push((target, exchange, Key::clone(&key))));
             self.to.insert((target, exchange, key));
             self.counts.add(&namespace);
         }
@@ -50,6 +53,7 @@ impl Bindings {
             self.from.remove(&exchange);
         }
         let ends = (target, exchange, Key::from(key));
+        self.changed.iter_mut().for_each(|it| it.push(ends.clone()));
         self.labels.remove(&ends);
         self.to.remove(&ends)
     }
@@ -96,18 +100,11 @@ impl Bindings {
 
     /// Removes what leads to a target that is gone; gives it.
     pub(crate) fn forget_target(&mut self, target: Target) -> Vec<(ExchangeId, Key)> {
-        let gone: Vec<_> = self.to.extract_if(around(target), |_| true).collect();
-        self.labels.extract_if(around(target), |_, _| true).for_each(drop);
-        for (target, exchange, key) in &gone {
-            if let Some((namespace, table)) = self.from.get_mut(exchange) {
-                table.unbind(key, *target);
-                self.counts.remove(namespace, 1);
-                if table.is_empty() {
-                    self.from.remove(exchange);
-                }
-            }
+        let gone: Vec<_> = self.leading_to(target).map(|(from, key)| (from, key.clone())).collect();
+        for (exchange, key) in &gone {
+            self.unbind(*exchange, key, target);
         }
-        gone.into_iter().map(|(_, exchange, key)| (exchange, key)).collect()
+        gone
     }
 
     /// Removes what leads from an exchange that is gone; gives it.
@@ -118,6 +115,7 @@ impl Bindings {
             let ends = (target, exchange, Key::clone(key));
             self.to.remove(&ends);
             self.labels.remove(&ends);
+            self.changed.iter_mut().for_each(|it| it.push(ends.clone()));
         }
         Some(gone)
     }

@@ -106,6 +106,10 @@ impl ExchangeSpec {
         Self { kind, is_internal: false, auto_delete: false, alternate: None }
     }
 
+    pub(crate) fn is_topic(&self) -> bool {
+        self.kind == ExchangeKind::Fanout && !self.is_internal
+    }
+
     /// Returns the options as records store them: tags and values, in ascending order of tag.
     pub fn tags(&self) -> impl Iterator<Item = (u8, u64)> {
         [
@@ -244,6 +248,12 @@ pub struct ExchangeExtras {
     pub arguments: Option<String>,
 }
 
+impl ExchangeExtras {
+    pub(crate) fn reads_properties(&self, kind: ExchangeKind) -> bool {
+        kind == ExchangeKind::Headers || self.hash_header.is_some() || self.hash_property.is_some()
+    }
+}
+
 impl Exchange {
     pub(crate) fn new(
         id: ExchangeId,
@@ -257,9 +267,7 @@ impl Exchange {
 
     /// Returns true if the route of a message depends on more than its routing key.
     pub(crate) fn reads_properties(&self) -> bool {
-        self.spec.kind == ExchangeKind::Headers
-            || self.extras.hash_header.is_some()
-            || self.extras.hash_property.is_some()
+        self.extras.reads_properties(self.spec.kind)
     }
 
     /// Returns true if it is the one that all topics stand on, and not another of that name.
@@ -269,6 +277,6 @@ impl Exchange {
 
     /// Returns true if clients can publish to it as a topic.
     pub(crate) fn is_topic(&self) -> bool {
-        self.spec.kind == ExchangeKind::Fanout && !self.spec.is_internal
+        self.spec.is_topic()
     }
 }

@@ -4,4 +4,5 @@ pub(crate) mod cache_warming;
 pub(crate) mod capacity;
 pub(crate) mod dedup;
 mod listeners;
+pub(crate) mod planned;
 pub(crate) mod route;

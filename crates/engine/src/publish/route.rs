@@ -25,16 +25,17 @@ use crate::message::{Header, Properties};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::refusal::Refusal;
 use crate::state::route::{Publish, Route, RouteBy, once, split_by_durability};
+use crate::state::routing_table::RoutingItem;
 use crate::state::session::Session;
 
 /// How far a walk has come.
 #[derive(Debug, Default)]
-struct Walk {
-    through: Vec<ExchangeId>,
+pub(super) struct Walk {
+    pub(super) through: Vec<ExchangeId>,
     /// Where those begin that are entered with the name of a topic as the key.
-    with_name: Option<usize>,
-    queues: Vec<QueueId>,
-    is_branched: bool,
+    pub(super) with_name: Option<usize>,
+    pub(super) queues: Vec<QueueId>,
+    pub(super) is_branched: bool,
     needs_headers: bool,
 }
 
@@ -112,7 +113,7 @@ impl Engine {
         is_forwarded: bool,
     ) -> Result<Route, Refusal> {
         let properties = Some(&Properties { headers, ..Properties::NONE });
-        self.route(namespace, to, RouteBy { more_keys: &[], properties, is_forwarded })
+        self.route(namespace, to, RouteBy { more_keys: &[], properties, is_forwarded, plan: None })
     }
 
     /// Finds a route without checking permissions.
@@ -126,8 +127,15 @@ impl Engine {
         let slots = self.slots_in(namespace, to);
         let mut walk = Walk::default();
         let (mut exchange, mut is_undeclared) = (ExchangeId::DEFAULT, false);
-        match to {
-            Publish::Queue(_) => {
+        let is_unplanned = by.plan.is_none() && self.has_routing_table();
+        let own_plan = is_unplanned.then(|| self.plan_in(namespace, to, by)).flatten();
+        match (to, by.plan.or(own_plan.as_ref())) {
+            (_, Some(plan)) => {
+                walk.needs_headers =
+                    is_unplanned && plan.reads_properties && by.properties.is_none();
+                (exchange, is_undeclared) = self.walk_plan(&mut walk, (namespace, to), plan, by)?;
+            }
+            (Publish::Queue(_), None) => {
                 let more = by.more_keys.iter().map(|key| text(key));
                 let names = [name].into_iter().chain(more.filter(|it| !internal::is_internal(it)));
                 walk.queues.extend(names.filter_map(|name| self.find_queue(namespace, name)));
@@ -135,7 +143,7 @@ impl Engine {
                     return Err(Refusal::NoSuchQueue);
                 }
             }
-            Publish::Topic(_) => {
+            (Publish::Topic(_), None) => {
                 let own = self.exchange_of_topic(namespace, name);
                 exchange = self.walk_topic(
                     &mut walk,
@@ -144,7 +152,7 @@ impl Engine {
                 )?;
                 is_undeclared = own.is_none();
             }
-            Publish::Exchange(_, key) => {
+            (Publish::Exchange(_, key), None) => {
                 let found = self.find_exchange(namespace, name);
                 // Before anything is bound to the exchange of all topics, it leads to these.
                 let found = match found {
@@ -239,7 +247,7 @@ impl Engine {
     }
 
     /// The topic of which a key on [`ALL_TOPICS`] is the name.
-    fn find_topic(&self, namespace: NamespaceId, key: &[u8]) -> Option<ExchangeId> {
+    pub(super) fn find_topic(&self, namespace: NamespaceId, key: &[u8]) -> Option<ExchangeId> {
         let found = self.exchange_named(namespace, std::str::from_utf8(key).ok()?);
         found.filter(|there| there.is_topic()).map(|there| there.id)
     }
@@ -376,7 +384,7 @@ impl Engine {
 
     /// Like [`Self::find_targets`], for all keys of a message. A hash exchange chooses one target.
     #[inline]
-    fn find_all_targets(
+    pub(super) fn find_all_targets(
         &self,
         exchange: &Exchange,
         key: &[u8],
@@ -448,6 +456,7 @@ impl Engine {
 
     /// Routes through an exchange have to be found again.
     pub(crate) fn exchange_changed(&mut self, exchange: ExchangeId) {
+        self.mark_unreported(RoutingItem::Exchange(exchange));
         if self.is_fed(exchange) {
             self.volatile.routes.raise_all();
         } else {
@@ -494,7 +503,9 @@ impl Engine {
 
     fn is_bound_to(&self, exchange: ExchangeId) -> bool {
         let there = self.durable.exchanges.get(&exchange);
-        self.durable.alternates.contains_key(&exchange)
+        // An exchange of any other shard can lead to it.
+        self.volatile.routing_table.is_started()
+            || self.durable.alternates.contains_key(&exchange)
             || there.is_some_and(|it| self.is_named_alternate(it.namespace, it.name.as_str()))
             || self.durable.bindings.leading_to(Target::Exchange(exchange)).next().is_some()
     }

@@ -29,6 +29,7 @@ const NAMESPACE: u8 = 9;
 const HOME: u8 = 10;
 const CONSUMED: u8 = 11;
 const ACCOUNTS: u8 = 12;
+const ROUTES: u8 = 13;
 
 /// Separates the label of a binding from a note, which is stored but never compared.
 pub const LABEL_NOTE: &[u8] = b"\xffnote\xff";
@@ -87,6 +88,8 @@ pub enum Definition {
     Consumed(QueueId),
     /// These users and roles have changed, which results in this version.
     Accounts(u64, Vec<Account>),
+    /// These entries of the routing table have changed, which results in this version.
+    Routes(u64, Vec<Account>),
 }
 
 impl Definition {
@@ -98,7 +101,7 @@ impl Definition {
     /// Returns the lowest storage format that can hold it.
     pub fn format(&self) -> u32 {
         match self {
-            Self::Accounts(..) => ACCOUNTS_FORMAT,
+            Self::Accounts(..) | Self::Routes(..) => ACCOUNTS_FORMAT,
             Self::Home(..) | Self::Consumed(_) => HOME_FORMAT,
             Self::Namespace(..) => WRITTEN_FORMAT,
             Self::Exchange(_, extras) if extras.arguments.is_some() => WRITTEN_FORMAT,
@@ -117,8 +120,8 @@ impl Definition {
                 put_u64(out, *id);
                 change.encode(out);
             }
-            Self::Accounts(version, changes) => {
-                out.push(ACCOUNTS);
+            Self::Accounts(version, changes) | Self::Routes(version, changes) => {
+                out.push(if matches!(self, Self::Routes(..)) { ROUTES } else { ACCOUNTS });
                 put_u64(out, *version);
                 put_count(out, changes.len());
                 for (key, value) in changes {
@@ -230,10 +233,11 @@ impl Definition {
                 Self::Push(namespace, name, Push { queue, settings: take_text(input)?.into() })
             }
             HOME => Self::Home(input.u64()?, HomeChange::take(input)?),
-            ACCOUNTS => {
+            kind @ (ACCOUNTS | ROUTES) => {
+                let new = if kind == ROUTES { Self::Routes } else { Self::Accounts };
                 let (version, count) = (input.u64()?, input.count(5)?);
                 let take = |_| Ok((take_text(input)?.into(), take_optional(input)?.map(Arc::from)));
-                Self::Accounts(version, (0..count).map(take).collect::<Result<_, _>>()?)
+                new(version, (0..count).map(take).collect::<Result<_, _>>()?)
             }
             CONSUMED => Self::Consumed(QueueId(input.u32()?)),
             PUSH_DELETED => Self::PushDeleted(NamespaceId(input.u32()?), take_name(input)?),

@@ -20,6 +20,7 @@ impl DurableState {
                 change.apply(*id, &mut self.homes)
             }
             Definition::Accounts(version, changes) => self.accounts.apply(*version, changes),
+            Definition::Routes(version, changes) => self.routes.apply(*version, changes),
             Definition::Consumed(queue) => self.consumed.insert(*queue),
             Definition::Namespace(id, state) => {
                 self.namespaces.get_mut(id).map(|it| it.state = state.clone()).is_some()
@@ -114,10 +115,12 @@ impl DurableState {
         let accounts = Some(&self.accounts).into_iter().filter(|it| it.version() > 0);
         let accounts =
             accounts.map(|it| Definition::Accounts(it.version(), it.after("").collect()));
+        let routes = Some(&self.routes).filter(|it| it.version() > 0);
         let all = policies.chain(exchanges).chain(labels).chain(pushes).chain(listeners);
         all.chain(states)
             .chain(homes)
             .chain(self.consumed.iter().copied().map(Definition::Consumed))
             .chain(accounts)
+            .chain(routes.map(|it| Definition::Routes(it.version(), it.after("").collect())))
     }
 }

@@ -70,6 +70,8 @@ pub(crate) struct DurableState {
     /// See [`crate::Definition::Consumed`].
     pub(crate) consumed: BTreeSet<QueueId>,
     pub(crate) accounts: Accounts,
+    /// The stored form of the routing table, which only shard 0 has.
+    pub(crate) routes: Accounts,
     pub(crate) last_seq: u64,
     /// Whether a definition of format 11 was applied or restored. This is not hashed.
     pub(crate) has_written_format: bool,

@@ -4,6 +4,7 @@ use crate::exchange::generations::Slots;
 use crate::limits::TARGETS_MAX;
 use crate::message::Properties;
 use crate::name::{ExchangeId, QueueId};
+use crate::state::plan::Plan;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -28,6 +29,8 @@ pub struct RouteBy<'a> {
     pub properties: Option<&'a Properties<'a>>,
     /// Whether the broker forwards the message, which may then enter an internal exchange.
     pub is_forwarded: bool,
+    /// The recipients, if a copy of the routing table has already chosen them.
+    pub plan: Option<&'a Plan>,
 }
 
 /// Where messages for one destination go, as long as nobody changes the topology.

@@ -16,6 +16,7 @@ use crate::queue::leases::Leases;
 use crate::slab::Slab;
 use crate::state::dedup::LooseKeys;
 use crate::state::quota::Usage;
+use crate::state::routing_table::{RoutingItem, RoutingTable};
 use crate::state::session::Session;
 use crate::state::subscription::Subscription;
 use crate::state::task::Worker;
@@ -85,6 +86,11 @@ pub(crate) struct VolatileState {
     pub(crate) routes: Generations,
     /// The number of this shard and the number of shards, if there are several.
     pub(crate) partition: Option<(u16, u16)>,
+    pub(crate) routing_table: RoutingTable,
+    /// The items that may differ from the routing table, if this shard reports to it.
+    pub(crate) unreported: Option<BTreeSet<RoutingItem>>,
+    /// The exchanges that have live subscribers, or recently had some. Only shards keep this.
+    pub(crate) subscribed: BTreeSet<ExchangeId>,
 }
 
 /// From, to, and the key.

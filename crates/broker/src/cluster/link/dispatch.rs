@@ -32,6 +32,7 @@ const FILES: &[Serve] = &[
     crate::schedule::shards::serve,
     crate::session::change::listeners::serve,
     crate::session::change::routed::serve,
+    crate::session::change::routing_table::serve,
     crate::session::forwarded::serve,
     crate::session::keyed::serve,
     crate::session::linked::commit::serve,

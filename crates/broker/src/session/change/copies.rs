@@ -20,10 +20,7 @@ impl Session {
     /// Creates a binding whose source belongs to another shard. The caller has checked the
     /// permissions.
     pub(super) async fn bind_to_copy(&mut self, binding: Binding<'_>) -> Result<(), Refusal> {
-        let (id, (exchange, to, _)) = (self.id, binding);
-        if matches!(to, BindTo::Exchange(_)) {
-            return Err(Refusal::CrossShard);
-        }
+        let (id, exchange) = (self.id, binding.0);
         for _ in 0..ATTEMPTS_MAX {
             let original = self.ask_owner(exchange, request::describe_original(exchange)).await??;
             self.shard.lock().engine.could_bind_copy(id, original.kind, binding)?;

@@ -27,6 +27,7 @@ crate::delivery::link::calls! {
     /// Describes an exchange of this shard, which is created first if it is built in.
     pub(crate) async fn describe_original(session, name: &str) -> Result<Original, Refusal> {
         session.provide(name).await?;
+        session.report_routes().await?;
         session.shard.lock().engine.original(session.id, name)
     }
 
@@ -45,7 +46,8 @@ crate::delivery::link::calls! {
 
     /// Deletes the copy of an exchange. Returns false if `if_unused` has kept it.
     pub(crate) async fn drop_copy(session, name: &str, if_unused: bool) -> Result<bool, Refusal> {
-        session.delete_copy(name, None, if_unused).await
+        let is_deleted = session.delete_copy(name, None, if_unused).await?;
+        session.report_routes().await.map(|()| is_deleted)
     }
 
     /// Checks the alternate of a policy against the exchanges of this shard.
@@ -154,14 +156,6 @@ impl Session {
         Ok(removed == listeners)
     }
 
-    /// Removes the listeners of an exchange that have no bindings. Fails with
-    /// [`Refusal::CrossShard`] if others remain.
-    pub(crate) async fn release_unused(&mut self, name: &str) -> Result<(), Refusal> {
-        let shard = Arc::clone(&self.shard);
-        let _alone = shard.lock_listeners().await?;
-        if self.remove_listeners(name, true).await? { Ok(()) } else { Err(Refusal::CrossShard) }
-    }
-
     /// Prepares a subscription to `amq.topic` with this key.
     pub(in crate::session) async fn subscribe_to_topics(
         &mut self,
@@ -195,7 +189,8 @@ impl Session {
         let written = self.write_records(|engine, _| {
             Ok(vec![engine.admit_listeners(id, ALL_TOPICS, (ShardSet::of(listener), true))?])
         });
-        written.await.map(drop)
+        written.await?;
+        self.report_routes().await
     }
 
     /// Checks on all shards that a policy's alternate stays within one shard. Call this before
@@ -216,11 +211,9 @@ impl Session {
         self.ask_others(request::check_alternate(rule.clone())).await
     }
 
-    async fn check_alternate_here(&mut self, rule: &PolicyRule) -> Result<(), Refusal> {
+    async fn check_alternate_here(&self, rule: &PolicyRule) -> Result<(), Refusal> {
+        self.shard.start_routing_table().await?;
         let shared = self.shard.lock().engine.shared_under_policy(self.id, rule)?;
-        for name in shared {
-            self.release_unused(name.as_str()).await?;
-        }
-        Ok(())
+        if shared.is_empty() { Ok(()) } else { Err(Refusal::CrossShard) }
     }
 }

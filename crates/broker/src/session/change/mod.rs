@@ -9,8 +9,10 @@
 mod copies;
 pub(crate) mod listeners;
 pub(crate) mod routed;
+pub(crate) mod routing_table;
 
 use super::Session;
+use crate::options::partition::Boxed;
 use crate::stats::audit::Audit;
 use courant_engine::{
     Admission, BindTo, Effects, Engine, ExchangeKind, ExchangeOptions, QueueOptions, QueuePolicies,
@@ -18,6 +20,7 @@ use courant_engine::{
 };
 use courant_storage::{Purpose, Ticket, Urgency};
 use futures_util::FutureExt as _;
+use std::sync::atomic::Ordering;
 
 impl Session {
     /// Changes the topology and waits until the change is committed. If the WAL has too much data
@@ -79,6 +82,13 @@ impl Session {
             Some(ticket) => audit.end(self.outbox.committed(ticket).await),
             None => Ok(()),
         }
+    }
+
+    /// Waits until all nodes route by the changes that this shard has made.
+    pub(crate) fn report_routes(&self) -> Boxed<'_, Result<(), Refusal>> {
+        // The previous leader may have reported the change without getting a reply.
+        self.shard.routing.is_unconfirmed.fetch_or(self.may_be_repeated(), Ordering::Relaxed);
+        Box::pin(self.shard.report_routes())
     }
 
     /// Atomically admits a change and writes its record. Returns the ticket to wait for.

@@ -1,12 +1,14 @@
 //! Sends a change to the shard that owns its name, and makes it there.
-//!
-//! The engine rejects a change that would span shards. If listeners are the only obstacle, this
-//! file removes those that have no bindings and tries again.
 
 use crate::options::partition::Boxed;
 use crate::session::Session;
+use courant_engine::Topology::{ChangeQueue, DeclareQueue, DeclareQueueWith};
 use courant_engine::exchange::ALL_TOPICS;
-use courant_engine::{BindTo, Refusal, SentTopology, Topology};
+use courant_engine::{BindTo, ExchangeExtras, Refusal, SentTopology, Topology};
+use std::time::Duration;
+
+/// How long a change waits for the deletion of the exchanges that it has left unused.
+const DELETION_WAIT_MAX: Duration = Duration::from_millis(500);
 
 crate::delivery::link::calls! {
     /// Makes a change on the shard that owns its name.
@@ -41,37 +43,54 @@ impl Session {
                 }
                 Topology::DeclareExchange(name, _)
                 | Topology::DeleteExchange { name, .. }
-                | Topology::DeclareQueue(name, _)
-                | Topology::DeclareQueueWith(name, _)
-                | Topology::ChangeQueue(name, _)
+                | DeclareQueue(name, _)
+                | DeclareQueueWith(name, _)
+                | ChangeQueue(name, _)
                 | Topology::DeleteQueue { name, .. } => name,
                 Topology::Bind { to, .. } | Topology::Unbind { to, .. } => {
                     let (BindTo::Queue(name) | BindTo::Exchange(name)) = to;
                     name
                 }
             };
-            match self.other_shard(name) {
-                Some(shard) => self.change_at(shard, request.into()).await?,
-                None => self.change_here(request).await,
+            if let Some(shard) = self.other_shard(name) {
+                return self.change_at(shard, request.into()).await?;
             }
+            if let DeclareQueue(..) | DeclareQueueWith(..) | ChangeQueue(..) = request {
+                return self.change_one(request).await;
+            }
+            self.shard.start_routing_table().await?;
+            let changed = self.change_here(request).await;
+            self.report_routes().await?;
+            // A client expects an auto-delete exchange to end with its last binding.
+            let mut deletions = self.shard.routing.deletions.subscribe();
+            _ = tokio::time::timeout(DELETION_WAIT_MAX, deletions.wait_for(|it| *it == 0)).await;
+            changed
         })
     }
 
-    async fn change_here(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+    pub(super) async fn change_here(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+        let is_restricted = self.shard.lock().engine.routes_by_listeners();
         match request {
+            Topology::DeclareExchange(name, options) if options.alternate.is_some() => {
+                return self
+                    .write_exchange(name, options, &ExchangeExtras::default())
+                    .await
+                    .map(drop);
+            }
             Topology::Bind { exchange, to, key } => {
                 self.shard.lock().engine.permit_change(self.id, &request)?;
-                if to == BindTo::Exchange(ALL_TOPICS) {
-                    return Err(Refusal::CrossShard);
-                } else if exchange == ALL_TOPICS {
+                if let BindTo::Exchange(name) = to {
+                    if is_restricted && exchange != ALL_TOPICS && !self.is_own(exchange) {
+                        return Err(Refusal::CrossShard);
+                    }
+                    self.provide(name).await?;
+                }
+                if exchange == ALL_TOPICS {
                     self.listen_to_topics().await?;
                 } else if self.is_own(exchange) {
                     self.provide(exchange).await?;
                 } else {
                     return self.bind_to_copy((exchange, to, key)).await;
-                }
-                if let BindTo::Exchange(name) = to {
-                    self.provide(name).await?;
                 }
             }
             Topology::Unbind { exchange, to, .. } if !self.is_own(exchange) => {
@@ -79,18 +98,10 @@ impl Session {
             }
             _ => {}
         }
-        match self.change_one(request).await {
-            Err(Refusal::CrossShard) => self.change_without_listeners(request).await,
-            done => done,
-        }
-    }
-
-    /// Repeats a change that listeners may have prevented.
-    async fn change_without_listeners(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
-        let shard = std::sync::Arc::clone(&self.shard);
-        let _alone = shard.lock_listeners().await?;
-        match request {
-            Topology::DeleteExchange { name, if_unused } => {
+        match (self.change_one(request).await, request) {
+            (Err(Refusal::CrossShard), Topology::DeleteExchange { name, if_unused }) => {
+                let shard = std::sync::Arc::clone(&self.shard);
+                let _alone = shard.lock_listeners().await?;
                 // The first round loses no binding, and fails if a listener is unavailable.
                 if !self.remove_listeners(name, true).await? {
                     if if_unused {
@@ -98,16 +109,9 @@ impl Session {
                     }
                     self.remove_listeners(name, false).await?;
                 }
+                self.change_one(request).await
             }
-            Topology::Bind { exchange, to: BindTo::Exchange(to), .. } => {
-                self.remove_listeners(exchange, true).await?;
-                self.remove_listeners(to, true).await?;
-            }
-            Topology::DeclareExchange(_, options) => {
-                self.remove_listeners(options.alternate.ok_or(Refusal::CrossShard)?, true).await?;
-            }
-            _ => return Err(Refusal::CrossShard),
+            (done, _) => done,
         }
-        self.change_one(request).await
     }
 }

@@ -3,7 +3,8 @@
 //! A message is a byte of flags, a destination unless it is that of the message before, and its
 //! body as a field. A destination is its type (u8), and fields with its exchange, its further queue
 //! and, after their number (u32), its keys. A body has a first ID if another shard already has a
-//! copy of the message.
+//! copy of the message. A planned destination is followed by the receiver's part of the plan: its
+//! result (u8), and its recipients as a field.
 
 use crate::delivery::link::frame::{Fields, put_field, put_field_with};
 use crate::delivery::link::{decode, encode};
@@ -12,7 +13,7 @@ use crate::message::confirm::ConfirmLevel;
 use crate::message::destination::Destination;
 use crate::message::envelope::{self, FirstId};
 use crate::session::Session;
-use crate::session::links::{Outcome, Share};
+use crate::session::links::{Outcome, Share, Way};
 use crate::session::publish::{DestinationId, Outgoing, Published};
 use crate::session::route_cache::CachedRoute;
 use courant_engine::{Header, MessageId, Properties};
@@ -27,6 +28,7 @@ const LEVEL: u8 = 0b11;
 const IS_DURABLE: u8 = 1 << 2;
 const HAS_DESTINATION: u8 = 1 << 3;
 const SHARE_SHIFT: u8 = 4;
+const HAS_PLAN: u8 = 1 << 6;
 const IS_UNROUTABLE: u8 = 1 << 2;
 const IS_DUPLICATE: u8 = 1 << 3;
 const IS_PARTIAL: u8 = 1 << 4;
@@ -37,18 +39,20 @@ fn flag(is_set: bool, flag: u8) -> u8 {
     if is_set { flag } else { 0 }
 }
 
-/// Appends messages. `has_queue` tells whether the receiver owns a destination's further queue.
+/// Appends messages for a shard. `has_queue` tells whether it owns a destination's further queue.
 pub(crate) fn put_messages<'a>(
     out: &mut Vec<u8>,
     known: &[CachedRoute],
-    has_queue: impl Fn(&str) -> bool,
-    messages: impl Iterator<Item = (&'a Outgoing<'a>, Share, Option<MessageId>)> + Clone,
+    (shard, has_queue): (u16, impl Fn(&str) -> bool),
+    messages: impl Iterator<Item = (&'a Outgoing<'a>, &'a Way, Option<MessageId>)> + Clone,
 ) {
     out.reserve(messages.clone().map(|it| it.0.payload.len() + 32).sum::<usize>() + 64);
     let mut last = None;
-    for (message, share, first_id) in messages {
-        let is_new = last.replace(message.to) != Some(message.to);
+    for (message, way, first_id) in messages {
+        let (share, part) = (way.share(shard), way.plan.as_ref().map(|it| it.part(shard)));
+        let is_new = last.replace((message.to, share, part)) != last;
         let flags = flag(message.is_durable, IS_DURABLE) | flag(is_new, HAS_DESTINATION);
+        let flags = flags | flag(part.is_some(), HAS_PLAN);
         out.push(message.level as u8 | flags | (share as u8) << SHARE_SHIFT);
         if let Some(known) = known.get(message.to.0 as usize).filter(|_| is_new) {
             out.push(known.kind as u8);
@@ -58,6 +62,10 @@ pub(crate) fn put_messages<'a>(
             out.extend(u32::try_from(known.more_keys.len() + 1).unwrap_or(0).to_le_bytes());
             put_field(out, known.text.key());
             known.more_keys.iter().for_each(|key| put_field(out, key));
+            if let Some((result, recipients)) = part {
+                out.push(result);
+                put_field(out, recipients);
+            }
         }
         put_field_with(out, |out| {
             let first = first_id.map(|id| FirstId { id, checksum: 0, was_dead_lettered: false });
@@ -81,8 +89,12 @@ impl<'a> Received<'a> {
         let (mut fields, mut all, mut to) = (Fields(bytes), Self::default(), None);
         while let Some(flags) = fields.u8() {
             if flags & HAS_DESTINATION != 0 {
-                let share = *SHARES.get(usize::from(flags >> SHARE_SHIFT))?;
+                let share = *SHARES.get(usize::from((flags & !HAS_PLAN) >> SHARE_SHIFT))?;
                 to = Some(read_destination(session, &mut fields)?);
+                if flags & HAS_PLAN != 0 {
+                    let (here, part) = (session.here(), (fields.u8()?, fields.field()?));
+                    to = Some(session.known.planned(to?, here, part));
+                }
                 session.set_share(to?, share);
             }
             let body = envelope::decode(fields.field()?)?;

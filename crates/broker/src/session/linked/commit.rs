@@ -6,7 +6,7 @@ use super::settle::{Sent, ended_by};
 use crate::delivery::link::calls;
 use crate::delivery::link::frame::Fields;
 use crate::session::Session;
-use crate::session::links::{Outcome, Share};
+use crate::session::links::{Outcome, Way};
 use crate::session::publish::{Outgoing, Published};
 use crate::session::transaction::TransactionError;
 use courant_engine::partition::ShardSet;
@@ -88,8 +88,12 @@ impl Session {
         verdicts: &[(Selector, Verdict)],
     ) -> Result<(), TransactionError> {
         let rejected = |(place, refusal)| TransactionError { place, refusal };
-        let shard = self.shard_of_transaction(batch, queue, verdicts).await.map_err(rejected)?;
-        let whole: Vec<_> = batch.iter().map(|it| (*it, Share::Whole)).collect();
+        if self.links.as_ref().is_none_or(|links| links.publishes_locally) {
+            return self.commit_here(batch, queue, verdicts, false).await;
+        }
+        let ways = self.ways_of(batch).await.map_err(|refusal| rejected((0, refusal)))?;
+        let shard = self.shard_of_transaction(&ways, queue, verdicts).map_err(rejected)?;
+        let whole: Vec<_> = batch.iter().copied().zip(&ways).collect();
         self.commit_on(shard, &whole, (queue, verdicts), false).await
     }
 
@@ -97,20 +101,17 @@ impl Session {
     pub(super) async fn commit_on(
         &mut self,
         shard: u16,
-        batch: &[(Outgoing<'_>, Share)],
+        batch: &[(Outgoing<'_>, &Way)],
         (queue, verdicts): (Option<&str>, &[(Selector, Verdict)]),
         is_dry_run: bool,
     ) -> Result<(), TransactionError> {
         let rejected = |(place, refusal)| TransactionError { place, refusal };
         if shard == self.here() {
-            for (message, share) in batch {
-                self.set_share(message.to, *share);
-            }
-            let batch: Vec<_> = batch.iter().map(|it| it.0).collect();
+            let batch: Vec<_> = batch.iter().map(|it| self.own_part(&it.0, it.1)).collect();
             return self.commit_here(&batch, queue, verdicts, is_dry_run).await;
         }
         let (mut messages, shares) = (ByteBuf::new(), batch.iter().map(|it| (&it.0, it.1, None)));
-        put_messages(&mut messages, &self.known, |_| true, shares);
+        put_messages(&mut messages, &self.known, (shard, |_: &str| true), shares);
         let verdicts: Vec<_> = verdicts.iter().map(|it| self.to_send((it.0, it.1, ""))).collect();
         let ended = ended_by(&verdicts);
         let ignores_orphans = self.links.as_ref().is_some_and(|links| links.ignores_orphans);
@@ -140,31 +141,28 @@ impl Session {
     }
 
     /// Returns the one shard of a transaction, or the first operation that needs another.
-    async fn shard_of_transaction(
-        &mut self,
-        batch: &[Outgoing<'_>],
+    fn shard_of_transaction(
+        &self,
+        ways: &[Way],
         queue: Option<&str>,
         verdicts: &[(Selector, Verdict)],
     ) -> Result<u16, (usize, Refusal)> {
         let here = self.here();
-        if self.links.as_ref().is_none_or(|links| links.publishes_locally) {
-            return Ok(here);
-        }
-        let destinations: Vec<_> = batch.iter().map(|message| message.to).collect();
-        let messages = self.shards_of(&destinations).await.map_err(|refusal| (0, refusal))?;
+        // Any shard can check a message that has no recipient.
+        let messages = ways.iter().map(|it| it.plan.as_ref().map_or(it.shards, |it| it.shards()));
         let of_queue = queue.map(|name| self.owner(name));
         let of_verdict = |it: &(Selector, Verdict)| {
             ShardSet::of(of_queue.or_else(|| self.delivered_by(it.0)).unwrap_or(here))
         };
         // The acks come first, so that the error names a destination if there is one.
-        let acks = (batch.len()..).zip(verdicts.iter().map(of_verdict));
+        let acks = (ways.len()..).zip(verdicts.iter().map(of_verdict));
         let mut all = ShardSet::NONE;
-        for (place, shards) in acks.chain(messages.into_iter().enumerate()) {
+        for (place, shards) in acks.chain(messages.enumerate()) {
             all = all.union(shards);
             if all.len() > 1 {
                 return Err((place, Refusal::CrossShard));
             }
         }
-        Ok(all.iter().next().or(of_queue).unwrap_or(here))
+        Ok(all.iter().next().or(of_queue).or(ways.first().map(|it| it.first)).unwrap_or(here))
     }
 }

@@ -1,19 +1,18 @@
-//! Finds the shards that a message has to go to: the owners of its names, and their listeners.
-//!
-//! Listeners are never cached, so a message that is published after a binding was confirmed on any
-//! node always finds it.
+//! Finds the shards that a message has to go to.
 
 use crate::delivery::link::{calls, decode};
 use crate::jobs::parcel::owning_name;
 use crate::session::Session;
-use crate::session::links::{Links, Owners, Question};
-use crate::session::publish::DestinationId;
-use crate::session::route_cache::CachedRoute;
+use crate::session::links::{Links, Owners, Question, Way};
+use crate::session::publish::{DestinationId, Outgoing};
+use crate::session::route_cache::{CachedRoute, Kind};
+use crate::shard::routing::Method;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::partition::ShardSet;
-use courant_engine::{Publish, Refusal};
+use courant_engine::{Publish, Refusal, RouteBy};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 calls! {
     /// Returns the listeners of each destination.
@@ -24,15 +23,18 @@ calls! {
 }
 
 impl Question {
-    /// Adds the listeners to the shards of each destination. Returns false without an answer yet.
-    pub(super) fn collect(&self, shards: &mut [ShardSet]) -> Result<bool, Refusal> {
+    /// Passes the index and the listeners of each message to `add`. Returns false without an answer.
+    pub(super) fn collect(&self, mut add: impl FnMut(usize, ShardSet)) -> Result<bool, Refusal> {
         let Some(reply) = self.pending.take().transpose()? else { return Ok(false) };
         let listeners: Vec<ShardSet> = decode(&reply).ok_or(Refusal::NotSupported)?;
-        for (index, listeners) in self.indexes.iter().zip(listeners) {
-            shards[*index] = shards[*index].union(listeners);
-        }
+        self.indexes.iter().zip(listeners).for_each(|(index, listeners)| add(*index, listeners));
         Ok(true)
     }
+}
+
+/// Returns true if bindings decide where the messages of a destination go.
+fn is_routed(known: &CachedRoute) -> bool {
+    known.pinned.is_none() && known.kind != Kind::Queue
 }
 
 /// Returns one destination for each name that can have its own owner.
@@ -53,7 +55,7 @@ fn parts(known: &CachedRoute) -> SmallVec<[Publish<'_>; 1]> {
 
 impl Session {
     /// Returns the owners of a destination.
-    pub(super) fn owners(&mut self, to: DestinationId) -> Owners {
+    fn owners(&mut self, to: DestinationId) -> Owners {
         let here = Owners { first: self.here(), all: ShardSet::of(self.here()) };
         let Some(known) = self.known.get(to.0 as usize) else { return here };
         if !known.owners.all.is_empty() {
@@ -69,25 +71,61 @@ impl Session {
         owners
     }
 
-    /// Returns the shards of each destination as far as this shard knows them, and the questions
-    /// that complete them.
-    pub(super) fn ask_owners(&mut self, all: &[DestinationId]) -> (Vec<ShardSet>, Vec<Question>) {
+    /// Returns the way of each message, and the questions that complete them. Returns `None` if
+    /// that needs the routing table while it may be outdated.
+    pub(super) fn find_ways(&mut self, all: &[Outgoing<'_>]) -> Option<(Vec<Way>, Vec<Question>)> {
         let is_local = |it: &Links| it.partition.count == 1 || it.publishes_locally;
         if self.is_at_home() && self.links.as_deref().is_some_and(is_local) {
-            return (vec![ShardSet::of(0); all.len()], Vec::new());
+            let way = Way { shards: ShardSet::of(0), ..Way::default() };
+            return Some((vec![way; all.len()], Vec::new()));
         }
-        let mut shards: Vec<_> = all.iter().map(|to| self.owners(*to).all).collect();
+        let (mut ways, mut method) = (Vec::with_capacity(all.len()), None);
+        for message in all {
+            let known = self.known.get(message.to.0 as usize).filter(|it| is_routed(it));
+            if known.is_some() && method.is_none() {
+                method = Some(self.shard.routing_method()?);
+            }
+            ways.push(if known.is_some() && method == Some(Method::Table) {
+                self.planned_way(message)?
+            } else {
+                let Owners { first, all } = self.owners(message.to);
+                Way { first, shards: all, plan: None }
+            });
+        }
+        let questions =
+            (method == Some(Method::Listeners)).then(|| self.ask_owners(all, &mut ways));
+        Some((ways, questions.unwrap_or_default()))
+    }
+
+    /// Routes a message with the routing table.
+    fn planned_way(&mut self, message: &Outgoing<'_>) -> Option<Way> {
+        let (known, changes) =
+            (&mut self.known[message.to.0 as usize], self.shard.routes.changes());
+        if known.last_plan.as_ref().is_none_or(|it| it.0.reads_properties || it.1 != changes) {
+            let more_keys: &Vec<_> = &known.more_keys.iter().map(|key| &**key).collect();
+            let by =
+                RouteBy { more_keys, properties: Some(message.properties), ..RouteBy::default() };
+            let plan =
+                self.shard.lock().engine.plan(&self.reporter.party.namespace, known.publish(), by);
+            known.last_plan = Some((Arc::new(plan?), changes));
+        }
+        let known = &self.known[message.to.0 as usize];
+        let plan = Arc::clone(&known.last_plan.as_ref()?.0);
+        let shards =
+            known.also_queue.iter().fold(plan.shards(), |all, it| all.with(self.shard_of(it)));
+        let first = shards.iter().next().unwrap_or_else(|| self.local_shard());
+        Some(Way { first, shards: shards.with(first), plan: Some(plan) })
+    }
+
+    /// Adds the listeners that this shard knows, and asks the owners for the others.
+    fn ask_owners(&mut self, all: &[Outgoing<'_>], ways: &mut [Way]) -> Vec<Question> {
         let mut asked = BTreeMap::<u16, (Vec<_>, Vec<_>)>::new();
-        let mut state = None;
-        for (index, to) in all.iter().enumerate() {
-            let known = self.known.get(to.0 as usize).filter(|it| it.pinned.is_none());
-            let known = known.filter(|it| !matches!(it.publish(), Publish::Queue(_)));
-            for (nth, part) in known.map(parts).unwrap_or_default().into_iter().enumerate() {
-                let first = known.filter(|_| nth == 0).map(|it| it.owners.first);
-                let owner = first.unwrap_or_else(|| self.shard_of(owning_name(part)));
+        for (index, (message, way)) in all.iter().zip(ways).enumerate() {
+            let known = self.known.get(message.to.0 as usize).filter(|it| is_routed(it));
+            for part in known.map(parts).unwrap_or_default() {
+                let owner = self.shard_of(owning_name(part));
                 if owner == self.here() {
-                    let engine = &state.get_or_insert_with(|| self.shard.lock()).engine;
-                    shards[index] = shards[index].union(engine.listeners(self.id, part));
+                    way.shards.add(self.shard.lock().engine.listeners(self.id, part));
                 } else {
                     let (indexes, parts) = asked.entry(owner).or_default();
                     indexes.push(index);
@@ -95,47 +133,49 @@ impl Session {
                 }
             }
         }
-        drop(state);
-        let Some(links) = &mut self.links else { return (shards, Vec::new()) };
+        let Some(links) = &mut self.links else { return Vec::new() };
         let ask = |(owner, (indexes, parts))| {
             let request = request::listeners_at(parts);
             let arguments = request.arguments.unwrap_or_default();
             let pending = links.to(owner, &self.outbox).start_call(request.name, &arguments);
             Question { pending, indexes }
         };
-        (shards, asked.into_iter().map(ask).collect())
+        asked.into_iter().map(ask).collect()
     }
 
-    /// Returns the shards of each destination.
-    pub(super) async fn shards_of(
-        &mut self,
-        all: &[DestinationId],
-    ) -> Result<Vec<ShardSet>, Refusal> {
-        let (mut shards, questions) = self.ask_owners(all);
+    /// Returns the way of each message.
+    pub(crate) async fn ways_of(&mut self, all: &[Outgoing<'_>]) -> Result<Vec<Way>, Refusal> {
+        let (mut ways, questions) = loop {
+            match self.find_ways(all) {
+                Some(found) => break found,
+                None => self.shard.await_routing().await?,
+            }
+        };
         for question in questions {
             question.pending.ready().await;
-            question.collect(&mut shards)?;
+            question.collect(|index, listeners| ways[index].shards.add(listeners))?;
         }
-        Ok(shards)
+        Ok(ways)
     }
 
-    /// Returns the shards that a message would go to: the owner of its destination, and the shards
-    /// that have bindings to it.
-    pub async fn shards_for(&mut self, to: DestinationId) -> Result<ShardSet, Refusal> {
+    /// Returns the way of one message. A session that serves a link reaches only its own shard.
+    pub(crate) async fn way_of(&mut self, message: &Outgoing<'_>) -> Result<Way, Refusal> {
         if self.links.is_none() {
-            return Ok(ShardSet::of(self.here()));
+            return Ok(Way { first: self.here(), shards: ShardSet::of(self.here()), plan: None });
         }
-        Ok(Box::pin(self.shards_of(&[to])).await?.first().copied().unwrap_or_default())
+        Ok(Box::pin(self.ways_of(&[*message])).await?.pop().unwrap_or_default())
+    }
+
+    /// Returns the shards that a message can go to, whatever its properties are.
+    pub async fn shards_for(&mut self, to: DestinationId) -> Result<ShardSet, Refusal> {
+        let Way { shards, plan, .. } = self.way_of(&Outgoing::empty(to)).await?;
+        Ok(if plan.is_some_and(|it| it.reads_properties) { self.shards() } else { shards })
     }
 
     /// Returns true if a message would go to this shard only, as far as that is known here.
     pub(crate) fn stays_here(&self, known: &CachedRoute) -> bool {
         let Some(links) = &self.links else { return true };
-        let is_here = |to: &Publish<'_>| {
-            let listeners = || self.shard.lock().engine.listeners(self.id, *to);
-            self.is_own(owning_name(*to))
-                && (matches!(to, Publish::Queue(_)) || listeners().without(self.here()).is_empty())
-        };
+        let is_here = |to: &Publish<'_>| matches!(to, Publish::Queue(name) if self.is_own(name));
         links.publishes_locally || parts(known).iter().all(is_here)
     }
 

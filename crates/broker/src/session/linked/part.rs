@@ -1,7 +1,7 @@
 //! One shard's part of a batch, and the combination of the outcomes on several shards.
 
 use crate::session::Session;
-use crate::session::links::{Outcome, Share, Wait};
+use crate::session::links::{Outcome, Share, Wait, Way};
 use crate::session::publish::{DestinationId, Outgoing, Published, REFUSED_PAUSE};
 use crate::session::publish_mode::PartialDelivery;
 use courant_engine::Refusal;
@@ -63,6 +63,16 @@ impl Session {
         }
     }
 
+    /// Returns a message as this shard has to publish it.
+    pub(crate) fn own_part<'a>(&mut self, message: &Outgoing<'a>, way: &Way) -> Outgoing<'a> {
+        let (here, mut to) = (self.here(), message.to);
+        if let Some(plan) = &way.plan {
+            to = self.known.planned(to, here, plan.part(here));
+        }
+        self.set_share(to, way.share(here));
+        Outgoing { to, ..*message }
+    }
+
     /// Returns how many accepted messages of a batch another shard counts as published.
     #[cold]
     pub(crate) fn counted_elsewhere(
@@ -83,11 +93,7 @@ impl Session {
         wants_ids: bool,
         outcomes: &mut Vec<Outcome>,
     ) -> Result<(), Wait> {
-        // A session that serves a link has no other part, and `publish` applies all its modes.
-        let _ = match self.links {
-            Some(_) => self.publish_here(batch, wants_ids),
-            None => self.publish(batch, wants_ids),
-        };
+        let _ = self.publish_online(batch, wants_ids);
         let found = &self.buffers.outcomes;
         let count = self.final_count(found);
         let outcome = |(index, result): (usize, &Result<Published, Refusal>)| Outcome {

@@ -6,7 +6,7 @@
 
 use super::part::combine;
 use crate::session::Session;
-use crate::session::links::Share;
+use crate::session::links::{Share, Way};
 use crate::session::publish::{Outgoing, Published};
 use crate::session::transaction::TransactionError;
 use courant_engine::exchange::PROVIDED;
@@ -14,7 +14,7 @@ use courant_engine::{Refusal, Selector, Verdict};
 use std::collections::BTreeMap;
 
 /// The messages for one shard, each with its index in the transaction.
-type Messages<'a> = Vec<(usize, (Outgoing<'a>, Share))>;
+type Messages<'a> = Vec<(usize, (Outgoing<'a>, &'a Way))>;
 
 impl Session {
     /// Like [`Self::start_commit`], but not atomic if it spans shards. Some parts may then remain
@@ -38,13 +38,12 @@ impl Session {
         batch: &[Outgoing<'_>],
         verdicts: &[(Selector, Verdict)],
     ) -> Result<(), TransactionError> {
-        let shards = self.shards_of(&batch.iter().map(|it| it.to).collect::<Vec<_>>()).await;
-        let shards = shards.map_err(|refusal| TransactionError { place: 0, refusal })?;
+        let ways = self.ways_of(batch).await;
+        let ways = ways.map_err(|refusal| TransactionError { place: 0, refusal })?;
         let mut messages = BTreeMap::<u16, Messages<'_>>::new();
-        for (index, (message, all)) in batch.iter().zip(&shards).enumerate() {
-            for shard in all.iter() {
-                let share = Share::of(shard, self.owners(message.to).first, *all);
-                messages.entry(shard).or_default().push((index, (*message, share)));
+        for (index, (message, way)) in batch.iter().zip(&ways).enumerate() {
+            for shard in way.shards.iter() {
+                messages.entry(shard).or_default().push((index, (*message, way)));
             }
         }
         let mut acks = BTreeMap::<u16, Vec<_>>::new();
@@ -63,8 +62,8 @@ impl Session {
                 done.map_err(|it| TransactionError { place: batch.len(), ..it })?;
             }
         }
-        for ((message, all), outcome) in batch.iter().zip(shards).zip(&outcomes) {
-            if outcome.is_ok_and(|it| it.is_unroutable) && all.len() > 1 {
+        for ((message, way), outcome) in batch.iter().zip(&ways).zip(&outcomes) {
+            if outcome.is_ok_and(|it| it.is_unroutable) && way.shards.len() > 1 {
                 self.reporter.dropped("unroutable", self.name_of(message.to), 1);
             }
         }
@@ -84,8 +83,9 @@ impl Session {
             let batch: Vec<_> = part.iter().map(|it| it.1).collect();
             let done = self.commit_on(shard, &batch, (None, &[]), is_dry_run).await;
             let Err(TransactionError { place, refusal }) = done else { break };
-            let (place, (Outgoing { to, .. }, share)) = *part.get(place).unwrap_or(&part[0]);
-            let is_optional = share == Share::Further || PROVIDED.contains(&self.name_of(to));
+            let (place, (Outgoing { to, .. }, way)) = *part.get(place).unwrap_or(&part[0]);
+            let is_optional =
+                way.share(shard) == Share::Further || PROVIDED.contains(&self.name_of(to));
             match refusal {
                 Refusal::NoSuchQueue | Refusal::NoSuchTopic => {}
                 Refusal::NoSuchExchange if is_optional => {}

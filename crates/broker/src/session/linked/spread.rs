@@ -2,7 +2,7 @@
 //!
 //! The first offer of a batch sends its messages and reports backpressure. The adapter waits in
 //! `Session::room`, and offers the same messages again, until it gets their outcomes. A batch has
-//! three stages: its owners name their listeners, the other shards admit their parts, and this
+//! three stages: the routing table names its shards, the other shards admit their parts, and this
 //! shard admits its own. The next batch starts only afterward, which keeps the order from a
 //! publisher to each queue.
 //!
@@ -16,15 +16,13 @@ use crate::session::Session;
 use crate::session::links::{Entry, Links, Outcome, Share, Spread};
 use crate::session::publish::{Backpressure, DestinationId, Outgoing, Published};
 use crate::session::publish_mode::PartialDelivery;
+use crate::shard::routing::WAIT_MAX;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Denial, MessageId, Refusal};
 use courant_storage::{Ticket, crc32c_seeded};
+use tokio::time::{Instant, timeout_at};
 
 impl Entry {
-    fn share(&self, shard: u16) -> Share {
-        Share::of(shard, self.first, self.shards)
-    }
-
     /// Returns the ID that the publisher will get, once a queue has the message.
     fn id(&self) -> Option<MessageId> {
         self.outcome?.result.ok().filter(|it| it.queues > 0)?.id
@@ -34,14 +32,12 @@ impl Entry {
         self.left = self.left.without(shard);
         self.outcome = Some(match self.outcome {
             None => outcome,
-            Some(other) if shard == self.first && self.id().is_none() => outcome.and(other, rule),
+            Some(other) if shard == self.way.first && self.id().is_none() => {
+                outcome.and(other, rule)
+            }
             Some(other) => other.and(outcome, rule),
         });
     }
-}
-
-fn destinations(batch: &[Outgoing<'_>]) -> Vec<DestinationId> {
-    batch.chunk_by(|one, next| one.to == next.to).map(|run| run[0].to).collect()
 }
 
 impl Session {
@@ -80,7 +76,7 @@ impl Session {
         if std::mem::take(&mut self.buffers.has_shares) {
             self.known.iter_mut().for_each(|known| known.share = Share::Whole);
         }
-        let done = self.publish_here(batch, wants_ids);
+        let done = self.publish_online(batch, wants_ids);
         self.join_outcomes(&[]);
         done
     }
@@ -114,6 +110,9 @@ impl Session {
             if spread.entries.is_empty() && !self.begin(spread, batch) {
                 return Ok(self.publish_whole(batch, wants_ids));
             }
+            if spread.table_deadline.is_some_and(|it| it <= Instant::now()) {
+                return Err(Refusal::NoLeader);
+            }
             self.send_parts(spread, batch, wants_ids);
         }
         let mut count = 0;
@@ -143,9 +142,8 @@ impl Session {
     /// Forgets a batch if the adapter offers other messages. It has to start over, too, if it
     /// offers fewer before they have been sent.
     fn check_offer(&self, spread: &mut Spread, batch: &[Outgoing<'_>]) {
-        let is_unsent = !spread.runs.is_empty();
         let mut each = spread.entries.iter().zip(batch);
-        if is_unsent && batch.len() < spread.entries.len()
+        if spread.is_unsent && batch.len() < spread.entries.len()
             || each.any(|(entry, message)| entry.checksum != self.checksum(message))
         {
             *spread = Spread::default();
@@ -154,27 +152,28 @@ impl Session {
 
     /// Starts a batch. Returns false, having done nothing, if it concerns no other shard.
     fn begin(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>]) -> bool {
-        let (runs, questions) = self.ask_owners(&destinations(batch));
+        let Some((ways, questions)) = self.find_ways(batch) else {
+            spread.table_deadline.get_or_insert(Instant::now() + WAIT_MAX);
+            return true;
+        };
+        spread.table_deadline = None;
         let here = ShardSet::of(self.here());
-        if questions.is_empty() && runs.iter().all(|shards| *shards == here) {
+        if questions.is_empty() && ways.iter().all(|it| it.shards == here && it.plan.is_none()) {
             return false;
         }
-        let mut run = 0;
-        for (index, message) in batch.iter().enumerate() {
-            run += usize::from(index > 0 && batch[index - 1].to != message.to);
-            let (checksum, first) = (self.checksum(message), self.owners(message.to).first);
-            // `left` must not be empty before the message has been sent.
-            let (shards, left) = (ShardSet::NONE, ShardSet::of(first));
-            spread.entries.push(Entry { checksum, run, first, shards, left, outcome: None });
+        for (message, way) in batch.iter().zip(ways) {
+            let (checksum, left) = (self.checksum(message), way.shards);
+            spread.entries.push(Entry { checksum, way, left, outcome: None });
         }
-        (spread.runs, spread.questions) = (runs, questions);
+        (spread.is_unsent, spread.questions) = (true, questions);
         true
     }
 
     /// Takes the replies that have arrived.
     fn collect(&self, spread: &mut Spread) -> Result<(), Refusal> {
         while let Some(question) = spread.questions.last()
-            && question.collect(&mut spread.runs)?
+            && question
+                .collect(|index, listeners| spread.entries[index].way.shards.add(listeners))?
         {
             spread.questions.pop();
         }
@@ -199,9 +198,8 @@ impl Session {
             return;
         }
         let (here, modes) = (self.here(), self.mode.encode(wants_ids));
-        let runs = std::mem::take(&mut spread.runs);
-        for entry in spread.entries.iter_mut().filter(|_| !runs.is_empty()) {
-            (entry.shards, entry.left) = (runs[entry.run], runs[entry.run]);
+        if std::mem::take(&mut spread.is_unsent) {
+            spread.entries.iter_mut().for_each(|it| it.left = it.way.shards);
         }
         let left = |all: &[Entry]| all.iter().fold(ShardSet::NONE, |all, it| all.union(it.left));
         spread.shares_ids = wants_ids && self.mode.partial_delivery == PartialDelivery::Never;
@@ -227,9 +225,7 @@ impl Session {
         }
         let part_of = |shard| {
             let each = batch.iter().zip(&*entries).filter(move |(_, it)| it.left.has(shard));
-            each.map(move |(message, it)| {
-                (message, it.share(shard), it.id().filter(|_| shares_ids))
-            })
+            each.map(move |(message, it)| (message, &it.way, it.id().filter(|_| shares_ids)))
         };
         let Some(links) = &mut self.links else { return };
         for shard in all.without(here).iter() {
@@ -237,7 +233,7 @@ impl Session {
             let has_queue = |name: &str| partition.owner(namespace, name) == shard;
             let pending = links.to(shard, &self.outbox).start(request::PUBLISH, |out| {
                 out.push(modes);
-                put_messages(out, &self.known, has_queue, part_of(shard));
+                put_messages(out, &self.known, (shard, has_queue), part_of(shard));
             });
             spread.sent.push((shard, pending));
         }
@@ -247,10 +243,9 @@ impl Session {
     fn publish_own_part(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>], wants_ids: bool) {
         let (here, mut own, mut outcomes) = (self.here(), Vec::new(), Vec::new());
         for (message, entry) in batch.iter().zip(&spread.entries).filter(|it| it.1.left.has(here)) {
-            self.set_share(message.to, entry.share(here));
             let first_id = entry.id().filter(|_| spread.shares_ids);
             self.buffers.first_ids.extend(first_id.map(|id| (own.len(), id)));
-            own.push(*message);
+            own.push(self.own_part(message, &entry.way));
         }
         spread.wait = None;
         if !own.is_empty() {
@@ -277,7 +272,7 @@ impl Session {
             let outcome = entry.outcome.map(|it| (it.result, it.is_partial));
             let (result, is_partial) = outcome.unwrap_or((Err(Refusal::Closing), false));
             match result {
-                Ok(Published { is_unroutable: true, .. }) if entry.shards.len() > 1 => {
+                Ok(Published { is_unroutable: true, .. }) if entry.way.shards.len() > 1 => {
                     let known = self.known.get(message.to.0 as usize).filter(|it| it.is_exchange());
                     known.inspect(|it| self.reporter.dropped("unroutable", it.name(), 1));
                 }
@@ -303,7 +298,8 @@ impl Session {
     /// Returns true if the backpressure only means that other shards have not answered yet. The
     /// messages without an outcome may have been sent, so they must be offered again.
     pub fn waits_for_shards(&self) -> bool {
-        self.links.as_ref().is_some_and(|links| !links.spread.entries.is_empty())
+        let spread = self.links.as_ref().map(|links| &links.spread);
+        spread.is_some_and(|it| !it.entries.is_empty() || it.table_deadline.is_some())
     }
 
     /// Returns true if the backpressure may end without any change in the queues, for example
@@ -318,7 +314,9 @@ impl Session {
     pub(crate) async fn room_linked(&self) {
         let Some(spread) = self.links.as_ref().map(|links| &links.spread) else { return };
         if spread.entries.is_empty() {
-            if !spread.has_rest {
+            if let Some(deadline) = spread.table_deadline {
+                _ = timeout_at(deadline, self.shard.await_routing()).await;
+            } else if !spread.has_rest {
                 self.room_here().await;
             }
             return;

@@ -455,22 +455,14 @@ async fn a_quota_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_span_shards_is_rejected_by_name() {
+async fn a_fork_on_another_shard_is_rejected_by_name() {
     let mut s = Script::new(courant::testing::shards(SHARDS), 0);
-    let (queue, far, hash) = (&*on(1, "q"), &*on(2, "far"), &*on(2, "hash"));
+    let (queue, far) = (&*on(1, "q"), &*on(2, "far"));
     s.must(Request::DeclareQueue(queue, plain())).await;
-    s.must(exchange(hash, ExchangeKind::Hash)).await;
-    let options =
-        ExchangeOptions { alternate: Some(hash), ..ExchangeOptions::of(ExchangeKind::Direct) };
-    for (request, subject) in [
-        (Request::Fork(Resource::Queue(queue), Since::Beginning, far), "and its fork"),
-        (bind(hash, queue, "1"), "the binding from"),
-        (Request::DeclareExchange(queue, options), "and its alternate"),
-    ] {
-        let refused = s.session().admin(request).await.unwrap_err();
-        assert_eq!(refused.refusal, Refusal::CrossShard, "{refused}");
-        assert!(refused.sentence.contains(subject), "{refused}");
-    }
+    let fork = Request::Fork(Resource::Queue(queue), Since::Beginning, far);
+    let refused = s.session().admin(fork).await.unwrap_err();
+    assert_eq!(refused.refusal, Refusal::CrossShard, "{refused}");
+    assert!(refused.sentence.contains("and its fork"), "{refused}");
     assert_eq!(s.brokers.iter().map(|broker| broker.queues().len()).sum::<usize>(), 1);
     close(&s.brokers).await;
 }

@@ -87,65 +87,55 @@ async fn send_with(
     session.published().await.map(|()| queues)
 }
 
-/// Makes `x` the kind of exchange that cannot have listeners. `y` is on the same shard.
-async fn entangle(session: &mut Session, how: usize, x: &str, y: &str) -> Result<(), Refusal> {
-    match how {
-        0 => chain(session, x, y).await,
-        1 => chain(session, y, x).await,
-        2 => chain(session, ALL_TOPICS, x).await,
-        3 => declare_with_alternate(session, &on(1, "z"), x, false).await,
-        4 => declare_with_alternate(session, &on(1, "z"), x, true).await,
-        5 => policy(session, x, y).await,
-        _ => policy(session, y, x).await,
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn chains_alternates_and_hash_exchanges_span_shards() {
+    let (brokers, [mut home, ..]) = start();
+    let (first, second, hash) = (on(1, "first"), on(2, "second"), on(0, "hash"));
+    declare(&mut home, &hash, ExchangeKind::Hash).await.unwrap();
+    declare_with_alternate(&mut home, &second, &hash, true).await.unwrap();
+    declare(&mut home, &first, ExchangeKind::Fanout).await.unwrap();
+    chain(&mut home, &first, &second).await.unwrap();
+    let mut queues = Vec::new();
+    for shard in 0..SHARDS {
+        queues.push(queue(&mut home, shard).await);
+        let to = BindTo::Queue(queues.last().unwrap());
+        home.change(Topology::Bind { exchange: &hash, to, key: b"1" }).await.unwrap();
     }
+    for key in 0..60 {
+        assert_eq!(send(&mut home, Destination::Exchange(&first, &[key])).await, Ok(1));
+    }
+    for (broker, queue) in brokers.iter().zip(&queues) {
+        assert!(Client::new(broker).session.inspect(queue).unwrap().ready > 0, "{queue}");
+    }
+    let other = on(1, "other");
+    declare(&mut home, &other, ExchangeKind::Direct).await.unwrap();
+    policy(&mut home, &other, &first).await.unwrap();
+    assert_eq!(send(&mut home, Destination::Exchange(&other, b"k")).await, Ok(1));
+    close(brokers).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn alternates_and_chains_exclude_bindings_from_other_shards_in_both_orders() {
-    for how in 0..7 {
-        let (brokers, [mut home, owner, listener]) = start();
-        let (x, y, q) = (on(1, "x"), on(1, "y"), queue(&mut home, 2).await);
-        declare(&mut home, &x, ExchangeKind::Direct).await.unwrap();
-        declare(&mut home, &y, ExchangeKind::Direct).await.unwrap();
-        bind(&mut home, &x, &q).await.unwrap();
-        assert_eq!(entangle(&mut home, how, &x, &y).await, CROSS, "{how}");
-        assert!(!owner.has_exchange(&on(1, "z")) && home.policies().unwrap().is_empty());
-        assert_eq!(send(&mut home, Destination::Exchange(&x, b"k")).await, Ok(1));
-        // A listener without bindings is no obstacle.
-        unbind(&mut home, &x, &q).await.unwrap();
-        assert_eq!(entangle(&mut home, how, &x, &y).await, Ok(()), "{how}");
-        assert_eq!(bind(&mut home, &x, &q).await, CROSS, "{how}");
-        assert!(listeners(&owner, &x).is_empty() && !listener.has_exchange(&x));
-        close(brokers).await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn routes_that_need_two_shards_are_rejected() {
-    let (brokers, [mut home, owner, _]) = start();
-    let (x, far, new, q) = (on(1, "x"), on(2, "far"), on(1, "new"), queue(&mut home, 2).await);
-    declare(&mut home, &x, ExchangeKind::Direct).await.unwrap();
-    declare(&mut home, &far, ExchangeKind::Direct).await.unwrap();
-    for other in [far.as_str(), ALL_TOPICS] {
-        assert_eq!(chain(&mut home, &x, other).await, CROSS);
-        assert_eq!(declare_with_alternate(&mut home, &new, other, false).await, CROSS);
-        assert_eq!(declare_with_alternate(&mut home, &new, other, true).await, CROSS);
-        assert_eq!(policy(&mut home, &x, other).await, CROSS);
-    }
-    assert_eq!(policy(&mut home, ALL_TOPICS, &on(0, "a")).await, CROSS);
+async fn the_exchange_of_all_topics_cannot_be_replaced() {
+    let (brokers, [mut home, ..]) = start();
     assert_eq!(declare(&mut home, ALL_TOPICS, ExchangeKind::Direct).await, CROSS);
     assert_eq!(delete(&mut home, ALL_TOPICS, false).await, CROSS);
-    policy(&mut home, &new, &far).await.unwrap();
-    assert_eq!(declare(&mut home, &new, ExchangeKind::Direct).await, CROSS);
-    assert!(!owner.has_exchange(&new));
-    let (hash, with_alternate) = (on(1, "hash"), on(1, "with"));
-    declare(&mut home, &hash, ExchangeKind::Hash).await.unwrap();
-    assert_eq!(bind(&mut home, &hash, &q).await, CROSS);
-    declare_with_alternate(&mut home, &with_alternate, &on(1, "absent"), true).await.unwrap();
-    assert_eq!(bind(&mut home, &with_alternate, &q).await, CROSS);
-    bind(&mut home, &x, &q).await.unwrap();
-    assert_eq!(send(&mut home, Destination::Topic(&x)).await, Err(Refusal::CrossShard));
     close(brokers).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stopped_shard_delays_only_the_messages_for_its_queues() {
+    let (brokers, [mut home, ..]) = start();
+    let (x, near, far) = (on(1, "x"), queue(&mut home, 1).await, queue(&mut home, 2).await);
+    declare(&mut home, &x, ExchangeKind::Direct).await.unwrap();
+    bind(&mut home, &x, &far).await.unwrap();
+    let to = BindTo::Queue(&near);
+    home.change(Topology::Bind { exchange: &x, to, key: b"near" }).await.unwrap();
+    // This shard has both the exchange and one of its queues.
+    brokers[1].close().await.unwrap();
+    let mut publisher = Client::new(&brokers[0]).session;
+    assert_eq!(send(&mut publisher, Destination::Exchange(&x, b"k")).await, Ok(1));
+    assert!(send(&mut publisher, Destination::Exchange(&x, b"near")).await.is_err());
+    close(vec![brokers[0].clone(), brokers[2].clone()]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -188,7 +178,8 @@ async fn a_deletion_covers_the_copies() {
     assert_eq!(delete(&mut home, &x, true).await, Err(Refusal::ExchangeInUse));
     assert_eq!(send(&mut home, Destination::Exchange(&x, b"k")).await, Ok(1));
     unbind(&mut home, &x, &q).await.unwrap();
-    // The auto-delete exchange remains, because it has a listener.
+    until("the auto-delete exchange is gone", || !owner.has_exchange(&x)).await;
+    declare(&mut home, &x, ExchangeKind::Direct).await.unwrap();
     bind(&mut home, &x, &q).await.unwrap();
     delete(&mut home, &x, false).await.unwrap();
     assert!(!owner.has_exchange(&x) && !listener.has_exchange(&x));
@@ -277,25 +268,6 @@ async fn a_binding_that_races_with_a_deletion_works_or_is_gone() {
         assert!(bindings.iter().all(|it| it.kind == kind), "{bindings:?}");
         let reached = send(&mut home, Destination::Exchange(&x, b"k")).await.unwrap();
         assert_eq!(reached as usize, bindings.len());
-    }
-    close(brokers).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_a_binding_and_a_chain_that_race_at_most_one_succeeds() {
-    let (brokers, [mut home, mut owner, _]) = start();
-    let (x, y, q) = (on(1, "x"), on(1, "y"), queue(&mut home, 2).await);
-    declare(&mut home, &y, ExchangeKind::Direct).await.unwrap();
-    for round in 0..100 {
-        declare(&mut home, &x, ExchangeKind::Direct).await.unwrap();
-        let (mut session, names) = (Client::new(&brokers[2]).session, (x.clone(), q.clone()));
-        let bound = tokio::spawn(async move { bind(&mut session, &names.0, &names.1).await });
-        for _ in 0..round % 25 {
-            declare(&mut home, &y, ExchangeKind::Direct).await.unwrap();
-        }
-        let results = (chain(&mut owner, &y, &x).await, bound.await.unwrap());
-        assert!(results.0 == CROSS || results.1 == CROSS, "{results:?}");
-        delete(&mut home, &x, false).await.unwrap();
     }
     close(brokers).await;
 }

@@ -165,8 +165,7 @@ impl Draw {
 
     fn binding(&mut self, kind_of: &dyn Fn(&str) -> Option<ExchangeKind>) -> Binding {
         if self.dice.chance(5) {
-            let at = self.below(2);
-            let to = format!("{}/q1", self.prefixes[at]);
+            let to = format!("{}/q1", self.prefixes[1]);
             return Binding { exchange: self.hashed(), to, is_to_queue: true, key: Vec::new() };
         }
         let (exchange, is_to_queue) = (self.exchange(), self.dice.chance(80));
@@ -201,11 +200,10 @@ impl Draw {
             Some((_, "hash")) => (Hash, false),
             Some((_, stem)) if stem.starts_with('t') => (Fanout, false),
             _ if self.dice.chance(15) => {
-                return Operation::DeclareWithAlternate(
-                    name,
-                    self.exchange(),
-                    self.dice.chance(50),
-                );
+                // An alternate on another shard is always stored by its name, as in AMQP.
+                let alternate = self.exchange();
+                let is_near = alternate.split('/').next() == name.split('/').next();
+                return Operation::DeclareWithAlternate(name, alternate, !is_near);
             }
             _ => (self.pick(&[Direct, Fanout, Topic, Headers]), self.dice.chance(10)),
         };

@@ -1,12 +1,9 @@
 //! Runs the same random operations on several shards and on one broker, and compares the results.
-//!
-//! An operation that the shards reject with `CrossShard` is skipped on the single broker, so the
-//! comparisons that follow also show that it has changed nothing.
 
-use super::operation::{Draw, Message, Operation, SESSIONS, To};
+use super::operation::{Draw, Message, Operation, SESSIONS};
 use super::world::World;
 use crate::client::{PATIENCE, seed};
-use courant::{Broker, Options, Refusal};
+use courant::{Broker, Options};
 use courant_engine::partition::shard_of;
 use courant_storage::sim::Dice;
 use courant_storage::suite::soak_seed;
@@ -33,17 +30,12 @@ impl Run {
 
     async fn change(&mut self, by: usize, operation: &Operation) {
         let result = self.many.change(by, operation).await;
-        if result == Err(Refusal::CrossShard) {
-            self.see("rejected changes", 1);
-            assert!(self.may_be_rejected(operation), "this needs only one shard");
-        } else {
-            assert_eq!(result, self.one.change(by, operation).await);
-        }
+        assert_eq!(result, self.one.change(by, operation).await);
         if let (Operation::Bind(binding), Ok(())) = (operation, result) {
             let owner = |name: &str| shard_of("/", name, self.shards);
             let spans = owner(&binding.exchange) != owner(&binding.to);
             self.see("bindings across shards", spans.into());
-            self.see("bindings between exchanges", (!binding.is_to_queue).into());
+            self.see("chains across shards", (spans && !binding.is_to_queue).into());
             self.draw.bindings.push(binding.clone());
         }
         let (many, one) = (self.many.topology(), self.one.topology());
@@ -51,32 +43,8 @@ impl Run {
         assert!(differences.is_empty(), "only one side has {differences:?}");
     }
 
-    fn may_be_rejected(&self, operation: &Operation) -> bool {
-        let owner = |name: &str| shard_of("/", name, self.shards);
-        match operation {
-            Operation::Bind(it) if it.is_to_queue => {
-                it.exchange != courant::ALL_TOPICS && owner(&it.exchange) != owner(&it.to)
-            }
-            Operation::Bind(_)
-            | Operation::DeclareWithAlternate(..)
-            | Operation::Policy(_, Some(_)) => true,
-            Operation::DeclareExchange { name, .. } => {
-                let policy = format!("policy {name} ");
-                self.one.topology().iter().any(|it| it.starts_with(&policy))
-            }
-            _ => false,
-        }
-    }
-
-    async fn publish(&mut self, mut all: Vec<Vec<Vec<Message>>>) {
-        let mut outcomes = self.many.publish(&all).await;
-        for batch in all.iter_mut().flatten() {
-            batch.retain(|it| {
-                let is_rejected = matches!(it.to, To::Topic(_))
-                    && outcomes.get(&it.body) == Some(&Err(Refusal::CrossShard));
-                !is_rejected || outcomes.remove(&it.body).is_none()
-            });
-        }
+    async fn publish(&mut self, all: Vec<Vec<Vec<Message>>>) {
+        let outcomes = self.many.publish(&all).await;
         let expected = self.one.publish(&all).await;
         for message in all.iter().flatten().flatten() {
             assert_eq!(outcomes.get(&message.body), expected.get(&message.body), "{message:?}");
@@ -142,5 +110,5 @@ async fn random_topologies_deliver_as_on_one_shard() {
         }
     }
     println!("{seen:?}");
-    assert!(seen.len() == 8 && seen.values().all(|count| *count > 0), "{seen:?}");
+    assert!(seen.len() == 7 && seen.values().all(|count| *count > 0), "{seen:?}");
 }

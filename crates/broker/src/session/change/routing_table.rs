@@ -1,0 +1,208 @@
+//! Keeps the routing table on shard 0 and its copies current.
+//!
+//! Each shard reports its exchanges and bindings, and every broker fetches the changes. A broker
+//! may route for one [`LEASE`] from sending a fetch that was answered. A report is confirmed once
+//! every copy has it, or has lost its lease.
+
+use crate::access::stored::{PAGE_BYTES_MAX, Update};
+use crate::delivery::link::{Hello, Link, calls};
+use crate::options::partition::Partition;
+use crate::session::Session;
+use crate::shard::Shard;
+use crate::shard::routing::Method;
+use courant_engine::{
+    ACCOUNTS_FORMAT, Account, Definition, ExchangeId, FullName, Record, Refusal, RoutingChange,
+    Topology,
+};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+const LEASE: Duration = Duration::from_secs(2);
+/// How long shard 0 waits for a change before it renews a lease.
+const POLL_TIME: Duration = Duration::from_millis(500);
+/// The pause after a failed request.
+const RETRY: Duration = Duration::from_millis(20);
+/// The most changes in one report.
+const REPORT_MAX: usize = 1000;
+
+/// Starts the tasks of a broker, which end with it.
+pub(crate) fn start(shard: &Arc<Shard>) {
+    let Some(partition) = shard.partition.get().filter(|it| it.count > 1) else { return };
+    let stored = Update::after(shard.lock().engine.stored_routes(), None, "", usize::MAX);
+    let known = Some(stored.version).filter(|it| *it > 0);
+    if known.is_some() {
+        shard.routing.copies.send_replace([(None, (None, Instant::now() + LEASE))].into());
+        apply(shard, &stored);
+    }
+    partition.runtime.spawn(follow(Arc::downgrade(shard), partition.clone(), known));
+    if !partition.is_home() {
+        partition.runtime.spawn(report(Arc::downgrade(shard), partition.clone()));
+    }
+}
+
+/// Returns the shard unless its broker has ended. The tasks must not hold it while they wait.
+fn alive(shard: &Weak<Shard>) -> Option<Arc<Shard>> {
+    shard.upgrade().filter(|it| !it.lock().is_closing)
+}
+
+fn is_leader(shard: &Shard) -> bool {
+    shard.routing.is_leader.get().is_none_or(|check| check())
+}
+
+fn encode((key, entry): &RoutingChange) -> Option<Account> {
+    let entry = entry.as_ref().map(serde_json::to_string).transpose().ok()?;
+    Some((serde_json::to_string(key).ok()?.into(), entry.map(Arc::from)))
+}
+
+/// Updates a broker's copy, and returns how the broker routes with it.
+fn apply(shard: &Shard, update: &Update) -> Option<Method> {
+    let decode = |(key, entry): &Account| {
+        let entry = entry.as_deref().map(serde_json::from_str).transpose().ok()?;
+        Some((serde_json::from_str(key).ok()?, entry))
+    };
+    let changes: Vec<_> = update.entries.iter().filter_map(decode).collect();
+    let applied = shard.update(|state| {
+        let engine = &mut state.engine;
+        if !changes.is_empty() {
+            engine.update_routing_table(changes, update.is_whole);
+        }
+        let listeners = engine.routes_by_listeners().then_some(Method::Listeners);
+        engine.has_routing_table().then_some(Method::Table).or(listeners)
+    });
+    applied.ok()?
+}
+
+/// Fetches the changes of the table, which renews the lease.
+async fn follow(shard: Weak<Shard>, partition: Partition, mut known: Option<u64>) -> Option<()> {
+    loop {
+        let link = Link::open(&partition, 0, &Hello::internal("/"), None);
+        loop {
+            let end = Instant::now() + LEASE;
+            let fetched = Update::fetch(&link, known, request::routes_after_at).await;
+            let (update, is_supported) = match fetched {
+                Ok(update) => (update, true),
+                Err(Refusal::NotSupported) => (Update::default(), false),
+                Err(_) => break,
+            };
+            known = Some(update.version);
+            alive(&shard)
+                .map(|it| it.routing.lease.send_replace(Some((end, apply(&it, &update)))))?;
+            if !is_supported {
+                sleep(POLL_TIME).await;
+            }
+        }
+        alive(&shard)?;
+        sleep(RETRY).await;
+    }
+}
+
+/// Reports the changes of a shard.
+async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
+    let mut requested = weak.upgrade()?.routing.requested.subscribe();
+    let (mut unbound, mut swept) = (Vec::new(), Instant::now());
+    loop {
+        let (shard, wanted) = (alive(&weak)?, *requested.borrow_and_update());
+        let lease = *shard.routing.lease.borrow();
+        let may_send = lease.is_some_and(|it| it.0 > Instant::now()) && is_leader(&shard);
+        // The live subscribers return only while the homes resume.
+        let changes =
+            Some(shard.lock()).filter(|it| lease.is_some() && !it.is_resuming).map(|mut it| {
+                if swept.elapsed() >= LEASE {
+                    it.engine.forget_subscribers(|id| !shard.router.has_subscribers(*id));
+                    swept = Instant::now();
+                }
+                it.engine.unreported(REPORT_MAX, &mut unbound)
+            });
+        unbound.sort_unstable();
+        unbound.dedup();
+        let is_unconfirmed = shard.routing.is_unconfirmed.swap(false, Relaxed);
+        drop(shard);
+        let stored = match &changes {
+            Some(changes) if changes.is_empty() && !is_unconfirmed => Ok(()),
+            Some(changes) if may_send => {
+                let request = request::store_routes_at(changes.iter().filter_map(encode).collect());
+                partition.call(0, "/", request).await.flatten()
+            }
+            _ => Err(Refusal::NoLeader),
+        };
+        if stored.is_err_and(|it| it != Refusal::NotSupported) {
+            alive(&weak)?.routing.is_unconfirmed.fetch_or(is_unconfirmed || may_send, Relaxed);
+            sleep(RETRY).await;
+        } else if stored.is_err() || changes?.len() < REPORT_MAX {
+            for name in unbound.drain(..) {
+                delete_if_unused(&alive(&weak)?, partition.clone(), name);
+            }
+            alive(&weak)?.routing.reported.send_replace(wanted);
+            _ = timeout(POLL_TIME, requested.changed()).await;
+        }
+    }
+}
+
+/// Starts to delete an auto-delete exchange if it has lost its last binding on any shard.
+fn delete_if_unused(shard: &Arc<Shard>, partition: Partition, name: FullName) {
+    let Some((owner, id)) = shard.lock().engine.routing_table().unused(&name) else { return };
+    let (deletions, shard) = (shard.routing.deletions.clone(), Arc::downgrade(shard));
+    deletions.send_modify(|count| *count += 1);
+    tokio::spawn(async move {
+        let request = || request::delete_unused_at(name.1.as_str(), id);
+        while let Err(Refusal::NoLeader | Refusal::LeaderChanged) =
+            partition.call(owner, name.0.as_str(), request()).await.flatten()
+            && alive(&shard).is_some()
+        {
+            sleep(POLL_TIME).await;
+        }
+        deletions.send_modify(|count| *count -= 1);
+    });
+}
+
+calls! {
+    /// Renews a lease, waits briefly for a version other than `known`, and returns
+    /// [`Update::after`].
+    async fn routes_after_at(session, known: Option<u64>, key: &str) -> Update {
+        let (shard, mut last) = (&session.shard, None);
+        while !is_leader(shard) {
+            sleep(RETRY).await;
+        }
+        let (mut changes, now) = (shard.routing.changes.subscribe(), Instant::now());
+        shard.routing.copies.send_modify(|all| {
+            all.retain(|_, it| it.1 > now);
+            last = key.is_empty().then(|| all.insert(Some(session.id), (known, now + LEASE)));
+        });
+        if last.flatten().is_some() && Some(shard.lock().engine.stored_routes().version()) == known {
+            _ = timeout(POLL_TIME, changes.changed()).await;
+        }
+        Update::after(shard.lock().engine.stored_routes(), known, key, PAGE_BYTES_MAX)
+    }
+
+    /// Stores a shard's report, and waits until no broker routes without it.
+    async fn store_routes_at(session, entries: Vec<Account>) -> Result<(), Refusal> {
+        let shard = Arc::clone(&session.shard);
+        let version = || shard.lock().engine.stored_routes().version();
+        if let Some(check) = shard.pushes.format_check.get().filter(|_| version() == 0) {
+            check(ACCOUNTS_FORMAT).map_err(|_| Refusal::NotSupported)?;
+        }
+        let written = session.write_records(|engine, _| {
+            let next = shard.routing.appended.load(Relaxed).max(engine.stored_routes().version()) + 1;
+            shard.routing.appended.store(next, Relaxed);
+            Ok([Record::Defined(Arc::new(Definition::Routes(next, entries.clone())))])
+        });
+        written.await?;
+        let (version, mut copies) = (Some(version()), shard.routing.copies.subscribe());
+        loop {
+            let end = copies.borrow().values().filter(|it| it.0 < version).map(|it| it.1).max();
+            let Some(end) = end.filter(|it| *it > Instant::now()) else { return Ok(()) };
+            _ = timeout_at(end, copies.changed()).await;
+        }
+    }
+
+    /// Deletes the exchange with this name and ID, unless it has a binding by now.
+    async fn delete_unused_at(session, name: &str, id: ExchangeId) -> Result<(), Refusal> {
+        if session.shard.lock().engine.original(session.id, name)?.id != id {
+            return Ok(());
+        }
+        session.change_here(Topology::DeleteExchange { name, if_unused: true }).await?;
+        session.report_routes().await
+    }
+}
