@@ -67,9 +67,9 @@ pub enum ClusterError {
     },
     /// The directory comes from a cluster with another number of shards or replicas.
     #[error(
-        "{key} is {configured}, but the data directory was created with {stored}. The value is \
-         fixed when the data is created, so set {key} to {stored}. To change it, form a new \
-         cluster from empty directories and migrate the clients"
+        "{key} is {configured}, but the data directory was created with {stored}. Set {key} to \
+         {stored}. A running cluster gets more shards with `courant cluster shards`, but any other \
+         change needs a new cluster"
     )]
     LayoutChanged {
         /// The configuration key.

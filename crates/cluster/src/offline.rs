@@ -135,7 +135,7 @@ fn survey(data: &Path, shards: u16) -> Result<(Vec<u16>, Vec<u16>), ClusterError
 }
 
 fn setup(paths: &Paths, peers: Arc<Alone>) -> Setup {
-    Setup { paths: paths.clone(), options: courant::Options::default(), peers, partition: None }
+    Setup { paths: paths.clone(), options: courant::Options::default(), peers }
 }
 
 /// Recovers one directory. `shard` is its number if there are several.

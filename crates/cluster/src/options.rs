@@ -29,7 +29,7 @@ pub struct ClusterOptions {
     pub peers: Vec<String>,
     /// The shared secret.
     pub secret: Secret,
-    /// The number of shards, which is fixed when the cluster forms.
+    /// The number of shards of a new cluster. A node of an existing one adopts a larger number.
     pub shards: u16,
     /// The number of replicas of each shard other than shard 0, which is on every node. It is fixed
     /// when the cluster forms, and has no effect with one shard.

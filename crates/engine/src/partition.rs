@@ -3,6 +3,7 @@
 //! The assignment decides where stored data is found, so it must never change.
 
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The most shards in a cluster.
 pub const SHARDS_MAX: u16 = 16;
@@ -14,24 +15,68 @@ const SEQ_SHIFT: u32 = 56;
 /// The prefixes of generated queue names. AMQP replaces the first with the second.
 const GENERATED: [&str; 2] = ["$q.", "amq.gen-"];
 
-/// Returns the shard, out of `count`, that owns a queue, topic or exchange.
+/// Returns the shard, out of `count`, that owns a queue, topic or exchange in a cluster that has
+/// never added shards.
 ///
 /// Only the part before the first `/` counts, so a topic shares a shard with its subscribers and a
 /// queue with its dead letters. Shard 0 has `amq.topic`, the names whose first part has a `*`
 /// or `#` segment, and MQTT's state.
 pub fn shard_of(namespace: &str, name: &str, count: u16) -> u16 {
+    Layout::new(count).owner(namespace, name)
+}
+
+/// Returns the hash of a name's prefix, or `None` if the name always belongs to shard 0.
+pub(crate) fn prefix_hash(namespace: &str, name: &str) -> Option<u64> {
     let prefix = name.split('/').next().unwrap_or(name);
     let is_pattern = prefix.split('.').any(|segment| matches!(segment, "*" | "#"));
-    if count < 2 || is_pattern || matches!(prefix, "mqtt" | "$mqtt" | "amq.topic") {
-        return 0;
+    if is_pattern || matches!(prefix, "mqtt" | "$mqtt" | "amq.topic") {
+        return None;
     }
     let prefix = GENERATED.iter().find_map(|it| prefix.strip_prefix(it)).unwrap_or(prefix);
     let bytes = namespace.bytes().chain([0]).chain(prefix.bytes().take(PREFIX_BYTES_MAX));
-    // FNV-1a, and then rendezvous hashing.
-    let hash = bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
+    // FNV-1a.
+    Some(bytes.fold(0xcbf2_9ce4_8422_2325, |hash: u64, byte| {
         (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
-    });
-    (0..count).max_by_key(|shard| mix(hash ^ mix(u64::from(*shard) + 1))).unwrap_or(0)
+    }))
+}
+
+/// The number of shards of a cluster, and the shard of each name. The default is an unknown layout.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Layout {
+    /// The number of shards that own names.
+    pub count: u16,
+    /// That number once the shards that are being added are complete.
+    pub wanted: u16,
+    /// The number of shards with which the cluster was created.
+    pub first_count: u16,
+    /// Whether no name can be created that would move to a new shard.
+    pub is_frozen: bool,
+    /// The shard of each prefix that was in use when shards were added, by the prefix's hash.
+    pub pins: BTreeMap<u64, u16>,
+}
+
+impl Layout {
+    /// Returns the layout of a new cluster.
+    pub fn new(count: u16) -> Self {
+        Self { count, wanted: count, first_count: count, ..Self::default() }
+    }
+
+    /// Returns the shard that owns a name.
+    pub fn owner(&self, namespace: &str, name: &str) -> u16 {
+        let prefix = (self.count > 1).then(|| prefix_hash(namespace, name)).flatten();
+        prefix.map_or(0, |it| self.choose(it, self.count))
+    }
+
+    /// Chooses by rendezvous hashing, so a larger count moves a prefix only to a new shard.
+    pub(crate) fn choose(&self, prefix: u64, count: u16) -> u16 {
+        let hashed = || (0..count).max_by_key(|shard| mix(prefix ^ mix(u64::from(*shard) + 1)));
+        self.pins.get(&prefix).copied().or_else(hashed).unwrap_or(0)
+    }
+
+    /// Returns a value that increases with each step of adding shards.
+    pub fn stage(&self) -> (u16, bool, bool) {
+        (self.count, self.wanted > self.count, self.is_frozen)
+    }
 }
 
 /// The finalizer of `SplitMix64`.

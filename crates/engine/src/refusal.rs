@@ -174,6 +174,7 @@ catalog! {
     707 ClusterConflict "cluster-conflict" Nothing Later "cannot change the cluster: {}" "check courant cluster status" | "cannot change the cluster in its current state";
     708 CrossShard "cross-shard" Nothing Changed "{} would span several shards" "give the names a common prefix, such as shop/, which keeps them on one shard" | "the operation would span several shards";
     709 ShardUnavailable "shard-unavailable" Nothing Later "the result would be incomplete, because {} did not respond" "try again, and check courant cluster status" | "the result would be incomplete, because a shard did not respond";
+    710 ShardsChanging "shards-changing" Nothing Later "cannot create {} while the cluster is adding shards" "try again in a few seconds, and check courant cluster status" | "the name cannot be created while the cluster is adding shards";
 }
 
 impl Refusal {

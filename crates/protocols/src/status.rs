@@ -142,4 +142,5 @@ statuses! {
     ClusterConflict         409 FailedPrecondition 320 Connection UNSPECIFIED;
     CrossShard              409 FailedPrecondition 406 Channel    UNSPECIFIED;
     ShardUnavailable        503 Unavailable        320 Connection UNSPECIFIED;
+    ShardsChanging          503 Unavailable        320 Connection UNSPECIFIED;
 }

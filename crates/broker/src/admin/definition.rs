@@ -77,9 +77,13 @@ impl Session {
         options: ExchangeOptions<'_>,
         extras: &ExchangeExtras,
     ) -> Result<bool, Refused> {
-        if let Some(shard) = self.other_shard(name) {
+        let mut retries = 0;
+        while let Some(shard) = self.other_shard(name) {
             let declared = self.declare_exchange_with_at(shard, name, options, extras.clone());
-            return declared.await.map_err(|refusal| Refused::about(refusal, name))?;
+            match declared.await.map_err(|refusal| Refused::about(refusal, name))? {
+                Err(it) if self.retries_after(it.refusal, &mut retries).await => {}
+                done => return done,
+            }
         }
         let alternate = options.alternate.or(extras.alternate.as_ref().map(Name::as_str));
         let written = self.write_exchange(name, options, extras).await;

@@ -184,7 +184,7 @@ impl Partition {
 
     /// Runs a step on the shards from `first` on, in parallel. Returns the first that has failed.
     async fn run_on(&self, first: u16, namespace: &str, step: Step) -> Result<(), (u16, Refusal)> {
-        let shards = first..self.count;
+        let shards = first..self.count();
         let steps = shards.clone().map(|shard| self.run_step(shard, namespace, step.clone()));
         let results = join_all(steps).await;
         shards.zip(results).try_for_each(|(shard, result)| result.map_err(|it| (shard, it)))
@@ -226,7 +226,7 @@ impl Partition {
     }
 
     /// Removes the differences between this shard and shard 0.
-    async fn reconcile_once(&self) -> Result<(), Refusal> {
+    pub(crate) async fn reconcile_once(&self) -> Result<(), Refusal> {
         let (present, wanted) = (self.digests(self.shard).await?, self.digests(0).await?);
         for (name, digest) in &wanted {
             if !present.contains_key(name) {

@@ -159,7 +159,7 @@ impl Broker {
         let shard =
             Arc::new(Shard::new(SHARD, engine, replayed.last_seq, Arc::clone(store), clock));
         if let Some(partition) = partition {
-            shard.lock().engine.set_partition(partition.shard, partition.count);
+            shard.lock().engine.set_partition(partition.shard, partition.layout.get());
             let _ = shard.partition.set(Partition { runtime: runtime.clone(), ..partition });
         }
         {

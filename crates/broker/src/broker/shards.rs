@@ -17,7 +17,14 @@ pub(super) struct Connections(Mutex<HashMap<(u64, u64), Weak<Session>>>);
 impl Broker {
     /// Returns the number of this shard and the number of shards, if there are several.
     pub fn partition(&self) -> Option<(u16, u16)> {
-        self.inner.shard.partition.get().map(|it| (it.shard, it.count))
+        self.inner.shard.partition.get().map(|it| (it.shard, it.count()))
+    }
+
+    /// Returns true if a name is on shard 0, and the cluster was created with only that shard.
+    #[doc(hidden)]
+    pub fn is_as_on_one_shard(&self, namespace: &str, name: &str) -> bool {
+        let layout = self.inner.shard.partition.get().map(|it| it.layout.get());
+        layout.is_none_or(|it| it.first_count == 1 && it.owner(namespace, name) == 0)
     }
 
     /// Returns true if this is the home of a cluster node.

@@ -4,7 +4,9 @@ use super::status::ClusterStatus;
 use crate::broker::Broker;
 use crate::error::Refused;
 use crate::options::partition::{Boxed, Tunnel};
+use courant_engine::partition::Layout;
 use std::net::IpAddr;
+use std::sync::Arc;
 
 /// Describes a client whose connection is forwarded to the leader.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,8 +32,11 @@ pub enum Route {
 
 /// The cluster, as the listeners see it.
 pub trait Cluster: Send + Sync {
-    /// Returns the number of shards, which never changes.
+    /// Returns the number of shards, including those that are being added.
     fn shards(&self) -> u16;
+
+    /// Returns the shards of the names. Waits a few seconds if the node has just started.
+    fn layout(&self) -> Boxed<'_, Result<Arc<Layout>, Refused>>;
 
     /// Connects a client to the leader of a shard. Waits a few seconds if there is none. Without a
     /// shard, it takes the shards that this node leads in turn, or else those of other nodes.
@@ -60,6 +65,9 @@ pub trait Cluster: Send + Sync {
 
     /// Removes the node with this address or ID from the cluster, after moving its replicas.
     fn remove<'a>(&'a self, node: &'a str) -> Boxed<'a, Result<(), Refused>>;
+
+    /// Adds shards until the cluster has `count`.
+    fn add_shards(&self, count: u16) -> Boxed<'_, Result<(), Refused>>;
 }
 
 /// The listeners, as the cluster sees them. The terms of different shards start and end

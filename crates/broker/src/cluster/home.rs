@@ -6,8 +6,9 @@ use crate::delivery::link::stream::{Reports, Status, Stream, TransientQueues};
 use crate::delivery::outbox::Outbox;
 use crate::error::{OpenError, Refused};
 use crate::options::Options;
-use crate::options::partition::{Partition, Shards};
+use crate::options::partition::Partition;
 use courant_engine::Refusal;
+use courant_engine::partition::SHARDS_MAX;
 use futures_util::future::join_all;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -27,29 +28,27 @@ const CLOSE_STEP_CONNECTIONS_MIN: usize = 20;
 #[derive(Clone)]
 pub struct Home {
     broker: Broker,
-    /// One for each shard.
+    /// One for each shard that the cluster can have.
     streams: Arc<[Arc<Stream>]>,
-    shards: Arc<dyn Shards>,
+    partition: Partition,
 }
 
 impl Home {
-    /// Starts a home, which joins the `count` shards as soon as it can. Requires a tokio runtime.
+    /// Starts a home, which joins the shards as soon as it can. Requires a tokio runtime.
     pub fn start(
         options: Options,
         transient_queues: TransientQueues,
-        count: u16,
-        shards: Arc<dyn Shards>,
+        partition: Partition,
     ) -> Result<Self, OpenError> {
-        let partition = Partition::of_home(count, Arc::clone(&shards));
         let broker = Broker::shard_in_memory(options, Some(partition.clone()))?;
         let shard = Arc::downgrade(broker.shard());
         let adopt_time = Box::new(move |ms| shard.upgrade().map_or((), |it| it.clock.set(ms)));
         let mut reports = Some(Reports { losses: Arc::clone(&broker.shard().losses), adopt_time });
         let start =
             |shard| Stream::start(partition.clone(), shard, transient_queues, reports.take());
-        let streams: Arc<[_]> = (0..count.max(1)).map(start).collect();
+        let streams: Arc<[_]> = (0..SHARDS_MAX).map(start).collect();
         let _ = broker.shard().home_streams.set(Arc::clone(&streams));
-        Ok(Self { broker, streams, shards })
+        Ok(Self { broker, streams, partition })
     }
 
     /// Returns the broker for the adapters.
@@ -71,7 +70,10 @@ impl Home {
     pub async fn is_usable(&self) -> Result<bool, Refused> {
         let mut status = self.streams[0].status.subscribe();
         let found = timeout(LEADER_TIMEOUT, status.wait_for(|it| *it != Status::Waiting)).await;
-        found.map(drop).map(|()| self.is_supported()).map_err(|_| self.shards.no_leader(0))
+        found
+            .map(drop)
+            .map(|()| self.is_supported())
+            .map_err(|_| self.partition.shards.no_leader(0))
     }
 
     /// Closes the connections, each after the replies to the commands that it has read.
@@ -100,6 +102,7 @@ impl Home {
             }
         }
         self.broker.end_sessions();
-        let _ = timeout(CLOSE_TIMEOUT, join_all(self.streams.iter().map(|it| it.close()))).await;
+        let started = self.streams.iter().take(self.partition.count().into());
+        let _ = timeout(CLOSE_TIMEOUT, join_all(started.map(|it| it.close()))).await;
     }
 }

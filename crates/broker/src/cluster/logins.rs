@@ -6,7 +6,7 @@ use crate::access::{Access, Credentials, ListenerKind, Revoked, TokenVerifier};
 use crate::broker::Broker;
 use crate::clock::Stopwatch;
 use crate::delivery::link::{Hello, Link};
-use crate::options::partition::{Partition, Shards};
+use crate::options::partition::Partition;
 use crate::session::Session;
 use courant_engine::{Principal, Refusal};
 use std::net::IpAddr;
@@ -28,9 +28,9 @@ pub struct Logins {
 impl Logins {
     /// Creates an authenticator that keeps a copy of the stored users of shard 0. Until it has the
     /// copy, only configured users can log in. Requires a tokio runtime.
-    pub fn start(count: u16, shards: Arc<dyn Shards>) -> Self {
+    pub fn start(partition: Partition) -> Self {
         let authenticator = Arc::default();
-        tokio::spawn(follow(Arc::downgrade(&authenticator), Partition::of_home(count, shards)));
+        tokio::spawn(follow(Arc::downgrade(&authenticator), partition));
         Self { authenticator, started: Stopwatch::start() }
     }
 

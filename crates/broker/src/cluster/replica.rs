@@ -24,6 +24,7 @@ use crate::platform::threads;
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
 use crate::stats::Stats;
+use courant_engine::partition::Layout;
 use courant_storage::{AppendError, Disk, FORMAT_VERSION, LaneId, ReadError, Store};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -118,9 +119,15 @@ impl Replica {
         Ok(Self { handle, options, was_clean: recovered.clean, follower })
     }
 
-    /// Makes the brokers of this replica one of several shards.
-    pub fn set_partition(&self, partition: Partition) {
+    /// Makes the next broker of this replica one of several shards, with its part of the options.
+    pub fn set_partition(&mut self, partition: Partition, options: Options) {
         let _ = self.handle.shard.partition.set(partition);
+        self.options = options;
+    }
+
+    /// Returns the layout that a follower has stored.
+    pub fn stored_layout(&self) -> Option<Arc<Layout>> {
+        self.handle.shard.lock().engine.stored_layout()
     }
 
     /// Returns true if the directory had been closed cleanly.

@@ -33,6 +33,9 @@ pub struct ClusterStatus {
     /// The distribution of the shards over the nodes, if there are several shards.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub placement: Option<PlacementStatus>,
+    /// The shard that owns the name in the query parameter `name`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub shard_of_name: Option<u16>,
 }
 
 /// The status of one shard.

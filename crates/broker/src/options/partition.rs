@@ -3,11 +3,12 @@
 use crate::error::Refused;
 use bytes::Bytes;
 use courant_engine::Refusal;
-use courant_engine::partition::{ShardSet, shard_of};
+use courant_engine::partition::{Layout, SHARDS_MAX, ShardSet};
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{Receiver, Sender};
+use tokio::sync::watch;
 
 /// The future of a trait method, or of a large function. Without the box, every crate that awaits
 /// such a function compiles its body again.
@@ -46,39 +47,70 @@ pub trait Shards: Send + Sync {
     }
 }
 
+/// The latest layout that a node knows, which all of its brokers share.
+#[derive(Debug, Clone, Default)]
+pub struct SharedLayout(watch::Sender<Arc<Layout>>);
+
+impl SharedLayout {
+    /// Creates the layout of a cluster that has never added shards.
+    pub fn new(count: u16) -> Self {
+        Self(watch::Sender::new(Arc::new(Layout::new(count))))
+    }
+
+    /// Returns the layout. Its count is 0 until it is known.
+    pub fn get(&self) -> Arc<Layout> {
+        self.0.borrow().clone()
+    }
+
+    /// Replaces the layout if this one is at a later stage.
+    pub fn offer(&self, layout: Arc<Layout>) {
+        self.0.send_modify(|own| *own = std::cmp::max_by_key(layout, own.clone(), |it| it.stage()));
+    }
+
+    /// Waits until the layout is known and has this shard.
+    pub async fn wait_for(&self, shard: u16) {
+        drop(self.0.subscribe().wait_for(|it| it.count > shard).await);
+    }
+}
+
 /// One shard of a cluster that has several.
 #[derive(Clone, derive_more::Debug)]
-#[debug("shard {shard} of {count}")]
+#[debug("shard {shard}")]
 pub struct Partition {
     pub(crate) shard: u16,
-    pub(crate) count: u16,
+    pub(crate) layout: SharedLayout,
     pub(crate) shards: Arc<dyn Shards>,
     /// Runs the links. A broker replaces it with the runtime of its sessions.
     pub(crate) runtime: Handle,
 }
 
 impl Partition {
-    /// Describes the shard with this number, out of `count`. Requires a tokio runtime.
-    pub fn new(shard: u16, count: u16, shards: Arc<dyn Shards>) -> Self {
-        Self { shard, count, shards, runtime: Handle::current() }
+    /// Describes the shard with this number. Requires a tokio runtime.
+    pub fn new(shard: u16, layout: SharedLayout, shards: Arc<dyn Shards>) -> Self {
+        Self { shard, layout, shards, runtime: Handle::current() }
     }
 
-    /// Describes a home. Its number follows the last shard's, so it owns no name.
-    pub(crate) fn of_home(count: u16, shards: Arc<dyn Shards>) -> Self {
-        Self::new(count, count, shards)
+    /// Describes a home. No shard has its number, so it owns no name.
+    pub fn of_home(layout: SharedLayout, shards: Arc<dyn Shards>) -> Self {
+        Self::new(SHARDS_MAX, layout, shards)
     }
 
     pub(crate) fn is_home(&self) -> bool {
-        self.shard == self.count
+        self.shard == SHARDS_MAX
+    }
+
+    /// Returns the number of shards that own names.
+    pub(crate) fn count(&self) -> u16 {
+        self.layout.0.borrow().count
     }
 
     /// Returns the shard that owns a name.
     pub(crate) fn owner(&self, namespace: &str, name: &str) -> u16 {
-        shard_of(namespace, name, self.count)
+        self.layout.0.borrow().owner(namespace, name)
     }
 
     /// Returns all shards except this one.
     pub(crate) fn others(&self) -> ShardSet {
-        ShardSet::all(self.count).without(self.shard)
+        ShardSet::all(self.count()).without(self.shard)
     }
 }

@@ -44,6 +44,9 @@ pub fn group_settings() -> QueuePolicies {
     settings
 }
 
+/// Returns the queue of a filter's group, or `None` if the filter is not shared.
+pub(super) type QueueOf<'a> = &'a (dyn Fn(&str) -> Option<String> + Sync);
+
 /// The persistent members of all groups.
 #[derive(Debug)]
 pub struct Groups(Mutex<Index>);
@@ -58,7 +61,7 @@ struct Index {
 impl Groups {
     pub(super) async fn load(
         mut writer: EmbeddedSession,
-        queue_of: fn(&str) -> Option<String>,
+        queue_of: QueueOf<'_>,
     ) -> Result<Arc<Self>, Refusal> {
         let (session, mut members) = (writer.session(), HashMap::<_, HashSet<_>>::new());
         let queues = {

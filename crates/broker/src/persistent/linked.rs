@@ -38,8 +38,8 @@ const ADAPTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The part of the MQTT adapter that the clients of all nodes need on the leader.
 #[doc(hidden)]
 pub trait Adapter: Send + Sync {
-    /// Returns the function that names the queue of a shared subscription.
-    fn group_queues(&self) -> fn(&str) -> Option<String>;
+    /// Returns the queue of a filter's group, or `None` if the filter is not shared.
+    fn group_queue(&self, namespace: &str, filter: &str) -> Option<String>;
 
     /// Publishes a will in the background.
     fn leave_will(self: Arc<Self>, namespace: &str, will: LeftWill);
@@ -171,7 +171,9 @@ calls! {
         -> Result<(), Refusal>
     {
         let (persistent, adapter) = session.leader_state().await?;
-        persistent.set_membership(session, adapter.group_queues(), queues, is_member).await
+        let namespace = session.reporter.party.namespace.clone();
+        let queue_of = |filter: &str| adapter.group_queue(&namespace, filter);
+        persistent.set_membership(session, queue_of, queues, is_member).await
     }
 
     pub(super) async fn set_session_expiry_at(session, queues: [&str; 2], expiry_s: u32)
@@ -296,14 +298,14 @@ impl Persistent {
     pub async fn set_membership(
         &self,
         session: &mut Session,
-        queue_of: fn(&str) -> Option<String>,
+        queue_of: impl Fn(&str) -> Option<String> + Send + Sync,
         (group, state_queue): (&str, &str),
         is_member: bool,
     ) -> Result<(), Refusal> {
         if session.is_at_home() {
             return session.set_membership_at(0, (group, state_queue), is_member).await?;
         }
-        let groups = self.groups(queue_of).await?;
+        let groups = self.groups_by(&queue_of).await?;
         if is_member {
             groups.join(group, state_queue).await
         } else {

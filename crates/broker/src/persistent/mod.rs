@@ -43,6 +43,7 @@ pub use client_ids::{ClientIdGuard, ClientIds, Reconnect};
 pub use courant_engine::internal::{RECEIPTS, is_internal};
 pub use deliveries::{DeliveryLog, MessageCopy, Progress, SentDelivery, StoredDelivery};
 pub use extension::MqttExtension;
+use groups::QueueOf;
 pub use groups::{Groups, group_queue, group_settings};
 pub use linked::{Adapter, ClientCounts, LeftWill};
 pub use receipts::Receipts;
@@ -218,6 +219,12 @@ impl Persistent {
         &self,
         queue_of: fn(&str) -> Option<String>,
     ) -> Result<&Arc<Groups>, Refusal> {
+        self.groups_by(&queue_of).await
+    }
+
+    /// Like [`Self::groups`], for a closure.
+    #[doc(hidden)]
+    pub async fn groups_by(&self, queue_of: QueueOf<'_>) -> Result<&Arc<Groups>, Refusal> {
         let load = async || Groups::load(self.open_session(WRITER)?, queue_of).await;
         self.groups.get_or_try_init(load).await
     }

@@ -89,16 +89,17 @@ async fn call<R: DeserializeOwned>(
 impl ShardReceipts {
     pub(super) async fn open(partition: Partition, queue: String) -> Result<Self, Refusal> {
         let open = |shard| call(&partition, shard, request::open_receipts_at(&queue));
-        let opened = try_join_all((0..partition.count).map(open)).await?;
+        let count = partition.count();
+        let opened = try_join_all((0..count).map(open)).await?;
         let (mut tokens, mut stored) = (Vec::new(), HashMap::<_, ShardSet>::new());
-        for (shard, (token, rows)) in (0..partition.count).zip(opened) {
+        for (shard, (token, rows)) in (0..count).zip(opened) {
             tokens.push(token);
             for row in rows.as_chunks::<16>().0 {
                 let shards = stored.entry(*row).or_default();
                 *shards = shards.with(shard);
             }
         }
-        let dirty = ShardSet::all(partition.count);
+        let dirty = ShardSet::all(count);
         Ok(Self { partition, queue, tokens, stored, dirty, last: Vec::new() })
     }
 
@@ -118,8 +119,12 @@ impl ShardReceipts {
         batch: &[(&[u8], Outgoing<'_>)],
     ) -> Result<Vec<Result<(), Refusal>>, Refusal> {
         let ways = session.ways_of(&batch.iter().map(|it| it.1).collect::<Vec<_>>()).await?;
+        let count = self.partition.count();
+        if usize::from(count) != self.tokens.len() {
+            return Err(Refusal::ShardsChanging);
+        }
         let mut rows = self.plan(session, batch, &ways)?;
-        for shard in 0..self.partition.count {
+        for shard in 0..count {
             let places: Vec<_> = (0..rows.len()).filter(|at| rows[*at].left.has(shard)).collect();
             // The destinations whose rows have to wait on this shard.
             let mut waiting = HashMap::new();

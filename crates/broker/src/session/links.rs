@@ -30,6 +30,8 @@ pub(crate) struct Links {
     /// The shards with subscriptions whose deliveries have not started.
     pub(super) begun: ShardSet,
     pub(super) spread: Spread,
+    /// The number of shards for which the destinations have their [`Owners`].
+    pub(super) shard_count: u16,
     /// The messages whose next nack prefers the retry delay of their queue.
     pub(super) fallbacks: Mutex<HashSet<u64>>,
     /// The settings that every link's session needs.
@@ -51,6 +53,7 @@ pub(super) struct Connection {
 
 /// The batch that is on its way.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(super) struct Spread {
     /// Its messages whose outcomes have not been returned.
     pub(super) entries: Vec<Entry>,

@@ -92,8 +92,12 @@ impl Session {
         if self.held.contains_key(&tag) {
             return Err(Refusal::SubscriptionExists);
         }
-        if let Some(shard) = self.other_shard(to.name()) {
-            return Box::pin(self.subscribe_linked(shard, to, (tag, options))).await;
+        let mut retries = 0;
+        while let Some(shard) = self.other_shard(to.name()) {
+            match Box::pin(self.subscribe_linked(shard, to.clone(), (tag, options))).await {
+                Err(refusal) if self.retries_after(refusal, &mut retries).await => {}
+                done => return done,
+            }
         }
         let is_routed = matches!(to, Subscribed::Topic(..) | Subscribed::Live(..));
         let held = match to {

@@ -105,7 +105,9 @@ impl Shard {
             Record::Defined(ref it) if matches!(**it, Definition::Accounts(..)) => {
                 self.users.changes.send_replace(());
             }
-            Record::Defined(ref it) if matches!(**it, Definition::Routes(..)) => {
+            Record::Defined(ref it)
+                if matches!(**it, Definition::Routes(..) | Definition::Layout(_)) =>
+            {
                 self.routing.changes.send_replace(());
             }
             _ => {}

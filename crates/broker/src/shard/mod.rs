@@ -394,7 +394,7 @@ impl Shard {
     pub(crate) fn set_limits(&self, limits: &Limits) {
         self.memory_bounds
             .set(limits.memory_per_connection_max_bytes, limits.memory_per_namespace_max_bytes);
-        let shards = self.partition.get().map_or(1, |it| it.count.max(1));
+        let shards = self.partition.get().map_or(1, |it| it.layout.get().wanted.max(1));
         self.pools.set_limit(limits.memory_max_bytes / u64::from(shards));
         self.alarms.set_marks(limits.memory_max_bytes, limits.disk_free_min_bytes);
     }

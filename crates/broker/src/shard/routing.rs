@@ -20,6 +20,9 @@ pub(crate) enum Method {
     Listeners,
 }
 
+/// The version that a copy has, and the end of its lease.
+type CopyState = (Option<u64>, Instant);
+
 /// The part of a shard that belongs to the routing table.
 #[derive(Default)]
 pub(crate) struct Routing {
@@ -37,16 +40,16 @@ pub(crate) struct Routing {
     pub(crate) is_leader: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// On shard 0, the last version that has been appended.
     pub(crate) appended: AtomicU64,
-    /// On shard 0, notified after a record has changed the table.
+    /// On shard 0, notified after a record has changed the table or the layout.
     pub(crate) changes: Sender<()>,
-    /// On shard 0, the version of each copy and the end of its lease, by the session that fetches
-    /// it. `None` stands for the copies of the previous leader.
-    pub(crate) copies: Sender<HashMap<Option<SessionId>, (Option<u64>, Instant)>>,
+    /// On shard 0, each copy by the session that fetches it. `None` stands for the copies of the
+    /// previous leader.
+    pub(crate) copies: Sender<HashMap<Option<SessionId>, CopyState>>,
 }
 
 impl Shard {
     pub(crate) fn has_other_shards(&self) -> bool {
-        self.partition.get().is_some_and(|it| it.count > 1)
+        self.partition.get().is_some_and(|it| !it.is_home() || it.count() > 1)
     }
 
     /// Returns `None` while the copy of the routing table may be outdated.

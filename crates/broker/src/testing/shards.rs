@@ -3,7 +3,7 @@
 use crate::broker::Broker;
 use crate::error::Refused;
 use crate::options::Options;
-use crate::options::partition::{Boxed, Partition, Shards, Tunnel};
+use crate::options::partition::{Boxed, Partition, Shards, SharedLayout, Tunnel};
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -38,7 +38,11 @@ impl Network {
     pub fn new(count: u16, options: Options) -> Self {
         let shared = Arc::new(InProcess::default());
         let open = |(shard, options)| {
-            let partition = Partition::new(shard, count, Arc::clone(&shared) as Arc<dyn Shards>);
+            let partition = Partition::new(
+                shard,
+                SharedLayout::new(count),
+                Arc::clone(&shared) as Arc<dyn Shards>,
+            );
             let opened = Broker::shard_in_memory(options, Some(partition).filter(|_| count > 1));
             // invariant: a broker in memory needs only a runtime.
             opened.expect("a broker in memory")

@@ -12,7 +12,7 @@ const SINGLE_FORMAT: u32 = 1;
 /// The newest format, which adds [`Place`]. An earlier release would serve only shard 0.
 const FORMAT: u32 = 2;
 
-/// The shard of a member, and the settings that were fixed when its cluster formed.
+/// The shard of a member, and the settings of its cluster when the member was created.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Place {
     pub(crate) shard: u16,
@@ -64,6 +64,16 @@ impl Identity {
         let format = if options.is_sharded() { FORMAT } else { SINGLE_FORMAT };
         let place = Place { shard, shards: options.shards, replicas: options.replicas };
         Ok(Self { format, cluster, node, address, joined: None, founders: 0, place })
+    }
+
+    /// Creates the identity of a group's first member, which waits until there are `founders`.
+    pub(crate) fn of_founder(
+        cluster: u64,
+        options: &ClusterOptions,
+        shard: u16,
+        founders: usize,
+    ) -> Result<Self, ClusterError> {
+        Ok(Self { joined: Some(0), founders, ..Self::new(cluster, options, shard)? })
     }
 
     /// Checks that the directory was found at the place of its shard, in the right cluster.

@@ -118,7 +118,7 @@ pub(crate) struct Hello {
     pub(crate) is_repairing: bool,
     #[prost(bool, tag = "16")]
     pub(crate) is_stopping: bool,
-    /// The configured number of shards. A release without sharding sends 0.
+    /// The number of shards, including those that are being added. A release without sharding sends 0.
     #[prost(uint32, tag = "17")]
     pub(crate) shards: u32,
     #[prost(uint32, tag = "18")]
@@ -163,6 +163,12 @@ pub(crate) struct Hello {
     pub(crate) capacity_bytes: Option<u64>,
     #[prost(uint64, optional, tag = "32")]
     pub(crate) memory_bytes: Option<u64>,
+    /// The number of shards over which the node spreads names, or 0 if it has no layout.
+    #[prost(uint32, tag = "33")]
+    pub(crate) layout_count: u32,
+    /// Whether it may be creating the Raft group of a new shard.
+    #[prost(bool, tag = "34")]
+    pub(crate) is_founding: bool,
 }
 
 impl Hello {

@@ -1,16 +1,18 @@
-//! The requests of administrators, which change the leader or the members of shard 0.
+//! The requests of administrators, which change the leader, the members or the number of shards.
 
 use super::core::Core;
 use super::member::Member;
 use super::members::{self, CHANGE_TIMEOUT, ask_leader};
 use super::view::View;
-use super::{fitness, status, watch};
+use super::{fitness, forward, growth, status, watch};
 use crate::clock::{self, Instant};
 use crate::files::identity::show;
 use crate::net::messages::Method;
 use crate::options::normalize;
+use courant::cluster::{Layout, SHARDS_MAX};
 use courant::{Refusal, Refused};
 use openraft::BasicNode;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
@@ -96,7 +98,7 @@ pub(super) async fn remove(core: &Core, name: &str) -> Result<(), Refused> {
         ask_leader(core, 0, Method::Lead, successor).await.map(|()| false)
     };
     repeat(core, member, step).await?;
-    if !core.options.is_sharded() {
+    if !core.is_sharded() {
         return Ok(());
     }
     // The report of a busy leader may still list the node.
@@ -108,6 +110,33 @@ pub(super) async fn remove(core: &Core, name: &str) -> Result<(), Refused> {
         sleep(POLL).await;
     }
     drained(core, &address, start).await
+}
+
+/// Makes shard 0 record a larger number of shards, and waits until this node uses them.
+pub(super) async fn add_shards(core: &Arc<Core>, count: u16) -> Result<(), Refused> {
+    let layout = forward::layout(core).await?;
+    if layout.wanted != count && layout.count < layout.wanted {
+        return Err(conflict(growth::UNFINISHED));
+    } else if !(layout.count..=SHARDS_MAX).contains(&count) {
+        let least = layout.count;
+        return Err(conflict(&format!(
+            "the number of shards must be from {least} to {SHARDS_MAX}, because shards cannot be removed"
+        )));
+    } else if layout.wanted < count {
+        let format = courant_storage::FORMAT_VERSION;
+        for hello in growth::greet_members(core).await.map_err(|it| conflict(&it))? {
+            if hello.format < format || hello.replicas != u32::from(core.options.replicas) {
+                let address = hello.address;
+                return Err(conflict(&format!(
+                    "{address} has an earlier version or another value of cluster.replicas than this node"
+                )));
+            }
+        }
+        let wanted = Arc::new(Layout { wanted: count, ..Layout::clone(&layout) });
+        forward::partition(core, None).store_layout(0, wanted).await?;
+    }
+    let added = timeout(REQUEST_TIMEOUT, core.layout.wait_for(count - 1)).await;
+    added.map_err(|_| conflict(growth::UNFINISHED))
 }
 
 /// Returns the number of replicas at an address that no longer belongs to a member of shard 0.

@@ -40,7 +40,7 @@ pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
         // A member that has lost entries is replaced while the node runs.
         let first = core.joined().await;
         let (mut stable, mut calm_since) = (None, clock::now());
-        while first.is_leading() && !core.is_stopping() {
+        while first.is_leading() && core.is_sharded() && !core.is_stopping() {
             let layout = survey(&core, &View::of(&core));
             let is_led = layout.shards.iter().all(|shard| shard.leader.is_some());
             let state = Some((layout.nodes.clone(), is_led));
@@ -172,7 +172,7 @@ fn condition(view: &View, shard: u16, seat: &Seat) -> Condition {
 
 /// Returns the voter that should take over from this member because its node is stopping.
 pub(super) fn successor(core: &Core, member: &Member) -> Option<u64> {
-    if !(core.options.is_sharded() && core.is_shutting_down()) {
+    if !(core.is_sharded() && core.is_shutting_down()) {
         return None;
     }
     let mut layout = survey(core, &View::of(core));

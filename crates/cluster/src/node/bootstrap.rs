@@ -2,7 +2,7 @@
 //!
 //! A cluster is created only if *all* configured peers respond and none of them is a member, so a
 //! node that has lost its data never starts a second cluster. The founder creates the groups of all
-//! shards at once, and no node ever creates one later. None of them runs before the identity of
+//! shards at once, and `growth.rs` creates later ones. None of them runs before the identity of
 //! shard 0 has been written, so a founder that crashes earlier can start over.
 
 use super::core::Core;
@@ -48,6 +48,8 @@ pub(super) async fn resume(core: Arc<Core>) -> Result<(), ClusterError> {
     if identity.joined.is_none() && !core.has_data && forget_if_empty(&core, &identity).await? {
         return Ok(());
     }
+    let stored = shards::shard_count(&core.data)?.max(identity.place.shards);
+    core.shard_count.send_replace(stored);
     check(&core, &identity, cluster, 0)?;
     let mut identities = vec![identity];
     for shard in core.shards().skip(1) {
@@ -64,8 +66,14 @@ pub(super) async fn resume(core: Arc<Core>) -> Result<(), ClusterError> {
 fn check(core: &Core, identity: &Identity, cluster: u64, shard: u16) -> Result<(), ClusterError> {
     check_address(core, identity)?;
     identity.check_place(&core.paths(shard), cluster, shard)?;
+    // The configuration can predate added shards, and the identity of a single shard has no replicas.
     let Place { shards, replicas, .. } = identity.place;
-    match core.options.difference(shards.into(), replicas.into()) {
+    let replicas = if shards > 1 { replicas } else { core.options.replicas };
+    let options = ClusterOptions {
+        shards: core.options.shards.max(core.shards().end),
+        ..core.options.clone()
+    };
+    match options.difference(core.shards().end.into(), replicas.into()) {
         Some(Difference { key, theirs, ours }) => {
             Err(ClusterError::LayoutChanged { key, stored: theirs, configured: ours })
         }
@@ -148,7 +156,10 @@ async fn discover(core: &Arc<Core>) -> Result<(), ClusterError> {
                 return Err(ClusterError::HasData(member));
             }
             Plan::Join { cluster, .. } => {
-                let mut identity = Identity::new(cluster, &core.options, 0)?;
+                let members = core.peers.online().into_iter().filter(|it| it.cluster == cluster);
+                let count = members.filter_map(|it| u16::try_from(it.shards).ok()).max();
+                core.shard_count.send_replace(count.unwrap_or(0).max(core.options.shards));
+                let mut identity = Identity::new(cluster, &core.current_options(), 0)?;
                 tracing::info!(cluster = show(cluster), "joining the cluster");
                 // Forming a cluster takes fewer entries, so this node was a member before.
                 if Bug::ReusedId.is_on() && core.peers.online().iter().any(|it| it.applied > 20) {
@@ -226,12 +237,12 @@ async fn rejoin(core: &Arc<Core>, cluster: u64) -> Result<(), ClusterError> {
         tokio::time::sleep(POLL).await;
     }
     core.counts.repairs.fetch_add(1, Ordering::Relaxed);
-    begin(core, Identity::new(cluster, &core.options, 0)?).await
+    begin(core, Identity::new(cluster, &core.current_options(), 0)?).await
 }
 
 /// Starts a new member of shard 0, which then asks the leader to add it.
 async fn begin(core: &Arc<Core>, identity: Identity) -> Result<(), ClusterError> {
-    let (data, count) = (core.data.clone(), core.options.shards);
+    let (data, count) = (core.data.clone(), core.shards().end);
     blocking(move || shards::set_shard_count(&data, count)).await?;
     let log = replicas::create(core, &identity, None).await?;
     replicas::start(core, identity, log).await
@@ -244,8 +255,8 @@ async fn found(core: &Arc<Core>) -> Result<(), ClusterError> {
     let checkpoints = blocking(move || first_checkpoints(&own)).await?;
     let mut created: Vec<(Identity, RaftLog)> = Vec::new();
     for (shard, checkpoint) in core.shards().zip(checkpoints).rev() {
-        let mut identity = Identity::new(cluster, &core.options, shard)?;
-        (identity.joined, identity.founders) = (Some(0), core.options.peers.len());
+        let identity =
+            Identity::of_founder(cluster, &core.options, shard, core.options.peers.len())?;
         let log = replicas::create(core, &identity, Some(checkpoint)).await?;
         created.push((identity, log));
     }
@@ -257,16 +268,19 @@ async fn found(core: &Arc<Core>) -> Result<(), ClusterError> {
 
 /// Opens or creates the founder's data, which becomes the cluster's. Blocks on disk I/O.
 fn first_checkpoints(core: &Arc<Core>) -> Result<Vec<Checkpoint>, ClusterError> {
-    if core.options.is_sharded() && !core.has_data {
+    if core.is_sharded() && !core.has_data {
         shards::set_creating(&core.data, true)?;
     }
     shards::set_shard_count(&core.data, core.options.shards)?;
-    let mut checkpoints = Vec::new();
-    for shard in core.shards() {
-        let replica = replicas::setup(core, shard, Arc::default()).open()?;
-        let (last_seq, is_clean) = (replica.handle().last_seq(), replica.was_clean());
-        checkpoints.push(Checkpoint { last_seq, is_clean, ..Checkpoint::default() });
-    }
+    let checkpoints =
+        core.shards().map(|it| first_checkpoint(core, it)).collect::<Result<_, _>>()?;
     shards::set_creating(&core.data, false)?;
     Ok(checkpoints)
+}
+
+/// Opens or creates the data with which a shard's Raft group starts. Blocks on disk I/O.
+pub(super) fn first_checkpoint(core: &Arc<Core>, shard: u16) -> Result<Checkpoint, ClusterError> {
+    let replica = replicas::setup(core, shard, Arc::default()).open()?;
+    let (last_seq, is_clean) = (replica.handle().last_seq(), replica.was_clean());
+    Ok(Checkpoint { last_seq, is_clean, ..Checkpoint::default() })
 }

@@ -8,7 +8,7 @@ use crate::files::{Paths, shards};
 use crate::net::channel::{Channels, Client, Runtimes};
 use crate::net::wire::Target;
 use crate::options::ClusterOptions;
-use courant::cluster::{ClusterClock, Frontend};
+use courant::cluster::{ClusterClock, Frontend, SHARDS_MAX, SharedLayout};
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -23,10 +23,16 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 pub(super) struct Core {
+    /// The configuration. See [`Self::current_options`].
     pub(super) options: ClusterOptions,
+    /// The number of Raft groups, which includes the shards that are being added.
+    pub(super) shard_count: watch::Sender<u16>,
+    pub(super) layout: SharedLayout,
+    /// Held while those two change.
+    pub(super) adopting: tokio::sync::Mutex<()>,
     pub(super) data: PathBuf,
-    /// The options of each shard's broker.
-    pub(super) broker: courant::Options,
+    /// The options that the brokers of all shards share.
+    broker: courant::Options,
     pub(super) runtimes: Runtimes,
     pub(super) channels: Arc<Channels>,
     pub(super) clock: Arc<ClusterClock>,
@@ -45,6 +51,8 @@ pub(super) struct Core {
     slots: Vec<Slot>,
     /// Set on the founder once the shards of the new cluster are on their nodes.
     pub(super) is_placed: AtomicBool,
+    /// Set while the node may create the Raft group of a new shard.
+    pub(super) is_founding: AtomicBool,
     /// Counts the clients that can use any shard.
     pub(super) turn: AtomicUsize,
     pub(super) stopping: watch::Sender<bool>,
@@ -94,8 +102,11 @@ impl Core {
         Self {
             has_data: shards::has_data(data),
             clock: Arc::new(ClusterClock::new(&broker)),
-            slots: (0..options.shards).map(|_| Slot::default()).collect(),
-            broker: options.share(broker),
+            slots: (0..SHARDS_MAX).map(|_| Slot::default()).collect(),
+            broker,
+            shard_count: watch::Sender::new(options.shards),
+            layout: SharedLayout::default(),
+            adopting: tokio::sync::Mutex::default(),
             options,
             data: data.to_owned(),
             runtimes,
@@ -108,6 +119,7 @@ impl Core {
             frontend: OnceLock::new(),
             cluster: OnceLock::new(),
             is_placed: AtomicBool::default(),
+            is_founding: AtomicBool::default(),
             turn: AtomicUsize::default(),
             stopping: watch::Sender::default(),
             failure: watch::Sender::default(),
@@ -117,7 +129,26 @@ impl Core {
     }
 
     pub(super) fn shards(&self) -> std::ops::Range<u16> {
-        0..self.options.shards
+        0..*self.shard_count.borrow()
+    }
+
+    /// Returns the shards without those that are being added.
+    pub(super) fn used_shards(&self) -> std::ops::Range<u16> {
+        0..Some(self.layout.get().count).filter(|it| *it > 0).unwrap_or(self.shards().end)
+    }
+
+    pub(super) fn is_sharded(&self) -> bool {
+        self.shards().end > 1
+    }
+
+    /// Returns the configuration with the number of shards that the cluster has by now.
+    pub(super) fn current_options(&self) -> ClusterOptions {
+        ClusterOptions { shards: self.shards().end, ..self.options.clone() }
+    }
+
+    /// Returns the options of one shard's broker.
+    pub(super) fn broker_options(&self) -> courant::Options {
+        self.current_options().share(self.broker.clone())
     }
 
     /// Returns the state of a shard, which must be one of [`Self::shards`].
@@ -131,7 +162,7 @@ impl Core {
 
     /// Returns a shard as a field for the log, which is omitted if there is only one.
     pub(super) fn label(&self, shard: u16) -> Option<u16> {
-        self.options.is_sharded().then_some(shard)
+        self.is_sharded().then_some(shard)
     }
 
     /// Returns this node's member of a shard. Every node of a cluster has one of shard 0.

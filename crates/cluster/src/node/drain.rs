@@ -40,7 +40,7 @@ pub(super) async fn run(core: &Core, unacked: &mut [Option<u64>]) {
 
 async fn finish(core: &Core, pauses_all: bool, unacked: &mut [Option<u64>]) {
     loop {
-        let counts = join_all(core.shards().map(|shard| step(core, shard, pauses_all))).await;
+        let counts = join_all(core.used_shards().map(|shard| step(core, shard, pauses_all))).await;
         unacked.iter_mut().zip(counts).for_each(|(last, count)| *last = count.or(*last));
         // A shard that has not responded yet may get a leader while another node keeps running.
         let stays = |it: &Arc<Hello>| it.impairment.as_deref() != Some(fitness::SHUTTING_DOWN);

@@ -6,7 +6,7 @@ use super::{members, status, watch as greetings};
 use crate::net::messages::{Forwarded, Method};
 use crate::net::server::Responses;
 use bytes::Bytes;
-use courant::cluster::{Boxed, Carrier, Origin, Partition, Route, Shards, Tunnel};
+use courant::cluster::{Boxed, Carrier, Layout, Origin, Partition, Route, Shards, Tunnel};
 use courant::{Broker, Refusal, Refused};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
@@ -53,15 +53,19 @@ pub(super) async fn connect(
     })
 }
 
-/// Returns the place of a shard among the others, if there are several.
-pub(super) fn partition(core: &Arc<Core>, shard: u16) -> Option<Partition> {
-    let _runtime = core.runtimes.clients.enter();
-    core.options.is_sharded().then(|| Partition::new(shard, core.options.shards, shards(core)))
+/// Returns the way to the leaders, for the broker of a shard or else for this node itself.
+pub(super) fn partition(core: &Arc<Core>, shard: Option<u16>) -> Partition {
+    let (_runtime, links) = (core.runtimes.clients.enter(), Arc::new(Links(Arc::downgrade(core))));
+    match shard {
+        Some(shard) => Partition::new(shard, core.layout.clone(), links),
+        None => Partition::of_home(core.layout.clone(), links),
+    }
 }
 
-/// Returns the way to the leaders, for a broker or the home of this node.
-pub(super) fn shards(core: &Arc<Core>) -> Arc<dyn Shards> {
-    Arc::new(Links(Arc::downgrade(core)))
+/// Returns the layout. A node that has just started waits for it as for a leader.
+pub(super) async fn layout(core: &Core) -> Result<Arc<Layout>, Refused> {
+    let known = timeout(LEADER_TIMEOUT, core.layout.wait_for(0)).await;
+    known.map(|()| core.layout.get()).map_err(|_| status::no_leader(core, 0))
 }
 
 /// The other shards, as a broker sees them.
@@ -117,7 +121,7 @@ async fn find(core: &Arc<Core>, wanted: Option<u16>, seeker: Seeker<'_>) -> Resu
                         Err(status) if status.code() == Code::NotFound => {
                             let sentence = status.message().to_owned();
                             failure = Some(Refused { refusal: Refusal::NoLeader, sentence });
-                            if wanted.is_some() || !core.options.is_sharded() {
+                            if wanted.is_some() || !core.is_sharded() {
                                 return None;
                             }
                         }
@@ -130,7 +134,7 @@ async fn find(core: &Arc<Core>, wanted: Option<u16>, seeker: Seeker<'_>) -> Resu
                     _ = leaders.changed() => continue,
                 }
             }
-            if own.is_none() && core.options.is_sharded() {
+            if own.is_none() && core.is_sharded() {
                 // Without a replica, this node learns of a new leader only from the greetings.
                 greetings::greet_due(core, 4 * RETRY);
             }
@@ -151,13 +155,15 @@ fn find_local(member: &Member, seeker: Seeker<'_>) -> Option<Found> {
 
 /// Takes the shards that this node leads in turn, or else those that have a leader.
 fn any_shard(core: &Core) -> u16 {
-    if !core.options.is_sharded() {
+    if !core.is_sharded() {
         return 0;
     }
-    let mut shards: Vec<_> =
-        core.members().filter(|it| it.is_serving()).map(|it| it.shard).collect();
+    let is_led = |shard: &u16| core.member(*shard).is_some_and(|it| it.is_serving());
+    let mut shards: Vec<_> = core.used_shards().filter(is_led).collect();
     if shards.is_empty() {
-        shards.extend(core.shards().filter(|shard| status::serving_leader(core, *shard).is_some()));
+        shards.extend(
+            core.used_shards().filter(|shard| status::serving_leader(core, *shard).is_some()),
+        );
     }
     let turn = core.turn.fetch_add(1, Ordering::Relaxed);
     shards.get(turn % shards.len().max(1)).copied().unwrap_or(0)

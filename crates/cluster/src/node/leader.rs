@@ -2,12 +2,12 @@
 //!
 //! 1. Commit a blank entry, so that all entries of earlier terms have been applied.
 //! 2. Promote the replica, start its broker, let the homes resume, and start the listeners.
-//! 3. Serve until the majority is lost, or until another node should take over.
+//! 3. Serve until the majority is lost, another node should take over, or shards are added.
 //! 4. Close the broker, and reopen the replica as a follower.
 
 use super::core::Core;
 use super::member::Member;
-use super::{balance, fitness, members, watch};
+use super::{balance, fitness, forward, growth, members, watch};
 use crate::bugs::{Bug, Gap};
 use crate::error::ClusterError;
 use crate::net::messages::Method;
@@ -68,6 +68,8 @@ struct Term {
     core: Arc<Core>,
     member: Arc<Member>,
     id: LeaderId,
+    /// The number of shards for which the broker is set up.
+    shard_count: u16,
     /// Whether a proposal has failed.
     is_deposed: AtomicBool,
     unchecked_bytes: AtomicUsize,
@@ -78,7 +80,8 @@ impl Term {
     fn new(core: &Arc<Core>, member: &Arc<Member>, id: LeaderId) -> Arc<Self> {
         let (is_deposed, unchecked_bytes, gap) = Default::default();
         let (core, member) = (Arc::clone(core), Arc::clone(member));
-        Arc::new(Self { core, member, id, is_deposed, unchecked_bytes, gap })
+        let shard_count = core.shards().end;
+        Arc::new(Self { core, member, id, shard_count, is_deposed, unchecked_bytes, gap })
     }
 
     async fn run(self: Arc<Self>, frontend: &dyn Frontend) -> Result<(), ClusterError> {
@@ -95,6 +98,7 @@ impl Term {
             return Ok(());
         }
         if is_held
+            || member.shard > 0 && core.layout.get().count == 0
             || fitness::lacks_users(core)
             || members::is_forming(core, member)
             || member.machine.handle().is_none()
@@ -108,6 +112,12 @@ impl Term {
             async { member.raft.write_blank().await.ok().map(|done| done.log_id.leader_id) };
         if self.while_leading(barrier).await.flatten() != Some(self.id) {
             return Ok(());
+        }
+        if member.shard == 0 {
+            let machine = Arc::clone(&member.machine);
+            let stored = blocking(move || machine.with_replica(|it| it.stored_layout())).await;
+            let Some(stored) = stored else { return Ok(()) };
+            growth::adopt(core, stored).await?;
         }
         if let Some(broker) = Arc::clone(&self).start_broker().await? {
             let mut successor = None;
@@ -152,8 +162,14 @@ impl Term {
     async fn start_broker(self: Arc<Self>) -> Result<Option<Broker>, ClusterError> {
         let (machine, clock) = (Arc::clone(&self.member.machine), Arc::clone(&self.core.clock));
         let started = blocking(move || {
-            let was_clean = machine.position().is_clean;
-            let promotion = machine.with_replica(|replica| replica.promote(self, clock, was_clean));
+            let (core, was_clean) = (Arc::clone(&self.core), machine.position().is_clean);
+            let promotion = machine.with_replica(|replica| {
+                if core.is_sharded() {
+                    let partition = forward::partition(&core, Some(self.member.shard));
+                    replica.set_partition(partition, core.broker_options());
+                }
+                replica.promote(self, clock, was_clean)
+            });
             promotion.flatten().map(courant::cluster::Promotion::start).transpose()
         });
         match started.await {
@@ -167,6 +183,7 @@ impl Term {
         let (core, member) = (&*self.core, &*self.member);
         let mut stopping = core.stopping.subscribe();
         let mut requested = member.role.successor.subscribe();
+        let mut shard_count = core.shard_count.subscribe();
         let better = async {
             loop {
                 sleep(CHECK).await;
@@ -184,6 +201,7 @@ impl Term {
         let end = async {
             tokio::select! {
                 () = broker.failed() => None,
+                () = async { drop(shard_count.wait_for(|it| *it != self.shard_count).await) } => None,
                 successor = better => Some(successor),
                 successor = self.better_relay(broker, frontend) => Some(successor),
                 successor = async { *requested.wait_for(Option::is_some).await.ok()? } => successor,

@@ -98,7 +98,7 @@ pub(super) fn is_held(core: &Core) -> bool {
         let leader = core.peers.leader(0);
         leader.is_some_and(|it| it.leading.as_ref().is_some_and(|leading| leading.is_forming))
     };
-    core.options.is_sharded()
+    core.is_sharded()
         && core
             .member(0)
             .is_some_and(|first| is_forming(core, &first) || !first.is_voter() && is_reported())
@@ -125,7 +125,7 @@ fn next_voters(core: &Core, member: &Member) -> Option<BTreeSet<u64>> {
     };
     let ready: Vec<u64> = membership.learner_ids().filter(is_ready).collect();
     let is_placing =
-        member.shard == 0 && core.options.is_sharded() && !core.is_placed.load(Ordering::Relaxed);
+        member.shard == 0 && core.is_sharded() && !core.is_placed.load(Ordering::Relaxed);
     let is_early = is_placing || ready.len() + 1 < founders(core, member);
     if ready.is_empty() || is_early && is_forming(core, member) {
         return None;
@@ -166,7 +166,7 @@ pub(super) async fn add(core: &Core, join: Join) -> Result<u64, Status> {
              cluster.listen"
         )));
     }
-    if let Some(difference) = core.options.difference(hello.shards, hello.replicas) {
+    if let Some(difference) = core.current_options().difference(hello.shards, hello.replicas) {
         return Err(Status::unavailable(format!(
             "its {} is {}. Use the same value on this node, which needs a version that has it",
             difference.key, difference.ours
@@ -221,7 +221,7 @@ pub(super) async fn remove(core: &Core, member: &Member, id: u64) -> Result<(), 
 }
 
 /// Returns the number of replicas that each shard other than shard 0 must keep.
-fn replicas_needed(core: &Core) -> usize {
+pub(super) fn replicas_needed(core: &Core) -> usize {
     core.member(0).map_or(NODES_MAX, |it| it.voters().len()).min(core.options.replicas.into())
 }
 

@@ -7,6 +7,7 @@
 //! | `bootstrap.rs` | Creates or joins the cluster |
 //! | `watch.rs` | Greets the other nodes |
 //! | `balance.rs` | Moves replicas and leaders between the nodes, as `placement/` plans |
+//! | `growth.rs` | Fetches the layout of the shards, and adds shards |
 //! | `service.rs` | Answers the RPCs of other nodes |
 //!
 //! For each shard of which it has a replica, the node has a [`Member`](member::Member).
@@ -30,6 +31,7 @@ mod core;
 mod drain;
 mod fitness;
 mod forward;
+mod growth;
 mod leader;
 mod member;
 mod members;
@@ -51,7 +53,7 @@ use crate::net::server;
 use crate::net::tls::Tls;
 use crate::options::ClusterOptions;
 use courant::Refused;
-use courant::cluster::{Boxed, Cluster, ClusterStatus, Frontend, Origin, Route, Shards};
+use courant::cluster::{Boxed, Cluster, ClusterStatus, Frontend, Layout, Origin, Partition, Route};
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -136,10 +138,10 @@ impl Node {
         let raft = &core.runtimes.raft;
         core.spawn(raft, watch::run(Arc::clone(core)));
         core.spawn(raft, bootstrap::run(Arc::clone(core)));
-        if core.options.is_sharded() {
-            core.spawn(raft, balance::run(Arc::clone(core)));
-            core.spawn(raft, replicas::delete_unused(Arc::clone(core)));
-        }
+        core.spawn(raft, balance::run(Arc::clone(core)));
+        core.spawn(raft, replicas::delete_unused(Arc::clone(core)));
+        core.spawn(raft, growth::run(Arc::clone(core)));
+        core.spawn(&core.runtimes.clients, growth::follow(Arc::clone(core)));
     }
 
     /// Returns the interface for the listeners.
@@ -147,9 +149,9 @@ impl Node {
         Arc::new(Interface(Arc::clone(&self.core)))
     }
 
-    /// Returns the way to the leader, for this node's home.
-    pub fn shards(&self) -> Arc<dyn Shards> {
-        forward::shards(&self.core)
+    /// Returns the way to the leaders, for this node's home.
+    pub fn partition(&self) -> Partition {
+        forward::partition(&self.core, None)
     }
 
     /// Sets a description of the users and roles, whose digest the nodes compare.
@@ -170,7 +172,7 @@ impl Node {
         self.core.condition.is_draining.store(true, Ordering::Relaxed);
         let transfers = self.core.members().map(|member| drain::hand_over(&self.core, member));
         let _ = timeout(HANDOVER_TIME_MAX, join_all(transfers)).await;
-        let mut unacked = vec![None; self.core.options.shards.into()];
+        let mut unacked = vec![None; self.core.used_shards().len()];
         let _ = timeout(patience, drain::run(&self.core, &mut unacked)).await;
         usize::try_from(unacked.iter().flatten().sum::<u64>()).unwrap_or(usize::MAX)
     }
@@ -211,7 +213,11 @@ struct Interface(Arc<Core>);
 
 impl Cluster for Interface {
     fn shards(&self) -> u16 {
-        self.0.options.shards
+        self.0.shards().end
+    }
+
+    fn layout(&self) -> Boxed<'_, Result<Arc<Layout>, Refused>> {
+        Box::pin(forward::layout(&self.0))
     }
 
     fn connect<'a>(
@@ -244,5 +250,9 @@ impl Cluster for Interface {
 
     fn remove<'a>(&'a self, node: &'a str) -> Boxed<'a, Result<(), Refused>> {
         Box::pin(admin::remove(&self.0, node))
+    }
+
+    fn add_shards(&self, count: u16) -> Boxed<'_, Result<(), Refused>> {
+        Box::pin(admin::add_shards(&self.0, count))
     }
 }

@@ -163,7 +163,12 @@ fn check(
     cluster: u64,
     options: &ClusterOptions,
 ) -> Result<Hello, Status> {
-    let difference = options.difference(hello.shards, hello.replicas);
+    // A member can have more shards, because they can be added. The other node then adopts them.
+    let ours = u32::from(options.shards);
+    let has_added =
+        if hello.shards > ours { hello.cluster != 0 } else { cluster != 0 && hello.shards > 0 };
+    let difference =
+        options.difference(if has_added { ours } else { hello.shards }, hello.replicas);
     if hello.address != address {
         Err(Status::failed_precondition(format!(
             "its cluster.address is {}. If its IP address has changed, wait for DNS. Otherwise, \
@@ -182,8 +187,7 @@ fn check(
     } else if let Some(Difference { key, theirs, ours }) = difference {
         let fix = if hello.shards == 0 { "Upgrade that node, and use" } else { "Use" };
         Err(Status::failed_precondition(format!(
-            "its {key} is {theirs}, but this node's is {ours}. {fix} the same value on all nodes. \
-             It is fixed when the cluster forms"
+            "its {key} is {theirs}, but this node's is {ours}. {fix} the same value on all nodes"
         )))
     } else {
         Ok(hello.completed())

@@ -141,7 +141,7 @@ pub(super) struct Others {
 
 impl Others {
     pub(super) fn of(core: &Arc<Core>, shard: u16, health: Arc<Health>) -> Arc<dyn Peers> {
-        Arc::new(Self { core: Arc::downgrade(core), shard, shards: core.options.shards, health })
+        Arc::new(Self { core: Arc::downgrade(core), shard, shards: core.shards().end, health })
     }
 }
 

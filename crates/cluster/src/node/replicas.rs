@@ -4,7 +4,7 @@ use super::core::{Core, update};
 use super::member::{Health, Member, Role};
 use super::repair::Others;
 use super::view::View;
-use super::{forward, leader, members, repair, upkeep, watch};
+use super::{leader, members, repair, upkeep, watch};
 use crate::error::ClusterError;
 use crate::files::identity::Identity;
 use crate::files::{self, Paths, remove_directory};
@@ -31,16 +31,15 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(super) fn setup(core: &Arc<Core>, shard: u16, health: Arc<Health>) -> Setup {
     Setup {
         paths: core.paths(shard),
-        options: core.broker.clone(),
+        options: core.broker_options(),
         peers: Others::of(core, shard, health),
-        partition: forward::partition(core, shard),
     }
 }
 
 pub(super) async fn open_log(core: &Core, shard: u16) -> Result<RaftLog, ClusterError> {
     let path = core.paths(shard).log();
-    let mut options = RaftLog::options(core.options.shards);
-    options.segment_bytes = options.segment_bytes.min(core.broker.segment_bytes);
+    let mut options = RaftLog::options(core.shards().end);
+    options.segment_bytes = options.segment_bytes.min(core.broker_options().segment_bytes);
     blocking(move || RaftLog::open(files::disk(&path)?, options)).await
 }
 
@@ -235,7 +234,7 @@ async fn add(core: Arc<Core>, shard: u16) -> Result<(), Status> {
         return Ok(());
     }
     let created = async {
-        let identity = Identity::new(core.cluster(), &core.options, shard)?;
+        let identity = Identity::new(core.cluster(), &core.current_options(), shard)?;
         let log = create(&core, &identity, None).await?;
         start(&core, identity, log).await
     };

@@ -104,7 +104,7 @@ pub(super) fn unready(core: &Core) -> Option<String> {
             && serving_leader(core, shard).is_none()
             && without_leader(core, shard).0 == ClusterState::NoMajority
     };
-    let needed: Vec<_> = core.shards().filter(|shard| !is_lost(*shard)).collect();
+    let needed: Vec<_> = core.used_shards().filter(|shard| !is_lost(*shard)).collect();
     if let Some(shard) = needed.iter().find(|shard| serving_leader(core, **shard).is_none()) {
         return Some(without_leader(core, *shard).1);
     }
@@ -114,7 +114,7 @@ pub(super) fn unready(core: &Core) -> Option<String> {
         Some(first) if first.is_voter() => unfit(first),
         _ => Some("the node is joining the cluster"),
     };
-    if reason.is_some() || !core.options.is_sharded() {
+    if reason.is_some() || !core.is_sharded() {
         return reason.map(str::to_owned);
     }
     // A shard relies on its voters only, so a replica that is moving here does not count.
@@ -186,7 +186,7 @@ pub(super) fn report(core: &Core) -> ClusterStatus {
             "schedules are paused because no majority of the clocks agrees; synchronize them";
         status.problems.push(problem.to_owned());
     }
-    if core.options.is_sharded() {
+    if core.is_sharded() {
         add_shards(core, &mut status);
     }
     status
@@ -207,7 +207,9 @@ fn add_shards(core: &Core, status: &mut ClusterStatus) {
             let is_current = it.online && !it.repairing && it.lag.is_none_or(|it| it <= LAG_MAX);
             is_current && it.role != NodeRole::Joining
         };
-        item.state = if leader.is_none() {
+        item.state = if !core.used_shards().contains(&shard) {
+            ClusterState::Forming
+        } else if leader.is_none() {
             let (state, problem) = without_leader(core, shard);
             if !status.problems.contains(&problem) {
                 status.problems.push(problem);
@@ -219,10 +221,13 @@ fn add_shards(core: &Core, status: &mut ClusterStatus) {
             ClusterState::Degraded
         };
         let rank = |state| STATES.iter().position(|it| *it == state);
-        if rank(item.state) > rank(status.state) {
-            status.state = item.state;
-        }
+        let state =
+            if core.used_shards().contains(&shard) { item.state } else { ClusterState::Degraded };
+        status.state = std::cmp::max_by_key(status.state, state, |it| rank(*it));
         status.shards.push(item);
+    }
+    if core.used_shards() != core.shards() {
+        status.problems.push(super::growth::UNFINISHED.to_owned());
     }
     let is_node = |address: &&String| view.seats(0).iter().any(|seat| seat.address == **address);
     let used = core.shards().flat_map(|shard| view.seats(shard)).map(|seat| &seat.address);

@@ -92,7 +92,7 @@ fn unneeded(core: &Core, member: &Member) -> u64 {
     let at_all = applied.iter().map(|it| it.unwrap_or(0)).min().unwrap_or(u64::MAX);
     let at_online = applied.iter().flatten().copied().min().unwrap_or(u64::MAX);
     let (total, free) = log.space().map_or((u64::MAX, u64::MAX), |it| (it.total, it.available));
-    let shards = u64::from(core.options.shards);
+    let shards = u64::from(core.shards().end);
     let keep = KEEP_BYTES.min(total / 16) / shards;
     let least = (KEEP_BYTES_MIN / shards).min(keep / 4);
     let for_offline = if member.is_disk_low() { least } else { keep };

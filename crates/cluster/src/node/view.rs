@@ -9,10 +9,12 @@ use std::sync::atomic::Ordering;
 
 /// Describes this node to another one.
 pub(super) fn hello(core: &Core) -> Hello {
+    // This is read first, so that a new group is either being founded or among the reports.
+    let is_founding = core.is_founding.load(Ordering::SeqCst);
     let mut reports: Vec<_> = core.members().map(|member| report(core, &member)).collect();
     let first = reports.first().filter(|report| report.shard == 0).cloned().unwrap_or_default();
     let is_repairing = reports.iter().any(|report| report.is_repairing);
-    reports.retain(|_| core.options.is_sharded());
+    reports.retain(|_| core.is_sharded());
     let users = core.users.lock().clone();
     let settings = core.settings.lock().clone();
     let reverted = core.members().flat_map(|member| {
@@ -40,7 +42,9 @@ pub(super) fn hello(core: &Core) -> Hello {
         capacity_bytes: space.map(|it| it.available + it.used),
         memory_bytes: courant::memory::resident_bytes(),
         is_stopping: core.is_stopping(),
-        shards: core.options.shards.into(),
+        shards: core.shards().end.into(),
+        layout_count: core.layout.get().count.into(),
+        is_founding,
         replicas: core.options.replicas.into(),
         reports,
         replica_moves: core.counts.replica_moves.load(Ordering::Relaxed),

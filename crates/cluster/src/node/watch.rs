@@ -78,7 +78,7 @@ fn follow_leader(core: &Core, member: &Member) {
 
 /// Updates the leader of a shard. A voter has that from Raft, and any other node from the reports.
 fn find_leader(core: &Core, shard: u16) {
-    let is_sharded = core.options.is_sharded();
+    let is_sharded = core.is_sharded();
     // Raft stands still while it waits for a hung disk.
     let member = core.member(shard).filter(|it| it.is_leading() || !fitness::is_stalled(core));
     let leader = match member.filter(|member| !is_sharded || member.is_voter()) {
@@ -118,8 +118,8 @@ pub(super) fn greet_due(core: &Arc<Core>, interval: Duration) {
 /// Greets a node, and adopts the engine time of the shards that it leads.
 async fn greet(core: &Core, address: &str) {
     let client = core.channels.to(address, Target::default());
-    let hello = core.peers.greet(client, address, core.cluster(), &core.options).await;
-    if core.options.is_sharded() {
+    let hello = core.peers.greet(client, address, core.cluster(), &core.current_options()).await;
+    if core.is_sharded() {
         core.shards().for_each(|shard| find_leader(core, shard));
     }
     core.members().for_each(|member| witness(core, &member));

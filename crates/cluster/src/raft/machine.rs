@@ -17,7 +17,7 @@ use crate::files::copy::Incoming;
 use crate::files::{self, Paths};
 use crate::sync::blocking;
 use courant::OpenError;
-use courant::cluster::{ApplyError, Partition, Peers, Replica, ReplicaHandle};
+use courant::cluster::{ApplyError, Peers, Replica, ReplicaHandle};
 use courant_storage::{OpenError as WalError, ScanError};
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
@@ -41,19 +41,13 @@ pub(crate) struct Setup {
     pub(crate) paths: Paths,
     pub(crate) options: courant::Options,
     pub(crate) peers: Arc<dyn Peers>,
-    /// `None` unless there are several shards.
-    pub(crate) partition: Option<Partition>,
 }
 
 impl Setup {
     /// Opens the replica as a follower. Blocks on disk I/O.
     pub(crate) fn open(&self) -> Result<Replica, ClusterError> {
         let disk = files::disk(&self.paths.data)?;
-        let replica = Replica::open(disk, self.options.clone(), Arc::clone(&self.peers))?;
-        if let Some(partition) = &self.partition {
-            replica.set_partition(partition.clone());
-        }
-        Ok(replica)
+        Ok(Replica::open(disk, self.options.clone(), Arc::clone(&self.peers))?)
     }
 }
 

@@ -35,7 +35,9 @@ impl Engine {
         let is_free = self.volatile.routing_table.is_started();
         match *request {
             Topology::DeclareExchange(name, _) if is_free && name != ALL_TOPICS => {
-                require(self.owns_name(namespace, name))
+                let own =
+                    self.find_exchange(namespace, name).filter(|_| self.owns_name(namespace, name));
+                own.map_or_else(|| self.check_new(namespace, name), |_| Ok(()))
             }
             Topology::DeclareExchange(name, options) => {
                 self.check_declaration(namespace, name, options)

@@ -75,6 +75,7 @@ impl Engine {
         match self.durable.pushes.get(&key) {
             Some(there) if !keeps || there.queue == push.queue => {}
             None if !keeps => {
+                self.check_new(key.0, name)?;
                 if self.durable.pushes.len() >= PUSHES_MAX
                     || in_namespace(&self.durable.pushes, key.0, None).count()
                         >= PUSHES_PER_NAMESPACE_MAX

@@ -105,6 +105,9 @@ impl Engine {
         if is_taken || self.find_queue(namespace, fork).is_some() {
             return Err(Refusal::QueueExists);
         }
+        if !self.owns_name(namespace, fork) {
+            return Err(Refusal::CrossShard);
+        }
         let Some(first) = self.first_since(from, since, effects) else { return Ok(None) };
         match self.declare_queue((session, namespace), fork, &policies)? {
             Admission::Log(record @ Record::QueueDeclared { id: to, .. }) => {

@@ -45,7 +45,8 @@ impl Engine {
 
     /// Notes which exchanges no longer have a live subscriber.
     pub fn forget_subscribers(&mut self, has_none: impl FnMut(&ExchangeId) -> bool) {
-        for exchange in Vec::from_iter(self.volatile.subscribed.extract_if(.., has_none)) {
+        let unused: Vec<_> = self.volatile.subscribed.extract_if(.., has_none).collect();
+        for exchange in unused {
             self.mark_unreported(RoutingItem::Subscribers(exchange));
         }
     }

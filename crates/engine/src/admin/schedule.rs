@@ -20,9 +20,11 @@ impl Engine {
     ) -> Result<Record<'a>, Refusal> {
         let namespace = self.namespace_for(session, name)?;
         check_name(name)?;
-        let is_new = self.schedule(namespace, name).is_none();
-        if is_new && self.durable.schedules.len() >= SCHEDULES_MAX {
-            return Err(Refusal::NamespaceQuota);
+        if self.schedule(namespace, name).is_none() {
+            self.check_new(namespace, name)?;
+            if self.durable.schedules.len() >= SCHEDULES_MAX {
+                return Err(Refusal::NamespaceQuota);
+            }
         }
         Ok(Record::ScheduleSet { namespace, name, definition, done_ms, template: 0, size: 0 })
     }

@@ -127,9 +127,7 @@ impl Engine {
         if !self.is_given(name) && !is_granted {
             check_name(name)?;
         }
-        if !self.owns_name(namespace, name) && !internal::is_internal(name) {
-            return Err(Refusal::CrossShard);
-        }
+        self.check_new(namespace, name)?;
         let key = (namespace, valid(name)?);
         if let Some((id, pending)) = self.volatile.pending.queues.get(&key) {
             let owner = self.volatile.pending.owners.get(id);

@@ -8,16 +8,10 @@ use crate::engine::Engine;
 use crate::exchange::{ALL_TOPICS, Exchange, has_wildcard};
 use crate::id::SessionId;
 use crate::name::{NamespaceId, QueueId};
-use crate::partition::{ShardSet, shard_of};
+use crate::partition::ShardSet;
 use crate::state::route::Publish;
 
 impl Engine {
-    /// Makes this engine the shard with this number, out of `count`.
-    pub fn set_partition(&mut self, shard: u16, count: u16) {
-        self.volatile.partition = Some((shard, count));
-        self.forget_routes();
-    }
-
     /// Returns the other shards that a message for `to` must reach. Ask the owner of the exchange
     /// or topic, or for [`ALL_TOPICS`] the owner of the key. This checks no permission.
     pub fn listeners(&self, session: SessionId, to: Publish<'_>) -> ShardSet {
@@ -53,14 +47,7 @@ impl Engine {
 
     /// Returns the listeners of an exchange, without this shard.
     pub(crate) fn listeners_of(&self, exchange: &Exchange) -> ShardSet {
-        self.volatile.partition.map_or(ShardSet::NONE, |(here, _)| exchange.listeners.without(here))
-    }
-
-    /// Returns false for a name that belongs to another shard.
-    pub(crate) fn owns_name(&self, namespace: NamespaceId, name: &str) -> bool {
-        let Some((here, count)) = self.volatile.partition else { return true };
-        let space = self.durable.namespaces.get(&namespace);
-        space.is_none_or(|space| shard_of(space.name.as_str(), name, count) == here)
+        self.layout().map_or(ShardSet::NONE, |_| exchange.listeners.without(self.shard()))
     }
 
     /// Returns the exchange that a message for a topic enters. The owner sends such a message only

@@ -3,6 +3,7 @@
 pub(crate) mod cache_warming;
 pub(crate) mod capacity;
 pub(crate) mod dedup;
+mod layout;
 mod listeners;
 pub(crate) mod planned;
 pub(crate) mod route;

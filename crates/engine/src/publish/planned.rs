@@ -22,7 +22,7 @@ impl Engine {
     /// Returns true if all shards have reported to the routing table.
     pub fn has_routing_table(&self) -> bool {
         let ready = self.volatile.routing_table.ready;
-        self.volatile.partition.is_some_and(|(_, count)| ready == ShardSet::all(count))
+        self.layout().is_some_and(|it| ready.union(ShardSet::all(it.count)) == ready)
     }
 
     /// Returns the recipients of a message on all shards, unless it is for a queue or there is no
@@ -53,14 +53,11 @@ impl Engine {
     /// Returns true for a message of a delayed exchange that was published without a routing table.
     /// Each listener then holds a copy for its own queues.
     pub fn holds_for_own_queues(&self, leaving: &Leaving, exchange: &str) -> bool {
-        let is_old = leaving.seq < self.first_planned_seq();
+        let had_listeners = self.layout().is_some_and(|it| it.first_count > 1);
+        let is_old = had_listeners && leaving.seq < self.first_planned_seq();
         let queue =
             self.queues.get(leaving.queue).filter(|it| it.name.as_str().starts_with(DELAYED));
         queue.is_some_and(|it| is_old || !self.owns_name(it.namespace, exchange))
-    }
-
-    pub(crate) fn shard(&self) -> u16 {
-        self.volatile.partition.map_or(0, |it| it.0)
     }
 
     pub(crate) fn mark_unreported(&mut self, item: RoutingItem) {

@@ -1,5 +1,6 @@
 //! The stored form of policies, the AMQP options of exchanges, the labels of bindings, push
-//! subscriptions, the listeners of exchanges, the state of namespaces, homes, users and roles.
+//! subscriptions, the listeners of exchanges, the state of namespaces, homes, users and roles, the
+//! routing table and the layout of shards.
 //!
 //! Records and snapshots use the same encoding, which `docs/internals/storage-format.md` describes.
 
@@ -9,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::accounts::{ACCOUNTS_FORMAT, Account};
 use super::home::{HOME_FORMAT, HomeChange};
-use crate::bytes::{Bad, Input, put_count, put_u32, put_u64};
+use crate::bytes::{Bad, Input, put_count, put_u16, put_u32, put_u64};
 use crate::exchange::{ExchangeExtras, Key, Target};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
-use crate::partition::ShardSet;
+use crate::partition::{Layout, ShardSet};
 use crate::setting::policy::{Policy, PolicyValue, WRITTEN_FORMAT};
 use crate::setting::push::Push;
 use crate::setting::rule::{ApplyTo, PolicyRule};
@@ -30,6 +31,7 @@ const HOME: u8 = 10;
 const CONSUMED: u8 = 11;
 const ACCOUNTS: u8 = 12;
 const ROUTES: u8 = 13;
+const LAYOUT: u8 = 14;
 
 /// Separates the label of a binding from a note, which is stored but never compared.
 pub const LABEL_NOTE: &[u8] = b"\xffnote\xff";
@@ -90,6 +92,8 @@ pub enum Definition {
     Accounts(u64, Vec<Account>),
     /// These entries of the routing table have changed, which results in this version.
     Routes(u64, Vec<Account>),
+    /// The cluster has this layout, unless the stored one is at the same or a later stage.
+    Layout(Arc<Layout>),
 }
 
 impl Definition {
@@ -101,7 +105,7 @@ impl Definition {
     /// Returns the lowest storage format that can hold it.
     pub fn format(&self) -> u32 {
         match self {
-            Self::Accounts(..) | Self::Routes(..) => ACCOUNTS_FORMAT,
+            Self::Accounts(..) | Self::Routes(..) | Self::Layout(_) => ACCOUNTS_FORMAT,
             Self::Home(..) | Self::Consumed(_) => HOME_FORMAT,
             Self::Namespace(..) => WRITTEN_FORMAT,
             Self::Exchange(_, extras) if extras.arguments.is_some() => WRITTEN_FORMAT,
@@ -129,6 +133,7 @@ impl Definition {
                     put_optional(out, value.as_deref());
                 }
             }
+            Self::Layout(layout) => put_layout(out, layout),
             Self::Consumed(queue) => {
                 out.push(CONSUMED);
                 put_u32(out, queue.0);
@@ -239,6 +244,7 @@ impl Definition {
                 let take = |_| Ok((take_text(input)?.into(), take_optional(input)?.map(Arc::from)));
                 new(version, (0..count).map(take).collect::<Result<_, _>>()?)
             }
+            LAYOUT => Self::Layout(Arc::new(take_layout(input)?)),
             CONSUMED => Self::Consumed(QueueId(input.u32()?)),
             PUSH_DELETED => Self::PushDeleted(NamespaceId(input.u32()?), take_name(input)?),
             LISTENERS => {
@@ -261,6 +267,26 @@ fn put_exchange(out: &mut Vec<u8>, id: ExchangeId, extras: &ExchangeExtras) {
     put_optional(out, extras.hash_header.as_deref());
     put_optional(out, extras.hash_property.as_deref());
     extras.arguments.iter().for_each(|it| put_bytes(out, it.as_bytes()));
+}
+
+fn put_layout(out: &mut Vec<u8>, layout: &Layout) {
+    let Layout { count, wanted, first_count, is_frozen, ref pins } = *layout;
+    out.extend([LAYOUT, is_frozen.into()]);
+    for number in [count, wanted, first_count] {
+        put_u16(out, number);
+    }
+    put_count(out, pins.len());
+    for (prefix, shard) in pins {
+        put_u64(out, *prefix);
+        put_u16(out, *shard);
+    }
+}
+
+fn take_layout(input: &mut Input<'_>) -> Result<Layout, Bad> {
+    let is_frozen = take_flag(input)?;
+    let (count, wanted, first_count) = (input.u16()?, input.u16()?, input.u16()?);
+    let pins = (0..input.count(10)?).map(|_| Ok((input.u64()?, input.u16()?)));
+    Ok(Layout { count, wanted, first_count, is_frozen, pins: pins.collect::<Result<_, _>>()? })
 }
 
 fn put_rule(out: &mut Vec<u8>, rule: &PolicyRule) {

@@ -21,6 +21,11 @@ impl DurableState {
             }
             Definition::Accounts(version, changes) => self.accounts.apply(*version, changes),
             Definition::Routes(version, changes) => self.routes.apply(*version, changes),
+            Definition::Layout(layout) => {
+                self.layout.take_if(|old| old.stage() < layout.stage());
+                self.layout.get_or_insert_with(|| Arc::clone(layout));
+                true
+            }
             Definition::Consumed(queue) => self.consumed.insert(*queue),
             Definition::Namespace(id, state) => {
                 self.namespaces.get_mut(id).map(|it| it.state = state.clone()).is_some()
@@ -121,6 +126,7 @@ impl DurableState {
             .chain(homes)
             .chain(self.consumed.iter().copied().map(Definition::Consumed))
             .chain(accounts)
+            .chain(self.layout.clone().map(Definition::Layout))
             .chain(routes.map(|it| Definition::Routes(it.version(), it.after("").collect())))
     }
 }

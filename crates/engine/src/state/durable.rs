@@ -13,6 +13,7 @@ use crate::exchange::{Exchange, Target, bindable};
 use crate::id::WorkerId;
 use crate::internal::SESSION_QUEUE;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
+use crate::partition::Layout;
 use crate::record::Record;
 use crate::setting::accounts::Accounts;
 use crate::setting::definition::NamespaceState;
@@ -24,6 +25,7 @@ use crate::state::schedule::Schedule;
 use crate::state::task::Task;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
 /// Names of one namespace.
 #[derive(Debug)]
@@ -72,6 +74,8 @@ pub(crate) struct DurableState {
     pub(crate) accounts: Accounts,
     /// The stored form of the routing table, which only shard 0 has.
     pub(crate) routes: Accounts,
+    /// Set once the cluster has begun to add shards.
+    pub(crate) layout: Option<Arc<Layout>>,
     pub(crate) last_seq: u64,
     /// Whether a definition of format 11 was applied or restored. This is not hashed.
     pub(crate) has_written_format: bool,

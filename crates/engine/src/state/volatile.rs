@@ -10,6 +10,7 @@ use crate::exchange::{ExchangeSpec, Key, Target};
 pub use crate::id::SessionId;
 use crate::id::{SubscriptionId, WorkerId};
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
+use crate::partition::Layout;
 use crate::queue::QueuePolicies;
 use crate::queue::chunks::Chunks;
 use crate::queue::leases::Leases;
@@ -21,6 +22,7 @@ use crate::state::session::Session;
 use crate::state::subscription::Subscription;
 use crate::state::task::Worker;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// What is left of a long durable queue that is gone: to be dropped where nobody waits.
 #[derive(Debug)]
@@ -84,8 +86,8 @@ pub(crate) struct VolatileState {
     pub(crate) keys: LooseKeys,
     /// What kept routes hang on.
     pub(crate) routes: Generations,
-    /// The number of this shard and the number of shards, if there are several.
-    pub(crate) partition: Option<(u16, u16)>,
+    /// The number of this shard and the layout at its start, if there are several shards.
+    pub(crate) partition: Option<(u16, Arc<Layout>)>,
     pub(crate) routing_table: RoutingTable,
     /// The items that may differ from the routing table, if this shard reports to it.
     pub(crate) unreported: Option<BTreeSet<RoutingItem>>,

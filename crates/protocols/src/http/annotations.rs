@@ -126,7 +126,8 @@ fn refine_model(schemas: &mut Value) {
     for name in ["ClusterStatus", "ShardStatus", "ReplicaStatus", "PlacementStatus", "NodeStatus"] {
         let fields =
             schemas[name]["properties"].as_object().into_iter().flat_map(serde_json::Map::keys);
-        let required = fields.filter(|it| !["shards", "placement"].contains(&it.as_str()));
+        let required =
+            fields.filter(|it| !["shards", "placement", "shard_of_name"].contains(&it.as_str()));
         schemas[name]["required"] = required.cloned().collect();
     }
 }

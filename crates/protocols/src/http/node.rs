@@ -202,7 +202,11 @@ impl Client {
         let forwarded = if self.lacks_tls(&request) && !WITHOUT_LOGIN.contains(&uri.path()) {
             Err(Refusal::TlsRequired.into())
         } else {
-            self.forward(node_home::of(&uri, shards), TUNNELS.contains(&uri.path()), request).await
+            let forward = async {
+                let home = node_home::of(&uri, &*self.node.cluster.layout().await?);
+                self.forward(home, TUNNELS.contains(&uri.path()), request).await
+            };
+            forward.await
         };
         match (forwarded, management_method) {
             (Ok(response), _) if has_more_metrics && response.status() == StatusCode::OK => {

@@ -5,7 +5,7 @@
 
 use super::caller::Common;
 use axum::http::Uri;
-use courant::cluster::shard_of;
+use courant::cluster::Layout;
 use percent_encoding::percent_decode_str;
 use std::borrow::Cow;
 
@@ -14,18 +14,18 @@ const SEGMENTS_MAX: usize = 7;
 
 /// Returns the home of a request, or `None` if any shard can serve it. The URI must have been
 /// rewritten by `forwarded::rewrite`.
-pub(super) fn of(uri: &Uri, shards: u16) -> Option<u16> {
-    if shards == 1 {
+pub(super) fn of(uri: &Uri, layout: &Layout) -> Option<u16> {
+    if layout.count == 1 {
         return Some(0);
     }
     if matches!(uri.path(), "/amqp" | "/courant") {
         return None;
     }
     // Shard 0 also reports a name that cannot be decoded.
-    Some(owner(uri, shards).unwrap_or(0))
+    Some(owner(uri, layout).unwrap_or(0))
 }
 
-fn owner(uri: &Uri, shards: u16) -> Option<u16> {
+fn owner(uri: &Uri, layout: &Layout) -> Option<u16> {
     let segments: Vec<&str> = uri.path().split('/').skip(1).take(SEGMENTS_MAX).collect();
     let (namespace, name) = match segments[..] {
         ["v1", "queues" | "topics" | "exchanges", name, ..] | ["topics", name, ..] => {
@@ -37,7 +37,7 @@ fn owner(uri: &Uri, shards: u16) -> Option<u16> {
         | ["api", "bindings", vhost, "e", _, _, name] => (decode(vhost)?, name),
         _ => return None,
     };
-    Some(shard_of(&namespace, &decode(name)?, shards))
+    Some(layout.owner(&namespace, &decode(name)?))
 }
 
 fn decode(segment: &str) -> Option<Cow<'_, str>> {
@@ -47,11 +47,12 @@ fn decode(segment: &str) -> Option<Cow<'_, str>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use courant::cluster::shard_of;
 
     const SHARDS: u16 = 16;
 
     fn home(uri: &str) -> Option<u16> {
-        of(&uri.parse().unwrap(), SHARDS)
+        of(&uri.parse().unwrap(), &Layout::new(SHARDS))
     }
 
     #[test]

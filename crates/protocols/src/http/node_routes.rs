@@ -2,9 +2,9 @@
 //! health checks, metrics, the cluster's status and the dashboard's files.
 
 use super::caller::Common;
-use super::input::Json;
+use super::input::{Json, Query};
 use super::problem::Problem;
-use super::v1::cluster::{ClusterNode, StatusReply, allow_change};
+use super::v1::cluster::{ClusterNode, ShardCount, StatusQuery, StatusReply, allow_change};
 use super::{dashboard, health, metrics, node_metrics, problem};
 use crate::net::acceptor::Port;
 use crate::net::log::Stranger;
@@ -24,6 +24,7 @@ use std::sync::Arc;
 const STATUS: &str = "/v1/cluster";
 const LEAD: &str = "/v1/cluster/lead";
 const REMOVE: &str = "/v1/cluster/remove";
+const SHARDS: &str = "/v1/cluster/shards";
 pub(super) const METRICS: &str = "/metrics";
 
 /// What the routes need to know about a request and the node.
@@ -49,7 +50,7 @@ pub(super) fn anonymous_user(
 
 /// Returns true if one of these routes has the path.
 pub(super) fn has_route(path: &str) -> bool {
-    [STATUS, LEAD, REMOVE, METRICS].contains(&path)
+    [STATUS, LEAD, REMOVE, SHARDS, METRICS].contains(&path)
         || health::PATHS.contains(&path)
         || dashboard::has_file(path)
 }
@@ -64,9 +65,10 @@ pub(super) fn routes() -> Router {
         .route(readyz, probe(|it| health::answer(problems(&*it.cluster, &it.brokers))))
         .route(cluster, probe(|it| health::answer(it.cluster.unready())))
         .route(METRICS, get(cluster_metrics))
-        .route(STATUS, get(async |user: User| user.status().map(axum::Json)))
+        .route(STATUS, get(status))
         .route(LEAD, post(lead))
         .route(REMOVE, post(remove))
+        .route(SHARDS, post(add_shards))
         .method_not_allowed_fallback(problem::no_method)
 }
 
@@ -116,11 +118,11 @@ impl User {
     async fn change<F: Future<Output = Result<(), courant::Refused>>>(
         &self,
         action: &str,
-        node: &str,
+        object: &str,
         change: impl FnOnce() -> F,
     ) -> StatusReply {
         let Self { context, principal, namespace } = self;
-        let (credential, object) = (&context.logins.credential(principal), &format!("node:{node}"));
+        let credential = &context.logins.credential(principal);
         let (user, source, protocol) = (&principal.name, Some(context.source), "http");
         let entry = Entry {
             user,
@@ -179,10 +181,27 @@ async fn cluster_metrics(user: User) -> Result<Response, Problem> {
     Ok((metrics::TEXT_FORMAT, page).into_response())
 }
 
+async fn status(user: User, Query(query): Query<StatusQuery>) -> StatusReply {
+    let mut status = user.status()?;
+    if let Some(name) = query.name {
+        let layout = user.context.cluster.layout().await.ok();
+        status.shard_of_name = layout.map(|it| it.owner(&user.namespace, &name));
+    }
+    Ok(axum::Json(status))
+}
+
+async fn add_shards(user: User, Json(ShardCount { count }): Json<ShardCount>) -> StatusReply {
+    user.change("set", &format!("shards:{count}"), || user.context.cluster.add_shards(count)).await
+}
+
 async fn lead(user: User, Json(body): Json<ClusterNode>) -> StatusReply {
-    user.change("lead", &body.node, || user.context.cluster.lead(&body.node)).await
+    user.change("lead", &format!("node:{}", body.node), || user.context.cluster.lead(&body.node))
+        .await
 }
 
 async fn remove(user: User, Json(body): Json<ClusterNode>) -> StatusReply {
-    user.change("remove", &body.node, || user.context.cluster.remove(&body.node)).await
+    user.change("remove", &format!("node:{}", body.node), || {
+        user.context.cluster.remove(&body.node)
+    })
+    .await
 }

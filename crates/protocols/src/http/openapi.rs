@@ -176,6 +176,7 @@ fn documented_routes() -> OpenApiRouter {
         cluster::cluster_status;
         cluster::lead_cluster;
         cluster::remove_cluster_node;
+        cluster::add_cluster_shards;
         overview::users;
         users::show_user, users::set_user, users::delete_user;
         users::create_token;

@@ -72,12 +72,14 @@ struct MqttDoor {
     sys: Sys,
     /// The number in the last generated client ID. It starts at random, to differ between nodes.
     last_id: AtomicU64,
-    is_sharded: bool,
+    namespace: String,
 }
 
 impl Adapter for MqttDoor {
-    fn group_queues(&self) -> fn(&str) -> Option<String> {
-        if self.is_sharded { share::sharded_queue_of } else { share::queue_of }
+    fn group_queue(&self, namespace: &str, filter: &str) -> Option<String> {
+        let is_on_shard_0 =
+            |name: &String| self.door.gate.broker.is_as_on_one_shard(namespace, name);
+        share::queue_of(filter).filter(is_on_shard_0).or_else(|| share::sharded_queue_of(filter))
     }
 
     fn leave_will(self: Arc<Self>, namespace: &str, left: LeftWill) {
@@ -91,8 +93,24 @@ impl MqttDoor {
         let (state, others, sys) =
             (broker.persistent_in(namespace), Mutex::default(), Sys::default());
         let last_id = AtomicU64::new(RandomState::new().hash_one(0) % 1_000_000);
-        let is_sharded = broker.partition().is_some_and(|(_, count)| count > 1);
-        Arc::new(Self { door, state, others, will_turns, sys, last_id, is_sharded })
+        Arc::new(Self {
+            door,
+            state,
+            others,
+            will_turns,
+            sys,
+            last_id,
+            namespace: namespace.into(),
+        })
+    }
+
+    fn is_sharded(&self) -> bool {
+        self.door.gate.broker.partition().is_some_and(|(_, count)| count > 1)
+    }
+
+    /// Returns the queue of a filter's group, or `None` if the filter is not shared.
+    fn group_of(&self, filter: &str) -> Option<String> {
+        self.group_queue(&self.namespace, filter)
     }
 
     /// Returns the adapter of a namespace. `self` must be that of `/`.
@@ -185,7 +203,7 @@ async fn recover(door: Arc<MqttDoor>) {
         );
     }
     crate::task::spawn(async move {
-        let groups = door.state.groups(door.group_queues()).await.map(drop);
+        let groups = door.state.groups_by(&|it| door.group_of(it)).await.map(drop);
         if let Err(refusal) = groups.and(door.state.limit_session_expiry().await)
             && !refusal.is_shutdown()
         {

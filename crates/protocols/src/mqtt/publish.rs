@@ -148,7 +148,7 @@ impl Handler {
             return Err(Refusal::MessageTooLarge.into());
         }
         if publish.is_retained
-            || self.keeps_copy(publish) && self.door.is_sharded
+            || self.keeps_copy(publish) && self.door.is_sharded()
             || qos == 2 && self.unreleased.contains_key(&id)
         {
             return Ok(Some(Stop::Command(bytes)));
@@ -193,7 +193,7 @@ impl Handler {
         // A message for a queue is not retained, and the session keeps no copy of it.
         let is_stored =
             (publish.is_retained || self.keeps_copy(&publish)) && !topic.starts_with(QUEUE);
-        if is_stored && self.door.is_sharded {
+        if is_stored && self.door.is_sharded() {
             return Box::pin(self.publish_local_last(publish, topic)).await;
         }
         self.publish_one(publish, topic, false).await

@@ -3,7 +3,7 @@
 //! A stored subscription that cannot be resumed, mostly for lack of a permission, is suspended. It
 //! keeps its binding and its messages, and is tried again every second.
 
-use courant::persistent::{Adapter as _, Progress};
+use courant::persistent::Progress;
 use courant::{ALL_TOPICS, Cause, Operation, Refusal, Tag};
 use courant_wire::mqtt::{PacketKind, reason, reply};
 
@@ -129,6 +129,6 @@ impl Handler {
         }
         let filter = share::split(text).map_or(text, |(_, filter)| filter);
         self.session.allow_hearing(ALL_TOPICS, &pattern(filter).0)?;
-        self.door.group_queues()(text).map_or(Ok(()), |queue| may_consume(&queue))
+        self.door.group_of(text).map_or(Ok(()), |queue| may_consume(&queue))
     }
 }

@@ -1,6 +1,6 @@
 //! Shared subscriptions: `$share/GROUP/FILTER` and `$queue/NAME`.
 
-use courant::persistent::{Adapter as _, MessageCopy, group_queue, group_settings, is_internal};
+use courant::persistent::{MessageCopy, group_queue, group_settings, is_internal};
 use courant::{Name, Refusal, Subscribed, Tag};
 use courant_wire::mqtt::request::SHARE;
 
@@ -62,8 +62,8 @@ impl Handler {
 
     /// Joins a group, which is the durable subscriber of that name on other protocols.
     pub(super) async fn join_group(&mut self, text: &str) -> Result<Tag, Refusal> {
-        let queue_of = self.door.group_queues();
-        let ((_, filter), queue) = split(text).zip(queue_of(text)).ok_or(Refusal::BadName)?;
+        let ((_, filter), queue) =
+            split(text).zip(self.door.group_of(text)).ok_or(Refusal::BadName)?;
         let (key, tag, mut settings) = (key_of(filter), self.new_tag(), group_settings());
         let session_max = self.door.state.session_limits().max_length;
         settings.options.max_length = settings.max_length.max(Some(session_max));
@@ -100,7 +100,7 @@ impl Handler {
             state.shared.remove(&tag);
             all
         };
-        let queue = self.door.group_queues()(text);
+        let queue = self.door.group_of(text);
         let Some(queue) = queue.filter(|_| self.state.is_persistent()) else {
             return Ok(());
         };
@@ -123,12 +123,13 @@ impl Handler {
 
     /// Ends a persistent session's membership in a group. Other filters are ignored.
     pub(super) async fn leave_group(&mut self, text: &str) -> Result<(), Refusal> {
-        let Some(queue) = self.door.group_queues()(text) else { return Ok(()) };
+        let Some(queue) = self.door.group_of(text) else { return Ok(()) };
         self.set_membership(&queue, false).await
     }
 
     async fn set_membership(&mut self, group: &str, is_member: bool) -> Result<(), Refusal> {
-        let (queues, queue_of) = ((group, self.state.state_queue()), self.door.group_queues());
+        let (queues, queue_of) =
+            ((group, self.state.state_queue()), |it: &str| self.door.group_of(it));
         self.door.state.set_membership(&mut self.session, queue_of, queues, is_member).await
     }
 }

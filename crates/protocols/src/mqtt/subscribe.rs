@@ -151,7 +151,7 @@ impl Handler {
     /// Starts or changes a subscription and stores it. A new one that cannot be stored is undone.
     async fn add_subscription(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
         let before = self.subscriptions.get(text).map(|(_, wanted)| *wanted);
-        if self.door.is_sharded {
+        if self.door.is_sharded() {
             self.check_window(text, wanted)?;
         }
         self.want(text, wanted).await?;
@@ -172,7 +172,7 @@ impl Handler {
         if self.state.is_persistent() {
             self.leave_group(text).await?;
         }
-        if self.door.is_sharded {
+        if self.door.is_sharded() {
             self.divide_window();
         }
         Ok(())
@@ -220,7 +220,7 @@ impl Handler {
         if matches!(way, Way::Queue | Way::Merged(_)) {
             self.merge_overlapping(text).await;
         }
-        if self.door.is_sharded {
+        if self.door.is_sharded() {
             self.divide_window();
         }
         Ok(())

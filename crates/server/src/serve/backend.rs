@@ -75,19 +75,18 @@ impl Backend {
         shards::reject_part(&settings.data).context("cannot start the cluster node")?;
         // The allocator keeps a 4 MiB block for each thread and size of batch. Shards have many of
         // both, so huge pages would double the node's memory, and they save no CPU time here.
-        if cluster.shards > 1 {
+        if cluster.shards.max(shards::count_in(&settings.data)?) > 1 {
             crate::platform::disable_huge_pages();
         }
-        let count = cluster.shards;
         let node = Node::start(cluster, &settings.data, options.clone()).await;
         let node = node.context("cannot start the cluster node")?;
         node.set_users(&describe_users(settings), settings.is_open());
         node.set_settings(settings.shared());
-        let logins = Arc::new(Logins::start(count, node.shards()));
+        let logins = Arc::new(Logins::start(node.partition()));
         logins.set_access(access);
         let mut listeners = Listeners::new(node.cluster(), Arc::clone(&logins));
         let transient_queues = settings.failover.transient_queues;
-        let start_home = || Home::start(options, transient_queues, count, node.shards());
+        let start_home = || Home::start(options, transient_queues, node.partition());
         let home = settings.failover.keep_connections.then(start_home).transpose()?;
         if let Some(home) = &home {
             configure(home.broker(), settings);

@@ -30,6 +30,7 @@ const FILES: &[Serve] = &[
     crate::persistent::records::serve,
     crate::persistent::shard_receipts::serve,
     crate::schedule::shards::serve,
+    crate::session::change::layout::serve,
     crate::session::change::listeners::serve,
     crate::session::change::routed::serve,
     crate::session::change::routing_table::serve,

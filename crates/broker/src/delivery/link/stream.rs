@@ -160,6 +160,7 @@ impl Stream {
     }
 
     async fn run(self: Arc<Self>) {
+        self.partition.layout.wait_for(self.shard).await;
         let (mut home, mut deadline) = (None, Instant::now() + PATIENCE);
         while home.is_some() || !self.state.lock().is_closing {
             let shards = &self.partition.shards;

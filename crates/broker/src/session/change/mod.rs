@@ -7,6 +7,7 @@
 //! - `listeners.rs` keeps track of the shards that have done so.
 
 mod copies;
+pub(crate) mod layout;
 pub(crate) mod listeners;
 pub(crate) mod routed;
 pub(crate) mod routing_table;
@@ -22,12 +23,19 @@ use courant_storage::{Purpose, Ticket, Urgency};
 use futures_util::FutureExt as _;
 use std::sync::atomic::Ordering;
 
+/// The most generated names that are tried. A shard that is being added owns none.
+const NAMES_MAX: usize = 1000;
+
 impl Session {
     /// Changes the topology and waits until the change is committed. If the WAL has too much data
     /// in flight, this first waits for capacity.
     pub async fn change(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
-        if self.is_sharded() {
-            return self.route_change(request).await;
+        let mut retries = 0;
+        while self.is_sharded() {
+            match self.route_change(request).await {
+                Err(refusal) if self.retries_after(refusal, &mut retries).await => {}
+                done => return done,
+            }
         }
         if let Topology::Bind { exchange, to, .. } = request {
             self.provide(exchange).await?;
@@ -176,15 +184,18 @@ impl Session {
     /// Generates a queue name that is not in use and will never be generated again. In a cluster,
     /// the name belongs to the session's own shard.
     pub fn give_queue_name(&self) -> String {
-        loop {
-            let name = self.shard.lock().engine.give_queue_name();
-            if let Some(home) = self.shard.partition.get().filter(|it| it.is_home()) {
-                return format!("{name}.{:x}", home.shards.node());
-            }
-            if self.is_own(&name) {
-                return name;
-            }
+        let (engine, namespace) = (&mut self.shard.lock().engine, &self.reporter.party.namespace);
+        let mut name = engine.give_queue_name();
+        if let Some(home) = self.shard.partition.get().filter(|it| it.is_home()) {
+            return format!("{name}.{:x}", home.shards.node());
         }
+        for _ in 0..NAMES_MAX {
+            if engine.check_new_name(namespace, &name).is_ok() {
+                break;
+            }
+            name = engine.give_queue_name();
+        }
+        name
     }
 
     /// Creates a queue, or verifies that it exists with the same settings. Returns the queue's

@@ -29,7 +29,7 @@ const REPORT_MAX: usize = 1000;
 
 /// Starts the tasks of a broker, which end with it.
 pub(crate) fn start(shard: &Arc<Shard>) {
-    let Some(partition) = shard.partition.get().filter(|it| it.count > 1) else { return };
+    let Some(partition) = shard.partition.get() else { return };
     let stored = Update::after(shard.lock().engine.stored_routes(), None, "", usize::MAX);
     let known = Some(stored.version).filter(|it| *it > 0);
     if known.is_some() {
@@ -49,6 +49,13 @@ fn alive(shard: &Weak<Shard>) -> Option<Arc<Shard>> {
 
 fn is_leader(shard: &Shard) -> bool {
     shard.routing.is_leader.get().is_none_or(|check| check())
+}
+
+/// Waits until no other node can lead the shard, so that its state is current.
+pub(super) async fn await_leadership(shard: &Shard) {
+    while !is_leader(shard) {
+        sleep(RETRY).await;
+    }
 }
 
 fn encode((key, entry): &RoutingChange) -> Option<Account> {
@@ -76,6 +83,10 @@ fn apply(shard: &Shard, update: &Update) -> Option<Method> {
 
 /// Fetches the changes of the table, which renews the lease.
 async fn follow(shard: Weak<Shard>, partition: Partition, mut known: Option<u64>) -> Option<()> {
+    if partition.is_home() {
+        partition.layout.wait_for(1).await;
+        alive(&shard)?.lock().engine.set_partition(partition.shard, partition.layout.get());
+    }
     loop {
         let link = Link::open(&partition, 0, &Hello::internal("/"), None);
         loop {
@@ -162,9 +173,7 @@ calls! {
     /// [`Update::after`].
     async fn routes_after_at(session, known: Option<u64>, key: &str) -> Update {
         let (shard, mut last) = (&session.shard, None);
-        while !is_leader(shard) {
-            sleep(RETRY).await;
-        }
+        await_leadership(shard).await;
         let (mut changes, now) = (shard.routing.changes.subscribe(), Instant::now());
         shard.routing.copies.send_modify(|all| {
             all.retain(|_, it| it.1 > now);

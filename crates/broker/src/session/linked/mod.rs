@@ -23,7 +23,7 @@ use super::Session;
 use super::links::{Connection, Links, Spread};
 use crate::delivery::link::{Ending, Handler, Hello, Link, Request, decode, decode_reply};
 use crate::delivery::outbox::Outbox;
-use crate::options::partition::Boxed;
+use crate::options::partition::{Boxed, Partition};
 use courant_engine::Refusal;
 use courant_engine::internal::{DELAYED, RECEIPTS};
 use courant_engine::partition::ShardSet;
@@ -73,7 +73,7 @@ impl Session {
         hello.channel = self.outbox.channel;
         hello.carriers = [self.outbox.carriers(), &[partition.shards.node()]].concat();
         let streams = self.shard.home_streams.get().cloned();
-        let shared = first.filter(|_| partition.count > 1).and_then(|first| {
+        let shared = first.and_then(|first| {
             let start = || {
                 let random = RandomState::new();
                 let (id, outbox) = ((random.hash_one(0), random.hash_one(1)), first.outbox.clone());
@@ -91,6 +91,7 @@ impl Session {
             unsynced: ShardSet::NONE,
             begun: ShardSet::NONE,
             spread: Spread::default(),
+            shard_count: 0,
             fallbacks: Mutex::default(),
             credit: (None, None),
             counts_every_return: false,
@@ -119,7 +120,7 @@ impl Session {
             // The lists of several shards need an ID that no other node uses.
             connection.0.generation ^= u32::try_from(partition.shards.node() >> 32).unwrap_or(0);
         }
-        hello.home = (partition.count > 1).then(|| (self.local_shard(), connection));
+        hello.home = Some((self.local_shard(), connection));
         Some(hello)
     }
 
@@ -167,7 +168,7 @@ impl Session {
     /// Returns all shards.
     #[doc(hidden)]
     pub fn shards(&self) -> ShardSet {
-        ShardSet::all(self.shard.partition.get().map_or(1, |it| it.count))
+        ShardSet::all(self.shard.partition.get().map_or(1, Partition::count))
     }
 
     /// Returns the shard that a name belongs to.

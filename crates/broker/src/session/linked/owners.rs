@@ -74,7 +74,13 @@ impl Session {
     /// Returns the way of each message, and the questions that complete them. Returns `None` if
     /// that needs the routing table while it may be outdated.
     pub(super) fn find_ways(&mut self, all: &[Outgoing<'_>]) -> Option<(Vec<Way>, Vec<Question>)> {
-        let is_local = |it: &Links| it.partition.count == 1 || it.publishes_locally;
+        if let Some(links) = &mut self.links
+            && std::mem::replace(&mut links.shard_count, links.partition.count())
+                != links.shard_count
+        {
+            self.known.iter_mut().for_each(|known| known.owners = Owners::default());
+        }
+        let is_local = |it: &Links| it.shard_count == 1 || it.publishes_locally;
         if self.is_at_home() && self.links.as_deref().is_some_and(is_local) {
             let way = Way { shards: ShardSet::of(0), ..Way::default() };
             return Some((vec![way; all.len()], Vec::new()));

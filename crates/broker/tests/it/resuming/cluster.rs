@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use courant::cluster::{
-    Boxed, ClusterClock, Home, Homes, Missing, Peers, Proposer, Replica, Shards, TransientQueues,
-    Tunnel,
+    Boxed, ClusterClock, Home, Homes, Missing, Partition, Peers, Proposer, Replica, Shards,
+    SharedLayout, TransientQueues, Tunnel,
 };
 use courant::{Broker, Options, Refused};
 use courant_storage::sim::SimDisk;
@@ -155,7 +155,8 @@ impl Cluster {
         let this = Arc::<Self>::default();
         *this.supervisor.lock().unwrap() = Some(tokio::spawn(Arc::clone(&this).lead()));
         let node = |id| Arc::new(Node(Arc::clone(&this), id));
-        let home = |id| Home::start(Options::default(), TransientQueues::Replicated, 1, node(id));
+        let partition = |id| Partition::of_home(SharedLayout::new(1), node(id));
+        let home = |id| Home::start(Options::default(), TransientQueues::Replicated, partition(id));
         let homes = [0, 1].map(|id| home(id).unwrap());
         for home in &homes {
             assert_eq!(home.is_usable().await, Ok(true));

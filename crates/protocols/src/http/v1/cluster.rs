@@ -7,7 +7,7 @@ use crate::http::problem::Problem;
 use courant::cluster::ClusterStatus;
 use courant::{Operation, Principal, Refusal};
 use serde::Deserialize;
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
 /// A member of the cluster.
 #[derive(Debug, Deserialize, ToSchema)]
@@ -15,6 +15,21 @@ use utoipa::ToSchema;
 pub(crate) struct ClusterNode {
     /// The node's cluster address or ID, as in `GET /v1/cluster`.
     pub(crate) node: String,
+}
+
+/// The number of shards that a cluster should have.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ShardCount {
+    /// The total, which is at most 16.
+    pub(crate) count: u16,
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct StatusQuery {
+    /// A queue, topic or exchange. A cluster then reports its shard as `shard_of_name`.
+    pub(crate) name: Option<String>,
 }
 
 /// The result of every cluster route.
@@ -50,7 +65,8 @@ fn standalone(caller: &Caller) -> StatusReply {
 /// several shards also reports `shards` and `placement`. The schema `ClusterStatus` has all fields.
 /// Requires the inspect permission for the whole namespace.
 #[utoipa::path(
-    get, path = "/v1/cluster", tag = "overview", responses((status = 200, body = Object))
+    get, path = "/v1/cluster", tag = "overview", params(StatusQuery),
+    responses((status = 200, body = Object))
 )]
 pub(crate) async fn cluster_status(caller: Caller) -> StatusReply {
     caller.session()?.stats().map_err(|refusal| Problem::about(refusal, "the cluster"))?;
@@ -78,5 +94,17 @@ pub(crate) async fn lead_cluster(caller: Caller, Json(_): Json<ClusterNode>) -> 
     responses((status = 200, body = Object))
 )]
 pub(crate) async fn remove_cluster_node(caller: Caller, Json(_): Json<ClusterNode>) -> StatusReply {
+    standalone(&caller)
+}
+
+/// Add shards
+///
+/// Existing names keep their shards. All nodes must be online. Returns the new status. Requires the
+/// configure permission for everything.
+#[utoipa::path(
+    post, path = "/v1/cluster/shards", tag = "overview", request_body = ShardCount,
+    responses((status = 200, body = Object))
+)]
+pub(crate) async fn add_cluster_shards(caller: Caller, Json(_): Json<ShardCount>) -> StatusReply {
     standalone(&caller)
 }

@@ -135,19 +135,22 @@ impl Relay {
         table.fence = self.fence.condition();
         self.unavailable.add(table.retryable().await?);
         self.unavailable.end_backoff();
-        let sharded = receipts.on_all_shards().await;
         self.count_at = Instant::now();
-        if let Some(sharded) = sharded.context("cannot read the receipts of all shards")? {
-            return Ok((table, AnyReceipts::Sharded(sharded)));
-        }
-        let mut published = BTreeSet::new();
+        let (mut published, is_sharded) = (BTreeSet::new(), self.broker.partition().is_some());
         for receipt in receipts.read().await.context("cannot read the relay's receipts")? {
-            let keys: Vec<Key> = serde_json::from_slice(&receipt)
+            // With several shards, only the receipts from before they were added are JSON.
+            let keys = serde_json::from_slice::<Vec<Key>>(&receipt)
+                .or_else(|error| if is_sharded { Ok(Vec::new()) } else { Err(error) })
                 .context("a receipt has an unknown format. Use the release that wrote it")?;
             published.extend(keys);
         }
         let published: Vec<_> = published.into_iter().collect();
-        if published.is_empty() || table.delete(&published, true).await? {
+        let is_deleted = published.is_empty() || table.delete(&published, true).await?;
+        let sharded = receipts.on_all_shards().await;
+        if let Some(sharded) = sharded.context("cannot read the receipts of all shards")? {
+            return Ok((table, AnyReceipts::Sharded(sharded)));
+        }
+        if is_deleted {
             receipts.clear().await?;
         }
         Ok((table, AnyReceipts::Local(Box::new(receipts))))

@@ -74,6 +74,7 @@ const ROWS: &[(Rule, &str)] = &[
     (Needs("inspect"), "GET /v1/cluster"),
     (Needs("configure"), r#"POST /v1/cluster/lead {"node":"n"}"#),
     (Needs("configure"), r#"POST /v1/cluster/remove {"node":"n"}"#),
+    (Needs("configure"), r#"POST /v1/cluster/shards {"count":2}"#),
     (Needs("inspect"), "GET /topics/{topic}/subscribers"),
     (Reaches("inspect"), r#"POST /v1/route {"to":"exchange:secret-x"}"#),
     (Reaches("consume"), r#"POST /v1/bind {"from":"exchange:secret-x","to":"queue:own"}"#),

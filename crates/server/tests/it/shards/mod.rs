@@ -6,5 +6,6 @@ mod exchanges;
 mod failover;
 mod forwarding;
 mod front;
+mod growth;
 mod raft;
 mod views;

@@ -10,7 +10,7 @@ use clap::parser::ValueSource;
 use courant::cluster::ClusterStatus;
 use hyper::Method;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::Value;
 
 use crate::cli::endpoint::Endpoint;
 use crate::cli::http::{HTTP_HELP, NoResponse, Nodes, Response};
@@ -86,11 +86,17 @@ impl Target {
 
 impl Api {
     pub(super) fn of(target: &Target) -> anyhow::Result<Self> {
-        let mut query = String::from("?namespace=");
-        for byte in target.endpoint.namespace().bytes() {
-            let _ = write!(query, "%{byte:02X}");
+        let api = Self { nodes: target.nodes()?, query: String::new() };
+        Ok(api.with("?namespace=", target.endpoint.namespace()))
+    }
+
+    /// Adds a query parameter to all requests. `key` includes its separators.
+    pub(super) fn with(mut self, key: &str, value: &str) -> Self {
+        self.query.push_str(key);
+        for byte in value.bytes() {
+            let _ = write!(self.query, "%{byte:02X}");
         }
-        Ok(Self { nodes: target.nodes()?, query })
+        self
     }
 
     /// Returns the status from the first node that knows a leader, or else from the first that
@@ -111,9 +117,9 @@ impl Api {
     }
 
     /// Requests a change. It tries the next node only if the request certainly had no effect.
-    pub(super) async fn change(&self, action: &str, subject: &str) -> anyhow::Result<Reply> {
+    pub(super) async fn change(&self, action: &str, body: &Value) -> anyhow::Result<Reply> {
         let path = format!("/v1/cluster/{action}{}", self.query);
-        let body = json!({ "node": subject }).to_string();
+        let body = body.to_string();
         let (mut leaderless, mut failures) = (None, Vec::new());
         for node in self.nodes.iter() {
             match node.request(Method::POST, &path, &body, CHANGE_WITHIN).await.map(Reply::of) {

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
-use courant::cluster::{ClusterState, NodeRole};
+use courant::cluster::{ClusterState, NodeRole, SHARDS_MAX};
 use courant_cluster::Secret;
+use serde_json::json;
 
 use crate::cli::folder_report::print;
 use crate::quantity::parse_ms;
@@ -24,9 +25,9 @@ const POLL_EVERY: Duration = Duration::from_millis(200);
 const PROBLEMS_CLEAR_WITHIN: Duration = Duration::from_secs(10);
 
 const HELP: &str = "\
-status, where, lead and remove use HTTP, which a node serves even without a
-leader. They connect to the addresses in --http, or else to port 7531 on the hosts
-in --addr, or else to the local broker in the configuration.
+status, where, lead, remove and shards use HTTP, which a node serves even without
+a leader. They connect to the addresses in --http, or else to port 7531 on the
+hosts in --addr, or else to the local broker in the configuration.
 
 Examples:
   courant cluster secret > cluster.secret
@@ -34,6 +35,7 @@ Examples:
   courant cluster where orders
   courant cluster lead mq-2:7533
   courant cluster remove mq-4:7533
+  courant cluster shards 3
 ";
 
 const STATUS_HELP: &str = "\
@@ -60,6 +62,14 @@ With several shards, the node's replicas first move to other nodes. If that take
 long, the command fails while the moves continue, and you can run it again.
 ";
 
+const SHARDS_HELP: &str = "\
+Queues, topics and exchanges keep their shards, and so do new names with the same
+prefix. Other new names are spread over all shards. Shards cannot be removed.
+
+All nodes must be online. Clients stay connected. If the command fails after the
+change has begun, the cluster continues by itself, and you can run it again.
+";
+
 /// Show or change a cluster
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
@@ -81,6 +91,9 @@ enum Command {
     /// Remove a node from the cluster permanently
     #[command(after_help = REMOVE_HELP)]
     Remove(Remove),
+    /// Add shards
+    #[command(after_help = SHARDS_HELP)]
+    Shards(AddShards),
     Recover(recover::Recover),
 }
 
@@ -122,6 +135,20 @@ struct Remove {
     change: Change,
 }
 
+#[derive(Debug, Args)]
+struct AddShards {
+    /// The number of shards that the cluster should have in total
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(SHARDS_MAX)))]
+    count: u16,
+
+    /// Print the new status as one JSON object
+    #[arg(long)]
+    json: bool,
+
+    #[command(flatten)]
+    target: Target,
+}
+
 impl Cluster {
     /// Runs the subcommand.
     pub(crate) fn run(self) -> anyhow::Result<()> {
@@ -134,6 +161,7 @@ impl Cluster {
             Command::Where(command) => super::run_client(command.run()),
             Command::Lead(change) => super::run_client(change.run("lead", "is the leader")),
             Command::Remove(remove) => super::run_client(remove.run()),
+            Command::Shards(command) => super::run_client(command.run()),
             Command::Recover(recover) => recover.run(),
         }
     }
@@ -188,9 +216,19 @@ impl Remove {
     }
 }
 
+impl AddShards {
+    async fn run(&self) -> anyhow::Result<()> {
+        let count = self.count;
+        let reply = Api::of(&self.target)?.change("shards", &json!({ "count": count })).await?;
+        let text =
+            format!("The number of shards is {count}. Also set cluster.shards to {count}.\n");
+        print(&if self.json { reply.json_line() } else { text })
+    }
+}
+
 impl Change {
     async fn run(&self, action: &str, outcome: &str) -> anyhow::Result<()> {
-        let reply = Api::of(&self.target)?.change(action, &self.node).await?;
+        let reply = Api::of(&self.target)?.change(action, &json!({ "node": self.node })).await?;
         print(&if self.json { reply.json_line() } else { format!("{} {outcome}\n", self.node) })
     }
 }

@@ -40,12 +40,14 @@ pub(super) struct Where {
 
 impl Where {
     pub(super) async fn run(&self) -> anyhow::Result<()> {
-        let status = Api::of(&self.target)?.status().await?.status;
+        let status = Api::of(&self.target)?.with("&name=", &self.name.name).status().await?.status;
         if matches!(status.state, ClusterState::Standalone | ClusterState::Forming) {
             return report::verdict(&status).map_err(|error| anyhow::anyhow!("{error}"));
         }
         let (namespace, count) = (self.target.namespace(), status.shards.len().max(1));
-        let shard = shard_of(namespace, &self.name.name, u16::try_from(count)?);
+        // A node of an earlier release does not report the shard.
+        let hashed = shard_of(namespace, &self.name.name, u16::try_from(count)?);
+        let shard = status.shard_of_name.unwrap_or(hashed);
         let (leader, replicas) = nodes_of(&status, shard);
         if self.json {
             let json = json!({"name": self.name.name, "type": self.name.kind.name(),

@@ -1,0 +1,76 @@
+//! Stores the layout on the shards while the cluster adds some, and copies it to the nodes.
+//!
+//! `node/growth.rs` in the cluster crate takes the steps.
+
+use super::routing_table::await_leadership;
+use crate::delivery::link::calls;
+use crate::options::partition::Partition;
+use crate::session::Session;
+use courant_engine::partition::Layout;
+use courant_engine::{Definition, Record, Refusal};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The pause before a request is repeated that has failed because shards are being added.
+const RETRY: Duration = Duration::from_millis(50);
+/// The most such repetitions, which outlast the wait for a node that has failed meanwhile.
+const RETRIES_MAX: u32 = 600;
+
+impl Partition {
+    /// Waits for a later layout than this node has. Returns `None` if the node has none, and the
+    /// cluster has never added shards.
+    pub async fn next_layout(&self) -> Result<Option<Arc<Layout>>, Refusal> {
+        let known = Some(self.layout.get().stage()).filter(|it| it.0 > 0);
+        self.call(0, "/", request::layout_after_at(known)).await
+    }
+
+    /// Stores a layout on a shard. If it is frozen, returns the prefixes that have to stay there.
+    pub async fn store_layout(&self, shard: u16, layout: Arc<Layout>) -> Result<Vec<u64>, Refusal> {
+        self.call(shard, "/", request::store_layout_at(layout)).await?
+    }
+}
+
+impl Session {
+    /// Returns true, after a pause, if a request should be sent again to the owner of its name.
+    pub(crate) async fn retries_after(&self, refusal: Refusal, retries: &mut u32) -> bool {
+        *retries += 1;
+        let is_open = self.links.is_some() && !self.outbox.is_closed();
+        let repeats = refusal == Refusal::ShardsChanging && is_open && *retries <= RETRIES_MAX;
+        if repeats {
+            tokio::time::sleep(RETRY).await;
+        }
+        repeats
+    }
+}
+
+calls! {
+    async fn layout_after_at(session, known: Option<(u16, bool, bool)>) -> Option<Arc<Layout>> {
+        await_leadership(&session.shard).await;
+        let mut changes = session.shard.routing.changes.subscribe();
+        loop {
+            let layout = session.shard.lock().engine.stored_layout();
+            if known.is_none() || layout.as_ref().map(|it| it.stage()) > known {
+                return layout;
+            }
+            _ = changes.changed().await;
+        }
+    }
+
+    async fn store_layout_at(session, layout: Arc<Layout>) -> Result<Vec<u64>, Refusal> {
+        match session.shard.partition.get().cloned() {
+            Some(partition) if partition.shard > 0 => partition.reconcile_once().await?,
+            // The only shard so far has yet to start its next term.
+            None if layout.is_frozen => return Err(Refusal::NoLeader),
+            _ => {}
+        }
+        session.report_routes().await?;
+        let record = Record::Defined(Arc::new(Definition::Layout(Arc::clone(&layout))));
+        let is_new = |stored: Option<Arc<Layout>>| stored.is_none_or(|it| it.stage() < layout.stage());
+        let written = session.write_records(|engine, _| Ok(is_new(engine.stored_layout()).then(|| record.clone())));
+        written.await?;
+        // This waits for the names that were admitted before the layout took effect.
+        session.write_records(|_, _| Ok(None)).await?;
+        let engine = &session.shard.lock().engine;
+        Ok(if layout.is_frozen { engine.moving_prefixes() } else { Vec::new() })
+    }
+}
