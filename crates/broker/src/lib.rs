@@ -35,6 +35,7 @@ pub mod push;
 mod schedule;
 mod session;
 mod shard;
+mod sharding;
 pub mod span;
 mod stats;
 #[cfg(feature = "testing")]
@@ -50,14 +51,12 @@ pub use admin::convert;
 pub use admin::explain::Finding;
 #[doc(hidden)]
 pub use admin::handlers::lists::{list_fields, object_fields};
-pub use admin::merged::{Details, Entry, EntryPage, Merged, QueueActivity, StoredTotals};
 pub use admin::metrics::{Metrics, QueueMetrics};
 pub use admin::overview::{
     Find, FoundQueue, History, Memory, Overview, SortBy, Stuck, View, Volume,
 };
 pub use admin::redrive::{Chosen, DeadGroup, Died, RedriveRequest};
 pub use admin::route_preview::Trace;
-pub use admin::routed::Routed;
 pub use admin::{
     AdminAnswer, AdminRequest, BindingRule, Collection, Item, ListRequest, Page, Resource,
 };
@@ -120,6 +119,8 @@ pub use session::publish_mode as mode;
 pub use session::subscribe::Subscribed;
 pub use session::subscriber::subscriber_queue;
 pub use session::transaction::{Targets, TransactionError};
+pub use sharding::admin::lookups::Routed;
+pub use sharding::admin::merged::{Details, Entry, EntryPage, Merged, QueueActivity, StoredTotals};
 pub use stats::alarm::Alarm;
 pub use stats::audit;
 pub use stats::components::{Component, Components, Note, Reading};

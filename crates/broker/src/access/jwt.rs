@@ -2,7 +2,7 @@
 
 use super::table::Role;
 use crate::clock::wall_ms;
-use crate::options::partition::Boxed;
+use crate::sharding::partition::Boxed;
 use courant_engine::{Grant, Refusal};
 use courant_wire::admin as model;
 use std::any::Any;

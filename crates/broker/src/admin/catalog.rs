@@ -37,7 +37,7 @@ impl Session {
     }
 
     /// Like [`Session::bindings`], with the start of [`Engine::list_bindings_from`].
-    pub(super) fn bindings_from(
+    pub(crate) fn bindings_from(
         &self,
         of: Option<BindTo<'_>>,
         start: (Option<&BindingPlace>, bool),

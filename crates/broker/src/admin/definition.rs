@@ -17,11 +17,11 @@ use crate::session::Session;
 const PAGE_MAX: usize = 100;
 
 /// The source, the destination and the rule of a binding.
-pub(super) type Binding<'a, 'r> = (Resource<'a>, Resource<'a>, &'r BindingRule<'a>);
+pub(crate) type Binding<'a, 'r> = (Resource<'a>, Resource<'a>, &'r BindingRule<'a>);
 
 impl Session {
     /// Sets a policy on this shard only.
-    pub(super) async fn set_local_policy(&mut self, rule: PolicyRule) -> Result<(), Refused> {
+    pub(crate) async fn set_local_policy(&mut self, rule: PolicyRule) -> Result<(), Refused> {
         let (id, rule) = (self.id, Arc::new(rule));
         let invalid = |refusal, problem| Refused {
             refusal,
@@ -169,7 +169,7 @@ impl Session {
     }
 
     /// Like [`Self::binding_labels`], on the shard of the binding's destination.
-    pub(super) async fn labels_on_owner(
+    pub(crate) async fn labels_on_owner(
         &mut self,
         (from, to, rule): Binding<'_, '_>,
     ) -> Result<Option<Vec<Arc<[u8]>>>, Refused> {
@@ -192,14 +192,14 @@ impl Session {
     }
 
     /// Names the quota or the permission that an error is about. This also reports a denial.
-    pub(super) fn with_details(&self, refused: Refused) -> Refused {
+    pub(crate) fn with_details(&self, refused: Refused) -> Refused {
         if refused.refusal == Refusal::NamespaceQuota {
             return Refused::about(refused.refusal, self.used_up().as_deref().unwrap_or("names"));
         }
         self.reporter.report(refused)
     }
 
-    pub(super) fn explained(&self, refusal: Refusal, name: &str) -> Refused {
+    pub(crate) fn explained(&self, refusal: Refusal, name: &str) -> Refused {
         self.with_details(Refused::about(refusal, name))
     }
 }

@@ -37,7 +37,7 @@ impl Session {
     }
 
     /// Like [`Self::explain_publishing`], with all shards that the message would go to.
-    pub(super) async fn explain_publishing_everywhere(
+    pub(crate) async fn explain_publishing_everywhere(
         &mut self,
         to: Destination<'_>,
     ) -> Result<Vec<Finding>, Refusal> {

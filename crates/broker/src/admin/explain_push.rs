@@ -47,7 +47,7 @@ impl Session {
     }
 
     /// Returns the first visible subscriptions of a queue among those that this shard stores.
-    pub(super) fn pushes_of(&self, queue: &str) -> Vec<PushReport> {
+    pub(crate) fn pushes_of(&self, queue: &str) -> Vec<PushReport> {
         let is_of_queue =
             |it: &ListedPush| it.push.queue.as_ref().is_some_and(|name| name.as_str() == queue);
         let listed = self.listed_pushes(None, EXPLAINED_MAX, is_of_queue).unwrap_or_default();

@@ -74,7 +74,7 @@ impl ListRequest<'_> {
     }
 
     /// Rejects a filter that does not apply to the collection.
-    pub(super) fn check(&self) -> Result<(), Refused> {
+    pub(crate) fn check(&self) -> Result<(), Refused> {
         if self.is_slow && !matches!(self.what, Collection::Subscriptions | Collection::Sessions) {
             return Err(Refused::bad_option("slow: applies only to subscriptions and sessions"));
         }
@@ -82,7 +82,7 @@ impl ListRequest<'_> {
     }
 
     /// Returns an error that names the part of the request that it is about.
-    pub(super) fn error(&self, refusal: Refusal) -> Refused {
+    pub(crate) fn error(&self, refusal: Refusal) -> Refused {
         match (refusal, self.of) {
             (Refusal::BadOption, _) => Refused::about(refusal, "after:"),
             (_, Some(of)) => Refused::at(of, refusal),
@@ -115,7 +115,7 @@ pub enum Item {
     /// A subscription.
     Subscription(SubscriptionReport),
     /// A session.
-    Session(#[serde(with = "super::merged::sent")] SessionReport),
+    Session(#[serde(with = "crate::sharding::admin::merged::sent")] SessionReport),
     /// A background operation.
     Worker(WorkerReport),
     /// A message. It cannot be serialized.
@@ -130,7 +130,7 @@ pub enum Item {
 
 impl Session {
     /// Returns one page of this shard's items.
-    pub(super) fn list(&self, wanted: &ListRequest<'_>) -> Result<Page, Refusal> {
+    pub(crate) fn list(&self, wanted: &ListRequest<'_>) -> Result<Page, Refusal> {
         let (after, count) = (wanted.after, wanted.count);
         let of = wanted.of.map(Resource::bind_to);
         Ok(match wanted.what {
@@ -170,7 +170,7 @@ impl Session {
         })
     }
 
-    pub(super) async fn list_messages(
+    pub(crate) async fn list_messages(
         &mut self,
         wanted: &ListRequest<'_>,
     ) -> Result<Page, Refused> {
@@ -240,7 +240,7 @@ fn named_page<T>(part: Part<T>, item: impl Fn(String, T) -> Item) -> Page {
     page((part.items, part.more), |(name, one)| item(name.to_string(), one))
 }
 
-pub(super) fn binding_page((found, next): (Vec<ListedBinding>, Option<BindingPlace>)) -> Page {
+pub(crate) fn binding_page((found, next): (Vec<ListedBinding>, Option<BindingPlace>)) -> Page {
     page((found, next.as_ref().map(write_place)), Item::Binding)
 }
 
@@ -269,7 +269,7 @@ fn read_subscription_place(text: &str) -> Option<SubscriptionPlace> {
 
 /// Encodes a binding cursor: the exchange, key and target, separated by newlines, which no name
 /// contains. An exchange on its own is the position after all of its bindings.
-pub(super) fn write_place(place: &BindingPlace) -> String {
+pub(crate) fn write_place(place: &BindingPlace) -> String {
     let Some((key, target)) = &place.at else { return place.exchange.to_string() };
     let key = bytes::Bytes::copy_from_slice(key);
     let (word, number) = match target {
@@ -279,7 +279,7 @@ pub(super) fn write_place(place: &BindingPlace) -> String {
     format!("{}\n{key:x}\n{word}{number}", place.exchange)
 }
 
-pub(super) fn read_place(text: &str) -> Option<BindingPlace> {
+pub(crate) fn read_place(text: &str) -> Option<BindingPlace> {
     let mut parts = text.split('\n');
     let exchange = Name::new(parts.next()?.as_bytes()).ok()?;
     let Some(hex) = parts.next() else { return Some(BindingPlace { exchange, at: None }) };

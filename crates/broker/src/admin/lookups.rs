@@ -1,8 +1,8 @@
 //! The lookups that concern one name, and therefore one shard.
 
-use crate::admin::routed::Routed;
 use crate::delivery::link::calls;
 use crate::session::Session;
+use crate::sharding::admin::lookups::Routed;
 use courant_engine::{
     AppliedPolicies, ExchangeExtras, ListedQueue, Operation, PolicyRule, QueueCounts,
     QueuePolicies, Refusal,

@@ -4,16 +4,16 @@
 //! fails, the message remains there. The shards that have it recognize it if it is moved again.
 
 use crate::jobs::forward::{Forwarding, Moved};
-use crate::jobs::parcel::{
-    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, is_unroutable,
-};
 use crate::message::dead_letter::Letter;
 use crate::message::destination::{Destination, Target, name_of};
 use crate::message::envelope::Envelope;
-use crate::options::partition::Partition;
 use crate::platform::threads;
 use crate::session::Session;
 use crate::shard::Shard;
+use crate::sharding::messages::parcel::{
+    BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, is_unroutable,
+};
+use crate::sharding::partition::Partition;
 use crate::stats::Stats;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Header, Leaving, MessageId, Properties, Publish, Refusal, SessionId};

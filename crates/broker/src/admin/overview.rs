@@ -19,7 +19,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The most stuck queues that an overview lists.
-pub(super) const STUCK_MAX: usize = 10;
+pub(crate) const STUCK_MAX: usize = 10;
 
 const LOG_FAILED: &str = "the write-ahead log has failed: check the server's log for the cause, \
                           then restart the server";
@@ -29,7 +29,7 @@ const MEMORY_LOW: &str = "memory is low: consume messages, or raise limits.memor
 const DISK_LOW: &str = "the disk is nearly full: consume messages, or free some space";
 const SHUTTING_DOWN: &str = "the broker is shutting down";
 /// All problems that a shard can have.
-pub(super) const PROBLEMS: [&str; 5] =
+pub(crate) const PROBLEMS: [&str; 5] =
     [LOG_FAILED, DATABASE_UNAVAILABLE, MEMORY_LOW, DISK_LOW, SHUTTING_DOWN];
 
 /// The disk usage of the data directory's volume.
@@ -135,7 +135,7 @@ impl SortBy {
     ];
 
     /// Returns the number by which a queue is sorted.
-    pub(super) fn rank(self, counts: &QueueCounts, rates: &Rates, oldest_ms: Option<u64>) -> u64 {
+    pub(crate) fn rank(self, counts: &QueueCounts, rates: &Rates, oldest_ms: Option<u64>) -> u64 {
         match self {
             Self::Name => 0,
             Self::Ready => counts.ready,
@@ -238,7 +238,7 @@ impl View {
         self.principal.may_with_all(Operation::Inspect, self.namespace_name.as_str())
     }
 
-    pub(super) fn rows(&self) -> impl Iterator<Item = &Row> {
+    pub(crate) fn rows(&self) -> impl Iterator<Item = &Row> {
         self.sample.of(self.namespace).iter().filter(|row| self.sees(row.queue.name.as_str()))
     }
 
@@ -264,7 +264,7 @@ impl View {
         self.principal.may_with_any(self.namespace_name.as_str())
     }
 
-    pub(super) fn urgency(&self, name: &str) -> u64 {
+    pub(crate) fn urgency(&self, name: &str) -> u64 {
         self.sample.find(self.namespace, name).and_then(Row::urgency).unwrap_or(0)
     }
 
@@ -354,7 +354,7 @@ impl Session {
     }
 
     /// Like [`Self::view`], but with current counts if there are few queues.
-    pub(super) fn current_view(&self) -> Result<View, Refusal> {
+    pub(crate) fn current_view(&self) -> Result<View, Refusal> {
         let mut view = self.view()?;
         if let Some(current) = view.sample.with_current_counts(&self.shard) {
             view.sample = current.into();

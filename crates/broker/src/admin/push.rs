@@ -7,7 +7,6 @@ use courant_engine::limits::{PUSHES_MAX, PUSHES_PER_NAMESPACE_MAX};
 use courant_engine::{ListedPush, Refusal};
 use tokio::sync::OwnedMutexGuard;
 
-use crate::admin::push_shards::{PushReply, PushRequest};
 use crate::error::Refused;
 use crate::push::registry::FORMAT;
 use crate::push::report::redact;
@@ -18,14 +17,14 @@ use crate::push::{
 use crate::session::Session;
 
 /// The most subscriptions on a page. Each can have a long URL and several responses.
-pub(super) const PAGE_MAX: usize = 100;
+pub(crate) const PAGE_MAX: usize = 100;
 /// The longest wait for a test request, which is shorter than the read timeout of clients.
 const TEST_TIMEOUT_MAX: Duration = Duration::from_secs(20);
 
 /// The right to change definitions. See `Registry::writing`.
 type Turn = OwnedMutexGuard<bool>;
 
-pub(super) fn failed(refusal: Refusal, action: &str, name: &str, problem: &str) -> Refused {
+pub(crate) fn failed(refusal: Refusal, action: &str, name: &str, problem: &str) -> Refused {
     let sentence = format!("cannot {action} push subscription \"{name}\": {problem}");
     Refused { refusal, sentence }
 }
@@ -36,7 +35,7 @@ fn decode(listed: &ListedPush) -> Option<PushDefinition> {
 
 /// Adds to the report of a paused subscription that its queue does not exist. The sender looks for
 /// the queue only while the subscription runs.
-pub(super) fn note_missing_queue(report: &mut PushReport) {
+pub(crate) fn note_missing_queue(report: &mut PushReport) {
     if let Some(queue) = report.queue.as_ref().filter(|_| report.paused) {
         let reason = report.problem.take().map(|it| format!("{it}, and ")).unwrap_or_default();
         report.problem = Some(format!(
@@ -45,9 +44,29 @@ pub(super) fn note_missing_queue(report: &mut PushReport) {
     }
 }
 
+/// A request for the subscriptions of one shard.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(crate) enum PushRequest<'a> {
+    Set(&'a str, #[serde(borrow)] PushChange<'a>),
+    Show(&'a str),
+    List(Option<String>, usize),
+    Test(&'a str),
+    Rotate(&'a str),
+    Delete(&'a str),
+}
+
+/// The response to a [`PushRequest`]. It can contain a secret, so it does not implement `Debug`.
+#[derive(serde::Serialize, serde::Deserialize)]
+pub(crate) enum PushReply {
+    Done,
+    Push { report: Box<PushReport>, secret: Option<String>, is_new: bool },
+    Pushes(Vec<PushReport>, Option<String>),
+    Response(PushResponse),
+}
+
 impl Session {
     /// Runs a request for the push subscriptions that this shard stores.
-    pub(super) async fn serve_push(
+    pub(crate) async fn serve_push(
         &mut self,
         request: PushRequest<'_>,
     ) -> Result<PushReply, Refused> {

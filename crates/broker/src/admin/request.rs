@@ -228,7 +228,7 @@ impl<'a> Resource<'a> {
         }
     }
 
-    pub(super) fn bind_to(self) -> BindTo<'a> {
+    pub(crate) fn bind_to(self) -> BindTo<'a> {
         match self {
             Self::Queue(name) => BindTo::Queue(name),
             _ => BindTo::Exchange(self.name()),

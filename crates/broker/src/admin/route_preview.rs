@@ -36,7 +36,7 @@ impl Session {
     }
 
     /// Like [`Self::trace`], with all shards that the message would go to.
-    pub(super) async fn trace_everywhere(
+    pub(crate) async fn trace_everywhere(
         &mut self,
         to: Destination<'_>,
         headers: &[Header<'_>],
@@ -58,7 +58,7 @@ impl Session {
 
     /// Returns the shards that the messages of a destination can go to, and `more` if they pass
     /// through the routing table.
-    pub(super) async fn shards_on_route(
+    pub(crate) async fn shards_on_route(
         &mut self,
         to: Destination<'_>,
         more: ShardSet,
@@ -79,14 +79,14 @@ calls! {
         session.trace(to, &headers)
     }
 
-    pub(super) async fn route_listeners_at(session, to: Destination<'_>) -> ShardSet {
+    pub(crate) async fn route_listeners_at(session, to: Destination<'_>) -> ShardSet {
         let to = Target::from(to);
         session.shard.lock().engine.listeners(session.id, to.publish(b""))
     }
 }
 
 /// Returns the name whose shard owns a destination.
-pub(super) fn deciding_name(to: Destination<'_>) -> &str {
+pub(crate) fn deciding_name(to: Destination<'_>) -> &str {
     match to {
         // The routing key names a queue or a topic.
         Destination::Exchange(name @ ("" | ALL_TOPICS), key) => {

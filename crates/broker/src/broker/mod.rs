@@ -7,9 +7,9 @@ mod attach;
 mod close;
 pub mod copy;
 pub(crate) mod database;
+mod links;
 pub(crate) mod open;
 mod push;
-mod shards;
 mod status;
 
 use crate::access::authenticator::Authenticator;
@@ -63,7 +63,7 @@ struct Inner {
     jobs: Arc<Jobs>,
     budget: Arc<Budget>,
     persistent: Arc<Persistent>,
-    connections: shards::Connections,
+    connections: links::Connections,
     /// In seconds since 1970, or 0 without a certificate.
     certificate_expiry_s: std::sync::atomic::AtomicU64,
     limits: Mutex<Limits>,

@@ -10,13 +10,13 @@ use crate::log::recovery::{self, Replayed};
 use crate::log::skip;
 use crate::memory::budget::Budget;
 use crate::options::Options;
-use crate::options::partition::Partition;
 use crate::persistent::Persistent;
 use crate::platform::threads;
 use crate::schedule;
 use crate::shard::Shard;
 use crate::shard::local_log::LocalLog;
 use crate::shard::phase::Phase;
+use crate::sharding::partition::Partition;
 use courant_engine::limits::SEQ_BLOCK;
 use courant_engine::partition::shard_of_seq;
 use courant_engine::{Engine, Principal, Record, Refusal};
@@ -243,7 +243,7 @@ impl Broker {
                 jobs,
                 budget,
                 persistent: Arc::new(persistent),
-                connections: super::shards::Connections::default(),
+                connections: super::links::Connections::default(),
                 certificate_expiry_s: 0.into(),
                 limits,
                 options,
@@ -267,13 +267,15 @@ impl Broker {
             Some(principal.and_then(|it| broker.internal_session(namespace, &it, client)))
         };
         let scheduler = inner.jobs.spawn("courant-schedules", move |shard, shutdown| {
-            schedule::run(shard, shutdown, &open_session);
+            schedule::thread::run(shard, shutdown, &open_session);
         })?;
         inner.shard.scheduler.register(scheduler);
         if inner.shard.partition.get().is_some_and(|it| !it.is_home()) {
-            inner.runtime.spawn(crate::admin::shared::reconcile(Arc::downgrade(&inner.shard)));
+            inner.runtime.spawn(crate::sharding::topology::namespaces::reconcile(Arc::downgrade(
+                &inner.shard,
+            )));
         }
-        crate::session::change::routing_table::start(&inner.shard);
+        crate::sharding::topology::table::start(&inner.shard);
         Ok(Self { inner })
     }
 }

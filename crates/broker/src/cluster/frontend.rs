@@ -3,7 +3,7 @@
 use super::status::ClusterStatus;
 use crate::broker::Broker;
 use crate::error::Refused;
-use crate::options::partition::{Boxed, Tunnel};
+use crate::sharding::partition::{Boxed, Tunnel};
 use courant_engine::partition::Layout;
 use std::net::IpAddr;
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use crate::delivery::link::stream::{Reports, Status, Stream, TransientQueues};
 use crate::delivery::outbox::Outbox;
 use crate::error::{OpenError, Refused};
 use crate::options::Options;
-use crate::options::partition::Partition;
+use crate::sharding::partition::Partition;
 use courant_engine::Refusal;
 use courant_engine::partition::SHARDS_MAX;
 use futures_util::future::join_all;

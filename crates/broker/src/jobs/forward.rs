@@ -54,7 +54,7 @@ impl Moved<'_> {
     }
 
     /// Encodes everything but the payload.
-    pub(super) fn envelope(&self) -> Vec<u8> {
+    pub(crate) fn envelope(&self) -> Vec<u8> {
         let mut out = Vec::new();
         envelope::encode_with_id(&mut out, self.name, self.publisher, self.first, self.properties);
         out

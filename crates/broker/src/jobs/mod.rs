@@ -13,17 +13,15 @@
 
 pub(crate) mod alarm_watch;
 pub(crate) mod compaction;
-mod crossing;
 pub(crate) mod forward;
 pub(crate) mod history;
 pub(crate) mod mover;
-pub(crate) mod parcel;
 pub(crate) mod redrive;
 pub(crate) mod report;
 pub(crate) mod sample;
 pub(crate) mod shutdown;
 mod ticks;
-mod waiting;
+pub(crate) mod waiting;
 
 use crate::log::recovery::Replayed;
 use crate::memory::budget::Budget;

@@ -4,17 +4,17 @@
 //! that adds it to the new queues is applied. After a crash it is still there, and the same cause
 //! dead-letters it again. If the destination has no capacity, the message waits in its old queue.
 
-use crate::jobs::crossing::{Crossing, hash};
 use crate::jobs::forward::{Forwarding, Moved};
-use crate::jobs::parcel::may_pass;
 use crate::jobs::shutdown::Shutdown;
-use crate::jobs::waiting::{Group, Paused, Waiting};
+use crate::jobs::waiting::{Group, PAUSE, Paused, Waiting};
 use crate::log::snapshot::fetch;
 use crate::message::amqp_extension::AmqpExtension;
 use crate::message::dead_letter::{Death, Letter};
 use crate::message::destination::{Target, name_of};
 use crate::message::envelope::{self, Envelope};
 use crate::shard::Shard;
+use crate::sharding::messages::crossing::{Crossing, hash};
+use crate::sharding::messages::parcel::may_pass;
 use crate::stats::Stats;
 use courant_engine::limits::TTL_MS_MAX;
 use courant_engine::{
@@ -25,8 +25,6 @@ use courant_storage::{Purpose, ReadError, Urgency};
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// The delay before retrying a move whose destination had no capacity.
-pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// The longest sleep while there is nothing to move.
 const IDLE: Duration = Duration::from_millis(500);
 /// The interval at which the warnings about a queue repeat.
@@ -149,7 +147,7 @@ impl Shard {
 
     /// Handles a dead letter that its destination has not accepted. Returns it if it has to be
     /// moved to `NAME/dead` instead.
-    pub(super) fn redirect_or_drop(&self, leaving: &Leaving) -> Option<Leaving> {
+    pub(crate) fn redirect_or_drop(&self, leaving: &Leaving) -> Option<Leaving> {
         if !leaving.is_unroutable && self.lock().engine.must_keep(leaving) {
             return Some(Leaving { is_unroutable: true, ..leaving.clone() });
         }
@@ -189,7 +187,7 @@ impl Shard {
 
     /// Returns the details for moving a dead letter, or `None` if its queue has been deleted or no
     /// longer has a dead-letter destination.
-    pub(super) fn death_of(&self, leaving: &Leaving) -> Option<Death> {
+    pub(crate) fn death_of(&self, leaving: &Leaving) -> Option<Death> {
         let death = {
             let state = self.lock();
             let (queue, policies) = state.engine.policies_of(leaving.queue)?;
@@ -217,7 +215,7 @@ impl Shard {
     }
 
     /// Reads a dead letter, and passes its new form to `send`.
-    pub(super) fn with_dead_letter<T>(
+    pub(crate) fn with_dead_letter<T>(
         &self,
         leaving: &Leaving,
         death: &Death,
@@ -261,7 +259,7 @@ impl Shard {
         Ok(send(&Moved { to, name, publisher, first, is_transient, properties, payload }, how))
     }
 
-    pub(super) fn move_dead_letter(
+    pub(crate) fn move_dead_letter(
         &self,
         leaving: &Leaving,
         death: &Death,

@@ -5,6 +5,10 @@
 
 use courant_engine::{Leaving, QueueId};
 use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::time::Duration;
+
+/// The delay before retrying a move whose destination had no capacity.
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);
 
 /// A queue keeps its further dead letters while this many of its groups are paused.
 const GROUPS_MAX: usize = 4096;

@@ -1,6 +1,5 @@
 //! The options that an embedding application or the server passes to the broker.
 
-pub(crate) mod partition;
 pub(crate) mod quota;
 #[cfg(feature = "testing")]
 pub(crate) mod testing;

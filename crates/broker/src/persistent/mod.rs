@@ -22,7 +22,6 @@ pub(crate) mod records;
 mod replay;
 mod retained;
 mod session;
-pub(crate) mod shard_receipts;
 mod wills;
 
 use crate::delivery::client_info::Client;
@@ -39,6 +38,7 @@ use crate::session::embedded::EmbeddedSession;
 use crate::shard::Shard;
 
 pub use crate::message::envelope::short_key;
+pub use crate::sharding::messages::receipts::ShardReceipts;
 pub use client_ids::{ClientIdGuard, ClientIds, Reconnect};
 pub use courant_engine::internal::{RECEIPTS, is_internal};
 pub use deliveries::{DeliveryLog, MessageCopy, Progress, SentDelivery, StoredDelivery};
@@ -50,7 +50,6 @@ pub use receipts::Receipts;
 pub use replay::{Replay, ReplayStart};
 pub use retained::{Retain, Retained, RetainedMessage};
 pub use session::{ClientState, FOREVER, FilterOptions, SessionLimits};
-pub use shard_receipts::ShardReceipts;
 pub use wills::{StoredWill, WillDue, WillId, Wills};
 
 /// The user name of the sessions that write retained messages and wills.

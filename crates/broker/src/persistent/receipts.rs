@@ -10,13 +10,13 @@ use courant_engine::internal::RECEIPTS;
 use courant_engine::{MessageId, Properties, Publish, Refusal};
 
 use super::Persistent;
-use super::shard_receipts::ShardReceipts;
 use crate::limits::SHARD;
 use crate::message::admission::size_of_message;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
 use crate::session::publish::Outgoing;
 use crate::session::transaction::{TransactionError, With};
+use crate::sharding::messages::receipts::ShardReceipts;
 
 /// The number of receipts that are listed at a time.
 const PAGE: usize = 1000;
@@ -78,7 +78,7 @@ impl Receipts {
 
     /// Returns all receipts that are not empty, the oldest first. Fails if one cannot be read.
     pub async fn read(&mut self) -> Result<Vec<Vec<u8>>, Refusal> {
-        read_receipts(self.writer.session(), &self.queue).await
+        self.writer.session().read_receipts(&self.queue).await
     }
 
     /// Removes all receipts. This does not wait for the disk, so a crash can bring them back.
@@ -88,7 +88,7 @@ impl Receipts {
 
     /// Works like [`Self::clear`], but keeps the `count` most recent receipts.
     pub async fn keep_last(&mut self, count: usize) -> Result<(), Refusal> {
-        let mut ids = receipt_ids(self.writer.session(), &self.queue).await?;
+        let mut ids = self.writer.session().receipt_ids(&self.queue).await?;
         ids.truncate(ids.len().saturating_sub(count));
         for id in ids {
             self.writer.session().remove_record(&self.queue, id).await?;
@@ -106,31 +106,27 @@ impl Receipts {
     }
 }
 
-pub(super) async fn read_receipts(
-    session: &mut Session,
-    queue: &str,
-) -> Result<Vec<Vec<u8>>, Refusal> {
-    let records = session.read_records(queue).await?;
-    // Reading skips corrupt records, and a skipped receipt would cause duplicates.
-    let is_read = |id: &MessageId| records.iter().any(|record| record.id == *id);
-    if !receipt_ids(session, queue).await?.iter().all(is_read) {
-        return Err(Refusal::BodyUnreadable);
+impl Session {
+    pub(crate) async fn read_receipts(&mut self, queue: &str) -> Result<Vec<Vec<u8>>, Refusal> {
+        let records = self.read_records(queue).await?;
+        // Reading skips corrupt records, and a skipped receipt would cause duplicates.
+        let is_read = |id: &MessageId| records.iter().any(|record| record.id == *id);
+        if !self.receipt_ids(queue).await?.iter().all(is_read) {
+            return Err(Refusal::BodyUnreadable);
+        }
+        let receipts = records.iter().map(|record| record.payload().to_vec());
+        Ok(receipts.filter(|receipt| !receipt.is_empty()).collect())
     }
-    let receipts = records.iter().map(|record| record.payload().to_vec());
-    Ok(receipts.filter(|receipt| !receipt.is_empty()).collect())
-}
 
-pub(super) async fn receipt_ids(
-    session: &mut Session,
-    queue: &str,
-) -> Result<Vec<MessageId>, Refusal> {
-    let mut ids: Vec<MessageId> = Vec::new();
-    loop {
-        let after = ids.last().map_or(0, |id| id.seq);
-        let part = session.see(queue, (after, PAGE), false).await?;
-        ids.extend(part.messages.iter().map(|seen| MessageId { shard: SHARD, seq: seen.seq }));
-        if !part.has_more {
-            return Ok(ids);
+    pub(crate) async fn receipt_ids(&mut self, queue: &str) -> Result<Vec<MessageId>, Refusal> {
+        let mut ids: Vec<MessageId> = Vec::new();
+        loop {
+            let after = ids.last().map_or(0, |id| id.seq);
+            let part = self.see(queue, (after, PAGE), false).await?;
+            ids.extend(part.messages.iter().map(|seen| MessageId { shard: SHARD, seq: seen.seq }));
+            if !part.has_more {
+                return Ok(ids);
+            }
         }
     }
 }

@@ -175,7 +175,7 @@ impl Appender {
 
 impl Session {
     /// Returns the stored form of a record.
-    pub(super) fn record_body(
+    pub(crate) fn record_body(
         &self,
         queue: &str,
         properties: &Properties<'_>,
@@ -197,7 +197,7 @@ impl Session {
 
     /// Appends a record. It is on disk once [`Session::published`] returns. This fails with
     /// [`Refusal::DiskFull`] only if the disk's reserve is nearly used up.
-    pub(super) async fn store_record(
+    pub(crate) async fn store_record(
         &mut self,
         queue: &str,
         body: &[u8],
@@ -216,7 +216,7 @@ impl Session {
 
     /// Removes a record. Returns false if the queue does not have it, or does not have it yet. The
     /// removal is on disk after the next [`Session::sync_settles`].
-    pub(super) async fn remove_record(
+    pub(crate) async fn remove_record(
         &mut self,
         queue: &str,
         id: MessageId,
@@ -237,7 +237,7 @@ impl Session {
     }
 
     /// Reads all records of a queue, the oldest first. A missing queue has none.
-    pub(super) async fn read_records(
+    pub(crate) async fn read_records(
         &mut self,
         queue: &str,
     ) -> Result<Vec<BrowsedMessage>, Refusal> {
@@ -257,7 +257,7 @@ impl Session {
     }
 
     /// Creates a shared internal queue if it is missing.
-    pub(super) async fn have_internal_queue(&mut self, name: &str) -> Result<(), Refusal> {
+    pub(crate) async fn have_internal_queue(&mut self, name: &str) -> Result<(), Refusal> {
         if self.inspect(name).is_ok() {
             return Ok(());
         }

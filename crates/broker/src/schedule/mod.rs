@@ -5,8 +5,7 @@
 
 pub(crate) mod calendar;
 mod merge;
-pub(crate) mod shards;
-mod thread;
+pub(crate) mod thread;
 
 use crate::error::Refused;
 use crate::message::confirm::ConfirmLevel;
@@ -22,10 +21,7 @@ use courant_engine::{Name, NamespaceId, Properties, Refusal, Schedule};
 use courant_storage::{Purpose, Ticket, Urgency};
 use merge::merge;
 use serde::{Deserialize, Serialize};
-use shards::SentChange;
 use std::sync::Arc;
-
-pub(crate) use thread::run;
 
 /// The publisher name that consumers see.
 pub(crate) const PUBLISHER: &str = "schedule";
@@ -133,7 +129,7 @@ impl ScheduleMessage {
 
 /// The definition of a schedule, as stored in the WAL.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-struct Definition {
+pub(crate) struct Definition {
     cron: String,
     zone: String,
     #[serde(default)]
@@ -141,8 +137,8 @@ struct Definition {
     #[serde(default)]
     paused: bool,
     /// `queue`, `topic` or `exchange`.
-    kind: String,
-    name: String,
+    pub(crate) kind: String,
+    pub(crate) name: String,
     #[serde(default)]
     key: String,
     #[serde(default)]
@@ -165,7 +161,7 @@ impl Definition {
         serde_json::from_str(text).ok()
     }
 
-    fn to(&self) -> Destination<'_> {
+    pub(crate) fn to(&self) -> Destination<'_> {
         match &*self.kind {
             "topic" => Destination::Topic(&self.name),
             "exchange" => Destination::Exchange(&self.name, self.key.as_bytes()),
@@ -198,8 +194,7 @@ impl Session {
     ) -> Result<(), Refused> {
         let about = |refusal| Refused::about(refusal, name);
         if let Some(shard) = self.other_shard(name) {
-            let change = SentChange::new(change);
-            return self.set_schedule_at(shard, name, change).await.map_err(about)?;
+            return self.set_schedule_at(shard, name, change.into()).await.map_err(about)?;
         }
         self.shard.lock().engine.namespace_for(self.id, name).map_err(about)?;
         let there = self.schedule(name).map_err(about)?;
@@ -244,13 +239,13 @@ impl Session {
         Ok(ScheduleMessage { body })
     }
 
-    async fn template_of(&self, schedule: &Schedule) -> Result<Vec<u8>, Refusal> {
+    pub(crate) async fn template_of(&self, schedule: &Schedule) -> Result<Vec<u8>, Refusal> {
         let (shard, template) = (Arc::clone(&self.shard), schedule.template);
         threads::blocking(move || shard.body_of(template, true)).await
     }
 
     /// A schedule of the session's namespace.
-    fn schedule(&self, name: &str) -> Result<Option<(NamespaceId, Schedule)>, Refusal> {
+    pub(crate) fn schedule(&self, name: &str) -> Result<Option<(NamespaceId, Schedule)>, Refusal> {
         let state = self.shard.lock();
         let (_, namespace, _) = state.engine.principal_of(self.id).ok_or(Refusal::Closing)?;
         Ok(state.engine.schedule(namespace, name).map(|there| (namespace, there.clone())))
@@ -373,7 +368,7 @@ fn template(definition: &Definition, said: &Properties<'_>, payload: &[u8]) -> V
 }
 
 /// Builds the message of one run from the template. Its timestamp defaults to the due time.
-fn message_of<'a>(
+pub(crate) fn message_of<'a>(
     body: &'a [u8],
     definition: &Definition,
     (due_ms, now_ms): (u64, u64),
@@ -388,7 +383,7 @@ fn message_of<'a>(
     (Properties { deadline_ms, deliver_at_ms: None, timestamp_ms, ..said }, payload)
 }
 
-fn outgoing<'a>(
+pub(crate) fn outgoing<'a>(
     to: crate::session::publish::DestinationId,
     properties: &'a Properties<'a>,
     payload: &'a [u8],

@@ -3,17 +3,17 @@
 //! It keeps the schedules ordered by their next time and receives changes from the shard, so the
 //! cost of a round depends only on the schedules that are due or have changed.
 
-use super::shards::{Finished, Runs};
 use super::{Definition, Missed, message_of, outgoing};
 use crate::clock::Stopwatch;
 use crate::jobs::shutdown::Shutdown;
 use crate::schedule::calendar::Calendar;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
-use crate::session::keyed::Sent;
 use crate::session::transaction::{Run, With};
 use crate::shard::Shard;
-use courant_engine::{Name, NamespaceId, Refusal, Schedule};
+use crate::sharding::messages::keyed::Sent;
+use crate::sharding::messages::schedules::{Finished, Key, Runs};
+use courant_engine::{Refusal, Schedule};
 use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -95,8 +95,6 @@ impl Known {
 /// Opens a session in a namespace, for a user and client ID or else without restrictions. Returns
 /// `None` once the broker has been dropped.
 type OpenSession = dyn Fn(&str, Option<(&str, &str)>) -> Option<Result<EmbeddedSession, Refusal>>;
-
-pub(super) type Key = (NamespaceId, Name);
 
 /// The schedules that are not paused, ordered by their next time.
 #[derive(Default)]

@@ -5,7 +5,7 @@ use crate::delivery::joint::Part;
 use crate::delivery::link::stream::Stream;
 use crate::delivery::link::{Hello, Link, Pending};
 use crate::delivery::outbox::Outbox;
-use crate::options::partition::Partition;
+use crate::sharding::partition::Partition;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Plan, Refusal};
 use courant_storage::Ticket;
@@ -16,82 +16,82 @@ use std::sync::{Arc, OnceLock};
 
 /// The links of a session.
 pub(crate) struct Links {
-    pub(super) partition: Partition,
-    pub(super) hello: Hello,
+    pub(crate) partition: Partition,
+    pub(crate) hello: Hello,
     /// Set on a node's home.
-    pub(super) streams: Option<Arc<[Arc<Stream>]>>,
-    pub(super) open: BTreeMap<u16, Arc<Link>>,
+    pub(crate) streams: Option<Arc<[Arc<Stream>]>>,
+    pub(crate) open: BTreeMap<u16, Arc<Link>>,
     /// Set for the sessions of a connection that has several.
-    pub(super) connection: OnceLock<Arc<Connection>>,
+    pub(crate) connection: OnceLock<Arc<Connection>>,
     /// The last joint ticket of a publish.
-    pub(super) published: Ticket,
+    pub(crate) published: Ticket,
     /// The shards that may have acks that are not on disk.
-    pub(super) unsynced: ShardSet,
+    pub(crate) unsynced: ShardSet,
     /// The shards with subscriptions whose deliveries have not started.
-    pub(super) begun: ShardSet,
-    pub(super) spread: Spread,
+    pub(crate) begun: ShardSet,
+    pub(crate) spread: Spread,
     /// The number of shards for which the destinations have their [`Owners`].
-    pub(super) shard_count: u16,
+    pub(crate) shard_count: u16,
     /// The messages whose next nack prefers the retry delay of their queue.
-    pub(super) fallbacks: Mutex<HashSet<u64>>,
+    pub(crate) fallbacks: Mutex<HashSet<u64>>,
     /// The settings that every link's session needs.
-    pub(super) credit: (Option<u32>, Option<u64>),
-    pub(super) counts_every_return: bool,
-    pub(super) ignores_orphans: bool,
-    pub(super) publishes_locally: bool,
+    pub(crate) credit: (Option<u32>, Option<u64>),
+    pub(crate) counts_every_return: bool,
+    pub(crate) ignores_orphans: bool,
+    pub(crate) publishes_locally: bool,
 }
 
 /// What the sessions of one connection share.
-pub(super) struct Connection {
-    pub(super) id: (u64, u64),
+pub(crate) struct Connection {
+    pub(crate) id: (u64, u64),
     /// The outbox of the first session.
-    pub(super) outbox: Arc<Outbox>,
+    pub(crate) outbox: Arc<Outbox>,
     /// Idle links that keep the exclusive queues on a shard while channels come and go. `None` once
     /// the first session has ended.
-    pub(super) anchors: Mutex<Option<BTreeMap<u16, Link>>>,
+    pub(crate) anchors: Mutex<Option<BTreeMap<u16, Link>>>,
 }
 
 /// The batch that is on its way.
 #[derive(Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub(super) struct Spread {
+pub(crate) struct Spread {
     /// Its messages whose outcomes have not been returned.
-    pub(super) entries: Vec<Entry>,
+    pub(crate) entries: Vec<Entry>,
     /// Whether no shard has been sent its part yet.
-    pub(super) is_unsent: bool,
+    pub(crate) is_unsent: bool,
     /// The end of the wait for a current routing table.
-    pub(super) table_deadline: Option<tokio::time::Instant>,
-    pub(super) questions: Vec<Question>,
-    pub(super) sent: Vec<(u16, Pending)>,
+    pub(crate) table_deadline: Option<tokio::time::Instant>,
+    pub(crate) questions: Vec<Question>,
+    pub(crate) sent: Vec<(u16, Pending)>,
     /// How many of `entries` the requests in `sent` cover.
-    pub(super) offered: usize,
+    pub(crate) offered: usize,
     /// Whether the publisher learns the IDs, unlike one that uses AMQP or MQTT.
-    pub(super) shares_ids: bool,
+    pub(crate) shares_ids: bool,
     /// The publishes on links whose commit the confirms wait for.
-    pub(super) parts: Vec<Part>,
+    pub(crate) parts: Vec<Part>,
     /// Set while this shard has not taken all of its part.
-    pub(super) wait: Option<Wait>,
+    pub(crate) wait: Option<Wait>,
     /// Whether the last offer found that a leader waits for a queue that the session consumes.
-    pub(super) waits_for_own_queue: bool,
+    pub(crate) waits_for_own_queue: bool,
     /// Whether the last offer ended early only because its batch on the links had.
-    pub(super) has_rest: bool,
+    pub(crate) has_rest: bool,
 }
 
 /// A message of that batch.
-pub(super) struct Entry {
+pub(crate) struct Entry {
     /// A checksum of the destination and the payload. It keeps an adapter that has given up on a
     /// batch from taking its outcomes for those of other messages.
-    pub(super) checksum: u32,
-    pub(super) way: Way,
+    pub(crate) checksum: u32,
+    pub(crate) way: Way,
     /// The shards that have not reported an outcome.
-    pub(super) left: ShardSet,
-    pub(super) outcome: Option<Outcome>,
+    pub(crate) left: ShardSet,
+    pub(crate) outcome: Option<Outcome>,
 }
 
 /// A question to one owner, about the messages with these indexes.
-pub(super) struct Question {
-    pub(super) pending: Pending,
-    pub(super) indexes: Vec<usize>,
+pub(crate) struct Question {
+    pub(crate) pending: Pending,
+    pub(crate) indexes: Vec<usize>,
 }
 
 /// The shards that own the names in a destination.
@@ -127,7 +127,7 @@ pub(crate) struct Way {
 }
 
 impl Way {
-    pub(super) fn share(&self, shard: u16) -> Share {
+    pub(crate) fn share(&self, shard: u16) -> Share {
         match self.shards.len() {
             0 | 1 => Share::Whole,
             _ if shard == self.first => Share::First,

@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The delay before a temporarily rejected message is retried.
-pub(super) const REFUSED_PAUSE: Duration = Duration::from_millis(20);
+pub(crate) const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 
 /// Identifies a destination within one session. See [`Session::destination`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -26,14 +26,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// A destination and its cached route.
 pub(crate) struct CachedRoute {
-    pub(super) kind: Kind,
+    pub(crate) kind: Kind,
     pub(crate) text: RouteKey,
     /// The further routing keys of its messages.
-    pub(super) more_keys: Box<[Box<[u8]>]>,
+    pub(crate) more_keys: Box<[Box<[u8]>]>,
     /// A queue that its messages enter in addition.
-    pub(super) also_queue: Option<Box<str>>,
+    pub(crate) also_queue: Option<Box<str>>,
     /// The queues that its messages enter, if they were chosen earlier.
-    pub(super) pinned: Option<Arc<[QueueId]>>,
+    pub(crate) pinned: Option<Arc<[QueueId]>>,
     /// Whether a pinned destination leaves out the live subscribers.
     pub(super) skips_live: bool,
     /// The version counters that the route depends on.
@@ -45,13 +45,13 @@ pub(crate) struct CachedRoute {
     pub(crate) denial: Option<Box<Denial>>,
     pub(crate) live: LiveTargets,
     pub(crate) live_version: u64,
-    pub(super) owners: Owners,
+    pub(crate) owners: Owners,
     /// What this shard has of the current messages.
     pub(super) share: Share,
     /// The recipients that the sender has chosen, and the last batch that has used them.
     plan: Option<(Arc<Plan>, u32)>,
     /// The recipients by this broker's routing table, and the number of route changes at the time.
-    pub(super) last_plan: Option<(Arc<Plan>, u64)>,
+    pub(crate) last_plan: Option<(Arc<Plan>, u64)>,
 }
 
 /// The exchange, the key, and the envelope of a message without properties. They share one
@@ -100,7 +100,7 @@ impl RouteKey {
 
 /// Links send these numbers, so they must not change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Queue = 0,
     Topic = 1,
     Exchange = 2,

@@ -18,7 +18,6 @@ pub(crate) mod phase;
 pub(crate) mod reader;
 pub(crate) mod rebuild;
 pub(crate) mod receiver;
-pub(crate) mod routing;
 pub(crate) mod state;
 pub(crate) mod tracer;
 pub(crate) mod transient;
@@ -35,11 +34,12 @@ use crate::log::codec::{self, Form};
 use crate::memory::account::MemoryBounds;
 use crate::memory::pool::Pools;
 use crate::message::confirm::ConfirmLevel;
-use crate::options::partition::Partition;
 use crate::options::quota::Limits;
 use crate::platform::threads::Wakeup;
 use crate::push::registry::Registry;
 use crate::shard::state::State;
+use crate::sharding::partition::Partition;
+use crate::sharding::topology::lease::Routing;
 use crate::stats::Stats;
 use crate::stats::alarm::Alarms;
 use crate::stats::components::Components;
@@ -84,7 +84,7 @@ pub(crate) struct Shard {
     pub(crate) cluster_problems: OnceLock<Box<dyn Fn() -> Vec<String> + Send + Sync>>,
     pub(crate) pushes: Registry,
     pub(crate) users: users::Users,
-    pub(crate) routing: routing::Routing,
+    pub(crate) routing: Routing,
     /// The broker's `Persistent`, which is in a higher layer.
     pub(crate) mqtt_state: OnceLock<std::sync::Weak<dyn std::any::Any + Send + Sync>>,
     pub(crate) memory_bounds: MemoryBounds,
@@ -163,7 +163,7 @@ impl Shard {
             cluster_problems: OnceLock::new(),
             pushes: Registry::default(),
             users: users::Users::default(),
-            routing: routing::Routing::default(),
+            routing: Routing::default(),
             mqtt_state: OnceLock::new(),
             memory_bounds: MemoryBounds::default(),
             pools: Arc::default(),

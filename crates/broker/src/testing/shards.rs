@@ -3,7 +3,7 @@
 use crate::broker::Broker;
 use crate::error::Refused;
 use crate::options::Options;
-use crate::options::partition::{Boxed, Partition, Shards, SharedLayout, Tunnel};
+use crate::sharding::partition::{Boxed, Partition, Shards, SharedLayout, Tunnel};
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
 use std::sync::atomic::{AtomicU16, Ordering};

@@ -1,24 +1,14 @@
-//! Rejects the changes of topology that would span shards.
+//! Rejects the changes of topology that this shard cannot make by itself.
 //!
-//! Each shard routes a message by its own bindings, and never passes it on. That gives the same
-//! result as on one shard only if no shard needs to know what another one has matched. An exchange
-//! with listeners therefore cannot be a hash exchange, have or be an alternate, or be bound to or
-//! from another exchange.
-//!
-//! [`ALL_TOPICS`] leads to topics on all shards, so no exchange can pass messages to it. It exists
-//! on each shard that needs it, and can be the source of any binding.
+//! [`ALL_TOPICS`] exists on each shard that needs it, and can be the source of any binding.
 
 use crate::engine::Engine;
-use crate::exchange::{
-    ALL_TOPICS, BindTo, Exchange, ExchangeExtras, ExchangeKind, ExchangeOptions, PROVIDED,
-};
-use crate::id::SessionId;
-use crate::name::{Name, NamespaceId};
+use crate::exchange::{ALL_TOPICS, BindTo, ExchangeExtras, ExchangeKind, ExchangeOptions};
+use crate::name::NamespaceId;
 use crate::refusal::Refusal;
-use crate::setting::rule::PolicyRule;
 use crate::state::topology::Topology;
 
-fn require(is_local: bool) -> Result<(), Refusal> {
+pub(super) fn require(is_local: bool) -> Result<(), Refusal> {
     if is_local { Ok(()) } else { Err(Refusal::CrossShard) }
 }
 
@@ -34,7 +24,10 @@ impl Engine {
         }
         let is_free = self.volatile.routing_table.is_started();
         match *request {
-            Topology::DeclareExchange(name, _) if is_free && name != ALL_TOPICS => {
+            Topology::DeclareExchange(ALL_TOPICS, options) => {
+                require(options == ExchangeOptions::of(ExchangeKind::Topic))
+            }
+            Topology::DeclareExchange(name, _) if is_free => {
                 let own =
                     self.find_exchange(namespace, name).filter(|_| self.owns_name(namespace, name));
                 own.map_or_else(|| self.check_new(namespace, name), |_| Ok(()))
@@ -54,25 +47,6 @@ impl Engine {
         }
     }
 
-    fn check_declaration(
-        &self,
-        namespace: NamespaceId,
-        name: &str,
-        options: ExchangeOptions<'_>,
-    ) -> Result<(), Refusal> {
-        if name == ALL_TOPICS {
-            return require(options == ExchangeOptions::of(ExchangeKind::Topic));
-        }
-        require(self.owns_name(namespace, name))?;
-        let is_new = self.find_exchange(namespace, name).is_none();
-        let mut of_policies = self.durable.policies.alternates(namespace, name);
-        require(match options.alternate {
-            Some(alternate) if is_new => self.is_unshared(namespace, alternate),
-            Some(alternate) => self.owns_name(namespace, alternate),
-            None => !is_new || of_policies.all(|alternate| self.owns_name(namespace, alternate)),
-        })
-    }
-
     /// Checks the AMQP options of a new exchange.
     pub(super) fn check_extras(
         &self,
@@ -88,64 +62,10 @@ impl Engine {
         require(alternate.is_none_or(|it| self.is_unshared(namespace, it.as_str())))
     }
 
-    /// Returns the exchanges of this shard whose listeners rule out a policy. Fails if the policy
-    /// would give an exchange an alternate on another shard.
-    ///
-    /// Priorities are ignored, so that deleting a policy can never expose such an alternate.
-    pub fn shared_under_policy(
-        &self,
-        session: SessionId,
-        rule: &PolicyRule,
-    ) -> Result<Vec<Name>, Refusal> {
-        let namespace = self.session(session)?.namespace;
-        let alternate = rule.effective_alternate().filter(|_| self.routes_by_listeners());
-        let Some(alternate) = alternate else { return Ok(Vec::new()) };
-        let matches = rule.matcher();
-        require(alternate != ALL_TOPICS && !matches(ALL_TOPICS))?;
-        let applies = |name: &str| self.owns_name(namespace, name) && matches(name);
-        let all = self.durable.exchanges.values().filter(|it| it.namespace == namespace);
-        let mut given = all.filter(|it| !has_own_alternate(it) && applies(it.name.as_str()));
-        if !self.owns_name(namespace, alternate) {
-            // Built-in exchanges count before their first use, which must not fail.
-            let pending = self.volatile.pending.exchanges.keys().filter(|(of, _)| *of == namespace);
-            let mut future = pending.map(|(_, name)| name.as_str()).chain(PROVIDED);
-            return require(given.next().is_none() && !future.any(applies)).map(|()| Vec::new());
-        }
-        let all = given.chain(self.exchange_named(namespace, alternate));
-        Ok(all.filter(|it| !it.listeners.is_empty()).map(|it| it.name.clone()).collect())
-    }
-
-    /// Checks that other shards can have bindings from an exchange.
-    pub(super) fn check_shareable(&self, exchange: &Exchange) -> Result<(), Refusal> {
-        let (namespace, name) = (exchange.namespace, exchange.name.as_str());
-        require(self.owns_name(namespace, name))?;
-        if !self.routes_by_listeners() {
-            return Ok(());
-        }
-        let policies = &self.durable.policies;
-        let has_alternate =
-            has_own_alternate(exchange) || policies.alternates(namespace, name).next().is_some();
-        let is_alternate = self.durable.alternates.contains_key(&exchange.id)
-            || self.durable.named_alternates.of(&(namespace, exchange.name.clone())) > 0
-            || policies.of(namespace).any(|rule| rule.effective_alternate() == Some(name));
-        let is_chained = self.durable.bindings.is_chained(exchange.id);
-        let is_hash = exchange.spec.kind == ExchangeKind::Hash;
-        require(!(is_hash || has_alternate || is_alternate || is_chained))
-    }
-
-    /// Returns true for one of several shards that have no routing table yet.
-    pub fn routes_by_listeners(&self) -> bool {
-        self.volatile.partition.is_some() && !self.volatile.routing_table.is_started()
-    }
-
     /// Returns true if this shard has all bindings from the exchange with this name.
-    fn is_unshared(&self, namespace: NamespaceId, name: &str) -> bool {
+    pub(super) fn is_unshared(&self, namespace: NamespaceId, name: &str) -> bool {
         name != ALL_TOPICS
             && self.owns_name(namespace, name)
             && self.exchange_named(namespace, name).is_none_or(|it| it.listeners.is_empty())
     }
-}
-
-fn has_own_alternate(exchange: &Exchange) -> bool {
-    exchange.spec.alternate.is_some() || exchange.extras.alternate.is_some()
 }

@@ -8,6 +8,7 @@ pub(crate) mod copies;
 mod cross_shard;
 mod definition;
 mod exclusive;
+mod legacy;
 pub(crate) mod list;
 pub(crate) mod push;
 pub(crate) mod quota;

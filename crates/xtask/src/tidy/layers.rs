@@ -32,6 +32,9 @@ const LAYERS: &[(&str, &str)] = &[
     ),
 ];
 
+/// This directory of the broker extends several layers, so only the rule on cycles applies to it.
+const UNLAYERED: &str = "sharding";
+
 pub(super) fn check(files: &[TreeFile], sources: &[SourceFile]) -> Vec<Finding> {
     let mut findings = entries(files);
     for (name, layers) in LAYERS {
@@ -68,6 +71,7 @@ fn directions(imports: &[Import<'_>], src: &str, layers: &[&str]) -> Vec<Finding
         let rank = |name: &str| layers.iter().position(|layer| *layer == name);
         let message = match (rank(from), rank(to)) {
             (Some(from), Some(to)) if to <= from => continue,
+            _ if from == UNLAYERED || to == UNLAYERED => continue,
             (Some(_), Some(_)) => format!(
                 "`{from}` must not import `{to}`, which is above it: move the shared item down, or \
                  let `{from}` define a trait"

@@ -3,9 +3,9 @@
 use super::lists::{list_fields, object_fields};
 use crate::admin::convert;
 use crate::admin::convert::fields::Record;
-use crate::admin::merged::Merged;
 use crate::error::Refused;
 use crate::session::Session;
+use crate::sharding::admin::merged::Merged;
 use courant_engine::Refusal;
 use courant_wire::admin::{Answer, Collection, List, Page, Request};
 use serde::Serialize;

@@ -1,11 +1,11 @@
 //! Dispatches [`AdminRequest`], which gains no further operations.
 
 use super::{Quota, exchanges, messages, monitoring, objects, queues, schedules};
-use crate::admin::push_shards::{PushReply, PushRequest};
+use crate::admin::push::{PushReply, PushRequest};
 use crate::admin::request::{AdminAnswer, AdminRequest};
 use crate::error::Refused;
-use crate::options::partition::Boxed;
 use crate::session::Session;
+use crate::sharding::partition::Boxed;
 use courant_engine::Refusal;
 
 impl Session {

@@ -5,10 +5,10 @@ use crate::admin::browse::PREVIEW_BYTES_MAX;
 use crate::admin::convert::fields::{self, Record};
 use crate::admin::convert::{input, object};
 use crate::admin::list::{self, Item, ListRequest};
-use crate::admin::merged::{Entry, EntryPage, Merged};
 use crate::error::Refused;
 use crate::schedule::ScheduleReport;
 use crate::session::Session;
+use crate::sharding::admin::merged::{Entry, EntryPage, Merged};
 use courant_wire::admin::{Answer, Collection, List, Message, Namespace, Page, Request, Schedule};
 use std::ops::Range;
 

@@ -21,8 +21,8 @@ use crate::admin::convert::input::{self, destination, ids, resource, since};
 use crate::admin::convert::{object, settings};
 use crate::admin::follow::Purpose;
 use crate::error::Refused;
-use crate::options::partition::Boxed;
 use crate::session::Session;
+use crate::sharding::partition::Boxed;
 use courant_engine::{ExchangeKind, ExchangeOptions, Refusal};
 use courant_wire::admin::{Answer, Request};
 

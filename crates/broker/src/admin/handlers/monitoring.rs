@@ -4,12 +4,12 @@ use super::{lists, queues};
 use crate::admin::convert::{input, object};
 use crate::admin::explain::Finding;
 use crate::admin::follow::Purpose;
-use crate::admin::merged::{Merged, calls::request};
 use crate::admin::overview::SortBy;
 use crate::admin::request::Resource;
 use crate::error::Refused;
 use crate::message::destination::Destination;
 use crate::session::Session;
+use crate::sharding::admin::merged::{Merged, calls::request};
 use courant_engine::{MessageId, Refusal};
 use courant_wire::admin::{self as model, Answer, FoundMessage, Request};
 

@@ -1,7 +1,7 @@
 //! Runs the requests for push subscriptions, and converts their reports.
 
 use crate::admin::convert::input;
-use crate::admin::push_shards::{PushReply, PushRequest};
+use crate::admin::push::{PushReply, PushRequest};
 use crate::error::Refused;
 use crate::push::{MessageHeaders, PushChange, PushOutcome, PushReport, PushResponse, Secret};
 use crate::session::Session;

@@ -15,7 +15,7 @@ pub use homes::Homes;
 use crate::broker::Broker;
 use crate::delivery::link::frame::{Reader, request};
 use crate::delivery::link::{Hello, decode};
-use crate::options::partition::Tunnel;
+use crate::sharding::partition::Tunnel;
 use outlet::{LinkOutlet, Window, put_closed};
 use requests::Requests;
 use server::Server;

@@ -3,7 +3,7 @@
 
 use super::Link;
 use super::hello::Hello;
-use crate::options::partition::{Boxed, Partition};
+use crate::sharding::partition::{Boxed, Partition};
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
 use futures_util::future::join_all;
@@ -167,7 +167,7 @@ macro_rules! calls {
                     fn handler_of_call<'a>(
                         session: &'a mut Session,
                         bytes: &'a [u8],
-                    ) -> $crate::options::partition::Boxed<'a, Option<Vec<u8>>> {
+                    ) -> $crate::sharding::partition::Boxed<'a, Option<Vec<u8>>> {
                         Box::pin(async move {
                             let ($($argument,)*): ($($type,)*) =
                                 $crate::delivery::link::decode(bytes)?;

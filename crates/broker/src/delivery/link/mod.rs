@@ -25,7 +25,7 @@ use crate::delivery::joint::Part;
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::{LiveFormat, Tag};
 use crate::error::Refused;
-use crate::options::partition::Partition;
+use crate::sharding::partition::Partition;
 use bytes::Bytes;
 use courant_engine::{Handle, Refusal, Selector, Verdict};
 use frame::{Reader, Writer, barrier, put, put_field, request};

@@ -9,7 +9,7 @@ use super::journal::{Journal, LinkState};
 use super::{Hello, Link, Shared, encode, events};
 use crate::delivery::outbox::Outbox;
 use crate::error::Refused;
-use crate::options::partition::{Partition, Tunnel};
+use crate::sharding::partition::{Partition, Tunnel};
 use crate::stats::losses::Losses;
 use bytes::Bytes;
 use courant_engine::Refusal;

@@ -98,7 +98,7 @@ impl Session {
     }
 
     /// Commits operations on one shard. A dry run only checks them.
-    pub(super) async fn commit_on(
+    pub(crate) async fn commit_on(
         &mut self,
         shard: u16,
         batch: &[(Outgoing<'_>, &Way)],

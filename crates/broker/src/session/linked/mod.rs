@@ -3,27 +3,25 @@
 //! A client's session runs on its *home* shard, and opens a link to another shard when it first
 //! needs it. The session at the other end is an ordinary one that never routes further.
 //!
-//! - `spread.rs` publishes a batch on the shards that `owners.rs` finds. `part.rs` publishes one
-//!   shard's part, and `batch.rs` encodes it for a link.
+//! - `spread.rs` publishes a batch on its shards. `part.rs` publishes one shard's part, and
+//!   `batch.rs` encodes it for a link.
 //! - `consume.rs` subscribes and claims, and `settle.rs` acknowledges.
-//! - `commit.rs` runs a transaction on one shard, and `split_commit.rs` on several.
+//! - `commit.rs` runs a transaction on one shard.
 //! - `restore.rs` restores the leader's session for a node's home after a leader change.
 
 pub(crate) mod batch;
 pub(crate) mod commit;
 pub(crate) mod consume;
-pub(crate) mod owners;
 pub(crate) mod part;
 mod restore;
 pub(crate) mod settle;
-mod split_commit;
 mod spread;
 
 use super::Session;
 use super::links::{Connection, Links, Spread};
 use crate::delivery::link::{Ending, Handler, Hello, Link, Request, decode, decode_reply};
 use crate::delivery::outbox::Outbox;
-use crate::options::partition::{Boxed, Partition};
+use crate::sharding::partition::{Boxed, Partition};
 use courant_engine::Refusal;
 use courant_engine::internal::{DELAYED, RECEIPTS};
 use courant_engine::partition::ShardSet;
@@ -36,7 +34,7 @@ use std::sync::{Arc, OnceLock};
 
 impl Links {
     /// Returns the link to a shard, which is opened if necessary.
-    fn to(&mut self, shard: u16, outbox: &Arc<Outbox>) -> &Arc<Link> {
+    pub(crate) fn to(&mut self, shard: u16, outbox: &Arc<Outbox>) -> &Arc<Link> {
         let Self { partition, hello, streams, connection, credit, counts_every_return, .. } = self;
         self.open.entry(shard).or_insert_with(|| {
             let hello = Hello { connection: connection.get().map(|it| it.id), ..hello.clone() };
@@ -172,7 +170,7 @@ impl Session {
     }
 
     /// Returns the shard that a name belongs to.
-    fn shard_of(&self, name: &str) -> u16 {
+    pub(crate) fn shard_of(&self, name: &str) -> u16 {
         match self.shard.partition.get() {
             Some(it) if name.starts_with(DELAYED) || name.starts_with(RECEIPTS) => it.shard,
             Some(it) => it.owner(&self.reporter.party.namespace, name),

@@ -40,7 +40,7 @@ impl Outcome {
     }
 }
 
-pub(super) fn combine(one: Published, next: Published) -> Published {
+pub(crate) fn combine(one: Published, next: Published) -> Published {
     let is_new = |it: Published| !it.is_duplicate && it.queues > 0;
     // A consumer should find the ID, so prefer one that is in a queue.
     let (main, rest) = if one.queues == 0 && next.queues > 0 { (next, one) } else { (one, next) };

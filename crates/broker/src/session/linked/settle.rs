@@ -93,7 +93,7 @@ impl Session {
     }
 
     /// Returns the other shard that has delivered a message to this session.
-    pub(super) fn delivered_by(&self, selector: Selector) -> Option<u16> {
+    pub(crate) fn delivered_by(&self, selector: Selector) -> Option<u16> {
         let shard = shard_of_seq(seq_of(selector));
         self.links.as_ref()?.open.contains_key(&shard).then_some(shard)
     }

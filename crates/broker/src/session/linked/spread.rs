@@ -16,7 +16,7 @@ use crate::session::Session;
 use crate::session::links::{Entry, Links, Outcome, Share, Spread};
 use crate::session::publish::{Backpressure, DestinationId, Outgoing, Published};
 use crate::session::publish_mode::PartialDelivery;
-use crate::shard::routing::WAIT_MAX;
+use crate::sharding::topology::lease::WAIT_MAX;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Denial, MessageId, Refusal};
 use courant_storage::{Ticket, crc32c_seeded};

@@ -2,9 +2,11 @@
 
 use crate::jobs::forward::{Moved, Once};
 use crate::jobs::mover::requested_delay;
-use crate::jobs::parcel::{Arrival, Forwarded, destinations, is_unroutable, may_pass};
 use crate::session::Session;
 use crate::shard::state::State;
+use crate::sharding::messages::parcel::{
+    Arrival, Forwarded, destinations, is_unroutable, may_pass,
+};
 use courant_engine::partition::ShardSet;
 use courant_engine::{Properties, Refusal};
 use std::collections::HashMap;

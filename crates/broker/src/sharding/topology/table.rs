@@ -6,10 +6,10 @@
 
 use crate::access::stored::{PAGE_BYTES_MAX, Update};
 use crate::delivery::link::{Hello, Link, calls};
-use crate::options::partition::Partition;
 use crate::session::Session;
 use crate::shard::Shard;
-use crate::shard::routing::Method;
+use crate::sharding::partition::Partition;
+use crate::sharding::topology::lease::{Method, WAIT_MAX};
 use courant_engine::{
     ACCOUNTS_FORMAT, Account, Definition, ExchangeId, FullName, Record, Refusal, RoutingChange,
     Topology,
@@ -52,7 +52,7 @@ fn is_leader(shard: &Shard) -> bool {
 }
 
 /// Waits until no other node can lead the shard, so that its state is current.
-pub(super) async fn await_leadership(shard: &Shard) {
+pub(crate) async fn await_leadership(shard: &Shard) {
     while !is_leader(shard) {
         sleep(RETRY).await;
     }
@@ -166,6 +166,45 @@ fn delete_if_unused(shard: &Arc<Shard>, partition: Partition, name: FullName) {
         }
         deletions.send_modify(|count| *count -= 1);
     });
+}
+
+impl Shard {
+    pub(crate) fn has_other_shards(&self) -> bool {
+        self.partition.get().is_some_and(|it| !it.is_home() || it.count() > 1)
+    }
+
+    /// Returns `None` while the copy of the routing table may be outdated.
+    pub(crate) fn routing_method(&self) -> Option<Method> {
+        self.routing.lease.borrow().filter(|it| it.0 > Instant::now())?.1
+    }
+
+    /// Waits until [`Self::routing_method`] has a result.
+    pub(crate) async fn await_routing(&self) -> Result<(), Refusal> {
+        let (mut lease, deadline) = (self.routing.lease.subscribe(), Instant::now() + WAIT_MAX);
+        while self.has_other_shards() && self.routing_method().is_none() {
+            let changed = tokio::time::timeout_at(deadline, lease.changed());
+            _ = changed.await.map_err(|_| Refusal::NoLeader)?;
+        }
+        Ok(())
+    }
+
+    /// Waits until every copy of the routing table has this shard's exchanges and bindings.
+    pub(crate) async fn report_routes(&self) -> Result<(), Refusal> {
+        let is_shard = self.partition.get().is_some_and(|it| !it.is_home());
+        if !is_shard || self.lock().is_resuming {
+            return Ok(());
+        }
+        self.routing.requested.send_modify(|count| *count += 1);
+        let (wanted, mut done) =
+            (*self.routing.requested.borrow(), self.routing.reported.subscribe());
+        let reported = timeout(WAIT_MAX, done.wait_for(|it| *it >= wanted));
+        reported.await.map(drop).map_err(|_| Refusal::NoLeader)
+    }
+
+    /// Waits until it is known whether the cluster has a routing table, and starts one if it can.
+    pub(crate) async fn start_routing_table(&self) -> Result<(), Refusal> {
+        if self.lock().engine.routes_by_listeners() { self.report_routes().await } else { Ok(()) }
+    }
 }
 
 calls! {

@@ -11,14 +11,14 @@
 
 use crate::delivery::link::{Hello, Link};
 use crate::jobs::forward::{Forwarding, Moved};
-use crate::jobs::mover::PAUSE;
-use crate::jobs::parcel::{
-    Arrival, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, may_pass,
-};
+use crate::jobs::waiting::PAUSE;
 use crate::message::dead_letter::Death;
 use crate::message::destination::name_of;
-use crate::options::partition::Partition;
 use crate::shard::Shard;
+use crate::sharding::messages::parcel::{
+    Arrival, BATCH_BYTES_MAX, BATCH_MESSAGES_MAX, CALL_TIME_MAX, Forwarded, Progress, may_pass,
+};
+use crate::sharding::partition::Partition;
 use crate::stats::Stats;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Cause, Leaving, Name, Plan, QueueId, Refusal};
@@ -79,7 +79,7 @@ struct Lane {
 }
 
 /// The dead letters of this shard that wait for other shards.
-pub(super) struct Crossing {
+pub(crate) struct Crossing {
     partition: Partition,
     /// The dead letters of each source queue by their numbers, which give their order.
     sources: HashMap<QueueId, BTreeMap<u64, Letter>>,
@@ -95,7 +95,7 @@ pub(super) struct Crossing {
     replies: Arc<Mutex<Vec<Reply>>>,
 }
 
-pub(super) fn hash(value: impl std::hash::Hash) -> u64 {
+pub(crate) fn hash(value: impl std::hash::Hash) -> u64 {
     FixedState::default().hash_one(value)
 }
 
@@ -104,7 +104,7 @@ fn target_of(death: &Death) -> u64 {
 }
 
 impl Crossing {
-    pub(super) fn new(partition: Partition) -> Self {
+    pub(crate) fn new(partition: Partition) -> Self {
         Self {
             partition,
             sources: HashMap::new(),
@@ -117,21 +117,21 @@ impl Crossing {
         }
     }
 
-    pub(super) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         !self.sources.is_empty()
     }
 
-    pub(super) fn letters(&self) -> impl Iterator<Item = &Leaving> {
+    pub(crate) fn letters(&self) -> impl Iterator<Item = &Leaving> {
         self.sources.values().flat_map(BTreeMap::values).map(|it| &it.leaving)
     }
 
     /// Returns true if a queue has to keep its further dead letters for now.
-    pub(super) fn is_full(&self, queue: QueueId) -> bool {
+    pub(crate) fn is_full(&self, queue: QueueId) -> bool {
         self.sources.get(&queue).is_some_and(|letters| letters.len() >= SOURCE_LETTERS_MAX)
     }
 
     /// Takes over a dead letter, or moves it if that is possible within this shard now.
-    pub(super) fn take(
+    pub(crate) fn take(
         &mut self,
         shard: &Shard,
         (leaving, death): (&Leaving, &Death),
@@ -181,7 +181,7 @@ impl Crossing {
 
     /// Handles the replies that have arrived, and starts the next calls. The dead letters that have
     /// to start over are added to `waiting`.
-    pub(super) fn advance(&mut self, shard: &Shard, waiting: &mut Vec<Leaving>) {
+    pub(crate) fn advance(&mut self, shard: &Shard, waiting: &mut Vec<Leaving>) {
         while self.calls.try_join_next().is_some() {}
         let replies = std::mem::take(&mut *self.replies.lock());
         for reply in replies {

@@ -4,8 +4,8 @@
 //! the shards commit their messages, and only afterward their acks. A failure can therefore leave
 //! some parts, but never an ack without all messages.
 
-use super::part::combine;
 use crate::session::Session;
+use crate::session::linked::part::combine;
 use crate::session::links::{Share, Way};
 use crate::session::publish::{Outgoing, Published};
 use crate::session::transaction::TransactionError;

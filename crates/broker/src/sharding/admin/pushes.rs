@@ -3,39 +3,18 @@
 //! A subscription is stored and runs on the shard that owns its name. It consumes a queue of
 //! another shard over a link, like any other client.
 
-use super::merged::{Merged, merge_by_name};
-use super::push::{PAGE_MAX, failed, note_missing_queue};
+use crate::admin::push::{PAGE_MAX, PushReply, PushRequest, failed, note_missing_queue};
 use crate::error::Refused;
-use crate::push::{PushChange, PushReport, PushResponse, Secret};
+use crate::push::{PushReport, Secret};
 use crate::session::Session;
+use crate::sharding::admin::merged::{Merged, merge_by_name};
 use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
-use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::time::Duration;
 
 /// The longest wait for the shard of a subscription's queue.
 const PROBE_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// A request for the subscriptions of one shard.
-#[derive(Serialize, Deserialize)]
-pub(crate) enum PushRequest<'a> {
-    Set(&'a str, #[serde(borrow)] PushChange<'a>),
-    Show(&'a str),
-    List(Option<String>, usize),
-    Test(&'a str),
-    Rotate(&'a str),
-    Delete(&'a str),
-}
-
-/// The response to a [`PushRequest`]. It can contain a secret, so it does not implement `Debug`.
-#[derive(Serialize, Deserialize)]
-pub(crate) enum PushReply {
-    Done,
-    Push { report: Box<PushReport>, secret: Option<String>, is_new: bool },
-    Pushes(Vec<PushReport>, Option<String>),
-    Response(PushResponse),
-}
 
 crate::delivery::link::calls! {
     async fn push_at(session, wanted: PushRequest<'_>) -> Result<PushReply, Refused>
@@ -59,7 +38,7 @@ crate::delivery::link::calls! {
 
 impl Session {
     /// Sends a request to the shard that owns its subscription, or to all shards for a list.
-    pub(super) async fn run_push(&mut self, wanted: PushRequest<'_>) -> Result<PushReply, Refused> {
+    pub(crate) async fn run_push(&mut self, wanted: PushRequest<'_>) -> Result<PushReply, Refused> {
         let name = match wanted {
             _ if !self.is_sharded() => return self.serve_push(wanted).await,
             PushRequest::List(after, count) => {
@@ -109,7 +88,7 @@ impl Session {
 
     /// Adds the subscriptions of a queue that other shards store. Returns the shards that have not
     /// responded. The session of a link does not reach other shards by itself.
-    pub(super) async fn add_remote_pushes_of(
+    pub(crate) async fn add_remote_pushes_of(
         &self,
         queue: &str,
         pushes: &mut Vec<PushReport>,
@@ -152,7 +131,7 @@ impl Session {
     }
 
     /// Checks the queue of a subscription on the queue's shard.
-    pub(super) async fn check_remote_push_queue(
+    pub(crate) async fn check_remote_push_queue(
         &self,
         name: &str,
         queue: &str,

@@ -1,4 +1,4 @@
-//! A broker as one of several shards: the sessions that serve links, and requests to the others.
+//! The place of a broker in its cluster, and the sessions that serve links.
 
 use super::Broker;
 use crate::delivery::link::{Hello, Permissions};

@@ -2,10 +2,10 @@
 //!
 //! `node/growth.rs` in the cluster crate takes the steps.
 
-use super::routing_table::await_leadership;
 use crate::delivery::link::calls;
-use crate::options::partition::Partition;
 use crate::session::Session;
+use crate::sharding::partition::Partition;
+use crate::sharding::topology::table::await_leadership;
 use courant_engine::partition::Layout;
 use courant_engine::{Definition, Record, Refusal};
 use std::sync::Arc;

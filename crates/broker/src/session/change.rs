@@ -1,19 +1,7 @@
 //! Changes of the topology: declarations, bindings and deletions.
-//!
-//! The other files apply only to a cluster with several shards:
-//!
-//! - `routed.rs` sends a change to the shard that owns its name.
-//! - `copies.rs` binds to an exchange of another shard.
-//! - `listeners.rs` keeps track of the shards that have done so.
-
-mod copies;
-pub(crate) mod layout;
-pub(crate) mod listeners;
-pub(crate) mod routed;
-pub(crate) mod routing_table;
 
 use super::Session;
-use crate::options::partition::Boxed;
+use crate::sharding::partition::Boxed;
 use crate::stats::audit::Audit;
 use courant_engine::{
     Admission, BindTo, Effects, Engine, ExchangeKind, ExchangeOptions, QueueOptions, QueuePolicies,

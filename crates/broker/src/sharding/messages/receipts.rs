@@ -17,15 +17,16 @@ use futures_util::future::try_join_all;
 use serde::de::DeserializeOwned;
 use serde_bytes::ByteBuf;
 
-use super::receipts::{read_receipts, receipt_ids};
 use crate::delivery::link::Request;
-use crate::jobs::parcel::{Address, BATCH_BYTES_MAX, CALL_TIME_MAX, Parcel, is_unroutable};
 use crate::message::confirm::ConfirmLevel;
-use crate::options::partition::Partition;
 use crate::session::Session;
 use crate::session::links::Way;
 use crate::session::publish::Outgoing;
 use crate::session::transaction::With;
+use crate::sharding::messages::parcel::{
+    Address, BATCH_BYTES_MAX, CALL_TIME_MAX, Parcel, is_unroutable,
+};
+use crate::sharding::partition::Partition;
 
 /// A hash of a row's key and destination. A receipt is a sequence of these.
 type RowId = [u8; 16];
@@ -87,7 +88,7 @@ async fn call<R: DeserializeOwned>(
 }
 
 impl ShardReceipts {
-    pub(super) async fn open(partition: Partition, queue: String) -> Result<Self, Refusal> {
+    pub(crate) async fn open(partition: Partition, queue: String) -> Result<Self, Refusal> {
         let open = |shard| call(&partition, shard, request::open_receipts_at(&queue));
         let count = partition.count();
         let opened = try_join_all((0..count).map(open)).await?;
@@ -241,7 +242,7 @@ crate::delivery::link::calls! {
         let body = session.record_body(queue, &Properties::NONE, b"");
         let token = session.store_record(queue, &body, None).await?.seq;
         session.published().await?;
-        let rows = read_receipts(session, queue).await?.concat();
+        let rows = session.read_receipts(queue).await?.concat();
         let route = session.shard.lock().engine.resolve(session.id, Publish::Queue(queue))?;
         relays.insert(queue.to_owned(), (token, route));
         Ok((token, ByteBuf::from(rows)))
@@ -270,7 +271,7 @@ crate::delivery::link::calls! {
         let kept: HashSet<RowId> = kept.as_chunks::<16>().0.iter().copied().collect();
         let mut ids = Vec::new();
         if kept.is_empty() {
-            ids = receipt_ids(session, queue).await?;
+            ids = session.receipt_ids(queue).await?;
         } else {
             for record in session.read_records(queue).await? {
                 if !record.payload().as_chunks::<16>().0.iter().any(|row| kept.contains(row)) {

@@ -6,8 +6,8 @@
 //! concurrent deletion interrupts the steps. A copy without bindings can be outdated, but it routes
 //! nothing, and the next binding replaces it.
 
-use super::listeners::request;
 use crate::session::Session;
+use crate::sharding::topology::listeners::request;
 use courant_engine::{BindTo, ExchangeId, ExchangeKind, Original, Refusal, Topology};
 
 /// How often a binding starts over because its exchange or its copy was deleted meanwhile.
@@ -19,7 +19,7 @@ type Binding<'a> = (&'a str, BindTo<'a>, &'a [u8]);
 impl Session {
     /// Creates a binding whose source belongs to another shard. The caller has checked the
     /// permissions.
-    pub(super) async fn bind_to_copy(&mut self, binding: Binding<'_>) -> Result<(), Refusal> {
+    pub(crate) async fn bind_to_copy(&mut self, binding: Binding<'_>) -> Result<(), Refusal> {
         let (id, exchange) = (self.id, binding.0);
         for _ in 0..ATTEMPTS_MAX {
             let original = self.ask_owner(exchange, request::describe_original(exchange)).await??;
@@ -61,7 +61,7 @@ impl Session {
     }
 
     /// Deletes the copy of an exchange. Returns false if `if_unused` has kept it.
-    pub(super) async fn delete_copy(
+    pub(crate) async fn delete_copy(
         &mut self,
         name: &str,
         only: Option<ExchangeId>,
@@ -78,7 +78,7 @@ impl Session {
 
     /// Removes a binding whose source belongs to another shard. If that fails, only the owner can
     /// tell whether the source exists.
-    pub(super) async fn unbind_from_copy(
+    pub(crate) async fn unbind_from_copy(
         &mut self,
         unbind: Topology<'_>,
         exchange: &str,

@@ -1,7 +1,7 @@
 //! Sends a change to the shard that owns its name, and makes it there.
 
-use crate::options::partition::Boxed;
 use crate::session::Session;
+use crate::sharding::partition::Boxed;
 use courant_engine::Topology::{ChangeQueue, DeclareQueue, DeclareQueueWith};
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{BindTo, ExchangeExtras, Refusal, SentTopology, Topology};
@@ -32,7 +32,7 @@ crate::delivery::link::calls! {
 
 impl Session {
     /// Makes a change in a cluster with several shards. A binding belongs to its destination.
-    pub(super) fn route_change<'a>(
+    pub(crate) fn route_change<'a>(
         &'a mut self,
         request: Topology<'a>,
     ) -> Boxed<'a, Result<(), Refusal>> {
@@ -68,7 +68,7 @@ impl Session {
         })
     }
 
-    pub(super) async fn change_here(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+    pub(crate) async fn change_here(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
         let is_restricted = self.shard.lock().engine.routes_by_listeners();
         match request {
             Topology::DeclareExchange(name, options) if options.alternate.is_some() => {

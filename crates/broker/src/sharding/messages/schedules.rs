@@ -3,19 +3,18 @@
 //! A schedule is stored on the shard that owns its name. A run is written to the other shards
 //! first, with its due time as the deduplication key, and is recorded here last.
 
-use super::thread::Key;
-use super::{Definition, Missed, ScheduleChange, message_of, outgoing};
 use crate::error::Refused;
-use crate::jobs::parcel::{Address, CALL_TIME_MAX, is_unroutable, owner_of};
 use crate::message::destination::{Destination, Target};
 use crate::message::envelope;
-use crate::options::partition::Partition;
+use crate::schedule::{Definition, Missed, ScheduleChange, message_of, outgoing};
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
-use crate::session::keyed::Sent;
 use crate::session::transaction::{Run, With};
+use crate::sharding::messages::keyed::Sent;
+use crate::sharding::messages::parcel::{Address, CALL_TIME_MAX, is_unroutable, owner_of};
+use crate::sharding::partition::Partition;
 use courant_engine::exchange::ALL_TOPICS;
-use courant_engine::{Publish, Refusal};
+use courant_engine::{Name, NamespaceId, Publish, Refusal};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -43,8 +42,8 @@ pub(crate) struct SentChange<'a> {
     message: Option<ByteBuf>,
 }
 
-impl<'a> SentChange<'a> {
-    pub(super) fn new(change: &ScheduleChange<'a>) -> Self {
+impl<'a> From<&ScheduleChange<'a>> for SentChange<'a> {
+    fn from(change: &ScheduleChange<'a>) -> Self {
         let ScheduleChange { cron, zone, missed, paused, to, ttl_ms, message } = *change;
         let message = message.map(|(properties, payload)| {
             let mut body = Vec::new();
@@ -57,7 +56,7 @@ impl<'a> SentChange<'a> {
 }
 
 crate::delivery::link::calls! {
-    pub(super) async fn set_schedule_at(session, name: &str, change: SentChange<'_>)
+    pub(crate) async fn set_schedule_at(session, name: &str, change: SentChange<'_>)
         -> Result<(), Refused>
     {
         let SentChange { cron, zone, missed, paused, to, ttl_ms, message: body } = change;
@@ -70,16 +69,16 @@ crate::delivery::link::calls! {
         session.set_schedule(name, &change).await
     }
 
-    pub(super) async fn schedule_message_at(session, name: &str) -> Result<ByteBuf, Refusal> {
+    pub(crate) async fn schedule_message_at(session, name: &str) -> Result<ByteBuf, Refusal> {
         session.shard.lock().engine.namespace_for(session.id, name)?;
         let (_, schedule) = session.schedule(name)?.ok_or(Refusal::NoSuchSchedule)?;
         session.template_of(&schedule).await.map(ByteBuf::from)
     }
 
-    pub(super) async fn end_schedule_at(session, name: &str) -> Result<(), Refusal>
+    pub(crate) async fn end_schedule_at(session, name: &str) -> Result<(), Refusal>
         = end_schedule.await;
 
-    pub(super) async fn run_schedule_at(session, name: &str) -> Result<(), Refused>
+    pub(crate) async fn run_schedule_at(session, name: &str) -> Result<(), Refused>
         = run_schedule.await;
 
     /// Checks on its owner that a destination exists.
@@ -90,7 +89,7 @@ crate::delivery::link::calls! {
 
 impl Session {
     /// Fails if the destination does not exist or this session may not publish to it.
-    pub(super) async fn look_at(&self, to: Destination<'_>) -> Result<(), Refused> {
+    pub(crate) async fn look_at(&self, to: Destination<'_>) -> Result<(), Refused> {
         let address = Address::from(Target::from(to).publish(b""));
         let mut found = self.probe_destination(&address);
         if let Some(partition) = self.shard.partition.get()
@@ -116,7 +115,7 @@ impl Session {
     }
 
     /// Returns the owner of a schedule's destination, unless that is a queue of this shard.
-    pub(super) fn remote_shard_for(&self, definition: &Definition) -> Option<u16> {
+    pub(crate) fn remote_shard_for(&self, definition: &Definition) -> Option<u16> {
         let (partition, target) = (self.shard.partition.get()?, Target::from(definition.to()));
         let to = target.publish(b"");
         let owner = owner_of(partition, &self.reporter.party.namespace, to);
@@ -124,7 +123,7 @@ impl Session {
     }
 
     /// Runs a schedule on request. The session of a link does not reach other shards by itself.
-    pub(super) async fn run_now_across(
+    pub(crate) async fn run_now_across(
         &self,
         definition: &Definition,
         body: &[u8],
@@ -173,17 +172,19 @@ impl Session {
     }
 }
 
+pub(crate) type Key = (NamespaceId, Name);
+
 /// The result of a run.
-pub(super) struct Finished {
-    pub(super) key: Key,
-    pub(super) done_ms: u64,
-    pub(super) sent: Sent,
-    pub(super) result: Result<(), Refusal>,
+pub(crate) struct Finished {
+    pub(crate) key: Key,
+    pub(crate) done_ms: u64,
+    pub(crate) sent: Sent,
+    pub(crate) result: Result<(), Refusal>,
 }
 
 /// The runs that wait for other shards, at most one per schedule. They are tasks, so that an
 /// unavailable shard delays no other schedule. Dropping this value cancels them.
-pub(super) struct Runs {
+pub(crate) struct Runs {
     partition: Partition,
     running: HashSet<Key>,
     turns: HashMap<u16, Arc<Semaphore>>,
@@ -192,16 +193,16 @@ pub(super) struct Runs {
 }
 
 impl Runs {
-    pub(super) fn new(partition: Partition) -> Self {
+    pub(crate) fn new(partition: Partition) -> Self {
         let (running, turns) = (HashSet::new(), HashMap::new());
         Self { partition, running, turns, tasks: JoinSet::new(), finished: Arc::default() }
     }
 
-    pub(super) fn has(&self, key: &Key) -> bool {
+    pub(crate) fn has(&self, key: &Key) -> bool {
         self.running.contains(key)
     }
 
-    pub(super) fn next_finished(&mut self) -> Option<Finished> {
+    pub(crate) fn next_finished(&mut self) -> Option<Finished> {
         while self.tasks.try_join_next().is_some() {}
         let finished = self.finished.lock().pop()?;
         self.running.remove(&finished.key);
@@ -209,7 +210,7 @@ impl Runs {
     }
 
     /// Starts a run that involves the shard `remote`. Its end wakes the calling thread.
-    pub(super) fn start(
+    pub(crate) fn start(
         &mut self,
         (mut session, remote): (EmbeddedSession, u16),
         (definition, template): (&Definition, u64),

@@ -1,44 +1,24 @@
 //! Finds the shards that a message has to go to.
 
-use crate::delivery::link::{calls, decode};
-use crate::jobs::parcel::owning_name;
 use crate::session::Session;
 use crate::session::links::{Links, Owners, Question, Way};
 use crate::session::publish::{DestinationId, Outgoing};
 use crate::session::route_cache::{CachedRoute, Kind};
-use crate::shard::routing::Method;
+use crate::sharding::messages::parcel::owning_name;
+use crate::sharding::topology::lease::Method;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Publish, Refusal, RouteBy};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
-calls! {
-    /// Returns the listeners of each destination.
-    async fn listeners_at(session, destinations: Vec<Publish<'_>>) -> Vec<ShardSet> {
-        let engine = &session.shard.lock().engine;
-        destinations.into_iter().map(|to| engine.listeners(session.id, to)).collect()
-    }
-}
-
-impl Question {
-    /// Passes the index and the listeners of each message to `add`. Returns false without an answer.
-    pub(super) fn collect(&self, mut add: impl FnMut(usize, ShardSet)) -> Result<bool, Refusal> {
-        let Some(reply) = self.pending.take().transpose()? else { return Ok(false) };
-        let listeners: Vec<ShardSet> = decode(&reply).ok_or(Refusal::NotSupported)?;
-        self.indexes.iter().zip(listeners).for_each(|(index, listeners)| add(*index, listeners));
-        Ok(true)
-    }
-}
-
 /// Returns true if bindings decide where the messages of a destination go.
-fn is_routed(known: &CachedRoute) -> bool {
+pub(crate) fn is_routed(known: &CachedRoute) -> bool {
     known.pinned.is_none() && known.kind != Kind::Queue
 }
 
 /// Returns one destination for each name that can have its own owner.
-fn parts(known: &CachedRoute) -> SmallVec<[Publish<'_>; 1]> {
+pub(crate) fn parts(known: &CachedRoute) -> SmallVec<[Publish<'_>; 1]> {
     let (first, more) = (known.publish(), known.more_keys.iter());
     let mut parts = SmallVec::from_buf([first]);
     match first {
@@ -73,7 +53,7 @@ impl Session {
 
     /// Returns the way of each message, and the questions that complete them. Returns `None` if
     /// that needs the routing table while it may be outdated.
-    pub(super) fn find_ways(&mut self, all: &[Outgoing<'_>]) -> Option<(Vec<Way>, Vec<Question>)> {
+    pub(crate) fn find_ways(&mut self, all: &[Outgoing<'_>]) -> Option<(Vec<Way>, Vec<Question>)> {
         if let Some(links) = &mut self.links
             && std::mem::replace(&mut links.shard_count, links.partition.count())
                 != links.shard_count
@@ -121,32 +101,6 @@ impl Session {
             known.also_queue.iter().fold(plan.shards(), |all, it| all.with(self.shard_of(it)));
         let first = shards.iter().next().unwrap_or_else(|| self.local_shard());
         Some(Way { first, shards: shards.with(first), plan: Some(plan) })
-    }
-
-    /// Adds the listeners that this shard knows, and asks the owners for the others.
-    fn ask_owners(&mut self, all: &[Outgoing<'_>], ways: &mut [Way]) -> Vec<Question> {
-        let mut asked = BTreeMap::<u16, (Vec<_>, Vec<_>)>::new();
-        for (index, (message, way)) in all.iter().zip(ways).enumerate() {
-            let known = self.known.get(message.to.0 as usize).filter(|it| is_routed(it));
-            for part in known.map(parts).unwrap_or_default() {
-                let owner = self.shard_of(owning_name(part));
-                if owner == self.here() {
-                    way.shards.add(self.shard.lock().engine.listeners(self.id, part));
-                } else {
-                    let (indexes, parts) = asked.entry(owner).or_default();
-                    indexes.push(index);
-                    parts.push(part);
-                }
-            }
-        }
-        let Some(links) = &mut self.links else { return Vec::new() };
-        let ask = |(owner, (indexes, parts))| {
-            let request = request::listeners_at(parts);
-            let arguments = request.arguments.unwrap_or_default();
-            let pending = links.to(owner, &self.outbox).start_call(request.name, &arguments);
-            Question { pending, indexes }
-        };
-        asked.into_iter().map(ask).collect()
     }
 
     /// Returns the way of each message.

@@ -7,14 +7,12 @@
 //! The remote methods check no permission, because shards call them over their own links.
 
 use crate::delivery::link::Request;
-use crate::options::partition::Boxed;
 use crate::session::Session;
 use crate::shard::Shard;
+use crate::sharding::partition::Boxed;
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::partition::ShardSet;
-use courant_engine::{
-    ExchangeId, ExchangeKind, ExchangeOptions, Original, PolicyRule, Refusal, Topology,
-};
+use courant_engine::{ExchangeId, ExchangeKind, ExchangeOptions, Original, Refusal, Topology};
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use std::sync::Arc;
@@ -49,15 +47,10 @@ crate::delivery::link::calls! {
         let is_deleted = session.delete_copy(name, None, if_unused).await?;
         session.report_routes().await.map(|()| is_deleted)
     }
-
-    /// Checks the alternate of a policy against the exchanges of this shard.
-    pub(crate) async fn check_alternate(session, rule: PolicyRule) -> Result<(), Refusal> {
-        session.check_alternate_here(&rule).await
-    }
 }
 
 impl Shard {
-    pub(super) async fn lock_listeners(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Refusal> {
+    pub(crate) async fn lock_listeners(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Refusal> {
         let locked = tokio::time::timeout(LOCK_WAIT_MAX, self.listening.lock()).await;
         locked.map_err(|_| Refusal::NoLeader)
     }
@@ -83,7 +76,7 @@ impl Session {
     }
 
     /// Like [`Self::ask_shard`], on the owner of a name.
-    pub(super) fn ask_owner<R: DeserializeOwned + Send + 'static>(
+    pub(crate) fn ask_owner<R: DeserializeOwned + Send + 'static>(
         &self,
         name: &str,
         request: Request<R>,
@@ -96,7 +89,10 @@ impl Session {
     }
 
     /// Calls a method on all other shards in parallel, and returns the first error.
-    async fn ask_others(&mut self, request: Request<Result<(), Refusal>>) -> Result<(), Refusal> {
+    pub(crate) async fn ask_others(
+        &mut self,
+        request: Request<Result<(), Refusal>>,
+    ) -> Result<(), Refusal> {
         let others = self.shards().without(self.here()).iter();
         let asked: Vec<_> = others.map(|shard| self.ask_shard(shard, request.clone())).collect();
         join_all(asked).await.into_iter().try_for_each(|reply| reply?)
@@ -128,7 +124,7 @@ impl Session {
 
     /// Removes the listeners of an exchange and deletes their copies. With `if_unused`, those that
     /// have bindings remain. Returns true if none remains. The caller holds the lock.
-    pub(super) async fn remove_listeners(
+    pub(crate) async fn remove_listeners(
         &mut self,
         name: &str,
         if_unused: bool,
@@ -157,10 +153,7 @@ impl Session {
     }
 
     /// Prepares a subscription to `amq.topic` with this key.
-    pub(in crate::session) async fn subscribe_to_topics(
-        &mut self,
-        key: &[u8],
-    ) -> Result<(), Refusal> {
+    pub(crate) async fn subscribe_to_topics(&mut self, key: &[u8]) -> Result<(), Refusal> {
         match self.allow_hearing(ALL_TOPICS, key) {
             Ok(()) | Err(Refusal::NoSuchExchange) => self.listen_to_topics().await,
             denied => denied,
@@ -168,7 +161,7 @@ impl Session {
     }
 
     /// Makes all shards send the messages of all topics to this one.
-    pub(super) async fn listen_to_topics(&mut self) -> Result<(), Refusal> {
+    pub(crate) async fn listen_to_topics(&mut self) -> Result<(), Refusal> {
         let (id, here, shard) = (self.id, self.here(), Arc::clone(&self.shard));
         let is_listening = || shard.lock().engine.recorded_listeners(id, ALL_TOPICS).has(here);
         if is_listening() {
@@ -191,29 +184,5 @@ impl Session {
         });
         written.await?;
         self.report_routes().await
-    }
-
-    /// Checks on all shards that a policy's alternate stays within one shard. Call this before
-    /// setting the policy.
-    pub(crate) async fn check_alternate_policy(
-        &mut self,
-        rule: &PolicyRule,
-    ) -> Result<(), Refusal> {
-        if !self.is_sharded() || self.is_at_home() || rule.alternate.is_none() {
-            return Ok(());
-        }
-        let admitted =
-            self.shard.lock().engine.admit_policy(self.id, &Arc::new(rule.clone())).err();
-        if admitted == Some(Refusal::NotAllowed) {
-            return Err(Refusal::NotAllowed);
-        }
-        self.check_alternate_here(rule).await?;
-        self.ask_others(request::check_alternate(rule.clone())).await
-    }
-
-    async fn check_alternate_here(&self, rule: &PolicyRule) -> Result<(), Refusal> {
-        self.shard.start_routing_table().await?;
-        let shared = self.shard.lock().engine.shared_under_policy(self.id, rule)?;
-        if shared.is_empty() { Ok(()) } else { Err(Refusal::CrossShard) }
     }
 }

@@ -10,7 +10,7 @@ mod entry;
 mod figures;
 mod lists;
 mod position;
-pub(super) mod sent;
+pub(crate) mod sent;
 mod usage;
 
 pub use entry::{Details, Entry, EntryPage, QueueActivity};
@@ -62,7 +62,7 @@ impl<T> Merged<T> {
     }
 
     /// Records that a shard is missing because of this error.
-    pub(super) fn note(&mut self, shard: u16, cause: Refusal) {
+    pub(crate) fn note(&mut self, shard: u16, cause: Refusal) {
         self.missing = self.missing.with(shard);
         match cause {
             Refusal::AccessRevoked | Refusal::NotAllowed => self.denying = self.denying.with(shard),

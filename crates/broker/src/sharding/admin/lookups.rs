@@ -25,7 +25,7 @@ const EXCHANGE_OPTIONS: [&str; 4] = ["kind", "internal", "auto_delete", "alterna
 /// If the other shard is unavailable, the session is closed. A method that cannot return that error
 /// returns false or `None`.
 #[derive(Debug)]
-pub struct Routed<'a>(pub(super) &'a mut Session);
+pub struct Routed<'a>(pub(crate) &'a mut Session);
 
 impl Session {
     /// Returns the lookups that also find the queues and exchanges of other shards.
@@ -39,7 +39,7 @@ impl Session {
     }
 
     /// Like [`Self::exchange_kind`], for any exchange and destination.
-    pub(super) async fn kind_for_binding(
+    pub(crate) async fn kind_for_binding(
         &mut self,
         exchange: &str,
         to: BindTo<'_>,
@@ -100,7 +100,7 @@ impl Routed<'_> {
         self.difference(name, &(*options).into()).await
     }
 
-    pub(super) async fn difference(
+    pub(crate) async fn difference(
         self,
         name: &str,
         policies: &QueuePolicies,

@@ -2,7 +2,6 @@
 //! until this shard has recorded it. Schedules and MQTT's `QoS` 2 use this.
 
 use crate::jobs::forward::hidden_key;
-use crate::jobs::parcel::{Address, Parcel, is_unroutable};
 use crate::message::confirm::ConfirmLevel;
 use crate::message::envelope;
 use crate::session::Session;
@@ -10,6 +9,7 @@ use crate::session::links::Way;
 use crate::session::publish::{DestinationId, Outgoing, REFUSED_PAUSE};
 use crate::session::publish_mode::{PartialDelivery, PublishMode};
 use crate::session::transaction::With;
+use crate::sharding::messages::parcel::{Address, Parcel, is_unroutable};
 use courant_engine::partition::ShardSet;
 use courant_engine::{Header, Properties, Refusal, Route};
 use std::hash::{BuildHasher as _, RandomState};

@@ -7,8 +7,8 @@ use crate::admin::overview::{
 };
 use crate::delivery::link::Request;
 use crate::error::Refused;
-use crate::options::partition::Boxed;
 use crate::session::Session;
+use crate::sharding::partition::Boxed;
 use crate::stats::StatsSnapshot;
 use courant_engine::Refusal;
 use courant_engine::internal::is_internal;

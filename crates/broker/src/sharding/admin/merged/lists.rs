@@ -10,8 +10,8 @@ use super::{Merged, merge_by_name};
 use crate::admin::list::{Collection, Item, ListRequest, Page, binding_page, read_place};
 use crate::admin::request::Resource;
 use crate::error::Refused;
-use crate::options::partition::Boxed;
 use crate::session::Session;
+use crate::sharding::partition::Boxed;
 use courant_engine::partition::ShardSet;
 use courant_engine::{BindTo, BindingPlace, Refusal, internal};
 use serde::{Deserialize, Serialize};
@@ -50,10 +50,7 @@ impl Session {
     }
 
     /// Returns one page of a list, or fails if a shard does not respond.
-    pub(in crate::admin) async fn list_all(
-        &mut self,
-        wanted: &ListRequest<'_>,
-    ) -> Result<Page, Refused> {
+    pub(crate) async fn list_all(&mut self, wanted: &ListRequest<'_>) -> Result<Page, Refused> {
         self.list_entries(wanted, false).await?.complete().map(Page::from)
     }
 
@@ -82,10 +79,7 @@ impl Session {
     }
 
     /// Returns the queue of an MQTT session that a list names by its former name, `mqtt/ID`.
-    pub(in crate::admin) async fn session_queue(
-        &mut self,
-        of: Option<Resource<'_>>,
-    ) -> Option<String> {
+    pub(crate) async fn session_queue(&mut self, of: Option<Resource<'_>>) -> Option<String> {
         let Some(Resource::Queue(name)) = of else { return None };
         let queue = format!("{}{}", internal::SESSION, name.strip_prefix("mqtt/")?);
         let is_missing = self.routed().queue(name).await == Err(Refusal::NoSuchQueue);

@@ -9,9 +9,9 @@
 
 use crate::delivery::link::{Request, calls, encode};
 use crate::error::Refused;
-use crate::options::partition::Partition;
 use crate::session::Session;
 use crate::shard::Shard;
+use crate::sharding::partition::Partition;
 use crate::stats::audit::Audit;
 use courant_engine::{Name, NamespaceState, PolicyRule, Refusal, Topology};
 use futures_util::future::join_all;
@@ -161,7 +161,7 @@ impl Session {
         self.report_routes().await
     }
 
-    pub(super) fn namespace_name(&self) -> Result<Name, Refusal> {
+    pub(crate) fn namespace_name(&self) -> Result<Name, Refusal> {
         let owner = self.shard.lock().engine.owner_of(self.id);
         owner.map(|(_, namespace)| namespace).ok_or(Refusal::Closing)
     }
@@ -169,7 +169,7 @@ impl Session {
 
 impl Refused {
     /// Returns the error for a policy whose alternate would involve another shard.
-    pub(super) fn distant_policy(name: &str) -> Self {
+    pub(crate) fn distant_policy(name: &str) -> Self {
         let subject = format!("the exchanges of policy {name:?} and their alternate");
         Self::about(Refusal::CrossShard, &subject)
     }

@@ -1,0 +1,57 @@
+//! Finds the shards of a message by asking the owner of its exchange for the listeners.
+
+use crate::delivery::link::{calls, decode};
+use crate::session::Session;
+use crate::session::links::{Question, Way};
+use crate::session::publish::Outgoing;
+use crate::sharding::messages::parcel::owning_name;
+use crate::sharding::messages::ways::{is_routed, parts};
+use courant_engine::partition::ShardSet;
+use courant_engine::{Publish, Refusal};
+use std::collections::BTreeMap;
+
+calls! {
+    /// Returns the listeners of each destination.
+    async fn listeners_at(session, destinations: Vec<Publish<'_>>) -> Vec<ShardSet> {
+        let engine = &session.shard.lock().engine;
+        destinations.into_iter().map(|to| engine.listeners(session.id, to)).collect()
+    }
+}
+
+impl Question {
+    /// Passes the index and the listeners of each message to `add`. Returns false without an answer.
+    pub(crate) fn collect(&self, mut add: impl FnMut(usize, ShardSet)) -> Result<bool, Refusal> {
+        let Some(reply) = self.pending.take().transpose()? else { return Ok(false) };
+        let listeners: Vec<ShardSet> = decode(&reply).ok_or(Refusal::NotSupported)?;
+        self.indexes.iter().zip(listeners).for_each(|(index, listeners)| add(*index, listeners));
+        Ok(true)
+    }
+}
+
+impl Session {
+    /// Adds the listeners that this shard knows, and asks the owners for the others.
+    pub(crate) fn ask_owners(&mut self, all: &[Outgoing<'_>], ways: &mut [Way]) -> Vec<Question> {
+        let mut asked = BTreeMap::<u16, (Vec<_>, Vec<_>)>::new();
+        for (index, (message, way)) in all.iter().zip(ways).enumerate() {
+            let known = self.known.get(message.to.0 as usize).filter(|it| is_routed(it));
+            for part in known.map(parts).unwrap_or_default() {
+                let owner = self.shard_of(owning_name(part));
+                if owner == self.here() {
+                    way.shards.add(self.shard.lock().engine.listeners(self.id, part));
+                } else {
+                    let (indexes, parts) = asked.entry(owner).or_default();
+                    indexes.push(index);
+                    parts.push(part);
+                }
+            }
+        }
+        let Some(links) = &mut self.links else { return Vec::new() };
+        let ask = |(owner, (indexes, parts))| {
+            let request = request::listeners_at(parts);
+            let arguments = request.arguments.unwrap_or_default();
+            let pending = links.to(owner, &self.outbox).start_call(request.name, &arguments);
+            Question { pending, indexes }
+        };
+        asked.into_iter().map(ask).collect()
+    }
+}

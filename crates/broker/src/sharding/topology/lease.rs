@@ -1,0 +1,47 @@
+//! The state of a broker's copy of the routing table.
+
+use courant_engine::SessionId;
+use std::collections::HashMap;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::time::Duration;
+use tokio::sync::watch::Sender;
+use tokio::time::Instant;
+
+/// The longest wait for a current copy, and for the report of a change.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// How a broker finds the shards of a message for an exchange.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Method {
+    Table,
+    /// A node runs a release that has no routing table.
+    Listeners,
+}
+
+/// The version that a copy has, and the end of its lease.
+type CopyState = (Option<u64>, Instant);
+
+/// The part of a shard that belongs to the routing table.
+#[derive(Default)]
+pub(crate) struct Routing {
+    /// The end of the copy's lease. There is no method while shards send their first reports.
+    pub(crate) lease: Sender<Option<(Instant, Option<Method>)>>,
+    /// Counts the requests for a report.
+    pub(crate) requested: Sender<u64>,
+    /// The last of these requests that has been completed.
+    pub(crate) reported: Sender<u64>,
+    /// Whether some copies may lack a change that this one has.
+    pub(crate) is_unconfirmed: AtomicBool,
+    /// The number of unused exchanges that this shard is deleting.
+    pub(crate) deletions: Sender<usize>,
+    /// Tells whether no other node can have become the leader. Only a cluster sets it.
+    pub(crate) is_leader: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
+    /// On shard 0, the last version that has been appended.
+    pub(crate) appended: AtomicU64,
+    /// On shard 0, notified after a record has changed the table or the layout.
+    pub(crate) changes: Sender<()>,
+    /// On shard 0, each copy by the session that fetches it. `None` stands for the copies of the
+    /// previous leader.
+    pub(crate) copies: Sender<HashMap<Option<SessionId>, CopyState>>,
+}

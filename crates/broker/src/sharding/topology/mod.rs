@@ -1,0 +1,15 @@
+//! The topology of several shards. A binding is stored with its destination, and shard 0 has a
+//! routing table of all bindings and exchanges.
+//!
+//! - `change.rs` sends a change to the shard that owns its name.
+//! - `copies.rs` binds to an exchange of another shard, and `listeners.rs` tracks the shards that
+//!   have done so.
+//! - `table.rs` keeps the routing table and its copies current. `lease.rs` has the state of a copy.
+//! - `namespaces.rs` keeps the namespaces and policies equal on all shards.
+
+pub(crate) mod change;
+pub(crate) mod copies;
+pub(crate) mod lease;
+pub(crate) mod listeners;
+pub(crate) mod namespaces;
+pub(crate) mod table;
