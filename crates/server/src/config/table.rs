@@ -231,8 +231,8 @@ pub(crate) const OPTIONS: &[Row] = options! {
         "File with the output of `courant cluster secret`, which all nodes share. The node \
          also accepts a secret on the second line, for rotation";
     Restart "cluster.shards" => Count(cluster_shards, 1, courant::cluster::SHARDS_MAX as u64),
-        "Number of shards over which queues, topics and exchanges are spread. It must be \
-         the same on all nodes, and cannot change after the cluster has formed";
+        "Number of shards of a new cluster, which must be the same on all nodes. A running \
+         cluster gets more with `courant cluster shards`";
     Restart "cluster.replicas" => Count(cluster_replicas, 3, 5),
         "Number of nodes that store each shard: 3 or 5, and not 4. Shard 0 is on every \
          node, so this has no effect with one shard. It cannot change after the cluster has \

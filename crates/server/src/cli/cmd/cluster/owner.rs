@@ -11,7 +11,7 @@ use crate::cli::folder_report::print;
 use crate::cli::table::pairs;
 
 const HELP: &str = "\
-The shard depends only on the namespace and on the name up to its first /, so the
+The shard depends on the namespace and on the name up to its first /, and the
 name does not have to exist. A subscriber such as news/archive is on the shard of
 its topic. A topic pattern belongs to shard 0, and so do its subscribers.
 
