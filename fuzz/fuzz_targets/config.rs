@@ -20,7 +20,7 @@ mod shell;
 #[allow(dead_code, reason = "a target looks at files only")]
 mod visible;
 
-use config::{Environment, Flags, OPTIONS, Sources};
+use config::{Environment, OPTIONS, Sources};
 use libfuzzer_sys::fuzz_target;
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -42,8 +42,8 @@ fuzz_target!(|input: &[u8]| {
     }
     let path = &FILES[usize::from(chosen) % FILES.len()];
     std::fs::write(path, text).expect("a file");
-    let (flags, environment) = (Flags::of_file(path.clone()), Environment::default());
-    match (Sources { flags, environment }).load() {
+    let environment = Environment::default();
+    match (Sources { environment, ..Sources::of_file(Some(path.clone())) }).load() {
         Ok(config) => {
             let mut settings = config.settings;
             for row in OPTIONS {
