@@ -101,21 +101,21 @@ impl Session {
         while results.len() < messages.len() {
             let taken = self.take_batch(queue, &messages[results.len()..]).await?;
             let (to, session) = (Arc::clone(to), self.id);
-            let (mut taken, mut plans) = threads::blocking(move || {
+            let (mut taken, mut prepared) = threads::blocking(move || {
                 let mut read = Ok(());
                 let plan = |leaving: &Result<Leaving, Refusal>| {
                     read?;
                     let leaving = leaving.as_ref().map_err(|refusal| *refusal)?;
-                    let plan = taken.shard.plan_move(session, leaving, to.as_ref().as_ref());
+                    let plan = taken.shard.prepare_move(session, leaving, to.as_ref().as_ref());
                     read = taken.shard.check_read(&plan);
                     plan
                 };
-                let plans: Vec<Prepared> = taken.messages.iter().map(plan).collect();
-                (taken, plans)
+                let prepared: Vec<Prepared> = taken.messages.iter().map(plan).collect();
+                (taken, prepared)
             })
             .await;
-            send_plans(partition, &self.reporter.party.namespace, &mut plans).await;
-            for (leaving, plan) in std::mem::take(&mut taken.messages).into_iter().zip(plans) {
+            send_prepared(partition, &self.reporter.party.namespace, &mut prepared).await;
+            for (leaving, plan) in std::mem::take(&mut taken.messages).into_iter().zip(prepared) {
                 results.push(leaving.and_then(|leaving| self.shard.finish_move(&leaving, plan)));
             }
             results.last().map_or(Ok(()), |last| self.shard.check_read(last))?;
@@ -132,7 +132,7 @@ impl Session {
         let mut prepared = threads::blocking(prepare).await?;
         if let Some(partition) = self.shard.partition.get() {
             let all = std::slice::from_mut(&mut prepared);
-            send_plans(partition, &self.reporter.party.namespace, all).await;
+            send_prepared(partition, &self.reporter.party.namespace, all).await;
         }
         taken.messages.clear();
         self.shard.finish_move(&leaving, prepared)
@@ -163,12 +163,12 @@ impl Session {
 
 /// Sends messages to their owners and then to the listeners that those name. A message that one
 /// shard rejects is not sent to further ones.
-async fn send_plans(partition: &Partition, namespace: &str, plans: &mut [Prepared]) {
+async fn send_prepared(partition: &Partition, namespace: &str, prepared: &mut [Prepared]) {
     loop {
         let mut calls = Vec::new();
         for shard in partition.others().iter() {
             let (mut places, mut batch) = (Vec::new(), Vec::new());
-            for (place, plan) in plans.iter().enumerate() {
+            for (place, plan) in prepared.iter().enumerate() {
                 if let Ok((forwarded, progress)) = plan
                     && progress.left.has(shard)
                     && progress.rejection().is_none()
@@ -194,7 +194,7 @@ async fn send_plans(partition: &Partition, namespace: &str, plans: &mut [Prepare
                     Err(refusal) => Some((Err(*refusal), ShardSet::NONE)),
                 }
                 .unwrap_or((Err(Refusal::NotSupported), ShardSet::NONE));
-                if let Some(Ok((_, progress))) = plans.get_mut(place) {
+                if let Some(Ok((_, progress))) = prepared.get_mut(place) {
                     progress.add(listeners);
                     progress.finish(shard, result);
                 }
@@ -223,7 +223,7 @@ impl Shard {
     }
 
     /// Checks the permission for a move, and encodes the message.
-    fn plan_move(&self, session: SessionId, leaving: &Leaving, to: Option<&Target>) -> Prepared {
+    fn prepare_move(&self, session: SessionId, leaving: &Leaving, to: Option<&Target>) -> Prepared {
         self.with_moved(leaving, to, |moved| {
             match self.lock().engine.resolve_with(session, moved.to, Some(moved.properties.headers))
             {

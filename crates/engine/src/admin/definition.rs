@@ -265,8 +265,13 @@ impl Engine {
         };
         let exchanges = self.durable.exchanges.values();
         let exchanges = exchanges.filter(|it| is_affected(it.namespace, &it.name));
-        for id in exchanges.map(|it| it.id).collect::<Vec<_>>() {
+        for (id, old) in exchanges.map(|it| (it.id, it.named_alternate.clone())).collect::<Vec<_>>()
+        {
             self.durable.name_alternate(id);
+            // The alternate can affect which bindings are reported.
+            self.volatile
+                .unreported
+                .take_if(|_| self.durable.exchanges[&id].named_alternate != old);
         }
         let queues = self.queues.all.values().filter(|queue| {
             let key = (queue.namespace, queue.name.as_str());
@@ -278,8 +283,6 @@ impl Engine {
         for (id, own) in changed {
             self.set_policies(id, &own);
         }
-        // Alternates may have changed.
-        self.volatile.unreported = None;
         self.forget_routes();
     }
 }

@@ -97,7 +97,10 @@ impl Engine {
         match item {
             Binding(target, _, key) => {
                 let checksum = match target {
-                    Target::Queue(_) if matches_itself => return None,
+                    // An alternate depends on whether any queue matches.
+                    Target::Queue(_) if matches_itself && exchange.named_alternate.is_none() => {
+                        return None;
+                    }
                     Target::Queue(id) => checksum(self.queues.get(*id)?),
                     Target::Exchange(_) => 0,
                 };

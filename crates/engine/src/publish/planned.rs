@@ -64,10 +64,10 @@ impl Engine {
         self.volatile.unreported.as_mut().map(|all| all.insert(item));
     }
 
-    /// Returns true if the routing table omits the queues of an exchange. That keeps MQTT's many
-    /// filters out of it. An alternate would depend on whether any of them matches.
+    /// Returns true if this shard matches the queues of an exchange when a message arrives. That
+    /// keeps MQTT's many filters out of the routing table.
     pub(crate) fn matches_itself(&self, exchange: &Exchange) -> bool {
-        self.shard() == 0 && exchange.has_all_topics() && exchange.named_alternate.is_none()
+        self.shard() == 0 && exchange.has_all_topics()
     }
 
     /// Adds this shard's recipients. Returns the first exchange, if the shard has it or a copy, and

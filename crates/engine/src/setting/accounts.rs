@@ -1,10 +1,11 @@
-//! The stored users and roles. Only the broker interprets their keys and values.
+//! A versioned map that holds the stored users and roles, and another that holds the routing table.
+//! Only the broker interprets their keys and values.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 
-/// The storage format that stored users and roles need.
+/// The storage format that stored users and roles, the routing table and added shards need.
 pub const ACCOUNTS_FORMAT: u32 = 13;
 /// The most changed keys that are remembered. A copy that lags further behind starts over.
 const RECENT_MAX: usize = 20_000;

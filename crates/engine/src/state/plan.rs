@@ -60,6 +60,11 @@ impl Plan {
         self.recipients.keys().copied().fold(ShardSet::NONE, ShardSet::with)
     }
 
+    /// Returns true if this plan has recipients, and not the same ones as `other`.
+    pub fn has_other_recipients(&self, other: &Self) -> bool {
+        !self.recipients.is_empty() && self.recipients != other.recipients
+    }
+
     pub(crate) fn add(&mut self, shard: u16, (kind, id, checksum): (u8, u32, u32)) {
         let bytes = [kind].into_iter().chain(id.to_le_bytes()).chain(checksum.to_le_bytes());
         self.recipients.entry(shard).or_default().extend(bytes);

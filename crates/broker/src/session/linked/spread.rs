@@ -118,6 +118,7 @@ impl Session {
         let mut count = 0;
         if spread.questions.is_empty() && spread.sent.is_empty() {
             self.publish_own_part(spread, batch, wants_ids);
+            self.replan(spread, batch);
             let offered = spread.entries.iter().take(batch.len());
             count = offered.take_while(|entry| entry.left.is_empty()).count();
         }
@@ -255,6 +256,21 @@ impl Session {
         let waiting = spread.entries.iter_mut().filter(|it| it.left.has(here));
         for (entry, outcome) in waiting.zip(outcomes) {
             entry.add(here, outcome, self.mode.partial_delivery);
+        }
+    }
+
+    /// Routes the messages again whose queues were replaced while they waited.
+    fn replan(&mut self, spread: &mut Spread, batch: &[Outgoing<'_>]) {
+        for (entry, message) in spread.entries.iter_mut().zip(batch) {
+            let is_unroutable =
+                entry.outcome.is_some_and(|it| it.result.is_ok_and(|it| it.is_unroutable));
+            if let Some(old) =
+                entry.way.plan.as_ref().filter(|_| is_unroutable && entry.left.is_empty())
+                && let Some(way) = self.planned_way(message)
+                && way.plan.as_ref().is_some_and(|new| new.has_other_recipients(old))
+            {
+                (entry.left, entry.outcome, entry.way) = (way.shards, None, way);
+            }
         }
     }
 

@@ -52,6 +52,8 @@ struct Letter {
     group: u64,
     progress: Progress,
     plan: Option<Arc<Plan>>,
+    /// The number of route changes before the plan was made.
+    route_changes: u64,
     /// Whether it also goes to a queue of this shard.
     is_local: bool,
 }
@@ -138,6 +140,7 @@ impl Crossing {
         moved: &Moved<'_>,
         how: Forwarding<'_>,
     ) -> Result<(), Refusal> {
+        let route_changes = shard.routes.changes();
         let (progress, plan) = Progress::new(shard, leaving, moved, how)?;
         let how = Forwarding { plan: plan.as_ref(), ..how };
         // A local dead letter must not overtake the earlier ones of its queue.
@@ -156,6 +159,7 @@ impl Crossing {
             progress,
             is_local: shard.local_capacity(leaving, moved, how).is_some(),
             plan,
+            route_changes,
         };
         self.sources.entry(leaving.queue).or_default().insert(number, letter);
         self.enqueue(progress.left, &namespace, (leaving.queue, number), group);
@@ -366,7 +370,13 @@ impl Letter {
             }
         }
         if !progress.is_routed {
-            waiting.extend(shard.redirect_or_drop(leaving));
+            // While it waited, other queues may have replaced those of its plan.
+            let is_outdated = self.plan.is_some() && self.route_changes != shard.routes.changes();
+            waiting.extend(if is_outdated {
+                Some(leaving.clone())
+            } else {
+                shard.redirect_or_drop(leaving)
+            });
             return Ok(());
         }
         Stats::add(&shard.stats.dead_lettered, u64::from(leaving.cause != Cause::Moved));

@@ -1,4 +1,4 @@
-//! Receives the dead letters and the moved messages of other shards (`jobs/crossing.rs`).
+//! Receives the dead letters and the moved messages of other shards (`crossing.rs`).
 
 use crate::jobs::forward::{Moved, Once};
 use crate::jobs::mover::requested_delay;

@@ -84,7 +84,7 @@ impl Session {
     }
 
     /// Routes a message with the routing table.
-    fn planned_way(&mut self, message: &Outgoing<'_>) -> Option<Way> {
+    pub(crate) fn planned_way(&mut self, message: &Outgoing<'_>) -> Option<Way> {
         let (known, changes) =
             (&mut self.known[message.to.0 as usize], self.shard.routes.changes());
         if known.last_plan.as_ref().is_none_or(|it| it.0.reads_properties || it.1 != changes) {

@@ -198,7 +198,8 @@ impl Shard {
         let (wanted, mut done) =
             (*self.routing.requested.borrow(), self.routing.reported.subscribe());
         let reported = timeout(WAIT_MAX, done.wait_for(|it| *it >= wanted));
-        reported.await.map(drop).map_err(|_| Refusal::NoLeader)
+        // The change has been made, so this must not be an error that promises no effect.
+        reported.await.map(drop).map_err(|_| Refusal::LeaderChanged)
     }
 
     /// Waits until it is known whether the cluster has a routing table, and starts one if it can.
