@@ -145,9 +145,9 @@ fn describe_definition(definition: &Definition, add: Add<'_>) {
         },
         Definition::Namespace(id, it) if it.is_deleted => add(&[("deleted-namespace", &id.0)]),
         Definition::Namespace(id, _) => add(&[("changed-namespace", &id.0)]),
-        // The entries are omitted, because they contain hashes.
         Definition::Layout(it) => add(&[("shards", &it.count), ("wanted", &it.wanted)]),
         Definition::Routes(_, changes) => add(&[("routes", &changes.len())]),
+        // The entries are omitted, because they contain hashes.
         Definition::Accounts(_, changes) => add(&[("users-and-roles", &changes.len())]),
         Definition::Consumed(queue) => add(&[("consumed", &queue.0)]),
         Definition::Exchange(id, _) => add(&[("exchange", &id.0)]),

@@ -6,7 +6,7 @@ use crate::delivery::link::calls;
 use crate::session::Session;
 use crate::sharding::partition::Partition;
 use crate::sharding::topology::table::await_leadership;
-use courant_engine::partition::Layout;
+use courant_engine::partition::{Layout, shard_of_seq};
 use courant_engine::{Definition, Record, Refusal};
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,6 +15,8 @@ use std::time::Duration;
 const RETRY: Duration = Duration::from_millis(50);
 /// The most such repetitions, which outlast the wait for a node that has failed meanwhile.
 const RETRIES_MAX: u32 = 600;
+/// A single shard can use the sequence numbers of all. It needs this many left in its own range.
+const SEQ_MARGIN: u64 = 1 << 53;
 
 impl Partition {
     /// Waits for a later layout than this node has. Returns `None` if the node has none, and the
@@ -61,13 +63,16 @@ calls! {
             Some(partition) if partition.shard > 0 => partition.reconcile_once().await?,
             // The only shard so far has yet to start its next term.
             None if layout.is_frozen => return Err(Refusal::NoLeader),
+            None if shard_of_seq(session.shard.lock().engine.next_seq() + SEQ_MARGIN) > 0 => {
+                return Err(Refusal::ClusterConflict);
+            }
             _ => {}
         }
         session.report_routes().await?;
         let record = Record::Defined(Arc::new(Definition::Layout(Arc::clone(&layout))));
-        let is_new = |stored: Option<Arc<Layout>>| stored.is_none_or(|it| it.stage() < layout.stage());
-        let written = session.write_records(|engine, _| Ok(is_new(engine.stored_layout()).then(|| record.clone())));
-        written.await?;
+        let stored = session.shard.lock().engine.stored_layout();
+        let is_new = stored.is_none_or(|it| it.stage() < layout.stage());
+        session.write_records(|_, _| Ok(is_new.then(|| record.clone()))).await?;
         // This waits for the names that were admitted before the layout took effect.
         session.write_records(|_, _| Ok(None)).await?;
         let engine = &session.shard.lock().engine;

@@ -7,10 +7,11 @@ use super::view::View;
 use super::{fitness, forward, growth, status, watch};
 use crate::clock::{self, Instant};
 use crate::files::identity::show;
-use crate::net::messages::Method;
+use crate::net::messages::{Hello, Method};
 use crate::options::normalize;
 use courant::cluster::{Layout, SHARDS_MAX};
 use courant::{Refusal, Refused};
+use courant_storage::FORMAT_VERSION;
 use openraft::BasicNode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,6 +21,8 @@ use tonic::{Code, Status};
 const POLL: Duration = Duration::from_millis(50);
 /// The longest wait for the result of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+const IDS_USED_UP: &str =
+    "restores have left too few message IDs for several shards, so move to a new cluster";
 
 /// Returns the member with this address or ID.
 fn resolve(member: &Member, name: &str) -> Result<u64, Refused> {
@@ -85,6 +88,10 @@ pub(super) async fn remove(core: &Core, name: &str) -> Result<(), Refused> {
     if let Some(address) = normalize(name).ok().filter(|it| replicas_left(core, it) > 0) {
         return drained(core, &address, start).await;
     }
+    // The node could return with a new Raft group that another node has created again meanwhile.
+    if core.shards().skip(core.used_shards().len()).any(|it| core.leader(it).is_none()) {
+        return Err(conflict(growth::UNFINISHED));
+    }
     let id = resolve(member, name)?;
     let address = core.address_of(id).unwrap_or_default();
     let step = || async move {
@@ -112,31 +119,37 @@ pub(super) async fn remove(core: &Core, name: &str) -> Result<(), Refused> {
     drained(core, &address, start).await
 }
 
-/// Makes shard 0 record a larger number of shards, and waits until this node uses them.
+/// Makes shard 0 record a larger number of shards, and waits until they can be used.
 pub(super) async fn add_shards(core: &Arc<Core>, count: u16) -> Result<(), Refused> {
     let layout = forward::layout(core).await?;
     if layout.wanted != count && layout.count < layout.wanted {
         return Err(conflict(growth::UNFINISHED));
     } else if !(layout.count..=SHARDS_MAX).contains(&count) {
-        let least = layout.count;
-        return Err(conflict(&format!(
-            "the number of shards must be from {least} to {SHARDS_MAX}, because shards cannot be removed"
-        )));
+        let range = format!("from {} to {SHARDS_MAX}", layout.count);
+        return Err(conflict(&format!("shards cannot be removed, so the number must be {range}")));
     } else if layout.wanted < count {
-        let format = courant_storage::FORMAT_VERSION;
-        for hello in growth::greet_members(core).await.map_err(|it| conflict(&it))? {
-            if hello.format < format || hello.replicas != u32::from(core.options.replicas) {
-                let address = hello.address;
-                return Err(conflict(&format!(
-                    "{address} has an earlier version or another value of cluster.replicas than this node"
-                )));
-            }
+        let differs = |it: &Hello| {
+            it.format < FORMAT_VERSION || it.replicas != u32::from(core.options.replicas)
+        };
+        let reports = growth::fresh_reports(core).await.map_err(|it| conflict(&it))?;
+        if let Some(Hello { address, .. }) = reports.into_iter().find(differs) {
+            return Err(conflict(&format!(
+                "{address} has an older version or another cluster.replicas"
+            )));
         }
         let wanted = Arc::new(Layout { wanted: count, ..Layout::clone(&layout) });
-        forward::partition(core, None).store_layout(0, wanted).await?;
+        match forward::partition(core, None).store_layout(0, wanted).await {
+            Err(Refusal::ClusterConflict) => return Err(conflict(IDS_USED_UP)),
+            stored => stored?,
+        };
     }
-    let added = timeout(REQUEST_TIMEOUT, core.layout.wait_for(count - 1)).await;
-    added.map_err(|_| conflict(growth::UNFINISHED))
+    let added = async {
+        core.layout.wait_for(count - 1).await;
+        while count > layout.first_count && growth::open(core, &core.layout.get()).await.is_err() {
+            sleep(POLL).await;
+        }
+    };
+    timeout(REQUEST_TIMEOUT, added).await.map_err(|_| conflict(growth::UNFINISHED))
 }
 
 /// Returns the number of replicas at an address that no longer belongs to a member of shard 0.

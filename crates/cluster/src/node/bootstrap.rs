@@ -66,14 +66,11 @@ pub(super) async fn resume(core: Arc<Core>) -> Result<(), ClusterError> {
 fn check(core: &Core, identity: &Identity, cluster: u64, shard: u16) -> Result<(), ClusterError> {
     check_address(core, identity)?;
     identity.check_place(&core.paths(shard), cluster, shard)?;
-    // The configuration can predate added shards, and the identity of a single shard has no replicas.
-    let Place { shards, replicas, .. } = identity.place;
-    let replicas = if shards > 1 { replicas } else { core.options.replicas };
-    let options = ClusterOptions {
-        shards: core.options.shards.max(core.shards().end),
-        ..core.options.clone()
-    };
-    match options.difference(core.shards().end.into(), replicas.into()) {
+    // The configuration can predate added shards. The identity of a single shard has no replicas.
+    let (shards, Place { replicas, .. }) =
+        (core.shards().end.min(core.options.shards), identity.place);
+    let replicas = if replicas == 0 { core.options.replicas } else { replicas };
+    match core.options.difference(shards.into(), replicas.into()) {
         Some(Difference { key, theirs, ours }) => {
             Err(ClusterError::LayoutChanged { key, stored: theirs, configured: ours })
         }

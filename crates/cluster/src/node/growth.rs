@@ -26,7 +26,7 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 pub(super) const UNFINISHED: &str =
-    "shards are still being added, which needs all nodes; start any that is offline, and wait";
+    "shards are still being added, which needs all nodes; start or replace any that is offline";
 const POLL: Duration = Duration::from_millis(100);
 /// The time after which a node that cannot reach shard 0 has closed its connections.
 const ISOLATION_MAX: Duration = Duration::from_secs(11);
@@ -71,7 +71,11 @@ pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
         } else if layout.count > layout.first_count.max(completed) {
             open(&core, &layout).await.map(|()| completed = layout.count)
         } else if layout.count < layout.wanted {
-            found_groups(&core, &layout).await?;
+            if let Err(error) = found_groups(&core, &layout).await {
+                tracing::error!(%error, "cannot create a new shard");
+                sleep(50 * POLL).await;
+            }
+            core.is_founding.store(false, Ordering::SeqCst);
             switch(&core, &layout).await
         } else {
             Ok(())
@@ -83,7 +87,7 @@ pub(super) async fn run(core: Arc<Core>) -> Result<(), ClusterError> {
 }
 
 /// Returns a new report from every member of shard 0, including this one.
-pub(super) async fn greet_members(core: &Core) -> Result<Vec<Hello>, String> {
+pub(super) async fn fresh_reports(core: &Core) -> Result<Vec<Hello>, String> {
     let membership = core.member(0).ok_or("this node is not a member")?.membership();
     let greetings = membership.nodes().map(|(_, node)| async {
         let client = core.channels.to(&node.addr, Target::default());
@@ -103,7 +107,7 @@ async fn found_groups(core: &Arc<Core>, layout: &Layout) -> Result<(), ClusterEr
             let is_rival = it.is_founding && it.run != core.run;
             it.shards >= layout.wanted.into() && !is_rival && it.report(shard).is_none()
         };
-        if greet_members(core).await.is_ok_and(|all| all.iter().all(agrees)) {
+        if fresh_reports(core).await.is_ok_and(|all| all.iter().all(agrees)) {
             tracing::info!(shard, "creating a new shard");
             let own = Arc::clone(core);
             let checkpoint = blocking(move || bootstrap::first_checkpoint(&own, shard)).await?;
@@ -111,7 +115,6 @@ async fn found_groups(core: &Arc<Core>, layout: &Layout) -> Result<(), ClusterEr
             let log = replicas::create(core, &identity, Some(checkpoint)).await?;
             replicas::start(core, identity, log).await?;
         }
-        core.is_founding.store(false, Ordering::SeqCst);
     }
     Ok(())
 }
@@ -138,11 +141,11 @@ async fn switch(core: &Arc<Core>, layout: &Layout) -> Result<(), Refusal> {
 }
 
 /// Takes step 4. Before that, a node could look for a new name on its previous shard.
-async fn open(core: &Arc<Core>, layout: &Arc<Layout>) -> Result<(), Refusal> {
+pub(super) async fn open(core: &Arc<Core>, layout: &Arc<Layout>) -> Result<(), Refusal> {
     let start = clock::now();
     while start.elapsed() < ISOLATION_MAX {
         let has_layout = |it: &Hello| it.layout_count >= layout.count.into();
-        if greet_members(core).await.is_ok_and(|all| all.iter().all(has_layout)) {
+        if fresh_reports(core).await.is_ok_and(|all| all.iter().all(has_layout)) {
             break;
         }
         sleep(POLL).await;

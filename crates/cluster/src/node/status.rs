@@ -187,13 +187,13 @@ pub(super) fn report(core: &Core) -> ClusterStatus {
         status.problems.push(problem.to_owned());
     }
     if core.is_sharded() {
-        add_shards(core, &mut status);
+        describe_shards(core, &mut status);
     }
     status
 }
 
 /// Completes the status of a cluster that has several shards.
-fn add_shards(core: &Core, status: &mut ClusterStatus) {
+fn describe_shards(core: &Core, status: &mut ClusterStatus) {
     let view = View::of(core);
     for shard in core.shards() {
         let (mut item, leader) = (ShardStatus::default(), serving_leader(core, shard));

@@ -184,8 +184,8 @@ async fn cluster_metrics(user: User) -> Result<Response, Problem> {
 async fn status(user: User, Query(query): Query<StatusQuery>) -> StatusReply {
     let mut status = user.status()?;
     if let Some(name) = query.name {
-        let layout = user.context.cluster.layout().await.ok();
-        status.shard_of_name = layout.map(|it| it.owner(&user.namespace, &name));
+        let layout = user.context.cluster.layout().await?;
+        status.shard_of_name = Some(layout.owner(&user.namespace, &name));
     }
     Ok(axum::Json(status))
 }

@@ -242,7 +242,9 @@ crate::delivery::link::calls! {
         let body = session.record_body(queue, &Properties::NONE, b"");
         let token = session.store_record(queue, &body, None).await?.seq;
         session.published().await?;
-        let rows = session.read_receipts(queue).await?.concat();
+        // A receipt from before shards were added has another format, and any length.
+        let receipts = session.read_receipts(queue).await?;
+        let rows: Vec<u8> = receipts.iter().flat_map(|it| it.as_chunks::<16>().0.concat()).collect();
         let route = session.shard.lock().engine.resolve(session.id, Publish::Queue(queue))?;
         relays.insert(queue.to_owned(), (token, route));
         Ok((token, ByteBuf::from(rows)))

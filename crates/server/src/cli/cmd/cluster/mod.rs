@@ -66,8 +66,9 @@ const SHARDS_HELP: &str = "\
 Queues, topics and exchanges keep their shards, and so do new names with the same
 prefix. Other new names are spread over all shards. Shards cannot be removed.
 
-All nodes must be online. Clients stay connected. If the command fails after the
-change has begun, the cluster continues by itself, and you can run it again.
+All nodes must be online. Clients notice no more than at a leader change. If the
+command fails after the change has begun, the cluster continues by itself, and
+you can run it again. Afterward, backups need a new directory on every node.
 ";
 
 /// Show or change a cluster
@@ -220,8 +221,9 @@ impl AddShards {
     async fn run(&self) -> anyhow::Result<()> {
         let count = self.count;
         let reply = Api::of(&self.target)?.change("shards", &json!({ "count": count })).await?;
-        let text =
-            format!("The number of shards is {count}. Also set cluster.shards to {count}.\n");
+        let text = format!(
+            "The number of shards is {count}. Update cluster.shards, and start new backups.\n"
+        );
         print(&if self.json { reply.json_line() } else { text })
     }
 }
