@@ -461,3 +461,30 @@ async fn a_new_relay_completes_the_rows_that_only_some_shards_have() {
     assert_eq!(payloads(&site.messages(&full).await), ["1"]);
     site.close().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_messages_follow_a_queue_that_replaces_their_full_one() {
+    let mut site = Site::new(0);
+    let (exchange, jobs, full, new) = (on(0, "x"), on(0, "jobs"), on(1, "full"), on(2, "new"));
+    site.queue(&full, |it| {
+        (it.options.max_length, it.options.overflow) = (Some(1), courant::Overflow::Block);
+    })
+    .await;
+    site.queue(&new, |_| {}).await;
+    site.fanout(&exchange, &[&full]).await;
+    site.source(&jobs, &format!("exchange:{exchange}")).await;
+    site.publish(Destination::Queue(&full), &numbers(1)).await;
+    site.kill(&jobs, &["dead".to_owned()]).await;
+    let mut publisher = site.network.brokers[0].session("publisher").unwrap();
+    let message = durable(publisher.session(), Destination::Exchange(&exchange, b""), b"blocked");
+    let mut sent = Box::pin(publisher.session().send(message));
+    assert!(tokio::time::timeout(Duration::from_millis(200), &mut sent).await.is_err());
+
+    site.bind(&exchange, &new, b"").await;
+    let deletion = Topology::DeleteQueue { name: &full, if_empty: false, if_unused: false };
+    site.session().change(deletion).await.unwrap();
+    assert_eq!(sent.await.unwrap().queues, 1);
+    let mut arrived = payloads(&site.at_least(&new, 2).await);
+    arrived.sort();
+    assert_eq!(arrived, ["blocked", "dead"]);
+}
