@@ -95,7 +95,9 @@ impl Session {
     /// Returns the other shard that has delivered a message to this session.
     pub(crate) fn delivered_by(&self, selector: Selector) -> Option<u16> {
         let shard = shard_of_seq(seq_of(selector));
-        self.links.as_ref()?.open.contains_key(&shard).then_some(shard)
+        let open = self.links.as_ref()?.open.contains_key(&shard).then_some(shard);
+        // A single shard can use the sequence numbers of all.
+        open.or_else(|| (self.is_at_home() && self.shards().len() == 1).then_some(0))
     }
 
     /// Returns true if a delivery is from another shard. [`Self::settle`] then reports success
@@ -127,7 +129,7 @@ impl Session {
     ) -> Sent<'a> {
         let links = self.links.as_ref().filter(|_| matches!(verdict, Verdict::NackFor(_)));
         let is_fallback = links.is_some_and(|it| it.fallbacks.lock().remove(&seq_of(selector)));
-        let link = self.links.as_ref().and_then(|it| it.open.get(&shard_of_seq(seq_of(selector))));
+        let link = self.delivered_by(selector).and_then(|it| self.links.as_ref()?.open.get(&it));
         let selector = link.map_or(selector, |link| link.note_verdict(selector, verdict));
         (selector, verdict, text, is_fallback)
     }
@@ -190,7 +192,7 @@ impl Session {
             let Some(link) = self.links.as_ref().and_then(|it| it.open.get(&shard)) else {
                 continue;
             };
-            let part = verdicts.iter().filter(|it| shard_of_seq(seq_of(it.0)) == shard);
+            let part = verdicts.iter().filter(|it| self.delivered_by(it.0) == Some(shard));
             if let Some(handles) = as_acks(part.clone()) {
                 link.acknowledge(handles);
             } else {
@@ -221,7 +223,7 @@ impl Session {
         let others = self.settle_own(verdicts, results);
         let mut replies = Vec::new();
         for shard in others.iter() {
-            let part = verdicts.iter().filter(|it| shard_of_seq(seq_of(it.0)) == shard);
+            let part = verdicts.iter().filter(|it| self.delivered_by(it.0) == Some(shard));
             // The leader of a shard's link may run an earlier release, which has only `settle_at`.
             let (ended, request) = if let Some(handles) =
                 as_acks(part.clone()).filter(|_| self.is_at_home())
@@ -241,7 +243,7 @@ impl Session {
             let reply = pending.reply().await.and_then(|bytes| decode_reply(&bytes));
             let mut reply = reply.map(Vec::into_iter);
             for ((selector, ..), result) in verdicts.iter().zip(&mut results[start..]) {
-                if shard_of_seq(seq_of(*selector)) == shard {
+                if self.delivered_by(*selector) == Some(shard) {
                     let next = reply.as_mut().map_err(|refusal| *refusal).map(Iterator::next);
                     // Only `acknowledge_at` omits results, and only its last successes.
                     *result = next.and_then(|it| it.unwrap_or(Ok(1)));

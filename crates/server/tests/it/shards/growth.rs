@@ -215,3 +215,24 @@ fn growing_from_1_to_3_to_6_shards_under_load_and_kills_loses_nothing() {
     }
     assert!(shards[3..].contains(&true), "the last shards were never used");
 }
+
+#[test]
+fn a_cluster_whose_ids_have_outgrown_shard_0_works_but_gets_no_shards() {
+    let mut cluster = Cluster::new(3);
+    let data = cluster[0].data.clone();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let broker = courant::Broker::open(&data, courant::Options::default()).await.unwrap();
+        broker.close().await.unwrap();
+    });
+    // Each restore skips IDs in this way.
+    (0..70).for_each(|_| courant::backup::skip_ids(&data).unwrap());
+    cluster.start_all();
+    let mut client = cluster.client(1);
+    client.line("DECLARE queue:jobs").unwrap();
+    assert!(client.publish("queue:jobs", b"job").unwrap().seq >> 56 > 0);
+    client.line("GET queue:jobs").unwrap();
+    let handle = client.message().unwrap().handle.unwrap();
+    client.line(&format!("ACK msg_id:{handle} confirm:synced")).unwrap();
+    let rejected = cluster[0].call("POST /v1/cluster/shards", r#"{"count":2}"#).unwrap();
+    assert!(rejected.body.contains("too few message IDs"), "{rejected:?}");
+}
