@@ -30,7 +30,7 @@ pub(super) enum Cause {
 type Text = (&'static str, &'static str, &'static str);
 
 /// The text of each [`Cause`], in the order of its variants.
-const CAUSES: [Text; 7] = [
+const CAUSES: [Text; Cause::NoLeader as usize + 1] = [
     (
         "kernel",
         "datagram",
