@@ -18,7 +18,8 @@ cluster:
   # docs/operations/containers.md before you change this value in an existing release.
   nodes: 1
   # The number of shards over which queues are spread, from 1 to 16, and the number of pods that
-  # store each shard, 3 or 5. Shard 0 is on every pod. Neither can change after the first start.
+  # store each shard, 3 or 5. Shard 0 is on every pod. The replicas cannot change later. To add
+  # shards, run `courant cluster shards` first, and then raise the number here.
   shards: 1
   replicas: 3
   # Required for a cluster. A Secret whose key secret contains the output of

@@ -21,7 +21,7 @@
   {{- $_ = set $config "cluster" (dict "peers" $peers "listen" $listen "secret_file" "/etc/courant-cluster/secret") }}
 {{- end }}
 {{- $sharding := dict "shards" (include "courant.shards" . | atoi) "replicas" (include "courant.replicas" . | atoi) }}
-{{- if gt $sharding.shards 1 }}
+{{- if or (gt $sharding.shards 1) (and (include "courant.isCluster" .) (ne $sharding.replicas 3)) }}
   {{- $_ = mergeOverwrite $config (dict "cluster" $sharding) }}
 {{- end }}
 
