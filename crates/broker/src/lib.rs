@@ -36,7 +36,6 @@ mod schedule;
 mod session;
 mod shard;
 mod sharding;
-pub mod span;
 mod stats;
 #[cfg(feature = "testing")]
 pub mod testing;
@@ -122,11 +121,11 @@ pub use session::transaction::{Targets, TransactionError};
 pub use sharding::admin::lookups::Routed;
 pub use sharding::admin::merged::{Details, Entry, EntryPage, Merged, QueueActivity, StoredTotals};
 pub use stats::alarm::Alarm;
-pub use stats::audit;
 pub use stats::components::{Component, Components, Note, Reading};
 pub use stats::histogram::Histogram;
 pub use stats::losses::Reporter;
 pub use stats::{Stats, StatsSnapshot};
+pub use stats::{audit, span};
 
 pub use courant_storage::Ticket;
 #[doc(inline)]

@@ -6,10 +6,10 @@ use crate::jobs::report::WorkerReport;
 use crate::limits::SHARD;
 use crate::log::snapshot;
 use crate::shard::tracer::Tracer;
-use crate::span::Span;
 use crate::stats::StatsSnapshot;
 use crate::stats::alarm::{Alarm, AlarmSet};
 use crate::stats::components::Components;
+use crate::stats::span::Span;
 use courant_engine::internal::is_internal;
 use courant_engine::{Name, QueueCounts};
 

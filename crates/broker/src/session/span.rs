@@ -2,7 +2,7 @@
 
 use crate::session::Session;
 use crate::session::publish::{Outgoing, Published};
-use crate::span::{Span, Step, TraceContext};
+use crate::stats::span::{Span, Step, TraceContext};
 use courant_engine::Refusal;
 
 impl Session {

@@ -1,4 +1,4 @@
-//! Counters, histograms, and the reports of dropped messages and denied requests.
+//! Counters, histograms, spans, and the reports of dropped messages and denied requests.
 
 pub(crate) mod alarm;
 pub mod audit;
@@ -6,6 +6,7 @@ pub(crate) mod components;
 pub(crate) mod histogram;
 pub(crate) mod history;
 pub(crate) mod losses;
+pub mod span;
 pub(crate) mod timeline;
 
 use crate::clock;

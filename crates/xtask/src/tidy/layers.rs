@@ -20,7 +20,7 @@ const LAYERS: &[(&str, &str)] = &[
     ),
     (
         "broker",
-        "limits platform clock error stats span message memory log backup options inspect \
+        "limits platform clock error stats message memory log backup options inspect \
          push delivery access shard jobs session schedule admin persistent broker cluster \
          testing lib",
     ),

@@ -1,6 +1,6 @@
 //! Converts between the properties of `courant_wire::property` and those of the broker.
 
-use crate::span::TRACEPARENT;
+use crate::stats::span::TRACEPARENT;
 use courant_engine::{Header, Properties, Value};
 use courant_wire::binary::{self, Property, Tag};
 use courant_wire::envelope::Envelope;
