@@ -118,7 +118,7 @@ pub(crate) struct Hello {
     pub(crate) is_repairing: bool,
     #[prost(bool, tag = "16")]
     pub(crate) is_stopping: bool,
-    /// The number of shards, including those that are being added. A release without sharding sends 0.
+    /// The number of shards, with those being added. A release without sharding sends 0.
     #[prost(uint32, tag = "17")]
     pub(crate) shards: u32,
     #[prost(uint32, tag = "18")]

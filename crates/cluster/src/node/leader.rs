@@ -183,7 +183,7 @@ impl Term {
         let (core, member) = (&*self.core, &*self.member);
         let mut stopping = core.stopping.subscribe();
         let mut requested = member.role.successor.subscribe();
-        let mut shard_count = core.shard_count.subscribe();
+        let mut counts = core.shard_count.subscribe();
         let better = async {
             loop {
                 sleep(CHECK).await;
@@ -201,7 +201,7 @@ impl Term {
         let end = async {
             tokio::select! {
                 () = broker.failed() => None,
-                () = async { drop(shard_count.wait_for(|it| *it != self.shard_count).await) } => None,
+                () = async { drop(counts.wait_for(|it| *it != self.shard_count).await) } => None,
                 successor = better => Some(successor),
                 successor = self.better_relay(broker, frontend) => Some(successor),
                 successor = async { *requested.wait_for(Option::is_some).await.ok()? } => successor,

@@ -153,19 +153,7 @@ impl Engine {
                 is_undeclared = own.is_none();
             }
             (Publish::Exchange(_, key), None) => {
-                let found = self.find_exchange(namespace, name);
-                // Before anything is bound to the exchange of all topics, it leads to these.
-                let found = match found {
-                    None if name == ALL_TOPICS => {
-                        self.walk_more_topics(&mut walk, namespace, by)?;
-                        self.find_topic(namespace, key)
-                    }
-                    found => Some(found.ok_or(Refusal::NoSuchExchange)?),
-                };
-                if let Some(id) = found {
-                    self.walk(&mut walk, id, key, by)?;
-                    exchange = id;
-                }
+                exchange = self.walk_exchange(&mut walk, (namespace, name, key), by)?;
             }
         }
         once(&mut walk.queues);
@@ -188,6 +176,25 @@ impl Engine {
             needs_headers: walk.needs_headers,
             is_forwarded: by.is_forwarded,
         })
+    }
+
+    /// Follows a message that is published to an exchange, and returns the first that it enters.
+    #[inline]
+    fn walk_exchange(
+        &self,
+        walk: &mut Walk,
+        (namespace, name, key): (NamespaceId, &str, &[u8]),
+        by: RouteBy<'_>,
+    ) -> Result<ExchangeId, Refusal> {
+        // Before anything is bound to the exchange of all topics, it leads to these.
+        let found = match self.find_exchange(namespace, name) {
+            None if name == ALL_TOPICS => {
+                self.walk_more_topics(walk, namespace, by)?;
+                self.find_topic(namespace, key)
+            }
+            found => Some(found.ok_or(Refusal::NoSuchExchange)?),
+        };
+        found.map_or(Ok(ExchangeId::DEFAULT), |id| self.walk(walk, id, key, by).map(|()| id))
     }
 
     /// What a route to a destination hangs on, whether there is one or not.

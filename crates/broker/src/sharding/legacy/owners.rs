@@ -19,7 +19,7 @@ calls! {
 }
 
 impl Question {
-    /// Passes the index and the listeners of each message to `add`. Returns false without an answer.
+    /// Passes the index and the listeners of each message to `add`. Returns false if still waiting.
     pub(crate) fn collect(&self, mut add: impl FnMut(usize, ShardSet)) -> Result<bool, Refusal> {
         let Some(reply) = self.pending.take().transpose()? else { return Ok(false) };
         let listeners: Vec<ShardSet> = decode(&reply).ok_or(Refusal::NotSupported)?;

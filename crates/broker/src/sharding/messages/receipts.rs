@@ -244,7 +244,7 @@ crate::delivery::link::calls! {
         session.published().await?;
         // A receipt from before shards were added has another format, and any length.
         let receipts = session.read_receipts(queue).await?;
-        let rows: Vec<u8> = receipts.iter().flat_map(|it| it.as_chunks::<16>().0.concat()).collect();
+        let rows: Vec<_> = receipts.iter().flat_map(|it| it.as_chunks::<16>().0.concat()).collect();
         let route = session.shard.lock().engine.resolve(session.id, Publish::Queue(queue))?;
         relays.insert(queue.to_owned(), (token, route));
         Ok((token, ByteBuf::from(rows)))

@@ -219,7 +219,8 @@ calls! {
             all.retain(|_, it| it.1 > now);
             last = key.is_empty().then(|| all.insert(Some(session.id), (known, now + LEASE)));
         });
-        if last.flatten().is_some() && Some(shard.lock().engine.stored_routes().version()) == known {
+        let version = shard.lock().engine.stored_routes().version();
+        if last.flatten().is_some() && Some(version) == known {
             _ = timeout(POLL_TIME, changes.changed()).await;
         }
         Update::after(shard.lock().engine.stored_routes(), known, key, PAGE_BYTES_MAX)
@@ -233,8 +234,9 @@ calls! {
             check(ACCOUNTS_FORMAT).map_err(|_| Refusal::NotSupported)?;
         }
         let written = session.write_records(|engine, _| {
-            let next = shard.routing.appended.load(Relaxed).max(engine.stored_routes().version()) + 1;
-            shard.routing.appended.store(next, Relaxed);
+            let appended = &shard.routing.appended;
+            let next = appended.load(Relaxed).max(engine.stored_routes().version()) + 1;
+            appended.store(next, Relaxed);
             Ok([Record::Defined(Arc::new(Definition::Routes(next, entries.clone())))])
         });
         written.await?;

@@ -1,6 +1,6 @@
 //! Adding shards keeps every name, message and connection.
 
-use courant_e2e::broker::site::{ADMIN, all_on, user};
+use courant_e2e::broker::site::ADMIN;
 use courant_e2e::broker::{bodies, until};
 use courant_e2e::campaign::outbox::App;
 use courant_e2e::client::{Client, ClientError};
@@ -88,7 +88,7 @@ fn names_and_connections_survive_added_shards() {
 /// Follows "Move a busy queue's work" in the sharding guide.
 #[test]
 fn the_work_of_a_busy_queue_moves_to_a_new_shard() {
-    let mut cluster = Cluster::busy(|_| {});
+    let mut cluster = Cluster::start(3);
     let mut client = cluster.client(0);
     client.lines("DECLARE queue:orders\nDECLARE exchange:shop kind:direct").unwrap();
     client.line("BIND exchange:shop queue:orders key:order").unwrap();
@@ -116,10 +116,7 @@ fn outbox_rows_that_were_published_on_one_shard_are_not_repeated() {
     let url = format!("sqlite:{}", directory.path().join("shop.db").display());
     let mut app = App::with_outbox(&url).unwrap();
     let outbox = format!("[[outboxes]]\nname = 'shop'\nurl = '{url}'\nuser = '{ADMIN}'\n");
-    let mut cluster = Cluster::busy(|node| {
-        node.configuration = format!("{outbox}\n{}", user(ADMIN, &all_on("'#'")));
-        node.user = Some(ADMIN.to_owned());
-    });
+    let mut cluster = Cluster::with_users(1, &outbox);
     let (mut client, new) = (cluster.client(0), name_on("new", 1, 2));
     client.line("DECLARE queue:old").unwrap();
     let stuck = "BEFORE DELETE ON courant_outbox BEGIN SELECT RAISE(IGNORE); END";
