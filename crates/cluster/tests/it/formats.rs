@@ -119,9 +119,9 @@ async fn assert_resumes(data: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_number_of_shards_cannot_change() {
+async fn the_configuration_cannot_add_shards() {
     let (single, sharded) = (fixture("raft-1"), fixture("raft-2"));
-    for (data, shards) in [(&single, 2), (&sharded, 1), (&sharded, 3)] {
+    for (data, shards) in [(&single, 2), (&sharded, 3)] {
         let started = start(data.path(), shards).await;
         assert!(matches!(started, Err(ClusterError::LayoutChanged { key: "cluster.shards", .. })));
     }

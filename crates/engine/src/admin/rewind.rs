@@ -105,15 +105,15 @@ impl Engine {
         if is_taken || self.find_queue(namespace, fork).is_some() {
             return Err(Refusal::QueueExists);
         }
-        if !self.owns_name(namespace, fork) {
-            return Err(Refusal::CrossShard);
-        }
         let Some(first) = self.first_since(from, since, effects) else { return Ok(None) };
-        match self.declare_queue((session, namespace), fork, &policies)? {
-            Admission::Log(record @ Record::QueueDeclared { id: to, .. }) => {
+        match self.declare_queue((session, namespace), fork, &policies) {
+            Ok(Admission::Log(record @ Record::QueueDeclared { id: to, .. })) => {
                 Ok(Some([record, Record::Forked { from, to, first }]))
             }
-            _ => Err(Refusal::QueueExists),
+            Err(Refusal::ShardsChanging) if !self.owns_name(namespace, fork) => {
+                Err(Refusal::CrossShard)
+            }
+            other => other.and(Err(Refusal::QueueExists)),
         }
     }
 }

@@ -8,6 +8,7 @@ mod expiry;
 mod fairness;
 mod golden;
 mod in_flight;
+mod layout;
 mod limited;
 mod limits;
 mod log;
