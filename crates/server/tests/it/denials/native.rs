@@ -102,11 +102,9 @@ fn text_commands() {
     // These act only on the session's own subscriptions and deliveries.
     let own = "Connect, Unsub, Ack, Nack, Reject, Extend, Credit, Ping, Pong, Rollback, Quit";
     assert_complete(&variants("wire/src/text/verb.rs", "Verb"), words(0).map(str::to_owned), own);
-    assert_complete(
-        &variants("wire/src/text/command.rs", "Listed"),
-        words(1).map(str::to_owned),
-        "",
-    );
+    let mut lists = variants("wire/src/admin/request.rs", "Collection");
+    lists.extend(variants("wire/src/text/command.rs", "Listed"));
+    assert_complete(&lists, words(1).map(str::to_owned), "Page");
     for site in sites() {
         let own_id = own_message(&site);
         check(&site, TEXT, |user, row| {
