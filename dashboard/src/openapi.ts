@@ -48,6 +48,7 @@ export type ClusterStatus = {
   placement?: PlacementStatus | null;
   problems: Array<string>;
   repairs: number;
+  shard_of_name?: number | null;
   shards?: Array<ShardStatus>;
   state: ClusterState;
   term: number;
@@ -605,6 +606,10 @@ export type Session = {
 export type Settled = {
   refused: Array<NotSettled>;
   settled: number;
+};
+
+export type ShardCount = {
+  count: number;
 };
 
 export type ShardStatus = {
