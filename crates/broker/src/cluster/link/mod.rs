@@ -15,6 +15,7 @@ pub use homes::Homes;
 use crate::broker::Broker;
 use crate::delivery::link::frame::{Reader, request};
 use crate::delivery::link::{Hello, decode};
+use crate::shard::phase::Phase;
 use crate::sharding::partition::Tunnel;
 use outlet::{LinkOutlet, Window, put_closed};
 use requests::Requests;
@@ -50,7 +51,9 @@ async fn serve(broker: Broker, mut requests: Requests, window: &Arc<Window>) -> 
     let attached = LinkOutlet::attach(window, &hello, |outlet| {
         let session;
         (session, connection) = broker.attach_link(&hello, outlet)?;
-        Ok(session)
+        // An ended broker has closed its links already. This one would read its old state for ever.
+        let shard = broker.shard();
+        if shard.phase() == Phase::Ended { Err(shard.closing_error()) } else { Ok(session) }
     });
     drop(broker);
     let report = |refusal: &_| window.writer.append(|out| put_closed(out, *refusal, false));

@@ -8,6 +8,7 @@ use crate::access::stored::{PAGE_BYTES_MAX, Update};
 use crate::delivery::link::{Hello, Link, calls};
 use crate::session::Session;
 use crate::shard::Shard;
+use crate::shard::phase::Phase;
 use crate::sharding::partition::Partition;
 use crate::sharding::topology::lease::{Method, WAIT_MAX};
 use courant_engine::{
@@ -44,7 +45,7 @@ pub(crate) fn start(shard: &Arc<Shard>) {
 
 /// Returns the shard unless its broker has ended. The tasks must not hold it while they wait.
 fn alive(shard: &Weak<Shard>) -> Option<Arc<Shard>> {
-    shard.upgrade().filter(|it| !it.lock().is_closing)
+    shard.upgrade().filter(|it| it.phase() != Phase::Ended)
 }
 
 fn is_leader(shard: &Shard) -> bool {

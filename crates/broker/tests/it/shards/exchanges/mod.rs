@@ -166,6 +166,17 @@ fn configurer(name: &str) -> Principal {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_ended_broker_answers_no_new_link() {
+    let brokers = shards(SHARDS);
+    let (mut first, x) = (Client::new(&brokers[0]).session, on(1, "x"));
+    declare(&mut first, &x, ExchangeKind::Direct).await.unwrap();
+    brokers[1].end_sessions();
+    let mut second = Client::new(&brokers[2]).session;
+    assert!(declare(&mut second, &x, ExchangeKind::Direct).await.is_err());
+    close(brokers).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_covers_the_copies() {
     let (brokers, [mut home, owner, listener]) = start();
     let (x, q, near) = (on(1, "x"), queue(&mut home, 2).await, queue(&mut home, 1).await);
