@@ -104,6 +104,9 @@ impl Session {
             extras.arguments = None;
         }
         self.shard.start_routing_table().await?;
+        if options.auto_delete {
+            self.defer_deletion(name).await?;
+        }
         // An exchange of another shard has no ID here, so its name is stored instead.
         if let Some(alternate) = options.alternate.filter(|it| !self.is_own(it)) {
             self.shard

@@ -77,6 +77,9 @@ impl Session {
                     .await
                     .map(drop);
             }
+            Topology::DeclareExchange(name, options) if options.auto_delete => {
+                self.defer_deletion(name).await?;
+            }
             Topology::Bind { exchange, to, key } => {
                 self.shard.lock().engine.permit_change(self.id, &request)?;
                 if let BindTo::Exchange(name) = to {

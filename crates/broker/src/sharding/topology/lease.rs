@@ -35,6 +35,8 @@ pub(crate) struct Routing {
     pub(crate) is_unconfirmed: AtomicBool,
     /// The number of unused exchanges that this shard is deleting.
     pub(crate) deletions: Sender<usize>,
+    /// When a client last declared an auto-delete exchange that existed.
+    pub(crate) redeclared: Sender<Option<Instant>>,
     /// Tells whether no other node can have become the leader. Only a cluster sets it.
     pub(crate) is_leader: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// On shard 0, the last version that has been appended.

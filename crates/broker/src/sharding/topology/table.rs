@@ -18,13 +18,15 @@ use courant_engine::{
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 const LEASE: Duration = Duration::from_secs(2);
 /// How long shard 0 waits for a change before it renews a lease.
 const POLL_TIME: Duration = Duration::from_millis(500);
 /// The pause after a failed request.
 const RETRY: Duration = Duration::from_millis(20);
+/// How long a client has to bind to an auto-delete exchange that it has declared again.
+const REDECLARE_GRACE: Duration = Duration::from_millis(400);
 /// The most changes in one report.
 const REPORT_MAX: usize = 1000;
 
@@ -209,6 +211,18 @@ impl Shard {
     }
 }
 
+impl Session {
+    /// Prepares to declare an auto-delete exchange, whose last binding may have just ended on
+    /// another shard. Waits for a deletion that has begun, and delays one that has not.
+    pub(crate) async fn defer_deletion(&mut self, name: &str) -> Result<(), Refusal> {
+        if self.shard.has_other_shards() && self.has_exchange(name) {
+            self.shard.routing.redeclared.send_replace(Some(Instant::now()));
+            drop(self.shard.lock_listeners().await?);
+        }
+        Ok(())
+    }
+}
+
 calls! {
     /// Renews a lease, waits briefly for a version other than `known`, and returns
     /// [`Update::after`].
@@ -251,6 +265,10 @@ calls! {
 
     /// Deletes the exchange with this name and ID, unless it has a binding by now.
     async fn delete_unused_at(session, name: &str, id: ExchangeId) -> Result<(), Refusal> {
+        let redeclared = *session.shard.routing.redeclared.borrow();
+        if let Some(time) = redeclared {
+            sleep_until(time + REDECLARE_GRACE).await;
+        }
         if session.shard.lock().engine.original(session.id, name)?.id != id {
             return Ok(());
         }

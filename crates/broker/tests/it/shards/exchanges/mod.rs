@@ -177,6 +177,22 @@ async fn an_ended_broker_answers_no_new_link() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_exchange_that_is_declared_again_outlasts_its_last_binding_briefly() {
+    let (brokers, [mut home, owner, _]) = start();
+    let (x, q) = (on(1, "x"), queue(&mut home, 2).await);
+    let options =
+        ExchangeOptions { auto_delete: true, ..ExchangeOptions::of(ExchangeKind::Direct) };
+    home.change(Topology::DeclareExchange(&x, options)).await.unwrap();
+    bind(&mut home, &x, &q).await.unwrap();
+    let declared = std::time::Instant::now();
+    home.change(Topology::DeclareExchange(&x, options)).await.unwrap();
+    unbind(&mut home, &x, &q).await.unwrap();
+    until("the auto-delete exchange is gone", || !owner.has_exchange(&x)).await;
+    assert!(declared.elapsed().as_millis() >= 400);
+    close(brokers).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deletion_covers_the_copies() {
     let (brokers, [mut home, owner, listener]) = start();
     let (x, q, near) = (on(1, "x"), queue(&mut home, 2).await, queue(&mut home, 1).await);
