@@ -100,7 +100,10 @@ fn the_work_of_a_busy_queue_moves_to_a_new_shard() {
     client.line(&format!("DECLARE queue:{new}")).unwrap();
     client.line("DECLARE exchange:orders-next kind:fanout").unwrap();
     client.line(&format!("BIND exchange:orders-next queue:{new}")).unwrap();
-    cluster.done(0, "policy set handover ^shop$ --alternate orders-next --apply-to exchanges");
+    let policy = "handover ^shop$ --alternate orders-next --apply-to exchanges --priority 1000";
+    cluster.done(0, &format!("policy set {policy}"));
+    let shown = cluster.done(0, "show exchange:shop");
+    assert!(shown.contains("orders-next"), "{shown}");
     client.publish("exchange:shop key:order", b"before").unwrap();
     client.line("UNBIND exchange:shop queue:orders key:order").unwrap();
     client.publish("exchange:shop key:order", b"during").unwrap();
