@@ -22,6 +22,7 @@ pub(crate) struct ClusterNode {
 #[serde(deny_unknown_fields)]
 pub(crate) struct ShardCount {
     /// The total, which is at most 16.
+    #[schema(minimum = 1, maximum = 16)]
     pub(crate) count: u16,
 }
 

@@ -5,7 +5,7 @@ use courant_e2e::broker::{bodies, until};
 use courant_e2e::campaign::outbox::App;
 use courant_e2e::client::{Client, ClientError};
 use courant_e2e::cluster::shards::name_on;
-use courant_e2e::cluster::{Cluster, WITHIN, poll};
+use courant_e2e::cluster::{Cluster, Node, WITHIN, poll};
 use courant_e2e::mqtt::{Hello, Mqtt};
 use courant_e2e::random::{Random, seed, soak_seed};
 use courant_wire::mqtt::Version;
@@ -75,7 +75,7 @@ fn names_and_connections_survive_added_shards() {
 
     // The configuration still has one shard, also that of a node which starts without data.
     cluster.wait_balanced();
-    cluster.nodes.iter_mut().for_each(|node| node.kill());
+    cluster.nodes.iter_mut().for_each(Node::kill);
     cluster[2].wipe().unwrap();
     cluster.start_all();
     let mut client = cluster.client(2);
@@ -205,9 +205,9 @@ fn growing_from_1_to_3_to_6_shards_under_load_and_kills_loses_nothing() {
     let (mut client, mut shards) = (cluster.client(0), [false; 6]);
     for (queue, expected) in &confirmed {
         let messages = client.drain(queue).unwrap();
-        messages.iter().for_each(|it| {
-            shards[usize::try_from(it.handle.as_ref().unwrap().id.seq >> 56).unwrap()] = true
-        });
+        for handle in messages.iter().map(|it| it.handle.as_ref().unwrap()) {
+            shards[usize::try_from(handle.id.seq >> 56).unwrap()] = true;
+        }
         // A message whose connection was lost can be stored without a confirm.
         let mut stored = bodies(&messages);
         stored.retain(|body| expected.iter().any(|it| it == body));
