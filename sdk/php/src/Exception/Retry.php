@@ -17,7 +17,7 @@ enum Retry: string
     private const NEVER = [109, 113, 216, 300, 502];
     private const LATER = [
         111, 112, 115, 206, 207, 213, 302, 310, 311, 402, 403, 600, 603, 604, 607, 608, 609, 610,
-        611, 612, 613, 614, 700, 701, 702, 703, 704, 705, 707, 709,
+        611, 612, 613, 614, 700, 701, 702, 703, 704, 705, 707, 709, 710,
     ];
 
     /** Returns the hint for an error number, because HTTP responses do not include it. */
