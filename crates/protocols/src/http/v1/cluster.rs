@@ -2,7 +2,7 @@
 //! them itself (`http/node_routes.rs`).
 
 use crate::http::caller::Caller;
-use crate::http::input::Json;
+use crate::http::input::{Json, some_whole};
 use crate::http::problem::Problem;
 use courant::cluster::ClusterStatus;
 use courant::{Operation, Principal, Refusal};
@@ -23,7 +23,13 @@ pub(crate) struct ClusterNode {
 pub(crate) struct ShardCount {
     /// The total, which is at most 16.
     #[schema(minimum = 1, maximum = 16)]
+    #[serde(deserialize_with = "whole_count")]
     pub(crate) count: u16,
+}
+
+fn whole_count<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u16, D::Error> {
+    let count = some_whole(from)?.and_then(|it| it.try_into().ok());
+    count.ok_or_else(|| serde::de::Error::custom("expected a count from 1 to 16"))
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
