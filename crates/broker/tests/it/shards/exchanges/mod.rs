@@ -168,11 +168,10 @@ fn configurer(name: &str) -> Principal {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_ended_broker_answers_no_new_link() {
     let brokers = shards(SHARDS);
-    let (mut first, x) = (Client::new(&brokers[0]).session, on(1, "x"));
-    declare(&mut first, &x, ExchangeKind::Direct).await.unwrap();
+    let q = queue(&mut Client::new(&brokers[0]).session, 1).await;
     brokers[1].end_sessions();
-    let mut second = Client::new(&brokers[2]).session;
-    assert!(declare(&mut second, &x, ExchangeKind::Direct).await.is_err());
+    let mut late = Client::new(&brokers[2]).session;
+    assert!(late.declare_queue(&q, QueueOptions::default()).await.is_err());
     close(brokers).await;
 }
 
