@@ -20,7 +20,11 @@ pub fn run(plan: &Plan<'_>, baseline: &Path, shards: &[u16], out: &mut dyn Write
     for &shards in shards {
         let nodes = shards.max(3);
         let mut new = Bench::start(plan, &binary()?, nodes, shards)?;
-        for (name, load) in [("bulk", Load::bulk as fn(_, _, _) -> _), ("many", Load::many)] {
+        for (name, load) in [
+            ("bulk", Load::bulk as fn(_, _, _) -> _),
+            ("direct", Load::direct),
+            ("many", Load::many),
+        ] {
             let mut rounds = Vec::new();
             for _ in 0..plan.rounds.max(1) {
                 new.cluster.nodes().wait_until_quiet()?;

@@ -24,6 +24,8 @@ const RESPONSE_WITHIN: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct Connection {
     stream: TcpStream,
+    /// The exchange to which it publishes, with the queue's name as the key.
+    exchange: &'static [u8],
     queue: String,
     channels: u16,
     input: Vec<u8>,
@@ -40,6 +42,15 @@ impl Connection {
             connection.call(channel, MethodId(85, 10), id::CONFIRM_OK, |it| it.u8(0))?;
         }
         Ok(connection)
+    }
+
+    /// Binds the queue to a direct exchange, and publishes through that from now on.
+    pub(super) fn use_exchange(&mut self) -> Result<()> {
+        let (exchange, queue) = (b"amq.direct", self.queue.clone().into_bytes());
+        self.exchange = exchange;
+        self.call(1, MethodId(50, 20), MethodId(50, 21), |it| {
+            it.u16(0).short(&queue).short(exchange).short(&queue).u8(0).table(|_| {})
+        })
     }
 
     /// Opens a connection with a consumer on each channel. They share the prefetch equally.
@@ -67,7 +78,8 @@ impl Connection {
         stream.set_write_timeout(Some(RESPONSE_WITHIN))?;
         let (queue, input) = (queue.to_owned(), vec![0; BUFFER_BYTES]);
         let output = GREETING.to_vec();
-        let mut this = Self { stream, queue: queue.clone(), channels, input, kept: 0, output };
+        let mut this =
+            Self { stream, exchange: b"", queue: queue.clone(), channels, input, kept: 0, output };
         this.expect(id::START)?;
         this.call(0, MethodId(10, 11), id::TUNE, |it| {
             it.table(|_| {}).short(b"PLAIN").long(b"\0guest\0guest").short(b"en_US")
@@ -154,8 +166,10 @@ impl Connection {
         let mut body = [b'x'; BODY_BYTES];
         body[..8].copy_from_slice(&number.to_be_bytes());
         body[8..16].copy_from_slice(&count.to_be_bytes());
-        let (output, queue) = (&mut self.output, self.queue.as_bytes());
-        method::write(output, channel, id::PUBLISH, |it| it.u16(0).short(b"").short(queue).u8(0));
+        let (output, exchange, queue) = (&mut self.output, self.exchange, self.queue.as_bytes());
+        method::write(output, channel, id::PUBLISH, |it| {
+            it.u16(0).short(exchange).short(queue).u8(0)
+        });
         ContentHeader::write_plain(output, channel, BODY_BYTES as u64, Some(2));
         frame::write_body(output, channel, &body, FRAME_MAX as usize);
     }

@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
-use courant_engine::partition::{SHARDS_MAX, shard_of};
+use courant_engine::partition::shard_of;
 use courant_load::figure::float;
 
 use super::Cluster as _;
@@ -23,15 +23,16 @@ use client::Connection;
 use model::Roles;
 
 const QUEUES: u16 = 48;
-const SHARDS: u16 = 12;
+/// The number of consecutive queues that share a shard.
+const GROUP: u16 = 4;
 /// The unconfirmed messages of each publisher, and the prefetch of each consumer.
 const WINDOW: u16 = 250;
 /// The unconfirmed messages and the prefetch of the connection that measures a link.
 const LINK_WINDOW: u16 = 1000;
 /// How often a round that fails is repeated.
 const REPEATS_MAX: usize = 3;
-/// The sizes of the clusters, each with the goal for its busiest node in percent of one shard's.
-const GOALS: [(u16, u16); 2] = [(3, 75), (6, 50)];
+/// The nodes and shards of each cluster. The first is the baseline.
+const CLUSTERS: [(u16, u16); 3] = [(3, 1), (3, 3), (6, 6)];
 
 /// The parameters of the benchmark.
 #[derive(Debug, Clone, Copy)]
@@ -62,23 +63,30 @@ struct Load {
     /// The unconfirmed messages of each publisher.
     window: u16,
     prefetch: u16,
+    /// Whether the messages pass through a direct exchange.
+    is_routed: bool,
     time: Duration,
 }
 
 impl Load {
     /// Returns a load with one publisher per queue, whose window is also the consumer's prefetch.
     fn pairs(flows: Vec<Flow>, channels: u16, window: u16, time: Duration) -> Self {
-        Self { flows, publishers: 1, channels, window, prefetch: window, time }
+        Self { flows, publishers: 1, channels, window, prefetch: window, is_routed: false, time }
     }
 
     /// Returns the load on 48 queues. The clients of each shard's queues are on different nodes.
     fn bulk(nodes: u16, shards: u16, time: Duration) -> Self {
         let flow = |queue: u16| Flow {
-            shard: (queue / (QUEUES / SHARDS)) % shards,
+            shard: (queue / GROUP) % shards,
             publisher: usize::from(queue % nodes),
             consumer: usize::from((queue + 1) % nodes),
         };
         Self::pairs((0..QUEUES).map(flow).collect(), 1, WINDOW, time)
+    }
+
+    /// Like [`Self::bulk`], through one direct exchange to which all queues are bound.
+    fn direct(nodes: u16, shards: u16, time: Duration) -> Self {
+        Self { is_routed: true, ..Self::bulk(nodes, shards, time) }
     }
 
     /// Like [`Self::bulk`], with 480 publishers that each wait for their confirm.
@@ -121,11 +129,10 @@ pub fn run(plan: &Plan<'_>, out: &mut dyn Write) -> Result<()> {
     writeln!(out, "| Leader | {:.2} |", roles.leader)?;
     writeln!(out, "| Follower | {:.2} |", roles.follower)?;
     heading(out, "Model: nodes | Shards | Busiest node | Msg/s, a core per node | × one shard")?;
-    let advised = (3..=9).map(|nodes| (nodes, (2 * nodes).min(SHARDS_MAX)));
-    for (nodes, shards) in [(3, SHARDS)].into_iter().chain(advised) {
-        let cost = roles.busiest(nodes, shards);
+    for nodes in 3..=9 {
+        let cost = roles.busiest(nodes, nodes);
         let (rate, gain) = (1e6 / cost, single / cost);
-        writeln!(out, "| {nodes} | {shards} | {cost:.2} | {rate:.0} | {gain:.1} |")?;
+        writeln!(out, "| {nodes} | {nodes} | {cost:.2} | {rate:.0} | {gain:.1} |")?;
     }
     Ok(())
 }
@@ -143,27 +150,20 @@ fn spread(plan: &Plan<'_>, out: &mut dyn Write) -> Result<f64> {
         "Nodes | Shards | Msg/s | Each node | All nodes | Busiest node | Of one shard | \
          Idle, % of a core",
     )?;
-    let mut baselines = Vec::new();
-    for (nodes, goal) in GOALS {
-        for shards in [1, SHARDS] {
-            let mut bench = Bench::start(plan, &binary()?, nodes, shards)?;
-            bench.cluster.nodes().wait_until_quiet()?;
-            let idle = bench.cluster.nodes().highest_cpu_use(plan.time / 2)? * 100.0;
-            let round = bench.median(&Load::bulk(nodes, shards, plan.time))?;
-            let (rate, total, busiest) = (round.rate, round.total(), round.busiest());
-            let mut share = String::new();
-            if shards == 1 {
-                baselines.push(busiest);
-            } else if let Some(baseline) = baselines.last() {
-                share = format!("{:.0}% (goal: {goal}%)", busiest / baseline * 100.0);
-            }
-            let each: Vec<_> = round.nodes.iter().map(|cost| format!("{cost:.2}")).collect();
-            let each = each.join(", ");
-            write!(out, "| {nodes} | {shards} | {rate:.0} | {each} | {total:.2} | {busiest:.2} ")?;
-            writeln!(out, "| {share} | {idle:.1} |")?;
-        }
+    let mut baseline = None;
+    for (nodes, shards) in CLUSTERS {
+        let mut bench = Bench::start(plan, &binary()?, nodes, shards)?;
+        bench.cluster.nodes().wait_until_quiet()?;
+        let idle = bench.cluster.nodes().highest_cpu_use(plan.time / 2)? * 100.0;
+        let round = bench.median(&Load::bulk(nodes, shards, plan.time))?;
+        let (rate, total, busiest) = (round.rate, round.total(), round.busiest());
+        let share = busiest / *baseline.get_or_insert(busiest) * 100.0;
+        let each: Vec<_> = round.nodes.iter().map(|cost| format!("{cost:.2}")).collect();
+        let each = each.join(", ");
+        write!(out, "| {nodes} | {shards} | {rate:.0} | {each} | {total:.2} | {busiest:.2} ")?;
+        writeln!(out, "| {share:.0}% | {idle:.1} |")?;
     }
-    baselines.first().copied().context("nothing was measured")
+    baseline.context("nothing was measured")
 }
 
 /// Compares one publisher and consumer of a local queue with those of a remote one.
@@ -188,7 +188,7 @@ fn roles(bench: &mut Bench<'_>) -> Result<Roles> {
     let (entry, other, time) = ((owner + 1) % 3, (owner + 2) % 3, bench.plan.time / 2);
     let mut clients_on = |node: usize| {
         let flow = Flow { shard: 1, publisher: node, consumer: node };
-        let flows = vec![flow; usize::from(QUEUES / SHARDS)];
+        let flows = vec![flow; usize::from(GROUP)];
         bench.median(&Load::pairs(flows, 1, WINDOW, time))
     };
     let (local, remote) = (clients_on(owner)?.nodes, clients_on(entry)?.nodes);
@@ -239,7 +239,11 @@ impl<'a> Bench<'a> {
         for flow in &load.flows {
             let (queue, amqp) = (self.new_queue(flow.shard), self.cluster.amqp());
             for address in amqp.iter().cycle().skip(flow.publisher).take(count) {
-                publishers.push(Connection::publisher(*address, &queue, channels)?);
+                let mut publisher = Connection::publisher(*address, &queue, channels)?;
+                if load.is_routed {
+                    publisher.use_exchange()?;
+                }
+                publishers.push(publisher);
             }
             consumers.push(Connection::consumer(amqp[flow.consumer], &queue, channels, prefetch)?);
         }

@@ -1,8 +1,8 @@
 //! Predicts the busiest node's CPU time per message on separate machines, from the cost of each
 //! role.
 //!
-//! Clients and queues are spread evenly, so a message uses a link unless its queue happens to be on
-//! the home shard of its clients. A link within a node is counted like one between nodes.
+//! Clients and queues are spread evenly, so a message crosses the network unless its clients happen
+//! to be on the leader of its queue.
 
 /// The number of followers of each shard other than shard 0, which is on every node.
 const FOLLOWERS: f64 = 2.0;
@@ -12,7 +12,7 @@ const FOLLOWERS: f64 = 2.0;
 pub(super) struct Roles {
     /// The connections of the publisher and the consumer.
     pub(super) clients: f64,
-    /// Both ends of their links.
+    /// Both ends of their links, in addition to the cost of a link within a node.
     pub(super) link: f64,
     pub(super) leader: f64,
     pub(super) follower: f64,
@@ -34,7 +34,7 @@ impl Roles {
     pub(super) fn busiest(self, nodes: u16, shards: u16) -> f64 {
         let led = f64::from(shards.div_ceil(nodes)) / f64::from(shards);
         let (nodes, shards) = (f64::from(nodes), f64::from(shards));
-        let link_end = self.link / 2.0 * (1.0 - 1.0 / shards);
+        let link_end = self.link / 2.0 * (1.0 - 1.0 / nodes);
         let copies = (FOLLOWERS * (shards - 1.0) + nodes - 1.0) / shards;
         (self.clients + link_end + self.follower * copies) / nodes + (self.leader + link_end) * led
     }
