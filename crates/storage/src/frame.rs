@@ -211,37 +211,68 @@ pub(crate) fn le_u64(bytes: &[u8], at: usize) -> u64 {
     chunk.map_or(0, |chunk| u64::from_le_bytes(*chunk))
 }
 
-/// Reads little-endian integers from the front of a slice.
-pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
+/// Reads values from the front of a slice. Integers are little-endian. Each method returns `None`
+/// if too few bytes are left.
+#[derive(Debug, Clone, Copy)]
+pub struct Fields<'a>(pub &'a [u8]);
 
 impl<'a> Fields<'a> {
+    #[inline]
     pub(crate) fn bytes(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(len)?;
-        self.0 = rest;
-        Some(taken)
+        self.0.split_off(..len)
     }
 
+    #[inline]
     pub(crate) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         self.bytes(N)?.try_into().ok()
     }
 
-    pub(crate) fn u8(&mut self) -> Option<u8> {
+    /// Reads a `u8`.
+    #[inline]
+    pub fn u8(&mut self) -> Option<u8> {
         self.array().map(u8::from_le_bytes)
     }
 
-    pub(crate) fn u16(&mut self) -> Option<u16> {
+    /// Reads a `u16`.
+    #[inline]
+    pub fn u16(&mut self) -> Option<u16> {
         self.array().map(u16::from_le_bytes)
     }
 
-    pub(crate) fn u32(&mut self) -> Option<u32> {
+    /// Reads a `u32`.
+    #[inline]
+    pub fn u32(&mut self) -> Option<u32> {
         self.array().map(u32::from_le_bytes)
     }
 
-    pub(crate) fn u64(&mut self) -> Option<u64> {
+    /// Reads a `u64`.
+    #[inline]
+    pub fn u64(&mut self) -> Option<u64> {
         self.array().map(u64::from_le_bytes)
     }
 
-    /// Reads a count and then that many items.
+    /// Reads a length (u32), and then that many bytes.
+    #[inline]
+    pub fn field(&mut self) -> Option<&'a [u8]> {
+        let len = self.u32()?;
+        self.bytes(len as usize)
+    }
+
+    /// Reads a field that contains UTF-8.
+    pub fn text(&mut self) -> Option<&'a str> {
+        std::str::from_utf8(self.field()?).ok()
+    }
+
+    /// Reads a type (u8) and a field, or nothing if they are incomplete.
+    #[inline]
+    pub fn frame(&mut self) -> Option<(u8, &'a [u8])> {
+        let mut rest = *self;
+        let frame = (rest.u8()?, rest.field()?);
+        *self = rest;
+        Some(frame)
+    }
+
+    /// Reads a count (u32), and then that many items.
     pub(crate) fn list<T>(
         &mut self,
         mut item: impl FnMut(&mut Self) -> Option<T>,

@@ -48,7 +48,7 @@ pub use encoded::Encoded;
 pub use error::{
     AppendError, CloseError, KeepError, OpenError, Poison, ReadError, ScanError, StartError,
 };
-pub use frame::{Frame, FrameMeta, LaneId, Offset, Seq};
+pub use frame::{Fields, Frame, FrameMeta, LaneId, Offset, Seq};
 pub use memory::{Memory, MemoryOptions};
 pub use store::{
     Damage, Damaged, Listener, Living, Purpose, Reclaimed, Scrubbed, Store, Ticket, Urgency, Usage,

@@ -65,7 +65,7 @@ pub(crate) struct Skip {
 impl Skip {
     /// Chooses the block for a store whose last record is `last_seq`, and which was separated from
     /// its original no earlier than the wall-clock time `since_ms`.
-    /// The block is one of `shard`, if the store is one of several shards.
+    /// With `shard`, the block comes from that shard's range.
     pub(crate) fn new(
         shard: Option<u16>,
         last_seq: u64,

@@ -1,6 +1,8 @@
 //! The frames of a link: a type (u8), a length (u32) and that many bytes. Integers are
 //! little-endian. Frames that are written while a chunk is on its way share the next chunk.
 
+pub(crate) use courant_storage::Fields;
+
 use bytes::{Buf as _, Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
@@ -131,55 +133,6 @@ pub(crate) fn put_field_with(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)
 /// Appends a field with these bytes.
 pub(crate) fn put_field(out: &mut Vec<u8>, bytes: &[u8]) {
     put_field_with(out, |out| out.extend_from_slice(bytes));
-}
-
-/// Reads the values of a frame. Each method returns `None` if the frame is too short.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Fields<'a>(pub(crate) &'a [u8]);
-
-impl<'a> Fields<'a> {
-    #[inline]
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
-        let (first, rest) = self.0.split_first_chunk()?;
-        self.0 = rest;
-        Some(*first)
-    }
-
-    pub(crate) fn u8(&mut self) -> Option<u8> {
-        self.array().map(u8::from_le_bytes)
-    }
-
-    pub(crate) fn u16(&mut self) -> Option<u16> {
-        self.array().map(u16::from_le_bytes)
-    }
-
-    pub(crate) fn u32(&mut self) -> Option<u32> {
-        self.array().map(u32::from_le_bytes)
-    }
-
-    pub(crate) fn u64(&mut self) -> Option<u64> {
-        self.array().map(u64::from_le_bytes)
-    }
-
-    pub(crate) fn field(&mut self) -> Option<&'a [u8]> {
-        let length = self.u32()? as usize;
-        let (field, rest) = self.0.split_at_checked(length)?;
-        self.0 = rest;
-        Some(field)
-    }
-
-    pub(crate) fn text(&mut self) -> Option<&'a str> {
-        std::str::from_utf8(self.field()?).ok()
-    }
-
-    /// Returns the type and the contents of the next frame in a run of frames.
-    #[inline]
-    pub(crate) fn frame(&mut self) -> Option<(u8, &'a [u8])> {
-        let mut rest = *self;
-        let frame = (rest.u8()?, rest.field()?);
-        *self = rest;
-        Some(frame)
-    }
 }
 
 /// Collects frames from any thread, for the task that runs [`Writer::run`].
