@@ -64,7 +64,7 @@ impl Server {
         match ending {
             Some(Ending::CloseLost) => self.session.close_lost(),
             Some(Ending::Leave) => self.session.leave_deliveries(),
-            Some(Ending::Close) => self.session.close(),
+            Some(Ending::Close) => Box::pin(self.session.close_and_wait()).await,
             None if self.resumes_elsewhere() => {
                 self.pause().await;
                 return outbox.release();

@@ -80,7 +80,12 @@ calls! {
             Change::Credit(more) => session.credit(tag, more),
             Change::Priority(priority) => session.set_priority(tag, priority),
             Change::Exclusive => session.consume_alone(tag),
-            Change::Unsubscribe => session.unsubscribe(tag),
+            Change::Unsubscribe => {
+                let routes_version = session.shard.routes.changes();
+                session.unsubscribe(tag)?;
+                session.report_ended_queues(routes_version).await;
+                Ok(())
+            }
             Change::Forget => {
                 session.forget(tag);
                 Ok(())

@@ -287,11 +287,13 @@ impl Session {
     /// Like [`Self::close`], but also waits until other shards have released what the session held.
     pub async fn close_and_wait(&mut self) {
         let anchors = self.take_anchors().unwrap_or_default();
+        let routes_version = self.shard.routes.changes();
         self.close();
-        let Some(links) = &self.links else { return };
         for link in anchors.values() {
             link.end(Ending::Close);
         }
+        Box::pin(self.report_ended_queues(routes_version)).await;
+        let Some(links) = &self.links else { return };
         let all: Vec<_> = links.open.values().map(|it| &**it).chain(anchors.values()).collect();
         for link in all {
             Box::pin(link.ended()).await;

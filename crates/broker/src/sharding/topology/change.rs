@@ -61,11 +61,27 @@ impl Session {
             self.shard.start_routing_table().await?;
             let changed = self.change_here(request).await;
             self.report_routes().await?;
-            // A client expects an auto-delete exchange to end with its last binding.
-            let mut deletions = self.shard.routing.deletions.subscribe();
-            _ = tokio::time::timeout(DELETION_WAIT_MAX, deletions.wait_for(|it| *it == 0)).await;
+            self.await_deletions().await;
             changed
         })
+    }
+
+    /// Waits until no node routes to the queues that have ended since the routes had `version`.
+    /// Otherwise, a hash exchange could choose such a queue for the client's next message.
+    pub(crate) async fn report_ended_queues(&mut self, version: u64) {
+        if self.is_sharded() && !self.is_at_home() && self.shard.routes.changes() != version {
+            // A queue keeps its bindings until its deletion is committed.
+            let ticket = self.settles_queued().await;
+            _ = self.outbox.committed(ticket).await;
+            _ = self.shard.report_routes().await;
+            self.await_deletions().await;
+        }
+    }
+
+    /// A client expects an auto-delete exchange to end with its last binding.
+    async fn await_deletions(&self) {
+        let mut deletions = self.shard.routing.deletions.subscribe();
+        _ = tokio::time::timeout(DELETION_WAIT_MAX, deletions.wait_for(|it| *it == 0)).await;
     }
 
     pub(crate) async fn change_here(&mut self, request: Topology<'_>) -> Result<(), Refusal> {

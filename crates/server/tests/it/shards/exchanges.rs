@@ -1,8 +1,11 @@
 //! Bindings across shards whose leaders are on different nodes.
 
+use courant_e2e::amqp::Amqp;
 use courant_e2e::broker::bodies;
 use courant_e2e::client::{Client, ClientError};
 use courant_e2e::cluster::Cluster;
+use courant_wire::amqp::MethodId;
+use courant_wire::amqp::method::id;
 
 /// Returns false if the command fails because the exchange or the binding does not exist.
 fn succeeds(client: &mut Client, command: &str) -> bool {
@@ -59,4 +62,51 @@ fn a_confirmed_binding_works_on_every_node() {
     let cluster = Cluster::sharded(3, 3);
     check_first_messages(&cluster);
     check_races(&cluster, if std::env::var_os("SOAK_SEED").is_some() { 400 } else { 16 });
+}
+
+/// Consumes a queue that is bound to a hash exchange, and ends it with `method`.
+fn use_and_end_queue(cluster: &Cluster, (exchange, queue): (&str, &str), method: MethodId) -> Amqp {
+    const EXCLUSIVE: u8 = 4;
+    const AUTO_DELETE: u8 = 8;
+    let mut owner = Amqp::open(cluster[1].addresses.amqp).unwrap();
+    let bits = if method == id::CLOSE { EXCLUSIVE } else { AUTO_DELETE };
+    owner.declare(queue, bits, |_| {}).unwrap();
+    let bound = owner.call(1, MethodId(50, 20), |it| {
+        let names = it.u16(0).short(queue.as_bytes()).short(exchange.as_bytes());
+        names.short(b"100").u8(0).table(|_| {})
+    });
+    assert_eq!(bound.unwrap().id, id::QUEUE_BIND_OK);
+    let consuming = owner.call(1, MethodId(60, 20), |it| {
+        it.u16(0).short(queue.as_bytes()).short(b"c").u8(0).table(|_| {})
+    });
+    assert_eq!(consuming.unwrap().id, id::CONSUME_OK);
+    let ended = match method {
+        id::CANCEL => owner.call(1, method, |it| it.short(b"c").u8(0)),
+        _ => owner
+            .call((method != id::CLOSE).into(), method, |it| it.u16(200).short(b"").u16(0).u16(0)),
+    };
+    ended.unwrap();
+    owner
+}
+
+#[test]
+fn a_hash_exchange_does_not_choose_a_queue_whose_end_is_confirmed() {
+    let cluster = Cluster::sharded(3, 3);
+    let (exchange, lasting) = (cluster.name_on("hash", 1), cluster.name_on("lasting", 1));
+    let mut publisher = cluster.client(0);
+    let setup = format!(
+        "DECLARE exchange:{exchange} kind:hash\nDECLARE queue:{lasting}\n\
+         BIND exchange:{exchange} queue:{lasting} key:1"
+    );
+    publisher.lines(&setup).unwrap();
+    for shard in [0, 2] {
+        for method in [id::CANCEL, id::CHANNEL_CLOSE, id::CLOSE] {
+            let queue = cluster.name_on("brief", shard);
+            let _owner = use_and_end_queue(&cluster, (&exchange, &queue), method);
+            for key in 0..5 {
+                publisher.put(&format!("exchange:{exchange} key:{key}"), b"m").unwrap();
+            }
+            assert_eq!(publisher.drain(&lasting).unwrap().len(), 5, "{method} on shard {shard}");
+        }
+    }
 }
