@@ -7,15 +7,20 @@
 //! Opening the receipts of a shard replaces the shard's *token*, and every later request carries
 //! it. A former relay, or a delayed request of this one, can therefore not publish anything after
 //! the receipts have been read. A change of leader discards the token.
+//!
+//! If a shard has no leader at that time, only its rows wait. Its return is an error, so that the
+//! relay reads all receipts again.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use courant_engine::partition::ShardSet;
 use courant_engine::{Properties, Publish, Refusal, Retry};
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use serde::de::DeserializeOwned;
 use serde_bytes::ByteBuf;
+use tokio::task::JoinSet;
 
 use crate::delivery::link::Request;
 use crate::message::confirm::ConfirmLevel;
@@ -28,6 +33,9 @@ use crate::sharding::messages::parcel::{
 };
 use crate::sharding::partition::Partition;
 
+/// The pause between two attempts to reach a shard that has no leader.
+const RETRY: Duration = Duration::from_millis(100);
+
 /// A hash of a row's key and destination. A receipt is a sequence of these.
 type RowId = [u8; 16];
 /// Whether a shard has stored a row with a receipt. It has not if nobody there receives it.
@@ -38,8 +46,10 @@ type Stored = Result<bool, Refusal>;
 pub struct ShardReceipts {
     partition: Partition,
     queue: String,
-    /// The token of each shard.
-    tokens: Vec<u64>,
+    /// The token of each shard, unless it had no leader.
+    tokens: Vec<Option<u64>>,
+    /// One task for each shard without a token, which ends when that shard has a leader.
+    stopped: JoinSet<()>,
     /// The shards that have each row that may still be in the table.
     stored: HashMap<RowId, ShardSet>,
     /// The shards that may have receipts that are no longer needed.
@@ -87,26 +97,43 @@ async fn call<R: DeserializeOwned>(
     reply.unwrap_or(Err(Refusal::NoLeader))?
 }
 
+async fn await_leader(partition: Partition, shard: u16, queue: String) {
+    let open = || call(&partition, shard, request::open_receipts_at(&queue));
+    while open().await == Err(Refusal::NoLeader) {
+        tokio::time::sleep(RETRY).await;
+    }
+}
+
 impl ShardReceipts {
     pub(crate) async fn open(partition: Partition, queue: String) -> Result<Self, Refusal> {
         let open = |shard| call(&partition, shard, request::open_receipts_at(&queue));
-        let count = partition.count();
-        let opened = try_join_all((0..count).map(open)).await?;
-        let (mut tokens, mut stored) = (Vec::new(), HashMap::<_, ShardSet>::new());
-        for (shard, (token, rows)) in (0..count).zip(opened) {
-            tokens.push(token);
+        let opened = join_all((0..partition.count()).map(open)).await;
+        let (mut tokens, mut stopped, mut dirty) = (Vec::new(), JoinSet::new(), ShardSet::NONE);
+        let mut stored = HashMap::<_, ShardSet>::new();
+        for (shard, opened) in (0..).zip(opened) {
+            tokens.push(opened.as_ref().ok().map(|it| it.0));
+            if opened == Err(Refusal::NoLeader) {
+                stopped.spawn(await_leader(partition.clone(), shard, queue.clone()));
+                continue;
+            }
+            let (_, rows) = opened?;
+            dirty = dirty.with(shard);
             for row in rows.as_chunks::<16>().0 {
                 let shards = stored.entry(*row).or_default();
                 *shards = shards.with(shard);
             }
         }
-        let dirty = ShardSet::all(count);
-        Ok(Self { partition, queue, tokens, stored, dirty, last: Vec::new() })
+        Ok(Self { partition, queue, tokens, stopped, stored, dirty, last: Vec::new() })
     }
 
     /// Returns true if no row that has been published can still be in the table.
     pub fn is_empty(&self) -> bool {
-        self.stored.is_empty()
+        self.stored.is_empty() && !self.skips_shard()
+    }
+
+    /// Returns true if a shard had no leader when the receipts were opened.
+    pub fn skips_shard(&self) -> bool {
+        !self.stopped.is_empty()
     }
 
     /// Publishes rows through `session`, each with a key that identifies it, and waits for the
@@ -123,6 +150,8 @@ impl ShardReceipts {
         let count = self.partition.count();
         if usize::from(count) != self.tokens.len() {
             return Err(Refusal::ShardsChanging);
+        } else if self.stopped.try_join_next().is_some() {
+            return Err(Refusal::LeaderChanged);
         }
         let mut rows = self.plan(session, batch, &ways)?;
         for shard in 0..count {
@@ -190,11 +219,11 @@ impl ShardReceipts {
         shard: u16,
         parcels: Vec<Parcel>,
     ) -> Result<Vec<Stored>, Refusal> {
-        if parcels.is_empty() {
-            return Ok(Vec::new());
-        }
+        let count = parcels.len();
+        let Some(token) = self.tokens[usize::from(shard)].filter(|_| count > 0) else {
+            return Ok(vec![Err(Refusal::NoLeader); count]);
+        };
         self.dirty = self.dirty.with(shard);
-        let (count, token) = (parcels.len(), self.tokens[usize::from(shard)]);
         let call = session.publish_rows_at(shard, &self.queue, token, parcels);
         let reply = tokio::time::timeout(CALL_TIME_MAX, call).await;
         let results = reply.unwrap_or(Err(Refusal::NoLeader))??;
@@ -220,7 +249,7 @@ impl ShardReceipts {
         for shard in dirty.iter() {
             let rows = self.stored.iter().filter(|(_, shards)| shards.has(shard));
             let kept: Vec<u8> = rows.flat_map(|(row, _)| *row).collect();
-            let token = self.tokens[usize::from(shard)];
+            let token = self.tokens[usize::from(shard)].ok_or(Refusal::NoLeader)?;
             let request = request::clear_receipts_at(&self.queue, token, ByteBuf::from(kept));
             calls.push(call(&self.partition, shard, request));
         }

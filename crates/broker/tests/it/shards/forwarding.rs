@@ -462,6 +462,40 @@ async fn a_new_relay_completes_the_rows_that_only_some_shards_have() {
     site.close().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stopped_shard_delays_only_its_own_rows() {
+    let mut site = Site::new(0);
+    let (near, far) = (on(1, "near"), on(2, "far"));
+    site.queue(&near, |_| {}).await;
+    site.queue(&far, |_| {}).await;
+    let mut receipts = site.network.brokers[0].persistent().receipts("relay").unwrap();
+    let rows = [("0", &far), ("1", &far), ("2", &near)].map(|(key, queue)| {
+        (key.as_bytes(), durable(site.session(), Destination::Queue(queue), key.as_bytes()))
+    });
+    let mut before = receipts.on_all_shards().await.unwrap().unwrap();
+    assert_eq!(before.publish(site.session(), &rows[..1]).await.unwrap(), [Ok(())]);
+
+    site.network.set_reachable(2, false);
+    let mut during = receipts.on_all_shards().await.unwrap().unwrap();
+    let results = during.publish(site.session(), &rows).await.unwrap();
+    assert_eq!(results, [Err(Refusal::NoLeader), Err(Refusal::NoLeader), Ok(())]);
+    during.clear(&[2], true).await.unwrap();
+    assert!(!during.is_empty(), "the stopped shard can have receipts");
+
+    site.network.set_reachable(2, true);
+    let noticed = async {
+        while during.publish(site.session(), &[]).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), noticed).await.unwrap();
+    let mut after = receipts.on_all_shards().await.unwrap().unwrap();
+    assert_eq!(after.publish(site.session(), &rows[..2]).await.unwrap(), [Ok(()), Ok(())]);
+    assert_eq!(payloads(&site.messages(&far).await), ["0", "1"]);
+    assert_eq!(payloads(&site.messages(&near).await), ["2"]);
+    site.close().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn waiting_messages_follow_a_queue_that_replaces_their_full_one() {
     let mut site = Site::new(0);

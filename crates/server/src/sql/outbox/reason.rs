@@ -15,6 +15,7 @@ pub(super) fn describe(error: Refused, message: &Message<'_>, namespace: &str) -
     };
     match (refusal, message.to) {
         (Refusal::NamespaceQuota, _) => refusal.explain("memory"),
+        (Refusal::NoLeader, _) => "a shard has no leader; check courant cluster status".into(),
         (Refusal::NoSuchQueue | Refusal::NoSuchTopic | Refusal::NoSuchExchange, _) => format!(
             "{kind} {name} does not exist in namespace {namespace:?}; declare it first: courant \
              declare {}",

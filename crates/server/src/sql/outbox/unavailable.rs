@@ -55,6 +55,8 @@ impl Retryable {
 /// The rows that will be retried, by destination.
 #[derive(Debug, Default)]
 pub(super) struct Unavailable {
+    /// Set while a shard has no leader, because a check that needs it would close the session.
+    pub(super) skips_checks: bool,
     destinations: BTreeMap<String, Waiting>,
     /// The destination of each row.
     index: HashMap<Key, String>,
@@ -171,7 +173,7 @@ impl Unavailable {
     pub(super) async fn due(&mut self, page: &[Row], session: &mut Session) -> Vec<Key> {
         let (now, mut due) = (Instant::now(), Vec::new());
         self.destinations.retain(|_, it| !it.rows.is_empty());
-        if self.index.is_empty() {
+        if self.index.is_empty() || self.skips_checks {
             return due;
         }
         let in_page: HashSet<_> = page.iter().filter_map(destination_of).collect();
