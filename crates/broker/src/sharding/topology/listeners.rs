@@ -2,7 +2,7 @@
 //!
 //! The owner of an exchange changes its listeners under one lock. It removes a listener only after
 //! that shard has deleted its copy, and only when a change requires it. The listeners of
-//! `amq.topic` are recorded in every shard, and are never removed.
+//! `amq.topic` are never removed.
 //!
 //! The remote methods check no permission, because shards call them over their own links.
 
@@ -160,7 +160,8 @@ impl Session {
         }
     }
 
-    /// Makes all shards send the messages of all topics to this one.
+    /// Prepares this shard for bindings from `amq.topic`, which shard 0 owns. Without a routing
+    /// table, every shard has to know that.
     pub(crate) async fn listen_to_topics(&mut self) -> Result<(), Refusal> {
         let (id, here, shard) = (self.id, self.here(), Arc::clone(&self.shard));
         let is_listening = || shard.lock().engine.recorded_listeners(id, ALL_TOPICS).has(here);
@@ -171,8 +172,12 @@ impl Session {
         if is_listening() {
             return Ok(());
         }
-        // This shard's own record comes last, so it shows that all others have theirs.
-        self.ask_others(request::add_topic_listener(here)).await?;
+        // This shard's own record comes last, so it shows that the others have theirs.
+        if shard.lock().engine.routes_by_listeners() {
+            self.ask_others(request::add_topic_listener(here)).await?;
+        } else if here > 0 {
+            self.ask_shard(0, request::add_topic_listener(here)).await??;
+        }
         self.record_topic_listener(here).await
     }
 

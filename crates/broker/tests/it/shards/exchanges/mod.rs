@@ -229,13 +229,25 @@ async fn an_unavailable_listener_prevents_a_deletion_before_any_binding_is_lost(
     drop(owner);
     network.set_reachable(2, false);
     assert_eq!(delete(&mut other, &x, false).await, Err(Refusal::NoLeader));
-    assert_eq!(bind(&mut other, ALL_TOPICS, &first).await, Err(Refusal::NoLeader));
     network.set_reachable(2, true);
     assert_eq!(send(&mut other, Destination::Exchange(&x, b"k")).await, Ok(2));
-    bind(&mut other, ALL_TOPICS, &first).await.unwrap();
-    for broker in &network.brokers {
-        assert_eq!(listeners(&Client::new(broker).session, ALL_TOPICS), [0]);
-    }
+    close(network.brokers).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_first_binding_to_all_topics_needs_no_unrelated_shard() {
+    let network = Network::new(SHARDS, Options::default());
+    let mut home = Client::new(&network.brokers[0]).session;
+    let (topic, near) = (on(2, "t"), queue(&mut home, 1).await);
+    declare(&mut home, &topic, ExchangeKind::Fanout).await.unwrap();
+    bind(&mut home, &topic, &near).await.unwrap();
+    let subscriber = home.declare_queue(&on(1, "all"), QueueOptions::default()).await.unwrap();
+    network.set_reachable(2, false);
+    let to = BindTo::Queue(&subscriber);
+    home.change(Topology::Bind { exchange: ALL_TOPICS, to, key: b"#" }).await.unwrap();
+    network.set_reachable(2, true);
+    let mut publisher = Client::new(&network.brokers[2]).session;
+    assert_eq!(send(&mut publisher, Destination::Topic(&topic)).await, Ok(2));
     close(network.brokers).await;
 }
 
