@@ -141,10 +141,11 @@ async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
             }
             _ => Err(Refusal::NoLeader),
         };
+        // After an unconfirmed report, the copy has only now become current, so compare again.
         if stored.is_err_and(|it| it != Refusal::NotSupported) {
             alive(&weak)?.routing.is_unconfirmed.fetch_or(is_unconfirmed || may_send, Relaxed);
             sleep(RETRY).await;
-        } else if stored.is_err() || changes?.len() < REPORT_MAX {
+        } else if stored.is_err() || changes?.len() < REPORT_MAX && !is_unconfirmed {
             for name in unbound.drain(..) {
                 delete_if_unused(&alive(&weak)?, partition.clone(), name);
             }
