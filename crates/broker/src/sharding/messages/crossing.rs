@@ -52,8 +52,6 @@ struct Letter {
     group: u64,
     progress: Progress,
     plan: Option<Arc<Plan>>,
-    /// The number of route changes before the plan was made.
-    route_changes: u64,
     /// Whether it also goes to a queue of this shard.
     is_local: bool,
 }
@@ -140,7 +138,6 @@ impl Crossing {
         moved: &Moved<'_>,
         how: Forwarding<'_>,
     ) -> Result<(), Refusal> {
-        let route_changes = shard.routes.changes();
         let (progress, plan) = Progress::new(shard, leaving, moved, how)?;
         let how = Forwarding { plan: plan.as_ref(), ..how };
         // A local dead letter must not overtake the earlier ones of its queue.
@@ -159,7 +156,6 @@ impl Crossing {
             progress,
             is_local: shard.local_capacity(leaving, moved, how).is_some(),
             plan,
-            route_changes,
         };
         self.sources.entry(leaving.queue).or_default().insert(number, letter);
         self.enqueue(progress.left, &namespace, (leaving.queue, number), group);
@@ -370,13 +366,18 @@ impl Letter {
             }
         }
         if !progress.is_routed {
+            let Some(death) = self.death(shard, waiting) else { return Ok(()) };
             // While it waited, other queues may have replaced those of its plan.
-            let is_outdated = self.plan.is_some() && self.route_changes != shard.routes.changes();
-            waiting.extend(if is_outdated {
-                Some(leaving.clone())
-            } else {
-                shard.redirect_or_drop(leaving)
-            });
+            let replan =
+                |moved: &Moved<'_>, how: Forwarding<'_>| Progress::new(shard, leaving, moved, how);
+            let new = match shard.with_dead_letter(leaving, &death, replan).flatten() {
+                Err(refusal) if may_pass(refusal) => return Err(refusal),
+                planned => planned.unwrap_or_default().1,
+            };
+            let is_outdated =
+                new.zip(self.plan.as_ref()).is_some_and(|it| it.0.has_other_recipients(it.1));
+            let restarted = is_outdated.then(|| leaving.clone());
+            waiting.extend(restarted.or_else(|| shard.redirect_or_drop(leaving)));
             return Ok(());
         }
         Stats::add(&shard.stats.dead_lettered, u64::from(leaving.cause != Cause::Moved));
