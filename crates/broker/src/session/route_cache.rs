@@ -48,11 +48,13 @@ pub(crate) struct CachedRoute {
     pub(crate) owners: Owners,
     /// What this shard has of the current messages.
     pub(super) share: Share,
-    /// The recipients that the sender has chosen, and the last batch that has used them.
-    plan: Option<(Arc<Plan>, u32)>,
+    plan: Option<Planned>,
     /// The recipients by this broker's routing table, and the number of route changes at the time.
     pub(crate) last_plan: Option<(Arc<Plan>, u64)>,
 }
+
+/// The recipients that the sender has chosen, and the last batch that has used them.
+type Planned = (Arc<Plan>, u32);
 
 /// The exchange, the key, and the envelope of a message without properties. They share one
 /// allocation, because a publisher with thousands of destinations pays a cache miss for each.
@@ -140,6 +142,11 @@ impl CachedRoute {
         let (_, exchange, key) = self.named();
         let name = if self.kind == Kind::Queue { key } else { exchange };
         std::str::from_utf8(name).unwrap_or_default()
+    }
+
+    /// Returns true if bindings decide where its messages go.
+    pub(crate) fn is_routed(&self) -> bool {
+        self.pinned.is_none() && self.kind != Kind::Queue
     }
 
     /// Returns true for an exchange. A topic without subscribers is not a routing failure.
@@ -253,13 +260,17 @@ impl Destinations {
             Destination::Topic(name) => (Kind::Topic, name.as_bytes(), &b""[..]),
             Destination::Exchange(name, key) => (Kind::Exchange, name.as_bytes(), key),
         };
-        let found = self.find(named, false);
+        let found = self.find(named, Option::is_none);
         found.unwrap_or_else(|| self.insert(CachedRoute::new(named, &self.publisher)))
     }
 
     #[inline]
-    fn find(&self, named: Named<'_>, is_planned: bool) -> Option<DestinationId> {
-        let is_it = |it: &CachedRoute| it.named() == named && it.plan.is_some() == is_planned;
+    fn find(
+        &self,
+        named: Named<'_>,
+        fits: impl Fn(&Option<Planned>) -> bool,
+    ) -> Option<DestinationId> {
+        let is_it = |it: &CachedRoute| fits(&it.plan) && it.named() == named;
         let is_at = |number: &u32| self.all.get(*number as usize).is_some_and(is_it);
         self.names.find(self.hasher.hash_one(named), is_at).copied().map(DestinationId)
     }
@@ -280,27 +291,24 @@ impl Destinations {
     ) -> DestinationId {
         let Some(original) = self.all.get(to.0 as usize) else { return to };
         let is_plain = original.more_keys.is_empty() && original.also_queue.is_none();
-        let cached = self.find(original.named(), true).filter(|_| is_plain);
-        let new_plan = || Arc::new(Plan::from_part(here, part));
-        if let Some(id) = cached
-            && let CachedRoute { plan: Some((plan, batch)), version, .. } =
-                &mut self.all[id.0 as usize]
-        {
-            // Earlier messages of the same batch keep their recipients.
-            if plan.part(here) != part && *batch != self.batch {
-                (*plan, *version) = (new_plan(), u64::MAX);
-            }
-            *batch = self.batch;
-            if plan.part(here) == part {
-                return id;
-            }
+        let find = |fits: &dyn Fn(&Planned) -> bool| {
+            self.find(original.named(), |it| is_plain && it.as_ref().is_some_and(fits))
+        };
+        let same = find(&|it| it.0.part(here) == part);
+        // Earlier messages of the same batch keep their recipients.
+        let id = same.or_else(|| find(&|it| it.1 != self.batch)).unwrap_or_else(|| {
+            let original = &self.all[to.0 as usize];
+            let mut known = CachedRoute::new(original.named(), &self.publisher);
+            (known.more_keys, known.also_queue) =
+                (original.more_keys.clone(), original.also_queue.clone());
+            if is_plain { self.insert(known) } else { self.push(known) }
+        });
+        let CachedRoute { plan, version, .. } = &mut self.all[id.0 as usize];
+        if same.is_none() {
+            (*plan, *version) = (Some((Arc::new(Plan::from_part(here, part)), 0)), u64::MAX);
         }
-        let original = &self.all[to.0 as usize];
-        let mut known = CachedRoute::new(original.named(), &self.publisher);
-        (known.more_keys, known.also_queue) =
-            (original.more_keys.clone(), original.also_queue.clone());
-        known.plan = Some((new_plan(), self.batch));
-        if is_plain && cached.is_none() { self.insert(known) } else { self.push(known) }
+        plan.iter_mut().for_each(|it| it.1 = self.batch);
+        id
     }
 
     /// Returns an ID for an exchange with several keys, or for several queues if the name is empty.
@@ -399,6 +407,22 @@ mod tests {
         assert_eq!(numbers, [0, 1, 2, 3, 4].map(DestinationId));
         assert_eq!(all.map(|to| known.number(to)), numbers);
         assert!(matches!(known[2].publish(), Publish::Exchange("a", b"")));
+    }
+
+    #[test]
+    fn a_destination_keeps_only_as_many_plans_as_one_batch_needs() {
+        let mut known = Destinations::new(Arc::default(), Vec::new());
+        let to = known.number(Destination::Exchange("headers", b""));
+        for first in 0..50 {
+            let ids = [0, 1, 2, 0, 1, 2].map(|it| known.planned(to, 0, (0, &[first + it])));
+            assert!(ids[..3] == ids[3..] && ids[0] != ids[1] && ids[1] != ids[2], "{ids:?}");
+            for (id, it) in ids[..3].iter().zip(0..) {
+                let (plan, _) = known[id.0 as usize].plan.as_ref().unwrap();
+                assert_eq!(plan.part(0).1, [first + it]);
+            }
+            known.forget_some();
+        }
+        assert_eq!(known.len(), 4);
     }
 
     #[test]

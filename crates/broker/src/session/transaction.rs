@@ -9,6 +9,7 @@ use crate::session::publish::{Backpressure, DestinationId, Outgoing, PublishBuff
 use crate::session::publish_mode::PartialDelivery;
 use crate::shard::Shard;
 use crate::shard::state::State;
+use crate::sharding::topology::lease::Method;
 use crate::stats::Stats;
 use courant_engine::{
     Conditions, Handle, Name, NamespaceId, NoRoom, Operation, Properties, Publish, QueueId, Record,
@@ -106,14 +107,16 @@ impl Session {
         properties: &Properties<'_>,
     ) -> Result<Targets, Refusal> {
         let known = self.known.get(to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
-        if !self.stays_here(known) {
+        let is_local = self.stays_here(known);
+        // The routing table can at least tell whether an exchange accepts the message.
+        if !(is_local || known.is_routed() && self.shard.routing_method() == Some(Method::Table)) {
             return Err(Refusal::CrossShard);
         }
         let engine = &self.shard.lock().engine;
         let route = known.resolve(engine, self.id, Some(properties));
         // A denial is reported when the message is published.
         engine.last_denial(self.id).take();
-        route.map(|route| Targets(route.queues().collect()))
+        Some(Targets(route?.queues().collect())).filter(|_| is_local).ok_or(Refusal::CrossShard)
     }
 
     /// Returns a destination that is like `to`, but whose messages enter those of `targets` that

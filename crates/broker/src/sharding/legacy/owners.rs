@@ -5,7 +5,7 @@ use crate::session::Session;
 use crate::session::links::{Question, Way};
 use crate::session::publish::Outgoing;
 use crate::sharding::messages::parcel::owning_name;
-use crate::sharding::messages::ways::{is_routed, parts};
+use crate::sharding::messages::ways::parts;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Publish, Refusal};
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ impl Session {
     pub(crate) fn ask_owners(&mut self, all: &[Outgoing<'_>], ways: &mut [Way]) -> Vec<Question> {
         let mut asked = BTreeMap::<u16, (Vec<_>, Vec<_>)>::new();
         for (index, (message, way)) in all.iter().zip(ways).enumerate() {
-            let known = self.known.get(message.to.0 as usize).filter(|it| is_routed(it));
+            let known = self.known.get(message.to.0 as usize).filter(|it| it.is_routed());
             for part in known.map(parts).unwrap_or_default() {
                 let owner = self.shard_of(owning_name(part));
                 if owner == self.here() {

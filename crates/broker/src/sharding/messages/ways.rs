@@ -3,7 +3,7 @@
 use crate::session::Session;
 use crate::session::links::{Links, Owners, Question, Way};
 use crate::session::publish::{DestinationId, Outgoing};
-use crate::session::route_cache::{CachedRoute, Kind};
+use crate::session::route_cache::CachedRoute;
 use crate::sharding::messages::parcel::owning_name;
 use crate::sharding::topology::lease::Method;
 use courant_engine::exchange::ALL_TOPICS;
@@ -11,11 +11,6 @@ use courant_engine::partition::ShardSet;
 use courant_engine::{Publish, Refusal, RouteBy};
 use smallvec::SmallVec;
 use std::sync::Arc;
-
-/// Returns true if bindings decide where the messages of a destination go.
-pub(crate) fn is_routed(known: &CachedRoute) -> bool {
-    known.pinned.is_none() && known.kind != Kind::Queue
-}
 
 /// Returns one destination for each name that can have its own owner.
 pub(crate) fn parts(known: &CachedRoute) -> SmallVec<[Publish<'_>; 1]> {
@@ -67,7 +62,7 @@ impl Session {
         }
         let (mut ways, mut method) = (Vec::with_capacity(all.len()), None);
         for message in all {
-            let known = self.known.get(message.to.0 as usize).filter(|it| is_routed(it));
+            let known = self.known.get(message.to.0 as usize).filter(|it| it.is_routed());
             if known.is_some() && method.is_none() {
                 method = Some(self.shard.routing_method()?);
             }

@@ -196,6 +196,19 @@ fn a_transaction_that_the_last_shard_rejects_changes_nothing() {
 }
 
 #[test]
+fn a_missing_exchange_is_reported_before_the_commit() {
+    let shards = Shards::start(1);
+    let mut client = connect(&shards);
+    // This waits until the routing table is in use.
+    let mut setup = shards.client();
+    setup.line("DECLARE exchange:present").unwrap();
+    setup.put("exchange:present", b"m").unwrap();
+    client.call(1, MethodId(90, 10), |it| it).unwrap();
+    client.publish((&name_on("absent", 2), "key"), Basic::default(), b"m").unwrap();
+    assert_eq!(client.expect(id::CHANNEL_CLOSE).unwrap().code(), 404);
+}
+
+#[test]
 fn exclusive_queues_and_consumers_end_before_the_close_is_confirmed() {
     let shards = Shards::start(1);
     let [own, shared] = [name_on("own", 2), name_on("shared", 3)];
