@@ -77,20 +77,23 @@ impl Session {
         options: ExchangeOptions<'_>,
         extras: &ExchangeExtras,
     ) -> Result<bool, Refused> {
+        let alternate = options.alternate.or(extras.alternate.as_ref().map(Name::as_str));
         let mut retries = 0;
-        while let Some(shard) = self.other_shard(name) {
-            let declared = self.declare_exchange_with_at(shard, name, options, extras.clone());
-            match declared.await.map_err(|refusal| Refused::about(refusal, name))? {
+        loop {
+            let declared = if let Some(shard) = self.other_shard(name) {
+                let sent = self.declare_exchange_with_at(shard, name, options, extras.clone());
+                sent.await.map_err(|refusal| Refused::about(refusal, name))?
+            } else {
+                self.write_exchange(name, options, extras).await.map_err(|refusal| match refusal {
+                    Refusal::CrossShard => Refused::distant_alternate(name, alternate),
+                    refusal => self.explained(refusal, name),
+                })
+            };
+            match declared {
                 Err(it) if self.retries_after(it.refusal, &mut retries).await => {}
                 done => return done,
             }
         }
-        let alternate = options.alternate.or(extras.alternate.as_ref().map(Name::as_str));
-        let written = self.write_exchange(name, options, extras).await;
-        written.map_err(|refusal| match refusal {
-            Refusal::CrossShard => Refused::distant_alternate(name, alternate),
-            refusal => self.explained(refusal, name),
-        })
     }
 
     pub(crate) async fn write_exchange(

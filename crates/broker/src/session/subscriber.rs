@@ -66,13 +66,10 @@ impl Session {
     pub async fn provide(&mut self, exchange: &str) -> Result<(), Refusal> {
         let Some(kind) = provided(exchange) else { return Ok(()) };
         let request = Topology::DeclareExchange(exchange, ExchangeOptions::of(kind));
-        if let Some(shard) = self.other_shard(exchange) {
-            let sent = self.change_at(shard, request.into());
-            return sent.await?;
+        if self.is_sharded() && !(self.is_own(exchange) && self.has_exchange(exchange)) {
+            return Box::pin(self.change(request)).await;
         }
-        let is_new = !self.shard.lock().engine.has_exchange(self.id, exchange);
-        self.change_one(request).await?;
-        if is_new { self.report_routes().await } else { Ok(()) }
+        self.change_one(request).await
     }
 
     /// Creates a durable subscriber of a topic or exchange, or verifies that it exists with the
