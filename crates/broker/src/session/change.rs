@@ -170,20 +170,23 @@ impl Session {
     }
 
     /// Generates a queue name that is not in use and will never be generated again. In a cluster,
-    /// the name belongs to the session's own shard.
+    /// the name belongs to a shard that can create the queue now, if there is one.
     pub fn give_queue_name(&self) -> String {
-        let (engine, namespace) = (&mut self.shard.lock().engine, &self.reporter.party.namespace);
-        let mut name = engine.give_queue_name();
-        if let Some(home) = self.shard.partition.get().filter(|it| it.is_home()) {
-            return format!("{name}.{:x}", home.shards.node());
+        let home = self.shard.partition.get().filter(|it| it.is_home());
+        let suffix = home.map(|it| format!(".{:x}", it.shards.node())).unwrap_or_default();
+        let generate = || self.shard.lock().engine.give_queue_name() + &suffix;
+        let mut names = std::iter::repeat_with(generate).take(NAMES_MAX);
+        names.find(|it| self.suits_new_queue(it)).unwrap_or_else(generate)
+    }
+
+    /// Returns true if a generated name belongs to this shard, or on a home to one with a leader.
+    #[doc(hidden)]
+    pub fn suits_new_queue(&self, name: &str) -> bool {
+        let namespace = &self.reporter.party.namespace;
+        match self.shard.partition.get().filter(|it| it.is_home()) {
+            Some(home) => home.shards.has_leader(home.owner(namespace, name)),
+            None => self.shard.lock().engine.check_new_name(namespace, name).is_ok(),
         }
-        for _ in 0..NAMES_MAX {
-            if engine.check_new_name(namespace, &name).is_ok() {
-                break;
-            }
-            name = engine.give_queue_name();
-        }
-        name
     }
 
     /// Creates a queue, or verifies that it exists with the same settings. Returns the queue's

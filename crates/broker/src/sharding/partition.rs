@@ -36,6 +36,11 @@ pub trait Shards: Send + Sync {
         Box::pin(async { Err(Refusal::NotSupported.into()) })
     }
 
+    /// Returns false if this node knows of no leader of a shard.
+    fn has_leader(&self, _shard: u16) -> bool {
+        true
+    }
+
     /// Returns the error for a client that has waited for the leader in vain.
     fn no_leader(&self, _shard: u16) -> Refused {
         Refusal::NoLeader.into()

@@ -84,6 +84,10 @@ impl Shards for Links {
         Box::pin(self.open(shard, Seeker::Home))
     }
 
+    fn has_leader(&self, shard: u16) -> bool {
+        self.0.upgrade().is_some_and(|core| status::serving_leader(&core, shard).is_some())
+    }
+
     fn no_leader(&self, shard: u16) -> Refused {
         self.0.upgrade().map_or(Refusal::NoLeader.into(), |core| status::no_leader(&core, shard))
     }

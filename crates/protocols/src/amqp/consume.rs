@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 /// The prefix that marks the subscriptions to quorum queues for the outlet. Others have none.
 const QUORUM: &[u8] = b"quorum";
-/// The most attempts to find a reply address that belongs to the home shard.
+/// The most attempts to find a reply address on a suitable shard.
 const ADDRESS_TRIES_MAX: usize = 256;
 
 impl Channel {
@@ -108,10 +108,9 @@ impl Channel {
             auto_delete: true,
             ..QueueOptions::default()
         };
-        // A queue on the session's own shard needs no link.
         let mut addresses = std::iter::repeat_with(new_reply_address).take(ADDRESS_TRIES_MAX);
-        let address = addresses.find(|it| self.session.is_at_home() || self.session.is_own(it));
-        let address = address.unwrap_or_else(new_reply_address);
+        let address =
+            addresses.find(|it| self.session.suits_new_queue(it)).unwrap_or_else(new_reply_address);
         let declared = self.session.declare_queue(&address, options).await;
         declared.map_err(|refusal| Problem::about(refusal, REPLY_TO))
     }

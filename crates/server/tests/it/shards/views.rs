@@ -2,11 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use courant_e2e::amqp::Amqp;
 use courant_e2e::broker::until;
 use courant_e2e::cluster::Cluster;
 use courant_e2e::cluster::shards::placements;
 use courant_e2e::mqtt::{Hello, Mqtt};
 use courant_e2e::random::soak_seed;
+use courant_wire::amqp::method::id;
 use courant_wire::mqtt::Version;
 use serde_json::{Value, json};
 
@@ -158,4 +160,9 @@ fn a_shard_without_a_majority_is_named() {
     assert!(cluster.done(node, "top").contains("missing shards: 1"));
     let ended = cluster.run(node, &format!("pub {} lost", queues[1]));
     assert!(ended.stderr.contains("no majority for shard 1"), "{ended:?}");
+    // Generated names avoid the shard.
+    let mut amqp = Amqp::open(cluster[node].addresses.amqp).unwrap();
+    for _ in 0..20 {
+        assert_eq!(amqp.declare("", 4, |_| {}).unwrap().id, id::QUEUE_DECLARE_OK);
+    }
 }
