@@ -12,6 +12,9 @@ use courant_wire::mqtt::{self, Publish};
 use courant_wire::property::Carrier;
 use std::borrow::Cow;
 
+/// How far the clock of a cluster node usually lags behind that of the leader, at most.
+const CLOCK_LAG_MS: u64 = 100;
+
 /// Returns a published message without its properties.
 #[inline]
 pub(super) fn outgoing<'a>(to: DestinationId, publish: &Publish<'a>) -> Outgoing<'a> {
@@ -116,7 +119,8 @@ pub(super) fn write_properties(out: &mut Vec<u8>, said: &Properties<'_>, now_ms:
         property::put(out, id::PAYLOAD_FORMAT, mqtt::Value::Number(1));
     }
     if let Some(deadline_ms) = said.deadline_ms {
-        let left_s = deadline_ms.saturating_sub(now_ms).div_ceil(1000);
+        // A node's clock can be slightly behind the leader's, which must not add a second.
+        let left_s = deadline_ms.saturating_sub(now_ms + CLOCK_LAG_MS).div_ceil(1000);
         let left_s = u32::try_from(left_s).unwrap_or(u32::MAX);
         property::put(out, id::MESSAGE_EXPIRY, mqtt::Value::Number(left_s));
     }
