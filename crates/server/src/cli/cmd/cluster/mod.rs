@@ -222,7 +222,8 @@ impl AddShards {
         let count = self.count;
         let reply = Api::of(&self.target)?.change("shards", &json!({ "count": count })).await?;
         let text = format!(
-            "The number of shards is {count}. Update cluster.shards, and start new backups.\n"
+            "The number of shards is {count}. If it has changed, update cluster.shards and start \
+             new backups.\n"
         );
         print(&if self.json { reply.json_line() } else { text })
     }
