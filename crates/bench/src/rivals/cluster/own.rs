@@ -61,6 +61,8 @@ impl Own {
         for (node, address) in peers.iter().enumerate() {
             let mut command = Command::new(binary);
             command.args(["serve", "--mqtt", "off", "--log", "error"]);
+            // The audit log ignores the level, and would have a line for each queue.
+            command.env("COURANT_AUDIT_FILE", nodes.directory().join(format!("audit-{node}")));
             for (flag, listeners) in [("--native", &native), ("--amqp", &amqp), ("--http", &http)] {
                 command.arg(flag).arg(listeners[node].to_string());
             }
