@@ -59,11 +59,10 @@ fn input_past_each_limit_is_rejected() {
     };
     let addresses = site.addresses();
     let is_http_error = |request: &str, body: &[u8]| {
-        addresses
-            .http(ADMIN)
-            .unwrap()
-            .call(request, body)
-            .is_ok_and(|it| (400..500).contains(&it.status))
+        let mut client = addresses.http(ADMIN).unwrap();
+        // The last of 40 requests waits for all others, each of which can take over a second.
+        client.set_timeout(Duration::from_mins(3)).unwrap();
+        client.call(request, body).is_ok_and(|it| (400..500).contains(&it.status))
     };
     for (request, body) in &bombs {
         rejects(request, &|| is_http_error(&format!("{request}\nContent-Encoding: gzip"), body));
