@@ -171,3 +171,18 @@ fn text_of<'a>(value: &Value<'a>) -> Cow<'a, str> {
         Value::Time(ms) => ms.to_string().into(),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lagging_clock_adds_no_second_to_the_expiry_interval() {
+        let properties = Properties { deadline_ms: Some(61_000), ..Properties::NONE };
+        for (now_ms, left_s) in [(995, 60), (1000, 60), (1500, 60), (2000, 59)] {
+            let mut out = Vec::new();
+            write_properties(&mut out, &properties, now_ms);
+            assert_eq!(out, [2, 0, 0, 0, left_s], "at {now_ms}");
+        }
+    }
+}
