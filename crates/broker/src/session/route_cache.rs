@@ -304,10 +304,12 @@ impl Destinations {
             if is_plain { self.insert(known) } else { self.push(known) }
         });
         let CachedRoute { plan, version, .. } = &mut self.all[id.0 as usize];
-        if same.is_none() {
-            (*plan, *version) = (Some((Arc::new(Plan::from_part(here, part)), 0)), u64::MAX);
+        if let Some((_, batch)) = plan.as_mut().filter(|_| same.is_some()) {
+            *batch = self.batch;
+        } else {
+            *plan = Some((Arc::new(Plan::from_part(here, part)), self.batch));
+            *version = u64::MAX;
         }
-        plan.iter_mut().for_each(|it| it.1 = self.batch);
         id
     }
 
