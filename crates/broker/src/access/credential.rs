@@ -179,10 +179,8 @@ impl Hash {
                 return Self::mosquitto(rest, begin == MOSQUITTO[0]);
             }
         }
-        let (text, long_salt) = match split_long_salt(text) {
-            Some((text, salt)) => (text, Some(salt)),
-            None => (text.to_owned(), None),
-        };
+        let (text, long_salt) = split_long_salt(text)
+            .map_or((text.to_owned(), None), |(text, salt)| (text, Some(salt)));
         let hash = PasswordHash::new(&text).map_err(|_| HashError::Syntax)?;
         if argon2::Algorithm::try_from(hash.algorithm.as_str()).is_err() {
             return Err(HashError::Algorithm);

@@ -44,19 +44,14 @@ pub struct Revoked {
 }
 
 /// A validated, immutable set of users and their permissions.
-#[derive(Default)]
+#[derive(Default, derive_more::Debug)]
+#[debug("Access {{ users: {:?}, .. }}", table.users.keys())]
 pub struct Access {
     pub(crate) table: Table,
     /// The hash that a password is checked against if the user does not exist.
     nobody: PasswordCheck,
     anonymous: Vec<Anonymous>,
     takes_certificates: bool,
-}
-
-impl std::fmt::Debug for Access {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Access").field("users", &self.table.users.keys()).finish_non_exhaustive()
-    }
 }
 
 impl Access {

@@ -56,15 +56,11 @@ pub struct Backup<'a> {
 }
 
 /// A backup whose contents are fixed, but not yet written.
+#[derive(derive_more::Debug)]
+#[debug("Started {{ folder: {:?}, .. }}", backup.folder)]
 pub struct Started<'a> {
     backup: Backup<'a>,
     log: Log,
-}
-
-impl std::fmt::Debug for Started<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Started").field("folder", &self.backup.folder).finish_non_exhaustive()
-    }
 }
 
 impl Started<'_> {

@@ -74,15 +74,10 @@ struct Inner {
 }
 
 /// A handle to a running broker. It is cheap to clone.
-#[derive(Clone)]
+#[derive(Clone, derive_more::Debug)]
+#[debug("Broker {{ opened: {:?}, .. }}", inner.opened)]
 pub struct Broker {
     inner: Arc<Inner>,
-}
-
-impl std::fmt::Debug for Broker {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Broker").field("opened", &self.inner.opened).finish_non_exhaustive()
-    }
 }
 
 impl Broker {

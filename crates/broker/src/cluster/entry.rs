@@ -10,6 +10,7 @@
 //! `format` is the storage format that the records need. `previous` is the seq of the record before
 //! the first one, so a replica notices a gap. An empty payload marks the clean end of a term.
 
+use crate::delivery::link::frame::Fields;
 use bytes::Bytes;
 use courant_storage::{Encoded, OpenBatch};
 
@@ -34,13 +35,9 @@ impl<'a> Entry<'a> {
     }
 
     pub(super) fn decode(bytes: &'a [u8]) -> Option<Self> {
-        let (format, rest) = bytes.split_first_chunk()?;
-        let (previous, frames) = rest.get(4..)?.split_first_chunk()?;
-        Some(Self {
-            format: u32::from_le_bytes(*format),
-            previous: u64::from_le_bytes(*previous),
-            records: Encoded::new(frames)?,
-        })
+        let mut fields = Fields(bytes);
+        let (format, _reserved, previous) = (fields.u32()?, fields.u32()?, fields.u64()?);
+        Some(Self { format, previous, records: Encoded::new(fields.0)? })
     }
 
     /// Returns the seq of the last record.

@@ -237,8 +237,10 @@ impl Shard {
             more_keys.clear();
             properties.extension = Some((AmqpExtension::PROTOCOL, &without_keys));
         }
-        if let Some(due_ms) = self.due_after_death(leaving, to, &headers) {
-            properties.deliver_at_ms = Some(due_ms);
+        if let Some((exchange, delay_ms)) = requested_delay(to, &headers)
+            && self.lock().engine.is_delayed_exchange(leaving.queue, exchange)
+        {
+            properties.deliver_at_ms = Some(self.clock.now_ms() + delay_ms);
         }
         let mut routing_headers = headers.clone();
         note.add_amqp_headers(&mut routing_headers);
@@ -275,18 +277,6 @@ impl Shard {
         }
         Stats::add(&self.stats.dead_lettered, u64::from(leaving.cause != Cause::Moved));
         Ok(())
-    }
-
-    /// Returns when a dead letter is due, if it has an `x-delay` and goes to a delayed exchange.
-    fn due_after_death(
-        &self,
-        leaving: &Leaving,
-        to: Publish<'_>,
-        headers: &[Header<'_>],
-    ) -> Option<u64> {
-        let (exchange, delay_ms) = requested_delay(to, headers)?;
-        let is_delayed = self.lock().engine.is_delayed_exchange(leaving.queue, exchange);
-        is_delayed.then(|| self.clock.now_ms() + delay_ms)
     }
 
     /// Works like [`Self::body_of`], but an I/O error makes the move wait.

@@ -100,6 +100,8 @@ impl MessageCopy {
 }
 
 /// Writes the records of deliveries while the session is busy with the client's packets.
+#[derive(derive_more::Debug)]
+#[debug("DeliveryLog {{ queue: {queue:?}, .. }}")]
 pub struct DeliveryLog {
     appender: Appender,
     queue: String,
@@ -108,12 +110,6 @@ pub struct DeliveryLog {
     /// The commit that stores all appended records.
     #[doc(hidden)]
     pub last_ticket: Ticket,
-}
-
-impl std::fmt::Debug for DeliveryLog {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("DeliveryLog").field("queue", &self.queue).finish_non_exhaustive()
-    }
 }
 
 impl DeliveryLog {

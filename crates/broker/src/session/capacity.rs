@@ -89,16 +89,10 @@ impl Session {
         Ok((Some(partial), true))
     }
 
-    /// Notes that the message `seq` takes a partial route, and returns that route.
+    /// Notes that the message `seq` takes a partial route.
     #[cold]
-    pub(super) fn accept_partial<'r>(
-        &self,
-        state: &mut State,
-        partial: &'r PartialRoute,
-        seq: u64,
-    ) -> &'r Route {
+    pub(super) fn accept_partial(&self, state: &mut State, partial: &PartialRoute, seq: u64) {
         state.report_full(&self.shard, partial);
         state.engine.expect_rejected(seq, &partial.dead_lettering);
-        &partial.route
     }
 }

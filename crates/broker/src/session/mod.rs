@@ -65,6 +65,8 @@ use subscribe::Held;
 const FULL_DISK_WAIT_MS: u64 = 5_000;
 
 /// The broker's state for one connection or AMQP channel, used to publish and consume.
+#[derive(derive_more::Debug)]
+#[debug("Session {{ id: {id:?}, .. }}")]
 pub struct Session {
     pub(crate) shard: Arc<Shard>,
     /// Keeps the background jobs running while this session exists.
@@ -96,12 +98,6 @@ pub struct Session {
     /// Set if the session serves the link of a node's home.
     pub(crate) resumable: Option<Box<resumable::Resumable>>,
     is_open: bool,
-}
-
-impl std::fmt::Debug for Session {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Session").field("id", &self.id).finish_non_exhaustive()
-    }
 }
 
 impl Session {

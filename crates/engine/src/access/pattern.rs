@@ -313,10 +313,7 @@ fn level(name: &str) -> Option<String> {
 
 /// Splits a name into its first segment and the rest, if any.
 fn split_first(name: &str) -> (&str, Option<&str>) {
-    match name.split_once('.') {
-        Some((first, rest)) => (first, Some(rest)),
-        None => (name, None),
-    }
+    name.split_once('.').map_or((name, None), |(first, rest)| (first, Some(rest)))
 }
 
 /// Returns true if one segment matches, where [`TEXT`] is any text.

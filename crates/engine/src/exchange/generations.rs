@@ -52,10 +52,7 @@ impl Slots {
 pub fn slot_of_binding(exchange: ExchangeId, kind: ExchangeKind, key: &[u8]) -> u8 {
     match kind {
         ExchangeKind::Direct => key_slot(exchange, key),
-        ExchangeKind::Topic => match first_literal(key) {
-            Some(first) => key_slot(exchange, first),
-            None => exchange_slot(exchange),
-        },
+        ExchangeKind::Topic if let Some(first) = first_literal(key) => key_slot(exchange, first),
         _ => exchange_slot(exchange),
     }
 }

@@ -189,7 +189,10 @@ impl Engine {
         // Before anything is bound to the exchange of all topics, it leads to these.
         let found = match self.find_exchange(namespace, name) {
             None if name == ALL_TOPICS => {
-                self.walk_more_topics(walk, namespace, by)?;
+                // A shard can be without that exchange while another one has it.
+                let keys = by.more_keys.iter().filter(|_| self.volatile.partition.is_some());
+                let mut more = keys.filter_map(|key| Some((self.find_topic(namespace, key)?, key)));
+                more.try_for_each(|(topic, key)| self.walk(walk, topic, key, by))?;
                 self.find_topic(namespace, key)
             }
             found => Some(found.ok_or(Refusal::NoSuchExchange)?),
@@ -296,19 +299,6 @@ impl Engine {
             self.walk(walk, all, name.as_bytes(), by)?;
         }
         own.map(|own| own.id).or(all).ok_or(Refusal::NoSuchTopic)
-    }
-
-    /// Enters the topics that further keys name. [`ALL_TOPICS`] does that where it exists, but a
-    /// shard can be without it while another one has it.
-    fn walk_more_topics(
-        &self,
-        walk: &mut Walk,
-        namespace: NamespaceId,
-        by: RouteBy<'_>,
-    ) -> Result<(), Refusal> {
-        let keys = by.more_keys.iter().filter(|_| self.volatile.partition.is_some());
-        let mut topics = keys.filter_map(|key| Some((self.find_topic(namespace, key)?, key)));
-        topics.try_for_each(|(topic, key)| self.walk(walk, topic, key, by))
     }
 
     /// Follows a message from one exchange on.

@@ -7,6 +7,7 @@
 //! limit leaves the ring until it is below the limit again.
 
 use super::chunks::{Next, Position};
+use super::ready::Rank;
 use super::{Need, Queue, Taken};
 use crate::conditions::{Conditions, NEVER};
 use crate::effect::Effects;
@@ -223,7 +224,7 @@ impl Queue {
                 }
             };
             let past = self.past_of(entry.seq);
-            let rank = self.rank_of(position);
+            let rank = Rank::new(self.conditions_of(position).priority, position);
             if self.may_go((rank, &entry), (&past, now_ms), effects) {
                 let (seq, size, attempts) = (entry.seq, entry.size, past.attempts);
                 next = Some(Taken { seq, position, size, attempts });

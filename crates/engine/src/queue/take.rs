@@ -1,6 +1,6 @@
 //! Selects the next message of a queue, and takes it for delivery.
 
-use super::chunks::{Entry, Position, split};
+use super::chunks::{Entry, split};
 use super::ready::Rank;
 use super::stored::Past;
 use super::{Need, Queue, Taken};
@@ -94,11 +94,6 @@ impl Queue {
         self.end_turn_early(taken);
         let key = self.conditions_of(taken.position).key;
         self.ready.release_key(key, taken.position, &self.stored.chunks);
-    }
-
-    /// Where a message stands in the order of delivery.
-    pub(super) fn rank_of(&self, position: Position) -> Rank {
-        Rank::new(self.conditions_of(position).priority, position)
     }
 
     /// Takes the message that is [next](Self::next).

@@ -72,10 +72,7 @@ impl Problem {
 
     /// Returns the text without the name of the reply code, for use outside of AMQP.
     pub(crate) fn into_reason(self) -> String {
-        match self.text.split_once(" - ") {
-            Some((_, reason)) => reason.to_owned(),
-            None => self.text,
-        }
+        self.text.split_once(" - ").map_or(&*self.text, |(_, reason)| reason).to_owned()
     }
 
     /// Returns an error that closes the channel.

@@ -1,9 +1,7 @@
 //! Translates retained messages: stores those that are published, and sends them to new
 //! subscribers.
 
-use std::sync::Arc;
-
-use courant::persistent::{MqttExtension, Replay, ReplayStart, Retain};
+use courant::persistent::{MqttExtension, Retain};
 use courant::{
     DestinationId, LiveFormat, LiveMessage, Outgoing, Properties, Refusal, Reporter, Session,
 };
@@ -84,17 +82,5 @@ impl Handler {
     pub(super) fn retained_format(&self, wanted: Wanted) -> RetainedPublishes {
         let (agreed, reporter) = (self.agreed.clone(), self.session.reporter().clone());
         RetainedPublishes { agreed, options: Options::retained(0, wanted.id), reporter }
-    }
-
-    /// Sends the retained messages that match a new subscription.
-    pub(super) async fn send_retained(
-        &mut self,
-        filter: &str,
-        options: Wanted,
-        start: ReplayStart,
-    ) -> Result<(), Refusal> {
-        let (format, tag) = (Arc::new(self.retained_format(options)), self.new_tag());
-        let replay = Replay { filter, options, queue: self.state.queue(), start };
-        self.door.state.replay(&mut self.session, replay, tag, format).await
     }
 }

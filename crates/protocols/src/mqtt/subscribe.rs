@@ -9,6 +9,7 @@ use super::problem::Problem;
 use super::sys;
 use super::topic::{BRIDGE_STATE, QUEUE, Wanted, matches, overlap, pattern};
 use courant::limits::{CREDIT_MAX, VISIBILITY_MS_MAX};
+use courant::persistent::Replay;
 use courant::{
     ALL_TOPICS, Overflow, Properties, QueueOptions, QueuePolicies, Refusal, SubscribeOptions,
     Subscribed, Tag,
@@ -96,7 +97,9 @@ impl Handler {
             }
             let way = self.subscriptions.get(filter).map(|(way, _)| *way);
             if !matches!(way, Some(Way::Suspended | Way::Shared(_) | Way::Sys(_, None))) {
-                self.send_retained(filter, wanted, start).await?;
+                let (format, tag) = (Arc::new(self.retained_format(wanted)), self.new_tag());
+                let replay = Replay { filter, options: wanted, queue: self.state.queue(), start };
+                self.door.state.replay(&mut self.session, replay, tag, format).await?;
             }
         }
         Ok(())

@@ -67,10 +67,7 @@ fn one(inner: &str, environment: &Environment) -> Result<String, String> {
         let text = file::text(Path::new(path)).map_err(|fault| fault.to_string())?;
         return Ok(text.strip_suffix('\n').unwrap_or(&text).trim_end_matches('\r').to_owned());
     }
-    let (name, instead) = match inner.split_once(":-") {
-        Some((name, instead)) => (name, Some(instead)),
-        None => (inner, None),
-    };
+    let (name, instead) = inner.split_once(":-").map_or((inner, None), |it| (it.0, Some(it.1)));
     let is_name = name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
         && name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
     if !is_name {

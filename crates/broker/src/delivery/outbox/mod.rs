@@ -56,6 +56,8 @@ pub(crate) trait Owner: Send + Sync {
 type OnPermissions = Box<dyn Fn(Arc<courant_engine::Principal>) + Send + Sync>;
 
 /// Buffers the replies and deliveries for one client.
+#[derive(derive_more::Debug)]
+#[debug("Outbox {{ pressure: {:?}, .. }}", self.pressure())]
 pub struct Outbox {
     inbox: Mutex<Inbox>,
     pipe: Mutex<Pipe>,
@@ -124,12 +126,6 @@ pub struct Outbox {
     /// Messages that its client published, and that it settled.
     published: AtomicU64,
     settled: AtomicU64,
-}
-
-impl std::fmt::Debug for Outbox {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Outbox").field("pressure", &self.pressure()).finish_non_exhaustive()
-    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
