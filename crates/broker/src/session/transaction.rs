@@ -13,7 +13,7 @@ use crate::sharding::topology::lease::Method;
 use crate::stats::Stats;
 use courant_engine::{
     Conditions, Handle, Name, NamespaceId, NoRoom, Operation, Properties, Publish, QueueId, Record,
-    Refusal, Route, Selector, SessionId, Verdict,
+    Refusal, Route, RouteBy, Selector, SessionId, Verdict,
 };
 use courant_storage::OpenBatch;
 use std::sync::Arc;
@@ -108,15 +108,23 @@ impl Session {
     ) -> Result<Targets, Refusal> {
         let known = self.known.get(to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
         let is_local = self.stays_here(known);
-        // The routing table can at least tell whether an exchange accepts the message.
-        if !(is_local || known.is_routed() && self.shard.routing_method() == Some(Method::Table)) {
-            return Err(Refusal::CrossShard);
-        }
         let engine = &self.shard.lock().engine;
-        let route = known.resolve(engine, self.id, Some(properties));
+        let targets = if is_local {
+            known
+                .resolve(engine, self.id, Some(properties))
+                .map(|it| Targets(it.queues().collect()))
+        } else if known.is_routed() && self.shard.routing_method() == Some(Method::Table) {
+            // The routing table can at least tell whether the exchange accepts messages.
+            let (to, by) = (known.publish(), RouteBy::default());
+            let plan = engine.plan(&self.reporter.party.namespace, to, by);
+            let route = engine.resolve_by(self.id, to, RouteBy { plan: plan.as_ref(), ..by });
+            route.and(Err(Refusal::CrossShard))
+        } else {
+            Err(Refusal::CrossShard)
+        };
         // A denial is reported when the message is published.
         engine.last_denial(self.id).take();
-        Some(Targets(route?.queues().collect())).filter(|_| is_local).ok_or(Refusal::CrossShard)
+        targets
     }
 
     /// Returns a destination that is like `to`, but whose messages enter those of `targets` that

@@ -4,8 +4,8 @@ use courant_e2e::amqp::Amqp;
 use courant_e2e::broker::bodies;
 use courant_e2e::client::{Client, ClientError};
 use courant_e2e::cluster::Cluster;
-use courant_wire::amqp::MethodId;
 use courant_wire::amqp::method::id;
+use courant_wire::amqp::{Basic, MethodId};
 
 /// Returns false if the command fails because the exchange or the binding does not exist.
 fn succeeds(client: &mut Client, command: &str) -> bool {
@@ -57,10 +57,34 @@ fn check_races(cluster: &Cluster, rounds: usize) {
     }
 }
 
+/// A transaction finds the exchanges of its own namespace, and no others.
+fn check_transaction_in_namespace(cluster: &Cluster) {
+    for command in [
+        "declare namespace shop",
+        "declare exchange only-in-root",
+        "declare exchange orders --type fanout --namespace shop",
+        "declare queue packing --namespace shop",
+        "bind orders packing --namespace shop",
+    ] {
+        cluster.done(0, command);
+    }
+    let mut client = Amqp::raw(cluster[1].addresses.amqp).unwrap();
+    client.greet().unwrap();
+    client.call(0, MethodId(10, 40), |it| it.short(b"shop").short(b"").u8(0)).unwrap();
+    client.call(1, MethodId(20, 10), |it| it.short(b"")).unwrap();
+    client.call(1, MethodId(90, 10), |it| it).unwrap();
+    client.publish(("orders", ""), Basic::default(), b"order").unwrap();
+    assert_eq!(client.call(1, MethodId(90, 20), |it| it).unwrap().id, id::TX_COMMIT_OK);
+    assert_eq!(client.get("packing").unwrap().unwrap().body(), "order");
+    client.publish(("only-in-root", ""), Basic::default(), b"stray").unwrap();
+    assert_eq!(client.expect(id::CHANNEL_CLOSE).unwrap().code(), 404);
+}
+
 #[test]
 fn a_confirmed_binding_works_on_every_node() {
     let cluster = Cluster::sharded(3, 3);
     check_first_messages(&cluster);
+    check_transaction_in_namespace(&cluster);
     check_races(&cluster, if std::env::var_os("SOAK_SEED").is_some() { 400 } else { 16 });
 }
 
