@@ -121,7 +121,7 @@ pub(super) fn write_properties(out: &mut Vec<u8>, said: &Properties<'_>, now_ms:
     if let Some(deadline_ms) = said.deadline_ms {
         // A node's clock can be slightly behind the leader's, which must not add a second.
         let left_s = deadline_ms.saturating_sub(now_ms + CLOCK_LAG_MS).div_ceil(1000);
-        let left_s = u32::try_from(left_s).unwrap_or(u32::MAX);
+        let left_s = u32::try_from(left_s).unwrap_or(u32::MAX).max((deadline_ms > now_ms).into());
         property::put(out, id::MESSAGE_EXPIRY, mqtt::Value::Number(left_s));
     }
     if let Some(text) = said.content_type.filter(|text| is_string(text)) {
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn a_lagging_clock_adds_no_second_to_the_expiry_interval() {
         let properties = Properties { deadline_ms: Some(61_000), ..Properties::NONE };
-        for (now_ms, left_s) in [(995, 60), (1000, 60), (1500, 60), (2000, 59)] {
+        for (now_ms, left_s) in [(995, 60), (1000, 60), (1500, 60), (2000, 59), (60_950, 1)] {
             let mut out = Vec::new();
             write_properties(&mut out, &properties, now_ms);
             assert_eq!(out, [2, 0, 0, 0, left_s], "at {now_ms}");
