@@ -97,7 +97,7 @@ async fn call<R: DeserializeOwned>(
     reply.unwrap_or(Err(Refusal::NoLeader))?
 }
 
-async fn await_leader(partition: Partition, shard: u16, queue: String) {
+async fn await_shard(partition: Partition, shard: u16, queue: String) {
     let open = || call(&partition, shard, request::open_receipts_at(&queue));
     while open().await == Err(Refusal::NoLeader) {
         tokio::time::sleep(RETRY).await;
@@ -113,7 +113,7 @@ impl ShardReceipts {
         for (shard, opened) in (0..).zip(opened) {
             tokens.push(opened.as_ref().ok().map(|it| it.0));
             if opened == Err(Refusal::NoLeader) {
-                stopped.spawn(await_leader(partition.clone(), shard, queue.clone()));
+                stopped.spawn(await_shard(partition.clone(), shard, queue.clone()));
                 continue;
             }
             let (_, rows) = opened?;
@@ -128,12 +128,13 @@ impl ShardReceipts {
 
     /// Returns true if no row that has been published can still be in the table.
     pub fn is_empty(&self) -> bool {
-        self.stored.is_empty() && !self.skips_shard()
+        self.stored.is_empty() && self.stopped.is_empty()
     }
 
-    /// Returns true if a shard had no leader when the receipts were opened.
-    pub fn skips_shard(&self) -> bool {
-        !self.stopped.is_empty()
+    /// Returns the shards that had no leader when the receipts were opened.
+    pub fn stopped_shards(&self) -> ShardSet {
+        let stopped = (0..).zip(&self.tokens).filter(|it| it.1.is_none());
+        stopped.fold(ShardSet::NONE, |all, (shard, _)| all.with(shard))
     }
 
     /// Publishes rows through `session`, each with a key that identifies it, and waits for the
@@ -340,10 +341,8 @@ impl Session {
         parcels: &[Parcel],
     ) -> Result<Vec<Stored>, Refusal> {
         let mut headers = vec![Vec::new(); parcels.len()];
-        let mut contents = Vec::with_capacity(parcels.len());
-        for (parcel, headers) in parcels.iter().zip(&mut headers) {
-            contents.push(parcel.content(headers)?);
-        }
+        let contents = parcels.iter().zip(&mut headers).map(|(it, headers)| it.content(headers));
+        let contents = contents.collect::<Result<Vec<_>, _>>()?;
         let (mut results, mut pending) = (Vec::new(), Vec::new());
         for (parcel, (properties, payload, is_durable)) in parcels.iter().zip(&contents) {
             let (to, level) = (self.destination_of(parcel), ConfirmLevel::Committed);

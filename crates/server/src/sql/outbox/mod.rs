@@ -148,7 +148,7 @@ impl Relay {
         let is_deleted = published.is_empty() || table.delete(&published, true).await?;
         let sharded = receipts.on_all_shards().await;
         if let Some(sharded) = sharded.context("cannot read the receipts of all shards")? {
-            self.unavailable.skips_checks = sharded.skips_shard();
+            self.unavailable.stopped = sharded.stopped_shards();
             return Ok((table, AnyReceipts::Sharded(sharded)));
         }
         if is_deleted {

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
+use courant::cluster::ShardSet;
 use courant::{Destination, Operation, Refusal, Session};
 use tokio::time::Instant;
 
@@ -55,8 +56,8 @@ impl Retryable {
 /// The rows that will be retried, by destination.
 #[derive(Debug, Default)]
 pub(super) struct Unavailable {
-    /// Set while a shard has no leader, because a check that needs it would close the session.
-    pub(super) skips_checks: bool,
+    /// The shards that have no leader. A check that needs one would close the session.
+    pub(super) stopped: ShardSet,
     destinations: BTreeMap<String, Waiting>,
     /// The destination of each row.
     index: HashMap<Key, String>,
@@ -173,7 +174,7 @@ impl Unavailable {
     pub(super) async fn due(&mut self, page: &[Row], session: &mut Session) -> Vec<Key> {
         let (now, mut due) = (Instant::now(), Vec::new());
         self.destinations.retain(|_, it| !it.rows.is_empty());
-        if self.index.is_empty() || self.skips_checks {
+        if self.index.is_empty() {
             return due;
         }
         let in_page: HashSet<_> = page.iter().filter_map(destination_of).collect();
@@ -181,10 +182,14 @@ impl Unavailable {
             if now < waiting.check_at && !in_page.contains(destination.as_bytes()) {
                 continue;
             }
+            waiting.check_at = now + CHECK_INTERVAL;
+            if needs_any_of(self.stopped, destination, session).await {
+                waiting.rows.values_mut().for_each(|it| it.ends_at = now + RETRY_FOR);
+                continue;
+            }
             for (key, _) in waiting.rows.extract_if(|_, it| it.ends_at <= now) {
                 self.index.remove(&key);
             }
-            waiting.check_at = now + CHECK_INTERVAL;
             let next = waiting.state.next(destination, session, now).await;
             if let (State::Rejecting(_) | State::WithoutSubscribers(_), State::Available(_)) =
                 (waiting.state, next)
@@ -203,6 +208,22 @@ impl Unavailable {
             }
         }
         due
+    }
+}
+
+/// Returns true if the check of a destination may ask one of these shards.
+async fn needs_any_of(shards: ShardSet, destination: &str, session: &mut Session) -> bool {
+    match parse_destination(destination, None) {
+        Ok(to @ Destination::Topic(name))
+            if !shards.is_empty() && !shards.has(session.owner(name)) =>
+        {
+            let to = session.destination(to);
+            session.shards_for(to).await.unwrap_or(shards).iter().any(|it| shards.has(it))
+        }
+        Ok(
+            Destination::Queue(name) | Destination::Topic(name) | Destination::Exchange(name, _),
+        ) => shards.has(session.owner(name)),
+        Err(_) => false,
     }
 }
 
