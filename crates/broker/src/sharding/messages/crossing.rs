@@ -370,12 +370,12 @@ impl Letter {
             // While it waited, other queues may have replaced those of its plan.
             let replan =
                 |moved: &Moved<'_>, how: Forwarding<'_>| Progress::new(shard, leaving, moved, how);
-            let new = match shard.with_dead_letter(leaving, &death, replan).flatten() {
-                Err(refusal) if may_pass(refusal) => return Err(refusal),
-                planned => planned.unwrap_or_default().1,
+            let plan_again = |old| (old, shard.with_dead_letter(leaving, &death, replan).flatten());
+            let is_outdated = match self.plan.as_ref().map(plan_again) {
+                Some((_, Err(refusal))) if may_pass(refusal) => return Err(refusal),
+                Some((old, Ok((_, Some(new))))) => new.has_other_recipients(old),
+                _ => false,
             };
-            let is_outdated =
-                new.zip(self.plan.as_ref()).is_some_and(|it| it.0.has_other_recipients(it.1));
             let restarted = is_outdated.then(|| leaving.clone());
             waiting.extend(restarted.or_else(|| shard.redirect_or_drop(leaving)));
             return Ok(());
