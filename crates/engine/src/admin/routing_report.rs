@@ -2,10 +2,12 @@
 
 use crate::engine::Engine;
 use crate::exchange::{ExchangeExtras, ExchangeSpec, Target};
+use crate::id::SessionId;
 use crate::name::ExchangeId;
 use crate::publish::planned::checksum;
 use crate::setting::accounts::Accounts;
 use crate::state::routing_table::{FullName, RoutingEntry, RoutingItem, RoutingTable};
+use std::collections::BTreeMap;
 
 /// A shard, one of its items, and the entry for that item unless it is gone.
 pub type RoutingChange = ((u16, RoutingItem), Option<RoutingEntry>);
@@ -84,6 +86,28 @@ impl Engine {
         changes
     }
 
+    /// Notes the ID that a session's connection has on the home of its node. It is the same on all
+    /// shards.
+    pub fn set_id_at_home(&mut self, session: SessionId, id: Option<SessionId>) {
+        if let Some(who) = self.volatile.sessions.get_mut(session.0) {
+            who.id_at_home = id;
+        }
+    }
+
+    /// Returns the bindings of exclusive queues whose connections have ended, and their sources.
+    /// Only shard 0 knows all connections, so the result is empty on the others.
+    pub fn abandoned_bindings(&self) -> BTreeMap<(u16, RoutingItem), FullName> {
+        let mut by_owner = BTreeMap::<_, Vec<_>>::new();
+        for (key, entry) in self.volatile.routing_table.entries.iter().filter(|_| self.shard() == 0)
+        {
+            if let RoutingEntry::Binding(source, .., Some(owner)) = entry {
+                by_owner.entry(Some(*owner)).or_default().push((key, source));
+            }
+        }
+        self.volatile.sessions.iter().for_each(|(_, it)| drop(by_owner.remove(&it.id_at_home)));
+        by_owner.values().flatten().map(|&(key, source)| (key.clone(), source.clone())).collect()
+    }
+
     /// Returns what the routing table should have for an item.
     fn routing_entry(&self, item: &RoutingItem) -> Option<RoutingEntry> {
         use RoutingItem::{Binding, Exchange, Subscribers};
@@ -96,17 +120,19 @@ impl Engine {
         let matches_itself = self.matches_itself(exchange);
         match item {
             Binding(target, _, key) => {
-                let checksum = match target {
+                let (checksum, owner) = match target {
                     // An alternate depends on whether any queue matches.
                     Target::Queue(_) if matches_itself && exchange.named_alternate.is_none() => {
                         return None;
                     }
-                    Target::Queue(id) => checksum(self.queues.get(*id)?),
-                    Target::Exchange(_) => 0,
+                    Target::Queue(id) => self.queues.get(*id).map(|it| (checksum(it), it.owner))?,
+                    Target::Exchange(_) => (0, None),
                 };
                 let both = [&self.durable.bindings, &self.volatile.bindings];
-                let exists = both.iter().any(|it| it.has(id, key, *target));
-                exists.then_some(RoutingEntry::Binding(name, exchange.spec.kind, checksum, is_copy))
+                let owner = owner.and_then(|it| self.volatile.sessions.get(it)?.id_at_home);
+                let entry =
+                    RoutingEntry::Binding(name, exchange.spec.kind, checksum, is_copy, owner);
+                both.iter().any(|it| it.has(id, key, *target)).then_some(entry)
             }
             Subscribers(_) => {
                 let is_bound = matches_itself && self.is_bound(id);

@@ -8,6 +8,7 @@ use crate::exchange::{
     ALL_TOPICS, Endpoint, ExchangeExtras, ExchangeKind, ExchangeSpec, Key, Table, Target,
     has_wildcard,
 };
+use crate::id::SessionId;
 use crate::limits::{ROUTE_EXCHANGES_MAX, TARGETS_MAX};
 use crate::message::Properties;
 use crate::name::{ExchangeId, Name};
@@ -37,8 +38,9 @@ pub enum RoutingItem {
 /// What the table knows about the [`RoutingItem`] of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RoutingEntry {
-    /// The source and its type, the checksum of a queue, and whether the source is a copy.
-    Binding(FullName, ExchangeKind, u32, bool),
+    /// The source and its type, the checksum of a queue, whether the source is a copy, and the
+    /// [connection](crate::Engine::set_id_at_home) that owns an exclusive queue.
+    Binding(FullName, ExchangeKind, u32, bool, #[serde(default)] Option<SessionId>),
     /// The exchange.
     Subscribers(FullName),
     /// Its options. The extras name the alternate that is in effect.
@@ -101,8 +103,8 @@ impl RoutingTable {
         use {RoutingEntry as Entry, RoutingItem as Item};
         let shard = key.0;
         let (from, key, end) = match (key.1.clone(), entry.clone()) {
-            (Item::Binding(target, source, key), Entry::Binding(from, kind, checksum, is_copy)) => {
-                let end = End { shard, target, checksum, source, is_from_copy: is_copy };
+            (Item::Binding(target, source, key), Entry::Binding(from, kind, sum, is_copy, _)) => {
+                let end = End { shard, target, checksum: sum, source, is_from_copy: is_copy };
                 ((from, Some(kind)), key, end)
             }
             (Item::Subscribers(source), Entry::Subscribers(from)) => {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{Operation, Principal};
 use crate::exchange::{ALL_TOPICS, BindTo, ExchangeOptions, provided};
-use crate::id::SubscriptionId;
+use crate::id::{SessionId, SubscriptionId};
 use crate::internal::REPLY;
 use crate::name::{Name, NamespaceId, QueueId};
 use crate::queue::{DeadLetters, Queue};
@@ -73,6 +73,8 @@ pub(crate) struct Session {
     pub(crate) uses_memory_queue: bool,
     /// See [`crate::Engine::log_transient_queues`].
     pub(crate) logs_transient_queues: bool,
+    /// See [`crate::Engine::set_id_at_home`].
+    pub(crate) id_at_home: Option<SessionId>,
     /// See [`crate::Engine::check_topics_on_delivery`].
     pub(crate) checks_topics: bool,
     /// It may do anything with what has this name, or begins with it and `/`.
@@ -121,6 +123,7 @@ impl Session {
             is_excused: false,
             uses_memory_queue: false,
             logs_transient_queues: false,
+            id_at_home: None,
             checks_topics: false,
             own_name: None,
             own_queues: Box::default(),

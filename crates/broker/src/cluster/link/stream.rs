@@ -81,6 +81,7 @@ impl Links {
                 return None;
             }
         };
+        session.shard.lock().engine.set_id_at_home(session.id, hello.home.map(|it| it.1));
         if self.transient_queues == TransientQueues::Replicated {
             session.shard.lock().engine.log_transient_queues(session.id);
         }

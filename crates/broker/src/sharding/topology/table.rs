@@ -15,6 +15,8 @@ use courant_engine::{
     ACCOUNTS_FORMAT, Account, Definition, ExchangeId, FullName, Record, Refusal, RoutingChange,
     Topology,
 };
+use std::collections::BTreeMap;
+use std::mem::replace;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -112,10 +114,11 @@ async fn follow(shard: Weak<Shard>, partition: Partition, mut known: Option<u64>
     }
 }
 
-/// Reports the changes of a shard.
+/// Reports the changes of a shard. Shard 0 also removes the bindings of exclusive queues whose
+/// connections have ended while their shard is stopped.
 async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
     let mut requested = weak.upgrade()?.routing.requested.subscribe();
-    let (mut unbound, mut swept) = (Vec::new(), Instant::now());
+    let (mut unbound, mut swept, mut abandoned) = (Vec::new(), Instant::now(), BTreeMap::new());
     loop {
         let (shard, wanted) = (alive(&weak)?, *requested.borrow_and_update());
         let lease = *shard.routing.lease.borrow();
@@ -123,11 +126,20 @@ async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
         // The live subscribers return only while the homes resume.
         let changes =
             Some(shard.lock()).filter(|it| lease.is_some() && !it.is_resuming).map(|mut it| {
+                let mut changes = Vec::new();
                 if swept.elapsed() >= LEASE {
                     it.engine.forget_subscribers(|id| !shard.router.has_subscribers(*id));
+                    // A shard that is running removes them itself before the next sweep.
+                    let earlier = replace(&mut abandoned, it.engine.abandoned_bindings());
+                    let left = earlier.into_iter().filter(|it| abandoned.contains_key(&it.0));
+                    for (key, source) in left.take(REPORT_MAX) {
+                        changes.push((key, None));
+                        unbound.push(source);
+                    }
                     swept = Instant::now();
                 }
-                it.engine.unreported(REPORT_MAX, &mut unbound)
+                changes.extend(it.engine.unreported(REPORT_MAX - changes.len(), &mut unbound));
+                changes
             });
         unbound.sort_unstable();
         unbound.dedup();
@@ -142,10 +154,11 @@ async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
             _ => Err(Refusal::NoLeader),
         };
         // After an unconfirmed report, the copy has only now become current, so compare again.
+        let has_more = is_unconfirmed || changes.is_some_and(|it| it.len() >= REPORT_MAX);
         if stored.is_err_and(|it| it != Refusal::NotSupported) {
             alive(&weak)?.routing.is_unconfirmed.fetch_or(is_unconfirmed || may_send, Relaxed);
             sleep(RETRY).await;
-        } else if stored.is_err() || changes?.len() < REPORT_MAX && !is_unconfirmed {
+        } else if stored.is_err() || !has_more {
             for name in unbound.drain(..) {
                 delete_if_unused(&alive(&weak)?, partition.clone(), name);
             }
@@ -162,13 +175,16 @@ fn delete_if_unused(shard: &Arc<Shard>, partition: Partition, name: FullName) {
     deletions.send_modify(|count| *count += 1);
     tokio::spawn(async move {
         let request = || request::delete_unused_at(name.1.as_str(), id);
-        while let Err(Refusal::NoLeader | Refusal::LeaderChanged) =
-            partition.call(owner, name.0.as_str(), request()).await.flatten()
+        let delete = || partition.call(owner, name.0.as_str(), request());
+        let mut result = delete().await.flatten();
+        // Other changes must not wait for as long as the owner is stopped.
+        deletions.send_modify(|count| *count -= 1);
+        while let Err(Refusal::NoLeader | Refusal::LeaderChanged) = result
             && alive(&shard).is_some()
         {
             sleep(POLL_TIME).await;
+            result = delete().await.flatten();
         }
-        deletions.send_modify(|count| *count -= 1);
     });
 }
 
@@ -201,9 +217,13 @@ impl Shard {
         self.routing.requested.send_modify(|count| *count += 1);
         let (wanted, mut done) =
             (*self.routing.requested.borrow(), self.routing.reported.subscribe());
-        let reported = timeout(WAIT_MAX, done.wait_for(|it| *it >= wanted));
-        // The change has been made, so this must not be an error that promises no effect.
-        reported.await.map(drop).map_err(|_| Refusal::LeaderChanged)
+        let mut phase = self.phase.subscribe();
+        // The change has been made, so an error must not promise that it had no effect.
+        tokio::select! {
+            biased;
+            Ok(_) = done.wait_for(|it| *it >= wanted) => Ok(()),
+            _ = timeout(WAIT_MAX, phase.wait_for(|it| *it == Phase::Ended)) => Err(Refusal::LeaderChanged),
+        }
     }
 
     /// Waits until it is known whether the cluster has a routing table, and starts one if it can.

@@ -8,4 +8,5 @@ mod forwarding;
 mod front;
 mod growth;
 mod raft;
+mod stopped;
 mod views;

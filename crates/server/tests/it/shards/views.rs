@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use courant_e2e::amqp::Amqp;
 use courant_e2e::broker::until;
 use courant_e2e::cluster::Cluster;
-use courant_e2e::cluster::shards::placements;
 use courant_e2e::mqtt::{Hello, Mqtt};
 use courant_e2e::random::soak_seed;
 use courant_wire::amqp::method::id;
@@ -130,11 +129,8 @@ fn a_shard_without_a_majority_is_named() {
     for queue in &queues {
         cluster.done(0, &format!("declare queue {queue}"));
     }
-    let node = cluster.leader_of(0);
-    let voters = placements(&cluster.status(node)).swap_remove(1).voters;
-    let is_voter =
-        |it: &usize| *it != node && voters.contains(&cluster[*it].cluster_address.to_string());
-    for voter in (0..5).filter(is_voter).take(2).collect::<Vec<_>>() {
+    let (node, lost) = super::stopped::choose_nodes(&mut cluster);
+    for voter in lost {
         cluster[voter].kill();
     }
     until("the shard is missing", || {
