@@ -99,10 +99,8 @@ pub(super) async fn export(caller: Caller, scope: Scope) -> Answer {
 pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fields) -> Reply {
     let [users, permissions, topics] = ACCESS_SECTIONS.map(|section| document.take_list(section));
     let access = [users?, permissions?, topics?];
-    let mut sections = Vec::new();
-    for section in SECTIONS {
-        sections.push((section, document.take_list(section)?));
-    }
+    let sections = SECTIONS.map(|section| document.take_list(section).map(|list| (section, list)));
+    let sections = sections.into_iter().collect::<Result<Vec<_>, _>>()?;
     let (mut current, mut skipped) = (None, Vec::new());
     if let Some(vhost) = &only {
         current = Some((vhost.as_str(), caller.session_in(vhost)?));
