@@ -114,7 +114,8 @@ impl Session {
                 .resolve(engine, self.id, Some(properties))
                 .map(|it| Targets(it.queues().collect()))
         } else if known.is_routed() && self.shard.routing_method() == Some(Method::Table) {
-            // The routing table can at least tell whether the exchange accepts messages.
+            // The routing table can at least tell whether the exchange accepts messages. The
+            // engine of a home has no namespaces, so it cannot make this plan by itself.
             let (to, by) = (known.publish(), RouteBy::default());
             let plan = engine.plan(&self.reporter.party.namespace, to, by);
             let route = engine.resolve_by(self.id, to, RouteBy { plan: plan.as_ref(), ..by });

@@ -4,6 +4,7 @@ use crate::engine::Engine;
 use crate::exchange::{ExchangeExtras, ExchangeSpec, Target};
 use crate::id::SessionId;
 use crate::name::ExchangeId;
+use crate::partition::ShardSet;
 use crate::publish::planned::checksum;
 use crate::setting::accounts::Accounts;
 use crate::state::routing_table::{FullName, RoutingEntry, RoutingItem, RoutingTable};
@@ -87,25 +88,26 @@ impl Engine {
     }
 
     /// Notes the ID that a session's connection has on the home of its node. It is the same on all
-    /// shards.
+    /// shards. A connection that owns a queue must also have a session on shard 0.
     pub fn set_id_at_home(&mut self, session: SessionId, id: Option<SessionId>) {
         if let Some(who) = self.volatile.sessions.get_mut(session.0) {
             who.id_at_home = id;
         }
     }
 
-    /// Returns the bindings of exclusive queues whose connections have ended, and their sources.
-    /// Only shard 0 knows all connections, so the result is empty on the others.
-    pub fn abandoned_bindings(&self) -> BTreeMap<(u16, RoutingItem), FullName> {
+    /// Returns the bindings on these shards whose exclusive queues have lost their connections,
+    /// with their sources. Only shard 0 knows all connections, so only it may call this.
+    pub fn abandoned_bindings(&self, shards: ShardSet) -> Vec<((u16, RoutingItem), FullName)> {
         let mut by_owner = BTreeMap::<_, Vec<_>>::new();
-        for (key, entry) in self.volatile.routing_table.entries.iter().filter(|_| self.shard() == 0)
+        for (key, entry) in
+            self.volatile.routing_table.entries.iter().filter(|it| shards.has(it.0.0))
         {
             if let RoutingEntry::Binding(source, .., Some(owner)) = entry {
-                by_owner.entry(Some(*owner)).or_default().push((key, source));
+                by_owner.entry(Some(*owner)).or_default().push((key.clone(), source.clone()));
             }
         }
         self.volatile.sessions.iter().for_each(|(_, it)| drop(by_owner.remove(&it.id_at_home)));
-        by_owner.values().flatten().map(|&(key, source)| (key.clone(), source.clone())).collect()
+        by_owner.into_values().flatten().collect()
     }
 
     /// Returns what the routing table should have for an item.

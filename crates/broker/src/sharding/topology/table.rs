@@ -11,12 +11,11 @@ use crate::shard::Shard;
 use crate::shard::phase::Phase;
 use crate::sharding::partition::Partition;
 use crate::sharding::topology::lease::{Method, WAIT_MAX};
+use courant_engine::partition::ShardSet;
 use courant_engine::{
     ACCOUNTS_FORMAT, Account, Definition, ExchangeId, FullName, Record, Refusal, RoutingChange,
     Topology,
 };
-use std::collections::BTreeMap;
-use std::mem::replace;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -118,27 +117,30 @@ async fn follow(shard: Weak<Shard>, partition: Partition, mut known: Option<u64>
 /// connections have ended while their shard is stopped.
 async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
     let mut requested = weak.upgrade()?.routing.requested.subscribe();
-    let (mut unbound, mut swept, mut abandoned) = (Vec::new(), Instant::now(), BTreeMap::new());
+    let (mut unbound, mut swept) = (Vec::new(), Instant::now());
     loop {
         let (shard, wanted) = (alive(&weak)?, *requested.borrow_and_update());
         let lease = *shard.routing.lease.borrow();
         let may_send = lease.is_some_and(|it| it.0 > Instant::now()) && is_leader(&shard);
-        // The live subscribers return only while the homes resume.
+        let is_sweep = swept.elapsed() >= LEASE;
+        let others = (1..partition.count()).filter(|_| is_sweep && partition.shard == 0);
+        let stopped = others.filter(|it| !partition.shards.has_leader(*it));
+        let stopped = stopped.fold(ShardSet::NONE, ShardSet::with);
+        // The sessions and their live subscribers return only while the homes resume.
         let changes =
             Some(shard.lock()).filter(|it| lease.is_some() && !it.is_resuming).map(|mut it| {
-                let mut changes = Vec::new();
-                if swept.elapsed() >= LEASE {
+                if is_sweep {
                     it.engine.forget_subscribers(|id| !shard.router.has_subscribers(*id));
-                    // A shard that is running removes them itself before the next sweep.
-                    let earlier = replace(&mut abandoned, it.engine.abandoned_bindings());
-                    let left = earlier.into_iter().filter(|it| abandoned.contains_key(&it.0));
-                    for (key, source) in left.take(REPORT_MAX) {
+                    swept = Instant::now();
+                }
+                let mut changes = it.engine.unreported(REPORT_MAX, &mut unbound);
+                if !stopped.is_empty() {
+                    let abandoned = it.engine.abandoned_bindings(stopped).into_iter();
+                    for (key, source) in abandoned.take(REPORT_MAX - changes.len()) {
                         changes.push((key, None));
                         unbound.push(source);
                     }
-                    swept = Instant::now();
                 }
-                changes.extend(it.engine.unreported(REPORT_MAX - changes.len(), &mut unbound));
                 changes
             });
         unbound.sort_unstable();

@@ -11,8 +11,8 @@ use courant_e2e::cluster::{Cluster, WITHIN, poll};
 use courant_wire::amqp::MethodId;
 use courant_wire::amqp::method::id;
 
-/// Long enough for shard 0 to remove the bindings of ended connections.
-const TWO_SWEEPS: Duration = Duration::from_secs(6);
+/// Long enough for shard 0 to end a lost home, and to remove the bindings of its connections.
+const REMOVAL_TIME: Duration = Duration::from_secs(12);
 
 /// Returns the leader of shard 0, and two other nodes without which only shard 1 has no majority.
 pub(super) fn choose_nodes(cluster: &mut Cluster) -> (usize, Vec<usize>) {
@@ -43,13 +43,9 @@ fn its_exclusive_queues_lose_their_bindings_with_their_connections() {
         let queue = cluster.name_on(it.0, it.2);
         (subscribe(&cluster, it.1, &queue), queue)
     });
-    let mut publisher = cluster.client(node);
-    for _ in 0..TWO_SWEEPS.as_millis() / 200 {
-        publisher.put("exchange:amq.fanout", b"before").unwrap();
-        for (owner, queue) in &mut owners {
-            assert!(owner.get(queue).unwrap().is_some(), "{queue} has lost its binding");
-        }
-        std::thread::sleep(Duration::from_millis(200));
+    cluster.client(node).put("exchange:amq.fanout", b"before").unwrap();
+    for (owner, queue) in &mut owners {
+        assert_eq!(owner.get(queue).unwrap().unwrap().body(), "before");
     }
 
     let [left, _lost, (mut near, queue)] = owners;
@@ -57,8 +53,8 @@ fn its_exclusive_queues_lose_their_bindings_with_their_connections() {
         cluster[*index].kill();
     }
     drop(left);
-    // The home of the lost node ends first.
-    std::thread::sleep(2 * TWO_SWEEPS);
+    // An earlier publish would wait for the stopped shard, and then fail.
+    std::thread::sleep(REMOVAL_TIME);
     cluster.client(node).put("exchange:amq.fanout", b"during").unwrap();
     assert_eq!(near.get(&queue).unwrap().unwrap().body(), "during");
     assert!(near.get(&queue).unwrap().is_none());
