@@ -77,8 +77,8 @@ pub(crate) struct Upkeep {
     appended: u64,
     freeing: Option<u64>,
     since_snapshot: Stopwatch,
-    /// The fewest appended bytes after which a snapshot is due by size.
-    due_bytes_min: u64,
+    /// The size of the last snapshot.
+    snapshot_bytes: u64,
     /// Whether the disk was full at the last attempt to write a snapshot.
     was_full: bool,
     /// The count of freeing records when space was last reclaimed. `None` forces a new attempt.
@@ -108,7 +108,7 @@ impl Upkeep {
             appended: 0_u64.wrapping_sub(replayed.bytes),
             freeing: None,
             since_snapshot: now,
-            due_bytes_min: 0,
+            snapshot_bytes: 0,
             was_full: false,
             reclaimed_at: None,
             since_reclaim: now,
@@ -187,14 +187,16 @@ impl Upkeep {
             0 => self.segment_bytes,
             bytes => bytes,
         };
+        // A snapshot counts as appended, and must not cause the next one.
+        let slow_bytes = DUE_SLOW_BYTES.max(2 * self.snapshot_bytes);
         // As the disk fills, snapshots come sooner. The one that has to fit into the reserve is
         // then small.
-        let free_bytes =
-            Some(Stats::get(&self.shard.stats.disk_free_bytes)).filter(|bytes| *bytes > 0);
-        let half_free = free_bytes.map_or(u64::MAX, |bytes| (bytes / 2).max(DUE_SLOW_BYTES));
-        appended
-            >= DUE_BYTES.min(DUE_SEGMENTS * segment_bytes).min(half_free).max(self.due_bytes_min)
-            || appended >= DUE_SLOW_BYTES && passed_ms >= DUE_SLOW_MS
+        let free_bytes = Stats::get(&self.shard.stats.disk_free_bytes);
+        let half_free = if free_bytes > 0 { slow_bytes.max(free_bytes / 2) } else { u64::MAX };
+        let factor = self.shard.store.database().map_or(0, |_| DATABASE_DUE_SNAPSHOTS);
+        let due_bytes = half_free.min(DUE_SEGMENTS * segment_bytes);
+        appended >= due_bytes.max(factor * self.snapshot_bytes).min(DUE_BYTES)
+            || appended >= slow_bytes && passed_ms >= DUE_SLOW_MS
             || usage.is_full && self.would_free()
             || usage.disk_bytes > 2 * segment_bytes && passed_ms >= DUE_SLOW_MS && self.would_free()
     }
@@ -213,9 +215,7 @@ impl Upkeep {
         let term = shard.term.load(Ordering::Relaxed);
         let stamp_ms = shard.clock.now_ms();
         let mut writing = Writing::new((shard.number, term, stamp_ms), made, &mut self.next_page);
-        if shard.store.database().is_some() {
-            self.due_bytes_min = (DATABASE_DUE_SNAPSHOTS * writing.left_bytes()).min(DUE_BYTES);
-        }
+        self.snapshot_bytes = writing.left_bytes();
         let is_done = self.write(&mut writing).and_then(|()| self.raise(&writing)).is_ok();
         shard.lock().engine.snapshot_done(is_done);
         (self.since_snapshot, self.was_full) = (Stopwatch::start(), usage.is_full);

@@ -89,10 +89,16 @@ impl Session {
         Ok((Some(partial), true))
     }
 
-    /// Notes that the message `seq` takes a partial route.
+    /// Notes that the message `seq` takes a partial route, and returns that route.
     #[cold]
-    pub(super) fn accept_partial(&self, state: &mut State, partial: &PartialRoute, seq: u64) {
+    pub(super) fn accept_partial<'r>(
+        &self,
+        state: &mut State,
+        partial: &'r PartialRoute,
+        seq: u64,
+    ) -> &'r Route {
         state.report_full(&self.shard, partial);
         state.engine.expect_rejected(seq, &partial.dead_lettering);
+        &partial.route
     }
 }

@@ -76,8 +76,7 @@ impl Session {
         }
         let seq = state.engine.admit(size)?;
         first_id.inspect(|id| state.history.note_new_seq(id.seq, seq, stamp));
-        let partial = partial.as_ref().inspect(|it| self.accept_partial(state, it, seq));
-        let route = partial.map_or(route, |it| &it.route);
+        let route = partial.as_ref().map_or(route, |it| self.accept_partial(state, it, seq));
         let is_logged = !route.durable.is_empty();
         let write_body = |out: &mut Vec<u8>| {
             envelope::put_envelope(out, envelope, !message.is_durable);
