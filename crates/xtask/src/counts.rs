@@ -13,9 +13,11 @@ use std::process::{Command, Stdio};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 
+use crate::packages::{self, Package};
 use crate::process::{self, Outcome};
-use crate::{packages, workspace};
+use crate::workspace;
 
+pub(crate) const PACKAGES: &[Package] = &[("valgrind", "valgrind", "counts instructions")];
 const FILE: &str = "crates/bench/counts.toml";
 const TOLERANCE: f64 = 0.05;
 const MESSAGES: u64 = 20_000;
@@ -179,7 +181,7 @@ fn render(arch: &str, counts: &Counts) -> String {
 }
 
 fn measure(root: &Path, paths: Paths) -> Result<BTreeMap<String, f64>> {
-    packages::install_these(&[("valgrind", "valgrind", "counts instructions")])?;
+    packages::install_these(PACKAGES)?;
     let program = program(root, paths)?;
     let listed = process::output(Command::new(&program).arg("--list"))?;
     let mut measured = BTreeMap::new();

@@ -56,7 +56,7 @@ pub(crate) struct FuzzOptions {
 }
 
 /// Where the parts are.
-struct Fuzz {
+pub(crate) struct Fuzz {
     /// `fuzz/` in the tree.
     folder: PathBuf,
     /// What runs leave behind.
@@ -103,7 +103,7 @@ fn chosen(root: &Path, named: &[String]) -> Result<Vec<String>> {
 }
 
 /// A platform is named so that build scripts and macros are built without coverage.
-fn build(root: &Path) -> Result<Fuzz> {
+pub(crate) fn build(root: &Path) -> Result<Fuzz> {
     let folder = root.join("fuzz");
     let target = std::env::var_os("CARGO_TARGET_DIR").map_or(root.join("target"), PathBuf::from);
     let found = root.join(target).join("fuzz");

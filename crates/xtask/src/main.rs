@@ -78,7 +78,9 @@ fn main() -> ExitCode {
     let result = match Arguments::parse().command {
         Command::Lint(selection) => steps::run(checks::lint::STEPS, &selection),
         Command::External(selection) => steps::run(checks::external::STEPS, &selection),
-        Command::Soak(selection) => steps::run(checks::soak::STEPS, &selection),
+        Command::Soak(selection) => {
+            steps::run_with_background(checks::soak::STEPS, checks::soak::BACKGROUND, &selection)
+        }
         Command::Fix => checks::lint::fix(),
         Command::Proto => proto::generate(),
         Command::Tidy => tidy::run(),

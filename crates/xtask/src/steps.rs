@@ -1,9 +1,10 @@
 //! Runs a list of named checks, times each one, and prints a summary.
 
 use std::path::Path;
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
 
 use crate::process::Outcome;
@@ -26,6 +27,13 @@ pub(crate) struct Selection {
     list: bool,
 }
 
+impl Selection {
+    fn has(&self, step: &str) -> bool {
+        let is_named = |names: &[String]| names.iter().any(|name| name == step);
+        (self.steps.is_empty() || is_named(&self.steps)) && !is_named(&self.skip)
+    }
+}
+
 pub(crate) struct Step {
     pub(crate) name: &'static str,
     pub(crate) about: &'static str,
@@ -41,6 +49,16 @@ struct Report {
 
 /// Runs the selected steps, and fails if any of them failed.
 pub(crate) fn run(steps: &[Step], selection: &Selection) -> Result<()> {
+    run_with_background(steps, &[], selection)
+}
+
+/// Like [`run`], but does not wait for the steps in `background`. They run one after another at the
+/// lowest priority, so they must have no time limit.
+pub(crate) fn run_with_background(
+    steps: &[Step],
+    background: &[&str],
+    selection: &Selection,
+) -> Result<()> {
     for name in selection.steps.iter().chain(&selection.skip) {
         if !steps.iter().any(|step| step.name == name) {
             let names: Vec<_> = steps.iter().map(|step| step.name).collect();
@@ -49,25 +67,47 @@ pub(crate) fn run(steps: &[Step], selection: &Selection) -> Result<()> {
     }
     if selection.list {
         for step in steps {
-            eprintln!("{:<14}{}", step.name, step.about);
+            eprintln!("{:<16}{}", step.name, step.about);
         }
         return Ok(());
     }
-    let root = workspace::root()?;
-    let mut reports = Vec::new();
-    let mut stopped = false;
-    for step in steps {
-        let named = |names: &[String]| names.iter().any(|name| name == step.name);
-        let wanted = selection.steps.is_empty() || named(&selection.steps);
-        if !wanted || named(&selection.skip) || stopped {
-            reports.push(Report { name: step.name, took: Duration::ZERO, result: None });
-            continue;
+    summary(&run_selected(steps, background, selection, &workspace::root()?)?)
+}
+
+/// Returns a report for each step, in their order.
+fn run_selected(
+    steps: &[Step],
+    background: &[&str],
+    selection: &Selection,
+    root: &Path,
+) -> Result<Vec<Report>> {
+    let (queue, queued) = mpsc::sync_channel(steps.len());
+    let mut done = std::thread::scope(|scope| {
+        let worker = scope.spawn(|| {
+            // On Linux, this affects only this thread and the processes that it starts.
+            let _ = rustix::process::nice(19);
+            queued.into_iter().map(|step| run_step(step, root)).collect::<Vec<_>>()
+        });
+        let mut done = Vec::<Report>::new();
+        for step in steps.iter().filter(|step| selection.has(step.name)) {
+            if selection.fail_fast && done.iter().any(|it| matches!(it.result, Some(Err(_)))) {
+                break;
+            }
+            // A queued step could neither stop the others nor be stopped.
+            if selection.fail_fast || !background.contains(&step.name) || queue.send(step).is_err()
+            {
+                done.push(run_step(step, root));
+            }
         }
-        let report = run_step(step, &root);
-        stopped = selection.fail_fast && matches!(report.result, Some(Err(_)));
-        reports.push(report);
-    }
-    summary(&reports)
+        drop(queue);
+        done.extend(worker.join().map_err(|_| anyhow!("a background step panicked"))?);
+        anyhow::Ok(done)
+    })?;
+    let report = |&Step { name, .. }| match done.iter().position(|it| it.name == name) {
+        Some(index) => done.remove(index),
+        None => Report { name, took: Duration::ZERO, result: None },
+    };
+    Ok(steps.iter().map(report).collect())
 }
 
 fn run_step(step: &Step, root: &Path) -> Report {
@@ -98,10 +138,47 @@ fn summary(reports: &[Report]) -> Result<()> {
                 format!("FAILED: {error:#}")
             }
         };
-        eprintln!("{:<10}{seconds:>8.1} s  {verdict}", report.name);
+        eprintln!("{:<16}{seconds:>8.1} s  {verdict}", report.name);
     }
     if failed.is_empty() {
         return Ok(());
     }
     bail!("failed: {}", failed.join(", "))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
+    use super::*;
+
+    static HAS_LAST_RUN: AtomicBool = AtomicBool::new(false);
+
+    fn wait_for_last(_: &Path) -> Result<Outcome> {
+        let start = Instant::now();
+        while !HAS_LAST_RUN.load(SeqCst) && start.elapsed() < Duration::from_secs(10) {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        bail!("the last step has run: {}", HAS_LAST_RUN.load(SeqCst))
+    }
+
+    #[test]
+    fn a_background_step_delays_no_other_and_can_still_fail_the_run() {
+        let last = |_: &Path| {
+            HAS_LAST_RUN.store(true, SeqCst);
+            Ok(Outcome::Passed)
+        };
+        let steps = [
+            Step { name: "slow", about: "", run: wait_for_last },
+            Step { name: "skipped", about: "", run: |_| bail!("it has run") },
+            Step { name: "last", about: "", run: last },
+        ];
+        let skip = vec!["skipped".to_owned()];
+        let selection = Selection { steps: Vec::new(), skip, fail_fast: false, list: false };
+        let reports = run_selected(&steps, &["slow"], &selection, Path::new(".")).unwrap();
+        let Some(Err(error)) = &reports[0].result else { panic!("the first step has not failed") };
+        assert_eq!(error.to_string(), "the last step has run: true");
+        assert!(reports[1].result.is_none());
+        assert_eq!(summary(&reports).unwrap_err().to_string(), "failed: slow");
+    }
 }

@@ -3,6 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Mutex;
 
 use anyhow::{Context, Result};
 
@@ -42,9 +43,12 @@ pub(crate) fn cargo_subcommand(root: &Path, name: &str, version: &str) -> Result
 
 /// The folder with the programs of these packages; none on a machine without micromamba.
 pub(crate) fn conda(root: &Path, name: &str, packages: &[&str]) -> Result<Option<PathBuf>> {
+    // A background step can need the same environment as another step.
+    static INSTALLING: Mutex<()> = Mutex::new(());
     if !process::is_installed("micromamba") {
         return Ok(None);
     }
+    let _alone = INSTALLING.lock();
     let folder = root.join("target/conda").join(name);
     once(&folder, packages, || {
         let _ = std::fs::remove_dir_all(&folder);

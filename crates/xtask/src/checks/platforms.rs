@@ -13,7 +13,7 @@ use crate::tools;
 
 const TOOLCHAIN: &[&str] =
     &["rust=1.96.0", "rust-src=1.96.0", "rust-std-aarch64-apple-darwin=1.96.0"];
-const ARM64: &[Package] = &[
+pub(super) const ARM64: &[Package] = &[
     ("aarch64-linux-gnu-g++", "g++-aarch64-linux-gnu", "brings the C compiler and its libc"),
     ("qemu-aarch64", "qemu-user", "runs the binary"),
 ];
@@ -31,14 +31,19 @@ pub(super) fn macos(root: &Path) -> Result<Outcome> {
     process::run(cargo.args(["check", "--locked", "--target", "aarch64-apple-darwin"])).map(passed)
 }
 
-pub(super) fn arm64(root: &Path) -> Result<Outcome> {
-    let Some(mut cargo) = cargo(root)? else { return Ok(not_checked()) };
+/// Returns `None` if the toolchain cannot be installed.
+pub(super) fn build_arm64(root: &Path) -> Result<Option<PathBuf>> {
+    let Some(mut cargo) = cargo(root)? else { return Ok(None) };
     packages::install_these(ARM64)?;
     // conda-forge has no standard library of this version for the target.
     cargo.env("RUSTC_BOOTSTRAP", "1").args(["build", "--locked", "-Zbuild-std"]);
     cargo.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
     cargo.args(["--target", "aarch64-unknown-linux-gnu", "-p", "courant-server"]);
-    let binary = process::built(&mut cargo, "courant")?;
+    process::built(&mut cargo, "courant").map(Some)
+}
+
+pub(super) fn arm64(root: &Path) -> Result<Outcome> {
+    let Some(binary) = build_arm64(root)? else { return Ok(not_checked()) };
     let emulate = r#"exec qemu-aarch64 -L /usr/aarch64-linux-gnu "$ARM64_BINARY" "$@""#;
     let mut quick_start = Command::new(root.join("packaging/checks/quickstart.sh"));
     quick_start.arg(script(root, "courant", emulate)?).arg(process::shipped_binary(root)?);

@@ -9,14 +9,40 @@ use anyhow::Result;
 use super::{containers, external, platforms};
 use crate::process::{self, Outcome, passed};
 use crate::steps::Step;
-use crate::{campaigns, clients, counts, dashboard, debian, fuzz, package, sql};
+use crate::{campaigns, clients, counts, dashboard, debian, fuzz, package, packages, sql};
+
+/// These steps only compute, so they use the CPU time that the others spend waiting.
+pub(crate) const BACKGROUND: &[&str] = &["macos", "builds", "counts", "doc"];
 
 pub(crate) const STEPS: &[Step] = &[
+    Step {
+        name: "packages",
+        about: "the system packages of the background steps",
+        run: |_| {
+            packages::install()?;
+            packages::install_these(&[platforms::ARM64, counts::PACKAGES].concat()).map(passed)
+        },
+    },
     Step {
         name: "release",
         about: "the release build",
         run: |root| process::shipped_binary(root).map(|_| Outcome::Passed),
     },
+    Step { name: "macos", about: "cargo check for macOS", run: platforms::macos },
+    Step {
+        name: "builds",
+        about: "the programs of the steps `fuzz` and `arm64`",
+        run: |root| {
+            fuzz::build(root)?;
+            platforms::build_arm64(root).map(|_| Outcome::Passed)
+        },
+    },
+    Step {
+        name: "counts",
+        about: "instructions per message, also through the broker",
+        run: |_| counts::check(counts::Paths::All),
+    },
+    Step { name: "doc", about: "rustdoc, without warnings", run: doc },
     Step { name: "tests", about: "all tests at full size, with a new seed", run: tests },
     Step {
         name: "external",
@@ -25,11 +51,6 @@ pub(crate) const STEPS: &[Step] = &[
             sql::install_all(root)?;
             external::tests(root, &mut cargo_at_full_size(root)?)
         },
-    },
-    Step {
-        name: "counts",
-        about: "instructions per message, also through the broker",
-        run: |_| counts::check(counts::Paths::All),
     },
     Step { name: "ansible", about: "users and permissions with Ansible", run: clients::ansible },
     Step { name: "dashboard", about: "every page in all four layouts", run: dashboard::soak },
@@ -95,8 +116,6 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step { name: "sql", about: "the storage and outbox campaigns on databases", run: sql::soak },
     Step { name: "fuzz", about: "every fuzz target, for a few seconds", run: |_| fuzz::check() },
-    Step { name: "doc", about: "rustdoc, without warnings", run: doc },
-    Step { name: "macos", about: "cargo check for macOS", run: platforms::macos },
     Step { name: "arm64", about: "the quick start on emulated arm64", run: platforms::arm64 },
     Step { name: "package", about: "cargo package and cargo install", run: package::check },
     Step { name: "debian", about: "the Debian package on a fresh system", run: debian::check },
