@@ -57,7 +57,7 @@ pub struct Backup<'a> {
 
 /// A backup whose contents are fixed, but not yet written.
 #[derive(derive_more::Debug)]
-#[debug("Started {{ folder: {:?}, .. }}", backup.folder)]
+#[debug("Started {{ directory: {:?}, .. }}", backup.folder)]
 pub struct Started<'a> {
     backup: Backup<'a>,
     log: Log,

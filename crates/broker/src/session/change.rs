@@ -169,8 +169,8 @@ impl Session {
         audit.end(self.outbox.committed(ticket).await).map(|()| has_any)
     }
 
-    /// Generates a queue name that is not in use and will never be generated again. On a node's home,
-    /// it belongs to a shard that has a leader, if there is one. Elsewhere, it belongs to this shard.
+    /// Generates a queue name that is not in use and will never be generated again. It is one for
+    /// which [`Self::suits_new_queue`] is true, if there is any.
     pub fn give_queue_name(&self) -> String {
         let home = self.shard.partition.get().filter(|it| it.is_home());
         let suffix = home.map(|it| format!(".{:x}", it.shards.node())).unwrap_or_default();

@@ -20,7 +20,7 @@ pub(crate) async fn with_values(
         && let Some(option) = refused.conflicting_option()
         && let Some(sentence) = describe(session, declare, option).await
     {
-        refused.reword(sentence);
+        refused.refusal.sentence = sentence;
     }
     error
 }

@@ -42,7 +42,7 @@ const PUSH_FLAGS: &[(&str, &str)] = &[
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("error {} {}: {}", refusal.number, refusal.name, self.sentence())]
 pub(crate) struct Refused {
-    refusal: Refusal,
+    pub(super) refusal: Refusal,
     /// The name of the failed command, such as `purge`, if it is known.
     command: String,
     /// The flags to append to a suggested command.
@@ -97,11 +97,6 @@ impl Refused {
     pub(crate) fn conflicting_option(&self) -> Option<&str> {
         let (_, rest) = self.refusal.sentence.rsplit_once(" with a different value for ")?;
         rest.split(';').next().filter(|_| self.refusal.name == "declared-otherwise")
-    }
-
-    /// Replaces the message with a more specific one.
-    pub(crate) fn reword(&mut self, sentence: String) {
-        self.refusal.sentence = sentence;
     }
 
     /// Names an existing object that the user may have meant.

@@ -219,12 +219,12 @@ impl Shard {
         self.routing.requested.send_modify(|count| *count += 1);
         let (wanted, mut done) =
             (*self.routing.requested.borrow(), self.routing.reported.subscribe());
-        let mut phase = self.phase.subscribe();
+        let (mut phase, is_ended) = (self.phase.subscribe(), |it: &Phase| *it == Phase::Ended);
         // The change has been made, so an error must not promise that it had no effect.
         tokio::select! {
             biased;
             Ok(_) = done.wait_for(|it| *it >= wanted) => Ok(()),
-            _ = timeout(WAIT_MAX, phase.wait_for(|it| *it == Phase::Ended)) => Err(Refusal::LeaderChanged),
+            _ = timeout(WAIT_MAX, phase.wait_for(is_ended)) => Err(Refusal::LeaderChanged),
         }
     }
 

@@ -213,18 +213,14 @@ impl Unavailable {
 
 /// Returns true if the check of a destination may ask one of these shards.
 async fn needs_any_of(shards: ShardSet, destination: &str, session: &mut Session) -> bool {
-    match parse_destination(destination, None) {
-        Ok(to @ Destination::Topic(name))
-            if !shards.is_empty() && !shards.has(session.owner(name)) =>
-        {
-            let to = session.destination(to);
-            session.shards_for(to).await.unwrap_or(shards).iter().any(|it| shards.has(it))
-        }
-        Ok(
-            Destination::Queue(name) | Destination::Topic(name) | Destination::Exchange(name, _),
-        ) => shards.has(session.owner(name)),
-        Err(_) => false,
+    let Ok(to) = parse_destination(destination, None) else { return false };
+    let (Destination::Queue(name) | Destination::Topic(name) | Destination::Exchange(name, _)) = to;
+    let has_owner = shards.has(session.owner(name));
+    if has_owner || shards.is_empty() || !matches!(to, Destination::Topic(_)) {
+        return has_owner;
     }
+    let to = session.destination(to);
+    session.shards_for(to).await.unwrap_or(shards).iter().any(|it| shards.has(it))
 }
 
 impl Waiting {
