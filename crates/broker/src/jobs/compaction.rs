@@ -187,7 +187,7 @@ impl Upkeep {
             0 => self.segment_bytes,
             bytes => bytes,
         };
-        // A snapshot counts as appended, and must not cause the next one.
+        // A snapshot counts as appended, so a large one would reach the fixed threshold by itself.
         let slow_bytes = DUE_SLOW_BYTES.max(2 * self.snapshot_bytes);
         // As the disk fills, snapshots come sooner. The one that has to fit into the reserve is
         // then small.

@@ -141,7 +141,7 @@ impl ShardReceipts {
     /// commits. Returns one result per row.
     ///
     /// A row with an error can have reached some of its shards, which it skips the next time. The
-    /// errors are those of [`Receipts::publish`](super::Receipts::publish).
+    /// errors are those of [`Receipts::publish`](crate::persistent::Receipts::publish).
     pub async fn publish(
         &mut self,
         session: &mut Session,
