@@ -1,5 +1,5 @@
 //! The ordinary workloads, whose clients send one message and wait. Each runs on Courant, on the
-//! [floor](super::floor) and on one other broker.
+//! [floor] and on one other broker.
 
 mod clients;
 mod counters;
