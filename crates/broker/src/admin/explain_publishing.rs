@@ -56,7 +56,7 @@ impl Session {
     fn reach_of(&self, to: Destination<'_>) -> Result<Reach, Refusal> {
         let (names, count) = {
             let state = self.shard.lock();
-            let route = state.engine.resolve_with(self.id, to.publish(), Some(&[]))?;
+            let route = state.engine.resolve_with(self.id, to, Some(&[]))?;
             let names = route.queues().filter_map(|id| state.engine.policies_of(id));
             let visible =
                 names.filter(|(name, _)| state.engine.list_queue(self.id, name.as_str()).is_ok());

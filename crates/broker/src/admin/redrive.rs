@@ -282,7 +282,7 @@ impl Session {
     fn dead_letter_queues_behind(&self, to: &Address) -> Vec<String> {
         let state = self.shard.lock();
         let by = RouteBy { properties: Some(&Properties::NONE), ..RouteBy::default() };
-        let Ok(route) = state.engine.route_from_shard(self.id, to.publish(), by, &[]) else {
+        let Ok(route) = state.engine.route_from_shard(self.id, to.destination(), by, &[]) else {
             return Vec::new();
         };
         let names = route.queues().filter_map(|id| state.engine.queue_name(id));

@@ -29,7 +29,7 @@ impl Session {
     /// Returns the route that a message with these headers would take. Requires the publish or
     /// inspect permission for the destination.
     pub fn trace(&self, to: Destination<'_>, headers: &[Header<'_>]) -> Result<Trace, Refusal> {
-        let (names, to) = (name_of(to.publish()), Target::from(to));
+        let (names, to) = (name_of(to), Target::from(to));
         let found = self.shard.lock().engine.trace(self.id, to.publish(b""), headers)?;
         let lives = self.shard.router.targets(&found.route, names).len();
         Ok(Trace { steps: found.steps, queues: found.queues, lives })
@@ -63,7 +63,7 @@ impl Session {
         to: Destination<'_>,
         more: ShardSet,
     ) -> Result<Vec<u16>, Refusal> {
-        let to = self.destination(Destination::of(Target::from(to).publish(b"")));
+        let to = self.destination(Target::from(to).publish(b""));
         let Way { first, shards, plan } = self.way_of(&Outgoing::empty(to)).await?;
         let shards = plan.map_or(shards, |_| shards.union(more));
         Ok([first].into_iter().chain(shards.without(first).iter()).collect())

@@ -2,50 +2,8 @@
 
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{Publish, Refusal};
-use serde::{Deserialize, Serialize};
 
-/// The destination of a published message.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Destination<'a> {
-    /// A queue.
-    Queue(&'a str),
-    /// A topic.
-    Topic(&'a str),
-    /// An exchange and a routing key.
-    Exchange(&'a str, #[serde(with = "serde_bytes")] &'a [u8]),
-}
-
-impl<'a> Destination<'a> {
-    /// Returns the type, the name and the routing key, which is empty except for an exchange.
-    pub(crate) fn parts(self) -> (&'static str, &'a str, &'a [u8]) {
-        match self {
-            Self::Queue(name) => ("queue", name, b""),
-            Self::Topic(name) => ("topic", name, b""),
-            Self::Exchange(name, key) => ("exchange", name, key),
-        }
-    }
-
-    pub(crate) fn name(self) -> &'a str {
-        self.parts().1
-    }
-
-    pub(crate) fn of(to: Publish<'a>) -> Self {
-        match to {
-            Publish::Queue(name) => Self::Queue(name),
-            Publish::Topic(name) => Self::Topic(name),
-            Publish::Exchange(name, key) => Self::Exchange(name, key),
-        }
-    }
-
-    /// Converts the destination as it is. [`Target::publish`] also resolves the default exchange.
-    pub(crate) fn publish(self) -> Publish<'a> {
-        match self {
-            Self::Queue(name) => Publish::Queue(name),
-            Self::Topic(name) => Publish::Topic(name),
-            Self::Exchange(name, key) => Publish::Exchange(name, key),
-        }
-    }
-}
+pub use courant_engine::Publish as Destination;
 
 /// Describes an error that is about one of the queues behind a topic or an exchange, or returns
 /// `None` for any other error. The queue is not named, because the publisher may not be allowed to

@@ -34,10 +34,7 @@ impl Engine {
         headers: &[Header<'_>],
     ) -> Result<Trace, Refusal> {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
-        let (name, key) = match to {
-            Publish::Queue(name) | Publish::Topic(name) => (name, &b""[..]),
-            Publish::Exchange(name, key) => (name, key),
-        };
+        let (_, name, key) = to.parts();
         who.allow_one([Operation::Inspect, Operation::Publish], name)?;
         let route = self.resolve_in(who.namespace, to, headers, false)?;
         let sees = |name: &Name| who.may(Operation::Inspect, name.as_str());

@@ -82,10 +82,7 @@ impl Engine {
     ) -> Result<(ExchangeId, bool), Refusal> {
         let is_undeclared =
             (*RESULTS.get(usize::from(plan.result)).ok_or(Refusal::NotSupported)?)?;
-        let (name, key) = match to {
-            Publish::Queue(name) | Publish::Topic(name) => (name, &b""[..]),
-            Publish::Exchange(name, key) => (name, key),
-        };
+        let (_, name, key) = to.parts();
         // Only a route to a queue by its name passes through no exchange.
         (walk.through, walk.is_branched) = (vec![ExchangeId::DEFAULT], true);
         let mut matched = Vec::new();

@@ -123,7 +123,7 @@ impl Engine {
         to: Publish<'_>,
         by: RouteBy<'_>,
     ) -> Result<Route, Refusal> {
-        let (Publish::Queue(name) | Publish::Topic(name) | Publish::Exchange(name, _)) = to;
+        let name = to.name();
         let slots = self.slots_in(namespace, to);
         let mut walk = Walk::default();
         let (mut exchange, mut is_undeclared) = (ExchangeId::DEFAULT, false);

@@ -8,8 +8,8 @@ use crate::state::plan::Plan;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Where a publisher wants a message to go.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+/// The destination of a published message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Publish<'a> {
     /// To one queue, through the default exchange.
     Queue(&'a str),
@@ -17,6 +17,22 @@ pub enum Publish<'a> {
     Topic(&'a str),
     /// To an exchange, with a routing key.
     Exchange(&'a str, #[serde(with = "serde_bytes")] &'a [u8]),
+}
+
+impl<'a> Publish<'a> {
+    /// Returns the type, the name and the routing key, which is empty except for an exchange.
+    pub fn parts(self) -> (&'static str, &'a str, &'a [u8]) {
+        match self {
+            Self::Queue(name) => ("queue", name, b""),
+            Self::Topic(name) => ("topic", name, b""),
+            Self::Exchange(name, key) => ("exchange", name, key),
+        }
+    }
+
+    /// Returns the name of the queue, topic or exchange.
+    pub fn name(self) -> &'a str {
+        self.parts().1
+    }
 }
 
 /// Everything besides its destination that decides the route of a message.

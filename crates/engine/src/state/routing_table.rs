@@ -181,7 +181,7 @@ struct Walk<'a> {
 impl<'a> Walk<'a> {
     /// Returns true for a topic that was not declared.
     fn start(&mut self, to: Publish<'_>) -> Result<bool, Refusal> {
-        let (Publish::Queue(name) | Publish::Topic(name) | Publish::Exchange(name, _)) = to;
+        let name = to.name();
         let own = self.table.find(self.space, name);
         if let Publish::Exchange(_, key) = to {
             let first = match own {

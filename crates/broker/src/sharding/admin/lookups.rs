@@ -214,9 +214,9 @@ impl Routed<'_> {
         if shard == self.0.here() {
             return self.0.original_of(message);
         }
-        let to = Destination::of(self.0.known.get(message.to.0 as usize)?.publish());
+        let to = self.0.known.get(message.to.0 as usize)?.publish();
         let (to, key) = (Target::from(to), Bytes::new(message.properties.dedup_key?));
-        let (to, headers) = (Destination::of(to.publish(b"")), message.properties.headers.to_vec());
+        let (to, headers) = (to.publish(b""), message.properties.headers.to_vec());
         self.0.look_up_original(shard, to, key, headers).await.ok()?
     }
 }

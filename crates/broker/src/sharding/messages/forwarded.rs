@@ -29,7 +29,7 @@ impl Session {
                 let arrival = self.shard.update(|state| {
                     let result = pause.map_or_else(|| self.accept_one(state, message), Err);
                     let more_keys = message.more_keys();
-                    let all = destinations(message.parcel.to.publish(), &more_keys);
+                    let all = destinations(message.parcel.to.destination(), &more_keys);
                     let all = all.filter(|_| message.parcel.plan.is_none());
                     let listeners = all.map(|to| state.engine.listeners(self.id, to));
                     (result, listeners.fold(ShardSet::NONE, ShardSet::union))

@@ -42,10 +42,6 @@ impl From<Publish<'_>> for Address {
 }
 
 impl Address {
-    pub(crate) fn publish(&self) -> Publish<'_> {
-        self.destination().publish()
-    }
-
     pub(crate) fn destination(&self) -> Destination<'_> {
         match self {
             Self::Queue(name) => Destination::Queue(name),
@@ -173,7 +169,7 @@ impl Forwarded {
         let Self { skips_full, is_routed, .. } = *self;
         let (more_keys, plan) = (&self.more_keys(), self.parcel.plan.as_ref());
         let how = Forwarding { barred: &barred, more_keys, headers, skips_full, is_routed, plan };
-        let (to, name) = (self.parcel.to.publish(), (exchange, key));
+        let (to, name) = (self.parcel.to.destination(), (exchange, key));
         put(&Moved { to, name, publisher, first, is_transient, properties, payload }, how)
     }
 }

@@ -96,7 +96,7 @@ impl Session {
             && found != Err(Refusal::NotAllowed)
         {
             let namespace = &self.reporter.party.namespace;
-            let owner = owner_of(partition, namespace, address.publish());
+            let owner = owner_of(partition, namespace, address.destination());
             if owner != self.here() {
                 let call = partition.call(owner, namespace, request::probe_destination_at(address));
                 found = Box::pin(call).await.flatten();
@@ -107,8 +107,8 @@ impl Session {
 
     fn probe_destination(&self, to: &Address) -> Result<(), Refusal> {
         let state = self.shard.lock();
-        let has_listeners = || !state.engine.listeners(self.id, to.publish()).is_empty();
-        match state.engine.resolve(self.id, to.publish()) {
+        let has_listeners = || !state.engine.listeners(self.id, to.destination()).is_empty();
+        match state.engine.resolve(self.id, to.destination()) {
             Err(refusal) if is_unroutable(refusal) && has_listeners() => Ok(()),
             found => found.map(drop),
         }

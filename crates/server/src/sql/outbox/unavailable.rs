@@ -214,8 +214,7 @@ impl Unavailable {
 /// Returns true if the check of a destination may ask one of these shards.
 async fn needs_any_of(shards: ShardSet, destination: &str, session: &mut Session) -> bool {
     let Ok(to) = parse_destination(destination, None) else { return false };
-    let (Destination::Queue(name) | Destination::Topic(name) | Destination::Exchange(name, _)) = to;
-    let has_owner = shards.has(session.owner(name));
+    let has_owner = shards.has(session.owner(to.name()));
     if has_owner || shards.is_empty() || !matches!(to, Destination::Topic(_)) {
         return has_owner;
     }
