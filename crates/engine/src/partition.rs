@@ -100,6 +100,12 @@ pub fn first_seq(shard: u16) -> u64 {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ShardSet(pub u16);
 
+impl FromIterator<u16> for ShardSet {
+    fn from_iter<I: IntoIterator<Item = u16>>(shards: I) -> Self {
+        shards.into_iter().fold(Self::NONE, Self::with)
+    }
+}
+
 impl ShardSet {
     /// The empty set.
     pub const NONE: Self = Self(0);

@@ -16,7 +16,7 @@ pub async fn change_listeners(
     shards: &[u16],
     are_added: bool,
 ) -> Result<(), Refusal> {
-    let (id, shards) = (session.id, shards.iter().copied().fold(ShardSet::NONE, ShardSet::with));
+    let (id, shards) = (session.id, shards.iter().copied().collect::<ShardSet>());
     let written = session.write_records(|engine, _| {
         Ok(vec![engine.admit_listeners(id, exchange, (shards, are_added))?])
     });

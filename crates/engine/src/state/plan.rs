@@ -57,7 +57,7 @@ impl Plan {
 
     /// Returns the shards that have recipients.
     pub fn shards(&self) -> ShardSet {
-        self.recipients.keys().copied().fold(ShardSet::NONE, ShardSet::with)
+        self.recipients.keys().copied().collect()
     }
 
     /// Returns true if this plan has recipients, and not the same ones as `other`.

@@ -152,11 +152,10 @@ impl Session {
             self.accepts_partial.store(false, Ordering::Relaxed);
             return sentence.replacen("would be", "is", 1);
         }
-        let numbers: Vec<_> = missing_shards.iter().map(u16::to_string).collect();
+        let shards = crate::shards::names(missing_shards.iter().copied().collect());
         format!(
-            "the result is incomplete, because {} {} did not respond. Check courant cluster status",
-            if numbers.len() == 1 { "shard" } else { "shards" },
-            numbers.join(", ")
+            "the result is incomplete, because {shards} did not respond. Check courant cluster \
+             status"
         )
     }
 

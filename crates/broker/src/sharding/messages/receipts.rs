@@ -133,8 +133,7 @@ impl ShardReceipts {
 
     /// Returns the shards that had no leader when the receipts were opened.
     pub fn stopped_shards(&self) -> ShardSet {
-        let stopped = (0..).zip(&self.tokens).filter(|it| it.1.is_none());
-        stopped.fold(ShardSet::NONE, |all, (shard, _)| all.with(shard))
+        (0..).zip(&self.tokens).filter(|it| it.1.is_none()).map(|it| it.0).collect()
     }
 
     /// Publishes rows through `session`, each with a key that identifies it, and waits for the

@@ -38,7 +38,7 @@ impl Session {
         }
         let parts = parts(known);
         let names = parts.iter().map(|to| owning_name(*to)).chain(known.also_queue.as_deref());
-        let all = names.fold(ShardSet::NONE, |all, name| all.with(self.shard_of(name)));
+        let all = names.map(|name| self.shard_of(name)).collect();
         let first = self.shard_of(owning_name(known.publish()));
         drop(parts);
         let owners = if known.pinned.is_some() { here } else { Owners { first, all } };

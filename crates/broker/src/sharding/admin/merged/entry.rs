@@ -124,8 +124,7 @@ impl Session {
             return Ok(Merged::whole(own));
         }
         let order: HashMap<_, _> = names.iter().cloned().zip(0_usize..).collect();
-        let shards = names.iter().map(|name| self.owner(name));
-        let shards = shards.fold(ShardSet::NONE, ShardSet::with);
+        let shards = names.iter().map(|name| self.owner(name)).collect::<ShardSet>();
         let others = self.gather_from(shards, request::queue_entries_at(names)).await;
         Ok(Merged::of_checked(None, others).map(|parts| {
             let others = parts.into_iter().flat_map(|(_, sent)| sent);

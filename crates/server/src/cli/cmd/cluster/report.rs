@@ -136,7 +136,7 @@ fn or_unknown(value: Option<impl ToString>) -> String {
 /// Fails with the exit code of a cluster that is not healthy.
 pub(super) fn verdict(status: &ClusterStatus) -> anyhow::Result<()> {
     let down = status.shards.iter().filter(|it| it.state == status.state);
-    let down = down.map(|it| it.shard).fold(ShardSet::NONE, ShardSet::with);
+    let down = down.map(|it| it.shard).collect::<ShardSet>();
     let about = |problem: &str, fix: &str| -> anyhow::Result<()> {
         let message = format!("{problem} for {}. {fix}", shards::names(down));
         Err(Coded { code: EXIT_UNAVAILABLE, message }.into())

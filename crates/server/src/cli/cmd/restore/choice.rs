@@ -38,7 +38,7 @@ pub(super) fn choose(command: &Restore) -> anyhow::Result<(u16, BTreeMap<u16, Ca
         copies.entry(candidate.label.number).or_default().push(candidate);
     }
     let lacking = (0..count).filter(|shard| is_wanted(*shard) && !copies.contains_key(shard));
-    let lacking = lacking.fold(ShardSet::NONE, ShardSet::with);
+    let lacking = lacking.collect::<ShardSet>();
     if !lacking.is_empty() {
         let when = command.before.map(|it| format!(" from before {}", moment_text(it)));
         bail!(
@@ -113,8 +113,7 @@ fn keep_last_cluster(from: &Path, latest: &mut Vec<Candidate>) -> Option<u64> {
         earlier.filter_map(|old| old.shard()?.cluster).any(|id| id != cluster)
     };
     let others = latest.iter().filter(|it| is_other(it) || has_earlier(it));
-    let others = others.map(|it| it.label.number);
-    let others = others.fold(ShardSet::NONE, ShardSet::with);
+    let others = others.map(|it| it.label.number).collect::<ShardSet>();
     if !others.is_empty() {
         warn(&format!(
             "skipped the backups of {} in {} that are from another cluster than its latest \

@@ -58,7 +58,7 @@ pub(super) fn restore(
     sources: &[(u16, Source)],
 ) -> anyhow::Result<()> {
     let data = &command.data;
-    let added = sources.iter().map(|(shard, _)| *shard).fold(ShardSet::NONE, ShardSet::with);
+    let added = sources.iter().map(|(shard, _)| *shard).collect::<ShardSet>();
     prepare(data, count, added)?;
     if let Some(cluster) = sources.iter().find_map(|(_, source)| source.shard()?.cluster) {
         record_origin(data, count, cluster)?;
