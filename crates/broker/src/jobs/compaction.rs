@@ -46,8 +46,8 @@ const PAUSE_MS: u64 = 1_000;
 /// Replaces `PAUSE_FACTOR` for a database, where the minimum pause is one pass.
 const DATABASE_PAUSE_FACTOR: u64 = 10;
 /// In a database, a snapshot is not due by size until this multiple of the last one's size has
-/// been appended. Segments are small there, and a large snapshot would otherwise trigger the next.
-const DATABASE_DUE_SNAPSHOTS: u64 = 4;
+/// been appended. Segments are small there, so large snapshots would be most of the writes.
+const DATABASE_DUE_SNAPSHOTS: u64 = 3;
 /// The longest pause. Without it, a pass that rewrote gigabytes or ran on a busy machine would
 /// delay the next one for minutes.
 const PAUSE_MS_MAX: u64 = 20_000;
@@ -187,16 +187,14 @@ impl Upkeep {
             0 => self.segment_bytes,
             bytes => bytes,
         };
-        // A snapshot counts as appended, so a large one would reach the fixed threshold by itself.
-        let slow_bytes = DUE_SLOW_BYTES.max(2 * self.snapshot_bytes);
         // As the disk fills, snapshots come sooner. The one that has to fit into the reserve is
         // then small.
         let free_bytes = Stats::get(&self.shard.stats.disk_free_bytes);
-        let half_free = if free_bytes > 0 { slow_bytes.max(free_bytes / 2) } else { u64::MAX };
+        let half_free = if free_bytes > 0 { DUE_SLOW_BYTES.max(free_bytes / 2) } else { u64::MAX };
         let factor = self.shard.store.database().map_or(0, |_| DATABASE_DUE_SNAPSHOTS);
         let due_bytes = half_free.min(DUE_SEGMENTS * segment_bytes);
         appended >= due_bytes.max(factor * self.snapshot_bytes).min(DUE_BYTES)
-            || appended >= slow_bytes && passed_ms >= DUE_SLOW_MS
+            || appended >= DUE_SLOW_BYTES && passed_ms >= DUE_SLOW_MS
             || usage.is_full && self.would_free()
             || usage.disk_bytes > 2 * segment_bytes && passed_ms >= DUE_SLOW_MS && self.would_free()
     }
@@ -223,7 +221,8 @@ impl Upkeep {
             shard.is_mended.fetch_or(is_mended, Ordering::AcqRel);
             return Err(GivenUp);
         }
-        (self.appended, self.freeing) = (usage.appended_bytes, Some(freeing));
+        // The snapshot's own bytes do not count, or a large one would cause the next.
+        (self.appended, self.freeing) = (usage.appended_bytes + self.snapshot_bytes, Some(freeing));
         self.reclaimed_at = None;
         Stats::add(&shard.stats.snapshots, 1);
         let ((pages, root_bytes), ms) = (writing.size(), watch.passed_ms());
