@@ -1,7 +1,7 @@
 //! The leader's session for a home's link, which continues at the next leader.
 //!
-//! Each change of its subscriptions and settings is described to the home together with the reply
-//! to its request. The home therefore has either the new state or the request.
+//! Each change of its subscriptions is described to the home together with the reply to its
+//! request. The home therefore has either the new state or the request.
 
 use super::Session;
 use super::links::{Outcome, Source};

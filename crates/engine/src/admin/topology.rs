@@ -146,9 +146,11 @@ impl Engine {
         } else {
             let id = self.new_transient_queue(namespace, key.1.clone(), policies.clone());
             self.volatile.transient_names.insert(key, id);
-            self.note_queue_use(session, id);
             (id, Admission::Done)
         };
+        if !policies.durable {
+            self.note_queue_use(session, id);
+        }
         if policies.exclusive {
             self.own(session, id);
         }

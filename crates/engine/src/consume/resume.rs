@@ -69,10 +69,20 @@ impl Engine {
         first.is_some_and(|it| it.uses_memory_queue)
     }
 
+    /// Returns true if the connection of a session owns an exclusive queue, or has declared or
+    /// consumed from a transient one.
+    pub fn uses_transient_queue(&self, session: SessionId) -> bool {
+        let first = self.volatile.sessions.get(self.connection_of(session).0);
+        first.is_some_and(|it| it.uses_transient_queue || !it.owned.is_empty())
+    }
+
+    /// A queue whose declaration is not committed yet counts as transient.
     pub(crate) fn note_queue_use(&mut self, session: SessionId, queue: QueueId) {
         let first = self.connection_of(session);
         if let Some(first) = self.volatile.sessions.get_mut(first.0) {
             first.uses_memory_queue |= !queue.is_durable();
+            first.uses_transient_queue |=
+                self.queues.get(queue).is_none_or(|it| !it.policies.durable);
         }
     }
 

@@ -71,6 +71,8 @@ pub(crate) struct Session {
     pub(crate) is_excused: bool,
     /// See [`crate::Engine::uses_memory_queue`].
     pub(crate) uses_memory_queue: bool,
+    /// See [`crate::Engine::uses_transient_queue`].
+    pub(crate) uses_transient_queue: bool,
     /// See [`crate::Engine::log_transient_queues`].
     pub(crate) logs_transient_queues: bool,
     /// See [`crate::Engine::set_id_at_home`].
@@ -122,6 +124,7 @@ impl Session {
             counts_returns: false,
             is_excused: false,
             uses_memory_queue: false,
+            uses_transient_queue: false,
             logs_transient_queues: false,
             id_at_home: None,
             checks_topics: false,

@@ -57,10 +57,10 @@ impl Window {
         }
     }
 
-    /// Tells the home that the whole connection cannot resume.
-    pub(super) fn report_memory_queue(&self) {
+    /// Sends an event about the whole connection, so that it outlasts this link.
+    pub(super) fn send_for_connection(&self, kind: u8) {
         let mut frame = Vec::new();
-        put(&mut frame, event::MEMORY_QUEUE, |_| {});
+        put(&mut frame, kind, |_| {});
         self.shared.as_ref().inspect(|it| stream::send(&self.writer, it.first, &frame));
     }
 

@@ -30,8 +30,8 @@ pub(super) struct Server {
     blocked: Option<(Publish, Wait)>,
     /// Whether a call has been started and not answered.
     has_dropped_call: bool,
-    /// Whether the home knows that the connection cannot resume.
-    has_reported_memory_queue: bool,
+    /// The last event of [`Self::report_queue_use`].
+    reported_use: Option<u8>,
     out: Vec<u8>,
 }
 
@@ -45,8 +45,8 @@ struct Publish {
 impl Server {
     pub(super) fn new(session: Session, mut requests: Requests) -> Self {
         requests.outbox = Some(Arc::clone(session.outbox()));
-        let (blocked, has_dropped_call, has_reported_memory_queue, out) = Default::default();
-        Self { session, requests, blocked, has_dropped_call, has_reported_memory_queue, out }
+        let (blocked, has_dropped_call, reported_use, out) = Default::default();
+        Self { session, requests, blocked, has_dropped_call, reported_use, out }
     }
 
     /// Serves the link until it ends, and then ends the session.
@@ -235,7 +235,7 @@ impl Server {
         };
         self.session.buffers.outcome_log = None;
         self.has_dropped_call |= reply.is_none();
-        self.report_memory_queue();
+        self.report_queue_use();
         if let Some(reply) = reply.filter(|_| id != 0) {
             self.put_reply(id, |out| out.extend(reply.unwrap_or_default()));
             self.session.outbox().notice(&self.out);
@@ -243,15 +243,16 @@ impl Server {
         Some(())
     }
 
-    /// Tells the home once that the connection has started to use a queue in memory.
-    fn report_memory_queue(&mut self) {
-        let Session { shard, resumable, id, .. } = &self.session;
-        if resumable.is_some()
-            && !self.has_reported_memory_queue
-            && shard.lock().engine.uses_memory_queue(*id)
-        {
-            self.has_reported_memory_queue = true;
-            self.requests.window.report_memory_queue();
+    /// Tells the home once that the connection depends on a queue that an outage ends.
+    fn report_queue_use(&mut self) {
+        let Session { shard, id, resumable: Some(_), .. } = &self.session else { return };
+        let kind = match &shard.lock().engine {
+            engine if engine.uses_memory_queue(*id) => event::MEMORY_QUEUE,
+            engine if engine.uses_transient_queue(*id) => event::TRANSIENT_QUEUE,
+            _ => return,
+        };
+        if self.reported_use.replace(kind) != Some(kind) {
+            self.requests.window.send_for_connection(kind);
         }
     }
 

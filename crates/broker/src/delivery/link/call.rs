@@ -30,6 +30,12 @@ impl<R> Request<R> {
     pub(crate) fn new(name: &'static str, arguments: &impl Serialize) -> Self {
         Self { name, arguments: encode(arguments).map(Into::into), reply: PhantomData }
     }
+
+    /// Appends the contents of a `CALL` frame. The ID 0 asks for no reply.
+    pub(super) fn put(&self, out: &mut Vec<u8>, id: u64) {
+        out.extend_from_slice(&id.to_le_bytes());
+        super::put_call(out, self.name, self.arguments.as_deref().unwrap_or_default());
+    }
 }
 
 impl<R> Clone for Request<R> {
@@ -80,7 +86,7 @@ impl Partition {
     ) -> Vec<(u16, Result<bytes::Bytes, Refusal>)> {
         let ask = |shard| {
             let mut temporary = None;
-            let link = open.get(&shard).filter(|link| !link.is_broken());
+            let link = open.get(&shard).filter(|link| !link.is_broken() && !link.is_dormant());
             let link = match link {
                 Some(link) => &**link,
                 None => temporary.insert(Link::open(self, shard, &hello, None)),

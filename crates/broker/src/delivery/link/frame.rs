@@ -92,8 +92,8 @@ pub(crate) mod event {
     pub(crate) const ALARM: u8 = 6;
     /// The `Refusal` that has ended the session, and whether an administrator did that.
     pub(crate) const CLOSED: u8 = 7;
-    /// The settings of the session.
-    pub(crate) const SETTINGS: u8 = 8;
+    /// The connection uses a transient or exclusive queue, which can end with the home.
+    pub(crate) const TRANSIENT_QUEUE: u8 = 8;
     /// A tag, a `Holder` and a description.
     pub(crate) const SUBSCRIPTION: u8 = 9;
     /// The tag of a subscription that the client has ended.

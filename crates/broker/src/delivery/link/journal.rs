@@ -1,9 +1,10 @@
 //! The memory of a home's link: all that the next leader needs to continue its session.
 //!
-//! The leader describes the session's settings and subscriptions, and the journal keeps those
-//! descriptions without reading them. It also keeps each request until it is answered, and each
-//! delivery until its ack is committed.
+//! The leader describes the session's subscriptions, and the journal keeps those descriptions
+//! without reading them. It also keeps the session's settings, each request until it is answered,
+//! and each delivery until its ack is committed.
 
+use super::call::Request;
 use super::frame::{Fields, Writer, event, put, request, stream};
 use super::hello::Hello;
 use crate::delivery::body::Placed;
@@ -107,7 +108,8 @@ pub(super) struct Journal {
     pub(super) hello: Hello,
     /// The stream to the leader, while the link is open on it.
     stream: Option<Arc<Writer>>,
-    settings: ByteBuf,
+    /// The call that applies the session's settings.
+    settings: Option<Request<()>>,
     mqtt_client: ByteBuf,
     subscriptions: HashMap<Tag, Subscription>,
     ended: VecDeque<Tag>,
@@ -123,6 +125,8 @@ pub(super) struct Journal {
     pub(super) blocked: (u64, bool),
     /// Whether the connection uses a queue that the next leader does not have.
     pub(super) uses_memory_queue: bool,
+    /// Whether the connection has used a queue that can end with the home.
+    uses_transient_queue: bool,
     /// The deliveries that the home has yet to ack.
     pub(super) auto_acks: Vec<Handle>,
 }
@@ -135,6 +139,14 @@ impl Journal {
     /// Sends frames that the next leader does not need.
     pub(super) fn send_once(&self, frames: &[u8]) {
         self.stream.as_ref().inspect(|writer| stream::send(writer, self.id, frames));
+    }
+
+    /// Sends the session's settings to this leader and to every later one.
+    pub(super) fn configure(&mut self, call: Request<()>) {
+        let mut frame = Vec::new();
+        put(&mut frame, request::CALL, |out| call.put(out, 0));
+        self.send_once(&frame);
+        self.settings = Some(call);
     }
 
     /// Sends the frame of a request, and keeps it.
@@ -170,6 +182,15 @@ impl Journal {
 
     pub(super) fn has_requests(&self) -> bool {
         !self.requests.is_empty()
+    }
+
+    /// Returns true if the link has no leader, and neither waits for one nor holds anything there.
+    /// A connection is registered on shard 0, so the caller has to exclude that shard.
+    pub(super) fn is_dormant(&self) -> bool {
+        self.stream.is_none()
+            && !(self.uses_transient_queue || self.has_unacked())
+            && self.requests.iter().all(|it| it.frame[0] == request::END)
+            && self.subscriptions.values().all(|it| it.description.is_empty())
     }
 
     /// Returns true if acks wait for their commit, and no barrier will report any.
@@ -265,7 +286,7 @@ impl Journal {
     /// Notes an event other than a reply or a delivery.
     pub(super) fn note(&mut self, kind: u8, mut fields: Fields<'_>) -> Option<()> {
         match kind {
-            event::SETTINGS => self.settings = fields.0.to_vec().into(),
+            event::TRANSIENT_QUEUE => self.uses_transient_queue = true,
             event::MQTT_CLIENT => self.mqtt_client = fields.0.to_vec().into(),
             event::SUBSCRIPTION => {
                 let tag = fields.u32()?;
@@ -308,10 +329,11 @@ impl Journal {
         unacked.sort_unstable_by_key(|(at, _)| *at);
         let open = self.subscriptions.iter().filter(|it| !it.1.description.is_empty());
         let subscriptions = open.map(|(tag, it)| (*tag, it.holder.number, it.description.clone()));
+        let settings = self.settings.as_ref().and_then(|it| it.arguments.as_deref());
         LinkState {
             id: self.id,
             hello: self.hello.clone(),
-            settings: self.settings.clone(),
+            settings: settings.unwrap_or_default().to_vec().into(),
             mqtt_client: self.mqtt_client.clone(),
             subscriptions: subscriptions.collect(),
             is_closing: self.requests.iter().any(|it| it.frame[0] == request::END),
@@ -328,6 +350,9 @@ impl Journal {
             let (mut frame, hello) = (Vec::new(), super::encode(&self.hello).unwrap_or_default());
             put(&mut frame, request::HELLO, |out| out.extend(hello));
             self.send_once(&frame);
+        }
+        if let Some(settings) = self.settings.take() {
+            self.configure(settings);
         }
         self.requests.iter().for_each(|it| self.send_once(&it.frame));
     }

@@ -120,6 +120,19 @@ impl Link {
         self.0.state.lock().failure.is_some()
     }
 
+    /// Returns true if the shard has no leader, but the session needs nothing from it. Operations
+    /// on all links skip such a link, so that a stopped shard does not delay them.
+    pub(crate) fn is_dormant(&self) -> bool {
+        self.0.is_dormant()
+    }
+
+    /// Applies the session's settings, without waiting.
+    pub(crate) fn configure(&self, request: &Request<()>) {
+        if self.0.with_journal(|journal| journal.configure(request.clone())).is_none() {
+            self.notify(request);
+        }
+    }
+
     /// Returns true if the link of a node's home has a delivery whose end is not committed.
     pub(crate) fn has_unacked(&self) -> bool {
         self.0.with_journal(|journal| journal.has_unacked()) == Some(true)
@@ -172,8 +185,7 @@ impl Link {
         // A journal needs the reply in order to forget the request.
         let has_id = wants_reply || state.journal.is_some();
         let id = self.0.send(state, request::CALL, retire, |out, id| {
-            out.extend_from_slice(&if has_id { id } else { 0 }.to_le_bytes());
-            put_call(out, call.name, call.arguments.as_deref().unwrap_or_default());
+            call.put(out, if has_id { id } else { 0 });
         });
         state.replies.extend(wants_reply.then_some((id, None)));
         id
@@ -277,6 +289,10 @@ impl Shared {
 
     fn with_journal<T>(&self, work: impl FnOnce(&mut Journal) -> T) -> Option<T> {
         self.state.lock().journal.as_deref_mut().map(work)
+    }
+
+    fn is_dormant(&self) -> bool {
+        self.shard > 0 && self.with_journal(|journal| journal.is_dormant()) == Some(true)
     }
 
     /// Sends a request, and returns its ID. `write` gets that ID too.

@@ -2,7 +2,8 @@
 //!
 //! When the stream ends, the home opens one to the next leader, and sends it the state of every
 //! link and the unanswered requests. A home resumes completely or ends. The stored outcomes of an
-//! ended home are gone, so it closes its links instead, and joins again under a new ID.
+//! ended home are gone, so it closes its links instead, and joins again under a new ID. Only
+//! dormant links stay, because they have nothing to lose. They start over at the next leader.
 
 use super::frame::{self, Fields, Reader, Writer, stream};
 use super::journal::{Journal, LinkState};
@@ -194,15 +195,17 @@ impl Stream {
         self.status.send_replace(Status::Closed);
     }
 
-    /// Closes the connections that use the shard.
+    /// Closes the connections that wait for the shard or hold something on it.
     fn end(&self, home: &mut Option<u64>, sentence: &str) {
         *home = None;
-        let links = std::mem::take(&mut self.state.lock().links);
+        let is_lost =
+            |_: &_, it: &mut Entry| !it.link.is_dormant() || it.link.state.lock().is_ended;
+        let links: Vec<_> = self.state.lock().links.extract_if(.., is_lost).collect();
         if !links.is_empty() {
             let (sessions, cause) = (links.len(), sentence);
-            tracing::warn!(sessions, cause, "closing the connections of this node");
+            tracing::warn!(sessions, cause, "closing the connections that need a shard");
         }
-        for Entry { link, .. } in links.into_values() {
+        for (_, Entry { link, .. }) in links {
             let is_new = link.state.lock().is_quiet;
             let refusal = if is_new { Refusal::NoLeader } else { Refusal::LeaderChanged };
             link.fail_because(Refused { refusal, sentence: sentence.to_owned() });
@@ -297,14 +300,13 @@ impl Stream {
         entry.link.with_journal(|journal| journal.attach(Arc::clone(&to.writer), is_resumed));
         let (this, link, running) = (Arc::clone(self), Arc::clone(&entry.link), to.running.clone());
         self.partition.runtime.spawn(async move {
-            // A leader reports only the changes of its own alarms.
-            if let Some(outbox) = link.outbox.as_ref().filter(|_| is_resumed) {
-                outbox.set_alarm_of(link.shard, None);
-                outbox.flush_news();
-            }
             events::run(&link, reader).await;
             if !this.state.lock().links.contains_key(&id) {
                 link.fail(Refusal::LeaderChanged, false);
+            } else if let Some(outbox) = &link.outbox {
+                // A leader reports only the changes of its own alarms.
+                outbox.set_alarm_of(link.shard, None);
+                outbox.flush_news();
             }
             drop(running);
         });

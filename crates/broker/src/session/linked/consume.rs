@@ -1,8 +1,8 @@
 //! Subscriptions and claims on other shards.
 
 use crate::delivery::body::Bodies;
+use crate::delivery::link::calls;
 use crate::delivery::link::frame::{event, put};
-use crate::delivery::link::{calls, encode};
 use crate::delivery::outlet::{LiveFormat, LiveMessage, Tag};
 use crate::limits::SHARD;
 use crate::message::envelope;
@@ -179,8 +179,6 @@ impl Session {
         if counts_returns {
             self.count_every_return();
         }
-        let settings = (credit, counts_returns);
-        self.tell_home(event::SETTINGS, |out| out.extend(encode(&settings).unwrap_or_default()));
     }
 
     /// Prepares a subscription that a link has brought.
@@ -301,7 +299,8 @@ impl Session {
     /// them much later. A message then does not wait for the ack of one with its ordering key.
     pub fn deliver_as_stream(&mut self) {
         self.shard.lock().engine.deliver_as_stream(self.id);
-        for link in self.links.iter().flat_map(|links| links.open.values()) {
+        for link in self.links.iter().flat_map(|it| it.open.values()).filter(|it| !it.is_dormant())
+        {
             link.notify(&request::deliver_as_stream_at());
         }
     }

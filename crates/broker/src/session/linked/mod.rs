@@ -49,7 +49,7 @@ impl Links {
             });
             let link = Arc::new(open(anchor, outbox));
             if *credit != (None, None) || *counts_every_return {
-                link.notify(&consume::request::configure_at(*credit, *counts_every_return));
+                link.configure(&consume::request::configure_at(*credit, *counts_every_return));
             }
             link
         })
@@ -58,7 +58,7 @@ impl Links {
     /// Passes changed settings on to the open links.
     pub(super) fn configure(&self) {
         let request = consume::request::configure_at(self.credit, self.counts_every_return);
-        self.open.values().for_each(|link| link.notify(&request));
+        self.open.values().for_each(|link| link.configure(&request));
     }
 }
 
@@ -264,7 +264,7 @@ impl Session {
     /// that came before. It returns early if the session ends.
     pub async fn sync_links(&mut self) {
         let Some(links) = &self.links else { return };
-        let intact = links.open.values().filter(|link| !link.is_broken());
+        let intact = links.open.values().filter(|link| !link.is_broken() && !link.is_dormant());
         let parts: Vec<_> = intact.map(|link| link.barrier(false)).collect();
         if self.is_open && !parts.is_empty() {
             let _ = Box::pin(self.outbox.committed(self.outbox.join(None, &parts))).await;
@@ -295,7 +295,7 @@ impl Session {
         Box::pin(self.report_ended_queues(routes_version)).await;
         let Some(links) = &self.links else { return };
         let all: Vec<_> = links.open.values().map(|it| &**it).chain(anchors.values()).collect();
-        for link in all {
+        for link in all.into_iter().filter(|link| !link.is_dormant()) {
             Box::pin(link.ended()).await;
         }
     }

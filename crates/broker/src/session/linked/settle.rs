@@ -256,7 +256,8 @@ impl Session {
     pub(crate) fn sync_linked(&mut self, here: Ticket) -> Ticket {
         let Some(links) = &mut self.links else { return here };
         let unsynced = std::mem::take(&mut links.unsynced);
-        let open = links.open.iter().filter(|(shard, _)| unsynced.has(**shard));
+        let open =
+            links.open.iter().filter(|(shard, it)| unsynced.has(**shard) && !it.is_dormant());
         let parts: Vec<_> = open.map(|(_, link)| link.barrier(true)).collect();
         self.outbox.join(Some(here), &parts)
     }
