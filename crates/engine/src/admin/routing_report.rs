@@ -8,7 +8,7 @@ use crate::partition::ShardSet;
 use crate::publish::planned::checksum;
 use crate::setting::accounts::Accounts;
 use crate::state::routing_table::{FullName, RoutingEntry, RoutingItem, RoutingTable};
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 /// A shard, one of its items, and the entry for that item unless it is gone.
 pub type RoutingChange = ((u16, RoutingItem), Option<RoutingEntry>);
@@ -87,27 +87,28 @@ impl Engine {
         changes
     }
 
-    /// Notes the ID that a session's connection has on the home of its node. It is the same on all
-    /// shards. A connection that owns a queue must also have a session on shard 0.
+    /// Notes the ID that a home has given to a session's connection. It is unique in the cluster,
+    /// and the same on all shards. A connection that owns a queue also has a session on shard 0.
     pub fn set_id_at_home(&mut self, session: SessionId, id: Option<SessionId>) {
         if let Some(who) = self.volatile.sessions.get_mut(session.0) {
             who.id_at_home = id;
         }
     }
 
-    /// Returns the bindings on these shards whose exclusive queues have lost their connections,
-    /// with their sources. Only shard 0 knows all connections, so only it may call this.
-    pub fn abandoned_bindings(&self, shards: ShardSet) -> Vec<((u16, RoutingItem), FullName)> {
-        let mut by_owner = BTreeMap::<_, Vec<_>>::new();
-        for (key, entry) in
-            self.volatile.routing_table.entries.iter().filter(|it| shards.has(it.0.0))
-        {
-            if let RoutingEntry::Binding(source, .., Some(owner)) = entry {
-                by_owner.entry(Some(*owner)).or_default().push((key.clone(), source.clone()));
+    /// Returns the entries of stopped shards whose connections have ended: all live subscribers,
+    /// and the bindings of exclusive queues, with their sources. Only shard 0 knows the
+    /// connections.
+    pub fn abandoned_routes(&self, stopped: ShardSet) -> Vec<(RoutingChange, Option<FullName>)> {
+        let open: BTreeSet<_> = self.volatile.sessions.iter().map(|it| it.1.id_at_home).collect();
+        let entries = self.volatile.routing_table.entries.iter().filter(|it| stopped.has(it.0.0));
+        let abandoned = entries.filter_map(|(key, entry)| match entry {
+            RoutingEntry::Binding(source, .., owner @ Some(_)) if !open.contains(owner) => {
+                Some(((key.clone(), None), Some(source.clone())))
             }
-        }
-        self.volatile.sessions.iter().for_each(|(_, it)| drop(by_owner.remove(&it.id_at_home)));
-        by_owner.into_values().flatten().collect()
+            RoutingEntry::Subscribers(_) => Some(((key.clone(), None), None)),
+            _ => None,
+        });
+        abandoned.collect()
     }
 
     /// Returns what the routing table should have for an item.

@@ -24,7 +24,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long connections stay open without a leader.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
 /// The shortest time between two reports of denials and drops.
 const REPORT_INTERVAL: Duration = Duration::from_millis(10);
 /// The pause between two streams.

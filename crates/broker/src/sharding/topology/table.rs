@@ -5,13 +5,14 @@
 //! every copy has it, or has lost its lease.
 
 use crate::access::stored::{PAGE_BYTES_MAX, Update};
+use crate::delivery::link::stream::PATIENCE;
 use crate::delivery::link::{Hello, Link, calls};
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
 use crate::sharding::partition::Partition;
 use crate::sharding::topology::lease::{Method, WAIT_MAX};
-use courant_engine::partition::ShardSet;
+use courant_engine::partition::{SHARDS_MAX, ShardSet};
 use courant_engine::{
     ACCOUNTS_FORMAT, Account, Definition, ExchangeId, FullName, Record, Refusal, RoutingChange,
     Topology,
@@ -28,6 +29,9 @@ const POLL_TIME: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(20);
 /// How long a client has to bind to an auto-delete exchange that it has declared again.
 const REDECLARE_GRACE: Duration = Duration::from_millis(400);
+/// The time without a leader after which the homes have closed the connections that need a shard.
+/// They notice the loss within 5 seconds.
+const STOPPED_AFTER: Duration = PATIENCE.saturating_add(Duration::from_secs(5));
 /// The most changes in one report.
 const REPORT_MAX: usize = 1000;
 
@@ -113,19 +117,31 @@ async fn follow(shard: Weak<Shard>, partition: Partition, mut known: Option<u64>
     }
 }
 
-/// Reports the changes of a shard. Shard 0 also removes the bindings of exclusive queues whose
-/// connections have ended while their shard is stopped.
+/// Returns the shards that have had no leader for [`STOPPED_AFTER`]. `led` has the last time at
+/// which each had one.
+fn stopped_shards(partition: &Partition, led: &mut [Instant]) -> ShardSet {
+    for shard in partition.others().iter().filter(|it| partition.shards.has_leader(*it)) {
+        led[usize::from(shard)] = Instant::now();
+    }
+    partition
+        .others()
+        .iter()
+        .filter(|it| led[usize::from(*it)].elapsed() >= STOPPED_AFTER)
+        .collect()
+}
+
+/// Reports the changes of a shard. A stopped shard cannot report, so shard 0 also removes the
+/// entries of its ended connections.
 async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
     let mut requested = weak.upgrade()?.routing.requested.subscribe();
     let (mut unbound, mut swept) = (Vec::new(), Instant::now());
+    let mut led = [swept; SHARDS_MAX as usize];
     loop {
         let (shard, wanted) = (alive(&weak)?, *requested.borrow_and_update());
         let lease = *shard.routing.lease.borrow();
         let may_send = lease.is_some_and(|it| it.0 > Instant::now()) && is_leader(&shard);
         let is_sweep = swept.elapsed() >= LEASE;
-        let others = (1..partition.count()).filter(|_| is_sweep && partition.shard == 0);
-        let stopped = others.filter(|it| !partition.shards.has_leader(*it));
-        let stopped = stopped.fold(ShardSet::NONE, ShardSet::with);
+        let stopped = (partition.shard == 0).then(|| stopped_shards(&partition, &mut led));
         // The sessions and their live subscribers return only while the homes resume.
         let changes =
             Some(shard.lock()).filter(|it| lease.is_some() && !it.is_resuming).map(|mut it| {
@@ -134,11 +150,11 @@ async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
                     swept = Instant::now();
                 }
                 let mut changes = it.engine.unreported(REPORT_MAX, &mut unbound);
-                if !stopped.is_empty() {
-                    let abandoned = it.engine.abandoned_bindings(stopped).into_iter();
-                    for (key, source) in abandoned.take(REPORT_MAX - changes.len()) {
-                        changes.push((key, None));
-                        unbound.push(source);
+                if let Some(stopped) = stopped.filter(|it| is_sweep && !it.is_empty()) {
+                    let abandoned = it.engine.abandoned_routes(stopped).into_iter();
+                    for (change, source) in abandoned.take(REPORT_MAX - changes.len()) {
+                        changes.push(change);
+                        unbound.extend(source);
                     }
                 }
                 changes
