@@ -174,7 +174,8 @@ impl Upkeep {
         }
         let usage = self.shard.store.usage();
         let appended = usage.appended_bytes.wrapping_sub(self.appended);
-        if appended == 0 {
+        // The store can count a snapshot a moment after committing it.
+        if appended.cast_signed() <= 0 {
             return false;
         }
         let passed_ms = self.since_snapshot.passed_ms();

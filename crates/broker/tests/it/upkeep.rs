@@ -371,3 +371,19 @@ async fn a_snapshot_remembers_an_unclean_stop() {
         broker.close().await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_snapshot_does_not_cause_the_next() {
+    let directory = tempfile::tempdir().unwrap();
+    let broker = Broker::open(directory.path(), options()).await.unwrap();
+    let mut client = Client::new(&broker);
+    // The two copies of these names fill more than four segments.
+    for number in 0..800 {
+        client.declare(&format!("{number:0200}")).await;
+    }
+    keep(&broker);
+    let before = broker.stats().snapshots;
+    // Compaction runs four times meanwhile.
+    tokio::time::sleep(std::time::Duration::from_secs(1)).await;
+    assert_eq!(broker.stats().snapshots, before);
+}
