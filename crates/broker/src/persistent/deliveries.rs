@@ -156,7 +156,7 @@ impl DeliveryLog {
     /// Sets the session's prefetch, as [`Session::set_credit`] does.
     pub fn set_prefetch(&self, messages: u32) {
         let Appender { shard, session, link, .. } = &self.appender;
-        link.as_ref().inspect(|it| it.notify(&configure_at((Some(messages), None), false)));
+        link.as_ref().inspect(|it| it.configure(&configure_at((Some(messages), None), false)));
         let _ = shard.update(|state| state.engine.set_credit(*session, Some(messages), None));
     }
 

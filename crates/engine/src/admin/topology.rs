@@ -129,6 +129,9 @@ impl Engine {
         }
         self.check_new(namespace, name)?;
         let key = (namespace, valid(name)?);
+        if let Some(first) = self.volatile.sessions.get_mut(self.connection_of(session).0) {
+            first.uses_transient_queue |= !policies.durable;
+        }
         if let Some((id, pending)) = self.volatile.pending.queues.get(&key) {
             let owner = self.volatile.pending.owners.get(id);
             if owner.is_some_and(|owner| *owner != self.connection_of(session).0) {
@@ -146,11 +149,9 @@ impl Engine {
         } else {
             let id = self.new_transient_queue(namespace, key.1.clone(), policies.clone());
             self.volatile.transient_names.insert(key, id);
+            self.note_queue_use(session, id);
             (id, Admission::Done)
         };
-        if !policies.durable {
-            self.note_queue_use(session, id);
-        }
         if policies.exclusive {
             self.own(session, id);
         }

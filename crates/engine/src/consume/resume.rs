@@ -76,13 +76,12 @@ impl Engine {
         first.is_some_and(|it| it.uses_transient_queue || !it.owned.is_empty())
     }
 
-    /// A queue whose declaration is not committed yet counts as transient.
     pub(crate) fn note_queue_use(&mut self, session: SessionId, queue: QueueId) {
         let first = self.connection_of(session);
         if let Some(first) = self.volatile.sessions.get_mut(first.0) {
             first.uses_memory_queue |= !queue.is_durable();
             first.uses_transient_queue |=
-                self.queues.get(queue).is_none_or(|it| !it.policies.durable);
+                self.queues.get(queue).is_some_and(|it| !it.policies.durable);
         }
     }
 

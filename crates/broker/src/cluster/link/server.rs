@@ -243,7 +243,7 @@ impl Server {
         Some(())
     }
 
-    /// Tells the home once that the connection depends on a queue that an outage ends.
+    /// Tells the home when the connection starts to depend on a queue that an outage ends.
     fn report_queue_use(&mut self) {
         let Session { shard, id, resumable: Some(_), .. } = &self.session else { return };
         let kind = match &shard.lock().engine {

@@ -86,7 +86,7 @@ impl Partition {
     ) -> Vec<(u16, Result<bytes::Bytes, Refusal>)> {
         let ask = |shard| {
             let mut temporary = None;
-            let link = open.get(&shard).filter(|link| !link.is_broken() && !link.is_dormant());
+            let link = open.get(&shard).filter(|link| !link.is_broken());
             let link = match link {
                 Some(link) => &**link,
                 None => temporary.insert(Link::open(self, shard, &hello, None)),

@@ -351,6 +351,7 @@ impl Journal {
             put(&mut frame, request::HELLO, |out| out.extend(hello));
             self.send_once(&frame);
         }
+        // The settings can have changed since the state was taken.
         if let Some(settings) = self.settings.take() {
             self.configure(settings);
         }

@@ -201,9 +201,10 @@ impl Stream {
         let is_lost =
             |_: &_, it: &mut Entry| !it.link.is_dormant() || it.link.state.lock().is_ended;
         let links: Vec<_> = self.state.lock().links.extract_if(.., is_lost).collect();
-        if !links.is_empty() {
-            let (sessions, cause) = (links.len(), sentence);
-            tracing::warn!(sessions, cause, "closing the connections that need a shard");
+        let sessions = links.iter().filter(|it| !it.1.link.state.lock().is_ended).count();
+        if sessions > 0 {
+            let (shard, cause) = (self.shard, sentence);
+            tracing::warn!(shard, sessions, cause, "closing the connections that need a shard");
         }
         for (_, Entry { link, .. }) in links {
             let is_new = link.state.lock().is_quiet;

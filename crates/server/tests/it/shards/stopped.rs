@@ -1,7 +1,5 @@
 //! A shard without a majority does not block the work of the others.
 
-use std::time::Duration;
-
 use courant_e2e::amqp::Amqp;
 use courant_e2e::broker::site::ADMIN;
 use courant_e2e::broker::{bodies, until};
@@ -11,8 +9,9 @@ use courant_e2e::cluster::{Cluster, WITHIN, poll};
 use courant_wire::amqp::MethodId;
 use courant_wire::amqp::method::id;
 
-/// Long enough for shard 0 to end a lost home, and to remove the bindings of its connections.
-const REMOVAL_TIME: Duration = Duration::from_secs(12);
+/// Flags of `queue.declare`.
+const DURABLE: u8 = 2;
+const EXCLUSIVE: u8 = 4;
 
 /// Returns the leader of shard 0, and two other nodes without which only shard 1 has no majority.
 pub(super) fn choose_nodes(cluster: &mut Cluster) -> (usize, Vec<usize>) {
@@ -25,7 +24,6 @@ pub(super) fn choose_nodes(cluster: &mut Cluster) -> (usize, Vec<usize>) {
 
 /// Binds an exclusive queue to `amq.fanout`, and returns its owner.
 fn subscribe(cluster: &Cluster, node: usize, queue: &str) -> Amqp {
-    const EXCLUSIVE: u8 = 4;
     let mut owner = Amqp::open(cluster[node].addresses.amqp).unwrap();
     owner.declare(queue, EXCLUSIVE, |_| {}).unwrap();
     let bound = owner.call(1, MethodId(50, 20), |it| {
@@ -53,11 +51,83 @@ fn its_exclusive_queues_lose_their_bindings_with_their_connections() {
         cluster[*index].kill();
     }
     drop(left);
-    // An earlier publish would wait for the stopped shard, and then fail.
-    std::thread::sleep(REMOVAL_TIME);
-    cluster.client(node).put("exchange:amq.fanout", b"during").unwrap();
-    assert_eq!(near.get(&queue).unwrap().unwrap().body(), "during");
-    assert!(near.get(&queue).unwrap().is_none());
+    let published =
+        poll(WITHIN, || cluster.client(node).put("exchange:amq.fanout", b"during").ok());
+    assert!(published.is_some(), "the exchange still needs the stopped shard");
+    while near.get(&queue).unwrap().is_some() {}
+    cluster.client(node).put("exchange:amq.fanout", b"later").unwrap();
+    assert_eq!(near.get(&queue).unwrap().unwrap().body(), "later");
+}
+
+#[test]
+fn it_closes_only_the_connections_that_hold_something_there() {
+    let mut cluster = Cluster::sharded(5, 2);
+    let (node, lost) = choose_nodes(&mut cluster);
+    let [near, far] = [0, 1].map(|shard| cluster.name_on("q", shard));
+    let declare = |queue: &str, flags| {
+        let mut client = Amqp::open(cluster[node].addresses.amqp).unwrap();
+        client.set_timeout(WITHIN).unwrap();
+        client.declare(queue, flags, |_| {}).unwrap();
+        client
+    };
+    let consume = |client: &mut Amqp, queue: &str| {
+        let (consume, queue) = (MethodId(60, 20), queue.as_bytes());
+        client.call(1, consume, |it| it.u16(0).short(queue).short(b"").u8(0).u32(0)).unwrap();
+    };
+    let close_channel = |client: &mut Amqp| {
+        let reply = client.call(1, MethodId(20, 40), |it| it.u16(200).short(b"").u32(0));
+        assert_eq!(reply.unwrap().id, MethodId(20, 41));
+    };
+    let [mut idle, mut leaving, mut claimer] = [(); 3].map(|()| declare(&far, DURABLE));
+    let mut publisher = cluster.client(node);
+    publisher.line(&format!("DECLARE queue:{near}")).unwrap();
+    publisher.publish(&format!("queue:{far}"), b"before").unwrap();
+    claimer.get(&far).unwrap().unwrap();
+    let mut consumer = declare(&far, DURABLE);
+    consume(&mut consumer, &far);
+    let mut owner = declare(&cluster.name_on("exclusive", 1), DURABLE | EXCLUSIVE);
+    close_channel(&mut owner);
+    let transient = declare(&cluster.name_on("transient", 1), 0);
+
+    for index in &lost {
+        cluster[*index].kill();
+    }
+    // One prefetch limit for the whole channel, which the shard learns only when it returns.
+    idle.call(1, MethodId(60, 10), |it| it.u32(0).u16(1).u8(1)).unwrap();
+    for mut client in [claimer, consumer, owner, transient] {
+        assert!(client.expect(MethodId(10, 50)).unwrap().text().contains("shard 1"));
+    }
+    close_channel(&mut leaving);
+    publisher.publish(&format!("queue:{near}"), b"during").unwrap();
+    assert_eq!(bodies(&publisher.drain(&near).unwrap()), ["during"]);
+
+    cluster.start_all();
+    cluster.wait_balanced();
+    publisher.publish(&format!("queue:{far}"), b"after").unwrap();
+    consume(&mut idle, &far);
+    let mut received = vec![idle.expect(id::DELIVER).unwrap().body()];
+    received.extend(bodies(&publisher.drain(&far).unwrap()));
+    assert_eq!(received, ["before", "after"]);
+}
+
+#[test]
+fn its_live_subscriptions_end_with_their_connections() {
+    let mut cluster = Cluster::sharded(5, 2);
+    let (node, lost) = choose_nodes(&mut cluster);
+    let (queue, exchange) = (cluster.name_on("q", 0), cluster.name_on("x", 1));
+    cluster.done(node, &format!("declare exchange {exchange} --type fanout"));
+    cluster.done(node, &format!("declare {queue}"));
+    cluster.done(node, &format!("bind {exchange} {queue}"));
+    let (mut live, to) = (cluster.client(node), format!("exchange:{exchange}"));
+    live.line(&format!("SUB {to} mode:live")).unwrap();
+
+    for index in lost {
+        cluster[index].kill();
+    }
+    let published = poll(WITHIN, || cluster.client(node).put(&to, b"during").ok());
+    assert!(published.is_some(), "the exchange still needs the stopped shard");
+    assert!(live.line("PING").is_err(), "a subscriber that misses messages must know it");
+    assert!(!cluster.client(node).drain(&queue).unwrap().is_empty());
 }
 
 #[test]
