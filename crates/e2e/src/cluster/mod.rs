@@ -180,8 +180,12 @@ impl Cluster {
     /// Transfers leadership to a node, and waits until every running node is ready.
     pub fn lead(&mut self, index: usize) {
         let request = format!(r#"{{"node":"{}"}}"#, self[index].cluster_address);
-        self[index].call("POST /v1/cluster/lead", &request).expect("a response").is(200);
-        assert_eq!(self.leader(), index);
+        // On a busy machine, an election or the balancer can replace the new leader at once.
+        let leads = (0..3).any(|_| {
+            self[index].call("POST /v1/cluster/lead", &request).expect("a response").is(200);
+            self.leader() == index
+        });
+        assert!(leads, "node {index} did not stay the leader");
         self.wait_ready();
     }
 

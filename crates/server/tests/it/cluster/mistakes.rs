@@ -1,6 +1,7 @@
 //! A mistake on one node does not spread, and the status and the readiness show it.
 
 use std::fs;
+use std::io::Read as _;
 use std::process::Command;
 
 use courant_e2e::broker::{bodies, until};
@@ -117,14 +118,19 @@ fn lose_messages(cluster: &mut Cluster) -> usize {
     let (intact, reverted) = (cluster.leader(), cluster.follower());
     let lagging = 3 - intact - reverted;
     let revert = snapshot(&mut cluster[reverted]);
-    cluster.restart(reverted);
+    // The lagging node must not see any progress after the copy, or it would reject that copy.
+    cluster[reverted].start().unwrap();
     cluster[lagging].kill();
     publish(cluster, intact);
     // The records are in the write-ahead log, but probably in no checkpoint yet.
     until("the leader has written the messages", || {
         let files = fs::read_dir(&cluster[intact].data).unwrap().flatten().map(|it| it.path());
         let segments = files.filter(|it| it.extension().is_some_and(|it| it == "segment"));
-        let bytes = segments.flat_map(fs::read).collect::<Vec<_>>().concat();
+        let mut bytes = Vec::new();
+        for segment in segments.flat_map(fs::File::open) {
+            // The rest is preallocated space, and searching it takes seconds.
+            segment.take(256 << 10).read_to_end(&mut bytes).unwrap();
+        }
         bytes.windows(9).filter(|it| it == b"confirmed").count() >= 20
     });
     cluster[intact].kill();
@@ -165,7 +171,8 @@ fn the_majority_survives_if_the_last_copy_also_reveals_the_old_snapshot() {
     let (intact, reverted) = (cluster.leader(), cluster.follower());
     let lagging = 3 - intact - reverted;
     let revert = snapshot(&mut cluster[reverted]);
-    cluster.restart(reverted);
+    // The lagging node must not see any progress after the copy, or it would reject that copy.
+    cluster[reverted].start().unwrap();
     cluster[lagging].kill();
     publish(&cluster, intact);
     wait_applied(&cluster, reverted, intact);
