@@ -127,6 +127,32 @@ fn messages_on_six_shards_arrive_once_and_in_order() {
 }
 
 #[test]
+fn an_incomplete_delivery_still_counts_toward_the_receive_maximum() {
+    let mut cluster = Cluster::start(3);
+    let follower = cluster.follower();
+    let mut client = Mqtt::raw(cluster[0].addresses.mqtt, Version::V5).unwrap();
+    client.set_timeout(PATIENCE).unwrap();
+    // The session is persistent, and its Receive Maximum is 1.
+    let head = [5, 0, 0, 0, 8, 17, 0, 0, 2, 88, 33, 0, 1];
+    client.send(&packet(0x10, &[&text("MQTT"), &head, &text("c")])).unwrap();
+    client.expect(PacketKind::ConnAck).unwrap();
+    client.subscribe("t", 2).unwrap();
+    let mut publisher = connect(&cluster[0], "publisher", true, false).0;
+    for id in [1, 2] {
+        publisher.publish(("t", &id.to_string()), 2, id).unwrap();
+        publisher.expect(PacketKind::PubRec).unwrap();
+    }
+    let first = client.message().unwrap();
+    client.answer(PacketKind::PubRec, first.id).unwrap();
+    client.expect(PacketKind::PubRel).unwrap();
+
+    cluster.lead(follower);
+    assert!(client.is_quiet().unwrap());
+    client.answer(PacketKind::PubComp, first.id).unwrap();
+    assert_eq!(client.message().unwrap().payload, "2");
+}
+
+#[test]
 fn only_the_devices_of_a_lost_node_that_stay_away_have_their_wills_published() {
     let mut cluster = Cluster::start(3);
     let count = if soak_seed().is_some() { 10_000 } else { 90 };
