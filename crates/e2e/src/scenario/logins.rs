@@ -27,6 +27,10 @@ const ROOT: &str = "root";
 const OPERATOR: &str = "operator";
 /// The number of devices that log in at a time.
 const CLIENTS: usize = 32;
+/// The limit on a cluster's CPU time for all logins. The goal is 20 s, and 10% more still meets it.
+const CPU_MAX: Duration = Duration::from_secs(22);
+/// The same as a multiple of a standalone broker's CPU time.
+const CPU_RATIO_MAX: u32 = 3;
 
 /// The size of the fleet. The limits are meant for the defaults.
 #[derive(Clone, Debug, PartialEq, Eq, clap::Args)]
@@ -37,6 +41,9 @@ pub struct Plan {
     /// Users that log in with a password, all at once
     #[arg(long, default_value_t = 900)]
     pub passwords: usize,
+    /// Compare the cluster's CPU time with a standalone broker's instead of a fixed limit
+    #[arg(long)]
+    pub relative_cpu: bool,
 }
 
 /// Measures a standalone broker, and then a cluster of three nodes.
@@ -54,13 +61,21 @@ pub fn run(plan: &Plan, folder: &Path, progress: &ProgressBar) -> Result<Figures
     configure(node);
     node.start()?;
     measure_starts(node, &devices, &mut figures)?;
+    let alone = log_in_all(&[&*node], plan.devices, progress)?;
+    figures.time("CPU time of a standalone broker for token logins", alone, None);
     measure_passwords(node, plan.passwords, folder, &mut figures)?;
     drop(standalone);
 
     let mut cluster = Cluster::launched(3, configure);
     let took = import(&cluster[0], &devices)?;
     figures.time("import into a cluster", took, Some(Duration::from_secs(30)));
-    measure_failover(&mut cluster, plan.devices, progress, &mut figures)?;
+    cluster.kill_leader();
+    let nodes: Vec<_> = cluster.running().into_iter().map(|index| &cluster[index]).collect();
+    let start = Instant::now();
+    let used = log_in_all(&nodes, plan.devices, progress)?;
+    figures.time("token logins after a failover", start.elapsed(), None);
+    let limit = if plan.relative_cpu { CPU_RATIO_MAX * alone } else { CPU_MAX };
+    figures.time("CPU time of both nodes for these logins", used, Some(limit));
     Ok(figures)
 }
 
@@ -138,16 +153,8 @@ fn measure_passwords(
     Ok(())
 }
 
-/// Kills the leader, and logs each device in at one of the other nodes.
-fn measure_failover(
-    cluster: &mut Cluster,
-    devices: usize,
-    progress: &ProgressBar,
-    figures: &mut Figures,
-) -> Result<()> {
-    cluster.kill_leader();
-    cluster.wait_ready();
-    let nodes: Vec<_> = cluster.running().into_iter().map(|index| &cluster[index]).collect();
+/// Logs each device in at one of the nodes. Returns the CPU time that all nodes have used for that.
+fn log_in_all(nodes: &[&Node], devices: usize, progress: &ProgressBar) -> Result<Duration> {
     let addresses: Vec<_> = nodes.iter().map(|it| it.addresses.mqtt).collect();
     let cpu = || nodes.iter().map(|it| it.cpu_time()).sum::<Result<Duration>>();
     let connect_share = |first| {
@@ -160,15 +167,12 @@ fn measure_failover(
         Ok(())
     };
     progress.set_length(devices as u64);
-    let (before, start) = (cpu()?, Instant::now());
+    progress.reset();
+    let before = cpu()?;
     thread::scope(|threads| {
         let clients: Vec<_> =
             (0..CLIENTS).map(|first| threads.spawn(move || connect_share(first))).collect();
         clients.into_iter().try_for_each(|it| it.join().map_err(|_| anyhow!("a panic"))?)
     })?;
-    figures.time("token logins after a failover", start.elapsed(), None);
-    let used = cpu()?.saturating_sub(before);
-    // The goal is 20 s, and a figure within 10% of its goal meets it.
-    figures.time("CPU time of both nodes for these logins", used, Some(Duration::from_secs(22)));
-    Ok(())
+    Ok(cpu()?.saturating_sub(before))
 }

@@ -88,7 +88,11 @@ pub(crate) const STEPS: &[Step] = &[
             )
         },
     },
-    Step { name: "logins", about: "a fleet of 100,000 users", run: |_| campaign("logins") },
+    Step {
+        name: "logins",
+        about: "a fleet of 100,000 users",
+        run: |_| campaign("logins --relative-cpu"),
+    },
     Step {
         name: "cluster",
         about: "200 kills, 100 partitions and disk faults on 3 and 5 nodes",
