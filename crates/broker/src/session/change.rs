@@ -184,7 +184,7 @@ impl Session {
     pub fn suits_new_queue(&self, name: &str) -> bool {
         let namespace = &self.reporter.party.namespace;
         match self.shard.partition.get().filter(|it| it.is_home()) {
-            Some(home) => home.shards.has_leader(home.owner(namespace, name)),
+            Some(home) => self.has_leader(home.owner(namespace, name)),
             None => self.shard.lock().engine.check_new_name(namespace, name).is_ok(),
         }
     }

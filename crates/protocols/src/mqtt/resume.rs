@@ -25,7 +25,7 @@ impl Handler {
         let stored: Vec<_> =
             self.state.subscriptions().map(|(it, wanted)| (it.to_owned(), wanted)).collect();
         for (filter, wanted) in stored {
-            let Err(refusal) = self.want(&filter, wanted).await else { continue };
+            let Err(refusal) = self.resubscribe(&filter, wanted).await else { continue };
             let (client_id, reason) = (self.client_id.clone(), self.explain(&filter, refusal).text);
             tracing::warn!(%client_id, filter, reason, "subscription suspended");
             self.subscriptions.insert(filter.as_str().into(), (Way::Suspended, wanted));
@@ -47,7 +47,8 @@ impl Handler {
             let way = self.subscriptions.get(&*stored.sent.shared).map(|(way, _)| *way);
             self.deliveries.lock().restore(stored, way == Some(Way::Suspended));
         }
-        Ok(())
+        // A shard that has failed meanwhile has closed the session.
+        self.session.outbox().refusal().map_or(Ok(()), Err)
     }
 
     /// Tries to restart the suspended subscriptions.
@@ -56,7 +57,7 @@ impl Handler {
         let all: Vec<_> = all.map(|(filter, (_, wanted))| (filter.clone(), *wanted)).collect();
         self.deliveries.lock().has_suspended = !all.is_empty();
         for (filter, wanted) in all {
-            if self.want(&filter, wanted).await.is_ok() {
+            if self.resubscribe(&filter, wanted).await.is_ok() {
                 tracing::info!(client_id = %self.client_id, %filter, "subscription resumed");
             }
         }

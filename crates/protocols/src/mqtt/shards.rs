@@ -108,6 +108,14 @@ impl Handler {
         publish_elsewhere(&mut self.session, (to, publish), &key).await
     }
 
+    /// Starts a stored subscription, unless its queue's shard has no leader. Waiting for that shard
+    /// would also stop the client's other subscriptions.
+    pub(super) async fn resubscribe(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
+        let shard = text.strip_prefix(QUEUE).map_or(STATE_SHARD, |it| self.session.owner(it));
+        let is_stopped = shard != STATE_SHARD && !self.session.has_leader(shard);
+        if is_stopped { Err(Refusal::NoLeader) } else { self.want(text, wanted).await }
+    }
+
     /// Fails if a new subscription would leave a shard without a part of the Receive Maximum.
     pub(super) fn check_window(&self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
         let shard = match text.strip_prefix(QUEUE) {

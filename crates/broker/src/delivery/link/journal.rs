@@ -107,7 +107,7 @@ pub(super) struct Journal {
     pub(super) id: u64,
     pub(super) hello: Hello,
     /// The stream to the leader, while the link is open on it.
-    stream: Option<Arc<Writer>>,
+    pub(super) stream: Option<Arc<Writer>>,
     /// The call that applies the session's settings.
     settings: Option<Request<()>>,
     mqtt_client: ByteBuf,
@@ -184,11 +184,9 @@ impl Journal {
         !self.requests.is_empty()
     }
 
-    /// Returns true if the link has no leader, and neither waits for one nor holds anything there.
-    /// A connection is registered on shard 0, so the caller has to exclude that shard.
-    pub(super) fn is_dormant(&self) -> bool {
-        self.stream.is_none()
-            && !(self.uses_transient_queue || self.has_unacked())
+    /// Returns true if the link neither waits for the shard nor holds anything of its queues.
+    pub(super) fn is_idle(&self) -> bool {
+        !(self.uses_transient_queue || self.has_unacked())
             && self.requests.iter().all(|it| it.frame[0] == request::END)
             && self.subscriptions.values().all(|it| it.description.is_empty())
     }

@@ -256,9 +256,11 @@ impl Link {
         }
     }
 
-    /// Waits until the link has failed, or the other end has closed after [`Self::end`].
-    pub(crate) async fn ended(&self) {
-        self.0.wait_until(|state| state.failure.is_some()).await;
+    /// Waits after [`Self::end`] until the other end holds nothing, or the link has failed.
+    pub(crate) async fn released(&self) {
+        if self.0.shard == 0 || self.0.with_journal(|journal| journal.is_idle()) != Some(true) {
+            self.0.wait_until(|state| state.failure.is_some()).await;
+        }
     }
 }
 
@@ -292,7 +294,8 @@ impl Shared {
     }
 
     fn is_dormant(&self) -> bool {
-        self.shard > 0 && self.with_journal(|journal| journal.is_dormant()) == Some(true)
+        // Shard 0 holds the connection itself.
+        self.shard > 0 && self.with_journal(|it| it.stream.is_none() && it.is_idle()) == Some(true)
     }
 
     /// Sends a request, and returns its ID. `write` gets that ID too.

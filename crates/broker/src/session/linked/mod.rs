@@ -169,6 +169,12 @@ impl Session {
         ShardSet::all(self.shard.partition.get().map_or(1, Partition::count))
     }
 
+    /// Returns false if this node knows of no leader of a shard.
+    #[doc(hidden)]
+    pub fn has_leader(&self, shard: u16) -> bool {
+        self.shard.partition.get().is_none_or(|it| it.shards.has_leader(shard))
+    }
+
     /// Returns the shard that a name belongs to.
     pub(crate) fn shard_of(&self, name: &str) -> u16 {
         match self.shard.partition.get() {
@@ -295,8 +301,8 @@ impl Session {
         Box::pin(self.report_ended_queues(routes_version)).await;
         let Some(links) = &self.links else { return };
         let all: Vec<_> = links.open.values().map(|it| &**it).chain(anchors.values()).collect();
-        for link in all.into_iter().filter(|link| !link.is_dormant()) {
-            Box::pin(link.ended()).await;
+        for link in all {
+            Box::pin(link.released()).await;
         }
     }
 }

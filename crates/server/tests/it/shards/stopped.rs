@@ -1,13 +1,17 @@
 //! A shard without a majority does not block the work of the others.
 
+use std::time::Duration;
+
 use courant_e2e::amqp::Amqp;
 use courant_e2e::broker::site::ADMIN;
 use courant_e2e::broker::{bodies, until};
 use courant_e2e::campaign::outbox::App;
 use courant_e2e::cluster::shards::placements;
 use courant_e2e::cluster::{Cluster, WITHIN, poll};
+use courant_e2e::mqtt::{Hello, Mqtt};
 use courant_wire::amqp::MethodId;
 use courant_wire::amqp::method::id;
+use courant_wire::mqtt::Version;
 
 /// Flags of `queue.declare`.
 const DURABLE: u8 = 2;
@@ -31,6 +35,11 @@ fn subscribe(cluster: &Cluster, node: usize, queue: &str) -> Amqp {
     });
     assert_eq!(bound.unwrap().id, id::QUEUE_BIND_OK);
     owner
+}
+
+fn close_channel(client: &mut Amqp) {
+    let reply = client.call(1, MethodId(20, 40), |it| it.u16(200).short(b"").u32(0));
+    assert_eq!(reply.unwrap().id, MethodId(20, 41));
 }
 
 #[test]
@@ -74,10 +83,6 @@ fn it_closes_only_the_connections_that_hold_something_there() {
         let (consume, queue) = (MethodId(60, 20), queue.as_bytes());
         client.call(1, consume, |it| it.u16(0).short(queue).short(b"").u8(0).u32(0)).unwrap();
     };
-    let close_channel = |client: &mut Amqp| {
-        let reply = client.call(1, MethodId(20, 40), |it| it.u16(200).short(b"").u32(0));
-        assert_eq!(reply.unwrap().id, MethodId(20, 41));
-    };
     let [mut idle, mut leaving, mut claimer] = [(); 3].map(|()| declare(&far, DURABLE));
     let mut publisher = cluster.client(node);
     publisher.line(&format!("DECLARE queue:{near}")).unwrap();
@@ -108,6 +113,48 @@ fn it_closes_only_the_connections_that_hold_something_there() {
     let mut received = vec![idle.expect(id::DELIVER).unwrap().body()];
     received.extend(bodies(&publisher.drain(&far).unwrap()));
     assert_eq!(received, ["before", "after"]);
+}
+
+#[test]
+fn an_idle_channel_closes_before_its_node_has_noticed_the_outage() {
+    let mut cluster = Cluster::sharded(5, 2);
+    let (node, lost) = choose_nodes(&mut cluster);
+    let mut client = Amqp::open(cluster[node].addresses.amqp).unwrap();
+    client.declare(&cluster.name_on("q", 1), DURABLE, |_| {}).unwrap();
+    for index in lost {
+        cluster[index].pause().unwrap();
+    }
+    // A close that waits for the shard takes more than 10 seconds.
+    client.set_timeout(Duration::from_secs(10)).unwrap();
+    close_channel(&mut client);
+}
+
+#[test]
+fn an_mqtt_session_resumes_without_its_queue() {
+    let mut cluster = Cluster::sharded(5, 2);
+    let (node, lost) = choose_nodes(&mut cluster);
+    let (queue, address) = (cluster.name_on("q", 1), cluster[node].addresses.mqtt);
+    cluster.done(node, &format!("declare {queue}"));
+    let hello = Hello { id: "device", is_clean: false, will: None, expiry_s: 3600 };
+    let mut client = Mqtt::open(address, Version::V5, &hello).unwrap().0;
+    for filter in ["news", &format!("$queue/{queue}")] {
+        client.subscribe(filter, 1).unwrap();
+    }
+    client.disconnect().unwrap();
+
+    for index in lost {
+        cluster[index].kill();
+    }
+    cluster.wait_status(node, "a stopped shard", |it| placements(it)[1].leader.is_none());
+    let mut client = Mqtt::open(address, Version::V5, &hello).unwrap().0;
+    client.set_timeout(WITHIN).unwrap();
+    cluster.client(node).put("topic:news", b"during").unwrap();
+    assert_eq!(client.message().unwrap().payload, "during");
+
+    cluster.start_all();
+    cluster.wait_balanced();
+    cluster.client(node).publish(&format!("queue:{queue}"), b"after").unwrap();
+    assert_eq!(client.message().unwrap().payload, "after");
 }
 
 #[test]

@@ -136,7 +136,8 @@ fn an_incomplete_delivery_still_counts_toward_the_receive_maximum() {
     let head = [5, 0, 0, 0, 8, 17, 0, 0, 2, 88, 33, 0, 1];
     client.send(&packet(0x10, &[&text("MQTT"), &head, &text("c")])).unwrap();
     client.expect(PacketKind::ConnAck).unwrap();
-    client.subscribe("t", 2).unwrap();
+    // A shared queue does not count such a delivery, so the node lowers the session's prefetch.
+    client.subscribe("$share/group/t", 2).unwrap();
     let mut publisher = connect(&cluster[0], "publisher", true, false).0;
     for id in [1, 2] {
         publisher.publish(("t", &id.to_string()), 2, id).unwrap();
