@@ -247,6 +247,16 @@ impl RealDisk {
 /// Of a file that is made, or emptied.
 const CREATE: OFlags = OFlags::CREATE.union(OFlags::TRUNC);
 
+/// Unlocks a file when it is dropped. Closing the file is not enough, because a child process that
+/// another thread is starting shares it for a moment.
+struct LockedFile(fs::File);
+
+impl Drop for LockedFile {
+    fn drop(&mut self) {
+        let _ = self.0.unlock();
+    }
+}
+
 impl Disk for RealDisk {
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
         Ok(Arc::new(RealFile { file: self.open_with(name, OFlags::empty())?, direct: None }))
@@ -290,7 +300,7 @@ impl Disk for RealDisk {
                 let identity = identity(&path)?;
                 // A folder that is locked again has the same lock file.
                 let _ = self.lock.set((path, identity));
-                Ok(Some(Box::new(file)))
+                Ok(Some(Box::new(LockedFile(file))))
             }
             Err(fs::TryLockError::WouldBlock) => Ok(None),
             Err(fs::TryLockError::Error(error)) => Err(error),

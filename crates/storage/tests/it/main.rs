@@ -6,6 +6,7 @@ mod check;
 mod decay;
 mod folder;
 mod full_disk;
+mod lock;
 mod old_formats;
 mod origins;
 mod pipeline;
