@@ -2,6 +2,7 @@
 
 use super::{SHARDS, Shards, name_on};
 use courant_e2e::amqp::{Amqp, Said};
+use courant_e2e::cluster::{WITHIN, poll};
 use courant_wire::amqp::method::{self, id};
 use courant_wire::amqp::{Basic, ContentHeader, MethodId, frame};
 
@@ -138,7 +139,8 @@ fn an_error_closes_only_its_channel_among_those_in_flight() {
 /// Acks a job and publishes to each destination. Returns the first reply to the commit.
 fn commit(client: &mut Amqp, source: &str, destinations: &[(&str, &str)]) -> Said {
     client.call(1, MethodId(90, 10), |it| it).unwrap();
-    let (job, mut out) = (client.get(source).unwrap().unwrap(), Vec::new());
+    // A publish that closes its channel does not wait until other shards have requeued the job.
+    let (job, mut out) = (poll(WITHIN, || client.get(source).unwrap()).unwrap(), Vec::new());
     for (index, to) in destinations.iter().enumerate() {
         message(&mut out, 1, *to, &index.to_string());
     }
