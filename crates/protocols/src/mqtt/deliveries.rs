@@ -82,8 +82,8 @@ pub(super) struct State {
     pub(super) withheld: HashMap<u64, Handle>,
     /// Stored copies that have to be resent, in order.
     pub(super) copies: VecDeque<(u16, MessageCopy)>,
-    /// The same, with their filters, for shared subscriptions that are suspended.
-    pub(super) withheld_copies: Vec<(Box<str>, u16, MessageCopy)>,
+    /// The filter, packet ID and any stored copy of each delivery whose subscription is suspended.
+    suspended: Vec<(String, u16, Option<MessageCopy>)>,
     pub(super) unrecorded: Vec<Unrecorded>,
     /// For each held delivery with a record, the commit after which it may be sent.
     pub(super) recorded: std::collections::VecDeque<courant::Ticket>,
@@ -234,22 +234,36 @@ impl State {
     pub(super) fn restore(&mut self, stored: StoredDelivery, is_suspended: bool) {
         let StoredDelivery { sent, record, progress } = stored;
         let SentDelivery { packet_id, seq, qos, retain, ids, shared } = sent;
-        let found = self.shared.iter().find(|(_, (filter, _))| **filter == *shared);
-        let tag = if shared.is_empty() { OWN } else { found.map_or(NO_TAG, |(tag, _)| *tag) };
-        let (tag, stage) = match progress {
-            Progress::Queued => (tag, Stage::Dormant),
-            Progress::Released => (tag, Stage::Released),
-            Progress::Copied(copy) => {
-                if is_suspended {
-                    self.withheld_copies.push((shared.into(), packet_id, copy));
-                } else {
-                    self.copies.push_back((packet_id, copy));
-                }
-                (NO_TAG, Stage::Dormant)
-            }
+        let tag = if shared.is_empty() { OWN } else { self.tag_of(&shared) };
+        let (tag, stage, copy) = match progress {
+            Progress::Queued => (tag, Stage::Dormant, None),
+            Progress::Released => (tag, Stage::Released, None),
+            Progress::Copied(copy) => (NO_TAG, Stage::Dormant, Some(copy)),
         };
+        if is_suspended && stage == Stage::Dormant {
+            self.suspended.push((shared, packet_id, copy));
+        } else if let Some(copy) = copy {
+            self.copies.push_back((packet_id, copy));
+        }
         let options = Options { qos, is_retained: retain, ids: ids.into() };
         self.insert(packet_id, Open { tag, seq, stage, options, handle: None, record });
+    }
+
+    fn tag_of(&self, filter: &str) -> Tag {
+        self.shared.iter().find(|(_, it)| *it.0 == *filter).map_or(NO_TAG, |(tag, _)| *tag)
+    }
+
+    /// Lets the messages of a filter that is no longer suspended continue, with their packet IDs.
+    pub(super) fn end_suspension(&mut self, filter: &str) {
+        self.release_withheld();
+        let tag = self.tag_of(filter);
+        let resumed: Vec<_> = self.suspended.extract_if(.., |it| it.0 == filter).collect();
+        for (_, packet_id, copy) in resumed {
+            match copy {
+                Some(copy) => self.copies.push_back((packet_id, copy)),
+                None => self.update(packet_id, |open| open.tag = tag),
+            }
+        }
     }
 
     /// Returns the stored form of a delivery.

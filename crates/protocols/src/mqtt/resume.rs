@@ -65,14 +65,6 @@ impl Handler {
         self.session.begin_deliveries();
     }
 
-    /// Lets the messages of a filter that is no longer suspended continue.
-    pub(super) fn end_suspension(&self, text: &str) {
-        let state = &mut *self.deliveries.lock();
-        state.release_withheld();
-        let copies = state.withheld_copies.extract_if(.., |(filter, ..)| **filter == *text);
-        state.copies.extend(copies.map(|(_, packet_id, copy)| (packet_id, copy)));
-    }
-
     /// Explains why a subscription has failed, and counts a denial.
     pub(super) fn explain(&self, filter: &str, refusal: Refusal) -> Problem {
         let problem = Problem::about(refusal, filter.strip_prefix(QUEUE).unwrap_or(filter));

@@ -112,8 +112,8 @@ impl Handler {
     /// would also stop the client's other subscriptions.
     pub(super) async fn resubscribe(&mut self, text: &str, wanted: Wanted) -> Result<(), Refusal> {
         let shard = text.strip_prefix(QUEUE).map_or(STATE_SHARD, |it| self.session.owner(it));
-        let is_stopped = shard != STATE_SHARD && !self.session.has_leader(shard);
-        if is_stopped { Err(Refusal::NoLeader) } else { self.want(text, wanted).await }
+        let lacks_leader = shard != STATE_SHARD && !self.session.has_leader(shard);
+        if lacks_leader { Err(Refusal::NoLeader) } else { self.want(text, wanted).await }
     }
 
     /// Fails if a new subscription would leave a shard without a part of the Receive Maximum.

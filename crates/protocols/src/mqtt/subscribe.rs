@@ -289,7 +289,7 @@ impl Handler {
             Way::Shared(tag) => self.stop_sharing(text, tag).await,
             Way::Queue => self.unbind(Some(text)).await,
             Way::Suspended => {
-                self.end_suspension(text);
+                self.deliveries.lock().end_suspension(text);
                 self.unbind(None).await
             }
         }

@@ -146,8 +146,7 @@ impl Session {
 
     /// Describes a result that lacks these shards.
     pub(crate) fn incomplete(&self, missing_shards: &[u16]) -> String {
-        let rejection = self.rejection.lock().take();
-        if let Some(sentence) = rejection {
+        if let Some(sentence) = self.rejection.lock().take() {
             // A partial result has no causes, so the next read has to ask for a complete one.
             self.accepts_partial.store(false, Ordering::Relaxed);
             return sentence.replacen("would be", "is", 1);

@@ -6,6 +6,7 @@ use courant_e2e::amqp::Amqp;
 use courant_e2e::broker::site::ADMIN;
 use courant_e2e::broker::{bodies, until};
 use courant_e2e::campaign::outbox::App;
+use courant_e2e::client::field;
 use courant_e2e::cluster::shards::placements;
 use courant_e2e::cluster::{Cluster, WITHIN, poll};
 use courant_e2e::mqtt::{Hello, Mqtt};
@@ -140,7 +141,13 @@ fn an_mqtt_session_resumes_without_its_queue() {
     for filter in ["news", &format!("$queue/{queue}")] {
         client.subscribe(filter, 1).unwrap();
     }
+    cluster.client(node).publish(&format!("queue:{queue}"), b"before").unwrap();
+    let unacked = client.message().unwrap();
     client.disconnect().unwrap();
+    until("the message is requeued", || {
+        let stats = cluster.client(node).line(&format!("STATS queue:{queue}")).unwrap();
+        field(&stats, "ready") == Some("1")
+    });
 
     for index in lost {
         cluster[index].kill();
@@ -153,8 +160,8 @@ fn an_mqtt_session_resumes_without_its_queue() {
 
     cluster.start_all();
     cluster.wait_balanced();
-    cluster.client(node).publish(&format!("queue:{queue}"), b"after").unwrap();
-    assert_eq!(client.message().unwrap().payload, "after");
+    let resent = client.message().unwrap();
+    assert_eq!((resent.id, resent.payload), (unacked.id, unacked.payload));
 }
 
 #[test]
@@ -173,7 +180,7 @@ fn its_live_subscriptions_end_with_their_connections() {
     }
     let published = poll(WITHIN, || cluster.client(node).put(&to, b"during").ok());
     assert!(published.is_some(), "the exchange still needs the stopped shard");
-    assert!(live.line("PING").is_err(), "a subscriber that misses messages must know it");
+    until("the subscriber is disconnected", || live.line("PING").is_err());
     assert!(!cluster.client(node).drain(&queue).unwrap().is_empty());
 }
 

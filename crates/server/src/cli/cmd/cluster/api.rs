@@ -1,6 +1,6 @@
 //! Calls the routes under `/v1/cluster` on the first suitable node.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -93,9 +93,7 @@ impl Api {
     /// Adds a query parameter to all requests. `key` includes its separators.
     pub(super) fn with(mut self, key: &str, value: &str) -> Self {
         self.query.push_str(key);
-        for byte in value.bytes() {
-            let _ = write!(self.query, "%{byte:02X}");
-        }
+        self.query.extend(value.bytes().map(percent_encoding::percent_encode_byte));
         self
     }
 
