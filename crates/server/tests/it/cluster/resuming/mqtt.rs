@@ -240,11 +240,12 @@ fn a_stopping_node_sends_its_devices_elsewhere_and_holds_their_wills() {
     }
     assert!(watcher.hear_within(Duration::from_secs(1)).unwrap().is_none());
     cluster[stopping].wait_exit().unwrap();
-    let _back = connect(&cluster[other], "back", true, true);
+    let mut back = connect(&cluster[other], "back", true, true).0;
     // A leader change renews the will's delay only if that delay expires during the change.
     let will = (0..30).find_map(|_| {
         let next = cluster.follower();
         cluster.lead(next);
+        back.send(&PINGREQ).unwrap();
         watcher.send(&PINGREQ).unwrap();
         let mut said = std::iter::from_fn(|| watcher.hear_within(Duration::from_secs(3)).unwrap());
         said.find(|it| it.kind != PacketKind::PingResp)
