@@ -29,7 +29,7 @@ const OPERATOR: &str = "operator";
 const CLIENTS: usize = 32;
 /// The limit on a cluster's CPU time for all logins. The goal is 20 s, and 10% more still meets it.
 const CPU_MAX: Duration = Duration::from_secs(22);
-/// The same as a multiple of a standalone broker's CPU time.
+/// The limit with `--relative-cpu`, as a multiple of a standalone broker's CPU time.
 const CPU_RATIO_MAX: u32 = 3;
 
 /// The size of the fleet. The limits are meant for the defaults.
