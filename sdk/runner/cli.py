@@ -56,7 +56,7 @@ class Checks:
             # The scenarios use short leases, so installs and linters must not run beside them.
             ready = [sdk for sdk in self._sdks if await self._setups[sdk.name]]
             if "scenarios" in self._stages:
-                await asyncio.gather(*map(self._run_scenarios, ready))
+                await self._run_scenarios(ready)
             await asyncio.gather(*map(self._run_commands, ready))
             if "bench" in self._stages:
                 await self._bench()
@@ -99,14 +99,19 @@ class Checks:
     async def _ready_drivers(self) -> list[DriverSpec]:
         return [spec for sdk in self._sdks if await self._setups[sdk.name] for spec in sdk.drivers]
 
-    async def _run_scenarios(self, sdk: Sdk) -> None:
+    async def _run_scenarios(self, sdks: list[Sdk]) -> None:
         jobs = [
-            self._scenario(each, spec)
+            (each, spec)
+            for sdk in sdks
             for each in self._scenarios
             for spec in sdk.drivers
             if spec.name in each.get("drivers", [spec.name])
         ]
-        await asyncio.gather(*jobs)
+        together = (self._scenario(each, spec) for each, spec in jobs if not each.get("alone"))
+        await asyncio.gather(*together)
+        for each, spec in jobs:
+            if each.get("alone"):
+                await self._scenario(each, spec)
 
     async def _run_commands(self, sdk: Sdk) -> None:
         jobs = [
