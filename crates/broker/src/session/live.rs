@@ -35,20 +35,15 @@ thread_local! {
 }
 
 impl Session {
-    /// Finds the live subscribers of a batch whose routes are resolved. Fails if the publisher has
-    /// to wait for one of them.
-    pub(crate) fn find_live(
-        &mut self,
+    /// Fails if the publisher has to wait for a live subscriber of a batch with resolved routes.
+    pub(crate) fn check_lagging(
+        &self,
         batch: &[Outgoing<'_>],
         buffers: &mut PublishBuffers,
     ) -> Result<(), Backpressure> {
         for run in batch.chunk_by(|one, next| one.to == next.to) {
-            let known = run.first().and_then(|first| self.known.get_mut(first.to.0 as usize));
+            let known = run.first().and_then(|first| self.known.get(first.to.0 as usize));
             let Some(known) = known else { continue };
-            // For a headers exchange, assume the same subscribers as for the last message.
-            if !known.needs_headers() {
-                refresh_live(known, &self.shard);
-            }
             // Check every subscriber, so that the waits for all lagging ones start now.
             for target in known.live.iter() {
                 if target.outbox.is_awaited(self.shard.live_wait()) {
@@ -125,14 +120,16 @@ impl Session {
     }
 }
 
-/// Refreshes the live subscribers of a destination if they have changed.
-fn refresh_live(known: &mut CachedRoute, shard: &Shard) {
+/// Refreshes the live subscribers of a destination if they have changed. Call this under the same
+/// lock as the route's refresh, or a subscriber that moves to a queue can be missing from both.
+pub(super) fn refresh_live(known: &mut CachedRoute, shard: &Shard) {
     let Ok(route) = &known.route else {
         known.live = Arc::default();
         return;
     };
     let version = shard.router.version(known.slots, route);
-    if known.live_version != version {
+    // For a headers exchange, assume the same subscribers as for the last message.
+    if known.live_version != version && !route.needs_headers {
         known.live = shard.router.targets(route, (known.text.exchange(), known.text.key()));
         known.live_version = version;
     }

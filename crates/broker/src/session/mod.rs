@@ -200,6 +200,7 @@ impl Session {
     pub(crate) fn refresh(&mut self, engine: &Engine, to: DestinationId) {
         if let Some(known) = self.known.get_mut(to.0 as usize) {
             known.refresh(engine, self.id);
+            live::refresh_live(known, &self.shard);
         }
     }
 

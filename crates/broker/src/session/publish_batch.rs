@@ -34,7 +34,7 @@ pub(super) struct Transient {
 }
 
 impl Session {
-    /// Returns true if all routes of the batch are still valid and none of them leads to a queue.
+    /// Returns true if the batch's routes and live subscribers are current and include no queue.
     pub(super) fn is_all_live(&self, batch: &[Outgoing<'_>]) -> bool {
         let mut last = None;
         batch.iter().all(|message| {
@@ -43,8 +43,10 @@ impl Session {
             }
             last = Some(message.to);
             self.known.get(message.to.0 as usize).is_some_and(|known| {
+                let Ok(route) = &known.route else { return false };
                 known.version == self.shard.routes.at(known.slots)
-                    && known.route.as_ref().is_ok_and(|r| r.reach() == 0 && !r.needs_headers)
+                    && known.live_version == self.shard.router.version(known.slots, route)
+                    && (route.reach() == 0 && !route.needs_headers)
             })
         })
     }
@@ -55,7 +57,7 @@ impl Session {
         batch: &[Outgoing<'_>],
         buffers: &mut PublishBuffers,
     ) -> Result<(), Backpressure> {
-        self.find_live(batch, buffers)?;
+        self.check_lagging(batch, buffers)?;
         buffers.outcomes.extend(batch.iter().map(|message| {
             let known = self.known.get(message.to.0 as usize);
             let envelope = known.map_or(0, |known| known.text.envelope_bytes());
@@ -78,7 +80,7 @@ impl Session {
         };
         let (state, mut transient) = (&mut *guard, Transient::default());
         let bytes = self.find_routes(&state.engine, batch, buffers, &mut transient);
-        self.find_live(batch, buffers)?;
+        self.check_lagging(batch, buffers)?;
         self.flight.land(state.applied);
         let flight_bytes_max = shard.memory_bounds.connection_max_bytes() / 2;
         self.waits_for = bytes.and_then(|more| self.flight.has_to_land(more, flight_bytes_max));

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use courant::Tag;
 use smallvec::SmallVec;
 
-use super::topic::{Wanted, binds, matches, overlap};
+use super::topic::{Wanted, matches, overlap};
 
 /// How the messages of a filter reach the client. The oldest live filter sorts first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -89,10 +89,8 @@ impl Filters {
     /// Returns the options with which the live filter of this rank sends a message, or `None` if
     /// another subscription sends it.
     pub(super) fn live(&self, rank: Tag, topic: &str, is_retained: bool) -> Option<Options> {
-        let is_bound = |(_, path): &(Wanted, Path)| !matches!(path, Path::Live(_));
-        let is_queued = self.names.get(topic).is_some_and(is_bound)
-            || self.patterns.iter().any(|(filter, it)| is_bound(it) && binds(filter, topic));
-        if is_queued || self.matching(topic).map(|it| it.1).min()? != Path::Live(rank) {
+        // The router sends nothing live that enters the queue, so only live filters count.
+        if matches!(self.matching(topic).map(|it| it.1).min()?, Path::Live(it) if it != rank) {
             return None;
         }
         let mut options = Options::default();
@@ -110,5 +108,23 @@ impl Filters {
         let names = is_pattern(filter).then(|| self.names.keys()).into_iter().flatten();
         let others = self.patterns.keys().chain(names).filter(|other| ***other != *filter);
         others.filter(|other| overlap(filter, other)).cloned().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_message_that_was_routed_before_a_filter_moved_to_the_queue_is_sent_once() {
+        let wanted = Wanted { qos: 0, no_local: false, as_published: false, id: 0 };
+        for moved in ["t", "+"] {
+            let mut filters = Filters::default();
+            filters.insert("t", wanted, Path::Live(1));
+            filters.insert("+", wanted, Path::Live(2));
+            filters.insert(moved, Wanted { qos: 1, ..wanted }, Path::Queue);
+            let sent: Vec<_> = (1..=2).filter_map(|rank| filters.live(rank, "t", false)).collect();
+            assert_eq!(sent, [Options::default()], "{moved}");
+        }
     }
 }
