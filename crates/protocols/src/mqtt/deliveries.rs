@@ -82,8 +82,8 @@ pub(super) struct State {
     pub(super) withheld: HashMap<u64, Handle>,
     /// Stored copies that have to be resent, in order.
     pub(super) copies: VecDeque<(u16, MessageCopy)>,
-    /// The filter, packet ID and any stored copy of each delivery whose subscription is suspended.
-    suspended: Vec<(String, u16, Option<MessageCopy>)>,
+    /// The deliveries whose subscription is suspended, with their stored copies.
+    suspended: Vec<(SentDelivery, Option<MessageCopy>)>,
     pub(super) unrecorded: Vec<Unrecorded>,
     /// For each held delivery with a record, the commit after which it may be sent.
     pub(super) recorded: std::collections::VecDeque<courant::Ticket>,
@@ -233,7 +233,7 @@ impl State {
     /// Reserves the packet ID of a delivery that an earlier connection has started.
     pub(super) fn restore(&mut self, stored: StoredDelivery, is_suspended: bool) {
         let StoredDelivery { sent, record, progress } = stored;
-        let SentDelivery { packet_id, seq, qos, retain, ids, shared } = sent;
+        let SentDelivery { packet_id, seq, qos, retain, ids, shared } = sent.clone();
         let tag = if shared.is_empty() { OWN } else { self.tag_of(&shared) };
         let (tag, stage, copy) = match progress {
             Progress::Queued => (tag, Stage::Dormant, None),
@@ -241,7 +241,7 @@ impl State {
             Progress::Copied(copy) => (NO_TAG, Stage::Dormant, Some(copy)),
         };
         if is_suspended && stage == Stage::Dormant {
-            self.suspended.push((shared, packet_id, copy));
+            self.suspended.push((sent, copy));
         } else if let Some(copy) = copy {
             self.copies.push_back((packet_id, copy));
         }
@@ -257,8 +257,8 @@ impl State {
     pub(super) fn end_suspension(&mut self, filter: &str) {
         self.release_withheld();
         let tag = self.tag_of(filter);
-        let resumed: Vec<_> = self.suspended.extract_if(.., |it| it.0 == filter).collect();
-        for (_, packet_id, copy) in resumed {
+        let resumed: Vec<_> = self.suspended.extract_if(.., |it| it.0.shared == filter).collect();
+        for (SentDelivery { packet_id, .. }, copy) in resumed {
             match copy {
                 Some(copy) => self.copies.push_back((packet_id, copy)),
                 None => self.update(packet_id, |open| open.tag = tag),
@@ -289,7 +289,9 @@ impl State {
             let is_ours = open.handle.is_some() && self.shared.contains_key(&open.tag);
             open.options.qos == 1 && open.record.is_none() && (open.tag == OWN || is_ours)
         });
-        all.iter().map(|(packet_id, open)| self.describe(*packet_id, open)).collect()
+        let all = all.iter().map(|(packet_id, open)| self.describe(*packet_id, open));
+        let suspended = self.suspended.iter().filter(|(it, copy)| it.qos == 1 && copy.is_none());
+        all.chain(suspended.map(|it| it.0.clone())).collect()
     }
 
     /// Takes the next stored copy if the client can accept it.
@@ -362,6 +364,16 @@ mod tests {
         assert_eq!(all.map(|(tag, seq)| state.find(tag, seq)), ids);
         state.remove(8);
         assert_eq!((state.find(OWN, 7), state.find(1, 7)), (None, Some(2)));
+    }
+
+    #[test]
+    fn a_suspended_delivery_is_stored_again() {
+        let (mut state, shared, ids) = (State::default(), "$queue/q".to_owned(), Vec::new());
+        let sent = SentDelivery { packet_id: 1, seq: 7, qos: 1, retain: false, ids, shared };
+        let stored =
+            StoredDelivery { sent: sent.clone(), record: None, progress: Progress::Queued };
+        state.restore(stored, true);
+        assert_eq!(state.unacked(), [sent]);
     }
 
     #[test]

@@ -129,7 +129,8 @@ impl Handler {
 
     /// Divides the Receive Maximum among the shards, because each applies the prefetch by itself.
     pub(super) fn divide_window(&mut self) {
-        let count = u32::try_from(self.delivering_shards().len()).unwrap_or(u32::MAX);
+        let count = if self.door.is_sharded() { self.delivering_shards().len() } else { 0 };
+        let count = u32::try_from(count).unwrap_or(u32::MAX);
         let before = std::mem::replace(&mut self.deliveries.lock().shards, count);
         if before != count {
             self.settle();

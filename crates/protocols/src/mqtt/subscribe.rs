@@ -175,9 +175,7 @@ impl Handler {
         if self.state.is_persistent() {
             self.leave_group(text).await?;
         }
-        if self.door.is_sharded() {
-            self.divide_window();
-        }
+        self.divide_window();
         Ok(())
     }
 
@@ -223,9 +221,7 @@ impl Handler {
         if matches!(way, Way::Queue | Way::Merged(_)) {
             self.merge_overlapping(text).await;
         }
-        if self.door.is_sharded() {
-            self.divide_window();
-        }
+        self.divide_window();
         Ok(())
     }
 

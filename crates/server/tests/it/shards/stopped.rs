@@ -9,10 +9,10 @@ use courant_e2e::campaign::outbox::App;
 use courant_e2e::client::field;
 use courant_e2e::cluster::shards::placements;
 use courant_e2e::cluster::{Cluster, WITHIN, poll};
-use courant_e2e::mqtt::{Hello, Mqtt};
+use courant_e2e::mqtt::{Hello, Mqtt, packet, text};
 use courant_wire::amqp::MethodId;
 use courant_wire::amqp::method::id;
-use courant_wire::mqtt::Version;
+use courant_wire::mqtt::{PacketKind, Version};
 
 /// Flags of `queue.declare`.
 const DURABLE: u8 = 2;
@@ -162,6 +162,42 @@ fn an_mqtt_session_resumes_without_its_queue() {
     cluster.wait_balanced();
     let resent = client.message().unwrap();
     assert_eq!((resent.id, resent.payload), (unacked.id, unacked.payload));
+}
+
+#[test]
+fn a_suspended_queue_keeps_its_part_of_the_receive_maximum() {
+    let mut cluster = Cluster::sharded(5, 2);
+    let (node, lost) = choose_nodes(&mut cluster);
+    let (queue, address) = (cluster.name_on("q", 1), cluster[node].addresses.mqtt);
+    cluster.done(node, &format!("declare {queue}"));
+    // The session expires after 600 seconds, and the Receive Maximum is 2.
+    let connect = || {
+        let mut client = Mqtt::raw(address, Version::V5).unwrap();
+        let head = [5, 0, 0, 0, 8, 17, 0, 0, 2, 88, 33, 0, 2];
+        client.send(&packet(0x10, &[&text("MQTT"), &head, &text("device")])).unwrap();
+        client.set_timeout(WITHIN).unwrap();
+        client.expect(PacketKind::ConnAck).unwrap();
+        client
+    };
+    let mut client = connect();
+    // Subscriptions resume in alphabetical order, so the queue is the last one.
+    for filter in ["#", &format!("$queue/{queue}")] {
+        client.subscribe(filter, 1).unwrap();
+    }
+    client.disconnect().unwrap();
+
+    for index in lost {
+        cluster[index].kill();
+    }
+    cluster.wait_status(node, "a stopped shard", |it| placements(it)[1].leader.is_none());
+    let mut client = connect();
+    for payload in [b"1", b"2"] {
+        cluster.client(node).put("topic:news", payload).unwrap();
+    }
+    let first = client.message().unwrap();
+    assert!(client.is_quiet().unwrap(), "shard 0 has used the whole Receive Maximum");
+    client.answer(PacketKind::PubAck, first.id).unwrap();
+    assert_eq!(client.message().unwrap().payload, "2");
 }
 
 #[test]
