@@ -93,7 +93,8 @@ impl Hello<'_> {
         let expiry = self.expiry_s.to_be_bytes();
         let properties = if is_v5 { [&[5, 17][..], &expiry].concat() } else { Vec::new() };
         let level = if is_v5 { 5 } else { 4 };
-        packet(0x10, &[&text("MQTT"), &[level, flags, 0, 30], &properties, &text(self.id), &will])
+        // This client sends no pings by itself, so its keep-alive is 600 seconds.
+        packet(0x10, &[&text("MQTT"), &[level, flags, 2, 88], &properties, &text(self.id), &will])
     }
 }
 

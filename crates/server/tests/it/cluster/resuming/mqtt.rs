@@ -160,7 +160,6 @@ fn only_the_devices_of_a_lost_node_that_stay_away_have_their_wills_published() {
     let device = |number: usize| {
         connect(&cluster[number % 3], &number.to_string(), number.is_multiple_of(2), true).0
     };
-    // One at a time, the first devices would time out before the last has connected.
     let mut devices: Vec<_> = std::thread::scope(|scope| {
         let part =
             |first| scope.spawn(move || (first..count).step_by(30).map(device).collect::<Vec<_>>());
@@ -240,12 +239,11 @@ fn a_stopping_node_sends_its_devices_elsewhere_and_holds_their_wills() {
     }
     assert!(watcher.hear_within(Duration::from_secs(1)).unwrap().is_none());
     cluster[stopping].wait_exit().unwrap();
-    let mut back = connect(&cluster[other], "back", true, true).0;
+    let _back = connect(&cluster[other], "back", true, true);
     // A leader change renews the will's delay only if that delay expires during the change.
     let will = (0..30).find_map(|_| {
         let next = cluster.follower();
         cluster.lead(next);
-        back.send(&PINGREQ).unwrap();
         watcher.send(&PINGREQ).unwrap();
         let mut said = std::iter::from_fn(|| watcher.hear_within(Duration::from_secs(3)).unwrap());
         said.find(|it| it.kind != PacketKind::PingResp)
