@@ -6,9 +6,9 @@
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::random::soak_seed;
+
 pub(super) const REPLICAS_PER_CORE: usize = 10;
-/// Longer than all tests take, so that only a deadlock reaches it.
-const WAIT_MAX: Duration = Duration::from_mins(30);
 
 static IN_USE: Mutex<usize> = Mutex::new(0);
 static RELEASED: Condvar = Condvar::new();
@@ -25,7 +25,9 @@ impl Permit {
         let limit = REPLICAS_PER_CORE * std::thread::available_parallelism().map_or(1, usize::from);
         let in_use = IN_USE.lock().unwrap_or_else(PoisonError::into_inner);
         let is_full = |count: &mut usize| *count > 0 && *count + replicas > limit;
-        let waited = RELEASED.wait_timeout_while(in_use, WAIT_MAX, is_full);
+        // This is longer than all tests take, so that only a deadlock reaches it.
+        let wait_max = Duration::from_mins(if soak_seed().is_some() { 120 } else { 30 });
+        let waited = RELEASED.wait_timeout_while(in_use, wait_max, is_full);
         let (mut in_use, wait) = waited.unwrap_or_else(PoisonError::into_inner);
         assert!(!wait.timed_out(), "other sharded clusters did not end. Does this test start two?");
         *in_use += replicas;
