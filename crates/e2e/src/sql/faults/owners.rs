@@ -83,7 +83,16 @@ fn take_over(
     }
     owner.signal(if fault == Fault::Kill { Signal::KILL } else { Signal::STOP })?;
     let started = Instant::now();
-    standby.wait_ready().with_context(|| {
+    let ready = std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| standby.wait_ready());
+        // A SIGCONT from outside the test would end the freeze, and the standby would rightly wait.
+        while fault != Fault::Kill && !waiting.is_finished() {
+            owner.signal(Signal::STOP)?;
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        waiting.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    });
+    ready.with_context(|| {
         let status = std::fs::read_to_string(format!("/proc/{}/status", owner.pid()));
         let state = status.iter().flat_map(|it| it.lines()).find(|it| it.starts_with("State"));
         format!("the standby did not take over; the owner ({state:?}):\n{}", tail(&owner.stderr()))
