@@ -114,14 +114,21 @@ fn a_node_from_an_old_snapshot_rejoins_with_a_new_id_after_all_have_restarted() 
 }
 
 /// Makes two of three nodes lose confirmed messages, and returns the third, which is down.
-fn lose_messages(cluster: &mut Cluster) -> usize {
+fn lose_messages() -> (Cluster, usize) {
+    (0..3).find_map(|_| lose_messages_in_one_term()).expect("an election in every attempt")
+}
+
+/// Returns `None` after an election. The reverted node could win that term a second time, and Raft
+/// cannot tell the entries of the two apart.
+fn lose_messages_in_one_term() -> Option<(Cluster, usize)> {
+    let mut cluster = Cluster::start(3);
     let (intact, reverted) = (cluster.leader(), cluster.follower());
-    let lagging = 3 - intact - reverted;
+    let (lagging, term) = (3 - intact - reverted, cluster.status(intact)["term"].clone());
     let revert = snapshot(&mut cluster[reverted]);
     // The lagging node must not see any progress after the copy, or it would reject that copy.
     cluster[reverted].start().unwrap();
     cluster[lagging].kill();
-    publish(cluster, intact);
+    publish(&cluster, intact);
     // The records are in the write-ahead log, but probably in no checkpoint yet.
     until("the leader has written the messages", || {
         let files = fs::read_dir(&cluster[intact].data).unwrap().flatten().map(|it| it.path());
@@ -133,12 +140,15 @@ fn lose_messages(cluster: &mut Cluster) -> usize {
         }
         bytes.windows(9).filter(|it| it == b"confirmed").count() >= 20
     });
+    if cluster.status(intact)["term"] != term {
+        return None;
+    }
     cluster[intact].kill();
     cluster[reverted].kill();
     revert();
     cluster[reverted].spawn().unwrap();
     cluster.restart(lagging);
-    intact
+    Some((cluster, intact))
 }
 
 /// Starts a node, which must report lost messages, rejoin, and keep a copy that has them.
@@ -160,8 +170,7 @@ fn check_kept(cluster: &mut Cluster, node: usize) {
 
 #[test]
 fn the_last_copy_of_lost_messages_is_kept_and_reported() {
-    let mut cluster = Cluster::start(3);
-    let intact = lose_messages(&mut cluster);
+    let (mut cluster, intact) = lose_messages();
     check_kept(&mut cluster, intact);
 }
 
@@ -200,8 +209,7 @@ fn the_majority_survives_if_the_last_copy_also_reveals_the_old_snapshot() {
 
 #[test]
 fn a_full_copy_does_not_overwrite_lost_messages() {
-    let mut cluster = Cluster::start(3);
-    let intact = lose_messages(&mut cluster);
+    let (mut cluster, intact) = lose_messages();
     let follower = cluster.follower();
     publish(&cluster, follower);
     publish(&cluster, follower);
