@@ -54,7 +54,7 @@ impl Session {
                 && known.version == version
                 && let Ok(route) = &mut known.route
             {
-                route.durable = durable;
+                (route.durable, known.live_version) = (durable, u64::MAX);
             }
         }
         result

@@ -37,9 +37,10 @@ impl Session {
         if blocked.is_empty() || free.is_empty() && live.is_empty() {
             return None;
         }
-        let later = self.known.pinned(to, blocked.into());
+        let [now, later] = [&free, &blocked].map(|it| self.known.pinned(to, it.as_slice().into()));
+        self.known.get_mut(now.0 as usize)?.deferred = blocked.into();
         self.known.get_mut(later.0 as usize)?.skips_live = true;
-        Some((self.known.pinned(to, free.into()), later))
+        Some((now, later))
     }
 
     /// Returns true if this session consumes from one of a destination's queues on this shard.

@@ -10,13 +10,11 @@ use crate::delivery::outlet::{LiveFormat, LiveMessage};
 use crate::memory::pool::{Purpose, SMALL_BYTES_MAX};
 use crate::session::Session;
 use crate::session::links::Share;
-use crate::session::publish::{Backpressure, Outgoing, PublishBuffers, Published};
-use crate::session::route_cache::CachedRoute;
+use crate::session::publish::{Backpressure, DestinationId, Outgoing, PublishBuffers, Published};
 use crate::shard::{Shard, Touched, touch};
 use crate::stats::Stats;
-use courant_engine::MessageId;
-use courant_engine::Refusal;
 use courant_engine::exchange::ALL_TOPICS;
+use courant_engine::{Engine, MessageId, Refusal};
 use std::cell::Cell;
 use std::sync::Arc;
 
@@ -35,6 +33,28 @@ thread_local! {
 }
 
 impl Session {
+    /// Refreshes a destination's route and live subscribers. This needs one lock for both, or a
+    /// subscriber that moves to a queue could be missing from both.
+    pub(crate) fn refresh(&mut self, engine: &Engine, to: DestinationId) {
+        let Some(known) = self.known.get_mut(to.0 as usize) else { return };
+        known.refresh(engine, self.id);
+        let Ok(route) = &known.route else {
+            known.live = Arc::default();
+            return;
+        };
+        let version = self.shard.router.version(known.slots, route);
+        // For a headers exchange, `send_live` finds the subscribers of each message.
+        if known.live_version != version && !route.needs_headers {
+            known.live =
+                self.shard.router.targets(route, (known.text.exchange(), known.text.key()));
+            for queue in &known.deferred {
+                let now = known.live.iter().filter(|it| it.outbox.mqtt_queue.get() != Some(queue));
+                known.live = now.cloned().collect();
+            }
+            known.live_version = version;
+        }
+    }
+
     /// Fails if the publisher has to wait for a live subscriber of a batch with resolved routes.
     pub(crate) fn check_lagging(
         &self,
@@ -117,21 +137,6 @@ impl Session {
         }
         drop(each);
         buffers.routes = routes;
-    }
-}
-
-/// Refreshes the live subscribers of a destination if they have changed. Call this under the same
-/// lock as the route's refresh, or a subscriber that moves to a queue can be missing from both.
-pub(super) fn refresh_live(known: &mut CachedRoute, shard: &Shard) {
-    let Ok(route) = &known.route else {
-        known.live = Arc::default();
-        return;
-    };
-    let version = shard.router.version(known.slots, route);
-    // For a headers exchange, assume the same subscribers as for the last message.
-    if known.live_version != version && !route.needs_headers {
-        known.live = shard.router.targets(route, (known.text.exchange(), known.text.key()));
-        known.live_version = version;
     }
 }
 

@@ -196,14 +196,6 @@ impl Session {
         self.known.forget_some()
     }
 
-    /// Resolves a destination's route again if the topology has changed.
-    pub(crate) fn refresh(&mut self, engine: &Engine, to: DestinationId) {
-        if let Some(known) = self.known.get_mut(to.0 as usize) {
-            known.refresh(engine, self.id);
-            live::refresh_live(known, &self.shard);
-        }
-    }
-
     /// Returns a description of the quota that the namespace has exhausted, if any.
     pub fn used_up(&self) -> Option<String> {
         self.shard.lock().engine.used_up(self.id)

@@ -46,7 +46,8 @@ impl Session {
                 let Ok(route) = &known.route else { return false };
                 known.version == self.shard.routes.at(known.slots)
                     && known.live_version == self.shard.router.version(known.slots, route)
-                    && (route.reach() == 0 && !route.needs_headers)
+                    && route.reach() == 0
+                    && !route.needs_headers
             })
         })
     }

@@ -36,6 +36,8 @@ pub(crate) struct CachedRoute {
     pub(crate) pinned: Option<Arc<[QueueId]>>,
     /// Whether a pinned destination leaves out the live subscribers.
     pub(super) skips_live: bool,
+    /// The full queues that get its message later, so that their MQTT clients need no live copy.
+    pub(super) deferred: Box<[QueueId]>,
     /// The version counters that the route depends on.
     pub(crate) slots: Slots,
     /// The combined value of those counters when the route was resolved.
@@ -120,6 +122,7 @@ impl CachedRoute {
             also_queue: None,
             pinned: None,
             skips_live: false,
+            deferred: Box::default(),
             slots: Slots::default(),
             version: u64::MAX,
             route: Err(Refusal::NoSuchQueue),

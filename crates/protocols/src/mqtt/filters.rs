@@ -89,12 +89,13 @@ impl Filters {
     /// Returns the options with which the live filter of this rank sends a message, or `None` if
     /// another subscription sends it.
     pub(super) fn live(&self, rank: Tag, topic: &str, is_retained: bool) -> Option<Options> {
-        // The router sends nothing live that enters the queue, so only live filters count.
+        // A live message has not entered the queue, so it is sent even if its filter has moved.
         if matches!(self.matching(topic).map(|it| it.1).min()?, Path::Live(it) if it != rank) {
             return None;
         }
         let mut options = Options::default();
-        self.matching(topic).for_each(|(wanted, _)| options.add(wanted, (0, is_retained)));
+        let active = self.matching(topic).filter(|(_, path)| *path != Path::Withheld);
+        active.for_each(|(wanted, _)| options.add(wanted, (0, is_retained)));
         Some(options)
     }
 

@@ -123,11 +123,8 @@ fn stopped_shards(partition: &Partition, led: &mut [Instant]) -> ShardSet {
     for shard in partition.others().iter().filter(|it| partition.shards.has_leader(*it)) {
         led[usize::from(shard)] = Instant::now();
     }
-    partition
-        .others()
-        .iter()
-        .filter(|it| led[usize::from(*it)].elapsed() >= STOPPED_AFTER)
-        .collect()
+    let is_stopped = |it: &u16| led[usize::from(*it)].elapsed() >= STOPPED_AFTER;
+    partition.others().iter().filter(is_stopped).collect()
 }
 
 /// Reports the changes of a shard. A stopped shard cannot report, so shard 0 also removes the

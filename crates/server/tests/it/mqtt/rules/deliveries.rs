@@ -323,3 +323,21 @@ fn a_subscriber_that_stalls_on_retained_messages_ends_with_the_latest_values() {
         }
     }
 }
+
+#[test]
+fn a_will_has_no_live_copy_for_a_client_whose_queue_is_full() {
+    let broker = start();
+    let (mut client, mut other) = (one_at_a_time(&broker, "c"), clean(&broker, "other"));
+    client.subscribe("t", 1).unwrap();
+    client.subscribe("+", 0).unwrap();
+    for payload in ["unacked", "ready"] {
+        publish(&broker, ("t", payload), 1);
+    }
+    assert_eq!(client.message().unwrap().payload, "unacked");
+    broker.done("set queue:$mqtt/session/c max-length=1 overflow=reject");
+    other.subscribe("t", 0).unwrap();
+    let hello = Hello { id: "lost", is_clean: true, will: Some(("t", "will")), expiry_s: 0 };
+    drop(Mqtt::open(broker.server().mqtt_address().unwrap(), Version::V5, &hello).unwrap());
+    assert_eq!(other.message().unwrap().payload, "will");
+    assert!(client.is_quiet().unwrap());
+}
