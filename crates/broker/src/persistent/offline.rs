@@ -11,6 +11,7 @@ use crate::session::publish::{Backpressure, DestinationId, Outgoing};
 /// The part of a cached route that is replaced for one batch.
 struct Replaced {
     version: u64,
+    live_version: u64,
     durable: Arc<[u8]>,
     offline: u64,
 }
@@ -49,12 +50,15 @@ impl Session {
                 self.reporter.dropped("subscriber-closed", known.object(), route.offline);
             }
         }
-        for (to, Replaced { version, durable, .. }) in replaced {
+        for (to, Replaced { version, live_version, durable, .. }) in replaced {
             if let Some(known) = self.known.get_mut(to as usize)
                 && known.version == version
                 && let Ok(route) = &mut known.route
             {
-                (route.durable, known.live_version) = (durable, u64::MAX);
+                route.durable = durable;
+                if known.live_version != live_version {
+                    known.live_version = u64::MAX; // `live` belongs to the shorter route.
+                }
             }
         }
         result
@@ -62,14 +66,16 @@ impl Session {
 
     /// Removes the offline sessions from a cached route, if it has any.
     fn leave_out_offline(&mut self, to: DestinationId) -> Option<Replaced> {
-        let known = self.known.get_mut(to.0 as usize)?;
+        let known = self.known.get(to.0 as usize)?;
         if known.version == self.shard.routes.at(known.slots)
             && !known.route.as_ref().is_ok_and(|route| !route.durable.is_empty())
         {
             return None;
         }
-        let engine = &self.shard.lock().engine;
-        known.refresh(engine, self.id);
+        let shard = Arc::clone(&self.shard);
+        let engine = &shard.lock().engine;
+        self.refresh(engine, to);
+        let known = self.known.get_mut(to.0 as usize)?;
         let route = known.route.as_mut().ok()?;
         let offline = route.queues().filter(|id| is_offline(engine, *id)).count() as u64;
         if offline == 0 {
@@ -78,6 +84,7 @@ impl Session {
         let others = route.queues().filter(|id| id.is_durable() && !is_offline(engine, *id));
         let others = others.flat_map(|id| id.0.to_le_bytes()).collect();
         let durable = std::mem::replace(&mut route.durable, others);
-        Some(Replaced { version: known.version, durable, offline })
+        let (version, live_version) = (known.version, known.live_version);
+        Some(Replaced { version, live_version, durable, offline })
     }
 }

@@ -14,10 +14,9 @@ impl Session {
     /// Returns the ID of the message that has already been published with the deduplication key of
     /// this one, and the number of queues on its route. That message may not be on disk yet.
     pub fn original_of(&mut self, message: &Outgoing<'_>) -> Option<(MessageId, u32)> {
-        let shard = std::sync::Arc::clone(&self.shard);
+        let (shard, known) = (&self.shard, self.known.get_mut(message.to.0 as usize)?);
         let engine = &shard.lock().engine;
-        self.refresh(engine, message.to);
-        let known = self.known.get(message.to.0 as usize)?;
+        known.refresh(engine, self.id);
         let by_headers = known.needs_headers().then(|| {
             engine.resolve_with(self.id, known.publish(), Some(message.properties.headers))
         });

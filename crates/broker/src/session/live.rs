@@ -33,8 +33,8 @@ thread_local! {
 }
 
 impl Session {
-    /// Refreshes a destination's route and live subscribers. This needs one lock for both, or a
-    /// subscriber that moves to a queue could be missing from both.
+    /// Refreshes a destination's route and live subscribers. Reading them under one lock ensures
+    /// that a subscriber that moves to a queue is in one of them.
     pub(crate) fn refresh(&mut self, engine: &Engine, to: DestinationId) {
         let Some(known) = self.known.get_mut(to.0 as usize) else { return };
         known.refresh(engine, self.id);
@@ -202,12 +202,8 @@ fn fan_out<'a>(
                 if let Some(((first, _), reporter)) =
                     messages.clone().next().zip(target.outbox.reporter.get())
                 {
-                    let name =
-                        if first.exchange.is_empty() || first.exchange == ALL_TOPICS.as_bytes() {
-                            first.key
-                        } else {
-                            first.exchange
-                        };
+                    let is_named_by_key = [b"", ALL_TOPICS.as_bytes()].contains(&first.exchange);
+                    let name = if is_named_by_key { first.key } else { first.exchange };
                     reporter.dropped(why.as_str(), &String::from_utf8_lossy(name), count);
                 }
             }

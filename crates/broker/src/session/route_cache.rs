@@ -36,7 +36,7 @@ pub(crate) struct CachedRoute {
     pub(crate) pinned: Option<Arc<[QueueId]>>,
     /// Whether a pinned destination leaves out the live subscribers.
     pub(super) skips_live: bool,
-    /// The full queues that get its message later, so that their MQTT clients need no live copy.
+    /// The full queues that are published to separately. Their MQTT clients get no live copy.
     pub(super) deferred: Box<[QueueId]>,
     /// The version counters that the route depends on.
     pub(crate) slots: Slots,

@@ -333,11 +333,17 @@ fn a_will_has_no_live_copy_for_a_client_whose_queue_is_full() {
     for payload in ["unacked", "ready"] {
         publish(&broker, ("t", payload), 1);
     }
-    assert_eq!(client.message().unwrap().payload, "unacked");
-    broker.done("set queue:$mqtt/session/c max-length=1 overflow=reject");
+    let mut last = client.message().unwrap();
+    broker.done("set queue:$mqtt/session/c max-length=1 overflow=block");
     other.subscribe("t", 0).unwrap();
     let hello = Hello { id: "lost", is_clean: true, will: Some(("t", "will")), expiry_s: 0 };
     drop(Mqtt::open(broker.server().mqtt_address().unwrap(), Version::V5, &hello).unwrap());
     assert_eq!(other.message().unwrap().payload, "will");
+    assert!(client.is_quiet().unwrap());
+    for payload in ["ready", "will"] {
+        client.answer(PubAck, last.id).unwrap();
+        last = client.message().unwrap();
+        assert_eq!(last.payload, payload);
+    }
     assert!(client.is_quiet().unwrap());
 }
