@@ -2,7 +2,7 @@
 //!
 //! A message reaches a client once, however many filters match it. If the binding of any filter
 //! puts it into the client's queue, the queue delivers it for all filters. Otherwise, the oldest
-//! matching live subscription does.
+//! matching live subscription does. Only a change of filters can repeat a live message.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -87,10 +87,10 @@ impl Filters {
     }
 
     /// Returns the options with which the live filter of this rank sends a message, or `None` if
-    /// another subscription sends it.
+    /// another subscription sends it or the user may not read it.
     pub(super) fn live(&self, rank: Tag, topic: &str, is_retained: bool) -> Option<Options> {
         // A live message has not entered the queue, so it is sent even if its filter has moved.
-        if matches!(self.matching(topic).map(|it| it.1).min()?, Path::Live(it) if it != rank) {
+        if ![Path::Live(rank), Path::Queue].contains(&self.matching(topic).map(|it| it.1).min()?) {
             return None;
         }
         let mut options = Options::default();
@@ -115,6 +115,14 @@ impl Filters {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_withheld_filter_sends_no_live_message() {
+        let wanted = Wanted { qos: 1, no_local: false, as_published: false, id: 0 };
+        let mut filters = Filters::default();
+        filters.insert("+", wanted, Path::Withheld);
+        assert_eq!(filters.live(1, "t", false), None);
+    }
 
     #[test]
     fn a_message_that_was_routed_before_a_filter_moved_to_the_queue_is_sent_once() {
