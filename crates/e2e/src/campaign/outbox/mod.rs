@@ -121,14 +121,11 @@ pub fn run_on(
     let committed = app.rows("SELECT payload FROM orders")?;
     let failed = app.rows("SELECT error FROM courant_outbox")?;
     verify(&committed, &arrived, &failed)?;
-    load.note_recoveries(&broker);
     broker.stop()?;
     let kind = server.kind();
     figures.count(format!("{kind}: rows that arrived exactly once"), arrived.len() as u64, None);
     figures.count(format!("{kind}: bad rows with an error"), failed.len() as u64, None);
     figures.count(format!("{kind}: rollbacks"), load.rollbacks.into_inner(), None);
-    let recoveries = load.recoveries.into_inner();
-    figures.count(format!("{kind}: faults between publish and delete"), recoveries, None);
     Ok(())
 }
 
@@ -165,7 +162,6 @@ fn inject(
         }
         // Sometimes the broker also dies while it waits for the database.
         if !is_database || random.one_in(3) {
-            load.note_recoveries(&broker);
             broker.kill()?;
             broker = launch.start()?;
         }
@@ -207,16 +203,9 @@ struct Load<'a> {
     is_over: AtomicBool,
     commits: AtomicU64,
     rollbacks: AtomicU64,
-    /// The faults after which only a receipt prevented duplicates.
-    recoveries: AtomicU64,
 }
 
 impl Load<'_> {
-    fn note_recoveries(&self, broker: &Server) {
-        let count = broker.stderr().matches("had already published").count();
-        self.recoveries.fetch_add(count as u64, Ordering::SeqCst);
-    }
-
     /// Runs transactions until the campaign is over. Some are slow, roll back or have a bad row.
     fn write(&self, writer: u32) -> Result<()> {
         let mut app = App::new(self.url)?;
