@@ -118,16 +118,21 @@ impl Running {
     }
 
     /// Closes its stdin and waits for its end.
-    pub fn end(mut self) -> Result<Ended> {
+    pub fn end(self) -> Result<Ended> {
+        self.end_within(ENDS_WITHIN)
+    }
+
+    /// Like [`Self::end`], with a custom time limit.
+    pub fn end_within(mut self, limit: Duration) -> Result<Ended> {
         self.stdin = None;
-        let deadline = Instant::now() + ENDS_WITHIN;
+        let deadline = Instant::now() + limit;
         let status = loop {
             if let Some(status) = self.child.try_wait()? {
                 break status;
             }
             if Instant::now() > deadline {
                 let (stdout, stderr) = (self.stdout.text(), self.stderr.text());
-                bail!("it did not end within {ENDS_WITHIN:?}; stdout: {stdout}stderr: {stderr}");
+                bail!("it did not end within {limit:?}; stdout: {stdout}stderr: {stderr}");
             }
             std::thread::sleep(Duration::from_millis(2));
         };

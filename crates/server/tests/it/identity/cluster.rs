@@ -1,7 +1,7 @@
 //! Stored users, JWTs and the audit log in a cluster with several shards.
 
 use std::path::PathBuf;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use courant_e2e::broker::site::{ADMIN, PASSWORD, all_on, user};
 use courant_e2e::broker::until;
@@ -78,7 +78,10 @@ fn a_removed_user_is_closed_everywhere_and_stays_removed() {
     let file = cluster.directory().join("users");
     std::fs::write(&file, devices(count)).unwrap();
     let login = format!("--user {ROOT} --password {PASSWORD}");
-    cluster.done(other, &format!("user import {} {login}", file.display()));
+    let import = ["user", "import", file.to_str().unwrap(), "--user", ROOT, "--password", PASSWORD];
+    // The campaign `logins` checks how long an import takes.
+    let import = courant_e2e::cli::start(at.native, &import).unwrap();
+    import.end_within(Duration::from_mins(3)).unwrap().success().unwrap();
     cluster.done(other, &format!("user rm eve {login}"));
     cluster[offline].start().unwrap();
     let device = Login::token("device", &format!("t{}", count - 1));
