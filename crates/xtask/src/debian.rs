@@ -14,8 +14,9 @@ use crate::{tools, workspace};
 
 const CARGO_DEB_VERSION: &str = "3.8.0";
 
-const TO_PACK: &[Package] = &[("dpkg-shlibdeps", "dpkg-dev", "finds what a package depends on")];
-const TO_CHECK: &[Package] = &[
+pub(crate) const TO_PACK: &[Package] =
+    &[("dpkg-shlibdeps", "dpkg-dev", "finds what a package depends on")];
+pub(crate) const TO_CHECK: &[Package] = &[
     ("mmdebstrap", "mmdebstrap", "makes a fresh system"),
     ("pgrep", "procps", "finds its first process"),
     ("systemd-nspawn", "systemd-container", "boots it"),

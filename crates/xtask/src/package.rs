@@ -70,7 +70,7 @@ fn install(root: &Path) -> Result<()> {
     let mut install = SideBuild::Installed.cargo("install", root, root)?;
     install.args(["--locked", "--no-track", "--git"]);
     install.arg(format!("file://{}", root.display())).arg(package);
-    install.arg("--root").arg(&scratch);
+    install.arg("--root").arg(&scratch).env_remove("COURANT_COMMIT");
     process::run(&mut install)?;
     let binary = scratch.join("bin/courant");
     let version = process::output(Command::new(&binary).arg("--version"))?;

@@ -1,5 +1,6 @@
 //! Runs other programs. Their output goes to the terminal, and errors include the failed command.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -99,13 +100,13 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 
 /// Builds a program of a package in the release profile, and returns its path.
 pub(crate) fn release_binary(root: &Path, package: &str, binary: &str) -> Result<PathBuf> {
-    built(cargo(root).args(["build", "--release", "--locked", "-p", package]), binary)
+    built_once(cargo(root).args(["build", "--release", "--locked", "-p", package]), binary)
 }
 
 /// Builds a program of the workspace with the features that the tests have, so that it shares their
 /// build, and says where it is.
 pub(crate) fn test_binary(root: &Path, binary: &str) -> Result<PathBuf> {
-    built(cargo(root).arg("build").args(AS_THE_TESTS), binary)
+    built_once(cargo(root).arg("build").args(AS_THE_TESTS), binary)
 }
 
 /// Returns the broker that `COURANT_BIN` names, or else builds the release binary.
@@ -120,6 +121,20 @@ pub(crate) fn dev_binary(root: &Path) -> Result<PathBuf> {
 
 fn named_binary() -> Option<PathBuf> {
     std::env::var_os("COURANT_BIN").map(PathBuf::from)
+}
+
+/// Like [`built`], but does not repeat a command. Even with nothing to do, Cargo would wait for
+/// any other build in the same directory.
+fn built_once(build: &mut Command, binary: &str) -> Result<PathBuf> {
+    static BUILT: Mutex<BTreeMap<String, PathBuf>> = Mutex::new(BTreeMap::new());
+    let known = || BUILT.lock().unwrap_or_else(PoisonError::into_inner);
+    let key = format!("{build:?} {binary}");
+    if let Some(path) = known().get(&key) {
+        return Ok(path.clone());
+    }
+    let path = built(build, binary)?;
+    known().insert(key, path.clone());
+    Ok(path)
 }
 
 /// Runs a build of cargo for this program and says where it is.

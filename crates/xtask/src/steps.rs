@@ -40,6 +40,13 @@ pub(crate) struct Step {
     pub(crate) run: fn(&Path) -> Result<Outcome>,
 }
 
+/// Steps that run in order on their own thread. Each waits for all earlier steps that have no lane.
+pub(crate) struct Lane {
+    pub(crate) steps: &'static [&'static str],
+    /// The priority, as for `nice`.
+    pub(crate) niceness: i32,
+}
+
 struct Report {
     name: &'static str,
     took: Duration,
@@ -49,17 +56,13 @@ struct Report {
 
 /// Runs the selected steps, and fails if any of them failed.
 pub(crate) fn run(steps: &[Step], selection: &Selection) -> Result<()> {
-    run_with_background(steps, &[], selection)
+    run_with_lanes(steps, &[], selection)
 }
 
-/// Like [`run`], but does not wait for the steps in `background`. They run one after another at the
-/// lowest priority, so they must have no time limit.
-pub(crate) fn run_with_background(
-    steps: &[Step],
-    background: &[&str],
-    selection: &Selection,
-) -> Result<()> {
-    for name in selection.steps.iter().chain(&selection.skip) {
+/// Like [`run`], but continues while the steps of the lanes run.
+pub(crate) fn run_with_lanes(steps: &[Step], lanes: &[Lane], selection: &Selection) -> Result<()> {
+    let given = selection.steps.iter().chain(&selection.skip).map(String::as_str);
+    for name in given.chain(lanes.iter().flat_map(|lane| lane.steps).copied()) {
         if !steps.iter().any(|step| step.name == name) {
             let names: Vec<_> = steps.iter().map(|step| step.name).collect();
             bail!("there is no step `{name}`; the steps are {}", names.join(", "));
@@ -71,36 +74,43 @@ pub(crate) fn run_with_background(
         }
         return Ok(());
     }
-    summary(&run_selected(steps, background, selection, &workspace::root()?)?)
+    summary(&run_selected(steps, lanes, selection, &workspace::root()?)?)
 }
 
 /// Returns a report for each step, in their order.
 fn run_selected(
     steps: &[Step],
-    background: &[&str],
+    lanes: &[Lane],
     selection: &Selection,
     root: &Path,
 ) -> Result<Vec<Report>> {
-    let (queue, queued) = mpsc::sync_channel(steps.len());
+    // A queued step could neither stop the others nor be stopped.
+    let lanes = if selection.fail_fast { &[] } else { lanes };
     let mut done = std::thread::scope(|scope| {
-        let worker = scope.spawn(|| {
-            // On Linux, this affects only this thread and the processes that it starts.
-            let _ = rustix::process::nice(19);
-            queued.into_iter().map(|step| run_step(step, root)).collect::<Vec<_>>()
-        });
+        let start = |&Lane { niceness, .. }| {
+            let (queue, queued) = mpsc::sync_channel(steps.len());
+            let worker = scope.spawn(move || {
+                // On Linux, this affects only this thread and the processes that it starts.
+                let _ = rustix::process::nice(niceness);
+                queued.into_iter().map(|step| run_step(step, root)).collect::<Vec<_>>()
+            });
+            (queue, worker)
+        };
+        let (queues, workers): (Vec<_>, Vec<_>) = lanes.iter().map(start).unzip();
         let mut done = Vec::<Report>::new();
         for step in steps.iter().filter(|step| selection.has(step.name)) {
             if selection.fail_fast && done.iter().any(|it| matches!(it.result, Some(Err(_)))) {
                 break;
             }
-            // A queued step could neither stop the others nor be stopped.
-            if selection.fail_fast || !background.contains(&step.name) || queue.send(step).is_err()
-            {
+            let lane = lanes.iter().position(|lane| lane.steps.contains(&step.name));
+            if lane.is_none_or(|lane| queues[lane].send(step).is_err()) {
                 done.push(run_step(step, root));
             }
         }
-        drop(queue);
-        done.extend(worker.join().map_err(|_| anyhow!("a background step panicked"))?);
+        drop(queues);
+        for worker in workers {
+            done.extend(worker.join().map_err(|_| anyhow!("a step panicked"))?);
+        }
         anyhow::Ok(done)
     })?;
     let report = |&Step { name, .. }| match done.iter().position(|it| it.name == name) {
@@ -163,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn a_background_step_delays_no_other_and_can_still_fail_the_run() {
+    fn a_step_delays_no_other_lane_and_can_still_fail_the_run() {
         let last = |_: &Path| {
             HAS_LAST_RUN.store(true, SeqCst);
             Ok(Outcome::Passed)
@@ -175,7 +185,8 @@ mod tests {
         ];
         let skip = vec!["skipped".to_owned()];
         let selection = Selection { steps: Vec::new(), skip, fail_fast: false, list: false };
-        let reports = run_selected(&steps, &["slow"], &selection, Path::new(".")).unwrap();
+        let lanes = [&["slow"], &["last"]].map(|steps| Lane { steps, niceness: 0 });
+        let reports = run_selected(&steps, &lanes, &selection, Path::new(".")).unwrap();
         let Some(Err(error)) = &reports[0].result else { panic!("the first step has not failed") };
         assert_eq!(error.to_string(), "the last step has run: true");
         assert!(reports[1].result.is_none());

@@ -43,7 +43,7 @@ pub(crate) fn cargo_subcommand(root: &Path, name: &str, version: &str) -> Result
 
 /// The folder with the programs of these packages; none on a machine without micromamba.
 pub(crate) fn conda(root: &Path, name: &str, packages: &[&str]) -> Result<Option<PathBuf>> {
-    // A background step can need the same environment as another step.
+    // Steps in different lanes can need the same environment.
     static INSTALLING: Mutex<()> = Mutex::new(());
     if !process::is_installed("micromamba") {
         return Ok(None);

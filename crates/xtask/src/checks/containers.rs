@@ -10,7 +10,7 @@ use crate::packages::{self, Package};
 use crate::process::{self, Outcome};
 use crate::tools;
 
-const DEBIAN: &[Package] = &[
+pub(super) const PACKAGES: &[Package] = &[
     ("curl", "curl", "asks as the probes do"),
     ("ip", "iproute2", "sets up a network for the check alone"),
     ("openssl", "openssl", "makes a certificate"),
@@ -26,7 +26,7 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
                 .into(),
         ));
     }
-    packages::install_these(DEBIAN)?;
+    packages::install_these(PACKAGES)?;
     let mut script = Command::new(root.join("packaging/checks/containers.sh"));
     script.arg(process::shipped_binary(root)?).arg("image");
     let Some(programs) = tools::conda(root, "containers", CONDA)? else {

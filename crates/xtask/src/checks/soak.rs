@@ -3,32 +3,52 @@
 use std::hash::{BuildHasher, RandomState};
 use std::path::Path;
 use std::process::Command;
+use std::sync::LazyLock;
 
 use anyhow::Result;
 
 use super::{containers, external, platforms};
 use crate::process::{self, Outcome, passed};
-use crate::steps::Step;
+use crate::steps::{Lane, Step};
 use crate::{campaigns, clients, counts, dashboard, debian, fuzz, package, packages, sql};
 
-/// These steps only compute, so they use the CPU time that the others spend waiting.
-pub(crate) const BACKGROUND: &[&str] = &["macos", "builds", "counts", "doc"];
+pub(crate) const LANES: &[Lane] = &[
+    // These have generous deadlines. The two longest mostly wait for elections and leases.
+    Lane {
+        steps: &["resuming", "sql", "package", "debian", "containers", "fuzz", "arm64"],
+        niceness: 4,
+    },
+    // These only compute, so they use the CPU time that the others spend waiting.
+    Lane { steps: &["macos", "doc", "counts", "builds"], niceness: 19 },
+];
 
+/// Parts of the names of the tests that the step `resuming` runs instead of the step `tests`.
+const RESUMING: [&str; 4] = [
+    "cluster::resuming::amqp_clients_",
+    "cluster::resuming::mqtt::messages_",
+    "cluster::resuming::rpc_clients_",
+    "cluster::resuming::transactions::",
+];
+
+/// The steps with the tightest time limits come last, when the lanes are usually done.
 pub(crate) const STEPS: &[Step] = &[
     Step {
         name: "packages",
-        about: "the system packages of the background steps",
-        run: |_| {
-            packages::install()?;
-            packages::install_these(&[platforms::ARM64, counts::PACKAGES].concat()).map(passed)
-        },
+        about: "the system packages of the steps that run in lanes",
+        run: install,
     },
     Step {
         name: "release",
-        about: "the release build",
-        run: |root| process::shipped_binary(root).map(|_| Outcome::Passed),
+        about: "the release build and the programs that test it",
+        run: build_programs,
     },
     Step { name: "macos", about: "cargo check for macOS", run: platforms::macos },
+    Step { name: "doc", about: "rustdoc, without warnings", run: doc },
+    Step {
+        name: "counts",
+        about: "instructions per message, also through the broker",
+        run: |_| counts::check(counts::Paths::All),
+    },
     Step {
         name: "builds",
         about: "the programs of the steps `fuzz` and `arm64`",
@@ -38,12 +58,23 @@ pub(crate) const STEPS: &[Step] = &[
         },
     },
     Step {
-        name: "counts",
-        about: "instructions per message, also through the broker",
-        run: |_| counts::check(counts::Paths::All),
+        name: "resuming",
+        about: "clients that never reconnect while the leaders of 1 and 6 shards change",
+        run: |root| tests(root, &[&["--test", "it", "--"][..], &RESUMING].concat()),
     },
-    Step { name: "doc", about: "rustdoc, without warnings", run: doc },
-    Step { name: "tests", about: "all tests at full size, with a new seed", run: tests },
+    Step { name: "sql", about: "the storage and outbox campaigns on databases", run: sql::soak },
+    Step { name: "package", about: "cargo package and cargo install", run: package::check },
+    Step { name: "debian", about: "the Debian package on a fresh system", run: debian::check },
+    Step { name: "containers", about: "the image, Compose file and chart", run: containers::check },
+    Step { name: "fuzz", about: "every fuzz target, for a few seconds", run: |_| fuzz::check() },
+    Step { name: "arm64", about: "the quick start on emulated arm64", run: platforms::arm64 },
+    Step {
+        name: "tests",
+        about: "all other tests at full size, with a new seed",
+        run: |root| {
+            tests(root, &[&["--"], RESUMING.map(|name| ["--skip", name]).as_flattened()].concat())
+        },
+    },
     Step {
         name: "external",
         about: "the external tests at full size, with a new seed",
@@ -58,11 +89,6 @@ pub(crate) const STEPS: &[Step] = &[
         name: "fulldisk",
         about: "a small disk that is filled and drained",
         run: |_| campaign("fulldisk --cycles 3"),
-    },
-    Step {
-        name: "backlog",
-        about: "memory, disk and recovery time of a long backlog",
-        run: |_| campaign("backlog --messages 500000"),
     },
     Step {
         name: "abuse",
@@ -89,19 +115,14 @@ pub(crate) const STEPS: &[Step] = &[
         },
     },
     Step {
-        name: "logins",
-        about: "a fleet of 100,000 users",
-        run: |_| campaign("logins --relative-cpu"),
-    },
-    Step {
-        name: "cluster",
-        about: "200 kills, 100 partitions and disk faults on 3 and 5 nodes",
-        run: |_| campaign("cluster"),
-    },
-    Step {
         name: "cluster-bugs",
         about: "the campaign's checker finds injected bugs",
         run: |_| campaign("cluster-bugs --seed 1"),
+    },
+    Step {
+        name: "backlog",
+        about: "memory, disk and recovery time of a long backlog",
+        run: |_| campaign("backlog --messages 500000"),
     },
     Step {
         name: "cluster-join",
@@ -109,39 +130,69 @@ pub(crate) const STEPS: &[Step] = &[
         run: |_| campaign("cluster-join"),
     },
     Step {
-        name: "cluster-shards",
-        about: "60 kills, 30 partitions and disk faults on 3 and 5 nodes with 6 shards",
-        run: |_| campaign("cluster --shards 6 --kills 60 --partitions 30 --others 34 --rolling 2"),
-    },
-    Step {
         name: "cluster-resize",
         about: "a cluster with 12 shards grows from 3 nodes to 6 and shrinks to 5",
         run: |_| campaign("cluster-resize"),
     },
-    Step { name: "sql", about: "the storage and outbox campaigns on databases", run: sql::soak },
-    Step { name: "fuzz", about: "every fuzz target, for a few seconds", run: |_| fuzz::check() },
-    Step { name: "arm64", about: "the quick start on emulated arm64", run: platforms::arm64 },
-    Step { name: "package", about: "cargo package and cargo install", run: package::check },
-    Step { name: "debian", about: "the Debian package on a fresh system", run: debian::check },
-    Step { name: "containers", about: "the image, Compose file and chart", run: containers::check },
+    Step {
+        name: "cluster",
+        about: "200 kills, 100 partitions and disk faults on 3 and 5 nodes",
+        run: |_| campaign("cluster"),
+    },
+    Step {
+        name: "logins",
+        about: "a fleet of 100,000 users",
+        run: |_| campaign("logins --relative-cpu"),
+    },
+    Step {
+        name: "cluster-shards",
+        about: "60 kills, 30 partitions and disk faults on 3 and 5 nodes with 6 shards",
+        run: |_| campaign("cluster --shards 6 --kills 60 --partitions 30 --others 34 --rolling 2"),
+    },
 ];
+
+/// Installs packages in advance, because two lanes cannot run apt-get at the same time.
+fn install(root: &Path) -> Result<Outcome> {
+    packages::install()?;
+    sql::install_all(root)?;
+    let all = [
+        platforms::ARM64,
+        counts::PACKAGES,
+        debian::TO_PACK,
+        debian::TO_CHECK,
+        containers::PACKAGES,
+    ];
+    packages::install_these(&all.concat()).map(passed)
+}
+
+/// Builds in advance, so that no campaign waits for Cargo's lock while a lane compiles.
+fn build_programs(root: &Path) -> Result<Outcome> {
+    process::shipped_binary(root)?;
+    process::run(process::cargo(root).args(["test", "--locked", "--workspace", "--no-run"]))?;
+    process::test_binary(root, "courant")?;
+    process::test_binary(root, "campaign").map(|_| Outcome::Passed)
+}
 
 /// Returns a Cargo command whose tests run at full size against the release binary.
 fn cargo_at_full_size(root: &Path) -> Result<Command> {
-    let new_seed = || (RandomState::new().hash_one(0) >> 16).to_string();
-    let seed = std::env::var("SOAK_SEED").unwrap_or_else(|_| new_seed());
+    static SEED: LazyLock<String> = LazyLock::new(|| {
+        let new_seed = || (RandomState::new().hash_one(0) >> 16).to_string();
+        std::env::var("SOAK_SEED").unwrap_or_else(|_| new_seed())
+    });
+    let seed = SEED.as_str();
     eprintln!("SOAK_SEED={seed}");
     let mut cargo = process::cargo(root);
-    cargo.env("SOAK_SEED", &seed).env("PROPTEST_RNG_SEED", &seed);
-    // These runs check time limits, so each test gets a core.
+    cargo.env("SOAK_SEED", seed).env("PROPTEST_RNG_SEED", seed);
+    // These runs check time limits, so a step runs only one test for each core.
     cargo.env("RUST_TEST_THREADS", std::thread::available_parallelism()?.to_string());
     cargo.env("COURANT_BIN", process::shipped_binary(root)?);
     Ok(cargo)
 }
 
-fn tests(root: &Path) -> Result<Outcome> {
+fn tests(root: &Path, selection: &[&str]) -> Result<Outcome> {
     let mut cargo = cargo_at_full_size(root)?;
-    process::run(cargo.args(["test", "--locked", "--workspace", "--no-fail-fast"])).map(passed)
+    cargo.args(["test", "--locked", "--workspace", "--no-fail-fast"]);
+    process::run(cargo.args(selection)).map(passed)
 }
 
 fn campaign(line: &str) -> Result<Outcome> {

@@ -54,8 +54,8 @@ const CLIENTS_BYTES_MAX: u64 = 192 << 20;
 /// The same of the broker.
 const BROKER_BYTES_MAX: u64 = 256 << 20;
 /// Ports that no system gives to outgoing connections: a client that looks for a broker that is
-/// gone must not find itself.
-const PORTS: (u64, u64) = (10_000, 30_000);
+/// gone must not find itself. Clusters use those from 20,000.
+const PORTS: (u64, u64) = (10_000, 19_999);
 
 /// What to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::Args)]
