@@ -18,12 +18,16 @@ pub(crate) const LANES: &[Lane] = &[
         steps: &["resuming", "sql", "package", "debian", "containers", "fuzz", "arm64"],
         niceness: 4,
     },
+    Lane { steps: &["topologies"], niceness: 4 },
     // These only compute, so they use the CPU time that the others spend waiting.
     Lane { steps: &["macos", "doc", "counts", "builds"], niceness: 19 },
 ];
 
-/// Parts of the names of the tests that the step `resuming` runs instead of the step `tests`.
-const RESUMING: [&str; 4] = [
+const TEST: &[&str] = &["test", "--locked", "--workspace", "--no-fail-fast"];
+
+// The longest tests have steps of their own. These are parts of their names.
+const TOPOLOGIES: &[&str] = &["random_topologies_deliver_as_on_one_shard"];
+const RESUMING: &[&str] = &[
     "cluster::resuming::amqp_clients_",
     "cluster::resuming::mqtt::messages_",
     "cluster::resuming::rpc_clients_",
@@ -60,7 +64,7 @@ pub(crate) const STEPS: &[Step] = &[
     Step {
         name: "resuming",
         about: "clients that never reconnect while the leaders of 1 and 6 shards change",
-        run: |root| tests(root, &[&["--test", "it", "--"][..], &RESUMING].concat()),
+        run: |root| named_tests(root, RESUMING),
     },
     Step { name: "sql", about: "the storage and outbox campaigns on databases", run: sql::soak },
     Step { name: "package", about: "cargo package and cargo install", run: package::check },
@@ -71,9 +75,12 @@ pub(crate) const STEPS: &[Step] = &[
     Step {
         name: "tests",
         about: "all other tests at full size, with a new seed",
-        run: |root| {
-            tests(root, &[&["--"], RESUMING.map(|name| ["--skip", name]).as_flattened()].concat())
-        },
+        run: other_tests,
+    },
+    Step {
+        name: "topologies",
+        about: "random topologies deliver on several shards as on one",
+        run: |root| named_tests(root, TOPOLOGIES),
     },
     Step {
         name: "external",
@@ -168,7 +175,7 @@ fn install(root: &Path) -> Result<Outcome> {
 /// Builds in advance, so that no campaign waits for Cargo's lock while a lane compiles.
 fn build_programs(root: &Path) -> Result<Outcome> {
     process::shipped_binary(root)?;
-    process::run(process::cargo(root).args(["test", "--locked", "--workspace", "--no-run"]))?;
+    process::run(process::cargo(root).args(TEST).arg("--no-run"))?;
     process::test_binary(root, "courant")?;
     process::test_binary(root, "campaign").map(|_| Outcome::Passed)
 }
@@ -189,10 +196,14 @@ fn cargo_at_full_size(root: &Path) -> Result<Command> {
     Ok(cargo)
 }
 
-fn tests(root: &Path, selection: &[&str]) -> Result<Outcome> {
+fn named_tests(root: &Path, names: &[&str]) -> Result<Outcome> {
     let mut cargo = cargo_at_full_size(root)?;
-    cargo.args(["test", "--locked", "--workspace", "--no-fail-fast"]);
-    process::run(cargo.args(selection)).map(passed)
+    process::run(cargo.args(TEST).args(["--test", "it", "--"]).args(names)).map(passed)
+}
+
+fn other_tests(root: &Path) -> Result<Outcome> {
+    let skipped = RESUMING.iter().chain(TOPOLOGIES).flat_map(|name| ["--skip", name]);
+    process::run(cargo_at_full_size(root)?.args(TEST).arg("--").args(skipped)).map(passed)
 }
 
 fn campaign(line: &str) -> Result<Outcome> {
