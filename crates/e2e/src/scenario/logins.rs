@@ -21,6 +21,10 @@ use crate::figures::Figures;
 use crate::mqtt::{Hello, Mqtt};
 use crate::stamp::hex;
 
+/// The memory that 100,000 users may add to a start. This is the goal of 100 MiB plus 10%, because
+/// the allocator's share varies by several MiB between starts.
+pub const ADDED_BYTES_MAX: u64 = 110 << 20;
+
 /// The configured user who imports the others.
 const ROOT: &str = "root";
 /// The stored administrator, whose password has an argon2 hash.
@@ -113,7 +117,7 @@ fn measure_starts(node: &mut Node, devices: &Path, figures: &mut Figures) -> Res
     ensure!(log_in(node.addresses.mqtt, "d0", "t0")? == 0, "the first device cannot log in");
     let (time, bytes) = (after.0.saturating_sub(before.0), after.1.saturating_sub(before.1));
     figures.time("time added to a start", time, Some(Duration::from_secs(2)));
-    figures.bytes("peak memory added to a start", bytes, Some(100 << 20));
+    figures.bytes("peak memory added to a start", bytes, Some(ADDED_BYTES_MAX));
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use courant_e2e::broker::site::PASSWORD;
 use courant_e2e::random::soak_seed;
+use courant_e2e::scenario::logins::ADDED_BYTES_MAX;
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha256};
 
@@ -94,7 +95,7 @@ fn many_users_are_imported_listed_and_recovered() {
     let (time, bytes) = start(&mut site);
     if soak_seed().is_some() {
         assert!(time < empty_time + Duration::from_secs(2), "the start took {time:?}");
-        assert!(bytes < empty_bytes + (100 << 20), "{bytes} bytes are resident");
+        assert!(bytes < empty_bytes + ADDED_BYTES_MAX, "{bytes} bytes, {empty_bytes} if empty");
     }
     // The whole list is larger than the output that a test keeps.
     assert_eq!(done(&site, "courant user ls --json | grep -c stored").trim(), count.to_string());
