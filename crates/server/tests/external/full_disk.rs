@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use courant_e2e::broker::site::{ADMIN, Addresses, Site};
 use courant_e2e::broker::until;
-use courant_e2e::client::Client;
+use courant_e2e::client::{Client, Incoming};
 use courant_e2e::mqtt::Hello;
 use courant_e2e::random::soak_seed;
 use courant_e2e::scenario::volume::{self, Kind, Volume};
@@ -27,12 +27,18 @@ const FULL: Size = Size { drained: 20_000, body_bytes: 100 };
 /// For consumers that wait for each ack, which then takes a whole sector. It frees the same space.
 const SHORT: Size = Size { drained: 10_000, body_bytes: 260 };
 
-/// Publishes 500 messages, and returns how many were confirmed.
+/// Publishes 500 messages, or 10 if these are all rejected. Returns how many were confirmed.
 fn publish(client: &mut Client, body_bytes: usize) -> u64 {
     let command = format!("PUB queue:q {body_bytes}\n{}\n", "x".repeat(body_bytes));
-    client.send(command.repeat(500).as_bytes()).unwrap();
-    let replies = (0..500).map(|_| format!("{:?}", client.reply().unwrap()));
-    replies.filter(|reply| reply.starts_with("Ok")).count() as u64
+    let mut send = |count| {
+        client.send(command.repeat(count).as_bytes()).unwrap();
+        (0..count).filter(|_| matches!(client.reply().unwrap(), Incoming::Ok(_))).count() as u64
+    };
+    // Parsing a full batch of errors on every retry would take most of the test's CPU time.
+    match send(10) {
+        0 => 0,
+        confirmed => confirmed + send(490),
+    }
 }
 
 /// Consumes and acks messages one at a time, each in the most durable way that the protocol has.
