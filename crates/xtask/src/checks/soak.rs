@@ -78,17 +78,18 @@ pub(crate) const STEPS: &[Step] = &[
         run: other_tests,
     },
     Step {
-        name: "topologies",
-        about: "random topologies deliver on several shards as on one",
-        run: |root| named_tests(root, TOPOLOGIES),
-    },
-    Step {
         name: "external",
         about: "the external tests at full size, with a new seed",
         run: |root| {
             sql::install_all(root)?;
             external::tests(root, &mut cargo_at_full_size(root)?)
         },
+    },
+    // It would starve beside `external`, which runs 20 brokers at a time.
+    Step {
+        name: "topologies",
+        about: "random topologies deliver on several shards as on one",
+        run: |root| named_tests(root, TOPOLOGIES),
     },
     Step { name: "ansible", about: "users and permissions with Ansible", run: clients::ansible },
     Step { name: "dashboard", about: "every page in all four layouts", run: dashboard::soak },
