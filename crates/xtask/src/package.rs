@@ -68,13 +68,14 @@ fn install(root: &Path) -> Result<()> {
     let scratch = root.join("target/installed");
     workspace::empty_folder(&scratch)?;
     let mut install = SideBuild::Installed.cargo("install", root, root)?;
-    install.args(["--locked", "--no-track", "--git"]);
+    let head = process::output(Command::new("git").current_dir(root).args(["rev-parse", "HEAD"]))?;
+    // Without the commit, Cargo would reuse the build of an earlier one.
+    install.args(["--locked", "--no-track", "--rev", head.trim(), "--git"]);
     install.arg(format!("file://{}", root.display())).arg(package);
     install.arg("--root").arg(&scratch).env_remove("COURANT_COMMIT");
     process::run(&mut install)?;
     let binary = scratch.join("bin/courant");
     let version = process::output(Command::new(&binary).arg("--version"))?;
-    let head = process::output(Command::new("git").current_dir(root).args(["rev-parse", "HEAD"]))?;
     ensure!(version.contains(&format!("({head:.8})")), "the version lacks the commit: {version}");
     process::run(Command::new(root.join("packaging/checks/quickstart.sh")).arg(binary))
         .with_context(|| format!("`{line}` installs no `courant` that runs"))
