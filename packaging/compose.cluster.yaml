@@ -23,8 +23,8 @@ x-node: &node
 x-cluster: &cluster
   COURANT_CLUSTER_PEERS: node1,node2,node3
   COURANT_CLUSTER_SECRET_FILE: /run/secrets/cluster-secret
-  # To spread the queues over the nodes, set this before the first start. It cannot change later.
-  # COURANT_CLUSTER_SHARDS: "6"
+  # To spread the queues over the nodes, set this before the first start, or add shards later.
+  # COURANT_CLUSTER_SHARDS: "3"
 
 services:
   node1:
