@@ -78,18 +78,11 @@ impl Node {
     /// Opens the cluster port and, if it belongs to a member, the data directory. A node that is
     /// not a member yet changes nothing before [`Self::serve`]. Requires a tokio runtime.
     /// The shards share the memory limits of `broker`.
-    pub async fn start(
-        options: ClusterOptions,
-        data: &Path,
-        broker: courant::Options,
-    ) -> Result<Self, ClusterError> {
-        Self::open_boxed(options, data, broker).await
-    }
-
+    ///
     /// A future is compiled in the crate that polls it. The box keeps a second copy of Raft out of
     /// the caller's crate, which is optimized for size.
     #[inline(never)]
-    fn open_boxed(
+    pub fn start(
         options: ClusterOptions,
         data: &Path,
         broker: courant::Options,
