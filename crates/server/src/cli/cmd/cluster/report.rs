@@ -137,36 +137,31 @@ fn or_unknown(value: Option<impl ToString>) -> String {
 pub(super) fn verdict(status: &ClusterStatus) -> anyhow::Result<()> {
     let down = status.shards.iter().filter(|it| it.state == status.state);
     let down = down.map(|it| it.shard).collect::<ShardSet>();
-    let about = |problem: &str, fix: &str| -> anyhow::Result<()> {
-        let message = format!("{problem} for {}. {fix}", shards::names(down));
-        Err(Coded { code: EXIT_UNAVAILABLE, message }.into())
-    };
-    let (code, message) = match status.state {
-        ClusterState::NoMajority if !down.is_empty() => {
-            let fix = "Start the offline nodes, or restore the network";
-            return about("the node cannot reach a majority", fix);
-        }
-        ClusterState::NoLeader if !down.is_empty() => {
-            return about("there is no leader", "An election takes a few seconds");
-        }
+    let scope =
+        if down.is_empty() { String::new() } else { format!(" for {}", shards::names(down)) };
+    let message = match status.state {
         ClusterState::Standalone => {
             bail!("the broker is standalone. To make it a cluster node, set cluster.peers")
         }
         ClusterState::Healthy if status.problems.is_empty() => return Ok(()),
-        ClusterState::Healthy => (EXIT_DEGRADED, "the cluster accepts clients, but has problems"),
+        ClusterState::Healthy => "the cluster accepts clients, but has problems",
         ClusterState::Degraded => {
-            (EXIT_DEGRADED, "the cluster accepts clients, but a node is offline or catching up")
+            "the cluster accepts clients, but a node is offline or catching up"
         }
-        ClusterState::Forming => (
-            EXIT_UNAVAILABLE,
-            "the node has not joined a cluster yet. A new cluster starts once all peers run",
+        ClusterState::Forming => {
+            "the node has not joined a cluster yet. A new cluster starts once all peers run"
+        }
+        ClusterState::NoMajority => &format!(
+            "the node cannot reach a majority{scope}. Start the offline nodes, or restore the \
+             network"
         ),
-        ClusterState::NoMajority => (
-            EXIT_UNAVAILABLE,
-            "the node cannot reach a majority. Start the offline nodes, or restore the network",
-        ),
-        _ => (EXIT_UNAVAILABLE, "the cluster has no leader. An election takes a few seconds"),
+        ClusterState::NoLeader if !down.is_empty() => {
+            &format!("there is no leader{scope}. An election takes a few seconds")
+        }
+        _ => "the cluster has no leader. An election takes a few seconds",
     };
+    let is_serving = matches!(status.state, ClusterState::Healthy | ClusterState::Degraded);
+    let code = if is_serving { EXIT_DEGRADED } else { EXIT_UNAVAILABLE };
     Err(Coded { code, message: message.to_owned() }.into())
 }
 
