@@ -64,7 +64,6 @@ impl Refused {
 
     /// Returns the error of a login, with the flags that fix it.
     pub(crate) fn at_login(refusal: Refusal, endpoint: &Endpoint) -> Self {
-        let wrong = refusal.sentence.split(';').next().unwrap_or_default();
         let sentence = match refusal.name.as_str() {
             "not-allowed" => format!(
                 "{} has no role in namespace {:?}. Choose another namespace with --namespace or \
@@ -72,18 +71,11 @@ impl Refused {
                 endpoint.who(),
                 endpoint.namespace()
             ),
-            "credentials-required" => format!(
-                "{wrong}. Pass --user (or set COURANT_USER) and set COURANT_PASSWORD, or set \
-                 COURANT_TOKEN"
-            ),
             "no-leader" => format!(
                 "{}\nTo see which nodes are offline, run: courant cluster status",
                 refusal.sentence
             ),
-            "tls-required" => format!(
-                "{wrong}. Pass --tls, or --ca FILE if the broker's certificate is from a private CA"
-            ),
-            _ => return Self::of(refusal),
+            name => with_login_flags(name, &refusal.sentence),
         };
         Self::of(Refusal { sentence, ..refusal })
     }
@@ -189,6 +181,21 @@ impl Refused {
                 .replace(" without if_unused", " without --if-unused"),
         }
     }
+}
+
+/// Replaces the advice in the message of the login error `name` with the flags that fix it. The
+/// messages of other errors are returned unchanged.
+pub(crate) fn with_login_flags(name: &str, sentence: &str) -> String {
+    let fix = match name {
+        "credentials-required" => {
+            "Pass --user (or set COURANT_USER) and set COURANT_PASSWORD, or set COURANT_TOKEN"
+        }
+        "tls-required" => {
+            "Pass --tls, or --ca FILE if the broker's certificate is from a private CA"
+        }
+        _ => return sentence.to_owned(),
+    };
+    format!("{}. {fix}", sentence.split(';').next().unwrap_or_default())
 }
 
 /// Quotes the name in a message such as `queue full is full; ...`.

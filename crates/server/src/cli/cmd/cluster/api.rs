@@ -14,6 +14,7 @@ use serde_json::Value;
 
 use crate::cli::endpoint::Endpoint;
 use crate::cli::http::{HTTP_HELP, NoResponse, Nodes, Response};
+use crate::cli::refused::with_login_flags;
 use crate::config::{Environment, Sources};
 
 const STATUS_WITHIN: Duration = Duration::from_secs(8);
@@ -164,22 +165,12 @@ impl fmt::Display for Problem {
     /// Replaces advice for HTTP clients with the flags that fix the error.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { number, name, detail } = self;
-        let fix = match name.as_str() {
-            "credentials-required" => {
-                "Pass --user (or set COURANT_USER) and set COURANT_PASSWORD, or set COURANT_TOKEN"
-            }
-            "tls-required" => {
-                "Pass --tls, or --ca FILE if the broker's certificate is from a private CA"
-            }
-            "unknown-verb" => {
-                return formatter.write_str(
-                    "the broker has no route for clusters. Upgrade it, or check the path in --http",
-                );
-            }
-            _ => return write!(formatter, "error {number} {name}: {detail}"),
-        };
-        let cause = detail.split(';').next().unwrap_or_default();
-        write!(formatter, "error {number} {name}: {cause}. {fix}")
+        if name == "unknown-verb" {
+            return formatter.write_str(
+                "the broker has no route for clusters. Upgrade it, or check the path in --http",
+            );
+        }
+        write!(formatter, "error {number} {name}: {}", with_login_flags(name, detail))
     }
 }
 
