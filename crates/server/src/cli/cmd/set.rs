@@ -33,20 +33,14 @@ pub(crate) struct Set {
 
     /// Queue setting and its new value
     #[arg(value_name = "SETTING=VALUE", required = true, value_parser = parse_change)]
-    changes: Vec<Change>,
+    changes: Vec<(&'static str, String)>,
 
     #[command(flatten)]
     common: CommonFlags,
 }
 
-/// A setting and its new value, in the syntax of DECLARE.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Change {
-    policy: &'static str,
-    value: String,
-}
-
-fn parse_change(typed: &str) -> Result<Change, String> {
+/// Returns the name of a setting and its new value, in the syntax of DECLARE.
+fn parse_change(typed: &str) -> Result<(&'static str, String), String> {
     let (name, value) =
         typed.split_once('=').ok_or("expected SETTING=VALUE, such as max-length=1000")?;
     let name = name.trim().to_lowercase().replace('-', "_");
@@ -60,7 +54,7 @@ fn parse_change(typed: &str) -> Result<Change, String> {
             policy.parse(&value).and_then(|value| policy.set(&mut QueuePolicies::default(), value));
         set.map_err(|_| format!("{name} takes {}", policy.takes))?;
     }
-    Ok(Change { policy: policy.name, value })
+    Ok((policy.name, value))
 }
 
 /// Converts the value of a setting from the user's syntax to the broker's.
@@ -113,7 +107,7 @@ impl Set {
                 request::declare_line(out, DestinationKind::Queue, self.queue.name.as_bytes());
             let line = line.yes_no("change", true);
             let changes = self.changes.iter();
-            changes.fold(line, |line, it| line.text(it.policy, it.value.as_bytes())).end();
+            changes.fold(line, |line, (name, value)| line.text(name, value.as_bytes())).end();
         };
         Session::once(&self.common.endpoint, command, write).await?;
         print_done(self.common.json, &[(done, &self.queue.to_string())])
@@ -121,18 +115,14 @@ impl Set {
 }
 
 impl Pause {
-    /// Stops the deliveries. The queue still accepts messages.
-    pub(crate) async fn pause(self) -> anyhow::Result<()> {
-        self.set("courant pause", "yes", "paused").await
-    }
-
-    /// Resumes the deliveries.
-    pub(crate) async fn resume(self) -> anyhow::Result<()> {
-        self.set("courant resume", "no", "resumed").await
-    }
-
-    async fn set(self, command: &str, value: &str, done: &str) -> anyhow::Result<()> {
-        let changes = vec![Change { policy: "paused", value: value.to_owned() }];
+    /// Stops or resumes the deliveries. A paused queue still accepts messages.
+    pub(crate) async fn run(self, is_pause: bool) -> anyhow::Result<()> {
+        let (command, value, done) = if is_pause {
+            ("courant pause", "yes", "paused")
+        } else {
+            ("courant resume", "no", "resumed")
+        };
+        let changes = vec![("paused", value.to_owned())];
         Set { queue: self.queue, changes, common: self.common }.change(command, done).await
     }
 }
@@ -151,8 +141,7 @@ mod tests {
             ("max-length=default", "max_length", "default"),
             ("dead-letter=queue:Lost", "dead_letter", "queue:Lost"),
         ] {
-            let expected = Change { policy, value: value.to_owned() };
-            assert_eq!(parse_change(typed), Ok(expected));
+            assert_eq!(parse_change(typed), Ok((policy, value.to_owned())));
         }
         for typed in ["max-length", "speed=5", "retry-delay=10", "dead-letter=lost", "paused=x"] {
             assert!(parse_change(typed).is_err(), "{typed}");
