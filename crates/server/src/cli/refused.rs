@@ -48,7 +48,7 @@ pub(crate) struct Refused {
     /// The flags to append to a suggested command.
     flags: String,
     /// An existing object that the user may have meant.
-    similar: Option<Box<Destination>>,
+    pub(super) similar: Option<Box<Destination>>,
 }
 
 impl Refused {
@@ -89,11 +89,6 @@ impl Refused {
     pub(crate) fn conflicting_option(&self) -> Option<&str> {
         let (_, rest) = self.refusal.sentence.rsplit_once(" with a different value for ")?;
         rest.split(';').next().filter(|_| self.refusal.name == "declared-otherwise")
-    }
-
-    /// Names an existing object that the user may have meant.
-    pub(crate) fn suggest(&mut self, similar: Option<Destination>) {
-        self.similar = similar.map(Box::new);
     }
 
     /// Returns the queue, topic or exchange that does not exist, if that is the error.

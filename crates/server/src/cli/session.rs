@@ -177,7 +177,7 @@ impl Session {
         if let Some(refused) = error.downcast_mut::<Refused>()
             && let Some(missing) = refused.missing()
         {
-            refused.suggest(similar::find(self, &missing).await);
+            refused.similar = similar::find(self, &missing).await.map(Box::new);
         }
         error
     }

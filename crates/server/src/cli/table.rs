@@ -69,14 +69,10 @@ impl Table {
         omitted.map(|(title, ..)| title.clone()).collect()
     }
 
-    /// Returns true if a column was omitted or a text was shortened.
-    pub(crate) fn is_incomplete(&self) -> bool {
-        self.is_shortened || self.shown.is_some_and(|shown| shown < self.columns.len())
-    }
-
     /// Returns a line that tells how to see the complete table, or nothing if it is complete.
     pub(crate) fn footer(&self) -> String {
-        if self.is_incomplete() { footer(&self.omitted(), self.width_max) } else { String::new() }
+        let is_complete = !self.is_shortened && self.omitted().is_empty();
+        if is_complete { String::new() } else { footer(&self.omitted(), self.width_max) }
     }
 
     /// Returns the widths of the columns that are shown.
