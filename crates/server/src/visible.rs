@@ -6,6 +6,8 @@
 use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use percent_encoding::percent_encode_byte;
+
 /// Returns true for control characters, and for invisible characters that reorder text, break
 /// lines or make two names look alike. Joiners are not included, because scripts and emoji need
 /// them.
@@ -47,9 +49,7 @@ pub(crate) fn percent_encoded(text: &str) -> String {
     let mut encoded = String::with_capacity(text.len());
     for c in text.chars() {
         if is_hidden(c) {
-            for byte in c.encode_utf8(&mut [0; 4]).bytes() {
-                let _ = write!(encoded, "%{byte:02X}");
-            }
+            encoded.extend(c.encode_utf8(&mut [0; 4]).bytes().map(percent_encode_byte));
         } else {
             encoded.push(c);
         }
