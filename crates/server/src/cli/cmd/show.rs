@@ -65,12 +65,7 @@ impl Show {
             let part = Part::ask(&session, what, Pages::of(list, Some(&self.destination))).await?;
             shown.parts.push(part);
         }
-        if self.json {
-            return print(&shown.json());
-        }
-        let mut text = String::new();
-        shown.tables(&mut text, terminal_width());
-        print(&text)
+        print(&if self.json { shown.json() } else { shown.tables(terminal_width()) })
     }
 }
 
@@ -144,21 +139,22 @@ impl Shown {
         item.fields().filter(|field| !is_replaced(&field.key)).map(row).collect()
     }
 
-    /// Writes one field per line, followed by a table for each type of related object.
-    fn tables(&self, text: &mut String, width: Option<usize>) {
-        text.push_str(&pairs(self.rows()));
+    /// Returns one field per line, followed by a table for each type of related object.
+    fn tables(&self, width: Option<usize>) -> String {
+        let mut text = pairs(self.rows());
         for Part { what, items, is_cut } in self.parts.iter().filter(|part| !part.items.is_empty())
         {
             let title = heading(what);
             let _ = writeln!(text, "\n{title}");
             let mut columns = Columns::of(what, items, width);
-            columns.write(text, items);
+            columns.write(&mut text, items);
             text.push_str(&columns.footer());
             if *is_cut {
                 let list = title.to_lowercase();
                 let _ = writeln!(text, "There are more. To list all, use \"courant ls {list}\".");
             }
         }
+        text
     }
 }
 
@@ -174,12 +170,7 @@ mod tests {
         let none = Part { what: "subscriptions", items: Vec::new(), is_cut: false };
         let mut shown = Shown { item, parts: vec![part, none] };
         let tables = "Queue  orders\n\nBindings\nFrom  Queue\nlogs  orders\n";
-        let text = |shown: &Shown| {
-            let mut text = String::new();
-            shown.tables(&mut text, Some(80));
-            text
-        };
-        assert_eq!(text(&shown), tables);
+        assert_eq!(shown.tables(Some(80)), tables);
         assert_eq!(
             shown.json(),
             "{\"queue\":\"orders\",\"bindings_list\":[{\"from\":\"logs\",\"queue\":\"orders\"}],\
@@ -187,7 +178,7 @@ mod tests {
         );
         shown.parts[0].is_cut = true;
         assert_eq!(
-            text(&shown),
+            shown.tables(Some(80)),
             format!("{tables}There are more. To list all, use \"courant ls bindings\".\n")
         );
         assert!(shown.json().ends_with(",\"is_cut\":true}\n"));
