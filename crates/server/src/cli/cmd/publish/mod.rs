@@ -203,7 +203,6 @@ impl Publish {
             open: VecDeque::new(),
             open_bytes: 0,
             line: 0,
-            open_lines: VecDeque::new(),
             counts: Counts::default(),
             short_of: None,
             has_said_why: false,
@@ -286,13 +285,11 @@ struct Run<'a> {
     to: courant_client::Destination,
     source: Source,
     template: NewMessage,
-    /// The unconfirmed messages and their body sizes.
-    open: VecDeque<(Sent, usize)>,
+    /// The unconfirmed messages, each with its body size and line number.
+    open: VecDeque<(Sent, usize, u64)>,
     open_bytes: usize,
     /// The number of the last line that was read.
     line: u64,
-    /// The line number of each message in `open`.
-    open_lines: VecDeque<u64>,
     counts: Counts,
     /// What the broker is short of.
     short_of: Option<String>,
@@ -300,7 +297,8 @@ struct Run<'a> {
     has_said_why: bool,
 }
 
-type Outcome = Result<Confirm, PublishError>;
+/// The response to a message, with its body size and line number.
+type Outcome = (Result<Confirm, PublishError>, usize, u64);
 
 impl Run<'_> {
     async fn drive(&mut self, signals: &mut Signals) -> anyhow::Result<()> {
@@ -366,10 +364,9 @@ impl Run<'_> {
                 PublishError::Closed => self.session.lost(),
                 error => self.failed(error, self.line),
             })?;
-            self.open_lines.push_back(self.line);
             self.counts.sent += 1;
             self.open_bytes += bytes;
-            self.open.push_back((sent, bytes));
+            self.open.push_back((sent, bytes, self.line));
         }
         Ok(())
     }
@@ -391,13 +388,12 @@ impl Run<'_> {
     }
 
     /// Counts and prints the responses, and returns the first error.
-    fn take(&mut self, outcomes: Vec<(Outcome, usize)>) -> anyhow::Result<Option<anyhow::Error>> {
+    fn take(&mut self, outcomes: Vec<Outcome>) -> anyhow::Result<Option<anyhow::Error>> {
         let name = self.publish.destination.to_string();
         let key = self.publish.key.as_deref();
         let (mut printed, mut returned, mut first) = (Vec::new(), Vec::new(), None);
-        for (outcome, bytes) in outcomes {
+        for (outcome, bytes, line) in outcomes {
             self.open_bytes -= bytes;
-            let line = self.open_lines.pop_front().unwrap_or_default();
             let confirm = match outcome {
                 Ok(confirm) => confirm,
                 Err(PublishError::Returned(back)) => {
@@ -446,13 +442,13 @@ impl Run<'_> {
 
 /// Waits for answers, in their order, and takes all that are there. Loses nothing when it is given
 /// up.
-async fn answers(open: &mut VecDeque<(Sent, usize)>) -> Vec<(Outcome, usize)> {
+async fn answers(open: &mut VecDeque<(Sent, usize, u64)>) -> Vec<Outcome> {
     poll_fn(|context| {
         let mut answers = Vec::new();
-        while let Some((sent, bytes)) = open.front_mut()
+        while let Some((sent, bytes, line)) = open.front_mut()
             && let Poll::Ready(outcome) = Pin::new(sent).poll(context)
         {
-            answers.push((outcome, *bytes));
+            answers.push((outcome, *bytes, *line));
             open.pop_front();
         }
         if answers.is_empty() { Poll::Pending } else { Poll::Ready(answers) }
