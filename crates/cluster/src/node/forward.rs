@@ -274,22 +274,18 @@ pub(super) async fn accept(
     serve(tunnel, requests, carrier)
 }
 
-/// Serves a link from a shard on another node.
+/// Serves a link from another node: from its home for [`Method::Home`], or else from a shard.
 pub(super) async fn accept_link(
     member: &Member,
+    method: Method,
     requests: Streaming<Forwarded>,
 ) -> Result<Responses<Forwarded>, Status> {
-    let broker = once_leading(member, &member.role.serving).await;
-    serve(broker.map(|broker| broker.accept_link()), requests, Arc::default())
-}
-
-/// Serves the home of another node.
-pub(super) async fn accept_home(
-    member: &Member,
-    requests: Streaming<Forwarded>,
-) -> Result<Responses<Forwarded>, Status> {
-    let homes = once_leading(member, &member.role.homes).await;
-    serve(homes.map(|homes| homes.accept()), requests, Arc::default())
+    let tunnel = if method == Method::Home {
+        once_leading(member, &member.role.homes).await.map(|homes| homes.accept())
+    } else {
+        once_leading(member, &member.role.serving).await.map(|broker| broker.accept_link())
+    };
+    serve(tunnel, requests, Arc::default())
 }
 
 /// Returns a part of the term of a member that leads. A new leader needs a moment to start it.

@@ -94,11 +94,8 @@ impl Joined {
             Method::Forward => call.stream(move |requests| async move {
                 forward::accept(&self.core, &self.member, requests).await
             }),
-            Method::Home => call.stream(move |requests| async move {
-                forward::accept_home(&self.member, requests).await
-            }),
-            Method::Link => call.stream(move |requests| async move {
-                forward::accept_link(&self.member, requests).await
+            Method::Home | Method::Link => call.stream(move |requests| async move {
+                forward::accept_link(&self.member, method, requests).await
             }),
         }
     }
