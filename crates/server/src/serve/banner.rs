@@ -120,20 +120,7 @@ impl Banner<'_> {
     }
 
     /// Returns a command that publishes a message to this broker from this host.
-    fn publish_command(&self) -> String {
-        let mut address = self.addresses.native;
-        if address.ip().is_unspecified() {
-            // A listener on `[::]` accepts IPv4 too.
-            address = SocketAddr::from((Ipv4Addr::LOCALHOST, address.port()));
-        }
-        let mut command = "courant pub queue:hello \"first message\" --declare".to_owned();
-        if address.to_string() != ADDRESS_DEFAULT {
-            let _ = write!(command, " --addr {}", shell::word(&address));
-        }
-        command
-    }
-
-    /// Like [`Self::publish_command`], with placeholders for the login and the CA if needed.
+    /// It has placeholders for the login and the CA if they are needed.
     fn first_command(&self) -> String {
         let admits_this_host = |it: &Anonymous| {
             it.listener == ListenerKind::Native && it.networks.contains(Ipv4Addr::LOCALHOST.into())
@@ -150,7 +137,16 @@ impl Banner<'_> {
             ""
         };
         let tls = if self.settings.native.tls_required { " --ca CA_FILE" } else { "" };
-        format!("{login}{}{tls}", self.publish_command())
+        let mut address = self.addresses.native;
+        if address.ip().is_unspecified() {
+            // A listener on `[::]` accepts IPv4 too.
+            address = SocketAddr::from((Ipv4Addr::LOCALHOST, address.port()));
+        }
+        let mut command = format!("{login}courant pub queue:hello \"first message\" --declare");
+        if address.to_string() != ADDRESS_DEFAULT {
+            let _ = write!(command, " --addr {}", shell::word(&address));
+        }
+        command + tls
     }
 
     fn ready_lines(&self) -> String {
