@@ -15,8 +15,7 @@ pub(super) async fn declare(
     settings: &QueuePolicies,
 ) -> Result<String, Refused> {
     match session.declare_queue_with(name, settings).await {
-        Ok(generated) if name.is_empty() => Ok(generated),
-        Ok(_) => Ok(name.to_owned()),
+        Ok(declared) => Ok(declared),
         Err(refusal) if name.is_empty() => Err(settings_error(refusal, "queue:", settings)),
         Err(refusal) => Err(declaration_error(session, refusal, name, settings).await),
     }
