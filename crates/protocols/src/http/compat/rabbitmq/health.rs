@@ -1,7 +1,6 @@
 //! The health checks. They require a login, but no permission.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -106,7 +105,7 @@ async fn certificate(caller: Caller, Path((within, unit)): Path<(u64, String)>) 
         "years" => 365,
         _ => return Err(Problem::bad("the unit must be days, weeks, months or years")),
     };
-    let now_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+    let now_s = crate::clock::wall_ms() / 1000;
     let until_s = now_s.saturating_add(within.saturating_mul(days * 86_400));
     let expiry_s = caller.connection.gate.broker.certificate_expiry();
     let expires = expiry_s.is_some_and(|expiry_s| expiry_s <= until_s);
