@@ -79,7 +79,7 @@ fn main() -> ExitCode {
         Command::Lint(selection) => steps::run(checks::lint::STEPS, &selection),
         Command::External(selection) => steps::run(checks::external::STEPS, &selection),
         Command::Soak(selection) => {
-            steps::run_with_lanes(checks::soak::STEPS, checks::soak::LANES, &selection)
+            steps::run_in_phases(checks::soak::PHASES, checks::soak::LANES, &selection)
         }
         Command::Fix => checks::lint::fix(),
         Command::Proto => proto::generate(),

@@ -56,37 +56,62 @@ struct Report {
 
 /// Runs the selected steps, and fails if any of them failed.
 pub(crate) fn run(steps: &[Step], selection: &Selection) -> Result<()> {
-    run_with_lanes(steps, &[], selection)
+    run_in_phases(&[steps], &[], selection)
 }
 
-/// Like [`run`], but continues while the steps of the lanes run.
-pub(crate) fn run_with_lanes(steps: &[Step], lanes: &[Lane], selection: &Selection) -> Result<()> {
+/// Like [`run`], but continues while the steps of the lanes run. A phase starts when all steps of
+/// the previous one have ended.
+pub(crate) fn run_in_phases(
+    phases: &[&[Step]],
+    lanes: &[Lane],
+    selection: &Selection,
+) -> Result<()> {
+    let steps = || phases.iter().copied().flatten();
     let given = selection.steps.iter().chain(&selection.skip).map(String::as_str);
     for name in given.chain(lanes.iter().flat_map(|lane| lane.steps).copied()) {
-        if !steps.iter().any(|step| step.name == name) {
-            let names: Vec<_> = steps.iter().map(|step| step.name).collect();
+        if !steps().any(|step| step.name == name) {
+            let names: Vec<_> = steps().map(|step| step.name).collect();
             bail!("there is no step `{name}`; the steps are {}", names.join(", "));
         }
     }
     if selection.list {
-        for step in steps {
+        for step in steps() {
             eprintln!("{:<16}{}", step.name, step.about);
         }
         return Ok(());
     }
-    summary(&run_selected(steps, lanes, selection, &workspace::root()?)?)
+    summary(&run_selected(phases, lanes, selection, &workspace::root()?)?)
 }
 
 /// Returns a report for each step, in their order.
 fn run_selected(
-    steps: &[Step],
+    phases: &[&[Step]],
     lanes: &[Lane],
     selection: &Selection,
     root: &Path,
 ) -> Result<Vec<Report>> {
     // A queued step could neither stop the others nor be stopped.
     let lanes = if selection.fail_fast { &[] } else { lanes };
-    let mut done = std::thread::scope(|scope| {
+    let mut done = Vec::new();
+    for phase in phases {
+        run_phase(phase, lanes, selection, root, &mut done)?;
+    }
+    let report = |&Step { name, .. }| match done.iter().position(|it| it.name == name) {
+        Some(index) => done.remove(index),
+        None => Report { name, took: Duration::ZERO, result: None },
+    };
+    Ok(phases.iter().copied().flatten().map(report).collect())
+}
+
+/// Adds the reports of the selected steps to `done`.
+fn run_phase(
+    steps: &[Step],
+    lanes: &[Lane],
+    selection: &Selection,
+    root: &Path,
+    done: &mut Vec<Report>,
+) -> Result<()> {
+    std::thread::scope(|scope| {
         let start = |&Lane { niceness, .. }| {
             let (queue, queued) = mpsc::sync_channel(steps.len());
             let worker = scope.spawn(move || {
@@ -97,7 +122,6 @@ fn run_selected(
             (queue, worker)
         };
         let (queues, workers): (Vec<_>, Vec<_>) = lanes.iter().map(start).unzip();
-        let mut done = Vec::<Report>::new();
         for step in steps.iter().filter(|step| selection.has(step.name)) {
             if selection.fail_fast && done.iter().any(|it| matches!(it.result, Some(Err(_)))) {
                 break;
@@ -111,13 +135,8 @@ fn run_selected(
         for worker in workers {
             done.extend(worker.join().map_err(|_| anyhow!("a step panicked"))?);
         }
-        anyhow::Ok(done)
-    })?;
-    let report = |&Step { name, .. }| match done.iter().position(|it| it.name == name) {
-        Some(index) => done.remove(index),
-        None => Report { name, took: Duration::ZERO, result: None },
-    };
-    Ok(steps.iter().map(report).collect())
+        Ok(())
+    })
 }
 
 fn run_step(step: &Step, root: &Path) -> Report {
@@ -186,10 +205,28 @@ mod tests {
         let skip = vec!["skipped".to_owned()];
         let selection = Selection { steps: Vec::new(), skip, fail_fast: false, list: false };
         let lanes = [&["slow"], &["last"]].map(|steps| Lane { steps, niceness: 0 });
-        let reports = run_selected(&steps, &lanes, &selection, Path::new(".")).unwrap();
+        let reports = run_selected(&[&steps], &lanes, &selection, Path::new(".")).unwrap();
         let Some(Err(error)) = &reports[0].result else { panic!("the first step has not failed") };
         assert_eq!(error.to_string(), "the last step has run: true");
         assert!(reports[1].result.is_none());
         assert_eq!(summary(&reports).unwrap_err().to_string(), "failed: slow");
+    }
+
+    #[test]
+    fn a_phase_waits_for_the_lanes_of_the_previous_one() {
+        static HAS_ENDED: AtomicBool = AtomicBool::new(false);
+        let slow = |_: &Path| {
+            std::thread::sleep(Duration::from_millis(200));
+            HAS_ENDED.store(true, SeqCst);
+            Ok(Outcome::Passed)
+        };
+        let timed = |_: &Path| bail!("the lane has ended: {}", HAS_ENDED.load(SeqCst));
+        let first = [Step { name: "slow", about: "", run: slow }];
+        let second = [Step { name: "timed", about: "", run: timed }];
+        let lanes = [Lane { steps: &["slow"], niceness: 0 }];
+        let all = Selection { steps: Vec::new(), skip: Vec::new(), fail_fast: false, list: false };
+        let reports = run_selected(&[&first, &second], &lanes, &all, Path::new(".")).unwrap();
+        let Some(Err(error)) = &reports[1].result else { panic!("the second step has not run") };
+        assert_eq!(error.to_string(), "the lane has ended: true");
     }
 }

@@ -13,13 +13,13 @@ use crate::steps::{Lane, Step};
 use crate::{campaigns, clients, counts, dashboard, debian, fuzz, package, packages, sql};
 
 pub(crate) const LANES: &[Lane] = &[
-    // These have generous deadlines. The two longest mostly wait for elections and leases.
+    // `resuming` and `sql` are long, but mostly wait for elections and leases.
     Lane {
-        steps: &["resuming", "sql", "package", "debian", "containers", "fuzz", "arm64"],
+        steps: &["resuming", "sql", "package", "fuzz", "arm64", "debian", "containers"],
         niceness: 4,
     },
     Lane { steps: &["topologies"], niceness: 4 },
-    // These only compute, so they use the CPU time that the others spend waiting.
+    // These steps only compute, so they use the CPU time that the others spend waiting.
     Lane { steps: &["macos", "doc", "counts", "builds"], niceness: 19 },
 ];
 
@@ -34,8 +34,10 @@ const RESUMING: &[&str] = &[
     "cluster::resuming::transactions::",
 ];
 
-/// The steps with the tightest time limits come last, when the lanes are usually done.
-pub(crate) const STEPS: &[Step] = &[
+pub(crate) const PHASES: &[&[Step]] = &[OVERLAPPING, TIMED];
+
+/// The steps that share the machine.
+const OVERLAPPING: &[Step] = &[
     Step {
         name: "packages",
         about: "the system packages of the steps that run in lanes",
@@ -68,8 +70,6 @@ pub(crate) const STEPS: &[Step] = &[
     },
     Step { name: "sql", about: "the storage and outbox campaigns on databases", run: sql::soak },
     Step { name: "package", about: "cargo package and cargo install", run: package::check },
-    Step { name: "debian", about: "the Debian package on a fresh system", run: debian::check },
-    Step { name: "containers", about: "the image, Compose file and chart", run: containers::check },
     Step { name: "fuzz", about: "every fuzz target, for a few seconds", run: |_| fuzz::check() },
     Step { name: "arm64", about: "the quick start on emulated arm64", run: platforms::arm64 },
     Step {
@@ -85,7 +85,10 @@ pub(crate) const STEPS: &[Step] = &[
             external::tests(root, &mut cargo_at_full_size(root)?)
         },
     },
-    // It would starve beside `external`, which runs 20 brokers at a time.
+    // The mount namespaces of these two steps would keep the FUSE mounts of `external` busy.
+    Step { name: "debian", about: "the Debian package on a fresh system", run: debian::check },
+    Step { name: "containers", about: "the image, Compose file and chart", run: containers::check },
+    // `topologies` starts after `external`, whose 20 brokers would starve it.
     Step {
         name: "topologies",
         about: "random topologies deliver on several shards as on one",
@@ -127,6 +130,10 @@ pub(crate) const STEPS: &[Step] = &[
         about: "the campaign's checker finds injected bugs",
         run: |_| campaign("cluster-bugs --seed 1"),
     },
+];
+
+/// The campaigns with tight time limits, which run alone.
+const TIMED: &[Step] = &[
     Step {
         name: "backlog",
         about: "memory, disk and recovery time of a long backlog",
@@ -177,6 +184,7 @@ fn install(root: &Path) -> Result<Outcome> {
 fn build_programs(root: &Path) -> Result<Outcome> {
     process::shipped_binary(root)?;
     process::run(process::cargo(root).args(TEST).arg("--no-run"))?;
+    process::run(process::cargo(root).args(TEST).args(["--no-run", "--test", "external"]))?;
     process::test_binary(root, "courant")?;
     process::test_binary(root, "campaign").map(|_| Outcome::Passed)
 }
