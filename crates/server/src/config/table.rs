@@ -235,8 +235,8 @@ pub(crate) const OPTIONS: &[Row] = options! {
          cluster gets more with `courant cluster shards`";
     Restart "cluster.replicas" => Count(cluster_replicas, 3, 5),
         "Number of nodes that store each shard: 3 or 5, and not 4. Shard 0 is on every \
-         node, so this has no effect with one shard. It cannot change after the cluster has \
-         formed";
+         node, so this has no effect with one shard. It cannot change once the cluster has \
+         several shards";
     Restart "cluster.election_timeout" =>
         Time(failover.election_timeout, Duration::from_millis(500), Duration::from_mins(1)),
         "Time for one round of an election. A failover takes about 2.5 times as long, and a \
