@@ -92,7 +92,7 @@ pub(super) async fn fresh_reports(core: &Core) -> Result<Vec<Hello>, String> {
     let greetings = membership.nodes().map(|(_, node)| async {
         let client = core.channels.to(&node.addr, Target::default());
         let hello = timeout(members::CHANGE_TIMEOUT, client.call(Method::Hello, ())).await;
-        hello.ok().and_then(Result::ok).ok_or_else(|| format!("{} is offline", node.addr))
+        hello.ok().and_then(Result::ok).ok_or_else(|| format!("{} did not respond", node.addr))
     });
     try_join_all(greetings).await
 }

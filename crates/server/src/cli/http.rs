@@ -213,8 +213,8 @@ impl Node {
         let why = match timeout(limit, exchange(stream, request)).await {
             Ok(Ok(response)) => return Ok(response),
             Ok(Err(error)) => format!(
-                "the connection ended without an HTTP response ({error}). Check that this is the \
-                 broker's HTTP port, which is {HTTP_PORT} by default"
+                "the connection ended without an HTTP response ({error}). Either the broker has \
+                 stopped, or this is not its HTTP port, which is {HTTP_PORT} by default"
             ),
             Err(_) => format!("no response within {} seconds", limit.as_secs()),
         };
