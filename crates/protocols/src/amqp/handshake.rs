@@ -319,7 +319,10 @@ impl Greeting<'_> {
                 }
                 other => other.explain(&vhost),
             };
-            let problem = Problem { refusal, ..Problem::connection(code::NOT_ALLOWED, text) };
+            // Many clients do not reconnect after `NOT_ALLOWED`.
+            let is_temporary = refusal.is_shutdown() || refusal == Refusal::NoLeader;
+            let code = if is_temporary { code::CONNECTION_FORCED } else { code::NOT_ALLOWED };
+            let problem = Problem { refusal, ..Problem::connection(code, text) };
             Parted::Problem(problem, MethodId(10, 40))
         })?;
         self.waits_for_log = true;

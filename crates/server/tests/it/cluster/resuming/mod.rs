@@ -538,6 +538,19 @@ fn without_a_majority_clients_learn_why_they_are_closed() {
 }
 
 #[test]
+fn a_handshake_that_loses_the_leader_gets_a_code_that_clients_retry() {
+    let mut cluster =
+        Cluster::launched(3, |node| node.set("COURANT_NATIVE_HANDSHAKE_TIMEOUT", "60s"));
+    let node = cluster.follower();
+    let mut client = Amqp::raw(cluster[node].addresses.amqp).unwrap();
+    client.set_timeout(PATIENCE).unwrap();
+    client.greet().unwrap();
+    (0..3).filter(|it| *it != node).for_each(|it| cluster[it].kill());
+    let close = client.call(0, MethodId(10, 40), |it| it.short(b"/").short(b"").u8(0)).unwrap();
+    assert_eq!((close.id, close.code()), (id::CLOSE, 320), "{}", close.text());
+}
+
+#[test]
 fn a_resumed_connection_is_listed_and_can_be_closed() {
     let mut cluster = Cluster::start(3);
     let (leader, node) = (cluster.leader(), cluster.follower());
