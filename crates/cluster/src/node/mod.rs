@@ -78,9 +78,8 @@ impl Node {
     /// Opens the cluster port and, if it belongs to a member, the data directory. A node that is
     /// not a member yet changes nothing before [`Self::serve`]. Requires a tokio runtime.
     /// The shards share the memory limits of `broker`.
-    ///
-    /// A future is compiled in the crate that polls it. The box keeps a second copy of Raft out of
-    /// the caller's crate, which is optimized for size.
+    // A future is compiled in the crate that polls it. The box keeps a second copy of Raft out of
+    // the caller's crate, which is optimized for size.
     #[inline(never)]
     pub fn start(
         options: ClusterOptions,
