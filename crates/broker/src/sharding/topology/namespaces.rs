@@ -34,9 +34,7 @@ impl Session {
     /// Creates a namespace on all shards.
     pub(crate) async fn declare_namespace_everywhere(&mut self, name: &str) -> Result<(), Refusal> {
         let change = Topology::DeclareNamespace(name);
-        let Some(partition) = self.shard.partition.get().cloned() else {
-            return self.change_one(change).await;
-        };
+        let partition = self.shard.partition.get().cloned().ok_or(Refusal::NotSupported)?;
         self.shard.lock().engine.permit_change(self.id, &change)?;
         // The shards declare it without a user, so only this session can log that.
         let mut audit = Audit::new(&self.reporter.party);
