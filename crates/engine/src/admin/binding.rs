@@ -57,7 +57,7 @@ impl Engine {
         Ok(Admission::Log(Record::ExchangeDeclared { id, namespace, name, spec }))
     }
 
-    fn spec_of(
+    pub(super) fn spec_of(
         &self,
         namespace: NamespaceId,
         options: ExchangeOptions<'_>,

@@ -103,6 +103,11 @@ impl Engine {
         Some(LocalCopy { id: *id, is_current, is_bound: self.is_bound(*id) })
     }
 
+    /// Returns the ID of the copy with this name, if it has bindings.
+    pub fn bound_copy(&self, session: SessionId, name: &str) -> Option<ExchangeId> {
+        Some(self.exchange_in(session, name).ok()?.id).filter(|id| self.is_bound(*id))
+    }
+
     /// Returns the record that deletes a copy, or `None` if there is none. With `only`, any copy
     /// that has another ID remains.
     pub fn admit_copy_deletion(

@@ -144,6 +144,26 @@ impl Engine {
         Ok((exchange.extras.clone(), policy.cloned()))
     }
 
+    /// Returns the AMQP options of an exchange as the routing table has them, if the session may
+    /// probe it. With `declared`, it must have these options, and the session must be permitted to
+    /// declare it.
+    pub fn exchange_in_table(
+        &self,
+        session: SessionId,
+        name: &str,
+        declared: Option<ExchangeOptions<'_>>,
+    ) -> Option<ExchangeExtras> {
+        let who = self.session(session).ok()?;
+        let found = self.volatile.routing_table.find(&self.namespace_name(who.namespace)?, name)?;
+        let Some(options) = declared else {
+            return who.allow_any(Scope::Exchange, name).ok().map(|()| found.extras.clone());
+        };
+        self.permit_change(session, &Topology::DeclareExchange(name, options)).ok()?;
+        // The owner of an auto-delete exchange has to postpone its deletion.
+        let spec = self.spec_of(who.namespace, options).ok().filter(|it| !it.auto_delete)?;
+        (spec == found.spec).then(|| found.extras.clone())
+    }
+
     /// Returns the records that create an exchange with AMQP options. There are none if the
     /// exchange exists or is being created, in which case the caller compares these options.
     pub fn admit_exchange<'a>(

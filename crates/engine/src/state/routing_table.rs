@@ -83,7 +83,7 @@ pub struct RoutingTable {
 pub(crate) struct Found<'a> {
     name: &'a FullName,
     place: (u16, ExchangeId),
-    spec: ExchangeSpec,
+    pub(crate) spec: ExchangeSpec,
     pub(crate) extras: &'a ExchangeExtras,
 }
 

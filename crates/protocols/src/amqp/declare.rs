@@ -67,6 +67,11 @@ pub(crate) async fn exchange(
     let (kind, mut wanted) = exchange_arguments(kind, arguments)?;
     wanted.durable = Some(is_durable);
     let mut options = ExchangeOptions { kind, is_internal, auto_delete, alternate: None };
+    let stopped = session.exchange_of_stopped_shard(name, Some(options));
+    let stopped = stopped.filter(|it| it.alternate == wanted.alternate);
+    if stopped.is_some_and(|it| it.durable.is_none() || difference(&wanted, &it).is_none()) {
+        return Ok(false);
+    }
     let exists = session.routed().has_exchange(name).await;
     if name.starts_with(RESERVED) && !exists {
         return Err(reserved("exchange", name));
@@ -106,7 +111,8 @@ async fn extras_of(session: &mut Session, name: &str) -> Option<ExchangeExtras> 
 
 /// Creates an exchange if it is one of the [`BUILT_IN`] ones and belongs to another shard.
 pub(super) async fn provide_remote(session: &mut Session, name: &str) -> Result<(), Problem> {
-    if BUILT_IN.contains(&name) && !session.is_own(name) {
+    let is_remote = BUILT_IN.contains(&name) && !session.is_own(name);
+    if is_remote && session.exchange_of_stopped_shard(name, None).is_none() {
         Box::pin(session.provide(name)).await.map_err(|it| Problem::about(it, name))?;
     }
     Ok(())

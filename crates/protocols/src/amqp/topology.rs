@@ -98,12 +98,12 @@ impl Channel {
             [0, 1, 2, 3, 4].map(|nth| bits.is_set(nth));
         not_default(name)?;
         declare::provide_remote(&mut self.session, name).await?;
-        if is_passive {
-            let found = self.session.routed().probe_exchange(name).await;
-            found.map_err(|it| exchange_problem(it, name))?;
-        } else {
+        if !is_passive {
             let flags = (is_durable, auto_delete, is_internal);
             declare::exchange(&mut self.session, (name, kind), flags, *arguments).await?;
+        } else if self.session.exchange_of_stopped_shard(name, None).is_none() {
+            let found = self.session.routed().probe_exchange(name).await;
+            found.map_err(|it| exchange_problem(it, name))?;
         }
         self.respond(id::EXCHANGE_DECLARE_OK, no_wait, |it| it);
         Ok(())

@@ -5,10 +5,15 @@
 //! exchange. A copy with bindings is therefore always current and registered, wherever a crash or a
 //! concurrent deletion interrupts the steps. A copy without bindings can be outdated, but it routes
 //! nothing, and the next binding replaces it.
+//!
+//! Applications repeat their declarations whenever they connect. While the owner has no leader, a
+//! copy with bindings and the routing table answer in its place.
 
 use crate::session::Session;
 use crate::sharding::topology::listeners::request;
-use courant_engine::{BindTo, ExchangeId, ExchangeKind, Original, Refusal, Topology};
+use courant_engine::{
+    BindTo, ExchangeExtras, ExchangeId, ExchangeKind, ExchangeOptions, Original, Refusal, Topology,
+};
 
 /// How often a binding starts over because its exchange or its copy was deleted meanwhile.
 const ATTEMPTS_MAX: usize = 16;
@@ -22,9 +27,14 @@ impl Session {
     pub(crate) async fn bind_to_copy(&mut self, binding: Binding<'_>) -> Result<(), Refusal> {
         let (id, exchange) = (self.id, binding.0);
         for _ in 0..ATTEMPTS_MAX {
-            let original = self.ask_owner(exchange, request::describe_original(exchange)).await??;
-            self.shard.lock().engine.could_bind_copy(id, original.kind, binding)?;
-            let Some(copy) = self.registered_copy(exchange, &original).await? else { continue };
+            let mut copy = self.copy_of_stopped_shard(exchange);
+            if copy.is_none() {
+                let original =
+                    self.ask_owner(exchange, request::describe_original(exchange)).await??;
+                self.shard.lock().engine.could_bind_copy(id, original.kind, binding)?;
+                copy = self.registered_copy(exchange, &original).await?;
+            }
+            let Some(copy) = copy else { continue };
             match self.write_records(|engine, _| engine.admit_copy_binding(id, copy, binding)).await
             {
                 Err(Refusal::NoSuchExchange) => {}
@@ -32,6 +42,26 @@ impl Session {
             }
         }
         Err(Refusal::TooManyRequests)
+    }
+
+    /// Returns the copy of an exchange whose shard has no leader, if it has bindings. The routing
+    /// table must have the exchange, because a restore can leave a copy without its original.
+    fn copy_of_stopped_shard(&self, name: &str) -> Option<ExchangeId> {
+        let copy = self.shard.lock().engine.bound_copy(self.id, name);
+        copy.filter(|_| self.exchange_of_stopped_shard(name, None).is_some())
+    }
+
+    /// Returns the AMQP options of an exchange whose shard has no leader, if the routing table has
+    /// it. With `declared`, it must have these options, and the session must be permitted to
+    /// declare it.
+    #[doc(hidden)]
+    pub fn exchange_of_stopped_shard(
+        &self,
+        name: &str,
+        declared: Option<ExchangeOptions<'_>>,
+    ) -> Option<ExchangeExtras> {
+        self.shard.routing_method().filter(|_| !self.has_leader(self.shard_of(name)))?;
+        self.shard.lock().engine.exchange_in_table(self.id, name, declared)
     }
 
     /// Returns a copy that the owner knows about, or `None` if the binding has to start over.
@@ -107,7 +137,7 @@ impl Session {
         exchange: &str,
         to: BindTo<'_>,
     ) -> Result<Option<ExchangeKind>, Refusal> {
-        if self.is_own(exchange) {
+        if self.is_own(exchange) || self.copy_of_stopped_shard(exchange).is_some() {
             return Ok(self.exchange_kind(exchange, to));
         }
         let bind = Topology::Bind { exchange, to, key: b"" };

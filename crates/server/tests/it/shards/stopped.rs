@@ -6,15 +6,16 @@ use courant_e2e::amqp::Amqp;
 use courant_e2e::broker::site::ADMIN;
 use courant_e2e::broker::{bodies, until};
 use courant_e2e::campaign::outbox::App;
-use courant_e2e::client::field;
+use courant_e2e::client::{Client, field};
 use courant_e2e::cluster::shards::placements;
 use courant_e2e::cluster::{Cluster, WITHIN, poll};
 use courant_e2e::mqtt::{Hello, Mqtt, packet, text};
-use courant_wire::amqp::MethodId;
 use courant_wire::amqp::method::id;
+use courant_wire::amqp::{Basic, Field, MethodId};
 use courant_wire::mqtt::{PacketKind, Version};
 
-/// Flags of `queue.declare`.
+/// Flags of `queue.declare`. `exchange.declare` has the first two as well.
+const PASSIVE: u8 = 1;
 const DURABLE: u8 = 2;
 const EXCLUSIVE: u8 = 4;
 
@@ -36,6 +37,24 @@ fn subscribe(cluster: &Cluster, node: usize, queue: &str) -> Amqp {
     });
     assert_eq!(bound.unwrap().id, id::QUEUE_BIND_OK);
     owner
+}
+
+/// Returns the method of the reply.
+fn declare_exchange(
+    client: &mut Amqp,
+    name: &str,
+    kind: &str,
+    flags: u8,
+    alternate: Option<&str>,
+) -> MethodId {
+    let reply = client.call(1, MethodId(40, 10), |it| {
+        it.u16(0).short(name.as_bytes()).short(kind.as_bytes()).u8(flags).table(|table| {
+            if let Some(alternate) = alternate {
+                table.add("alternate-exchange", Field::Text(alternate.as_bytes()));
+            }
+        })
+    });
+    reply.unwrap().id
 }
 
 fn close_channel(client: &mut Amqp) {
@@ -114,6 +133,64 @@ fn it_closes_only_the_connections_that_hold_something_there() {
     let mut received = vec![idle.expect(id::DELIVER).unwrap().body()];
     received.extend(bodies(&publisher.drain(&far).unwrap()));
     assert_eq!(received, ["before", "after"]);
+}
+
+#[test]
+fn clients_can_repeat_the_declarations_of_its_exchanges() {
+    let mut cluster = Cluster::sharded(5, 2);
+    let (node, lost) = choose_nodes(&mut cluster);
+    let queue = cluster.name_on("q", 0);
+    let (address, native) = (cluster[node].addresses.amqp, cluster[node].addresses.native);
+    let exchanges = ["amqp", "native"].map(|it| cluster.name_on(it, 1));
+    cluster.done(node, &format!("declare exchange {} --type direct", exchanges[1]));
+    let start_application = |body: &str| {
+        let mut client = Amqp::open(address).unwrap();
+        client.set_timeout(WITHIN).unwrap();
+        client.declare(&queue, DURABLE, |_| {}).unwrap();
+        client.call(1, MethodId(85, 10), |it| it.u8(0)).unwrap();
+        for name in &exchanges {
+            for flags in [DURABLE, PASSIVE] {
+                let reply = declare_exchange(&mut client, name, "direct", flags, None);
+                assert_eq!(reply, id::EXCHANGE_DECLARE_OK);
+            }
+            for key in ["always", body] {
+                let bound = client.call(1, MethodId(50, 20), |it| {
+                    let it = it.u16(0).short(queue.as_bytes()).short(name.as_bytes());
+                    it.short(key.as_bytes()).u8(0).table(|_| {})
+                });
+                assert_eq!(bound.unwrap().id, id::QUEUE_BIND_OK);
+                client.publish((name, key), Basic::default(), body.as_bytes()).unwrap();
+                client.expect(id::ACK).unwrap();
+            }
+        }
+        assert_eq!(bodies(&Client::connect(native).unwrap().drain(&queue).unwrap()), [body; 4]);
+    };
+    start_application("before");
+
+    for index in lost {
+        cluster[index].kill();
+    }
+    cluster.wait_status(node, "a stopped shard", |it| placements(it)[1].leader.is_none());
+    start_application("during");
+    // Only the shard can reject a declaration with another type, flag or alternate.
+    let differing = [
+        (&exchanges[0], "fanout", DURABLE, None),
+        (&exchanges[0], "direct", 0, None),
+        (&exchanges[1], "direct", DURABLE, Some("unrouted")),
+    ];
+    std::thread::scope(|scope| {
+        for (name, kind, flags, alternate) in differing {
+            scope.spawn(move || {
+                let mut client = Amqp::open(address).unwrap();
+                client.set_timeout(WITHIN).unwrap();
+                assert_eq!(declare_exchange(&mut client, name, kind, flags, alternate), id::CLOSE);
+            });
+        }
+    });
+
+    cluster.start_all();
+    cluster.wait_balanced();
+    start_application("after");
 }
 
 #[test]
