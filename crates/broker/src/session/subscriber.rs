@@ -207,7 +207,8 @@ impl Session {
             engine.join_unbound_group(self.id, &queue, pattern);
         }
         if self.inspect(&queue) == Err(Refusal::NoSuchQueue) {
-            self.declare_queue_with(&queue, policies).await?;
+            // While shards are added, the caller retries, because the group may need another name.
+            self.change_one(Topology::DeclareQueueWith(&queue, policies)).await?;
         }
         let (exchange, to, key) = (ALL_TOPICS, BindTo::Queue(&queue), pattern.as_bytes());
         self.change(Topology::Bind { exchange, to, key }).await?;

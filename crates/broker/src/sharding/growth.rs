@@ -34,7 +34,8 @@ impl Partition {
 
 impl Session {
     /// Returns true, after a pause, if a request should be sent again to the owner of its name.
-    pub(crate) async fn retries_after(&self, refusal: Refusal, retries: &mut u32) -> bool {
+    #[doc(hidden)]
+    pub async fn retries_after(&self, refusal: Refusal, retries: &mut u32) -> bool {
         *retries += 1;
         let is_open = self.links.is_some() && !self.outbox.is_closed();
         let repeats = refusal == Refusal::ShardsChanging && is_open && *retries <= RETRIES_MAX;

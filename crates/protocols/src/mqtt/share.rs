@@ -62,23 +62,25 @@ impl Handler {
 
     /// Joins a group, which is the durable subscriber of that name on other protocols.
     pub(super) async fn join_group(&mut self, text: &str) -> Result<Tag, Refusal> {
-        let ((_, filter), queue) =
-            split(text).zip(self.door.group_of(text)).ok_or(Refusal::BadName)?;
+        let (_, filter) = split(text).ok_or(Refusal::BadName)?;
         let (key, tag, mut settings) = (key_of(filter), self.new_tag(), group_settings());
         let session_max = self.door.state.session_limits().max_length;
         settings.options.max_length = settings.max_length.max(Some(session_max));
-        for left in (0..JOIN_TRIES).rev() {
-            let mut joined =
-                self.session.join_group_queue(&key, queue.clone(), &settings).await.map(drop);
-            if joined.is_ok() {
-                let to = Subscribed::Queue(&queue);
-                joined = self.session.prepare_subscription(to, tag, listening()).await;
+        let (mut tries_left, mut retries) = (JOIN_TRIES, 0);
+        let queue = loop {
+            // Adding shards can change the name of a group that does not exist yet.
+            let queue = self.door.group_of(text).ok_or(Refusal::BadName)?;
+            let join = async {
+                self.session.join_group_queue(&key, queue.clone(), &settings).await?;
+                self.session.prepare_subscription(Subscribed::Queue(&queue), tag, listening()).await
+            };
+            match join.await {
+                Ok(()) => break queue,
+                Err(Refusal::NoSuchQueue) if tries_left > 1 => tries_left -= 1,
+                Err(refusal) if self.session.retries_after(refusal, &mut retries).await => {}
+                Err(refusal) => return Err(refusal),
             }
-            if joined != Err(Refusal::NoSuchQueue) || left == 0 {
-                joined?;
-                break;
-            }
-        }
+        };
         if self.state.is_persistent()
             && let Err(refusal) = self.set_membership(&queue, true).await
         {

@@ -85,6 +85,30 @@ fn names_and_connections_survive_added_shards() {
     assert_eq!(mqtt(&cluster, "member").message().unwrap().payload, "early");
 }
 
+#[test]
+fn mqtt_clients_join_new_groups_while_shards_are_added() {
+    let mut cluster = Cluster::busy(|_| {});
+    let (address, is_over) = (cluster[1].addresses.mqtt, AtomicBool::new(false));
+    let join = |client: usize| {
+        let hello =
+            Hello { id: &format!("member{client}"), is_clean: true, will: None, expiry_s: 0 };
+        let mut member = Mqtt::open(address, Version::V5, &hello).unwrap().0;
+        member.set_timeout(WITHIN).unwrap();
+        for number in (0..10_000).take_while(|_| !is_over.load(Ordering::Relaxed)) {
+            let group = format!("$share/g/t{client}-{number}");
+            assert_eq!(member.subscribe(&group, 1).unwrap(), 1, "{group}");
+            member.unsubscribe(&group).unwrap();
+        }
+    };
+    std::thread::scope(|scope| {
+        for client in 0..4 {
+            scope.spawn(move || join(client));
+        }
+        grow(&mut cluster, 3);
+        is_over.store(true, Ordering::Relaxed);
+    });
+}
+
 /// Follows "Move a busy queue's work" in the sharding guide.
 #[test]
 fn the_work_of_a_busy_queue_moves_to_a_new_shard() {
