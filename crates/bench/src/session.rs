@@ -4,6 +4,7 @@ use std::future::Future;
 use std::hint::black_box;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use courant::{
@@ -15,6 +16,8 @@ use courant_wire::text::reply;
 
 use crate::engine::BATCH;
 use crate::path::batches;
+
+const DELIVERY_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) fn within_runtime(run: impl Future<Output = Result<()>>) -> Result<()> {
     tokio::runtime::Builder::new_current_thread().enable_time().build()?.block_on(run)
@@ -119,11 +122,20 @@ pub(crate) async fn transient(messages: u64) -> Result<()> {
     for _ in 0..batches(messages) {
         publisher.publish(black_box(&batch), false).ok().context("no room")?;
         verdicts.clear();
-        if let Ok(mut open) = open.lock() {
-            let handles = open.drain(..).map(courant::Selector::One);
-            verdicts.extend(handles.map(|handle| (handle, courant::Verdict::Ack)));
+        let mut deadline = None;
+        loop {
+            if let Ok(mut open) = open.lock() {
+                let handles = open.drain(..).map(courant::Selector::One);
+                verdicts.extend(handles.map(|handle| (handle, courant::Verdict::Ack)));
+            }
+            if verdicts.len() == BATCH as usize {
+                break;
+            }
+            // If a thread of the broker is flushing the outbox, that thread delivers the batch.
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + DELIVERY_TIMEOUT);
+            ensure!(Instant::now() < deadline, "{} were delivered", verdicts.len());
+            tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        ensure!(verdicts.len() == BATCH as usize, "{} were delivered", verdicts.len());
         results.clear();
         consumer.settle(&verdicts, &mut results);
         ensure!(results.iter().all(Result::is_ok), "a verdict was refused");
