@@ -18,6 +18,8 @@ use courant_wire::mqtt::{PacketKind, Version};
 const PASSIVE: u8 = 1;
 const DURABLE: u8 = 2;
 const EXCLUSIVE: u8 = 4;
+/// A flag of `exchange.declare`.
+const AUTO_DELETE: u8 = 4;
 
 /// Returns the leader of shard 0, and two other nodes without which only shard 1 has no majority.
 pub(super) fn choose_nodes(cluster: &mut Cluster) -> (usize, Vec<usize>) {
@@ -166,24 +168,36 @@ fn clients_can_repeat_the_declarations_of_its_exchanges() {
         assert_eq!(bodies(&Client::connect(native).unwrap().drain(&queue).unwrap()), [body; 4]);
     };
     start_application("before");
+    let [with_alternate, auto_delete, missing] =
+        ["with-alternate", "auto-delete", "missing"].map(|it| cluster.name_on(it, 1));
+    let declare = |name: &str, kind: &str, flags: u8, alternate: Option<&str>| {
+        let mut client = Amqp::open(address).unwrap();
+        client.set_timeout(WITHIN).unwrap();
+        declare_exchange(&mut client, name, kind, flags, alternate)
+    };
+    let accepted = id::EXCHANGE_DECLARE_OK;
+    assert_eq!(declare(&with_alternate, "direct", DURABLE, Some("unrouted")), accepted);
+    assert_eq!(declare(&auto_delete, "direct", DURABLE | AUTO_DELETE, None), accepted);
 
     for index in lost {
         cluster[index].kill();
     }
     cluster.wait_status(node, "a stopped shard", |it| placements(it)[1].leader.is_none());
     start_application("during");
-    // Only the shard can reject a declaration with another type, flag or alternate.
-    let differing = [
+    assert_eq!(declare(&with_alternate, "direct", DURABLE, Some("unrouted")), accepted);
+    assert_eq!(declare(&auto_delete, "direct", PASSIVE, None), accepted);
+    let needing_the_shard = [
         (&exchanges[0], "fanout", DURABLE, None),
         (&exchanges[0], "direct", 0, None),
         (&exchanges[1], "direct", DURABLE, Some("unrouted")),
+        (&with_alternate, "direct", DURABLE, None),
+        (&auto_delete, "direct", DURABLE | AUTO_DELETE, None),
+        (&missing, "direct", PASSIVE, None),
     ];
     std::thread::scope(|scope| {
-        for (name, kind, flags, alternate) in differing {
+        for (name, kind, flags, alternate) in needing_the_shard {
             scope.spawn(move || {
-                let mut client = Amqp::open(address).unwrap();
-                client.set_timeout(WITHIN).unwrap();
-                assert_eq!(declare_exchange(&mut client, name, kind, flags, alternate), id::CLOSE);
+                assert_eq!(declare(name, kind, flags, alternate), id::CLOSE, "{name}")
             });
         }
     });
