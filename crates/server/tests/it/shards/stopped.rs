@@ -197,7 +197,7 @@ fn clients_can_repeat_the_declarations_of_its_exchanges() {
     std::thread::scope(|scope| {
         for (name, kind, flags, alternate) in needing_the_shard {
             scope.spawn(move || {
-                assert_eq!(declare(name, kind, flags, alternate), id::CLOSE, "{name}")
+                assert_eq!(declare(name, kind, flags, alternate), id::CLOSE, "{name}");
             });
         }
     });
