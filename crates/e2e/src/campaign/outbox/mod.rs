@@ -13,10 +13,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use courant_sql::{Dialect, ErrorKind, Statement, Value};
 use indicatif::ProgressBar;
 
+use crate::cli::{self, Ended};
 use crate::client::Client;
 use crate::figures::Figures;
 use crate::random::Random;
@@ -97,13 +98,12 @@ pub fn run_on(
     figures: &mut Figures,
 ) -> Result<()> {
     let url = server.database()?.url();
-    let mut app = App::with_outbox(&url)?;
-    app.run("CREATE TABLE orders (payload VARCHAR(64) NOT NULL)")?;
+    App::with_outbox(&url)?.run("CREATE TABLE orders (payload VARCHAR(64) NOT NULL)")?;
     let launch = launch(&url, directory)?;
     let broker = launch.start()?;
     Client::connect(broker.address()?)?.line("DECLARE queue:orders")?;
     let load = Load { url: &url, seed: plan.seed, ..Load::default() };
-    let broker = thread::scope(|scope| {
+    let mut broker = thread::scope(|scope| {
         let load = &load;
         let writers: Vec<_> =
             (0..plan.writers).map(|writer| scope.spawn(move || load.write(writer))).collect();
@@ -114,8 +114,8 @@ pub fn run_on(
         }
         broker
     })?;
-    let drained = wait_until(WITHIN, || app.pending() == Some(0));
-    drained.with_context(|| format!("rows remain in the outbox\n{}", broker.stderr()))?;
+    let mut app = App::new(&url)?;
+    await_drained(&mut app, &mut broker, server)?;
     let messages = Client::connect(broker.address()?)?.drain("orders")?;
     let arrived = crate::broker::bodies(&messages);
     let committed = app.rows("SELECT payload FROM orders")?;
@@ -167,6 +167,31 @@ fn inject(
         }
     }
     Ok(broker)
+}
+
+/// Waits until no row is pending. Its error shows whether the relay, the broker or the database has
+/// stopped.
+fn await_drained(app: &mut App, broker: &mut Server, server: &DbServer) -> Result<()> {
+    let sql = "SELECT id, destination FROM courant_outbox WHERE error IS NULL OR error = '' \
+               ORDER BY id LIMIT 5";
+    let (mut first_rows, mut polls) = (Ok(Vec::new()), 0);
+    let drained = wait_until(WITHIN, || {
+        polls += 1;
+        first_rows = app.rows(sql).map_err(|error| format!("{error:#}"));
+        first_rows.as_ref().is_ok_and(Vec::is_empty)
+    });
+    if drained.is_some() {
+        return Ok(());
+    }
+    let relay = cli::run(broker.address()?, &["explain", "outbox/shop"]).and_then(Ended::success);
+    bail!(
+        "rows remain in the outbox after {polls} polls: {first_rows:?}\n\
+         the broker is alive: {}\n{}\n{}\n{}",
+        broker.is_alive(),
+        relay.unwrap_or_else(|error| format!("explain failed: {error:#}")),
+        broker.stderr(),
+        server.log()
+    )
 }
 
 /// Compares the messages that arrived with the committed rows.
