@@ -67,10 +67,10 @@ fn install(root: &Path) -> Result<()> {
     let package = line.split_whitespace().last().unwrap_or_default();
     let scratch = root.join("target/installed");
     workspace::empty_folder(&scratch)?;
-    let mut install = SideBuild::Installed.cargo("install", root, root)?;
     let head = process::output(Command::new("git").current_dir(root).args(["rev-parse", "HEAD"]))?;
-    // Without the commit, Cargo would reuse the build of an earlier one.
-    install.args(["--locked", "--no-track", "--rev", head.trim(), "--git"]);
+    let commit = head.trim();
+    let mut install = SideBuild::Installed { commit }.cargo("install", root, root)?;
+    install.args(["--locked", "--no-track", "--rev", commit, "--git"]);
     install.arg(format!("file://{}", root.display())).arg(package);
     install.arg("--root").arg(&scratch).env_remove("COURANT_COMMIT");
     process::run(&mut install)?;

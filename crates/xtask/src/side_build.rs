@@ -11,14 +11,15 @@ use crate::{process, workspace};
 /// Cargo names what it builds after the profile, not after the folder of the workspace. So each
 /// copy has its own number of codegen units; else one's crates would be taken for another's.
 #[derive(Clone, Copy)]
-pub(crate) enum SideBuild {
+pub(crate) enum SideBuild<'a> {
     /// The commit before this one.
-    Before = 15,
-    /// What `cargo install --git` checks out.
-    Installed = 14,
+    Before,
+    /// What `cargo install --git` checks out. Cargo never looks for changes in its own checkouts,
+    /// so each commit counts as a separate copy.
+    Installed { commit: &'a str },
 }
 
-impl SideBuild {
+impl SideBuild<'_> {
     /// `cargo SUBCOMMAND` in `source`, with the dependencies of the workspace `root`.
     pub(crate) fn cargo(self, subcommand: &str, root: &Path, source: &Path) -> Result<Command> {
         let target = root.join(std::env::var_os("CARGO_TARGET_DIR").unwrap_or("target".into()));
@@ -26,11 +27,12 @@ impl SideBuild {
         cargo.arg(subcommand).env("CARGO_TARGET_DIR", target.join("side"));
         cargo.env("CARGO_BUILD_BUILD_DIR", &target);
         // Where the dependencies have the same features: the server alone has those of the release.
-        let profile = match self {
-            Self::Before => "dev",
-            Self::Installed => "release",
+        let (profile, units) = match self {
+            Self::Before => ("dev", 15),
+            Self::Installed { commit } => {
+                ("release", 16 + u32::from_str_radix(&format!("{commit:.6}"), 16)?)
+            }
         };
-        let units = self as u8;
         let profiles: Vec<_> = workspace::manifests(source)?
             .iter()
             .map(|manifest| {
