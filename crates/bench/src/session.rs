@@ -122,6 +122,7 @@ pub(crate) async fn transient(messages: u64) -> Result<()> {
     for _ in 0..batches(messages) {
         publisher.publish(black_box(&batch), false).ok().context("no room")?;
         verdicts.clear();
+        // It is set only after a miss, so that the measured path does not read the clock.
         let mut deadline = None;
         loop {
             if let Ok(mut open) = open.lock() {

@@ -179,8 +179,12 @@ fn use_new_queue(client: &mut Client, queue: &str, all: &mut Confirmed) -> Resul
 }
 
 /// Uses new queues through one node until it is stopped. Only a lost connection may interrupt that.
-/// `used` counts the queues.
-fn load(node: usize, address: SocketAddr, is_stopped: &AtomicBool, used: &AtomicU64) -> Confirmed {
+fn load(
+    node: usize,
+    address: SocketAddr,
+    is_stopped: &AtomicBool,
+    used_queues: &AtomicU64,
+) -> Confirmed {
     let (mut confirmed, mut client, start) = (Confirmed::new(), None, Instant::now());
     for number in 0.. {
         if is_stopped.load(Ordering::Relaxed) || start.elapsed() > 10 * WITHIN {
@@ -197,7 +201,7 @@ fn load(node: usize, address: SocketAddr, is_stopped: &AtomicBool, used: &Atomic
             );
             client = None;
         } else {
-            used.fetch_add(1, Ordering::Relaxed);
+            used_queues.fetch_add(1, Ordering::Relaxed);
         }
     }
     confirmed
@@ -208,12 +212,12 @@ fn growing_from_1_to_3_to_6_shards_under_load_and_kills_loses_nothing() {
     let mut cluster = Cluster::busy(|_| {});
     cluster.client(0).line("DECLARE exchange:x kind:direct").unwrap();
     let (mut random, is_stopped) = (Random::new(seed()), AtomicBool::new(false));
-    let used = &AtomicU64::new(0);
+    let used_queues = &AtomicU64::new(0);
     let addresses: Vec<_> = cluster.nodes.iter().map(|it| it.addresses.native).collect();
     let confirmed: Confirmed = std::thread::scope(|scope| {
         let start = |(node, address)| {
             let is_stopped = &is_stopped;
-            scope.spawn(move || load(node, address, is_stopped, used))
+            scope.spawn(move || load(node, address, is_stopped, used_queues))
         };
         let loads: Vec<_> = addresses.into_iter().enumerate().map(start).collect();
         for count in [3, 6] {
@@ -228,8 +232,9 @@ fn growing_from_1_to_3_to_6_shards_under_load_and_kills_loses_nothing() {
         }
         cluster.wait_balanced();
         // About half of these queues are on the last three shards.
-        let enough = used.load(Ordering::Relaxed) + 30;
-        let has_continued = poll(WITHIN, || (used.load(Ordering::Relaxed) >= enough).then_some(()));
+        let enough = used_queues.load(Ordering::Relaxed) + 30;
+        let has_continued =
+            poll(WITHIN, || (used_queues.load(Ordering::Relaxed) >= enough).then_some(()));
         is_stopped.store(true, Ordering::Relaxed);
         assert!(has_continued.is_some(), "the load did not continue on six shards");
         loads.into_iter().flat_map(|it| it.join().unwrap()).collect()

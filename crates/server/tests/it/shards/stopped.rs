@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use courant_e2e::amqp::Amqp;
+use courant_e2e::amqp::{Amqp, Said};
 use courant_e2e::broker::site::ADMIN;
 use courant_e2e::broker::{bodies, until};
 use courant_e2e::campaign::outbox::App;
@@ -18,8 +18,7 @@ use courant_wire::mqtt::{PacketKind, Version};
 const PASSIVE: u8 = 1;
 const DURABLE: u8 = 2;
 const EXCLUSIVE: u8 = 4;
-/// A flag of `exchange.declare`.
-const AUTO_DELETE: u8 = 4;
+const EXCHANGE_AUTO_DELETE: u8 = 4;
 
 /// Returns the leader of shard 0, and two other nodes without which only shard 1 has no majority.
 pub(super) fn choose_nodes(cluster: &mut Cluster) -> (usize, Vec<usize>) {
@@ -41,14 +40,13 @@ fn subscribe(cluster: &Cluster, node: usize, queue: &str) -> Amqp {
     owner
 }
 
-/// Returns the method of the reply.
 fn declare_exchange(
     client: &mut Amqp,
     name: &str,
     kind: &str,
     flags: u8,
     alternate: Option<&str>,
-) -> MethodId {
+) -> Said {
     let reply = client.call(1, MethodId(40, 10), |it| {
         it.u16(0).short(name.as_bytes()).short(kind.as_bytes()).u8(flags).table(|table| {
             if let Some(alternate) = alternate {
@@ -56,7 +54,7 @@ fn declare_exchange(
             }
         })
     });
-    reply.unwrap().id
+    reply.unwrap()
 }
 
 fn close_channel(client: &mut Amqp) {
@@ -153,7 +151,7 @@ fn clients_can_repeat_the_declarations_of_its_exchanges() {
         for name in &exchanges {
             for flags in [DURABLE, PASSIVE] {
                 let reply = declare_exchange(&mut client, name, "direct", flags, None);
-                assert_eq!(reply, id::EXCHANGE_DECLARE_OK);
+                assert_eq!(reply.id, id::EXCHANGE_DECLARE_OK);
             }
             for key in ["always", body] {
                 let bound = client.call(1, MethodId(50, 20), |it| {
@@ -176,28 +174,30 @@ fn clients_can_repeat_the_declarations_of_its_exchanges() {
         declare_exchange(&mut client, name, kind, flags, alternate)
     };
     let accepted = id::EXCHANGE_DECLARE_OK;
-    assert_eq!(declare(&with_alternate, "direct", DURABLE, Some("unrouted")), accepted);
-    assert_eq!(declare(&auto_delete, "direct", DURABLE | AUTO_DELETE, None), accepted);
+    assert_eq!(declare(&with_alternate, "direct", DURABLE, Some("unrouted")).id, accepted);
+    assert_eq!(declare(&auto_delete, "direct", DURABLE | EXCHANGE_AUTO_DELETE, None).id, accepted);
 
     for index in lost {
         cluster[index].kill();
     }
     cluster.wait_status(node, "a stopped shard", |it| placements(it)[1].leader.is_none());
     start_application("during");
-    assert_eq!(declare(&with_alternate, "direct", DURABLE, Some("unrouted")), accepted);
-    assert_eq!(declare(&auto_delete, "direct", PASSIVE, None), accepted);
+    assert_eq!(declare(&with_alternate, "direct", DURABLE, Some("unrouted")).id, accepted);
+    assert_eq!(declare(&auto_delete, "direct", PASSIVE, None).id, accepted);
     let needing_the_shard = [
         (&exchanges[0], "fanout", DURABLE, None),
         (&exchanges[0], "direct", 0, None),
         (&exchanges[1], "direct", DURABLE, Some("unrouted")),
         (&with_alternate, "direct", DURABLE, None),
-        (&auto_delete, "direct", DURABLE | AUTO_DELETE, None),
+        (&auto_delete, "direct", DURABLE | EXCHANGE_AUTO_DELETE, None),
         (&missing, "direct", PASSIVE, None),
     ];
     std::thread::scope(|scope| {
         for (name, kind, flags, alternate) in needing_the_shard {
             scope.spawn(move || {
-                assert_eq!(declare(name, kind, flags, alternate), id::CLOSE, "{name}");
+                let reply = declare(name, kind, flags, alternate);
+                let case = format!("{name} as {kind} with flags {flags}: {}", reply.text());
+                assert!(reply.id == id::CLOSE && reply.text().contains("shard 1"), "{case}");
             });
         }
     });
