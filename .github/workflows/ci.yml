@@ -46,6 +46,11 @@ jobs:
           apt-get update -q
           apt-get install -q -y --no-install-recommends python3-venv
       - run: .ci/run
+      - name: Run the checks that .ci/run leaves out
+        if: ${{ !cancelled() }}
+        run: cargo xtask external browser cluster counts
+        env:
+          CARGO_INCREMENTAL: 0
 
   binaries:
     name: binary and Debian package (${{ matrix.arch }})

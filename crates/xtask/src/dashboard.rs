@@ -17,31 +17,11 @@ const BUILT: &[&str] =
 /// The files that say which packages are needed.
 const PACKAGES: &str = "package-lock.json";
 
-/// Checks the dev build in two layouts.
-pub(crate) fn check(root: &Path) -> Result<Outcome> {
-    check_with(root, &process::dev_binary(root)?, None)
-}
-
-/// Checks the release build in all four layouts.
-pub(crate) fn soak(root: &Path) -> Result<Outcome> {
-    check_with(root, &process::shipped_binary(root)?, Some(("SOAK_SEED", "1")))
-}
-
-fn check_with(root: &Path, binary: &Path, variable: Option<(&str, &str)>) -> Result<Outcome> {
-    packages::install()?;
-    let work = copy(root)?;
-    let npm = |arguments: &[&str]| {
-        let mut command = Command::new("npm");
-        command.args(arguments).current_dir(&work);
-        command
-    };
-    let (wanted, installed) = (work.join(PACKAGES), work.join("node_modules/installed.json"));
-    if std::fs::read(&wanted)? != std::fs::read(&installed).unwrap_or_default() {
-        process::run(&mut npm(&["ci", "--silent"]))?;
-        std::fs::copy(&wanted, &installed)?;
-    }
-    process::run(&mut npm(&["run", "--silent", "lint"]))?;
-    process::run(&mut npm(&["run", "--silent", "build", "--", "--into", "built"]))?;
+/// Lints the sources, and compares their build with the committed files.
+pub(crate) fn check_sources(root: &Path) -> Result<Outcome> {
+    let work = install(root)?;
+    process::run(&mut npm(&work, &["run", "--silent", "lint"]))?;
+    process::run(&mut npm(&work, &["run", "--silent", "build", "--", "--into", "built"]))?;
     for name in BUILT {
         let committed = root.join("crates/protocols/dashboard").join(name);
         ensure!(
@@ -50,8 +30,44 @@ fn check_with(root: &Path, binary: &Path, variable: Option<(&str, &str)>) -> Res
             committed.display()
         );
     }
-    process::run(npm(&["run", "--silent", "test"]).env("COURANT_BIN", binary).envs(variable))?;
     Ok(Outcome::Passed)
+}
+
+/// Tests the dev build in two layouts.
+pub(crate) fn test_in_browser(root: &Path) -> Result<Outcome> {
+    process::run(&mut test_command(root, &process::dev_binary(root)?)?).map(process::passed)
+}
+
+/// Checks the sources, and tests the release build in all four layouts.
+pub(crate) fn soak(root: &Path) -> Result<Outcome> {
+    check_sources(root)?;
+    let mut tests = test_command(root, &process::shipped_binary(root)?)?;
+    process::run(tests.env("SOAK_SEED", "1")).map(process::passed)
+}
+
+/// Installs the packages, and returns the command that tests the pages of `binary`.
+fn test_command(root: &Path, binary: &Path) -> Result<Command> {
+    let mut command = npm(&install(root)?, &["run", "--silent", "test"]);
+    command.env("COURANT_BIN", binary);
+    Ok(command)
+}
+
+fn npm(work: &Path, arguments: &[&str]) -> Command {
+    let mut command = Command::new("npm");
+    command.args(arguments).current_dir(work);
+    command
+}
+
+/// Returns a directory with the current sources and their packages.
+fn install(root: &Path) -> Result<PathBuf> {
+    packages::install()?;
+    let work = copy(root)?;
+    let (wanted, installed) = (work.join(PACKAGES), work.join("node_modules/installed.json"));
+    if std::fs::read(&wanted)? != std::fs::read(&installed).unwrap_or_default() {
+        process::run(&mut npm(&work, &["ci", "--silent"]))?;
+        std::fs::copy(&wanted, &installed)?;
+    }
+    Ok(work)
 }
 
 /// Copies the sources as they are now, without what was built or installed beside them.

@@ -11,7 +11,8 @@ use crate::process::{self, Outcome};
 /// The example of the client crate that runs the scenarios for Rust.
 const DRIVER: &str = "scenario_driver";
 
-pub(crate) fn check(root: &Path) -> Result<Outcome> {
+/// Runs these stages of `sdk/check`.
+pub(crate) fn check(root: &Path, stages: &[&str]) -> Result<Outcome> {
     packages::install()?;
     let binary = process::dev_binary(root)?;
     let artifacts =
@@ -23,6 +24,7 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
         .with_context(|| format!("cargo did not build the example `{DRIVER}`"))?;
     let mut check = Command::new(root.join("sdk/check"));
     check.arg("--broker").arg(binary).env("COURANT_RUST_DRIVER", driver);
+    check.args(stages.iter().flat_map(|stage| ["--stage", stage]));
     // The summary repeats the failures, because CI systems cut long logs.
     let file = root.join("target/sdk-failures.txt");
     std::fs::create_dir_all(root.join("target"))?;

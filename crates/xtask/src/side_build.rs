@@ -30,6 +30,7 @@ impl SideBuild<'_> {
         let (profile, units) = match self {
             Self::Before => ("dev", 15),
             Self::Installed { commit } => {
+                // Fewer units could match the release build's.
                 ("release", 16 + u32::from_str_radix(&format!("{commit:.6}"), 16)?)
             }
         };

@@ -29,10 +29,24 @@ pub(crate) const STEPS: &[Step] = &[
     Step { name: "clients", about: "third-party AMQP and MQTT clients", run: clients::check },
     Step {
         name: "dashboard",
-        about: "its lints, and every page in Chromium",
-        run: dashboard::check,
+        about: "its lints, and its built files",
+        run: dashboard::check_sources,
     },
-    Step { name: "sdk", about: "the SDKs: lints, packages and scenarios", run: sdk::check },
+    Step {
+        name: "browser",
+        about: "every page of the dashboard in Chromium",
+        run: dashboard::test_in_browser,
+    },
+    Step {
+        name: "sdk",
+        about: "the SDKs: lints, unit tests and packages",
+        run: |root| sdk::check(root, &["lint", "test", "package"]),
+    },
+    Step {
+        name: "scenarios",
+        about: "the SDKs against a broker that fails",
+        run: |root| sdk::check(root, &["scenarios"]),
+    },
     Step {
         name: "cluster",
         about: "a short fault campaign on clusters",
