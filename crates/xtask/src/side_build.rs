@@ -14,8 +14,8 @@ use crate::{process, workspace};
 pub(crate) enum SideBuild<'a> {
     /// The commit before this one.
     Before,
-    /// What `cargo install --git` checks out. Cargo never looks for changes in its own checkouts,
-    /// so each commit counts as a separate copy.
+    /// The clone that `cargo install --git` builds. Cargo assumes that its clones never change,
+    /// so each commit needs its own build.
     Installed { commit: &'a str },
 }
 
