@@ -277,6 +277,10 @@ impl Session {
         if self.shard.store.in_flight_bytes() > self.in_flight_bytes_max / 2 {
             // The timeout covers a notification that was sent before this wait began.
             let _ = tokio::time::timeout(std::time::Duration::from_millis(20), room).await;
+        } else {
+            // A nearly full disk can reject an append even if little is in flight. The caller's
+            // retries must not block other tasks.
+            tokio::task::yield_now().await;
         }
     }
 

@@ -283,6 +283,18 @@ async fn interruptions_do_not_prolong_the_wait_of_a_rejected_message() {
     tokio::time::timeout(PATIENCE, wait).await.unwrap();
 }
 
+/// On a nearly full disk, the WAL can lack capacity although little is in flight.
+#[tokio::test]
+async fn a_wait_for_the_wal_lets_other_tasks_run() {
+    let broker = Broker::in_memory(Options::default()).unwrap();
+    let publisher = Client::new(&broker);
+    let other_task = tokio::spawn(async {});
+    for _ in 0..100 {
+        publisher.session.room().await;
+    }
+    assert!(other_task.is_finished());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_transaction_that_only_acks_succeeds_during_a_memory_alarm() {
     let broker = Broker::in_memory(Options::default()).unwrap();

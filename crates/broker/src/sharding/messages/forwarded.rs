@@ -38,7 +38,6 @@ impl Session {
                     break arrival;
                 }
                 self.log_room().await;
-                tokio::task::yield_now().await;
             };
             if let Some(refusal) = arrival.0.err().filter(|refusal| may_pass(*refusal)) {
                 paused.insert(message.group, refusal);
