@@ -194,13 +194,11 @@ impl Session {
         if queue.is_durable() {
             state.engine.adopt_queue(self.id, queue)?;
         }
-        let id = match state.engine.subscribe(self.id, queue, options) {
-            Ok(id) => id,
-            Err(refusal) => {
-                state.engine.close_session_queue(self.id, queue, &mut state.effects);
-                return Err(refusal);
-            }
-        };
+        let subscribed = state.engine.subscribe(self.id, queue, options);
+        if subscribed.is_err() {
+            state.engine.close_session_queue(self.id, queue, &mut state.effects);
+        }
+        let id = subscribed?;
         state.tag(id, tag);
         state.engine.hold_turn(id);
         self.begun.push(id);

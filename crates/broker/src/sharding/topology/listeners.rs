@@ -82,10 +82,8 @@ impl Session {
         request: Request<R>,
     ) -> Boxed<'static, Result<R, Refusal>> {
         let namespace = &self.reporter.party.namespace;
-        self.ask_shard(
-            self.shard.partition.get().map_or(0, |it| it.owner(namespace, name)),
-            request,
-        )
+        let owner = self.shard.partition.get().map_or(0, |it| it.owner(namespace, name));
+        self.ask_shard(owner, request)
     }
 
     /// Calls a method on all other shards in parallel, and returns the first error.
