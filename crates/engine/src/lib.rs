@@ -156,6 +156,8 @@ pub use state::schedule::{SCHEDULES_MAX, Schedule};
 #[doc(hidden)]
 pub use state::serialized::SentTopology;
 pub use state::session::Presence;
+#[doc(hidden)]
+pub use state::session::QueueUse;
 pub use state::subscription::{Settling, SubscribeOptions};
 pub use state::task::Progress;
 pub use state::topology::{Admission, Topology};

@@ -130,7 +130,7 @@ impl Engine {
         self.check_new(namespace, name)?;
         let key = (namespace, valid(name)?);
         if let Some(first) = self.volatile.sessions.get_mut(self.connection_of(session).0) {
-            first.uses_transient_queue |= !policies.durable;
+            first.queue_use.transient |= !policies.durable && !policies.exclusive;
         }
         if let Some((id, pending)) = self.volatile.pending.queues.get(&key) {
             let owner = self.volatile.pending.owners.get(id);

@@ -13,7 +13,7 @@ use crate::queue::Queue;
 use crate::queue::chunks::Next;
 use crate::setting::home::Home;
 use crate::state::credit::Credit;
-use crate::state::session::Drain;
+use crate::state::session::{Drain, QueueUse};
 use crate::state::subscription::{Settling, Share};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,22 +66,22 @@ impl Engine {
     /// only in memory, so that the next leader does not have it.
     pub fn uses_memory_queue(&self, session: SessionId) -> bool {
         let first = self.volatile.sessions.get(self.connection_of(session).0);
-        first.is_some_and(|it| it.uses_memory_queue)
+        first.is_some_and(|it| it.queue_use.memory)
     }
 
-    /// Returns true if the connection of a session owns an exclusive queue, or has declared or
-    /// consumed from a transient one.
-    pub fn uses_transient_queue(&self, session: SessionId) -> bool {
-        let first = self.volatile.sessions.get(self.connection_of(session).0);
-        first.is_some_and(|it| it.uses_transient_queue || !it.owned.is_empty())
+    /// Returns the queue use of a connection, unless the previous call has returned the same.
+    /// Returns `None` for any session but its first.
+    pub fn take_queue_use_change(&mut self, first: SessionId) -> Option<QueueUse> {
+        let first = self.volatile.sessions.get_mut(first.0).filter(|it| it.beside.is_none())?;
+        first.queue_use.exclusive = !first.owned.is_empty();
+        Some(first.queue_use).filter(|it| first.reported_use.replace(*it) != Some(*it))
     }
 
     pub(crate) fn note_queue_use(&mut self, session: SessionId, queue: QueueId) {
-        let first = self.connection_of(session);
-        if let Some(first) = self.volatile.sessions.get_mut(first.0) {
-            first.uses_memory_queue |= !queue.is_durable();
-            first.uses_transient_queue |=
-                self.queues.get(queue).is_some_and(|it| !it.policies.durable);
+        if let Some(first) = self.volatile.sessions.get_mut(self.connection_of(session).0) {
+            let settings = self.queues.get(queue).map(|it| &it.policies);
+            first.queue_use.memory |= !queue.is_durable();
+            first.queue_use.transient |= settings.is_some_and(|it| !it.durable && !it.exclusive);
         }
     }
 

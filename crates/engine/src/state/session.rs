@@ -28,6 +28,17 @@ pub enum Presence {
     Internal,
 }
 
+/// Which queues a connection uses among those that an outage can end.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QueueUse {
+    /// It has declared or consumed from a queue that is only in the leader's memory.
+    pub memory: bool,
+    /// It has declared or consumed from a transient queue that is not exclusive.
+    pub transient: bool,
+    /// It owns an exclusive queue at present.
+    pub exclusive: bool,
+}
+
 /// The reason why a session gets no further jobs. See `consume/isolation.rs`.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Isolation {
@@ -69,10 +80,10 @@ pub(crate) struct Session {
     pub(crate) counts_returns: bool,
     /// See [`crate::Engine::excuse`].
     pub(crate) is_excused: bool,
-    /// See [`crate::Engine::uses_memory_queue`].
-    pub(crate) uses_memory_queue: bool,
-    /// See [`crate::Engine::uses_transient_queue`].
-    pub(crate) uses_transient_queue: bool,
+    /// Only a connection's first session keeps this. Each check for a change updates `exclusive`.
+    pub(crate) queue_use: QueueUse,
+    /// The last result of [`crate::Engine::take_queue_use_change`].
+    pub(crate) reported_use: Option<QueueUse>,
     /// See [`crate::Engine::log_transient_queues`].
     pub(crate) logs_transient_queues: bool,
     /// See [`crate::Engine::set_id_at_home`].
@@ -123,8 +134,8 @@ impl Session {
             isolation: None,
             counts_returns: false,
             is_excused: false,
-            uses_memory_queue: false,
-            uses_transient_queue: false,
+            queue_use: QueueUse::default(),
+            reported_use: None,
             logs_transient_queues: false,
             id_at_home: None,
             checks_topics: false,

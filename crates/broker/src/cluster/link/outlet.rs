@@ -9,7 +9,7 @@ use crate::delivery::outlet::{Flush, Message, Outlet, Tag};
 use crate::session::Session;
 use crate::shard::phase::Phase;
 use crate::stats::alarm::Alarm;
-use courant_engine::{Cause, Refusal};
+use courant_engine::{Cause, Engine, Refusal, SessionId};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -31,8 +31,6 @@ pub(super) struct Window {
 #[derive(Debug)]
 struct OnStream {
     link: u64,
-    /// The link of the connection's first session.
-    first: u64,
     phase: watch::Receiver<Phase>,
     /// Whether the link continues at the next leader.
     is_kept: AtomicBool,
@@ -40,12 +38,8 @@ struct OnStream {
 
 impl Window {
     /// Returns the window of a home's link.
-    pub(super) fn on_stream(
-        writer: Arc<Writer>,
-        (link, first): (u64, u64),
-        phase: watch::Receiver<Phase>,
-    ) -> Self {
-        let shared = Some(OnStream { link, first, phase, is_kept: AtomicBool::new(false) });
+    pub(super) fn on_stream(writer: Arc<Writer>, link: u64, phase: watch::Receiver<Phase>) -> Self {
+        let shared = Some(OnStream { link, phase, is_kept: AtomicBool::new(false) });
         Self { writer, shared, passed: AtomicU64::new(0) }
     }
 
@@ -55,13 +49,6 @@ impl Window {
             Some(it) => stream::send(&self.writer, it.link, frames),
             None => self.writer.append(|out| out.extend_from_slice(frames)),
         }
-    }
-
-    /// Sends an event about the whole connection, so that it outlasts this link.
-    pub(super) fn send_for_connection(&self, kind: u8) {
-        let mut frame = Vec::new();
-        put(&mut frame, kind, |_| {});
-        self.shared.as_ref().inspect(|it| stream::send(&self.writer, it.first, &frame));
     }
 
     /// Makes [`Self::end`] do nothing, so that the home keeps the link.
@@ -110,6 +97,16 @@ impl LinkOutlet {
         let _ = session.outbox().linked.set(Box::new(linked));
         Carrier::new(hello.carriers.clone()).add(session.outbox());
         Ok(session)
+    }
+}
+
+/// Tells the home if the queue use of a connection has changed. `first` is the connection's first
+/// session, whose `link` outlasts those of its channels.
+pub(super) fn report_queue_use(engine: &mut Engine, first: SessionId, link: u64, to: &Writer) {
+    if let Some(queue_use) = engine.take_queue_use_change(first) {
+        let mut frame = Vec::new();
+        put(&mut frame, event::QUEUE_USE, |out| out.extend(encode(&queue_use).unwrap_or_default()));
+        stream::send(to, link, &frame);
     }
 }
 

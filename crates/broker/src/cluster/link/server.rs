@@ -4,7 +4,7 @@
 //! because the acks among them may be what frees it.
 
 use super::dispatch;
-use super::outlet::KEPT_BYTES;
+use super::outlet::{KEPT_BYTES, report_queue_use};
 use super::requests::Requests;
 use crate::delivery::link::frame::{Fields, barrier, event, put, put_field, request};
 use crate::delivery::link::{Ending, encode};
@@ -30,8 +30,6 @@ pub(super) struct Server {
     blocked: Option<(Publish, Wait)>,
     /// Whether a call has been started and not answered.
     has_dropped_call: bool,
-    /// The last event of [`Self::report_queue_use`].
-    reported_use: Option<u8>,
     out: Vec<u8>,
 }
 
@@ -45,8 +43,7 @@ struct Publish {
 impl Server {
     pub(super) fn new(session: Session, mut requests: Requests) -> Self {
         requests.outbox = Some(Arc::clone(session.outbox()));
-        let (blocked, has_dropped_call, reported_use, out) = Default::default();
-        Self { session, requests, blocked, has_dropped_call, reported_use, out }
+        Self { session, requests, blocked: None, has_dropped_call: false, out: Vec::new() }
     }
 
     /// Serves the link until it ends, and then ends the session.
@@ -235,25 +232,15 @@ impl Server {
         };
         self.session.buffers.outcome_log = None;
         self.has_dropped_call |= reply.is_none();
-        self.report_queue_use();
+        if let Session { shard, id, resumable: Some(resumable), .. } = &self.session {
+            let (engine, writer) = (&mut shard.lock().engine, &self.requests.window.writer);
+            report_queue_use(engine, engine.connection_of(*id), resumable.first_link, writer);
+        }
         if let Some(reply) = reply.filter(|_| id != 0) {
             self.put_reply(id, |out| out.extend(reply.unwrap_or_default()));
             self.session.outbox().notice(&self.out);
         }
         Some(())
-    }
-
-    /// Tells the home when the connection starts to depend on a queue that an outage ends.
-    fn report_queue_use(&mut self) {
-        let Session { shard, id, resumable: Some(_), .. } = &self.session else { return };
-        let kind = match &shard.lock().engine {
-            engine if engine.uses_memory_queue(*id) => event::MEMORY_QUEUE,
-            engine if engine.uses_transient_queue(*id) => event::TRANSIENT_QUEUE,
-            _ => return,
-        };
-        if self.reported_use.replace(kind) != Some(kind) {
-            self.requests.window.send_for_connection(kind);
-        }
     }
 
     async fn barrier(&mut self, mut fields: Fields<'_>) -> Option<()> {

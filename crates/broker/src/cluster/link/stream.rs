@@ -2,7 +2,7 @@
 //! no other. They share one task, so that the requests of a chunk wake no other thread. A request
 //! that computes for long therefore delays the others of its home.
 
-use super::outlet::{LinkOutlet, Window, put_closed};
+use super::outlet::{LinkOutlet, Window, put_closed, report_queue_use};
 use super::requests::Requests;
 use super::server::Server;
 use crate::broker::Broker;
@@ -25,10 +25,12 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::task::coop::unconstrained;
-use tokio::time::{Instant, interval_at};
+use tokio::time::{Instant, interval, interval_at};
 
 /// How often a home gets the leader's time, so that their clocks do not drift apart.
 const CLOCK_INTERVAL: Duration = Duration::from_secs(10);
+/// How often a home learns which connections have lost their last exclusive queue.
+const QUEUE_USE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The links of one home.
 pub(super) struct Links {
@@ -60,8 +62,7 @@ impl Links {
     /// Starts the session of a link, or tells the home why it cannot.
     fn attach(&mut self, id: u64, hello: &Hello) -> Option<Attached> {
         let (writer, phase) = (Arc::clone(&self.writer), self.broker.shard().phase.subscribe());
-        let first_link = hello.beside.unwrap_or(id);
-        let window = Arc::new(Window::on_stream(writer, (id, first_link), phase));
+        let window = Arc::new(Window::on_stream(writer, id, phase));
         let first = hello.beside.and_then(|first| self.sessions.get(&first).copied());
         let attach = |outlet| self.broker.attach_for_home(hello, first, outlet);
         let mut session = match LinkOutlet::attach(&window, hello, attach) {
@@ -89,7 +90,7 @@ impl Links {
         let resumable = Resumable {
             home: self.home,
             link: id,
-            first_link,
+            first_link: hello.beside.unwrap_or(id),
             mqtt_client,
             ..Resumable::default()
         };
@@ -131,11 +132,20 @@ impl Links {
             drop(phase.wait_for(|it| *it > Phase::Serving).await);
         });
         let mut clock = interval_at(Instant::now() + CLOCK_INTERVAL, CLOCK_INTERVAL);
+        let mut queue_use_check = interval(QUEUE_USE_INTERVAL);
+        // Every connection needs shard 0, whichever queues it has.
+        let shard = self.broker.shard().partition.get().map_or(0, |it| it.shard);
         loop {
             tokio::select! {
                 biased;
                 () = ended.as_mut() => break,
                 _ = clock.tick() => self.send_time(),
+                _ = queue_use_check.tick(), if shard > 0 => {
+                    let engine = &mut self.broker.shard().lock().engine;
+                    for (link, session) in &self.sessions {
+                        report_queue_use(engine, *session, *link, &self.writer);
+                    }
+                }
                 Some(id) = self.servers.next() => {
                     self.requests.remove(&id);
                     self.sessions.remove(&id);

@@ -92,16 +92,14 @@ pub(crate) mod event {
     pub(crate) const ALARM: u8 = 6;
     /// The `Refusal` that has ended the session, and whether an administrator did that.
     pub(crate) const CLOSED: u8 = 7;
-    /// The connection uses a transient or exclusive queue, which can end with the home.
-    pub(crate) const TRANSIENT_QUEUE: u8 = 8;
+    /// The connection's `QueueUse` in this term. It is sent on the link of its first session.
+    pub(crate) const QUEUE_USE: u8 = 8;
     /// A tag, a `Holder` and a description.
     pub(crate) const SUBSCRIPTION: u8 = 9;
     /// The tag of a subscription that the client has ended.
     pub(crate) const UNSUBSCRIBED: u8 = 10;
     /// A `Holder`, and the seq, lease and attempt of a claim.
     pub(crate) const CLAIMED: u8 = 11;
-    /// The connection uses a queue in the leader's memory, so it cannot resume.
-    pub(crate) const MEMORY_QUEUE: u8 = 12;
     /// The term ends, and the leader has not started any request that it has not answered.
     pub(crate) const PAUSED: u8 = 13;
     /// The ID of a publish that waits for capacity, or 0 once it no longer does, and whether the

@@ -10,7 +10,7 @@ use super::hello::Hello;
 use crate::delivery::body::Placed;
 use crate::delivery::outlet::Tag;
 use courant_engine::limits::VISIBILITY_MS_MAX;
-use courant_engine::{Handle, Lease, QueueId, Selector, Verdict};
+use courant_engine::{Handle, Lease, QueueId, QueueUse, Selector, Verdict};
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -123,10 +123,8 @@ pub(super) struct Journal {
     is_paused: bool,
     /// The contents of the current leader's last [`event::BLOCKED`].
     pub(super) blocked: (u64, bool),
-    /// Whether the connection uses a queue that the next leader does not have.
-    pub(super) uses_memory_queue: bool,
-    /// Whether the connection has used a queue that can end with the home.
-    uses_transient_queue: bool,
+    /// Only the link of a connection's first session keeps this.
+    pub(super) queue_use: QueueUse,
     /// The deliveries that the home has yet to ack.
     pub(super) auto_acks: Vec<Handle>,
 }
@@ -186,7 +184,7 @@ impl Journal {
 
     /// Returns true if the link neither waits for the shard nor holds anything of its queues.
     pub(super) fn is_idle(&self) -> bool {
-        !(self.uses_transient_queue || self.has_unacked())
+        !(self.queue_use.transient || self.queue_use.exclusive || self.has_unacked())
             && self.requests.iter().all(|it| it.frame[0] == request::END)
             && self.subscriptions.values().all(|it| it.description.is_empty())
     }
@@ -284,7 +282,11 @@ impl Journal {
     /// Notes an event other than a reply or a delivery.
     pub(super) fn note(&mut self, kind: u8, mut fields: Fields<'_>) -> Option<()> {
         match kind {
-            event::TRANSIENT_QUEUE => self.uses_transient_queue = true,
+            event::QUEUE_USE => {
+                let earlier = std::mem::replace(&mut self.queue_use, super::decode(fields.0)?);
+                // A leader does not know the declarations of earlier terms.
+                self.queue_use.transient |= earlier.transient;
+            }
             event::MQTT_CLIENT => self.mqtt_client = fields.0.to_vec().into(),
             event::SUBSCRIPTION => {
                 let tag = fields.u32()?;
@@ -301,7 +303,6 @@ impl Journal {
                 let handle = Handle { seq: fields.u64()?, lease: Lease(fields.u64()?) };
                 self.hold(holder, handle, fields.u16()?);
             }
-            event::MEMORY_QUEUE => self.uses_memory_queue = true,
             event::BLOCKED => self.blocked = (fields.u64()?, fields.u8()? != 0),
             event::PAUSED => self.is_paused = true,
             _ => {}

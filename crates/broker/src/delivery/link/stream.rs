@@ -333,7 +333,7 @@ impl Stream {
             let own = &mut *entry.link.state.lock();
             let Some(journal) = &mut own.journal else { return true };
             journal.detach(own.last_id);
-            let is_lost = journal.uses_memory_queue
+            let is_lost = journal.queue_use.memory
                 || journal.hello.beside.is_some_and(|first| lost.contains(&first));
             is_lost && lost.insert(*id)
         };

@@ -1,5 +1,6 @@
 //! A shard without a majority does not block the work of the others.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use courant_e2e::amqp::{Amqp, Said};
@@ -18,6 +19,7 @@ use courant_wire::mqtt::{PacketKind, Version};
 const PASSIVE: u8 = 1;
 const DURABLE: u8 = 2;
 const EXCLUSIVE: u8 = 4;
+const AUTO_DELETE: u8 = 8;
 const EXCHANGE_AUTO_DELETE: u8 = 4;
 
 /// Returns the leader of shard 0, and two other nodes without which only shard 1 has no majority.
@@ -38,6 +40,19 @@ fn subscribe(cluster: &Cluster, node: usize, queue: &str) -> Amqp {
     });
     assert_eq!(bound.unwrap().id, id::QUEUE_BIND_OK);
     owner
+}
+
+/// Declares a queue on a new connection.
+fn declare_queue(address: SocketAddr, queue: &str, flags: u8) -> Amqp {
+    let mut client = Amqp::open(address).unwrap();
+    client.set_timeout(WITHIN).unwrap();
+    client.declare(queue, flags, |_| {}).unwrap();
+    client
+}
+
+fn consume(client: &mut Amqp, queue: &str) {
+    let (consume, queue) = (MethodId(60, 20), queue.as_bytes());
+    client.call(1, consume, |it| it.u16(0).short(queue).short(b"").u8(0).u32(0)).unwrap();
 }
 
 fn declare_exchange(
@@ -93,16 +108,7 @@ fn it_closes_only_the_connections_that_hold_something_there() {
     let mut cluster = Cluster::sharded(5, 2);
     let (node, lost) = choose_nodes(&mut cluster);
     let [near, far] = [0, 1].map(|shard| cluster.name_on("q", shard));
-    let declare = |queue: &str, flags| {
-        let mut client = Amqp::open(cluster[node].addresses.amqp).unwrap();
-        client.set_timeout(WITHIN).unwrap();
-        client.declare(queue, flags, |_| {}).unwrap();
-        client
-    };
-    let consume = |client: &mut Amqp, queue: &str| {
-        let (consume, queue) = (MethodId(60, 20), queue.as_bytes());
-        client.call(1, consume, |it| it.u16(0).short(queue).short(b"").u8(0).u32(0)).unwrap();
-    };
+    let declare = |queue: &str, flags| declare_queue(cluster[node].addresses.amqp, queue, flags);
     let [mut idle, mut leaving, mut claimer] = [(); 3].map(|()| declare(&far, DURABLE));
     let mut publisher = cluster.client(node);
     publisher.line(&format!("DECLARE queue:{near}")).unwrap();
@@ -133,6 +139,54 @@ fn it_closes_only_the_connections_that_hold_something_there() {
     let mut received = vec![idle.expect(id::DELIVER).unwrap().body()];
     received.extend(bodies(&publisher.drain(&far).unwrap()));
     assert_eq!(received, ["before", "after"]);
+}
+
+#[test]
+fn a_connection_no_longer_needs_it_once_its_exclusive_queues_have_ended() {
+    let mut cluster = Cluster::sharded(5, 2);
+    let (node, lost) = choose_nodes(&mut cluster);
+    let [kept, shared, deleted, replies, topic, durable] =
+        ["kept", "shared", "deleted", "replies", "t", "q"].map(|it| cluster.name_on(it, 1));
+    let address = cluster[node].addresses.amqp;
+    let declare = |queue: &str, flags| declare_queue(address, queue, flags);
+    let (owner, transient) = (declare(&kept, EXCLUSIVE), declare(&shared, 0));
+    let mut caller = declare(&replies, EXCLUSIVE | AUTO_DELETE);
+    consume(&mut caller, &replies);
+
+    // These connections continue at another leader.
+    let leader = cluster.leader_of(1);
+    cluster[leader].stop().unwrap();
+    cluster.start_all();
+    cluster.wait_balanced();
+
+    close_channel(&mut caller);
+    let [deleter, mut redeclarer] = [(); 2].map(|()| {
+        let (mut client, name) = (declare(&deleted, EXCLUSIVE), deleted.as_bytes());
+        let reply = client.call(1, MethodId(50, 40), |it| it.u16(0).short(name).u8(0));
+        assert_eq!(reply.unwrap().id, MethodId(50, 41));
+        client
+    });
+    redeclarer.declare(&deleted, EXCLUSIVE, |_| {}).unwrap();
+    let mut subscriber = cluster.client(node);
+    subscriber.lines(&format!("DECLARE topic:{topic}\nSUB topic:{topic} sub_id:t")).unwrap();
+    subscriber.line("UNSUB sub_id:t").unwrap();
+    // This is committed after the deletions.
+    declare(&durable, DURABLE);
+    std::thread::sleep(Duration::from_millis(1100));
+    // The leader's check for ended queues is now due, and runs before this request.
+    declare(&durable, DURABLE);
+
+    for index in lost {
+        cluster[index].kill();
+    }
+    for mut client in [owner, transient, redeclarer] {
+        assert!(client.expect(MethodId(10, 50)).unwrap().text().contains("shard 1"));
+    }
+    for mut client in [deleter, caller] {
+        let opened = client.call(2, MethodId(20, 10), |it| it.short(b"")).unwrap();
+        assert_eq!(opened.id, MethodId(20, 11), "{}", opened.text());
+    }
+    subscriber.line(&format!("DECLARE queue:{}", cluster.name_on("q", 0))).unwrap();
 }
 
 #[test]
