@@ -97,7 +97,9 @@ async fn a_publisher_hears_the_end_of_an_alarm_before_its_next_confirm() {
 /// Nobody waits for the thread that looks once a second.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_fills_the_memory_is_stopped_at_once() {
-    let options = Options { limits: marks(100 * MIB, 0), ..Options::default() };
+    // With the default size, the queue would reach its share of the memory before the alarm.
+    let (limits, transient_bytes_max) = (marks(100 * MIB, 0), 256 << 20);
+    let options = Options { limits, transient_bytes_max, ..Options::default() };
     let broker = Broker::in_memory(options).unwrap();
     let mut client = Client::new(&broker);
     client.declare_transient("t").await;
