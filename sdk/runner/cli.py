@@ -205,7 +205,7 @@ def main() -> int:
     parser.add_argument("--failures", type=Path, help="also write the failures to this file")
     parser.add_argument("-v", "--verbose", action="store_true", help="print all driver traffic")
     options = parser.parse_args()
-    if not options.broker.is_file():
+    if options.stage != ["setup"] and not options.broker.is_file():
         parser.error(f"{options.broker} does not exist; build the broker or pass --broker")
     try:
         return 0 if asyncio.run(run(options)) else 1

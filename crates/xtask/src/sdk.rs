@@ -11,6 +11,11 @@ use crate::process::{self, Outcome};
 /// The example of the client crate that runs the scenarios for Rust.
 const DRIVER: &str = "scenario_driver";
 
+/// Installs the toolchains and libraries of the SDKs.
+pub(crate) fn install(root: &Path) -> Result<()> {
+    process::run(Command::new(root.join("sdk/check")).args(["--stage", "setup"]))
+}
+
 /// Runs these stages of `sdk/check`.
 pub(crate) fn check(root: &Path, stages: &[&str]) -> Result<Outcome> {
     packages::install()?;

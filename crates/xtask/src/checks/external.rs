@@ -16,7 +16,8 @@ pub(crate) const STEPS: &[Step] = &[
         run: |root| {
             packages::install()?;
             proto::grpcurl(root)?;
-            sql::install(root).map(process::passed)
+            sql::install(root)?;
+            sdk::install(root).map(process::passed)
         },
     },
     Step {
