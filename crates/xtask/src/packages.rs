@@ -12,7 +12,10 @@ pub(crate) type Package = (&'static str, &'static str, &'static str);
 /// A file that shows whether the library is installed.
 const GO_CLIENT: &str = "/usr/share/gocode/src/github.com/rabbitmq/amqp091-go/connection.go";
 
+pub(crate) const SHELLCHECK: Package = ("shellcheck", "shellcheck", "lints shell scripts");
+
 const PACKAGES: &[Package] = &[
+    SHELLCHECK,
     ("chromium", "chromium", "opens the dashboard and the API reference"),
     ("chromium-headless-shell", "chromium-headless-shell", "runs the dashboard's tests"),
     ("curl", "curl", "calls the HTTP API"),
@@ -31,7 +34,7 @@ const PACKAGES: &[Package] = &[
     ("python3", "python3", "runs independent clients"),
 ];
 
-/// Installs the programs that the external checks need.
+/// Installs the programs that the checks need.
 pub(crate) fn install() -> Result<()> {
     install_these(PACKAGES)
 }

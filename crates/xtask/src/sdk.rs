@@ -11,7 +11,7 @@ use crate::process::{self, Outcome};
 /// The example of the client crate that runs the scenarios for Rust.
 const DRIVER: &str = "scenario_driver";
 
-/// Installs the toolchains and libraries of the SDKs.
+/// Installs the toolchains and libraries of the SDKs, and builds their drivers except for Rust.
 pub(crate) fn install(root: &Path) -> Result<()> {
     process::run(Command::new(root.join("sdk/check")).args(["--stage", "setup"]))
 }

@@ -69,8 +69,9 @@ impl Engine {
         first.is_some_and(|it| it.queue_use.memory)
     }
 
-    /// Returns the queue use of a connection, unless the previous call has returned the same.
-    /// Returns `None` for any session but its first.
+    /// Returns a connection's queue use if it has changed since the last call. The first call
+    /// always returns it, because a resumed home may have an outdated report of an earlier leader.
+    /// Returns `None` unless `first` is the connection's first session.
     pub fn take_queue_use_change(&mut self, first: SessionId) -> Option<QueueUse> {
         let first = self.volatile.sessions.get_mut(first.0).filter(|it| it.beside.is_none())?;
         first.queue_use.exclusive = !first.owned.is_empty();

@@ -12,7 +12,7 @@ use crate::{campaigns, clients, counts, dashboard, openapi, packages, proto, sdk
 pub(crate) const STEPS: &[Step] = &[
     Step {
         name: "packages",
-        about: "the system packages, which two steps cannot install at the same time",
+        about: "the system packages and the SDKs' tools, so that other steps can overlap",
         run: |root| {
             packages::install()?;
             proto::grpcurl(root)?;

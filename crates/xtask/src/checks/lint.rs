@@ -22,7 +22,7 @@ fn fmt(root: &Path) -> Result<Outcome> {
 }
 
 fn shell(root: &Path) -> Result<Outcome> {
-    packages::install_these(&[("shellcheck", "shellcheck", "lints shell scripts")])?;
+    packages::install_these(&[packages::SHELLCHECK])?;
     let mut command = Command::new("shellcheck");
     for file in workspace::files(root)? {
         let text = std::fs::read_to_string(root.join(&file.path)).unwrap_or_default();

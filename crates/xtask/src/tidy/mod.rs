@@ -124,4 +124,22 @@ mod tests {
             .collect();
         assert!(lines.is_empty(), "{}", lines.join("\n"));
     }
+
+    #[test]
+    fn the_dev_profile_disables_none_of_our_debug_assertions() {
+        let root = workspace::root().unwrap();
+        let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
+        let (profile, files) = (read("Cargo.toml"), workspace::files(&root).unwrap());
+        for Manifest { package, folder, .. } in workspace::manifests(&root).unwrap() {
+            let setting = format!("{package}.debug-assertions = false");
+            let is_disabled = profile.lines().any(|line| line == setting);
+            let directory = format!("crates/{folder}/");
+            for path in files.iter().map(|file| file.path.as_str()) {
+                if is_disabled && path.starts_with(&directory) && has_extension(path, "rs") {
+                    let has_assertion = read(path).contains(" debug_assert");
+                    assert!(!has_assertion, "{path} needs `{setting}` removed from Cargo.toml");
+                }
+            }
+        }
+    }
 }

@@ -155,6 +155,7 @@ fn a_connection_no_longer_needs_it_once_its_exclusive_queues_have_ended() {
 
     // These connections continue at another leader.
     let leader = cluster.leader_of(1);
+    assert_ne!(leader, node, "balanced shards have different leaders");
     cluster[leader].stop().unwrap();
     cluster.start_all();
     cluster.wait_balanced();
@@ -173,7 +174,7 @@ fn a_connection_no_longer_needs_it_once_its_exclusive_queues_have_ended() {
     // This is committed after the deletions.
     declare(&durable, DURABLE);
     std::thread::sleep(Duration::from_millis(1100));
-    // The leader's check for ended queues is now due, and runs before this request.
+    // `QUEUE_USE_INTERVAL` has passed, so the leader checks for ended queues before this request.
     declare(&durable, DURABLE);
 
     for index in lost {
