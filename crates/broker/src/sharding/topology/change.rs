@@ -7,8 +7,9 @@ use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{BindTo, ExchangeExtras, Refusal, SentTopology, Topology};
 use std::time::Duration;
 
-/// How long a change waits for the deletion of the exchanges that it has left unused.
-const DELETION_WAIT_MAX: Duration = Duration::from_millis(500);
+/// How long a change waits for the deletion of the exchanges that it has left unused. A deletion
+/// can be postponed by twice `REDECLARE_GRACE`.
+const DELETION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 crate::delivery::link::calls! {
     /// Makes a change on the shard that owns its name.

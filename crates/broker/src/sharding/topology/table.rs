@@ -20,7 +20,7 @@ use courant_engine::{
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 const LEASE: Duration = Duration::from_secs(2);
 /// How long shard 0 waits for a change before it renews a lease.
@@ -301,9 +301,12 @@ calls! {
 
     /// Deletes the exchange with this name and ID, unless it has a binding by now.
     async fn delete_unused_at(session, name: &str, id: ExchangeId) -> Result<(), Refusal> {
-        let redeclared = *session.shard.routing.redeclared.borrow();
-        if let Some(time) = redeclared {
-            sleep_until(time + REDECLARE_GRACE).await;
+        let age = || session.shard.routing.redeclared.borrow().map_or(WAIT_MAX, |it| it.elapsed());
+        if age() < WAIT_MAX {
+            // The loss of a node can have delayed the declaring client for as long as this request.
+            sleep(REDECLARE_GRACE).await;
+            // Another client may have declared an exchange meanwhile.
+            sleep(REDECLARE_GRACE.saturating_sub(age())).await;
         }
         if session.shard.lock().engine.original(session.id, name)?.id != id {
             return Ok(());
