@@ -11,7 +11,7 @@ use crate::process::{self, Outcome};
 /// The example of the client crate that runs the scenarios for Rust.
 const DRIVER: &str = "scenario_driver";
 
-/// Installs the toolchains and libraries of the SDKs, and builds their drivers except for Rust.
+/// Installs the toolchains and libraries of the SDKs, and builds all drivers except Rust's.
 pub(crate) fn install(root: &Path) -> Result<()> {
     process::run(Command::new(root.join("sdk/check")).args(["--stage", "setup"]))
 }

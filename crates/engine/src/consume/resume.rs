@@ -70,7 +70,7 @@ impl Engine {
     }
 
     /// Returns a connection's queue use if it has changed since the last call. The first call
-    /// always returns it, because a resumed home may have an outdated report of an earlier leader.
+    /// always returns it, because a resumed home may have an old report from an earlier leader.
     /// Returns `None` unless `first` is the connection's first session.
     pub fn take_queue_use_change(&mut self, first: SessionId) -> Option<QueueUse> {
         let first = self.volatile.sessions.get_mut(first.0).filter(|it| it.beside.is_none())?;

@@ -62,7 +62,10 @@ impl Session {
             self.shard.start_routing_table().await?;
             let changed = self.change_here(request).await;
             self.report_routes().await?;
-            self.await_deletions().await;
+            // A client that is setting up must not wait until its other exchanges are deleted.
+            if !matches!(request, Topology::DeclareExchange(..) | Topology::Bind { .. }) {
+                self.await_deletions().await;
+            }
             changed
         })
     }
@@ -89,10 +92,8 @@ impl Session {
         let is_restricted = self.shard.lock().engine.routes_by_listeners();
         match request {
             Topology::DeclareExchange(name, options) if options.alternate.is_some() => {
-                return self
-                    .write_exchange(name, options, &ExchangeExtras::default())
-                    .await
-                    .map(drop);
+                let extras = ExchangeExtras::default();
+                return self.write_exchange(name, options, &extras).await.map(drop);
             }
             Topology::DeclareExchange(name, options) if options.auto_delete => {
                 self.defer_deletion(name).await?;

@@ -303,7 +303,8 @@ calls! {
     async fn delete_unused_at(session, name: &str, id: ExchangeId) -> Result<(), Refusal> {
         let age = || session.shard.routing.redeclared.borrow().map_or(WAIT_MAX, |it| it.elapsed());
         if age() < WAIT_MAX {
-            // The loss of a node can have delayed the declaring client for as long as this request.
+            // The grace period starts now, because a lost node's lease delays both this request and
+            // the reply to the declaration. That reply waits for at most `WAIT_MAX`.
             sleep(REDECLARE_GRACE).await;
             // Another client may have declared an exchange meanwhile.
             sleep(REDECLARE_GRACE.saturating_sub(age())).await;

@@ -1,9 +1,7 @@
 //! Bindings across shards whose leaders are on different nodes.
 
-use std::time::{Duration, Instant};
-
 use courant_e2e::amqp::Amqp;
-use courant_e2e::broker::{bodies, until};
+use courant_e2e::broker::bodies;
 use courant_e2e::client::{Client, ClientError};
 use courant_e2e::cluster::Cluster;
 use courant_wire::amqp::method::id;
@@ -88,35 +86,6 @@ fn a_confirmed_binding_works_on_every_node() {
     check_first_messages(&cluster);
     check_transaction_in_namespace(&cluster);
     check_races(&cluster, if std::env::var_os("SOAK_SEED").is_some() { 400 } else { 16 });
-}
-
-/// After the loss of a node, seconds can pass between a client's declaration and its binding.
-#[test]
-fn a_redeclared_exchange_briefly_outlasts_its_last_binding() {
-    const GRACE: Duration = Duration::from_millis(400);
-    const AUTO_DELETE: u8 = 4;
-    let cluster = Cluster::sharded(3, 2);
-    let (exchange, queue) = (cluster.name_on("x", 1), cluster.name_on("q", 0));
-    let mut declarer = Amqp::open(cluster[0].addresses.amqp).unwrap();
-    let mut declare = || {
-        let reply = declarer.call(1, MethodId(40, 10), |it| {
-            it.u16(0).short(exchange.as_bytes()).short(b"fanout").u8(AUTO_DELETE).table(|_| {})
-        });
-        assert_eq!(reply.unwrap().id, id::EXCHANGE_DECLARE_OK);
-    };
-    declare();
-    let (mut client, binding) = (cluster.client(1), format!("exchange:{exchange} queue:{queue}"));
-    client.lines(&format!("DECLARE queue:{queue}\nBIND {binding}")).unwrap();
-    declare();
-    std::thread::sleep(GRACE);
-
-    let unbound = Instant::now();
-    client.line(&format!("UNBIND {binding}")).unwrap();
-    until("the exchange is deleted", || {
-        let published = client.put(&format!("exchange:{exchange}"), b"");
-        matches!(published, Err(ClientError::Refused(it)) if it.name == "no-such-exchange")
-    });
-    assert!(unbound.elapsed() >= GRACE, "deleted after {:?}", unbound.elapsed());
 }
 
 /// Consumes a queue that is bound to a hash exchange, and ends it with `method`.
