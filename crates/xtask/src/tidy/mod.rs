@@ -130,6 +130,7 @@ mod tests {
         let root = workspace::root().unwrap();
         let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
         let (profile, files) = (read("Cargo.toml"), workspace::files(&root).unwrap());
+        let mut checked = 0;
         for Manifest { package, folder, .. } in workspace::manifests(&root).unwrap() {
             let setting = format!("{package}.debug-assertions = false");
             let is_disabled = profile.lines().any(|line| line == setting);
@@ -138,8 +139,10 @@ mod tests {
                 if is_disabled && path.starts_with(&directory) && has_extension(path, "rs") {
                     let has_assertion = read(path).contains(" debug_assert");
                     assert!(!has_assertion, "{path} needs `{setting}` removed from Cargo.toml");
+                    checked += 1;
                 }
             }
         }
+        assert!(checked > 0, "no line of Cargo.toml has the expected form");
     }
 }
