@@ -74,8 +74,8 @@ impl Engine {
     /// Returns `None` unless `first` is the connection's first session.
     pub fn take_queue_use_change(&mut self, first: SessionId) -> Option<QueueUse> {
         let first = self.volatile.sessions.get_mut(first.0).filter(|it| it.beside.is_none())?;
-        first.queue_use.exclusive = !first.owned.is_empty();
-        Some(first.queue_use).filter(|it| first.reported_use.replace(*it) != Some(*it))
+        let queue_use = QueueUse { exclusive: !first.owned.is_empty(), ..first.queue_use };
+        Some(queue_use).filter(|it| first.reported_use.replace(*it) != Some(*it))
     }
 
     pub(crate) fn note_queue_use(&mut self, session: SessionId, queue: QueueId) {

@@ -28,7 +28,7 @@ pub enum Presence {
     Internal,
 }
 
-/// Which queues a connection uses among those that an outage can end.
+/// A connection's use of queues that an outage can delete.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueUse {
     /// It has declared or consumed from a queue that is only in the leader's memory.
@@ -80,7 +80,7 @@ pub(crate) struct Session {
     pub(crate) counts_returns: bool,
     /// See [`crate::Engine::excuse`].
     pub(crate) is_excused: bool,
-    /// Only a connection's first session keeps this. Each check for a change updates `exclusive`.
+    /// Only a connection's first session keeps this. Reports take `exclusive` from `owned`.
     pub(crate) queue_use: QueueUse,
     /// The last result of [`crate::Engine::take_queue_use_change`].
     pub(crate) reported_use: Option<QueueUse>,
