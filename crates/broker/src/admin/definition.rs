@@ -107,15 +107,10 @@ impl Session {
             extras.arguments = None;
         }
         self.shard.start_routing_table().await?;
-        if options.auto_delete {
-            self.defer_deletion(name).await?;
-        }
         // An exchange of another shard has no ID here, so its name is stored instead.
         if let Some(alternate) = options.alternate.filter(|it| !self.is_own(it)) {
-            self.shard
-                .lock()
-                .engine
-                .permit_change(id, &Topology::DeclareExchange(name, options))?;
+            let request = Topology::DeclareExchange(name, options);
+            self.shard.lock().engine.permit_change(id, &request)?;
             let old = self.shard.lock().engine.probe_exchange(id, name).map(|it| it.0.alternate);
             (extras.alternate, options.alternate) = (Name::new(alternate.as_bytes()).ok(), None);
             if !Box::pin(self.has_source(alternate)).await {
@@ -124,11 +119,18 @@ impl Session {
                 return Err(Refusal::DeclaredOtherwise);
             }
         }
-        let written = self.write_records(|engine, effects| {
-            engine.admit_exchange(id, (name, options, &extras), effects)
-        });
-        let is_new = written.await?;
-        self.report_routes().await.map(|()| is_new)
+        let may_end = options.auto_delete && self.shard.has_other_shards();
+        loop {
+            let written = self.write_records(|engine, effects| {
+                engine.admit_exchange(id, (name, options, &extras), effects)
+            });
+            let is_new = written.await?;
+            // After the loss of a node, this takes seconds, in which the last binding can end.
+            self.report_routes().await?;
+            if is_new || !may_end || self.defer_deletion(name).await? {
+                return Ok(is_new);
+            }
+        }
     }
 
     /// Returns the labels of a binding. A binding that was made without one has none.

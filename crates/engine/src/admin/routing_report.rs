@@ -7,7 +7,7 @@ use crate::name::ExchangeId;
 use crate::partition::ShardSet;
 use crate::publish::planned::checksum;
 use crate::setting::accounts::Accounts;
-use crate::state::routing_table::{FullName, RoutingEntry, RoutingItem, RoutingTable};
+use crate::state::routing_table::{ExchangePlace, RoutingEntry, RoutingItem, RoutingTable};
 use std::collections::BTreeSet;
 
 /// A shard, one of its items, and the entry for that item unless it is gone.
@@ -55,8 +55,8 @@ impl Engine {
     }
 
     /// Returns up to `count` changes that the routing table needs. They are returned again until
-    /// the copy has them. Also adds the exchanges that lose a binding to `unbound`.
-    pub fn unreported(&mut self, count: usize, unbound: &mut Vec<FullName>) -> Vec<RoutingChange> {
+    /// the copy has them.
+    pub fn unreported(&mut self, count: usize) -> Vec<RoutingChange> {
         let (here, is_first) = (self.shard(), self.volatile.unreported.is_none());
         let mut items = self.volatile.unreported.take().unwrap_or_default();
         for bindings in [&mut self.durable.bindings, &mut self.volatile.bindings] {
@@ -76,11 +76,8 @@ impl Engine {
         while changes.len() < count
             && let Some(key) = items.pop_first().map(|item| (here, item))
         {
-            let (old, new) = (entries.get(&key), self.routing_entry(&key.1));
-            if let (Some(RoutingEntry::Binding(from, ..)), None) = (old, &new) {
-                unbound.push(from.clone());
-            }
-            changes.extend((old != new.as_ref()).then_some((key, new)));
+            let new = self.routing_entry(&key.1);
+            changes.extend((entries.get(&key) != new.as_ref()).then_some((key, new)));
         }
         items.extend(changes.iter().map(|((_, item), _)| item.clone()));
         self.volatile.unreported = Some(items);
@@ -96,19 +93,22 @@ impl Engine {
     }
 
     /// Returns the entries of stopped shards whose connections have ended: all live subscribers,
-    /// and the bindings of exclusive queues, with their sources. Only shard 0 knows the
-    /// connections.
-    pub fn abandoned_routes(&self, stopped: ShardSet) -> Vec<(RoutingChange, Option<FullName>)> {
+    /// and the bindings of exclusive queues. Only shard 0 knows the connections.
+    pub fn abandoned_routes(&self, stopped: ShardSet) -> Vec<RoutingChange> {
         let open: BTreeSet<_> = self.volatile.sessions.iter().map(|it| it.1.id_at_home).collect();
         let entries = self.volatile.routing_table.entries.iter().filter(|it| stopped.has(it.0.0));
-        let abandoned = entries.filter_map(|(key, entry)| match entry {
-            RoutingEntry::Binding(source, .., owner @ Some(_)) if !open.contains(owner) => {
-                Some(((key.clone(), None), Some(source.clone())))
-            }
-            RoutingEntry::Subscribers(_) => Some(((key.clone(), None), None)),
-            _ => None,
+        let abandoned = entries.filter(|(_, entry)| match entry {
+            RoutingEntry::Binding(.., owner @ Some(_)) => !open.contains(owner),
+            other => matches!(other, RoutingEntry::Subscribers(_)),
         });
-        abandoned.collect()
+        abandoned.map(|(key, _)| (key.clone(), None)).collect()
+    }
+
+    /// Returns the exchange that will lose a binding when the table gets a change.
+    pub fn unbound_by(&self, (key, new): &RoutingChange) -> Option<ExchangePlace> {
+        let table = self.routing_table();
+        let RoutingEntry::Binding(source, ..) = table.entries.get(key)? else { return None };
+        table.exchanges.get(source).copied().filter(|_| new.is_none())
     }
 
     /// Returns what the routing table should have for an item.

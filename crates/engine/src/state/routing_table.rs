@@ -22,6 +22,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The namespace and the name of an exchange.
 pub type FullName = (Name, Name);
 
+/// The shard and the ID of an exchange. Unlike its name, they change when it is created again.
+pub type ExchangePlace = (u16, ExchangeId);
+
 /// Something that a shard reports to the routing table. It reports them in this order.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RoutingItem {
@@ -72,8 +75,7 @@ pub struct RoutingTable {
     pub(crate) entries: BTreeMap<(u16, RoutingItem), RoutingEntry>,
     /// The shards that have completed their first report.
     pub(crate) ready: ShardSet,
-    /// The shard and the ID of each exchange.
-    exchanges: BTreeMap<FullName, (u16, ExchangeId)>,
+    pub(crate) exchanges: BTreeMap<FullName, ExchangePlace>,
     /// The bindings from each exchange and type. Its subscribers have no type.
     bindings: BTreeMap<(FullName, Option<ExchangeKind>), Table<End>>,
 }
@@ -82,7 +84,7 @@ pub struct RoutingTable {
 #[derive(Clone, Copy)]
 pub(crate) struct Found<'a> {
     name: &'a FullName,
-    place: (u16, ExchangeId),
+    place: ExchangePlace,
     pub(crate) spec: ExchangeSpec,
     pub(crate) extras: &'a ExchangeExtras,
 }
@@ -137,18 +139,18 @@ impl RoutingTable {
         !self.entries.is_empty()
     }
 
-    /// Returns the shard and the ID of an auto-delete exchange that has no bindings.
-    pub fn unused(&self, name: &FullName) -> Option<(u16, ExchangeId)> {
-        let Found { place, spec, .. } = self.at(*self.exchanges.get(name)?)?;
+    /// Returns the name of an auto-delete exchange that has no bindings.
+    pub fn unused(&self, place: ExchangePlace) -> Option<FullName> {
+        let Found { name, spec, .. } = self.at(place)?;
         let is_bound = self.bindings.contains_key(&(name.clone(), Some(spec.kind)));
-        (spec.auto_delete && !is_bound).then_some(place)
+        (spec.auto_delete && !is_bound).then(|| name.clone())
     }
 
     pub(crate) fn find(&self, namespace: &Name, name: impl AsRef<[u8]>) -> Option<Found<'_>> {
         self.at(*self.exchanges.get(&(namespace.clone(), Name::new(name.as_ref()).ok()?))?)
     }
 
-    fn at(&self, place: (u16, ExchangeId)) -> Option<Found<'_>> {
+    fn at(&self, place: ExchangePlace) -> Option<Found<'_>> {
         let entry = self.entries.get(&(place.0, RoutingItem::Exchange(place.1)))?;
         let RoutingEntry::Exchange(name, spec, extras) = entry else { return None };
         Some(Found { name, place, spec: *spec, extras })

@@ -32,6 +32,7 @@ const FILES: &[Serve] = &[
     crate::sharding::messages::schedules::serve,
     crate::sharding::growth::serve,
     crate::sharding::topology::listeners::serve,
+    crate::sharding::topology::auto_delete::serve,
     crate::sharding::topology::change::serve,
     crate::sharding::topology::table::serve,
     crate::sharding::messages::forwarded::serve,

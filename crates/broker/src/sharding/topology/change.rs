@@ -2,27 +2,20 @@
 
 use crate::session::Session;
 use crate::sharding::partition::Boxed;
-use courant_engine::Topology::{ChangeQueue, DeclareQueue, DeclareQueueWith};
+use courant_engine::Topology::{Bind, DeclareExchange, DeclareNamespace, DeleteExchange, Unbind};
+use courant_engine::Topology::{ChangeQueue, DeclareQueue, DeclareQueueWith, DeleteQueue};
 use courant_engine::exchange::ALL_TOPICS;
 use courant_engine::{BindTo, ExchangeExtras, Refusal, SentTopology, Topology};
-use std::time::Duration;
-
-/// How long a change waits for the deletion of the exchanges that it has left unused. A deletion
-/// can be postponed by twice `REDECLARE_GRACE`.
-const DELETION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 crate::delivery::link::calls! {
     /// Makes a change on the shard that owns its name.
     pub(crate) async fn change_at(session, change: SentTopology<'_>) -> Result<(), Refusal> {
         let change = change.get();
-        let is_removal = matches!(
-            change,
-            Topology::DeleteQueue { .. } | Topology::DeleteExchange { .. } | Topology::Unbind { .. }
-        );
         match session.change(change).await {
             // The previous leader may have removed it for this very request.
             Err(Refusal::NoSuchQueue | Refusal::NoSuchExchange | Refusal::NoSuchBinding)
-                if is_removal && session.may_be_repeated() =>
+                if matches!(change, DeleteQueue { .. } | DeleteExchange { .. } | Unbind { .. })
+                    && session.may_be_repeated() =>
             {
                 Ok(())
             }
@@ -39,32 +32,35 @@ impl Session {
     ) -> Boxed<'a, Result<(), Refusal>> {
         Box::pin(async move {
             let name = match request {
-                Topology::DeclareNamespace(name) => {
-                    return self.declare_namespace_everywhere(name).await;
-                }
-                Topology::DeclareExchange(name, _)
-                | Topology::DeleteExchange { name, .. }
+                DeclareNamespace(name) => return self.declare_namespace_everywhere(name).await,
+                DeclareExchange(name, _)
+                | DeleteExchange { name, .. }
                 | DeclareQueue(name, _)
                 | DeclareQueueWith(name, _)
                 | ChangeQueue(name, _)
-                | Topology::DeleteQueue { name, .. } => name,
-                Topology::Bind { to, .. } | Topology::Unbind { to, .. } => {
-                    let (BindTo::Queue(name) | BindTo::Exchange(name)) = to;
-                    name
-                }
+                | DeleteQueue { name, .. }
+                | Bind { to: BindTo::Queue(name) | BindTo::Exchange(name), .. }
+                | Unbind { to: BindTo::Queue(name) | BindTo::Exchange(name), .. } => name,
             };
             if let Some(shard) = self.other_shard(name) {
                 return self.change_at(shard, request.into()).await?;
             }
-            if let DeclareQueue(..) | DeclareQueueWith(..) | ChangeQueue(..) = request {
-                return self.change_one(request).await;
+            match request {
+                DeclareQueue(..) | DeclareQueueWith(..) | ChangeQueue(..) => {
+                    return self.change_one(request).await;
+                }
+                DeclareExchange(_, it) if it.alternate.is_some() || it.auto_delete => {
+                    let extras = ExchangeExtras::default();
+                    return self.write_exchange(name, it, &extras).await.map(drop);
+                }
+                _ => self.shard.start_routing_table().await?,
             }
-            self.shard.start_routing_table().await?;
+            let routes_version = self.shard.routes.changes();
             let changed = self.change_here(request).await;
             self.report_routes().await?;
-            // A client that is setting up must not wait until its other exchanges are deleted.
-            if !matches!(request, Topology::DeclareExchange(..) | Topology::Bind { .. }) {
-                self.await_deletions().await;
+            // A declaration or a bind removes no binding, so it need not wait.
+            if !matches!(request, DeclareExchange(..) | Bind { .. }) {
+                self.await_deletions(routes_version).await;
             }
             changed
         })
@@ -78,27 +74,14 @@ impl Session {
             let ticket = self.settles_queued().await;
             _ = self.outbox.committed(ticket).await;
             _ = self.shard.report_routes().await;
-            self.await_deletions().await;
+            self.await_deletions(version).await;
         }
     }
 
-    /// A client expects an auto-delete exchange to end with its last binding.
-    async fn await_deletions(&self) {
-        let mut deletions = self.shard.routing.deletions.subscribe();
-        _ = tokio::time::timeout(DELETION_WAIT_MAX, deletions.wait_for(|it| *it == 0)).await;
-    }
-
-    pub(crate) async fn change_here(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
+    async fn change_here(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
         let is_restricted = self.shard.lock().engine.routes_by_listeners();
         match request {
-            Topology::DeclareExchange(name, options) if options.alternate.is_some() => {
-                let extras = ExchangeExtras::default();
-                return self.write_exchange(name, options, &extras).await.map(drop);
-            }
-            Topology::DeclareExchange(name, options) if options.auto_delete => {
-                self.defer_deletion(name).await?;
-            }
-            Topology::Bind { exchange, to, key } => {
+            Bind { exchange, to, key } => {
                 self.shard.lock().engine.permit_change(self.id, &request)?;
                 if let BindTo::Exchange(name) = to {
                     if is_restricted && exchange != ALL_TOPICS && !self.is_own(exchange) {
@@ -114,13 +97,13 @@ impl Session {
                     return self.bind_to_copy((exchange, to, key)).await;
                 }
             }
-            Topology::Unbind { exchange, to, .. } if !self.is_own(exchange) => {
+            Unbind { exchange, to, .. } if !self.is_own(exchange) => {
                 return self.unbind_from_copy(request, exchange, to).await;
             }
             _ => {}
         }
         match (self.change_one(request).await, request) {
-            (Err(Refusal::CrossShard), Topology::DeleteExchange { name, if_unused }) => {
+            (Err(Refusal::CrossShard), DeleteExchange { name, if_unused }) => {
                 let shard = std::sync::Arc::clone(&self.shard);
                 let _alone = shard.lock_listeners().await?;
                 // The first round loses no binding, and fails if a listener is unavailable.

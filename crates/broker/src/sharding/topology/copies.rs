@@ -114,17 +114,13 @@ impl Session {
         exchange: &str,
         to: BindTo<'_>,
     ) -> Result<(), Refusal> {
+        use Refusal::{NoSuchBinding, NoSuchExchange, NoSuchQueue, QueueExclusive};
         match self.change_one(unbind).await {
-            Err(
-                Refusal::NoSuchExchange
-                | Refusal::NoSuchQueue
-                | Refusal::QueueExclusive
-                | Refusal::NoSuchBinding,
-            ) => {
+            Err(NoSuchExchange | NoSuchQueue | QueueExclusive | NoSuchBinding) => {
                 let kind = self.ask_owner(exchange, request::kind_of_original(exchange)).await?;
-                kind.ok_or(Refusal::NoSuchExchange)?;
+                kind.ok_or(NoSuchExchange)?;
                 self.shard.lock().engine.check_destination(self.id, to)?;
-                Err(Refusal::NoSuchBinding)
+                Err(NoSuchBinding)
             }
             done => done,
         }

@@ -1,7 +1,8 @@
 //! The state of a broker's copy of the routing table.
 
-use courant_engine::SessionId;
-use std::collections::HashMap;
+use courant_engine::{ExchangeId, ExchangePlace, SessionId};
+use parking_lot::Mutex;
+use std::collections::{HashMap, HashSet};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
@@ -33,10 +34,11 @@ pub(crate) struct Routing {
     pub(crate) reported: Sender<u64>,
     /// Whether some copies may lack a change that this one has.
     pub(crate) is_unconfirmed: AtomicBool,
-    /// The number of unused exchanges that this shard is deleting.
-    pub(crate) deletions: Sender<usize>,
-    /// When a client last declared an auto-delete exchange that existed.
-    pub(crate) redeclared: Sender<Option<Instant>>,
+    /// The unused exchanges that this shard is deleting, each with the version that its routes had
+    /// when the deletion began.
+    pub(crate) deletions: Sender<HashSet<(u64, ExchangePlace)>>,
+    /// The auto-delete exchanges that clients have recently declared again, and the last such time.
+    pub(crate) redeclared: Mutex<HashMap<ExchangeId, Instant>>,
     /// Tells whether no other node can have become the leader. Only a cluster sets it.
     pub(crate) is_leader: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     /// On shard 0, the last version that has been appended.

@@ -5,8 +5,10 @@
 //! - `copies.rs` binds to an exchange of another shard, and `listeners.rs` tracks the shards that
 //!   have done so.
 //! - `table.rs` keeps the routing table and its copies current. `lease.rs` has the state of a copy.
+//! - `auto_delete.rs` deletes the exchanges that have lost their last binding.
 //! - `namespaces.rs` keeps the namespaces and policies equal on all shards.
 
+pub(crate) mod auto_delete;
 pub(crate) mod change;
 pub(crate) mod copies;
 pub(crate) mod lease;

@@ -11,12 +11,11 @@ use crate::session::Session;
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
 use crate::sharding::partition::Partition;
+use crate::sharding::topology::auto_delete::{REDECLARE_WINDOW, delete_if_unused};
 use crate::sharding::topology::lease::{Method, WAIT_MAX};
 use courant_engine::partition::{SHARDS_MAX, ShardSet};
-use courant_engine::{
-    ACCOUNTS_FORMAT, Account, Definition, ExchangeId, FullName, Record, Refusal, RoutingChange,
-    Topology,
-};
+use courant_engine::{ACCOUNTS_FORMAT, Account, Definition, Record, Refusal, RoutingChange};
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -24,11 +23,9 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 const LEASE: Duration = Duration::from_secs(2);
 /// How long shard 0 waits for a change before it renews a lease.
-const POLL_TIME: Duration = Duration::from_millis(500);
+pub(super) const POLL_TIME: Duration = Duration::from_millis(500);
 /// The pause after a failed request.
 const RETRY: Duration = Duration::from_millis(20);
-/// How long a client has to bind to an auto-delete exchange that it has declared again.
-const REDECLARE_GRACE: Duration = Duration::from_millis(400);
 /// The time without a leader after which the homes have closed the connections that need a shard.
 /// They notice the loss within 5 seconds.
 const STOPPED_AFTER: Duration = PATIENCE.saturating_add(Duration::from_secs(5));
@@ -51,7 +48,7 @@ pub(crate) fn start(shard: &Arc<Shard>) {
 }
 
 /// Returns the shard unless its broker has ended. The tasks must not hold it while they wait.
-fn alive(shard: &Weak<Shard>) -> Option<Arc<Shard>> {
+pub(super) fn alive(shard: &Weak<Shard>) -> Option<Arc<Shard>> {
     shard.upgrade().filter(|it| it.phase() != Phase::Ended)
 }
 
@@ -131,7 +128,7 @@ fn stopped_shards(partition: &Partition, led: &mut [Instant]) -> ShardSet {
 /// entries of its ended connections.
 async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
     let mut requested = weak.upgrade()?.routing.requested.subscribe();
-    let (mut unbound, mut swept) = (Vec::new(), Instant::now());
+    let (mut unbound, mut swept) = (BTreeSet::new(), Instant::now());
     let mut led = [swept; SHARDS_MAX as usize];
     loop {
         let (shard, wanted) = (alive(&weak)?, *requested.borrow_and_update());
@@ -144,20 +141,17 @@ async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
             Some(shard.lock()).filter(|it| lease.is_some() && !it.is_resuming).map(|mut it| {
                 if is_sweep {
                     it.engine.forget_subscribers(|id| !shard.router.has_subscribers(*id));
+                    shard.routing.redeclared.lock().retain(|_, at| at.elapsed() < REDECLARE_WINDOW);
                     swept = Instant::now();
                 }
-                let mut changes = it.engine.unreported(REPORT_MAX, &mut unbound);
+                let mut changes = it.engine.unreported(REPORT_MAX);
                 if let Some(stopped) = stopped.filter(|it| is_sweep && !it.is_empty()) {
                     let abandoned = it.engine.abandoned_routes(stopped).into_iter();
-                    for (change, source) in abandoned.take(REPORT_MAX - changes.len()) {
-                        changes.push(change);
-                        unbound.extend(source);
-                    }
+                    changes.extend(abandoned.take(REPORT_MAX - changes.len()));
                 }
+                unbound.extend(changes.iter().filter_map(|change| it.engine.unbound_by(change)));
                 changes
             });
-        unbound.sort_unstable();
-        unbound.dedup();
         let is_unconfirmed = shard.routing.is_unconfirmed.swap(false, Relaxed);
         drop(shard);
         let stored = match &changes {
@@ -174,33 +168,13 @@ async fn report(weak: Weak<Shard>, partition: Partition) -> Option<()> {
             alive(&weak)?.routing.is_unconfirmed.fetch_or(is_unconfirmed || may_send, Relaxed);
             sleep(RETRY).await;
         } else if stored.is_err() || !has_more {
-            for name in unbound.drain(..) {
-                delete_if_unused(&alive(&weak)?, partition.clone(), name);
+            while let Some(exchange) = unbound.pop_first() {
+                delete_if_unused(&alive(&weak)?, partition.clone(), exchange);
             }
             alive(&weak)?.routing.reported.send_replace(wanted);
             _ = timeout(POLL_TIME, requested.changed()).await;
         }
     }
-}
-
-/// Starts to delete an auto-delete exchange if it has lost its last binding on any shard.
-fn delete_if_unused(shard: &Arc<Shard>, partition: Partition, name: FullName) {
-    let Some((owner, id)) = shard.lock().engine.routing_table().unused(&name) else { return };
-    let (deletions, shard) = (shard.routing.deletions.clone(), Arc::downgrade(shard));
-    deletions.send_modify(|count| *count += 1);
-    tokio::spawn(async move {
-        let request = || request::delete_unused_at(name.1.as_str(), id);
-        let delete = || partition.call(owner, name.0.as_str(), request());
-        let mut result = delete().await.flatten();
-        // Other changes must not wait for as long as the owner is stopped.
-        deletions.send_modify(|count| *count -= 1);
-        while let Err(Refusal::NoLeader | Refusal::LeaderChanged) = result
-            && alive(&shard).is_some()
-        {
-            sleep(POLL_TIME).await;
-            result = delete().await.flatten();
-        }
-    });
 }
 
 impl Shard {
@@ -217,8 +191,7 @@ impl Shard {
     pub(crate) async fn await_routing(&self) -> Result<(), Refusal> {
         let (mut lease, deadline) = (self.routing.lease.subscribe(), Instant::now() + WAIT_MAX);
         while self.has_other_shards() && self.routing_method().is_none() {
-            let changed = tokio::time::timeout_at(deadline, lease.changed());
-            _ = changed.await.map_err(|_| Refusal::NoLeader)?;
+            _ = timeout_at(deadline, lease.changed()).await.map_err(|_| Refusal::NoLeader)?;
         }
         Ok(())
     }
@@ -244,18 +217,6 @@ impl Shard {
     /// Waits until it is known whether the cluster has a routing table, and starts one if it can.
     pub(crate) async fn start_routing_table(&self) -> Result<(), Refusal> {
         if self.lock().engine.routes_by_listeners() { self.report_routes().await } else { Ok(()) }
-    }
-}
-
-impl Session {
-    /// Prepares to declare an auto-delete exchange, whose last binding may have just ended on
-    /// another shard. Waits for a deletion that has begun, and delays one that has not.
-    pub(crate) async fn defer_deletion(&mut self, name: &str) -> Result<(), Refusal> {
-        if self.shard.has_other_shards() && self.has_exchange(name) {
-            self.shard.routing.redeclared.send_replace(Some(Instant::now()));
-            drop(self.shard.lock_listeners().await?);
-        }
-        Ok(())
     }
 }
 
@@ -297,22 +258,5 @@ calls! {
             let Some(end) = end.filter(|it| *it > Instant::now()) else { return Ok(()) };
             _ = timeout_at(end, copies.changed()).await;
         }
-    }
-
-    /// Deletes the exchange with this name and ID, unless it has a binding by now.
-    async fn delete_unused_at(session, name: &str, id: ExchangeId) -> Result<(), Refusal> {
-        let age = || session.shard.routing.redeclared.borrow().map_or(WAIT_MAX, |it| it.elapsed());
-        if age() < WAIT_MAX {
-            // The grace period starts now, because a lost node's lease delays both this request and
-            // the reply to the declaration. That reply waits for at most `WAIT_MAX`.
-            sleep(REDECLARE_GRACE).await;
-            // Another client may have declared an exchange meanwhile.
-            sleep(REDECLARE_GRACE.saturating_sub(age())).await;
-        }
-        if session.shard.lock().engine.original(session.id, name)?.id != id {
-            return Ok(());
-        }
-        session.change_here(Topology::DeleteExchange { name, if_unused: true }).await?;
-        session.report_routes().await
     }
 }

@@ -1,5 +1,6 @@
 //! Bindings across shards: their errors, their races, and the states that a crash leaves behind.
 
+mod auto_delete;
 mod operation;
 mod random;
 mod world;
@@ -172,50 +173,6 @@ async fn an_ended_broker_answers_no_new_link() {
     brokers[1].end_sessions();
     let mut late = Client::new(&brokers[2]).session;
     assert!(late.declare_queue(&q, QueueOptions::default()).await.is_err());
-    close(brokers).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_exchange_that_is_declared_again_outlasts_its_last_binding_briefly() {
-    let (brokers, [mut home, owner, _]) = start();
-    let (x, q) = (on(1, "x"), queue(&mut home, 2).await);
-    let options =
-        ExchangeOptions { auto_delete: true, ..ExchangeOptions::of(ExchangeKind::Direct) };
-    home.change(Topology::DeclareExchange(&x, options)).await.unwrap();
-    bind(&mut home, &x, &q).await.unwrap();
-    home.change(Topology::DeclareExchange(&x, options)).await.unwrap();
-    // After the loss of a node, the report can follow the declaration by seconds.
-    tokio::time::sleep(std::time::Duration::from_millis(400)).await;
-    let unbound = std::time::Instant::now();
-    unbind(&mut home, &x, &q).await.unwrap();
-    until("the auto-delete exchange is gone", || !owner.has_exchange(&x)).await;
-    assert!(unbound.elapsed().as_millis() >= 400);
-    close(brokers).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_binding_does_not_wait_for_the_deletion_of_another_exchange() {
-    let (brokers, [mut leaving, mut returning, _]) = start();
-    let (x, other, q) = (on(1, "x"), on(1, "other"), queue(&mut leaving, 2).await);
-    let options =
-        ExchangeOptions { auto_delete: true, ..ExchangeOptions::of(ExchangeKind::Direct) };
-    declare(&mut leaving, &other, ExchangeKind::Direct).await.unwrap();
-    // A busy machine can miss the grace period.
-    for attempt in 1..=10 {
-        leaving.change(Topology::DeclareExchange(&x, options)).await.unwrap();
-        bind(&mut leaving, &x, &q).await.unwrap();
-        returning.change(Topology::DeclareExchange(&x, options)).await.unwrap();
-        let (unbound, bound) = tokio::join!(unbind(&mut leaving, &x, &q), async {
-            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
-            bind(&mut returning, &other, &q).await.unwrap();
-            bind(&mut returning, &x, &q).await
-        });
-        unbound.unwrap();
-        if bound.is_ok() {
-            break;
-        }
-        assert!(attempt < 10, "{bound:?}");
-    }
     close(brokers).await;
 }
 

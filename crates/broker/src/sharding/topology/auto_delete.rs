@@ -1,0 +1,78 @@
+//! Deletes an auto-delete exchange once no shard has a binding from it.
+//!
+//! The shard that reports the last removal asks the owner to delete the exchange. A client that has
+//! lost its connection can return before that, and declare the exchange in order to bind again.
+
+use super::table::{POLL_TIME, alive};
+use crate::session::Session;
+use crate::shard::Shard;
+use crate::sharding::partition::Partition;
+use courant_engine::{ExchangeId, ExchangePlace, Refusal, Topology};
+use std::sync::Arc;
+use tokio::time::{Duration, Instant, sleep, timeout};
+
+/// How long a repeated declaration entitles its exchange to [`REDECLARE_GRACE`]. This covers an
+/// election on the shard that has the client's old binding.
+pub(super) const REDECLARE_WINDOW: Duration = Duration::from_secs(10);
+/// How long the owner then postpones the deletion, so that the client can bind.
+const REDECLARE_GRACE: Duration = Duration::from_millis(400);
+/// How long a request waits for the deletion of the exchanges that its report has left unused.
+const DELETION_WAIT_MAX: Duration = REDECLARE_GRACE.saturating_add(Duration::from_millis(600));
+
+/// Starts to delete an auto-delete exchange if it has lost its last binding on any shard.
+pub(super) fn delete_if_unused(shard: &Arc<Shard>, partition: Partition, place: ExchangePlace) {
+    let Some((namespace, name)) = shard.lock().engine.routing_table().unused(place) else { return };
+    let ((owner, id), deletion) = (place, (shard.routes.changes(), place));
+    let (deletions, shard) = (shard.routing.deletions.clone(), Arc::downgrade(shard));
+    deletions.send_if_modified(|all| all.insert(deletion));
+    tokio::spawn(async move {
+        while alive(&shard).is_some() {
+            let request = request::delete_unused_at(name.as_str(), id);
+            let result = partition.call(owner, namespace.as_str(), request).await.flatten();
+            // A request must not wait for as long as the owner is stopped.
+            deletions.send_if_modified(|all| all.remove(&deletion));
+            let Err(Refusal::NoLeader | Refusal::LeaderChanged) = result else { return };
+            sleep(POLL_TIME).await;
+        }
+    });
+}
+
+impl Session {
+    /// Waits for the deletions that have begun since the routes had `version`, because a client
+    /// expects an auto-delete exchange to end with its last binding. Call this after the report.
+    pub(super) async fn await_deletions(&self, version: u64) {
+        let versions = version + 1..=self.shard.routes.changes();
+        let mut deletions = self.shard.routing.deletions.subscribe();
+        let ended = deletions.wait_for(|all| !all.iter().any(|it| versions.contains(&it.0)));
+        _ = timeout(DELETION_WAIT_MAX, ended).await;
+    }
+
+    /// Postpones the deletion of an auto-delete exchange that the session has just declared again.
+    /// Returns false if it is too late, and the exchange is gone.
+    pub(crate) async fn defer_deletion(&mut self, name: &str) -> Result<bool, Refusal> {
+        let _alone = self.shard.lock_listeners().await?;
+        let original = self.shard.lock().engine.original(self.id, name);
+        self.shard.routing.redeclared.lock().extend(original.map(|it| (it.id, Instant::now())));
+        Ok(self.has_exchange(name))
+    }
+}
+
+crate::delivery::link::calls! {
+    /// Deletes the exchange with this name and ID, unless it has a binding by now.
+    async fn delete_unused_at(session, name: &str, id: ExchangeId) -> Result<(), Refusal> {
+        let shard = Arc::clone(&session.shard);
+        let declared = || shard.routing.redeclared.lock().get(&id).copied();
+        let before = declared();
+        if before.is_some() {
+            sleep(REDECLARE_GRACE).await;
+        }
+        let alone = shard.lock_listeners().await?;
+        let is_same = shard.lock().engine.original(session.id, name)?.id == id;
+        // Without these waits, a later declaration would have created the exchange again.
+        if is_same && declared() <= before && session.remove_listeners(name, true).await? {
+            session.change_one(Topology::DeleteExchange { name, if_unused: true }).await?;
+        }
+        drop(alone);
+        session.report_routes().await
+    }
+}
