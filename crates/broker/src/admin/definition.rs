@@ -127,7 +127,7 @@ impl Session {
             let is_new = written.await?;
             // After the loss of a node, this takes seconds, in which the last binding can end.
             self.report_routes().await?;
-            if is_new || !may_end || self.defer_deletion(name).await? {
+            if is_new || !may_end || self.try_defer_deletion(name).await? {
                 return Ok(is_new);
             }
         }

@@ -49,7 +49,7 @@ impl Session {
 
     /// Postpones the deletion of an auto-delete exchange that the session has just declared again.
     /// Returns false if it is too late, and the exchange is gone.
-    pub(crate) async fn defer_deletion(&mut self, name: &str) -> Result<bool, Refusal> {
+    pub(crate) async fn try_defer_deletion(&mut self, name: &str) -> Result<bool, Refusal> {
         let _alone = self.shard.lock_listeners().await?;
         let original = self.shard.lock().engine.original(self.id, name);
         self.shard.routing.redeclared.lock().extend(original.map(|it| (it.id, Instant::now())));
@@ -61,6 +61,11 @@ crate::delivery::link::calls! {
     /// Deletes the exchange with this name and ID, unless it has a binding by now.
     async fn delete_unused_at(session, name: &str, id: ExchangeId) -> Result<(), Refusal> {
         let shard = Arc::clone(&session.shard);
+        let listeners = shard.lock().engine.recorded_listeners(session.id, name);
+        // Waiting for a stopped listener under the lock would block the bindings of other clients.
+        if listeners.iter().any(|it| !session.has_leader(it)) {
+            return Err(Refusal::NoLeader);
+        }
         let declared = || shard.routing.redeclared.lock().get(&id).copied();
         let before = declared();
         if before.is_some() {
@@ -68,7 +73,8 @@ crate::delivery::link::calls! {
         }
         let alone = shard.lock_listeners().await?;
         let is_same = shard.lock().engine.original(session.id, name)?.id == id;
-        // Without these waits, a later declaration would have created the exchange again.
+        // A declaration during these waits cancels the deletion. Without them, it would have
+        // created the exchange again.
         if is_same && declared() <= before && session.remove_listeners(name, true).await? {
             session.change_one(Topology::DeleteExchange { name, if_unused: true }).await?;
         }

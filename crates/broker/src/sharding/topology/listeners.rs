@@ -142,10 +142,8 @@ impl Session {
             }
         }
         if !removed.is_empty() {
-            let written = self.write_records(|engine, _| {
-                Ok(vec![engine.admit_listeners(id, name, (removed, false))?])
-            });
-            written.await?;
+            let change = (removed, false);
+            self.write_records(|engine, _| Ok([engine.admit_listeners(id, name, change)?])).await?;
         }
         Ok(removed == listeners)
     }
@@ -182,10 +180,8 @@ impl Session {
     async fn record_topic_listener(&mut self, listener: u16) -> Result<(), Refusal> {
         let (id, options) = (self.id, ExchangeOptions::of(ExchangeKind::Topic));
         self.change_one(Topology::DeclareExchange(ALL_TOPICS, options)).await?;
-        let written = self.write_records(|engine, _| {
-            Ok(vec![engine.admit_listeners(id, ALL_TOPICS, (ShardSet::of(listener), true))?])
-        });
-        written.await?;
+        let change = (ShardSet::of(listener), true);
+        self.write_records(|it, _| Ok([it.admit_listeners(id, ALL_TOPICS, change)?])).await?;
         self.report_routes().await
     }
 }

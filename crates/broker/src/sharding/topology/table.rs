@@ -22,7 +22,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 const LEASE: Duration = Duration::from_secs(2);
-/// How long shard 0 waits for a change before it renews a lease.
+/// How long shard 0 waits for a change before it renews a lease. Other slow loops use it too.
 pub(super) const POLL_TIME: Duration = Duration::from_millis(500);
 /// The pause after a failed request.
 const RETRY: Duration = Duration::from_millis(20);

@@ -263,6 +263,46 @@ fn clients_can_repeat_the_declarations_of_its_exchanges() {
 }
 
 #[test]
+fn unused_exchanges_that_wait_for_it_do_not_block_a_declaration() {
+    let mut cluster = Cluster::sharded(5, 2);
+    let (node, lost) = choose_nodes(&mut cluster);
+    let queues = [0, 1].map(|shard| cluster.name_on("q", shard));
+    let address = cluster[node].addresses.amqp;
+    let [mut client, _] = queues.each_ref().map(|it| declare_queue(address, it, DURABLE));
+    let exchanges: Vec<_> = (0..12).map(|it| cluster.name_on(&format!("x{it}-"), 0)).collect();
+    let declare = |client: &mut Amqp, name: &str| {
+        let reply = declare_exchange(client, name, "fanout", DURABLE | EXCHANGE_AUTO_DELETE, None);
+        assert_eq!(reply.id, id::EXCHANGE_DECLARE_OK, "{}", reply.text());
+    };
+    let delete = |client: &mut Amqp, queue: &str| {
+        let reply = client.call(1, MethodId(50, 40), |it| it.u16(0).short(queue.as_bytes()).u8(0));
+        assert_eq!(reply.unwrap().id, MethodId(50, 41));
+    };
+    for name in &exchanges {
+        declare(&mut client, name);
+        for queue in &queues {
+            cluster.done(node, &format!("bind {name} {queue}"));
+        }
+    }
+    // Shard 1 remains a listener of each exchange.
+    delete(&mut client, &queues[1]);
+
+    for index in lost {
+        cluster[index].kill();
+    }
+    cluster.wait_status(node, "a stopped shard", |it| placements(it)[1].leader.is_none());
+    delete(&mut client, &queues[0]);
+    declare(&mut client, &exchanges[0]);
+
+    cluster.start_all();
+    cluster.wait_balanced();
+    until("an unused exchange is gone", || {
+        let mut client = Amqp::open(address).unwrap();
+        declare_exchange(&mut client, &exchanges[1], "fanout", PASSIVE, None).id == MethodId(20, 40)
+    });
+}
+
+#[test]
 fn an_idle_channel_closes_before_its_node_has_noticed_the_outage() {
     let mut cluster = Cluster::sharded(5, 2);
     let (node, lost) = choose_nodes(&mut cluster);
