@@ -292,6 +292,8 @@ fn unused_exchanges_that_wait_for_it_do_not_block_a_declaration() {
     }
     cluster.wait_status(node, "a stopped shard", |it| placements(it)[1].leader.is_none());
     delete(&mut client, &queues[0]);
+    // A declaration that queues behind these deletions takes about 20 seconds.
+    client.set_timeout(Duration::from_secs(10)).unwrap();
     declare(&mut client, &exchanges[0]);
 
     cluster.start_all();
