@@ -151,7 +151,7 @@ pub use state::denial::{Denial, LastDenial};
 pub use state::plan::Plan;
 pub use state::quota::Quotas;
 pub use state::route::{Publish, Route, RouteBy};
-pub use state::routing_table::{ExchangePlace, FullName, RoutingEntry, RoutingItem, RoutingTable};
+pub use state::routing_table::{ExchangePlace, RoutingEntry, RoutingItem, RoutingTable};
 pub use state::schedule::{SCHEDULES_MAX, Schedule};
 #[doc(hidden)]
 pub use state::serialized::SentTopology;

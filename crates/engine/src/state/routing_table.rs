@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The namespace and the name of an exchange.
-pub type FullName = (Name, Name);
+pub(crate) type FullName = (Name, Name);
 
 /// The shard and the ID of an exchange. Unlike its name, they change when it is created again.
 pub type ExchangePlace = (u16, ExchangeId);
