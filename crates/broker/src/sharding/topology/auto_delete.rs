@@ -61,21 +61,22 @@ crate::delivery::link::calls! {
     /// Deletes the exchange with this name and ID, unless it has a binding by now.
     async fn delete_unused_at(session, name: &str, id: ExchangeId) -> Result<(), Refusal> {
         let shard = Arc::clone(&session.shard);
-        let listeners = shard.lock().engine.recorded_listeners(session.id, name);
-        // Waiting for a stopped listener under the lock would block the bindings of other clients.
-        if listeners.iter().any(|it| !session.has_leader(it)) {
-            return Err(Refusal::NoLeader);
-        }
         let declared = || shard.routing.redeclared.lock().get(&id).copied();
-        let before = declared();
-        if before.is_some() {
+        let seen = declared();
+        if seen.is_some() {
             sleep(REDECLARE_GRACE).await;
         }
         let alone = shard.lock_listeners().await?;
-        let is_same = shard.lock().engine.original(session.id, name)?.id == id;
         // A declaration during these waits cancels the deletion. Without them, it would have
         // created the exchange again.
-        if is_same && declared() <= before && session.remove_listeners(name, true).await? {
+        let is_due = declared() <= seen && shard.lock().engine.original(session.id, name)?.id == id;
+        let listeners = shard.lock().engine.recorded_listeners(session.id, name);
+        // Waiting for a stopped listener under the lock would block the bindings of other clients.
+        // Only a client's own deletion waits, so that it survives an election.
+        if is_due && listeners.iter().any(|it| !session.has_leader(it)) {
+            return Err(Refusal::NoLeader);
+        }
+        if is_due && session.remove_listeners(name, true).await? {
             session.change_one(Topology::DeleteExchange { name, if_unused: true }).await?;
         }
         drop(alone);

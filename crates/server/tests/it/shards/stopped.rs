@@ -287,16 +287,19 @@ fn unused_exchanges_that_wait_for_it_do_not_block_a_declaration() {
     // Shard 1 remains a listener of each exchange.
     delete(&mut client, &queues[1]);
 
-    for index in lost {
-        cluster[index].kill();
+    for &index in &lost {
+        cluster[index].pause().unwrap();
     }
-    cluster.wait_status(node, "a stopped shard", |it| placements(it)[1].leader.is_none());
+    // The deletions can begin before the node has noticed the outage.
     delete(&mut client, &queues[0]);
-    // A declaration that queues behind these deletions takes about 20 seconds.
-    client.set_timeout(Duration::from_secs(10)).unwrap();
+    cluster.wait_status(node, "a stopped shard", |it| placements(it)[1].leader.is_none());
+    // A declaration that queues behind all of them takes about 20 seconds.
+    client.set_timeout(Duration::from_secs(15)).unwrap();
     declare(&mut client, &exchanges[0]);
 
-    cluster.start_all();
+    for index in lost {
+        cluster[index].resume().unwrap();
+    }
     cluster.wait_balanced();
     until("an unused exchange is gone", || {
         let mut client = Amqp::open(address).unwrap();

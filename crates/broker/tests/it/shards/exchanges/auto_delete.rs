@@ -129,12 +129,14 @@ async fn an_exchange_that_ends_while_its_declaration_waits_is_created_again() {
     let x = exchange_with_exclusive_queue(&mut leaving).await;
     // The next report waits at least 1.5 seconds for this broker's lease, and delays later ones.
     brokers[2].close().await.unwrap();
-    let results = tokio::join!(
-        declare(&mut bystander, &other, ExchangeKind::Direct),
-        after(100, declare_auto_delete(&mut returning, &x)),
-        after(200, async { leaving.close() }),
-    );
-    assert_eq!(results, (Ok(()), Ok(()), ()));
-    assert!(returning.has_exchange(&x));
+    let overlap = async {
+        until("the other exchange exists", || returning.has_exchange(&other)).await;
+        let declared = async {
+            declare_auto_delete(&mut returning, &x).await.unwrap();
+            assert!(returning.has_exchange(&x));
+        };
+        tokio::join!(declared, after(100, async { leaving.close() }));
+    };
+    tokio::join!(declare(&mut bystander, &other, ExchangeKind::Direct), overlap).0.unwrap();
     close(brokers[..2].to_vec()).await;
 }
