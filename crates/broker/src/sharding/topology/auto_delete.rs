@@ -66,20 +66,20 @@ crate::delivery::link::calls! {
         if seen.is_some() {
             sleep(REDECLARE_GRACE).await;
         }
-        let alone = shard.lock_listeners().await?;
-        // A declaration during these waits cancels the deletion. Without them, it would have
-        // created the exchange again.
+        let locks = (shard.routing.deletion_turn.lock().await, shard.lock_listeners().await?);
+        // Without these waits, a later declaration would have created the exchange again. It
+        // therefore cancels the deletion, unless it is older than `REDECLARE_WINDOW` by now.
         let is_due = declared() <= seen && shard.lock().engine.original(session.id, name)?.id == id;
         let listeners = shard.lock().engine.recorded_listeners(session.id, name);
         // Waiting for a stopped listener under the lock would block the bindings of other clients.
-        // Only a client's own deletion waits, so that it survives an election.
+        // The caller retries instead.
         if is_due && listeners.iter().any(|it| !session.has_leader(it)) {
             return Err(Refusal::NoLeader);
         }
         if is_due && session.remove_listeners(name, true).await? {
             session.change_one(Topology::DeleteExchange { name, if_unused: true }).await?;
         }
-        drop(alone);
+        drop(locks);
         session.report_routes().await
     }
 }

@@ -5,9 +5,8 @@ use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::time::Duration;
 use tokio::sync::watch::Sender;
-use tokio::time::Instant;
+use tokio::time::{Duration, Instant};
 
 /// The longest wait for a current copy, and for the report of a change.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -37,6 +36,9 @@ pub(crate) struct Routing {
     /// The unused exchanges that this shard is deleting, each with the version that its routes had
     /// when the deletion began.
     pub(crate) deletions: Sender<HashSet<(u64, ExchangePlace)>>,
+    /// Held by the owner while it deletes an unused exchange. Further deletions queue here instead
+    /// of at the listeners' lock, so that a client waits there for at most one of them.
+    pub(crate) deletion_turn: tokio::sync::Mutex<()>,
     /// The auto-delete exchanges that clients have recently declared again, and the last such time.
     pub(crate) redeclared: Mutex<HashMap<ExchangeId, Instant>>,
     /// Tells whether no other node can have become the leader. Only a cluster sets it.

@@ -293,9 +293,11 @@ fn unused_exchanges_that_wait_for_it_do_not_block_a_declaration() {
     // The deletions can begin before the node has noticed the outage.
     delete(&mut client, &queues[0]);
     cluster.wait_status(node, "a stopped shard", |it| placements(it)[1].leader.is_none());
-    // A declaration that queues behind all of them takes about 20 seconds.
-    client.set_timeout(Duration::from_secs(15)).unwrap();
-    declare(&mut client, &exchanges[0]);
+    // Only the first deletion may wait for the shard, which takes at least 5 seconds.
+    for seconds in [15, 4] {
+        client.set_timeout(Duration::from_secs(seconds)).unwrap();
+        declare(&mut client, &exchanges[0]);
+    }
 
     for index in lost {
         cluster[index].resume().unwrap();

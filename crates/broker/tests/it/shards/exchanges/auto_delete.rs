@@ -140,3 +140,34 @@ async fn an_exchange_that_ends_while_its_declaration_waits_is_created_again() {
     tokio::join!(declare(&mut bystander, &other, ExchangeKind::Direct), overlap).0.unwrap();
     close(brokers[..2].to_vec()).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_declaration_does_not_wait_for_a_backlog_of_deletions() {
+    let (brokers, [_, mut owner, mut leaving]) = start();
+    let other = on(1, "other");
+    let unused: Vec<_> = (0..300).map(|it| format!("{other}/{it}")).collect();
+    let remaining = |owner: &Session| unused.iter().filter(|it| owner.has_exchange(it)).count();
+    declare_auto_delete(&mut owner, &other).await.unwrap();
+    // On a busy machine, the deletions can end before the declaration begins.
+    for attempt in 1..=5 {
+        let q = queue(&mut leaving, 2).await;
+        for x in &unused {
+            declare_auto_delete(&mut owner, x).await.unwrap();
+            bind(&mut leaving, x, &q).await.unwrap();
+        }
+        let declared = async {
+            until("the deletions have begun", || remaining(&owner) < unused.len() - 10).await;
+            declare_auto_delete(&mut owner, &other).await.unwrap();
+            remaining(&owner)
+        };
+        let delete = Topology::DeleteQueue { name: &q, if_unused: false, if_empty: false };
+        let (deleted, overtaken) = tokio::join!(leaving.change(delete), declared);
+        deleted.unwrap();
+        until("the unused exchanges are gone", || remaining(&owner) == 0).await;
+        if overtaken > unused.len() / 4 {
+            break;
+        }
+        assert!(attempt < 5, "the declaration waited for most deletions");
+    }
+    close(brokers).await;
+}
