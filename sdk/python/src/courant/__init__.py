@@ -49,7 +49,7 @@ else:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
 __all__ = [
     "JSON",
     "MSGPACK",
