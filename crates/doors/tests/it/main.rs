@@ -3,6 +3,9 @@
 //! These modules name every public module, type, function, constant, variant, field and method of
 //! the releases of the three stable libraries. The compiler does the checking. Never remove a name
 //! from them: give a renamed item an alias instead.
+//!
+//! From 0.4.0 on, `record.py` generates one module for each release. It also has the signatures,
+//! the types of fields, trait implementations, and the exhaustive patterns that users can write.
 
 #![allow(deprecated, unused_imports, reason = "naming the items is the test")]
 
@@ -36,10 +39,22 @@ macro_rules! variants {
     };
 }
 
+/// Requires that a type implements these traits.
+macro_rules! implements {
+    ($($bound:tt)+) => {
+        const _: () = {
+            fn _holds() where $($bound)+ {}
+        };
+    };
+}
+
 mod broker;
 mod client;
 mod doors;
-mod latest;
+mod prelude;
+mod v0_3;
+#[allow(clippy::all, clippy::pedantic, non_snake_case, unused, reason = "the code is generated")]
+mod v0_4;
 
 #[test]
 fn the_former_names_are_the_same_items() {

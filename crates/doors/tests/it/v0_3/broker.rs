@@ -1,4 +1,4 @@
-//! The public names of `courant` in the latest release.
+//! The public names of `courant` in 0.3.0.
 
 mod root {
     use courant::{

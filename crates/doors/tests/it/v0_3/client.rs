@@ -1,4 +1,4 @@
-//! The public names of `courant_client` in the latest release.
+//! The public names of `courant_client` in 0.3.0.
 
 mod root {
     use courant_client::{

@@ -1,4 +1,4 @@
-//! The public names of `courant_protocols` in the latest release.
+//! The public names of `courant_protocols` in 0.3.0.
 
 mod root {
     use courant_doors::{

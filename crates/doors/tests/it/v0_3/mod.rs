@@ -1,4 +1,4 @@
-//! The documented names of the latest release. The other modules also have the hidden aliases.
+//! The documented names of 0.3.0. The modules of the first release also have the hidden aliases.
 
 /// Requires that a trait has these methods.
 macro_rules! methods {
@@ -14,12 +14,8 @@ macro_rules! methods {
 /// Requires that a generic function accepts arguments of these types.
 macro_rules! call {
     ($function:path, $($argument:ty),+) => {
-        const _: fn() = || _ = $function($(crate::latest::any::<$argument>()),+);
+        const _: fn() = || _ = $function($(crate::prelude::any::<$argument>()),+);
     };
-}
-
-fn any<T>() -> T {
-    unreachable!("the calls are only compiled")
 }
 
 mod broker;
