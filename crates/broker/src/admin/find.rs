@@ -5,6 +5,7 @@
 
 use crate::admin::browse::{BrowsedMessage, PREVIEW_BYTES_MAX, Step};
 use crate::admin::convert::{input, object};
+use crate::admin::json_escapes::contains;
 use crate::clock::Stopwatch;
 use crate::error::Refused;
 use crate::message::dead_letter::LastDeath;
@@ -160,7 +161,7 @@ fn is_match(it: &BrowsedMessage, find: &Find, text: &Finder<'_>, id: Option<Mess
     let (by, wanted, mut headers) = (find.by, text.needle(), Vec::new());
     let properties = it.properties(&mut headers);
     let is = |part| by == part || by == FindBy::Any;
-    let fits = |value: &[u8]| value == wanted || by == FindBy::Any && text.find(value).is_some();
+    let fits = |value: &[u8]| value == wanted || by == FindBy::Any && contains(value, text);
     let fits_header = |Header { name, value }: &Header<'_>| {
         let named = wanted.strip_prefix(name.as_bytes()).and_then(|rest| rest.strip_prefix(b"="));
         let fits = |value: &[u8]| fits(value) || named == Some(value);
@@ -182,5 +183,5 @@ fn is_match(it: &BrowsedMessage, find: &Find, text: &Finder<'_>, id: Option<Mess
         || is(FindBy::Header) && properties.headers.iter().any(fits_header)
         || is(FindBy::Any)
             && (fits(it.reason.as_bytes()) || !it.exchange().is_empty() && fits(it.key()))
-        || is(FindBy::Body) && text.find(it.payload()).is_some()
+        || is(FindBy::Body) && contains(it.payload(), text)
 }

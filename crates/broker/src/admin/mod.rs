@@ -20,6 +20,7 @@ mod explain_trouble;
 pub(crate) mod find;
 pub(crate) mod follow;
 pub(crate) mod handlers;
+mod json_escapes;
 pub(crate) mod list;
 pub(crate) mod lookups;
 pub(crate) mod metrics;

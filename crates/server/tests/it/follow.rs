@@ -104,6 +104,27 @@ fn each_part_of_a_message_is_searched() {
 }
 
 #[test]
+fn text_is_found_however_json_escapes_it() {
+    let broker = Broker::start();
+    let mut client = broker.client();
+    client.line("DECLARE queue:q").unwrap();
+    for (text, head, body) in [
+        ("Café", "queue:q", r#"{"shop":"Caf\u00e9"}"#),
+        ("INV/2027/17", "queue:q", r#"{"invoice":"INV\/2027\/17"}"#),
+        ("R&D", "queue:q", r#"{"team":"R\u0026D"}"#),
+        ("ok😀", "queue:q", r#"["ok\uD83D\uDE00"]"#),
+        (r"App\Jobs\Mail", "queue:q", r#"{"job":"App\\Jobs\\Mail"}"#),
+        ("Zoë", "queue:q", r#"{"message":"{\"name\":\"Zo\\u00eb\"}"}"#),
+        ("Köln", r#"queue:q h:arguments=["K\u00f6ln"]"#, "a"),
+        (r"C:\new", "queue:q", r"C:\new"),
+    ] {
+        let id = publish(&mut client, head, body);
+        let found = Value::from(broker.json(&format!("find {text} --json")));
+        assert_eq!(column(&found, "id"), [&id], "{text}");
+    }
+}
+
+#[test]
 fn a_delayed_message_is_delivered_now_with_its_routing_key() {
     let broker = Broker::start();
     let mut client = broker.client();
