@@ -11,7 +11,6 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use courant_client::Message;
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::fs::{FileType, fstat};
 use tokio::io::Interest;
 use tokio::net::unix::pipe;
@@ -49,13 +48,8 @@ async fn write(mut page: Page, waits: bool) -> (Page, io::Result<bool>) {
 async fn wait_until_read() -> io::Result<bool> {
     let (stdout, deadline) = (io::stdout(), Instant::now() + READ_TIME_MAX);
     while Instant::now() < deadline {
-        // This is checked first, because a reader can empty the pipe just before it exits.
-        let mut polled = [PollFd::new(&stdout, PollFlags::OUT)];
-        let is_closed = poll(&mut polled, Some(&Timespec::default())).is_ok()
-            && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP);
         match crate::platform::unread_bytes(&stdout) {
             Ok(0) => return Ok(true),
-            Ok(_) if is_closed => return Err(io::ErrorKind::BrokenPipe.into()),
             Ok(_) => sleep(POLL_INTERVAL).await,
             Err(error @ rustix::io::Errno::PIPE) => return Err(error.into()),
             Err(_) => break,
