@@ -17,6 +17,7 @@ pub(crate) mod protocol;
 pub(crate) mod proxy;
 pub(crate) mod read_buffer;
 pub(crate) mod relay;
+pub(crate) mod server_verifier;
 pub(crate) mod socket;
 pub(crate) mod source;
 pub mod tls;

@@ -157,7 +157,7 @@ fn invalid_certificate(cause: &CertificateError) -> String {
             "does not allow server authentication. Reissue it with extendedKeyUsage=serverAuth"
         }
         _ if is("CaUsedAsEndEntity") => {
-            "is a CA certificate. Reissue it with basicConstraints=CA:FALSE"
+            "is self-signed or a CA certificate. Add it to push.ca_file, and restart the broker"
         }
         _ if is("UnsupportedCertVersion") => {
             "is X.509 version 1, which is not supported. Reissue it with subjectAltName"

@@ -142,11 +142,24 @@ async fn connect_tcp(base: OptsBuilder, host: &Host, tls: &Tls) -> Result<Conn, 
         let ssl = ssl.with_danger_tls_hostname_override(Some(name));
         return Conn::new(plain.ssl_opts(ssl)).await.map_err(translate_login);
     }
+    // The client library cannot use our verifier, which would accept such a certificate.
+    if let Some(cause) = tls_cause(&error).filter(|it| tls::is_ca_certificate(it)) {
+        return Err(tls::handshake_failed(cause).with_only_fix(reissue_advice(&host.name)));
+    }
     let error = translate_login(error);
     if tls.mode == TlsMode::Prefer && error.kind() == ErrorKind::Tls {
         return Conn::new(plain).await.map_err(translate_login);
     }
     Err(error)
+}
+
+fn reissue_advice(host: &str) -> String {
+    let kind = if host.parse::<std::net::IpAddr>().is_ok() { "IP" } else { "DNS" };
+    format!(
+        "Create a certificate for the server's key with `openssl req -x509 -key KEY_FILE -days 365 \
+         -subj /CN=database -addext basicConstraints=CA:FALSE -addext subjectAltName={kind}:{host} \
+         -out new-cert.pem`. Use it as the server's ssl_cert and as ssl-ca in the URL"
+    )
 }
 
 fn ssl_options(tls: &Tls) -> Result<SslOpts, Error> {
@@ -182,10 +195,13 @@ fn presented_name(error: &mysql_async::Error) -> Option<String> {
     else {
         return None;
     };
-    presented.iter().find_map(|name| {
+    let listed = presented.iter().find_map(|name| {
         let name = name.strip_prefix("DnsName(").or_else(|| name.strip_prefix("IpAddress("))?;
         Some(name.trim_matches(['"', ')']).replace('*', "any"))
-    })
+    });
+    // A certificate can have no name. The client library skips the name check if the error's text
+    // contains this word, and only the error for a wrong name quotes the expected one.
+    listed.or_else(|| Some("NotValidForName".to_owned()))
 }
 
 fn parameter(value: &Value) -> Result<mysql_async::Value, Error> {
@@ -240,11 +256,7 @@ fn value(raw: mysql_async::Value, column: &Column) -> Value {
 
 fn translate_login(error: mysql_async::Error) -> Error {
     if let Some(cause) = tls_cause(&error) {
-        let error = tls::handshake_failed(cause);
-        // The client library cannot use our verifier, which would accept such a certificate.
-        let fix = "Give the server a certificate that is not marked as a CA. With `openssl req \
-                   -x509`, add `-addext basicConstraints=CA:FALSE`";
-        return if tls::is_ca_certificate(cause) { error.with_only_fix(fix) } else { error };
+        return tls::handshake_failed(cause);
     }
     match error {
         mysql_async::Error::Io(IoError::Tls(error)) => {

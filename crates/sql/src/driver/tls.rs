@@ -41,7 +41,8 @@ pub(super) fn handshake_failed(cause: &rustls::Error) -> Error {
     let (why, fix) = match invalid {
         Invalid::NotValidForName | Invalid::NotValidForNameContext { .. } => (
             "is not valid for the URL's host",
-            "Use a host that it lists as a subject alternative name",
+            "Use a host that it lists as a subject alternative name, or reissue it with this host \
+             in subjectAltName",
         ),
         Invalid::Expired | Invalid::ExpiredContext { .. } => ("has expired", REPLACE),
         Invalid::NotValidYet | Invalid::NotValidYetContext { .. } => {
@@ -130,6 +131,15 @@ pub(super) fn cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<
     }
 }
 
+/// Returns true if a certificate has this common name and no alternative names (RFC 6125, 6.4.4).
+fn has_only_common_name(der: &CertificateDer<'_>, name: &ServerName<'_>) -> bool {
+    x509_parser::parse_x509_certificate(der).is_ok_and(|(_, certificate)| {
+        let mut names = certificate.subject().iter_common_name().filter_map(|it| it.as_str().ok());
+        matches!(certificate.subject_alternative_name(), Ok(None))
+            && names.any(|it| it.eq_ignore_ascii_case(&name.to_str()))
+    })
+}
+
 #[derive(Debug)]
 struct Verifier {
     mode: TlsMode,
@@ -151,15 +161,16 @@ impl ServerCertVerifier for Verifier {
             return Ok(ServerCertVerified::assertion());
         }
         let parsed = ParsedCertificate::try_from(end_entity)?;
+        let is_listed = self.listed.iter().any(|root| root.as_ref() == end_entity.as_ref());
         let (roots, all) = (&self.roots, self.algorithms.all);
         match verify_server_cert_signed_by_trust_anchor(&parsed, roots, intermediates, now, all) {
             // `openssl req -x509` marks a self-signed certificate as a CA, which rustls rejects for
             // a server after it has checked the dates. libpq accepts it if it is in the CA file.
-            Err(rustls::Error::InvalidCertificate(CertificateError::Other(_)))
-                if self.listed.iter().any(|root| root.as_ref() == end_entity.as_ref()) => {}
+            Err(rustls::Error::InvalidCertificate(CertificateError::Other(_))) if is_listed => {}
             result => result?,
         }
-        if self.mode == TlsMode::VerifyFull {
+        let is_named = is_listed && has_only_common_name(end_entity, server_name);
+        if self.mode == TlsMode::VerifyFull && !is_named {
             verify_server_name(&parsed, server_name)?;
         }
         Ok(ServerCertVerified::assertion())

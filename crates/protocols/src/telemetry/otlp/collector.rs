@@ -1,16 +1,18 @@
 //! The collector's address, and the code that sends one request to it.
 
 use crate::clock;
+use crate::net::server_verifier::trusting;
 use axum::body::Bytes;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, RETRY_AFTER, USER_AGENT};
 use axum::http::response::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Request, Uri};
 use flate2::{Compression, write::GzEncoder};
 use http_body_util::{BodyExt as _, Full};
-use hyper_rustls::{ConfigBuilderExt as _, HttpsConnector, HttpsConnectorBuilder};
+use hyper_rustls::{HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::{Client, connect::HttpConnector};
 use hyper_util::rt::TokioExecutor;
 use prost::Message;
+use rustls::pki_types::CertificateDer;
 use rustls::{ClientConfig, RootCertStore};
 use std::error::Error;
 use std::io::Write as _;
@@ -66,6 +68,17 @@ impl Failure {
     }
 }
 
+/// Returns the system's CAs, or those in `SSL_CERT_FILE`.
+fn system_cas() -> std::io::Result<Vec<CertificateDer<'static>>> {
+    let found = rustls_native_certs::load_native_certs();
+    if found.certs.is_empty() {
+        let cause =
+            found.errors.first().map_or("found no trusted CAs".to_owned(), ToString::to_string);
+        return Err(std::io::Error::new(std::io::ErrorKind::NotFound, cause));
+    }
+    Ok(found.certs)
+}
+
 impl Collector {
     /// Checks the URL, to which `/v1/traces` and `/v1/metrics` are added, and the headers for each
     /// request. For `https` it reads whom this machine trusts. Nothing is sent yet.
@@ -79,7 +92,7 @@ impl Collector {
         let tls = ClientConfig::builder();
         let tls = match uri.scheme_str() {
             Some("http") => tls.with_root_certificates(RootCertStore::empty()),
-            Some("https") => tls.with_native_roots().map_err(CollectorError::Authorities)?,
+            Some("https") => trusting(tls, system_cas().map_err(CollectorError::Authorities)?),
             _ => return Err(CollectorError::Endpoint),
         };
         let own = [

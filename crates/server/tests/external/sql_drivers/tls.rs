@@ -2,6 +2,7 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::process::Command;
 use std::sync::Arc;
 
 use courant_e2e::sql::{DbServer, Kind, Setup};
@@ -44,6 +45,21 @@ impl Certificates {
 
     fn path(&self, name: &str) -> String {
         format!("{}/{name}", self.0.path().display())
+    }
+
+    fn run(&self, line: &str) {
+        let output = Command::new("sh").args(["-c", line]).current_dir(&self.0).output().unwrap();
+        assert!(output.status.success(), "{line}: {output:?}");
+    }
+
+    /// Connects with a CA file, and returns the message of a TLS error.
+    fn verify(&self, server: &DbServer, host: &str, mode: &str, ca: &str) -> Result<(), String> {
+        let url = server.database().unwrap().url().replace("127.0.0.1", host);
+        let url = format!("{url}?sslmode={mode}&sslrootcert={}", self.path(ca));
+        super::block_on(async { connect(&url).await.map(drop) }).map_err(|error| {
+            assert_eq!(error.kind(), ErrorKind::Tls, "{error}");
+            error.to_string()
+        })
     }
 
     pub(super) fn setup(&self, kind: Kind) -> Setup {
@@ -108,16 +124,41 @@ pub(super) async fn check(server: &DbServer, certificates: &Certificates) {
     }
 }
 
+/// Creates the server's certificate as most guides do.
+const SELF_SIGNED: &str = "openssl req -x509 -key server.key -subj /CN=localhost -out server";
+
 #[test]
-fn a_mariadb_certificate_that_is_marked_as_a_ca_gets_its_fix() {
+fn postgres_is_verified_with_its_self_signed_certificate() {
     let certificates = Certificates::new();
-    for (from, to) in [("ca", "server"), ("ca.key", "server.key")] {
-        std::fs::copy(certificates.path(from), certificates.path(to)).unwrap();
-    }
+    certificates.run(SELF_SIGNED);
+    let server = certificates.setup(Kind::Postgres).start().unwrap();
+    certificates.verify(&server, "localhost", "verify-full", "server").unwrap();
+    certificates.verify(&server, "127.0.0.1", "verify-ca", "server").unwrap();
+    certificates.verify(&server, "127.0.0.1", "verify-full", "server").unwrap_err();
+    certificates.verify(&server, "localhost", "verify-ca", "other").unwrap_err();
+}
+
+#[test]
+fn the_fix_for_a_self_signed_mariadb_certificate_works() {
+    let certificates = Certificates::new();
+    certificates.run(SELF_SIGNED);
     let server = certificates.setup(Kind::Mariadb).start().unwrap();
-    let url = format!("{}?ssl-ca={}", server.database().unwrap().url(), certificates.path("ca"));
-    let error = super::block_on(connect(&url)).unwrap_err();
-    assert!(error.to_string().contains("CA:FALSE"), "{error}");
+    let error = certificates.verify(&server, "127.0.0.1", "verify-ca", "server").unwrap_err();
+    drop(server);
+    certificates.run(&error.split('`').nth(1).unwrap().replace("KEY_FILE", "server.key"));
+    certificates.run("mv new-cert.pem server");
+    let server = certificates.setup(Kind::Mariadb).start().unwrap();
+    certificates.verify(&server, "127.0.0.1", "verify-full", "server").unwrap();
+}
+
+#[test]
+fn mariadb_is_verified_with_a_self_signed_certificate_without_alternative_names() {
+    let certificates = Certificates::new();
+    certificates.run(&format!("{SELF_SIGNED} -addext basicConstraints=CA:FALSE"));
+    let server = certificates.setup(Kind::Mariadb).start().unwrap();
+    certificates.verify(&server, "127.0.0.1", "verify-ca", "server").unwrap();
+    certificates.verify(&server, "127.0.0.1", "verify-full", "server").unwrap_err();
+    certificates.verify(&server, "127.0.0.1", "verify-ca", "other").unwrap_err();
 }
 
 async fn https(tursodb: SocketAddr, certificates: &Certificates) {

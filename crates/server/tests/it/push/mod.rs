@@ -8,6 +8,7 @@ mod dial_back;
 mod faults;
 mod requests;
 mod responses;
+mod self_signed;
 
 use courant_e2e::broker::site::{ADMIN, Site};
 use courant_e2e::broker::until;
