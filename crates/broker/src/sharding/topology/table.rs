@@ -68,12 +68,13 @@ fn encode((key, entry): &RoutingChange) -> Option<Account> {
     Some((serde_json::to_string(key).ok()?.into(), entry.map(Arc::from)))
 }
 
+fn decode((key, entry): &Account) -> Option<RoutingChange> {
+    let entry = entry.as_deref().map(serde_json::from_str).transpose().ok()?;
+    Some((serde_json::from_str(key).ok()?, entry))
+}
+
 /// Updates a broker's copy, and returns how the broker routes with it.
 fn apply(shard: &Shard, update: &Update) -> Option<Method> {
-    let decode = |(key, entry): &Account| {
-        let entry = entry.as_deref().map(serde_json::from_str).transpose().ok()?;
-        Some((serde_json::from_str(key).ok()?, entry))
-    };
     let changes: Vec<_> = update.entries.iter().filter_map(decode).collect();
     let applied = shard.update(|state| {
         let engine = &mut state.engine;
@@ -257,6 +258,36 @@ calls! {
             let end = copies.borrow().values().filter(|it| it.0 < version).map(|it| it.1).max();
             let Some(end) = end.filter(|it| *it > Instant::now()) else { return Ok(()) };
             _ = timeout_at(end, copies.changed()).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{decode, encode};
+    use crate::backup::{Archive, restore};
+    use crate::{Broker, Options};
+
+    /// A running cluster would hide an unreadable entry, because its shard would report it again.
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn the_released_table_and_layout_are_read_completely() {
+        let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/tests/fixtures/grown-0.4.0");
+        for backup in ["records", "snapshot"] {
+            let mut files = std::fs::read_dir(format!("{fixture}/{backup}/shards/0")).unwrap();
+            let archive = Archive::open(files.next().unwrap().unwrap().path()).unwrap();
+            let directory = tempfile::tempdir().unwrap();
+            let data = directory.path().join("data");
+            tokio::task::block_in_place(|| restore(&archive, &[], &data, &mut |_| {})).unwrap();
+            let broker = Broker::open(&data, Options::default()).await.unwrap();
+            let entries: Vec<_> = broker.shard().lock().engine.stored_routes().after("").collect();
+            assert_eq!(entries.len(), 22, "{entries:?}");
+            for entry in entries {
+                assert_eq!(decode(&entry).as_ref().and_then(encode), Some(entry));
+            }
+            let layout = broker.shard().lock().engine.stored_layout().unwrap();
+            assert_eq!((layout.first_count, layout.stage()), (2, (3, false, false)));
+            assert_eq!(["old-0", "old-1", "new-3"].map(|it| layout.owner("/", it)), [1, 0, 2]);
+            broker.close().await.unwrap();
         }
     }
 }

@@ -8,5 +8,6 @@ mod forwarding;
 mod front;
 mod growth;
 mod raft;
+mod released;
 mod stopped;
 mod views;
