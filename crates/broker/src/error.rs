@@ -117,11 +117,29 @@ pub enum CodecError {
 /// An error together with a message that names the affected object.
 #[derive(Debug, Clone, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[error("{} {}: {sentence}", .refusal.number(), .refusal.name())]
+#[serde(from = "ReceivedError")]
 pub struct Refused {
     /// The error from the catalog.
     pub refusal: Refusal,
     /// A message that gives the cause and the fix, including the relevant names.
     pub sentence: String,
+}
+
+/// A [`Refused`] from another node, whose catalog may have more errors.
+#[derive(Deserialize)]
+struct ReceivedError {
+    refusal: u16,
+    sentence: String,
+}
+
+impl From<ReceivedError> for Refused {
+    fn from(ReceivedError { refusal: number, sentence }: ReceivedError) -> Self {
+        let refusal = Refusal::closest_to(number);
+        if refusal.number() == number {
+            return Self { refusal, sentence };
+        }
+        Self::new(refusal, format!("a newer node returned error {number}: {sentence}"))
+    }
 }
 
 impl From<Refusal> for Refused {

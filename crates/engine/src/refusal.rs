@@ -178,6 +178,18 @@ catalog! {
 }
 
 impl Refusal {
+    /// Returns the error with this number. For an error of a later release, it returns one with
+    /// the same retry class, which the last two digits of every new number specify.
+    #[doc(hidden)]
+    pub fn closest_to(number: u16) -> Self {
+        let known = Self::ALL.iter().copied().find(|it| it.number() == number);
+        known.unwrap_or(match number % 100 {
+            80.. => Self::ShardUnavailable,
+            60..80 => Self::BadOption,
+            _ => Self::NotSupported,
+        })
+    }
+
     /// Returns true if the broker is ending all sessions, so the client did nothing wrong.
     pub fn is_shutdown(self) -> bool {
         matches!(self, Self::Closing | Self::LeaderChanged)

@@ -105,7 +105,7 @@ pub(super) fn decode(bytes: &[u8], count_max: usize) -> Vec<Outcome> {
     let next = || Some((fields.u32()?, fields.u64()?, fields.u32()?, fields.u16()?, fields.u8()?));
     let expand = |(count, first, queues, error, flags): (u32, u64, u32, u16, u8)| {
         let has = move |flag| flags & flag != 0;
-        let refusal = Refusal::ALL.iter().copied().find(|it| it.number() == error);
+        let refusal = (error != 0).then(|| Refusal::closest_to(error));
         let level = if has(IS_STORED) { ConfirmLevel::Committed } else { ConfirmLevel::Memory };
         (0..count).map(move |nth| {
             let published = Published {
@@ -115,8 +115,7 @@ pub(super) fn decode(bytes: &[u8], count_max: usize) -> Vec<Outcome> {
                 is_duplicate: has(IS_DUPLICATE),
                 ..Published::new(level)
             };
-            let result =
-                if error == 0 { Ok(published) } else { Err(refusal.unwrap_or(Refusal::Closing)) };
+            let result = refusal.map_or(Ok(published), Err);
             Outcome { result, is_partial: has(IS_PARTIAL) }
         })
     };

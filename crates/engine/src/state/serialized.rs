@@ -24,9 +24,7 @@ impl Serialize for Refusal {
 
 impl<'de> Deserialize<'de> for Refusal {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let number = u16::deserialize(deserializer)?;
-        let found = Self::ALL.iter().copied().find(|refusal| refusal.number() == number);
-        found.ok_or_else(|| D::Error::custom(format_args!("unknown error number {number}")))
+        u16::deserialize(deserializer).map(Self::closest_to)
     }
 }
 

@@ -5,8 +5,19 @@ use crate::session::Session;
 
 type Serve = fn(&str) -> Option<Handler<Session>>;
 
-/// The `serve` function of each file that defines remote methods.
-const FILES: &[Serve] = &[
+macro_rules! files {
+    ($($($serve:ident)::+,)*) => {
+        const FILES: &[Serve] = &[$($($serve)::+),*];
+
+        #[cfg(test)]
+        pub(super) fn signatures() -> Vec<crate::delivery::link::signature::Signature> {
+            [$($($serve)::+::signatures()),*].into_iter().flatten().collect()
+        }
+    };
+}
+
+// The `serve` function of each file that defines remote methods.
+files![
     crate::admin::browse::serve,
     crate::admin::definition::serve,
     crate::admin::explain::serve,

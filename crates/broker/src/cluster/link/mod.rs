@@ -4,6 +4,8 @@
 //! (`stream.rs`), and continue at the next leader (`homes.rs`). `server.rs` runs either type.
 
 mod dispatch;
+#[cfg(test)]
+mod fixtures;
 mod homes;
 mod outlet;
 mod requests;

@@ -17,6 +17,9 @@ use std::time::Duration;
 /// The longest wait for one shard's part of a merged result.
 const GATHER_TIME_MAX: Duration = Duration::from_secs(3);
 
+/// The start of an encoded `Err`.
+const ERROR_PREFIX: &[u8] = b"\x81\xa3Err";
+
 /// The name and the arguments of a remote method that returns `R`.
 pub(crate) struct Request<R> {
     pub(crate) name: &'static str,
@@ -60,6 +63,10 @@ pub(crate) fn decode<'a, T: serde::Deserialize<'a>>(bytes: &'a [u8]) -> Option<T
 
 /// Decodes the reply to a call. The reply is empty if the node is too old to know the method.
 pub(crate) fn decode_reply<R: DeserializeOwned>(reply: &[u8]) -> Result<R, Refusal> {
+    let error = reply.strip_prefix(ERROR_PREFIX).and_then(|it| rmp_serde::from_slice(it).ok());
+    if let Some(number) = error.filter(|it: &u16| Refusal::closest_to(*it).number() != *it) {
+        tracing::warn!(number, "a newer node returned an unknown error; upgrade this node");
+    }
     Some(reply).filter(|it| !it.is_empty()).and_then(decode).ok_or(Refusal::NotSupported)
 }
 
@@ -113,7 +120,7 @@ impl Partition {
 /// the session.
 ///
 /// `Session` must be in scope. It also generates `serve`, which `cluster/link/dispatch.rs` must
-/// list.
+/// list. Each method needs a fixture in `tests/links`.
 macro_rules! calls {
     (@body $session:ident $arguments:tt $body:block) => { $body };
     (@body $session:ident $arguments:tt $method:ident $($wait:tt)?) => {
@@ -151,6 +158,21 @@ macro_rules! calls {
                     $crate::delivery::link::Request::new(stringify!($name), &($($argument,)*))
                 }
             )*
+        }
+
+        #[cfg(test)]
+        #[allow(clippy::pedantic, clippy::type_complexity)]
+        pub(crate) mod serve {
+            #[allow(unused_imports, reason = "the arguments may have only primitive types")]
+            use super::*;
+            use $crate::delivery::link::signature::Signature;
+
+            pub(crate) fn signatures() -> Vec<Signature> {
+                vec![$(Signature::call::<($($type,)*), $reply>(
+                    stringify!($name),
+                    &[$(stringify!($argument)),*],
+                )),*]
+            }
         }
 
         /// Returns the handler of a remote method of this file.
@@ -196,3 +218,44 @@ pub(crate) type Reply<'a, R> = Boxed<'a, Result<R, Refusal>>;
 
 /// Decodes the arguments of a remote method, runs it on a session, and encodes the result.
 pub(crate) type Handler<S> = for<'a> fn(&'a mut S, &'a [u8]) -> Boxed<'a, Option<Vec<u8>>>;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::error::Refused;
+    use courant_engine::{Closes, Retry};
+    use serde_json::json;
+
+    #[test]
+    fn an_unknown_error_keeps_its_retry_class_and_spares_the_other_results() {
+        for (number, retry) in [(959, Retry::Never), (960, Retry::Changed), (980, Retry::Later)] {
+            let reply = encode(&json!([{ "Ok": 1 }, { "Err": number }])).unwrap();
+            let results: Vec<Result<u8, Refusal>> = decode_reply(&reply).unwrap();
+            assert_eq!(results[0], Ok(1));
+            let error = results[1].unwrap_err();
+            assert_eq!((error.retry(), error.closes()), (retry, Closes::Nothing));
+        }
+    }
+
+    #[test]
+    fn an_unknown_error_keeps_its_message_and_names_its_number() {
+        let reply = encode(&json!({ "Err": { "refusal": 980, "sentence": "busy" } })).unwrap();
+        assert!(reply.starts_with(ERROR_PREFIX));
+        let error = decode_reply::<Result<(), Refused>>(&reply).unwrap().unwrap_err();
+        assert_eq!(error.refusal.retry(), Retry::Later);
+        assert_eq!(error.sentence, "a newer node returned error 980: busy");
+    }
+
+    #[test]
+    fn the_number_of_a_new_error_gives_its_retry_class() {
+        const RELEASED_MAX: [u16; 7] = [118, 228, 311, 405, 503, 614, 710];
+        for error in Refusal::ALL {
+            let number = error.number();
+            let is_released =
+                RELEASED_MAX.iter().any(|it| it / 100 == number / 100 && number <= *it);
+            let unknown = Refusal::closest_to(60_000 + number % 100);
+            let has_class = number % 100 >= 40 && unknown.retry() == error.retry();
+            assert!(is_released || has_class, "{error}: see tests/links/README.md");
+        }
+    }
+}

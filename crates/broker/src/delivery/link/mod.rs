@@ -15,6 +15,10 @@ mod events;
 pub(crate) mod frame;
 mod hello;
 pub(crate) mod journal;
+#[cfg(test)]
+mod sample;
+#[cfg(test)]
+pub(crate) mod signature;
 pub(crate) mod stream;
 
 pub(crate) use call::{Handler, Reply, Request, calls, decode, decode_reply, encode};
