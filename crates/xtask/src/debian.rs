@@ -9,7 +9,7 @@ use anyhow::{Context, Result, anyhow};
 
 use crate::packages::{self, Package};
 use crate::process::{self, Outcome};
-use crate::side_build::SideBuild;
+use crate::side_build::{self, SideBuild};
 use crate::{tools, workspace};
 
 const CARGO_DEB_VERSION: &str = "3.8.0";
@@ -75,11 +75,8 @@ fn old_and_new(root: &Path, work: &Path, head: &str, before: Option<&str>) -> Re
     let Some(before) = before else {
         return Ok([pack(root, &binary, "0", &work.join("old"), &quick)?, new]);
     };
-    let (source, archive) = (work.join("before"), work.join("before.tar"));
-    workspace::empty_folder(&source)?;
-    process::run(git(root).args(["archive", before, "--output"]).arg(&archive))?;
-    // With the times of the commit, cargo could take the build of another commit for fresh.
-    process::run(Command::new("tar").args(["--touch", "-xf"]).arg(archive).current_dir(&source))?;
+    let source = work.join("before");
+    side_build::export(root, before, &source)?;
     let mut build = SideBuild::Before.cargo("build", root, &source)?;
     let binary = process::built(build.args(process::AS_THE_TESTS), "courant")?;
     Ok([pack(&source, &binary, &version(root, before)?, &work.join("old"), &quick)?, new])

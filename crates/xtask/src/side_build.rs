@@ -8,6 +8,17 @@ use anyhow::Result;
 
 use crate::{process, workspace};
 
+/// Replaces the contents of the directory `source` with the files of a commit.
+pub(crate) fn export(root: &Path, commit: &str, source: &Path) -> Result<()> {
+    let archive = source.with_extension("tar");
+    workspace::empty_folder(source)?;
+    let mut git = Command::new("git");
+    process::run(git.current_dir(root).args(["archive", commit, "--output"]).arg(&archive))?;
+    // With the times of the commit, Cargo could mistake the build of another commit for fresh.
+    process::run(Command::new("tar").args(["--touch", "-xf"]).arg(&archive).current_dir(source))?;
+    Ok(std::fs::remove_file(archive)?)
+}
+
 /// Cargo names what it builds after the profile, not after the folder of the workspace. So each
 /// copy has its own number of codegen units; else one's crates would be taken for another's.
 #[derive(Clone, Copy)]

@@ -8,4 +8,5 @@ pub(crate) mod external;
 pub(crate) mod lint;
 mod platforms;
 pub(crate) mod soak;
+mod upgrade;
 pub(crate) mod webhooks;

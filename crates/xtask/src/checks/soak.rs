@@ -7,7 +7,7 @@ use std::sync::LazyLock;
 
 use anyhow::Result;
 
-use super::{containers, external, platforms};
+use super::{containers, external, platforms, upgrade};
 use crate::process::{self, Outcome, passed};
 use crate::steps::{Lane, Step};
 use crate::{campaigns, clients, counts, dashboard, debian, fuzz, package, packages, sql};
@@ -148,6 +148,11 @@ const TIMED: &[Step] = &[
         name: "cluster-resize",
         about: "a cluster with 12 shards grows from 3 nodes to 6 and shrinks to 5",
         run: |_| campaign("cluster-resize"),
+    },
+    Step {
+        name: "cluster-upgrade",
+        about: "a rolling upgrade from the latest release, with 1 and 6 shards",
+        run: upgrade::check,
     },
     Step {
         name: "cluster",
