@@ -66,6 +66,9 @@ pub use courant_engine::Topology;
 pub use courant_engine::access::Pattern;
 pub use courant_engine::exchange::{ALL_TOPICS, Target, has_wildcard};
 pub use courant_engine::internal::REPLY as REPLY_ADDRESS_PREFIX;
+#[doc(hidden)]
+pub use courant_engine::internal::role as queue_role;
+pub use courant_engine::internal::role::subscriber_queue;
 pub use courant_engine::{
     AmqpOverflow, AppliedPolicies, ApplyTo, ExchangeExtras, PolicyRule, QueueType,
 };
@@ -116,7 +119,6 @@ pub use session::publish::{Backpressure, DestinationId, Outgoing, Published};
 #[doc(hidden)]
 pub use session::publish_mode as mode;
 pub use session::subscribe::Subscribed;
-pub use session::subscriber::subscriber_queue;
 pub use session::transaction::{Targets, TransactionError};
 pub use sharding::admin::lookups::Routed;
 pub use sharding::admin::merged::{Details, Entry, EntryPage, Merged, QueueActivity, StoredTotals};

@@ -108,7 +108,7 @@ pub use admin::route_preview::Trace;
 pub use admin::routing_report::RoutingChange;
 pub use admin::sample::{Round, SampledQueue};
 pub use conditions::{Conditions, NEVER};
-pub use consume::moving::{DEAD_LETTERS_MAX, dead_letter_queue};
+pub use consume::moving::DEAD_LETTERS_MAX;
 #[doc(hidden)]
 pub use consume::resume::Restored;
 pub use consume::settle::excerpt;
@@ -120,6 +120,7 @@ pub use exchange::{BindTo, ExchangeExtras, ExchangeKind, ExchangeOptions, Exchan
 pub use id::SessionId;
 pub use id::SubscriptionId;
 pub use id::WorkerId;
+pub use internal::role::{QueueContents, QueueOwner, QueueRole, dead_letter_queue};
 pub use limits::PRIORITY_MAX;
 pub use maintenance::live_set::{LiveCursor, Living};
 pub use maintenance::paging::Rebuilt;

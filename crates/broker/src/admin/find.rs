@@ -11,9 +11,10 @@ use crate::error::Refused;
 use crate::message::dead_letter::LastDeath;
 use crate::message::envelope::RESULT_OF;
 use crate::session::Session;
+use courant_engine::QueueRole;
 use courant_engine::partition::shard_of_seq;
 use courant_engine::{DeadLetters, Header, MessageId, MessageState, Name, Refusal, Value};
-use courant_wire::admin::{Find, FindBy, Found, FoundMessage, RESULT_BYTES_MAX, RESULTS_SUFFIX};
+use courant_wire::admin::{Find, FindBy, Found, FoundMessage, RESULT_BYTES_MAX};
 use memchr::memmem::Finder;
 use std::ops::RangeInclusive;
 
@@ -72,7 +73,7 @@ impl Session {
     /// Returns the lowest sequence number that a match can have on this shard.
     fn lowest_match(&self, id: MessageId, find: &Find) -> u64 {
         let state = self.shard.lock();
-        let job_queue = find.queue.as_ref().and_then(|it| it.strip_suffix(RESULTS_SUFFIX));
+        let job_queue = find.queue.as_ref().and_then(|it| QueueRole::Results.owning_queue(it));
         let queue = job_queue.and_then(|it| state.engine.queue_to_read(self.id, it).ok());
         let seqs = state.history.new_seqs(id.seq).chain([id.seq]);
         let mut events = seqs.flat_map(|seq| state.history.events(seq));
@@ -97,7 +98,7 @@ impl Session {
             || !it.stored_first_id().is_some_and(|first| first.was_dead_lettered)
             || engine.counts(id)?.subscriptions > 0
             || settings.dead_letters() != DeadLetters::None;
-        (!is_job || queue.ends_with("/dead")).then_some(death)
+        (!is_job || QueueRole::of_name(queue) == QueueRole::DeadLetters).then_some(death)
     }
 
     /// Converts a message of this shard.
@@ -118,15 +119,16 @@ crate::delivery::link::calls! {
     async fn scan_at(session, find: Find, from: &str, seq: u64) -> Result<Found, Refusal> {
         let (started, mut page, by) = (Stopwatch::start(), Found::default(), find.by);
         let (text, id) = (Finder::new(&find.text), input::id(&find.text).ok());
-        let (suffix, items_max) =
-            if by == FindBy::Result { (RESULTS_SUFFIX, 1) } else { ("", PAGE_ITEMS_MAX) };
+        let items_max = if by == FindBy::Result { 1 } else { PAGE_ITEMS_MAX };
         let lowest = id.map_or(0, |id| session.lowest_match(id, &find));
         let mut queues = match session.candidates(find.queue.as_deref(), lowest..=u64::MAX) {
             Err(Refusal::NoSuchQueue | Refusal::NotAllowed) if by == FindBy::Result => Vec::new(),
             queues => queues?,
         };
         queues.sort_unstable();
-        let is_left = |it: &&str| *it >= from && it.ends_with(suffix);
+        let is_left = |it: &&str| {
+            *it >= from && (by != FindBy::Result || QueueRole::of_name(it) == QueueRole::Results)
+        };
         for queue in queues.iter().map(Name::as_str).filter(is_left).collect::<Vec<_>>() {
             let mut next = Some(lowest.saturating_sub(1).max(if queue == from { seq } else { 0 }));
             while let Some(after) = next {

@@ -10,11 +10,10 @@ use crate::message::dead_letter::QUEUE;
 use crate::message::destination::Destination;
 use crate::session::Session;
 use courant_engine::internal::DELAYED;
+use courant_engine::internal::role::results_queue;
 use courant_engine::partition::{ShardSet, shard_of_seq};
 use courant_engine::{MessageId, Refusal};
-use courant_wire::admin::{
-    Find, FindBy, FoundMessage, MessageEvent, MessageStatus, RESULTS_SUFFIX,
-};
+use courant_wire::admin::{Find, FindBy, FoundMessage, MessageEvent, MessageStatus};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -63,7 +62,7 @@ impl Session {
         let find = |by, queue| Find { text: text.clone(), by, queue, ..Find::default() };
         let (wants_result, events) = (purpose == Purpose::Result, status.events.iter());
         let acks = events.filter(|it| it.event == "acked" && wants_result);
-        for queue in acks.map(|it| format!("{}{RESULTS_SUFFIX}", it.queue)).collect::<Vec<_>>() {
+        for queue in acks.map(|it| results_queue(&it.queue)).collect::<Vec<_>>() {
             status.result = self.search(find(FindBy::Result, Some(queue))).await?;
             if status.result.is_some() {
                 return Ok(status);
@@ -80,7 +79,7 @@ impl Session {
             status = self.locate(id, only).await?.0;
         }
         if wants_result && (is_unknown || is_old) {
-            let find = find(FindBy::Result, only.map(|it| format!("{it}{RESULTS_SUFFIX}")));
+            let find = find(FindBy::Result, only.map(results_queue));
             status.result = self.forgotten_result(id, &status, find).await?;
         }
         if status.state == "unknown" && status.result.is_some() {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use courant_engine::internal::is_internal;
 use courant_engine::{Name, QueueCounts, Round};
 
 use crate::jobs::sample::diagnosis::Trouble;
@@ -64,8 +63,7 @@ impl Metrics {
             let (state, now_ms) = (shard.lock(), shard.clock.now_ms());
             has_more = state.engine.sample(&mut round, &mut |queue, _| {
                 let namespace = state.engine.namespace_name(queue.namespace);
-                let Some(namespace) = namespace.filter(|_| !is_internal(queue.name.as_str()))
-                else {
+                let Some(namespace) = namespace.filter(|_| !queue.role.is_internal()) else {
                     return;
                 };
                 // The sampler has read the times of messages from before the start.

@@ -8,9 +8,9 @@ use crate::error::Refused;
 use crate::message::destination::Destination;
 use crate::push::{PushChange, PushReport, PushResponse};
 use crate::schedule::ScheduleChange;
-use crate::session::subscriber::subscriber_queue;
 use crate::stats::StatsSnapshot;
 use courant_engine::exchange::hash::WEIGHT_MAX;
+use courant_engine::internal::role::subscriber_queue;
 use courant_engine::{
     BindTo, ExchangeKind, ExchangeOptions, HeaderFilter, MessageId, Policy, PolicyValue,
     QueueCounts, QueuePolicies, Refusal, Since,

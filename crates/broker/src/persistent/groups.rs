@@ -15,7 +15,7 @@ use tokio::sync::Mutex;
 use crate::persistent::session::{LENGTH_MAX, filters_in, queue_settings, short_hash};
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
-use crate::session::subscriber::subscriber_queue;
+use courant_engine::internal::role::subscriber_queue;
 
 /// How long a group without persistent members waits for a consumer, for example after a restart.
 const UNUSED_S: u32 = 10;

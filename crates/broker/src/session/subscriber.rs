@@ -5,6 +5,7 @@
 
 use crate::session::Session;
 use courant_engine::exchange::{ALL_TOPICS, has_wildcard, provided};
+use courant_engine::internal::role::subscriber_queue;
 use courant_engine::{
     BindTo, ExchangeOptions, Operation, QueueOptions, QueuePolicies, Refusal, Topology,
 };
@@ -219,9 +220,4 @@ impl Session {
     pub fn allow_hearing(&self, exchange: &str, key: &[u8]) -> Result<(), Refusal> {
         self.shard.lock().engine.source_of(self.id, exchange, key).map(|_| ())
     }
-}
-
-/// Returns the name of a durable subscriber's queue.
-pub fn subscriber_queue(topic: &str, name: &str) -> String {
-    format!("{topic}/{name}")
 }

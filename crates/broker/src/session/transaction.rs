@@ -236,7 +236,7 @@ impl Session {
     fn job_queue_of(&self, message: &Outgoing<'_>) -> Option<String> {
         let known = self.known.get(message.to.0 as usize)?;
         let Publish::Queue(name) = known.publish() else { return None };
-        let queue = name.strip_suffix(courant_wire::admin::RESULTS_SUFFIX)?;
+        let queue = courant_engine::QueueRole::Results.owning_queue(name)?;
         message.properties.extension.is_none().then(|| queue.to_owned())
     }
 

@@ -18,15 +18,14 @@ use crate::stats::Stats;
 use crate::stats::histogram::Histogram;
 use crate::stats::history::History;
 use crate::stats::timeline::Timeline;
-use courant_engine::internal::holds_records;
 use courant_engine::internal::is_internal;
+use courant_engine::internal::role::{QueueContents, QueueRole};
 use courant_engine::{Cause, Dropped};
 use courant_engine::{
     Delivery, Effects, Engine, Name, NamespaceId, Refusal, SessionId, SubscriptionId,
 };
 use courant_engine::{PartialRoute, QueueId, Route};
 use courant_storage::{Batch, Seq, Ticket};
-use courant_wire::admin::RESULTS_SUFFIX;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 
@@ -266,11 +265,12 @@ impl State {
     #[cold]
     fn report_drops(&self, shard: &Shard) {
         for Dropped { namespace, queue, cause, count } in &self.effects.dropped {
-            // Old results, retained messages and session records are not lost deliveries.
-            if !holds_records(queue.as_str())
-                && (*cause != Cause::Expired || !queue.as_str().ends_with(RESULTS_SUFFIX))
-                && let Some(namespace) = self.engine.namespace_name(*namespace)
-            {
+            let is_loss = match QueueRole::of_name(queue.as_str()).contents() {
+                QueueContents::Work | QueueContents::DeadLetters => true,
+                QueueContents::Results => *cause != Cause::Expired,
+                QueueContents::Records => false,
+            };
+            if is_loss && let Some(namespace) = self.engine.namespace_name(*namespace) {
                 shard.losses.dropped_by_queue(
                     cause.as_str(),
                     namespace.as_str(),

@@ -104,7 +104,7 @@ impl Engine {
         name: &str,
     ) -> Result<AppliedPolicies, Refusal> {
         let queue = self.queues.get(self.queue_seen(session, name)?).ok_or(Refusal::NoSuchQueue)?;
-        Ok(self.durable.policies.apply((queue.namespace, name), queue.own_settings()))
+        Ok(self.durable.applied(queue, queue.own_settings()))
     }
 
     /// Returns the settings with which a queue was declared or changed.
@@ -140,7 +140,7 @@ impl Engine {
         let who = self.session(session)?;
         who.allow_any(Scope::Exchange, name)?;
         let exchange = self.exchange_named(who.namespace, name).ok_or(Refusal::NoSuchExchange)?;
-        let policy = self.durable.policies.find((who.namespace, name), None, false);
+        let policy = self.durable.policies.of_exchange(who.namespace, name);
         Ok((exchange.extras.clone(), policy.cloned()))
     }
 
@@ -294,9 +294,8 @@ impl Engine {
                 .take_if(|_| self.durable.exchanges[&id].named_alternate != old);
         }
         let queues = self.queues.all.values().filter(|queue| {
-            let key = (queue.namespace, queue.name.as_str());
             is_affected(queue.namespace, &queue.name)
-                && self.durable.policies.apply(key, queue.own_settings()).settings != queue.policies
+                && self.durable.applied(queue, queue.own_settings()).settings != queue.policies
         });
         let changed: Vec<_> =
             queues.map(|queue| (queue.id, queue.own_settings().clone())).collect();

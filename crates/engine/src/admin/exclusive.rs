@@ -9,6 +9,7 @@ use crate::engine::Engine;
 use crate::exchange::{ExchangeKind, Target};
 use crate::id::SessionId;
 use crate::internal::SESSION_QUEUE;
+use crate::internal::role::QueueRole;
 use crate::limits::{BINDINGS_MAX, QUEUES_MAX};
 use crate::name::{ExchangeId, NamespaceId, QueueId};
 use crate::queue::{Queue, QueuePolicies};
@@ -99,7 +100,7 @@ impl Engine {
         let queue = self.queues.get(id).filter(|it| it.policies.exclusive);
         let queue =
             queue.filter(|it| !self.is_shut_out(session, it)).ok_or(Refusal::NoSuchQueue)?;
-        let is_session_queue = queue.name.as_str().starts_with(SESSION_QUEUE);
+        let is_session_queue = QueueRole::of_name(queue.name.as_str()) == QueueRole::Subscription;
         if queue.owner.is_none() {
             self.own(session, id);
         }

@@ -12,7 +12,7 @@ impl Engine {
     pub(crate) fn add_queue(&mut self, mut queue: Queue) {
         let own = queue.own_settings();
         self.durable.has_written_format |= own.needs_written_format();
-        let applied = self.durable.policies.apply((queue.namespace, queue.name.as_str()), own);
+        let applied = self.durable.applied(&queue, own);
         if applied.settings != *own {
             queue.set_policies(own.clone(), applied.settings);
         }

@@ -1,9 +1,9 @@
 //! Samples all queues periodically, a batch of them in each step.
 
 use crate::access::Principal;
-use crate::consume::moving::dead_letter_queue;
 use crate::engine::Engine;
 use crate::id::SessionId;
+use crate::internal::role::{QueueRole, dead_letter_queue};
 use crate::limits::{CREDIT_MAX, LOOKED_AT_MAX};
 use crate::name::{Name, NamespaceId, QueueId};
 use crate::queue::chunks::{Next, Position};
@@ -35,6 +35,8 @@ pub struct SampledQueue {
     pub namespace: NamespaceId,
     /// Its name.
     pub name: Name,
+    /// Its role.
+    pub role: QueueRole,
     /// How it is doing.
     pub counts: QueueCounts,
     /// What it did.
@@ -138,6 +140,7 @@ impl Engine {
             id: queue.id,
             namespace,
             name: queue.name.clone(),
+            role: QueueRole::of_name(queue.name.as_str()),
             counts,
             totals: queue.totals,
             oldest: if counts.ready == 0 { None } else { queue.longest_waiting(now_ms) },

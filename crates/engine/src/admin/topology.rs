@@ -225,7 +225,7 @@ impl Engine {
     pub(crate) fn set_policies(&mut self, id: QueueId, own: &QueuePolicies) -> bool {
         self.durable.has_written_format |= own.needs_written_format();
         self.queues.edit(id, |queue| {
-            let applied = self.durable.policies.apply((queue.namespace, queue.name.as_str()), own);
+            let applied = self.durable.applied(queue, own);
             queue.set_policies(own.clone(), applied.settings);
         });
         // Routes know whether a queue has limits.

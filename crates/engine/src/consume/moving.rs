@@ -11,9 +11,8 @@ use crate::effect::Effects;
 use crate::engine::Engine;
 use crate::id::SessionId;
 use crate::internal;
-use crate::limits::{NAME_BYTES_MAX, STEP_MESSAGES_MAX};
-use crate::setting::rule::DEAD_SUFFIX;
-
+use crate::internal::role::dead_letter_queue;
+use crate::limits::STEP_MESSAGES_MAX;
 use crate::name::{Name, NamespaceId, QueueId};
 use crate::queue::chunks::Next;
 use crate::queue::ready::Rank;
@@ -26,14 +25,6 @@ use crate::state::topology::Admission;
 pub const DEAD_LETTERS_MAX: u64 = 100_000;
 /// An allowance for the headers that a message gains when it is dead-lettered.
 const DEATH_HEADER_BYTES: u32 = 4096;
-
-/// Returns the name of a queue's default dead-letter queue.
-pub fn dead_letter_queue(name: &str) -> String {
-    // With the `$`, this would be the name of another MQTT client's queue.
-    let name = if internal::is_internal(name) { name.trim_start_matches('$') } else { name };
-    let end = name.floor_char_boundary(NAME_BYTES_MAX - DEAD_SUFFIX.len());
-    format!("{}{DEAD_SUFFIX}", &name[..end])
-}
 
 impl Engine {
     /// Notes the messages that were dead letters when the process ended, and that nobody moved.

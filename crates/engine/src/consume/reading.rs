@@ -3,7 +3,8 @@
 use crate::access::Operation;
 use crate::engine::Engine;
 use crate::id::SessionId;
-use crate::internal::{DELAYED, holds_records};
+use crate::internal::holds_records;
+use crate::internal::role::{QueueOwner, QueueRole};
 use crate::name::{ExchangeId, Name, QueueId};
 use crate::queue::Queue;
 use crate::refusal::Refusal;
@@ -14,11 +15,11 @@ impl Engine {
         let (who, queue) = (self.volatile.sessions.get(session.0)?, self.queues.get(id)?);
         let is_open = who.namespace == queue.namespace && !who.is_shut_out(session.0, queue);
         let name = Some(queue.name.as_str()).filter(|it| is_open && !holds_records(it))?;
-        let Some(number) = name.strip_prefix(DELAYED) else {
+        let Some(QueueOwner::DelayedExchange(number)) = QueueRole::of_name(name).owner(name) else {
             return who.may(Operation::Consume, name).then_some(&queue.name);
         };
         // Such a user can already send and receive all messages of the exchange, and delete it.
-        let name = self.durable.exchanges.get(&ExchangeId(number.parse().ok()?))?.name.as_str();
+        let name = self.durable.exchanges.get(&ExchangeId(number))?.name.as_str();
         let needed = [Operation::Consume, Operation::Configure, Operation::Publish];
         needed.into_iter().all(|it| who.may(it, name)).then_some(&queue.name)
     }
@@ -33,8 +34,10 @@ impl Engine {
     pub fn queue_to_read(&self, session: SessionId, name: &str) -> Result<QueueId, Refusal> {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;
         let found = self.find_queue(who.namespace, name);
-        let held = found
-            .filter(|id| name.starts_with(DELAYED) && self.readable_queue(session, *id).is_some());
+        let held = found.filter(|id| {
+            QueueRole::of_name(name) == QueueRole::Delayed
+                && self.readable_queue(session, *id).is_some()
+        });
         held.map_or_else(|| self.queue_of(session, Operation::Consume, name), Ok)
     }
 }

@@ -3,6 +3,10 @@
 //! Clients cannot declare a name that begins with `$`. A client ID is always the last part of a
 //! name, so no ID can produce the name of another client's queue or of a shared one.
 
+pub mod role;
+
+use role::{QueueContents, QueueRole};
+
 /// The prefix of the internal queues for MQTT.
 pub const PREFIX: &str = "$mqtt/";
 
@@ -34,7 +38,7 @@ pub(crate) const SESSION_QUEUE: &str = "$session.";
 
 /// Returns true for the name of an internal queue.
 pub fn is_internal(name: &str) -> bool {
-    prefix_of(name).is_some()
+    name.starts_with('$') && QueueRole::of_name(name).is_internal()
 }
 
 /// Returns the prefix that makes a name internal, if it has one.
@@ -44,5 +48,5 @@ pub(crate) fn prefix_of(name: &str) -> Option<&'static str> {
 
 /// Returns true for an internal queue that holds the broker's records instead of deliveries.
 pub fn holds_records(name: &str) -> bool {
-    name.starts_with(PREFIX) && !name.starts_with(SESSION) || name.starts_with(RECEIPTS)
+    name.starts_with('$') && QueueRole::of_name(name).contents() == QueueContents::Records
 }

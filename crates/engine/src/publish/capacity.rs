@@ -62,14 +62,12 @@ impl Engine {
     /// Notes the number and the size of a queue's dead letters that wait for their destination.
     /// While they alone reach a limit that an operator policy has set, publishers find it full.
     pub fn note_waiting_dead_letters(&mut self, id: QueueId, count: u64, bytes: u64) {
-        let policies = &self.durable.policies;
+        let durable = &self.durable;
         self.queues.edit(id, |queue| {
-            let name = (queue.namespace, queue.name.as_str());
-            let rule = policies.find(name, Some(queue.policies.queue_type), true);
             let is_waiting = count > 0;
             let (count, bytes) = queue.with_untaken_dead_letters(count, bytes);
             queue.is_full_of_dead_letters = is_waiting
-                && rule.is_some_and(|it| {
+                && durable.applied(queue, queue.own_settings()).operator_policy.is_some_and(|it| {
                     it.limit("max_length").is_some_and(|max| count >= max)
                         || it.limit("max_bytes").is_some_and(|max| bytes >= max)
                 });

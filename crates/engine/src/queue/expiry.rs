@@ -25,6 +25,7 @@
 use crate::conditions::NEVER;
 use crate::delivery::Cause;
 use crate::effect::Effects;
+use crate::internal::role::QueueRole;
 use crate::limits::CHUNK_ENTRIES;
 use crate::name::QueueId;
 use crate::queue::chunk::Rare;
@@ -73,7 +74,7 @@ impl Dues {
     /// An MQTT session keeps its copy of a `QoS` 2 message until PUBREL, even if the message
     /// expires. Without the copy, it would accept a resent packet as new.
     pub(crate) fn of(queue: &str) -> Self {
-        Self { is_exempt: queue.starts_with(crate::internal::STATE), ..Self::default() }
+        Self { is_exempt: QueueRole::of_name(queue) == QueueRole::MqttState, ..Self::default() }
     }
 
     /// Returns true if the queue never had a deadline.

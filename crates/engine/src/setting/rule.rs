@@ -5,8 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::internal;
-use crate::internal::SESSION_QUEUE;
+use crate::internal::role::QueueRole;
 use crate::limits::{POLICY_COMPILED_BYTES_MAX, POLICY_PATTERN_BYTES_MAX};
 use crate::name::{Name, NamespaceId};
 use crate::setting::name_pattern::NamePattern;
@@ -19,10 +18,8 @@ const LIMITS: [&str; 6] =
     ["max_length", "max_bytes", "max_message_bytes", "message_ttl", "expires", "max_attempts"];
 /// The queue of a session depends on its other settings, so it takes only these.
 const SESSION_LIMITS: [&str; 4] = ["max_length", "max_bytes", "max_message_bytes", "message_ttl"];
-/// The only settings that a [protected](PolicyRules::is_protected) queue takes from an operator.
+/// The limits that need not remove a message.
 const CAPACITY: [&str; 2] = ["max_length", "max_bytes"];
-/// The end of the name of a default dead-letter queue.
-pub(crate) const DEAD_SUFFIX: &str = "/dead";
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
 
 named_enum! {
@@ -247,6 +244,51 @@ struct Compiled {
     pattern: Arc<NamePattern>,
 }
 
+/// The part of a matching policy that a queue takes.
+#[derive(Debug, Clone, Copy)]
+enum Reach {
+    All,
+    Only(&'static [&'static str]),
+    /// Only these limits, which reject new messages and never remove stored ones.
+    Rejecting(&'static [&'static str]),
+}
+
+impl Compiled {
+    /// Returns the part of this policy that a queue takes, or `None` if it does not apply.
+    fn reach(&self, name: &str, role: QueueRole, own: &QueuePolicies) -> Option<Reach> {
+        if !self.rule.apply_to.includes(Some(own.queue_type)) || !self.pattern.matches(name) {
+            return None;
+        }
+        let owner = role.owning_queue(name).filter(|_| !own.follows_rabbitmq());
+        let is_for_owner = owner.is_some_and(|it| self.pattern.matches(it));
+        let is_server_named = name.starts_with('$');
+        if !self.rule.is_operator && is_server_named {
+            return None;
+        }
+        let limits = |names| self.rule.is_operator.then_some(Reach::Rejecting(names));
+        match role {
+            // A lower limit would trim the backlog of an MQTT session. The configuration limits it.
+            QueueRole::MqttSession
+            | QueueRole::MqttState
+            | QueueRole::Delayed
+            | QueueRole::Records => None,
+            QueueRole::Subscription => Some(Reach::Only(&SESSION_LIMITS)),
+            // A policy for a queue must not expire or drop that queue's dead letters.
+            QueueRole::DeadLetters if is_for_owner => limits(&CAPACITY),
+            QueueRole::Ordinary
+            | QueueRole::Subscriber { .. }
+            | QueueRole::DeadLetters
+            | QueueRole::Results => {
+                if is_server_named && own.durable {
+                    limits(&CAPACITY)
+                } else {
+                    Some(Reach::All)
+                }
+            }
+        }
+    }
+}
+
 /// All policies.
 #[derive(Debug, Default)]
 pub(crate) struct PolicyRules {
@@ -293,33 +335,15 @@ impl PolicyRules {
             .fold((0, 0), |(count, bytes), it| (count + 1, bytes + it.pattern.bytes))
     }
 
-    /// Returns the policy for a queue of a type, or for an exchange if `queue` is `None`.
-    pub(crate) fn find(
+    /// Returns the policy for an exchange.
+    pub(crate) fn of_exchange(
         &self,
-        (namespace, name): (NamespaceId, &str),
-        queue: Option<QueueType>,
-        is_operator: bool,
+        namespace: NamespaceId,
+        name: &str,
     ) -> Option<&Arc<PolicyRule>> {
-        let all = self.ranked(namespace);
-        let (ordinary, operator) = all.split_at(all.partition_point(|it| !it.rule.is_operator));
-        let (rules, source) = match is_operator {
-            true if internal::holds_records(name) || name.starts_with(internal::DELAYED) => {
-                return None;
-            }
-            // A lower limit would trim the backlog of an MQTT session. The configuration limits it.
-            true if name.starts_with(internal::SESSION) => return None,
-            true => (operator, None),
-            false if name.starts_with('$') => return None,
-            // A policy for a queue must not expire or drop that queue's dead letters.
-            false => (ordinary, name.strip_suffix(DEAD_SUFFIX)),
-        };
-        let source = source.filter(|_| queue == Some(QueueType::Native));
-        let found = rules.iter().find(|Compiled { rule, pattern }| {
-            rule.apply_to.includes(queue)
-                && pattern.matches(name)
-                && !source.is_some_and(|source| pattern.matches(source))
-        });
-        found.map(|it| &it.rule)
+        let mut ordinary = self.ranked(namespace).iter().take_while(|it| !it.rule.is_operator);
+        let found = ordinary.find(|it| it.rule.apply_to.includes(None) && it.pattern.matches(name));
+        found.filter(|_| !name.starts_with('$')).map(|it| &it.rule)
     }
 
     /// Returns the alternates of all policies that match an exchange, whatever their priority.
@@ -333,39 +357,34 @@ impl PolicyRules {
         })
     }
 
-    /// Returns true if an operator policy must not remove messages from a queue: the dead-letter
-    /// queue of a name that the policy matches too, or a durable server-named queue.
-    fn is_protected(
-        &self,
-        queue: (NamespaceId, &str),
-        own: &QueuePolicies,
-        by: &PolicyRule,
-    ) -> bool {
-        let source = queue.1.strip_suffix(DEAD_SUFFIX).filter(|_| !own.follows_rabbitmq());
-        let mut same = self.ranked(queue.0).iter().filter(|it| it.rule.key() == by.key());
-        source.is_some_and(|source| same.any(|it| it.pattern.matches(source)))
-            || own.durable && queue.1.starts_with('$')
-    }
-
     /// Applies the matching policies to a queue's own settings.
-    pub(crate) fn apply(&self, queue: (NamespaceId, &str), own: &QueuePolicies) -> AppliedPolicies {
-        let [policy, operator_policy] =
-            [false, true].map(|it| self.find(queue, Some(own.queue_type), it).cloned());
-        let rules = [policy.clone(), operator_policy.clone()];
+    pub(crate) fn apply(
+        &self,
+        (namespace, name): (NamespaceId, &str),
+        role: QueueRole,
+        own: &QueuePolicies,
+    ) -> AppliedPolicies {
+        let rules = [false, true].map(|is_operator| {
+            let all = self.ranked(namespace).iter();
+            all.filter(|it| it.rule.is_operator == is_operator)
+                .find_map(|it| Some((&it.rule, it.reach(name, role, own)?)))
+        });
+        let [policy, operator_policy] = rules.map(|it| it.map(|(rule, _)| Arc::clone(rule)));
         let (settings, sources) = (own.clone(), BTreeMap::new());
         let mut applied = AppliedPolicies { settings, policy, operator_policy, sources };
-        for rule in rules.iter().flatten() {
-            if rule.is_operator && self.is_protected(queue, own, rule) {
-                applied.add(own, rule, Some(&CAPACITY[..]));
-                let drops =
-                    applied.settings.overflow == Overflow::DropOldest || own.follows_rabbitmq();
-                if drops && applied.sources.values().any(|it| it.is_operator) {
-                    applied.settings.options.overflow = Overflow::Reject;
-                    applied.sources.insert("overflow", Arc::clone(rule));
+        for (rule, reach) in rules.into_iter().flatten() {
+            match reach {
+                Reach::All => applied.add(own, rule, None),
+                Reach::Only(names) => applied.add(own, rule, Some(names)),
+                Reach::Rejecting(names) => {
+                    applied.add(own, rule, Some(names));
+                    let drops =
+                        applied.settings.overflow == Overflow::DropOldest || own.follows_rabbitmq();
+                    if drops && applied.sources.values().any(|it| it.is_operator) {
+                        applied.settings.options.overflow = Overflow::Reject;
+                        applied.sources.insert("overflow", Arc::clone(rule));
+                    }
                 }
-            } else {
-                let only = queue.1.starts_with(SESSION_QUEUE).then_some(&SESSION_LIMITS[..]);
-                applied.add(own, rule, only);
             }
         }
         let is_unset = !chose_overflow(own) && !applied.sources.contains_key("overflow");

@@ -3,10 +3,13 @@
 use std::sync::Arc;
 
 use crate::exchange::ExchangeExtras;
+use crate::internal::role::QueueRole;
 use crate::name::{ExchangeId, Name, NamespaceId};
 use crate::partition::ShardSet;
+use crate::queue::{Queue, QueuePolicies};
 use crate::setting::definition::{Definition, NamespaceState};
 use crate::setting::policy::WRITTEN_FORMAT;
+use crate::setting::rule::AppliedPolicies;
 use crate::state::durable::DurableState;
 
 impl DurableState {
@@ -71,6 +74,12 @@ impl DurableState {
         }
     }
 
+    /// Applies the matching policies to `own`, which are or will be a queue's own settings.
+    pub(crate) fn applied(&self, queue: &Queue, own: &QueuePolicies) -> AppliedPolicies {
+        let name = queue.name.as_str();
+        self.policies.apply((queue.namespace, name), QueueRole::of_name(name), own)
+    }
+
     pub(crate) fn is_deleted(&self, namespace: NamespaceId) -> bool {
         self.namespaces.get(&namespace).is_some_and(|it| it.state.is_deleted)
     }
@@ -80,7 +89,7 @@ impl DurableState {
         let Some(exchange) = self.exchanges.get_mut(&id) else { return };
         let namespace = exchange.namespace;
         let named = exchange.extras.alternate.clone().or_else(|| {
-            let rule = self.policies.find((namespace, exchange.name.as_str()), None, false)?;
+            let rule = self.policies.of_exchange(namespace, exchange.name.as_str())?;
             Name::new(rule.alternate.as_ref()?.as_bytes()).ok()
         });
         if let Some(name) = &named {

@@ -11,7 +11,7 @@ use crate::exchange::bindings::Bindings;
 use crate::exchange::tally::Tally;
 use crate::exchange::{Exchange, Target, bindable};
 use crate::id::WorkerId;
-use crate::internal::SESSION_QUEUE;
+use crate::internal::role::QueueRole;
 use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::partition::Layout;
 use crate::record::Record;
@@ -145,7 +145,7 @@ impl DurableState {
                     return false;
                 }
                 let Some(space) = self.namespaces.get_mut(&namespace) else { return false };
-                if !name.as_str().starts_with(SESSION_QUEUE) {
+                if QueueRole::of_name(name.as_str()) != QueueRole::Subscription {
                     space.queues.insert(name.clone(), id);
                 }
                 true

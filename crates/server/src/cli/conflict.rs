@@ -1,6 +1,6 @@
 //! Explains a declaration that conflicts with an existing object, by comparing the two values.
 
-use courant::{Policy, PolicyForm};
+use courant::{Policy, PolicyForm, subscriber_queue};
 use courant_wire::text::{DestinationKind, Fields};
 
 use crate::cli::destination::Destination;
@@ -29,7 +29,7 @@ async fn describe(session: &Session, declare: &[u8], option: &str) -> Option<Str
     let wanted = Item::of(Fields::new(declare.trim_ascii_end().strip_prefix(b"DECLARE ")?));
     let (kind, name) = match (wanted.iter().next()?, wanted.get("name")) {
         (("queue", name), _) => (DestinationKind::Queue, name.to_owned()),
-        (("topic", topic), Some(name)) => (DestinationKind::Queue, format!("{topic}/{name}")),
+        (("topic", topic), Some(name)) => (DestinationKind::Queue, subscriber_queue(topic, name)),
         (("exchange", name), _) => (DestinationKind::Exchange, name.to_owned()),
         _ => return None,
     };

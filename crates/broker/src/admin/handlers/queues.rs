@@ -4,7 +4,7 @@ use crate::admin::convert::settings::Change;
 use crate::admin::request::Resource;
 use crate::error::Refused;
 use crate::session::Session;
-use crate::session::subscriber::subscriber_queue;
+use courant_engine::internal::role::subscriber_queue;
 use courant_engine::{PolicyValue, QueuePolicies, Refusal, Topology};
 use std::borrow::Cow;
 

@@ -2,8 +2,7 @@
 //! [`Row::troubles`], and `docs/operations/troubleshooting.md` lists its rules.
 
 use super::Row;
-use courant_engine::{Repeated, SampledQueue};
-use courant_wire::admin::RESULTS_SUFFIX;
+use courant_engine::{QueueRole, Repeated, SampledQueue};
 
 /// Recent outcomes are those of the last one to two such periods.
 const PERIOD_MS: u64 = 30_000;
@@ -123,8 +122,8 @@ impl Row {
     pub(crate) fn troubles(&self) -> impl Iterator<Item = Trouble> + use<> {
         let Self { queue, trend, .. } = self;
         // Nobody is expected to consume dead letters or stored results.
-        let is_archive = self.is_dead
-            || queue.name.as_str().ends_with(RESULTS_SUFFIX) && queue.totals.acked == 0;
+        let is_archive =
+            self.is_dead || queue.role == QueueRole::Results && queue.totals.acked == 0;
         let (counts, Outcomes { acked, discarded, .. }) = (&queue.counts, self.recent());
         let has_consumers = counts.subscriptions > 0 || queue.is_polled;
         let is_waiting =

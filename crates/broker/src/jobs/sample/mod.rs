@@ -11,7 +11,6 @@ use crate::log::codec::{self, Scratch};
 use crate::push::{PushState, stored};
 use crate::shard::Shard;
 use crate::stats::Stats;
-use courant_engine::internal::is_internal;
 use courant_engine::{Name, NamespaceId, QueueId, Record, Round, SampledQueue, Totals};
 use courant_storage::{LaneId, Seq};
 use diagnosis::Trend;
@@ -141,7 +140,7 @@ impl Sample {
             has_more = shard.lock().engine.sample(&mut round, &mut |queue, letters| {
                 seen += 1;
                 dead.extend(letters);
-                if !is_internal(queue.name.as_str()) {
+                if !queue.role.is_internal() {
                     rows.push(self.continued(queue, self.time_ms));
                 }
             });
@@ -297,7 +296,7 @@ impl Sampler {
         let mut has_more = true;
         while has_more {
             has_more = self.shard.lock().engine.sample(&mut round, &mut |queue, letters| {
-                found.extend(Some(queue).filter(|it| !is_internal(it.name.as_str())));
+                found.extend(Some(queue).filter(|it| !it.role.is_internal()));
                 dead.extend(letters);
             });
             for queue in found.drain(..) {

@@ -183,7 +183,7 @@ async fn subscribers(session: &mut Session, topic: &str) -> Result<Vec<(String, 
     let found = bindings.iter().filter_map(|item| {
         let Item::Binding(binding) = item else { return None };
         let queue = binding.to.as_str();
-        let name = queue.strip_prefix(topic)?.strip_prefix('/')?;
+        let name = courant::queue_role::subscriber_name(topic, queue)?;
         Some((name.to_owned(), queue.to_owned()))
     });
     Ok(found.collect())

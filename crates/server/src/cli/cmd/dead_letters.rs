@@ -2,6 +2,7 @@
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
+use courant::queue_role::QueueRole;
 use courant_wire::admin::{self, Collection, Request};
 use courant_wire::text::DestinationKind;
 
@@ -15,9 +16,6 @@ use crate::cli::item::{self, Item};
 use crate::cli::refused::Refused;
 use crate::cli::session::Session;
 use crate::cli::table::{Align, Table, pairs, terminal_width};
-
-/// The suffix of the default dead-letter queues.
-const DEAD: &str = "/dead";
 
 /// On a narrower terminal, the body comes before the less important columns.
 const WIDE: usize = 100;
@@ -143,7 +141,7 @@ async fn holders(
     session: &Session,
     queue: &Destination,
 ) -> anyhow::Result<(Vec<Destination>, Destination)> {
-    if queue.name.ends_with(DEAD) {
+    if QueueRole::of_name(&queue.name) == QueueRole::DeadLetters {
         return Ok((vec![queue.clone()], queue.clone()));
     }
     let named = |name: String| Destination { kind: DestinationKind::Queue, name };
@@ -214,7 +212,7 @@ impl DeadLetters {
 
 async fn queues(session: &Session, json: bool) -> anyhow::Result<()> {
     let mut queues = Pages::of(Collection::Queues, None).all(session).await?;
-    queues.retain(|item| item.get("queue").is_some_and(|name| name.ends_with(DEAD)));
+    queues.retain(|item| item.get("queue").map(QueueRole::of_name) == Some(QueueRole::DeadLetters));
     if json {
         return queues.iter().try_for_each(|item| print(&format!("{}\n", item.json())));
     }

@@ -105,7 +105,7 @@ impl Of {
     /// Warns if the queue's settings can discard replayed messages. A fork has the same settings.
     async fn warn_of_losses(&self, session: &Session) {
         let queue = match &self.subscriber {
-            Some(subscriber) => format!("{}/{subscriber}", self.of.name),
+            Some(subscriber) => courant::subscriber_queue(&self.of.name, subscriber),
             None => self.of.name.clone(),
         };
         // Replaying does not need the inspect permission, and reports other errors itself.

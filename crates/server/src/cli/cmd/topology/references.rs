@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::bail;
+use courant::queue_role::QueueRole;
 use courant_wire::admin::Collection;
 use courant_wire::text::DestinationKind;
 
@@ -121,7 +122,9 @@ pub(super) async fn check(
         // The broker can create these objects itself.
         let is_automatic = name.is_empty()
             || is_own(name)
-            || name.strip_suffix("/dead").is_some_and(|of| wanted.queues.contains_key(of));
+            || QueueRole::DeadLetters
+                .owning_queue(name)
+                .is_some_and(|of| wanted.queues.contains_key(of));
         let is_listed = there.contains(reference.is_queue, name);
         if deleted.contains(&(reference.is_queue, name)) {
             warn(&format!("{needs}, which --delete removes. To keep it, add it to the file"));

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::ValueEnum as _;
+use courant::queue_role::QueueRole;
 use courant::{POLICIES, QueuePolicies};
 use courant_wire::admin::Collection;
 use courant_wire::text::Fields;
@@ -17,8 +18,6 @@ use crate::cli::session::Session;
 
 /// Names with these prefixes belong to a protocol.
 const OWN: &[&str] = &["amq.", "mqtt/sys", "$mqtt/"];
-/// The suffix of the dead-letter queues that the broker creates.
-const DEAD: &str = "/dead";
 
 /// The broker's current topology.
 #[derive(Debug, Default)]
@@ -86,7 +85,8 @@ impl There {
         let names: BTreeSet<_> = queues.iter().filter_map(|item| item.get("queue")).collect();
         for item in queues {
             let Some(name) = item.get("queue") else { continue };
-            let is_made = name.strip_suffix(DEAD).is_some_and(|of| names.contains(of));
+            let is_made =
+                QueueRole::DeadLetters.owning_queue(name).is_some_and(|of| names.contains(of));
             if is_own(name) || is_set(item, "exclusive") {
                 continue;
             }
