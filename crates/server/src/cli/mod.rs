@@ -1,5 +1,6 @@
 //! The command line. `cmd/` has one file per command, and the other files are their helpers.
 
+mod binding_key;
 pub(crate) mod cmd;
 pub(crate) mod conflict;
 pub(crate) mod destination;

@@ -5,6 +5,7 @@
 
 use std::io::ErrorKind;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use anyhow::anyhow;
 use courant_client::{Client, ConnectError, Lost, Options, RequestError, TlsError};
@@ -20,6 +21,9 @@ use crate::cli::refused::Refused;
 use crate::cli::similar;
 use crate::cli::url::{PORT_DEFAULT, port_advice};
 use crate::shell;
+
+/// How long a lookup for a warning may delay a command, for example while a shard is stopped.
+pub(crate) const LOOKUP_WITHIN: Duration = Duration::from_secs(3);
 
 /// Returns the contents of the named variant of an [`Answer`]. Any other variant is an error.
 macro_rules! expect_answer {
@@ -170,6 +174,23 @@ impl Session {
     pub(crate) async fn show(&self, kind: DestinationKind, name: &str) -> anyhow::Result<Item> {
         let request = Request::Show { target: format!("{}:{name}", kind.name()), subscriber: None };
         Ok(Item::single(&self.admin(request).await?).ok_or(RequestError::UnexpectedAnswer)?)
+    }
+
+    /// Returns a queue or an exchange for a warning. Unlike [`Self::show`], this reads a list, so
+    /// the broker logs no denial if the user may not inspect the object.
+    pub(crate) async fn visible(&self, kind: DestinationKind, name: &str) -> Option<Item> {
+        let (what, field) = match kind {
+            DestinationKind::Queue => (Collection::Queues, "queue"),
+            _ => (Collection::Exchanges, "exchange"),
+        };
+        // This cursor sorts just before the name.
+        let mut before = name.to_owned();
+        let previous = u32::from(before.pop()?).checked_sub(1).and_then(char::from_u32)?;
+        before.extend([previous, char::MAX]);
+        let list = List { what, after: Some(before), count: Some(1), ..List::default() };
+        let answer = tokio::time::timeout(LOOKUP_WITHIN, self.client.admin(Request::List(list)));
+        let page = Item::page(answer.await.ok()?.ok()?)?;
+        page.items.into_iter().find(|item| item.get(field) == Some(name))
     }
 
     /// Adds a similar name to an error about a missing queue, topic or exchange.

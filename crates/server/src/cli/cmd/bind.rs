@@ -3,6 +3,7 @@
 use clap::{Args, ValueEnum};
 use courant_wire::text::{HeaderForm, Line};
 
+use crate::cli::binding_key;
 use crate::cli::cmd::header::parse_header;
 use crate::cli::cmd::print_done;
 use crate::cli::destination::Destination;
@@ -119,7 +120,11 @@ impl Bind {
             ("courant unbind", "UNBIND", "unbound", "from")
         };
         let write = |out: &mut Vec<u8>| self.write(out, verb.as_bytes());
-        Session::once(&self.common.endpoint, command, write).await?;
+        let session = Session::open(&self.common.endpoint, command).await?;
+        session.ask(write).await?;
+        if is_bind {
+            binding_key::check_at(&session, &self.source, self.key.as_deref()).await;
+        }
         let (source, target) = (self.source.to_string(), self.target.to_string());
         print_done(self.common.json, &[(done, source.as_str()), (link, target.as_str())])
     }

@@ -1,12 +1,15 @@
 //! `courant delete`: deletes queues, exchanges, topics and durable subscribers.
 
 use clap::Args;
+use courant::queue_role::{dead_letter_queue, results_queue, subscriber_queue};
 use courant_wire::text::{DestinationKind, request};
 
 use crate::cli::cmd::print_done;
 use crate::cli::destination::{DEST_HELP, Destination, parse_name};
 use crate::cli::endpoint::CommonFlags;
+use crate::cli::folder_report::{plural, warn};
 use crate::cli::session::Session;
+use crate::shell;
 
 const HELP: &str = "\
 Deleting a queue also deletes its messages and cancels its consumers.
@@ -58,11 +61,32 @@ impl Delete {
 
     /// Deletes the object.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
-        Session::once(&self.common.endpoint, "courant delete", |out| self.write(out)).await?;
+        let session = Session::open(&self.common.endpoint, "courant delete").await?;
+        session.ask(|out| self.write(out)).await?;
+        self.warn_about_remains(&session).await;
         let deleted = self.destination.to_string();
         let mut words = vec![("deleted", deleted.as_str())];
         words.extend(self.subscriber.as_deref().map(|name| ("subscriber", name)));
         print_done(self.common.json, &words)
+    }
+
+    /// Names the dead letters and the results that outlive a deleted queue.
+    async fn warn_about_remains(&self, session: &Session) {
+        let (name, kind) = (&self.destination.name, DestinationKind::Queue);
+        let owner = match &self.subscriber {
+            Some(subscriber) => subscriber_queue(name, subscriber),
+            None if self.destination.kind == kind => name.clone(),
+            None => return,
+        };
+        for name in [dead_letter_queue(&owner), results_queue(&owner)] {
+            let Some(queue) = session.visible(kind, &name).await else { continue };
+            let count = queue.get("ready").and_then(|it| it.parse::<u64>().ok()).unwrap_or(0);
+            let queue = shell::word(&Destination { kind, name });
+            let messages = plural(count, "message", "messages");
+            warn(&format!(
+                "{queue} was kept, with {messages}. Delete it once you no longer need it"
+            ));
+        }
     }
 
     fn write(&self, out: &mut Vec<u8>) {

@@ -6,8 +6,8 @@ use courant_wire::text::DestinationKind;
 
 use crate::cli::cmd::list::Pages;
 use crate::cli::destination::Destination;
-use crate::cli::folder_report::plural;
-use crate::cli::session::Session;
+use crate::cli::folder_report::{plural, warn};
+use crate::cli::session::{LOOKUP_WITHIN, Session};
 use crate::shell;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -47,6 +47,24 @@ impl Counts {
             0 => format!("{confirmed} confirmed"),
             unqueued => format!("{confirmed} confirmed, {unqueued} not routed to any queue: {why}"),
         }
+    }
+}
+
+/// Warns that a message has reached no queue, unless live subscribers can have received it.
+pub(super) async fn warn_unqueued(session: &Session, to: &Destination, key: Option<&str>) {
+    let lookup = async {
+        if session.visible(to.kind, &to.name).await.is_none() {
+            return Some(format!("only live subscribers of {to} can have received it"));
+        }
+        if to.kind == DestinationKind::Topic && has_subscriptions(session, to).await {
+            return None;
+        }
+        Some(why_unqueued(session, to, key).await)
+    };
+    // The requests can be behind messages that wait for an alarm to end.
+    let why = tokio::time::timeout(LOOKUP_WITHIN, lookup).await;
+    if let Some(why) = why.unwrap_or_else(|_| Some(format!("no binding of {to} matched"))) {
+        warn(&format!("a message was not routed to any queue: {why}"));
     }
 }
 

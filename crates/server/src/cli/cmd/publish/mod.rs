@@ -40,7 +40,7 @@ use crate::visible::one_line;
 
 mod counts;
 
-use crate::cli::cmd::publish::counts::{Counts, why_unqueued};
+use crate::cli::cmd::publish::counts::{Counts, warn_unqueued, why_unqueued};
 
 const IN_FLIGHT_MAX: usize = 1000;
 /// The same in bytes.
@@ -217,7 +217,7 @@ impl Publish {
                 error
             });
         }
-        let is_shown = io::stderr().is_terminal() && !self.json;
+        let is_shown = self.prints_summary();
         let why = if counts.returned > 0 || is_shown && counts.unqueued > 0 {
             why_unqueued(&run.session, &self.destination, self.key.as_deref()).await
         } else {
@@ -228,6 +228,10 @@ impl Publish {
             let _ = writeln!(io::stderr(), "{}", one_line(&counts.outcome(&why)));
         }
         Ok(())
+    }
+
+    fn prints_summary(&self) -> bool {
+        io::stderr().is_terminal() && !self.json
     }
 
     async fn source(&self, signals: &mut Signals) -> anyhow::Result<Source> {
@@ -305,7 +309,13 @@ impl Run<'_> {
         let mut events = self.session.client.events();
         // Set once no more is to be sent; what was sent is still waited for.
         let mut reason = None;
+        let Publish { destination, key, mandatory, .. } = self.publish;
+        let mut warns = !mandatory && !self.publish.prints_summary();
         loop {
+            // The input may never end, so the warning cannot wait for that.
+            if self.counts.unqueued > 0 && std::mem::take(&mut warns) {
+                warn_unqueued(&self.session, destination, key.as_deref()).await;
+            }
             if reason.is_none() {
                 reason = self.send_more().await.err();
             }

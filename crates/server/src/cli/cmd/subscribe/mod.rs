@@ -21,6 +21,7 @@ use futures_util::future::OptionFuture;
 use tokio::io::Stdin;
 use tokio::time::{Sleep, sleep};
 
+use crate::cli::binding_key;
 use crate::cli::destination::{DEST_HELP, Destination, parse_name};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::form::Form;
@@ -174,6 +175,7 @@ impl Subscribe {
         if self.declare {
             session.declare(&self.destination).await?;
         }
+        binding_key::check_at(&session, &self.destination, self.key.as_deref()).await;
         let subscription =
             session.explain(session.client.subscribe(self.subscribe()?).await).await?;
         let verdicts = self.manual_ack.then(|| Lines::new(tokio::io::stdin(), VERDICT_BYTES_MAX));
@@ -347,6 +349,15 @@ impl Run {
                     EndOfSubscription::Closed => self.session.lost(),
                     EndOfSubscription::Refused(refusal) => {
                         Refused::in_session(refusal, &self.session).into()
+                    }
+                    EndOfSubscription::Cancelled(reason)
+                        if reason == "queue_deleted" && self.subscribe.name.is_some() =>
+                    {
+                        anyhow!(
+                            "the broker canceled the subscription: {reason}. Either {} or this \
+                             subscriber was deleted. Subscribe again once the topic exists",
+                            self.subscribe.destination
+                        )
                     }
                     end @ EndOfSubscription::Cancelled(_) => anyhow!(end),
                 };

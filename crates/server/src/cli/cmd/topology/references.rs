@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 
 use anyhow::bail;
+use clap::ValueEnum as _;
 use courant::queue_role::QueueRole;
 use courant_wire::admin::Collection;
 use courant_wire::text::DestinationKind;
 
-use crate::cli::cmd::declare::ExchangeKind;
+use crate::cli::binding_key;
 use crate::cli::cmd::topology::changes::{Plan, Step};
 use crate::cli::cmd::topology::file::Topology;
 use crate::cli::cmd::topology::pushes::{self, Push};
@@ -72,19 +73,15 @@ impl Reference {
     }
 }
 
-/// Warns about new bindings whose wildcards a direct exchange would take literally.
+/// Warns about new bindings whose keys do not suit their exchanges.
 fn warn_about_wildcards(there: &Topology, wanted: &Topology) {
     for binding in wanted.bindings.iter().filter(|it| !there.bindings.contains(it)) {
         let name = &binding.from;
         let exchange = wanted.exchanges.get(name).or(there.exchanges.get(name));
-        if exchange.is_some_and(|it| it.kind == ExchangeKind::Direct)
+        if let Some(kind) = exchange.and_then(|it| it.kind.to_possible_value())
             && let Some((_, key)) = binding.rule.iter().find(|(field, _)| field == "key")
-            && key.split('.').any(|word| matches!(word, "*" | "#"))
         {
-            warn(&format!(
-                "the binding key \"{key}\" matches only itself, because * and # have no special \
-                 meaning in the direct exchange \"{name}\". For wildcards, use type = \"topic\""
-            ));
+            binding_key::check(name, kind.get_name(), key);
         }
     }
 }
