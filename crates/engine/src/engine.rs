@@ -323,6 +323,7 @@ impl Engine {
         let loose: Vec<_> = loose.map(|(exchange, _)| exchange).collect();
         let Some(queue) = self.take_queue(id, effects) else { return false };
         self.durable.delete_queue(id, queue.namespace, &queue.name);
+        self.follow_owner(queue.namespace, &queue.name);
         if queue.stored.chunks.alive() > CHUNK_ENTRIES as u64 {
             self.volatile.durable_remains.push(Remains { _chunks: queue.stored.chunks });
         }
@@ -333,7 +334,7 @@ impl Engine {
     }
 
     fn apply_other(&mut self, record: &Record<'_>, effects: &mut Effects) -> bool {
-        let loose = self.loosen(record);
+        let loose = self.loosen(record, effects);
         if let Record::Defined(definition) = record {
             self.note_push_use(definition);
         }
@@ -366,9 +367,10 @@ impl Engine {
     }
 
     /// An exchange that goes takes its bindings with it. Says from which exchanges they lead.
-    fn loosen(&mut self, record: &Record<'_>) -> Vec<ExchangeId> {
+    fn loosen(&mut self, record: &Record<'_>, effects: &mut Effects) -> Vec<ExchangeId> {
         let Record::ExchangeDeleted { id } = *record else { return Vec::new() };
         self.exchange_changed(id);
+        self.cancel_subscribers(id, effects);
         // The exchanges whose alternate it was have changed too.
         self.volatile.unreported.take_if(|_| self.durable.alternates.contains_key(&id));
         if let Some(queue) = self.holding_queue(id) {
@@ -428,6 +430,7 @@ impl Engine {
                 let mut queue = Queue::new(id, namespace, name.clone(), policies);
                 queue.owner = owner;
                 self.add_queue(queue);
+                self.follow_owner(namespace, name);
             }
             Record::ExchangeDeclared { id, namespace, name, .. } => {
                 self.mark_unreported(RoutingItem::Exchange(id));

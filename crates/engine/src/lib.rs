@@ -102,6 +102,7 @@ pub use admin::browse::{MessageState, Seen};
 pub use admin::connections::{ListedSession, ListedSubscription, Slots};
 pub use admin::copies::{LocalCopy, Original};
 pub use admin::list::{BindingPlace, ListedBinding, ListedExchange, ListedQueue, Part};
+pub use admin::owner::Unbound;
 pub use admin::push::ListedPush;
 pub use admin::rewind::{Decided, Since};
 pub use admin::route_preview::Trace;

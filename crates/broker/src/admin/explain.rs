@@ -5,6 +5,7 @@ use crate::admin::connections::{Listening, SubscriptionReport};
 use crate::delivery::link::calls;
 use crate::session::Session;
 use courant_engine::Operation;
+use courant_engine::internal::role::{QueueRole, results_queue};
 use courant_engine::{
     BindTo, Cause, DeadLetters, ListedQueue, MessageId, MessageState, Overflow, QueueCounts,
     Refusal, Seen, dead_letter_queue,
@@ -42,7 +43,7 @@ fn typed(kind: &str, name: &str, namespace: &str) -> String {
 }
 
 /// Quotes a name for a shell, with the percent escapes that the CLI reads.
-fn quoted(name: &str) -> String {
+pub(super) fn quoted(name: &str) -> String {
     if name.chars().all(|c| c.is_alphanumeric() || "-_./:".contains(c)) {
         return name.to_owned();
     }
@@ -147,6 +148,8 @@ impl Session {
         let mut findings = Vec::from_iter(self.explain_alarms());
         findings.extend(self.explain_troubles(name).await?);
         findings.push(Finding::new(sentence, ""));
+        findings.extend(self.explain_unbound(&self.current_row(name)?));
+        findings.extend(self.explain_results(name));
         findings.extend(self.explain_pushes(name).await);
         if leased > 0 {
             findings.extend(self.explain_unacked(name, leased));
@@ -160,6 +163,23 @@ impl Session {
         let mut seen = std::collections::HashSet::new();
         findings.retain(|it| seen.insert(it.sentence.clone()));
         Ok(findings)
+    }
+
+    /// Returns true if a queue of this shard holds the stored results of jobs.
+    pub(crate) fn stores_results(&self, name: &str) -> bool {
+        let sample = || self.shard.lock().engine.sample_queue(self.id, name);
+        QueueRole::of_name(name) == QueueRole::Results
+            && sample().is_ok_and(|it| it.role == QueueRole::Results)
+    }
+
+    /// Returns a finding if the queue for a queue's results is full.
+    fn explain_results(&self, name: &str) -> Option<Finding> {
+        let results = Some(results_queue(name)).filter(|it| self.stores_results(it))?;
+        let queue = self.effective_queue(&results).ok()?;
+        let full = self.explain_full(&results, &queue)?;
+        let sentence = format!("Jobs cannot store their results. {}", full.sentence);
+        (queue.policies.overflow != Overflow::DropOldest)
+            .then(|| Finding::new(sentence, full.command))
     }
 
     /// Names the consumers that hold a queue's unacked messages.
@@ -214,6 +234,10 @@ impl Session {
         let sampled = self.current_row(name).ok()?.queue;
         if counts.ready == 0 || counts.subscriptions == 0 && sampled.is_polled {
             return None;
+        }
+        if sampled.role == QueueRole::Results {
+            let sentence = "The messages are stored results of jobs, which need no consumer.";
+            return Some(Finding::new(sentence, ""));
         }
         if counts.subscriptions == 0 && sampled.waits_by_design {
             let sentence =

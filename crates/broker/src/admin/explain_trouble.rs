@@ -1,13 +1,16 @@
 //! Describes the troubles that the diagnosis finds, each with a safe next step.
 
 use crate::admin::convert::object::message_id;
-use crate::admin::explain::{Finding, duration, plural};
+use crate::admin::explain::{Finding, duration, plural, quoted};
 use crate::admin::overview::{STUCK_MAX, SortBy, Stuck};
 use crate::error::Refused;
 use crate::jobs::sample::diagnosis::{Outcomes, Trouble};
 use crate::jobs::sample::{Rates, Row};
 use crate::session::Session;
-use courant_engine::{DeadLetters, ListedQueue, MessageId, Refusal, Repeated, ReturnCause};
+use courant_engine::{
+    DeadLetters, ExchangeKind, ListedQueue, MessageId, QueueOwner, Refusal, Repeated, ReturnCause,
+    Unbound,
+};
 
 impl Session {
     /// Describes the problems of the cluster and the broker, and the stuck queues of the namespace.
@@ -56,11 +59,43 @@ impl Session {
                     Some(self.explain_deliveries(name, &queue).await.unwrap_or_else(vague))
                 }
                 Trouble::Full => self.explain_full(name, &queue),
+                Trouble::Unbound => self.explain_unbound(&row),
                 Trouble::Looping => self.explain_loop(&row, &queue),
                 _ => Some(self.explain_outcomes(trouble, &row, &queue)),
             });
         }
         Ok(all)
+    }
+
+    /// Returns a finding if a subscriber's queue is cut off from its topic.
+    pub(super) fn explain_unbound(&self, Row { queue, .. }: &Row) -> Option<Finding> {
+        let name = queue.name.as_str();
+        let QueueOwner::Topic(topic) = queue.role.owner(name)? else { return None };
+        let sentence = match queue.unbound? {
+            Unbound::TopicDeleted => format!(
+                "The subscriber receives no new messages, because topic {topic} was deleted. \
+                 Declare the topic and subscribe again."
+            ),
+            Unbound::BindingLost => format!(
+                "The subscriber receives no new messages, because it is not bound to topic \
+                 {topic} anymore. Subscribe again, or bind its queue."
+            ),
+            Unbound::NameOnly => format!(
+                "The queue is named like a subscriber, but it is not bound to topic {topic}. If it \
+                 should receive that topic's messages, subscribe again or bind it."
+            ),
+        };
+        let kind = self.shard.lock().engine.kind_unchecked(self.id, topic);
+        let command = match kind {
+            None => format!("courant declare {}", self.typed("topic", topic)),
+            Some(ExchangeKind::Fanout) => {
+                let source = quoted(&format!("topic:{topic}"));
+                format!("courant bind {source} {}", self.typed("queue", name))
+            }
+            // The binding key is not known.
+            Some(_) => format!("courant ls bindings {}", self.typed("exchange", topic)),
+        };
+        Some(Finding::new(sentence, command))
     }
 
     fn explain_outcomes(&self, trouble: Trouble, row: &Row, queue: &ListedQueue) -> Finding {

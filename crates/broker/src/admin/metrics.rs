@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use courant_engine::{Name, QueueCounts, Round};
+use courant_engine::{Name, QueueCounts, QueueRole, Round};
 
 use crate::jobs::sample::diagnosis::Trouble;
 use crate::jobs::sample::{Row, Sample};
@@ -18,6 +18,9 @@ pub struct QueueMetrics {
     pub namespace: Name,
     /// The queue's name.
     pub name: Name,
+    /// The queue's role.
+    #[doc(hidden)]
+    pub role: QueueRole,
     /// The queue's current counts.
     pub counts: QueueCounts,
     /// The messages that entered it since the broker started.
@@ -75,6 +78,7 @@ impl Metrics {
                 metrics.queues.push(QueueMetrics {
                     namespace,
                     name: queue.name,
+                    role: queue.role,
                     counts: queue.counts,
                     published: queue.totals.published,
                     delivered: queue.totals.delivered,

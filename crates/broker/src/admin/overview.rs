@@ -78,7 +78,7 @@ pub struct Overview {
     pub connections: Option<u64>,
     /// The number of queue consumers.
     pub consumers: u64,
-    /// The number of ready messages.
+    /// The number of ready messages, without stored results.
     pub ready: u64,
     /// The number of delayed messages.
     pub delayed: u64,
@@ -327,12 +327,14 @@ impl Overview {
     fn add(&mut self, row: &Row) {
         let QueueCounts { ready, delayed, leased, bytes, subscriptions, .. } = row.queue.counts;
         self.queues += 1;
-        self.ready += ready;
+        self.ready += row.queue.backlog();
         self.delayed += delayed;
         self.open += leased;
         self.bytes += bytes;
         self.consumers += u64::from(subscriptions);
-        self.rates += row.rates;
+        if row.queue.role.contents().is_backlog() {
+            self.rates += row.rates;
+        }
         if row.is_dead {
             self.dead_letters += ready + delayed + leased;
         } else if let Some(since_ms) = row.since_ms

@@ -114,7 +114,11 @@ impl Session {
             }
             Subscribed::Durable(topic, key, name) => {
                 let queue = self.join_subscriber(topic, key, name).await?;
-                self.subscribe_queue(&queue, tag, options, Engine::subscribe)?
+                let held = self.subscribe_queue(&queue, tag, options, Engine::subscribe)?;
+                if let Held::Queue(id, _) = held {
+                    self.shard.lock().engine.end_with_topic(id, topic);
+                }
+                held
             }
             Subscribed::Live(name, key, format) => {
                 let (name, key) = self.listen_at(name, key).await?;

@@ -80,6 +80,24 @@ async fn rates_and_the_last_hour_are_those_of_what_was_done() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn stored_results_are_neither_publishes_nor_a_backlog() {
+    static CLOCK: AtomicU64 = AtomicU64::new(1000);
+    let broker = open(&SimDisk::new(), || CLOCK.load(Ordering::SeqCst));
+    let mut client = Client::new(&broker);
+    for round in 1..=2 {
+        for name in ["pay/results", "pay"] {
+            client.declare(name).await;
+            client.send(name, b"x").await;
+        }
+        pass(&broker, &CLOCK, 10);
+        let point = client.session.history().unwrap().points[359].unwrap();
+        assert_eq!((point.published, point.waiting), (1, round));
+        let overview = client.session.overview().await.unwrap();
+        assert!(overview.rates.published < 0.15, "{overview:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_does_not_move_is_said_to_be_stuck_and_how_long_it_waits() {
     static CLOCK: AtomicU64 = AtomicU64::new(1000);
     let disk = SimDisk::new();

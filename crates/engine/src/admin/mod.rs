@@ -10,6 +10,7 @@ mod definition;
 mod exclusive;
 mod legacy;
 pub(crate) mod list;
+pub(crate) mod owner;
 pub(crate) mod push;
 pub(crate) mod quota;
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Samples all queues periodically, a batch of them in each step.
 
 use crate::access::Principal;
+use crate::admin::owner::Unbound;
 use crate::engine::Engine;
 use crate::id::SessionId;
 use crate::internal::role::{QueueRole, dead_letter_queue};
@@ -37,6 +38,8 @@ pub struct SampledQueue {
     pub name: Name,
     /// Its role.
     pub role: QueueRole,
+    /// Set for a subscriber's queue that has no binding.
+    pub unbound: Option<Unbound>,
     /// How it is doing.
     pub counts: QueueCounts,
     /// What it did.
@@ -60,6 +63,13 @@ pub struct SampledQueue {
     pub lacks_dead_letter_destination: bool,
     /// Its failures.
     pub failures: Failures,
+}
+
+impl SampledQueue {
+    /// Returns the number of ready messages that wait to be consumed.
+    pub fn backlog(&self) -> u64 {
+        if self.role.contents().is_backlog() { self.counts.ready } else { 0 }
+    }
 }
 
 /// How far a round has come.
@@ -136,14 +146,17 @@ impl Engine {
                 let route = self.resolve_in(namespace, to, &[], true);
                 !route.is_ok_and(|it| it.reach() > 0 && it.queues().all(is_dead_end))
             });
+        let role = self.role_of(queue);
+        let has_waiting = counts.ready > 0 && role.contents().is_backlog();
         SampledQueue {
             id: queue.id,
             namespace,
             name: queue.name.clone(),
-            role: QueueRole::of_name(queue.name.as_str()),
+            role,
+            unbound: self.unbound(queue, role),
             counts,
             totals: queue.totals,
-            oldest: if counts.ready == 0 { None } else { queue.longest_waiting(now_ms) },
+            oldest: if has_waiting { queue.longest_waiting(now_ms) } else { None },
             is_full: queue.is_full(0) && queue.policies.overflow != Overflow::DropOldest
                 || queue.is_full_of_dead_letters,
             is_polled: is_within(queue.polled_ms, POLLED_WITHIN_MS),

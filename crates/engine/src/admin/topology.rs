@@ -142,7 +142,9 @@ impl Engine {
         if self.queues.all.len() + self.volatile.pending.queues.len() >= QUEUES_MAX {
             return Err(Refusal::TooManyQueues);
         }
-        self.room_for_queue(namespace)?;
+        if !self.is_exempt_from_quota((namespace, name), policies) {
+            self.room_for_queue(namespace)?;
+        }
         let (id, admission) = if policies.durable || self.logs_transient_queues(session) {
             let (id, record) = self.reserve_queue(namespace, key.1, policies)?;
             (id, Admission::Log(record))

@@ -135,6 +135,16 @@ pub enum QueueContents {
     Records,
 }
 
+impl QueueContents {
+    /// Returns true if the messages count as ready and as published in sums, charts and alerts.
+    pub fn is_backlog(self) -> bool {
+        match self {
+            Self::Work | Self::DeadLetters => true,
+            Self::Results | Self::Records => false,
+        }
+    }
+}
+
 /// Returns the name of a queue's default dead-letter queue.
 pub fn dead_letter_queue(name: &str) -> String {
     // With the `$`, this would be the name of another MQTT client's queue.
@@ -156,4 +166,30 @@ pub fn subscriber_queue(topic: &str, name: &str) -> String {
 /// Returns `NAME` if a queue is called `TOPIC/NAME`.
 pub fn subscriber_name<'a>(topic: &str, queue: &'a str) -> Option<&'a str> {
     queue.strip_prefix(topic)?.strip_prefix('/')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::partition::{SHARDS_MAX, shard_of};
+
+    #[test]
+    fn a_queue_is_on_the_shard_of_its_owner() {
+        for owner in ["pay", "news/archive", "a.*", "$q.1.2", &"x".repeat(240)] {
+            let names =
+                [dead_letter_queue(owner), results_queue(owner), subscriber_queue(owner, "a")];
+            for name in &names {
+                assert_eq!(shard_of("/", name, SHARDS_MAX), shard_of("/", owner, SHARDS_MAX));
+            }
+            for name in &names[..2] {
+                assert_eq!(QueueRole::of_name(name).owning_queue(name), Some(owner));
+            }
+        }
+    }
+
+    #[test]
+    fn a_client_id_cannot_choose_a_role() {
+        let name = "$mqtt/session/a/results";
+        assert_eq!(QueueRole::of_name(name).owner(name), Some(QueueOwner::MqttClient("a/results")));
+    }
 }

@@ -213,6 +213,8 @@ pub(crate) struct Queue {
     pub(crate) owner: Option<Key>,
     /// The exchange whose messages its session gets through it.
     pub(crate) source: Option<ExchangeId>,
+    /// The length of `TOPIC`, once this process has seen it act as the subscriber `TOPIC/NAME`.
+    pub(crate) topic_bytes: Option<u8>,
 }
 
 impl Queue {
@@ -264,6 +266,7 @@ impl Queue {
             extended_ms: 0,
             owner: None,
             source: None,
+            topic_bytes: None,
         }
     }
 

@@ -1,5 +1,6 @@
 //! The complete settings of a queue.
 
+use crate::internal::role::QueueRole;
 use crate::limits::PRIORITY_DEFAULT_MAX;
 use crate::setting::QueueOptions;
 use serde::{Deserialize, Serialize};
@@ -186,6 +187,23 @@ impl QueuePolicies {
     /// Returns true if the queue adds conditions of its own to each message.
     pub(crate) fn adds_conditions(&self) -> bool {
         self.message_ttl_ms.is_some() || self.retains()
+    }
+
+    /// Returns the role of the queue `name`, whose own settings these are. `exists` tells whether
+    /// another queue exists.
+    ///
+    /// Any application can call a work queue `lab/results`. Such a queue holds results only if
+    /// `lab` exists, or if it was declared as the SDKs do: with a TTL and without dead letters.
+    #[doc(hidden)]
+    pub fn role(&self, name: &str, exists: impl FnOnce(&str) -> bool) -> QueueRole {
+        let role = QueueRole::of_name(name);
+        if role != QueueRole::Results {
+            return role;
+        }
+        let is_like_sdk =
+            self.message_ttl_ms.is_some() && self.dead_letter.as_deref() == Some(NOWHERE);
+        let is_owned = is_like_sdk || role.owning_queue(name).is_some_and(exists);
+        if is_owned && !self.follows_rabbitmq() { role } else { QueueRole::Ordinary }
     }
 
     /// Returns the effective destination of dead letters.

@@ -265,7 +265,9 @@ impl Compiled {
         if !self.rule.is_operator && is_server_named {
             return None;
         }
-        let limits = |names| self.rule.is_operator.then_some(Reach::Rejecting(names));
+        let limits = |names: &'static [&'static str]| {
+            self.rule.is_operator.then_some(Reach::Rejecting(names))
+        };
         match role {
             // A lower limit would trim the backlog of an MQTT session. The configuration limits it.
             QueueRole::MqttSession
@@ -275,6 +277,8 @@ impl Compiled {
             QueueRole::Subscription => Some(Reach::Only(&SESSION_LIMITS)),
             // A policy for a queue must not expire or drop that queue's dead letters.
             QueueRole::DeadLetters if is_for_owner => limits(&CAPACITY),
+            // The number of results grows with the throughput, and says nothing about a backlog.
+            QueueRole::Results if is_for_owner => limits(&["max_bytes"]),
             QueueRole::Ordinary
             | QueueRole::Subscriber { .. }
             | QueueRole::DeadLetters

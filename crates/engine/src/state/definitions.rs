@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use crate::exchange::ExchangeExtras;
-use crate::internal::role::QueueRole;
 use crate::name::{ExchangeId, Name, NamespaceId};
 use crate::partition::ShardSet;
 use crate::queue::{Queue, QueuePolicies};
@@ -77,7 +76,10 @@ impl DurableState {
     /// Applies the matching policies to `own`, which are or will be a queue's own settings.
     pub(crate) fn applied(&self, queue: &Queue, own: &QueuePolicies) -> AppliedPolicies {
         let name = queue.name.as_str();
-        self.policies.apply((queue.namespace, name), QueueRole::of_name(name), own)
+        // A replay must derive the same settings, so only an owner in the WAL counts.
+        let space = self.namespaces.get(&queue.namespace);
+        let role = own.role(name, |owner| space.is_some_and(|it| it.queues.contains_key(owner)));
+        self.policies.apply((queue.namespace, name), role, own)
     }
 
     pub(crate) fn is_deleted(&self, namespace: NamespaceId) -> bool {

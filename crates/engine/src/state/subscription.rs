@@ -2,7 +2,7 @@
 
 pub use crate::id::SubscriptionId;
 use crate::limits::{CREDIT_DEFAULT, CREDIT_MAX};
-use crate::name::QueueId;
+use crate::name::{ExchangeId, QueueId};
 use crate::queue::Queue;
 use crate::queue::leases::OpenList;
 use crate::slab::Key;
@@ -64,6 +64,8 @@ pub(crate) enum Share {
 pub(crate) struct Subscription {
     pub(crate) session: Key,
     pub(crate) queue: QueueId,
+    /// See [`crate::Engine::end_with_topic`].
+    pub(crate) topic: Option<ExchangeId>,
     pub(crate) settling: Settling,
     pub(crate) visibility_ms: u64,
     pub(crate) credit: Credit,
@@ -102,6 +104,7 @@ impl Subscription {
         Self {
             session,
             queue: queue.id,
+            topic: None,
             settling: options.settling,
             visibility_ms: options.visibility_ms.unwrap_or(queue.policies.visibility_ms),
             credit: Credit::new(Some(options.credit), options.credit_bytes),

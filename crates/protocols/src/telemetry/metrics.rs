@@ -7,6 +7,7 @@
 //! `shard` label, except those that describe the process.
 
 use courant::cluster::{ClusterStatus, NodeRole, NodeStatus};
+use courant::queue_role::QueueContents;
 use courant::{Alarm, Broker, Histogram, QueueMetrics, Reading};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -260,7 +261,9 @@ fn counter((name, value, help): (&str, u64, &str)) -> Metric {
 type PerQueue = (&'static str, &'static str, fn(&QueueMetrics) -> u64);
 
 const PER_QUEUE: [PerQueue; 10] = [
-    ("queue_ready", "Messages that are ready for delivery.", |it| it.counts.ready),
+    ("queue_ready", "Messages that are ready for delivery.", |it| {
+        if it.role.contents().is_backlog() { it.counts.ready } else { 0 }
+    }),
     ("queue_open", "Messages that are delivered but unacked.", |it| it.counts.leased),
     ("queue_bytes", "Bytes of all messages in the queue.", |it| it.counts.bytes),
     ("queue_subscriptions", "Subscriptions to the queue.", |it| it.counts.subscriptions.into()),
@@ -291,6 +294,23 @@ fn queues(all: &mut Vec<Metric>, mut queues: Vec<QueueMetrics>, queues_max: usiz
         let scale = if name.ends_with("_seconds") { 1000 } else { 1 };
         all.push(Metric { scale, ..Metric::new(name, help, samples) });
     }
+    let (mut results, mut dead_letters) = (Vec::new(), Vec::new());
+    for (labels, queue) in &queues {
+        let samples = match queue.role.contents() {
+            QueueContents::Results => &mut results,
+            QueueContents::DeadLetters => &mut dead_letters,
+            QueueContents::Work | QueueContents::Records => continue,
+        };
+        samples.push((Rc::clone(labels), queue.counts.ready));
+    }
+    all.extend([
+        Metric::new("queue_results", "Stored results of jobs.", results),
+        Metric::new(
+            "queue_dead_letters",
+            "Ready messages in a default dead-letter queue.",
+            dead_letters,
+        ),
+    ]);
     let with_cause = |labels: &Labels, cause: &str| -> Labels {
         labels.iter().cloned().chain([("cause", cause.to_owned())]).collect()
     };

@@ -71,6 +71,7 @@ mod properties;
 mod proxy;
 mod push;
 mod push_admin;
+mod queue_roles;
 mod queues;
 mod rabbitmq;
 mod readme;

@@ -21,6 +21,15 @@ pub(super) async fn delete(
     if_empty: bool,
     if_unused: bool,
 ) -> Result<(), Refused> {
+    if let Resource::Topic(name) = what
+        && Box::pin(session.is_other_than_topic(name)).await.map_err(|it| Refused::at(what, it))?
+    {
+        let sentence = format!(
+            "cannot delete topic {name:?}: that name belongs to an exchange that is not a topic. \
+             Check the name, or delete it as an exchange"
+        );
+        return Err(Refused { refusal: Refusal::NoSuchTopic, sentence });
+    }
     let deleted = match what {
         Resource::Subscriber(topic, name) => {
             session.delete_subscriber(topic, name, (if_empty, if_unused)).await

@@ -2,7 +2,7 @@
 //! [`Row::troubles`], and `docs/operations/troubleshooting.md` lists its rules.
 
 use super::Row;
-use courant_engine::{QueueRole, Repeated, SampledQueue};
+use courant_engine::{QueueContents, Repeated, SampledQueue, Unbound};
 
 /// Recent outcomes are those of the last one to two such periods.
 const PERIOD_MS: u64 = 30_000;
@@ -30,13 +30,19 @@ courant_engine::named_enum! {
     NoConsumers => "no-consumers",
     NoDeadLetterDestination => "no-dead-letter-destination",
     Discarding => "discarding",
+    // Shards exchange these ranks, so a new one comes last.
+    Unbound => "unbound",
 }
 
 impl Trouble {
     pub(crate) fn is_about_consumers(self) -> bool {
         !matches!(
             self,
-            Self::Paused | Self::Full | Self::NoDeadLetterDestination | Self::Discarding
+            Self::Paused
+                | Self::Full
+                | Self::NoDeadLetterDestination
+                | Self::Discarding
+                | Self::Unbound
         )
     }
 }
@@ -122,8 +128,10 @@ impl Row {
     pub(crate) fn troubles(&self) -> impl Iterator<Item = Trouble> + use<> {
         let Self { queue, trend, .. } = self;
         // Nobody is expected to consume dead letters or stored results.
-        let is_archive =
-            self.is_dead || queue.role == QueueRole::Results && queue.totals.acked == 0;
+        let is_archive = match queue.role.contents() {
+            QueueContents::Work | QueueContents::DeadLetters => self.is_dead,
+            QueueContents::Results | QueueContents::Records => true,
+        };
         let (counts, Outcomes { acked, discarded, .. }) = (&queue.counts, self.recent());
         let has_consumers = counts.subscriptions > 0 || queue.is_polled;
         let is_waiting =
@@ -136,7 +144,13 @@ impl Row {
         let backlog = if queue.has_long_jobs { counts.ready } else { self.backlog() };
         let is_growing = has_consumers && backlog >= MANY && trend.growing_rounds >= 3;
         let is_discarding = discarded >= 5 && discarded * 10 >= acked && !is_archive;
+        let is_unbound = match queue.unbound {
+            Some(Unbound::BindingLost) => true,
+            Some(Unbound::TopicDeleted) => has_consumers && counts.bytes == 0,
+            Some(Unbound::NameOnly) | None => false,
+        };
         let all = [
+            is_unbound.then_some(Trouble::Unbound),
             (is_waiting && queue.is_paused).then_some(Trouble::Paused),
             (self.is_unreachable && counts.bytes > 0).then_some(Trouble::Unreachable),
             is_looping.then_some(Trouble::Looping),

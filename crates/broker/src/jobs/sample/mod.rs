@@ -107,7 +107,12 @@ pub(crate) struct Sample {
     pub(crate) rows: Vec<Row>,
     /// The rates of the whole broker, including live deliveries.
     pub(crate) rates: Rates,
+    /// The totals of the whole broker, without the publishes of stored results.
     totals: Totals,
+    /// All publishes so far.
+    published: u64,
+    /// The results that were stored since the previous round.
+    new_results: u64,
 }
 
 impl Sample {
@@ -267,8 +272,10 @@ impl Sampler {
             row.is_unreachable = unreachable.contains(&row.queue.id);
         }
         let stats = &shard.stats;
+        sample.published = Stats::get(&stats.published);
+        let work = sample.published.saturating_sub(before.published + sample.new_results);
         sample.totals = Totals {
-            published: Stats::get(&stats.published),
+            published: before.totals.published + work,
             delivered: Stats::get(&stats.delivered) + Stats::get(&stats.live_delivered),
             settled: Stats::get(&stats.settled),
             ..Totals::default()
@@ -309,6 +316,9 @@ impl Sampler {
                 if before.time_ms > 0 {
                     row.rates = Rates::between(&totals, &row.queue.totals, passed_ms);
                 }
+                if !row.queue.role.contents().is_backlog() {
+                    sample.new_results += done(&totals, &row.queue.totals).published;
+                }
                 let is_growing = row.rates.published > 2.0 * row.rates.settled
                     && row.backlog() > known.map_or(0, Row::backlog);
                 let rounds = &mut row.trend.growing_rounds;
@@ -341,7 +351,7 @@ impl Sampler {
         if is_first {
             kept.started_ms = sample.time_ms;
         } else {
-            let waiting = sum(|row| row.queue.counts.ready);
+            let waiting = sum(|row| row.queue.backlog());
             let bytes = sum(|row| row.queue.counts.bytes);
             kept.all.push(Point { waiting, bytes, ..done(&before.totals, &sample.totals) }, POINTS);
         }

@@ -50,6 +50,13 @@ impl Session {
         self.look_up_source_kind(shard, exchange, to).await?
     }
 
+    /// Returns true if a name that the session may configure is an exchange, but not a topic.
+    pub(crate) async fn is_other_than_topic(&mut self, name: &str) -> Result<bool, Refusal> {
+        let topic = ExchangeOptions::of(ExchangeKind::Fanout);
+        let option = self.look_up_exchange_difference(self.owner(name), name, topic).await?;
+        Ok(matches!(option.as_deref(), Some("kind" | "internal")))
+    }
+
     /// Like [`Self::exchange`], and also counts the bindings on the exchange's listeners.
     async fn exchange_everywhere(&mut self, name: &str) -> Result<ListedExchange, Refusal> {
         let owner = self.owner(name);

@@ -168,7 +168,11 @@ async fn topics(caller: Caller) -> Answer<Vec<serde_json::Value>> {
 /// Deletes a topic with its subscribers.
 async fn delete_topic(caller: Caller, Path(topic): Path<String>) -> Answer {
     let mut session = with_topic(&caller, &topic).await?;
-    for (name, _) in subscribers(&mut session, &topic).await? {
+    let found = session.routed().exchange(&topic).await;
+    let spec = found.map_err(|refusal| Problem::about(refusal, &topic))?.spec;
+    // The request below rejects other exchanges, whose queues have to stay.
+    let is_topic = spec.kind == courant::ExchangeKind::Fanout && !spec.is_internal;
+    for (name, _) in subscribers(&mut session, &topic).await?.into_iter().filter(|_| is_topic) {
         remove_subscriber(&mut session, &topic, &name).await?;
     }
     let what = Resource::Topic(&topic);

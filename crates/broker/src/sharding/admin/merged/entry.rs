@@ -40,6 +40,9 @@ pub struct Details {
     pub applied: Option<Box<AppliedPolicies>>,
     /// The activity of a queue, or `None` if the queue is newer than the latest sample.
     pub activity: Option<QueueActivity>,
+    /// Whether a queue holds the stored results of jobs, which are no backlog.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub stores_results: bool,
     /// The AMQP options of an exchange.
     pub extras: ExchangeExtras,
     /// The policy of an exchange.
@@ -161,6 +164,7 @@ impl Session {
             Item::Queue(name, _) => {
                 details.applied = self.applied_policies(name).ok().map(Box::new);
                 details.activity = activity(view, name);
+                details.stores_results = self.stores_results(name);
             }
             Item::Exchange(name, _) => {
                 (details.extras, details.policy) = self.probe_exchange(name).unwrap_or_default();

@@ -69,7 +69,11 @@ impl Totals {
 
     pub(super) async fn add_vhost(&mut self, session: &mut Session) -> Result<(), Problem> {
         for (_, queue, details) in of_vhost(session).await? {
-            self.add(&queue.counts, &details);
+            if details.stores_results {
+                self.queues += 1;
+            } else {
+                self.add(&queue.counts, &details);
+            }
         }
         Ok(())
     }

@@ -36,7 +36,7 @@ default, except for the headers of a push subscription.
 
 Objects that are missing from the file are deleted only with --delete. Schedules and
 push subscriptions are deleted only if the file has a [schedules] or [pushes] table.
-Auto-delete queues and the dead-letter queues that the broker created are changed
+Auto-delete queues, and the QUEUE/dead and QUEUE/results of a queue, are changed
 only if the file names them. Exclusive queues, MQTT session queues and exchanges
 named amq.* are never changed.
 

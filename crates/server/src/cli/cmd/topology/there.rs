@@ -74,7 +74,9 @@ impl There {
 
     /// Returns the part that belongs in an exported file.
     pub(super) fn lasting(self) -> Topology {
-        let Self { mut topology, passing, .. } = self;
+        let Self { mut topology, mut passing, .. } = self;
+        // A worker would create its results queue again, but not with an operator's settings.
+        passing.retain(|name| !topology.queues.get(name).is_some_and(|it| is_changed(name, it)));
         topology.queues.retain(|name, _| !passing.contains(name));
         topology.bindings.retain(|binding| !binding.to.0 || !passing.contains(&binding.to.1));
         topology
@@ -85,15 +87,16 @@ impl There {
         let names: BTreeSet<_> = queues.iter().filter_map(|item| item.get("queue")).collect();
         for item in queues {
             let Some(name) = item.get("queue") else { continue };
-            let is_made =
-                QueueRole::DeadLetters.owning_queue(name).is_some_and(|of| names.contains(of));
+            let settings = policies(item);
+            let role = settings.role(name, |owner| names.contains(owner));
+            let is_made = role.owning_queue(name).is_some_and(|owner| names.contains(owner));
             if is_own(name) || is_set(item, "exclusive") {
                 continue;
             }
             if is_made || is_set(item, "auto_delete") {
                 there.passing.insert(name.to_owned());
             }
-            there.topology.queues.insert(name.to_owned(), policies(item));
+            there.topology.queues.insert(name.to_owned(), settings);
             let counts = ["ready", "open", "delayed"].map(|key| item.get(key));
             let counts = counts.iter().flatten().filter_map(|text| text.parse::<u64>().ok());
             there.messages.insert(name.to_owned(), counts.sum());
@@ -110,6 +113,16 @@ impl There {
         }
         there
     }
+}
+
+/// Returns true for a lasting results queue whose settings are not those that the SDKs declare.
+fn is_changed(name: &str, settings: &QueuePolicies) -> bool {
+    let mut declared = QueuePolicies::default();
+    (declared.options.message_ttl_ms, declared.dead_letter) =
+        (Some(86_400_000), Some("none".into()));
+    QueueRole::of_name(name) == QueueRole::Results
+        && !settings.auto_delete
+        && settings.differing(&declared).is_some()
 }
 
 fn policies(item: &Item) -> QueuePolicies {

@@ -1,0 +1,127 @@
+//! Finds the role of an existing queue, and keeps a queue in step with its owner.
+
+use crate::delivery::Cause;
+use crate::effect::{Cancelled, Effects};
+use crate::engine::Engine;
+use crate::exchange::{ALL_TOPICS, Target};
+use crate::id::{SessionId, SubscriptionId};
+use crate::internal::role::{QueueOwner, QueueRole, results_queue, subscriber_name};
+use crate::name::{ExchangeId, Name, NamespaceId};
+use crate::queue::{Queue, QueuePolicies};
+
+/// Why a subscriber's queue, which has no binding, receives nothing from its topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unbound {
+    /// The topic was deleted.
+    TopicDeleted,
+    /// The topic exists, and the queue was bound to it or to an earlier topic of that name.
+    BindingLost,
+    /// The topic exists, but only the name suggests that the queue is its subscriber.
+    NameOnly,
+}
+
+impl Engine {
+    /// Returns the role by which a queue is counted and diagnosed. Unlike the role for policies,
+    /// it can depend on volatile state.
+    pub(crate) fn role_of(&self, queue: &Queue) -> QueueRole {
+        let (namespace, name) = (queue.namespace, queue.name.as_str());
+        let exists = |owner: &str| self.find_queue(namespace, owner).is_some();
+        let is_consumed = queue.totals.acked > 0 || !queue.consumers.all.is_empty();
+        match queue.own_settings().role(name, exists) {
+            // An application that consumes its results uses them as work.
+            QueueRole::Results if is_consumed => QueueRole::Ordinary,
+            QueueRole::Ordinary if !queue.policies.follows_rabbitmq() => {
+                let mut ends = name.rmatch_indices('/').map(|(end, _)| end);
+                let end = ends.find(|end| self.find_exchange(namespace, &name[..*end]).is_some());
+                let known = queue.topic_bytes.or_else(|| u8::try_from(end?).ok());
+                known.map_or(QueueRole::Ordinary, |topic_bytes| QueueRole::Subscriber {
+                    topic_bytes,
+                })
+            }
+            role => role,
+        }
+    }
+
+    /// Returns why a queue with this role is cut off from its topic, if it is.
+    pub(crate) fn unbound(&self, queue: &Queue, role: QueueRole) -> Option<Unbound> {
+        let QueueOwner::Topic(topic) = role.owner(queue.name.as_str())? else { return None };
+        let both = [&self.durable.bindings, &self.volatile.bindings];
+        if both.iter().any(|all| all.leading_to(Target::Queue(queue.id)).next().is_some()) {
+            return None;
+        }
+        Some(match (self.find_exchange(queue.namespace, topic), queue.topic_bytes) {
+            (None, _) => Unbound::TopicDeleted,
+            (Some(_), Some(_)) => Unbound::BindingLost,
+            (Some(_), None) => Unbound::NameOnly,
+        })
+    }
+
+    /// Returns true if a new queue may exceed its namespace's quota, because the jobs of an
+    /// existing queue would fail without it. It cannot pass this exemption on.
+    pub(crate) fn is_exempt_from_quota(
+        &self,
+        (namespace, name): (NamespaceId, &str),
+        settings: &QueuePolicies,
+    ) -> bool {
+        let owner = QueueRole::Results.owning_queue(name).filter(|_| !settings.follows_rabbitmq());
+        owner.is_some_and(|it| {
+            QueueRole::of_name(it) == QueueRole::Ordinary
+                && self.find_queue(namespace, it).is_some()
+        })
+    }
+
+    /// Applies the policies to a queue's results again, after it has been declared or deleted.
+    pub(crate) fn follow_owner(&mut self, namespace: NamespaceId, owner: &Name) {
+        let Ok(name) = Name::new(results_queue(owner.as_str()).as_bytes()) else { return };
+        // `find_queue` omits a queue whose deletion is pending, which a replay does not know.
+        let stored = self.durable.namespaces.get(&namespace).and_then(|it| it.queues.get(&name));
+        let id = stored.or_else(|| self.volatile.transient_names.get(&(namespace, name)));
+        if let Some(queue) = id.and_then(|id| self.queues.get(*id))
+            && self.durable.applied(queue, queue.own_settings()).settings != queue.policies
+        {
+            let (id, own) = (queue.id, queue.own_settings().clone());
+            self.set_policies(id, &own);
+        }
+    }
+
+    /// Makes the subscription of a durable subscriber end when its topic is deleted. The topic can
+    /// be a pattern.
+    pub fn end_with_topic(&mut self, id: SubscriptionId, topic: &str) {
+        let queue = self.volatile.subscriptions.get(id.0).and_then(|it| self.queues.get(it.queue));
+        let Some((queue, namespace)) = queue.map(|it| (it.id, it.namespace)) else { return };
+        let named = self.find_exchange(namespace, topic);
+        let source = named.or_else(|| self.find_exchange(namespace, ALL_TOPICS));
+        if let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) {
+            subscription.topic = source;
+        }
+        if named.is_some() {
+            self.queues.edit(queue, |it| it.topic_bytes = u8::try_from(topic.len()).ok());
+        }
+    }
+
+    /// Cancels the durable subscribers of an exchange that is about to be deleted. Their queues
+    /// keep their messages, and the consumers that have subscribed to a queue by its own name.
+    pub(crate) fn cancel_subscribers(&mut self, exchange: ExchangeId, effects: &mut Effects) {
+        let Some(topic) = self.exchange_name(exchange).cloned() else { return };
+        let tables = [self.durable.bindings.of(exchange), self.volatile.bindings.of(exchange)];
+        let mut bound = std::collections::BTreeSet::new();
+        for table in tables.into_iter().flatten() {
+            bound.extend(table.iter().map(|(_, target)| target));
+        }
+        for target in bound {
+            let Target::Queue(id) = target else { continue };
+            let Some(queue) = self.queues.all.get_mut(&id) else { continue };
+            if subscriber_name(topic.as_str(), queue.name.as_str()).is_some() {
+                queue.topic_bytes = u8::try_from(topic.as_str().len()).ok();
+            }
+            for subscription in queue.consumers.all.clone() {
+                let found = self.volatile.subscriptions.get(subscription.0);
+                let Some(found) = found.filter(|it| it.topic == Some(exchange)) else { continue };
+                // Other subscribers of a deleted topic get this cause too, and all clients know it.
+                let (session, cause) = (found.session, Cause::QueueDeleted);
+                effects.cancelled.push(Cancelled { session, subscription, cause });
+                _ = self.unsubscribe(SessionId(session), subscription);
+            }
+        }
+    }
+}
