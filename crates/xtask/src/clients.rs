@@ -16,6 +16,7 @@ use crate::tools::once;
 use crate::{packages, proto};
 
 const PYTHON: &[&str] = &[
+    "amqpstorm==3.1.4",
     "celery==5.7.0",
     "faststream[rabbit]==0.7.8",
     "aio-pika==10.2.1",
@@ -38,6 +39,7 @@ const ANSIBLE: &[&str] = &["ansible==12.3.0", "requests==2.34.2", "pika==1.3.2"]
 /// No client, but linted with them.
 const COLLECTOR: &str = "crates/server/tests/external/collector.py";
 const GRPC_CLIENT: &str = "crates/server/tests/external/grpc_client.py";
+const PERL_CLIENT: &str = "large_anyevent.pl";
 /// The page whose programs `first_worker.py` runs.
 const TUTORIAL: &str = "docs/getting-started/amqp-worker.md";
 /// How long a broker may take to listen.
@@ -88,6 +90,10 @@ pub(crate) fn check(root: &Path) -> Result<Outcome> {
     ];
     for (name, door, command) in all {
         place.run((name, door), command).with_context(|| format!("with {name}"))?;
+    }
+    for (runner, name) in [(python(), "large_amqpstorm.py"), (Command::new("perl"), PERL_CLIENT)] {
+        let (_broker, port) = place.start_new("--amqp", &place.target.join("data"))?;
+        process::run(script(runner, name).arg(port.to_string())).context(name)?;
     }
     place.manage(script(python(), "manage_rabbitmqadmin.py")).context("with rabbitmqadmin")?;
     let mut failover = script(python(), "failover.py");
@@ -163,6 +169,7 @@ impl Place {
             "--disable-error-code=misc",
             ".",
         ]))?;
+        process::run(Command::new("perlcritic").arg("--quiet").arg(work.join(PERL_CLIENT)))?;
         let mut types = Command::new(work.join("node_modules/.bin/tsc"));
         types.current_dir(&work).args(["--noEmit", "--allowJs", "--checkJs", "--strict"]);
         types.args(["--target", "es2022", "--module", "nodenext", "--skipLibCheck"]);

@@ -11,6 +11,7 @@ pub(crate) type Package = (&'static str, &'static str, &'static str);
 
 /// A file that shows whether the library is installed.
 const GO_CLIENT: &str = "/usr/share/gocode/src/github.com/rabbitmq/amqp091-go/connection.go";
+const PERL_CLIENT: &str = "/usr/share/perl5/AnyEvent/RabbitMQ.pm";
 
 pub(crate) const SHELLCHECK: Package = ("shellcheck", "shellcheck", "lints shell scripts");
 
@@ -29,6 +30,8 @@ const PACKAGES: &[Package] = &[
     ("/usr/sbin/nginx", "nginx-light", "is the reverse proxy of the dashboard guide"),
     ("npm", "npm", "installs client libraries"),
     ("nc", "netcat-openbsd", "is a client of the text protocol"),
+    (PERL_CLIENT, "libanyevent-rabbitmq-perl", "is an AMQP client for Perl"),
+    ("perlcritic", "libperl-critic-perl", "lints the Perl client"),
     ("pip3", "python3-pip", "installs client libraries and the OpenTelemetry schema"),
     ("promtool", "prometheus", "checks the metrics and alert rules"),
     ("python3", "python3", "runs independent clients"),

@@ -291,18 +291,16 @@ impl Handler {
             };
         }
         let is_method = frame.kind == FrameKind::Method;
-        let has_room = frame.channel <= self.line.agreed.channel_max;
         // The rest of an arriving message may be among the frames that an ack overtakes.
         let is_overtaking = !self.blocked.is_empty() && is_method && is_ack(id);
         match self.slot(frame.channel) {
-            None if is_method && id == MethodId(20, 10) && has_room => {
+            None if is_method && id == MethodId(20, 10) => {
                 return Err(Stop::Command(frame.size()).into());
             }
             None if is_method && id == id::CHANNEL_CLOSE_OK => return Ok(frame.size()),
             None => {
                 let text = format!("expected 'channel.open' on channel {}", frame.channel);
-                let code = if has_room { code::CHANNEL_ERROR } else { code::NOT_ALLOWED };
-                return Err(Problem::connection(code, text).into());
+                return Err(Problem::connection(code::CHANNEL_ERROR, text).into());
             }
             // Frames that were sent before the client saw `channel.close` are ignored.
             Some(Slot::Closing) if is_method && is_close(id) => {

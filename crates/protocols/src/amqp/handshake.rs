@@ -21,6 +21,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The protocol header of AMQP 0-9. Like `RabbitMQ`, the broker treats such a client as 0-9-1.
+const HEADER_0_9: &[u8] = b"AMQP\x01\x01\x00\x09";
 /// The largest frame before the limits are negotiated. It has to fit a long token.
 const FIRST_FRAME_MAX: usize = courant_wire::limits::LOGIN_BYTES_MAX;
 /// The most channels per connection.
@@ -122,7 +124,7 @@ impl Greeting<'_> {
         while self.carry.len() < GREETING.len() {
             self.read_more().await?;
         }
-        if !self.carry.starts_with(&GREETING) {
+        if !self.carry.starts_with(&GREETING) && !self.carry.starts_with(HEADER_0_9) {
             return Err(Parted::Greeting);
         }
         self.carry.drain(..GREETING.len());
@@ -346,7 +348,11 @@ impl Greeting<'_> {
         let mut last = Vec::new();
         match parted {
             Parted::Gone => return,
-            Parted::Greeting => last.extend_from_slice(&GREETING),
+            Parted::Greeting => {
+                let header = self.carry.get(..GREETING.len()).unwrap_or_default();
+                self.door.door.gate.log.wrong_protocol(self.source, &header_error(header));
+                last.extend_from_slice(&GREETING);
+            }
             Parted::Problem(problem, cause) => {
                 let (user, source) = (self.about.user.as_deref(), self.source);
                 let client_id = (!self.about.name.is_empty()).then_some(&self.about.name[..]);
@@ -371,6 +377,20 @@ impl Greeting<'_> {
         let _ = tokio::time::timeout(REASON_WITHIN, say).await;
         self.writer.close();
     }
+}
+
+/// Explains why a protocol header is rejected.
+fn header_error(header: &[u8]) -> String {
+    let protocol = match header.strip_prefix(b"AMQP") {
+        Some([_, 1, 0, 0]) => "AMQP 1.0",
+        Some([1, 1, 8, 0] | [1, 1, 9, 1]) => "AMQP 0-8",
+        _ => "another protocol",
+    };
+    format!(
+        "the client sent '{}', which starts {protocol}, but this listener serves AMQP 0-9-1. \
+         Check the client's port and protocol version",
+        header.escape_ascii()
+    )
 }
 
 fn capabilities(table: &mut TableWriter<'_>) {
@@ -441,8 +461,10 @@ impl Login {
             }
             b"AMQPLAIN" => {
                 let table = Table::new(response)?;
-                if let (Some(Field::Text(user)), Some(Field::Text(password))) =
-                    (table.get("LOGIN"), table.get("PASSWORD"))
+                if let (
+                    Some(Field::Text(user) | Field::Bytes(user)),
+                    Some(Field::Text(password) | Field::Bytes(password)),
+                ) = (table.get("LOGIN"), table.get("PASSWORD"))
                 {
                     return with_password(user, password);
                 }

@@ -60,7 +60,7 @@ impl<'a> PublishProperties<'a> {
         }
         let ttl_ms = basic.expiration.map(|text| {
             AmqpExtension::put(&mut extension, AmqpExtension::EXPIRATION, text.as_bytes());
-            let ttl_ms: Option<u64> = text.parse().ok().filter(|_| !text.starts_with('+'));
+            let ttl_ms: Option<u64> = text.parse().ok().or((text == "-0").then_some(0));
             // The time to live starts when the message is due.
             let from_now = |ttl_ms: u64| {
                 delay_ms.map_or(ttl_ms, |ms| ms.saturating_add(ttl_ms.max(DUE_TTL_MS_MIN)))
@@ -126,9 +126,11 @@ pub(crate) fn copies<'a>(basic: &Basic<'a>) -> Result<Vec<&'a [u8]>, Problem> {
         match headers.get(name) {
             None => {}
             Some(Field::List(list)) => {
+                // RabbitMQ ignores the entries that are not strings, such as nulls.
                 for key in list.iter() {
-                    let Field::Text(key) = key else { return Err(wrong()) };
-                    keys.push(key);
+                    if let Field::Text(key) = key {
+                        keys.push(key);
+                    }
                 }
             }
             Some(_) => return Err(wrong()),

@@ -81,6 +81,12 @@ impl Handler {
         let mut reply = Vec::new();
         match (self.slot(number), &method) {
             (None, Method::ChannelOpen) => {
+                // As in RabbitMQ, the limit is for the count of channels, not for their numbers.
+                let max = usize::from(self.line.agreed.channel_max);
+                if self.channels.len() > max && self.channels.iter().flatten().count() >= max {
+                    let text = format!("cannot open more than {max} channels. Close unused ones");
+                    return Err(Problem::connection(code::NOT_ALLOWED, text));
+                }
                 let channel = Channel::open(&self.broker, &self.session, &self.line, number)?;
                 let at = usize::from(number);
                 if self.channels.len() <= at {

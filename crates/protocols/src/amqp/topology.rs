@@ -9,6 +9,12 @@ use courant_wire::amqp::MethodId;
 use courant_wire::amqp::method::{Bind, ExchangeDeclare, QueueDeclare, id};
 use std::sync::atomic::Ordering;
 
+/// Removes line breaks from a name, as `RabbitMQ` does when it declares, binds or deletes. Names
+/// that come from a file often end with one.
+fn one_line(name: &str) -> String {
+    name.replace(['\r', '\n'], "")
+}
+
 impl Channel {
     pub(super) async fn declare_queue(
         &mut self,
@@ -17,7 +23,8 @@ impl Channel {
         let QueueDeclare { name, bits, arguments } = declare;
         let [is_passive, is_durable, is_exclusive, auto_delete, no_wait] =
             [0, 1, 2, 3, 4].map(|nth| bits.is_set(nth));
-        let name = match *name {
+        let given = one_line(name);
+        let name = match &*given {
             "" if is_passive => self.queue_named("")?,
             "" => {
                 let unique = self.session.give_queue_name();
@@ -30,7 +37,7 @@ impl Channel {
         } else {
             if !is_passive && !name.starts_with(REPLY_ADDRESS_PREFIX) {
                 let flags = (is_durable, is_exclusive, auto_delete);
-                let is_generated = declare.name.is_empty();
+                let is_generated = given.is_empty();
                 declare::queue(&mut self.session, (&name, is_generated), flags, *arguments).await?;
             }
             match self.session.routed().probe_queue(&name).await {
@@ -53,7 +60,7 @@ impl Channel {
         name: &str,
         (if_unused, if_empty, no_wait): (bool, bool, bool),
     ) -> Result<(), Problem> {
-        let name = self.queue_named(name)?;
+        let name = one_line(&self.queue_named(name)?);
         let messages = self.session.routed().probe_queue(&name).await.map_or(0, |(it, _)| it.ready);
         let what = Resource::Queue(&name);
         self.unsettled.is_deleting.store(!no_wait, Ordering::SeqCst);
@@ -96,6 +103,7 @@ impl Channel {
         let ExchangeDeclare { name, kind, bits, arguments } = declare;
         let [is_passive, is_durable, auto_delete, is_internal, no_wait] =
             [0, 1, 2, 3, 4].map(|nth| bits.is_set(nth));
+        let name = &*one_line(name);
         not_default(name)?;
         declare::provide_remote(&mut self.session, name).await?;
         if !is_passive {
@@ -114,6 +122,7 @@ impl Channel {
         name: &str,
         (if_unused, no_wait): (bool, bool),
     ) -> Result<(), Problem> {
+        let name = &*one_line(name);
         not_default(name)?;
         if name.starts_with(RESERVED) {
             return Err(reserved("exchange", name));
@@ -140,9 +149,12 @@ impl Channel {
     ) -> Result<(), Problem> {
         not_default(bind.from)?;
         let name = if is_queue { self.queue_named(bind.to)? } else { bind.to.to_owned() };
+        let (from, name) = (one_line(bind.from), one_line(&name));
+        // If both the queue and the key are empty, both stand for the last declared queue.
+        let key =
+            if bind.to.is_empty() && bind.key.is_empty() { name.as_bytes() } else { bind.key };
         let to = if is_queue { Resource::Queue(&name) } else { Resource::Exchange(&name) };
-        declare::binding(&mut self.session, (bind.from, to), (bind.key, bind.arguments), is_bind)
-            .await?;
+        declare::binding(&mut self.session, (&from, to), (key, bind.arguments), is_bind).await?;
         let id = match (is_queue, is_bind) {
             (true, true) => id::QUEUE_BIND_OK,
             (true, false) => id::QUEUE_UNBIND_OK,

@@ -144,6 +144,13 @@ impl ConnectionLog {
         }
     }
 
+    /// Logs a client whose first bytes belong to another protocol or version.
+    pub(crate) fn wrong_protocol(&self, source: IpAddr, error: &str) {
+        if self.refused.admit() {
+            tracing::info!(%source, error, "rejected a protocol header");
+        }
+    }
+
     /// Logs how many lines were left out, and begins to count again.
     pub(crate) fn restart(&self) {
         let (logged_in, ended) = (self.logged_in.restart(), self.ended.restart());

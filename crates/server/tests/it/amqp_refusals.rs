@@ -110,9 +110,6 @@ const FRAMES: &[Case] = &[
         it.say(7, GET, |it| it.u16(0).short(b"q").u8(0))
     }),
     ("a channel that is open already", Connection, 504, |it| it.say(1, OPEN, |it| it.short(b""))),
-    ("more channels than were agreed", Connection, 530, |it| {
-        it.say(3000, OPEN, |it| it.short(b""))
-    }),
     ("start-ok again", Connection, 503, |it| {
         it.say(0, MethodId(10, 11), |it| it.table(|_| {}).short(b"PLAIN").long(b"").short(b""))
     }),
@@ -155,8 +152,8 @@ const MESSAGES: &[Case] = &[
     ("an expiration in words", Channel, 406, |it| {
         it.publish(("", "q"), Basic { expiration: Some("soon"), ..Basic::default() }, b"")
     }),
-    ("an expiration with a sign", Channel, 406, |it| {
-        it.publish(("", "q"), Basic { expiration: Some("+5"), ..Basic::default() }, b"")
+    ("a negative expiration", Channel, 406, |it| {
+        it.publish(("", "q"), Basic { expiration: Some("-5"), ..Basic::default() }, b"")
     }),
     ("somebody else as the user", Channel, 406, |it| {
         it.publish(("", "q"), Basic { user_id: Some("anna"), ..Basic::default() }, b"")
@@ -319,7 +316,7 @@ fn refused(address: SocketAddr, say: fn(&mut Amqp) -> Result<()>) -> Result<(End
 fn who_speaks_something_else_is_told_what_is_spoken_here() {
     let broker = Broker::launched(courant_e2e::server::Launch::amqp);
     let address = broker.server().amqp_address().expect("an AMQP door");
-    for first in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"AMQP\x00\x01\x00\x00", b"AMQP\x01\x01\x00\x09"]
+    for first in [&b"GET / HTTP/1.1\r\n\r\n"[..], b"AMQP\x00\x01\x00\x00", b"AMQP\x01\x01\x08\x00"]
     {
         let mut stream = std::net::TcpStream::connect(address).expect("a connection");
         std::io::Write::write_all(&mut stream, first).expect("sent");

@@ -52,7 +52,8 @@ pub enum Read<'a> {
     Refused(WireError),
 }
 
-/// Reads the frame at the beginning of `input`, which has at most `size_max` bytes.
+/// Reads the frame at the beginning of `input`. As in `RabbitMQ`, only the payload counts toward
+/// `size_max`, because some clients forget the overhead when they split a body.
 #[inline]
 pub fn read(input: &[u8], size_max: usize) -> Read<'_> {
     let Some((&[kind, c0, c1, s0, s1, s2, s3], after)) = input.split_first_chunk::<HEAD>() else {
@@ -67,7 +68,7 @@ pub fn read(input: &[u8], size_max: usize) -> Read<'_> {
     };
     let length = usize::try_from(u32::from_be_bytes([s0, s1, s2, s3])).unwrap_or(usize::MAX);
     let size = length.saturating_add(OVERHEAD);
-    if size > size_max {
+    if length > size_max {
         return Read::Refused(WireError::FrameTooLarge { size, most: size_max });
     }
     let Some((payload, after)) = after.split_at_checked(length) else {

@@ -38,7 +38,7 @@ fn a_frame_is_whole_or_waited_for() {
     let refused = [
         (&b"\x08\0\0\0\0\0\0\0"[..], WireError::FrameEnd),
         (b"\x04\0\0\0\0\0\0\xce", WireError::FrameKind(4)),
-        (b"\x03\0\x01\0\0\x10\0", WireError::FrameTooLarge { size: 4104, most: 4096 }),
+        (b"\x03\0\x01\0\0\x10\x01", WireError::FrameTooLarge { size: 4105, most: 4096 }),
     ];
     for (bytes, error) in refused {
         assert_eq!(frame::read(bytes, 4096), Read::Refused(error));

@@ -10,3 +10,4 @@ mod operator;
 mod plugins;
 pub(crate) mod program;
 mod properties;
+mod tolerances;
