@@ -5,10 +5,10 @@ use super::problem::Problem;
 use super::schema;
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use courant::convert::input::header;
+use courant::convert::input::{check_headers, check_keys, header};
 use courant::convert::properties::{Describe, Draft};
 use courant::span::{TRACEPARENT, TRACESTATE};
-use courant::{Refusal, Value};
+use courant::{Header, Refusal, Value};
 use courant_wire::binary::Tag;
 use courant_wire::envelope::Envelope;
 use courant_wire::property::{Form, Row, Scalar, TABLE};
@@ -155,12 +155,18 @@ impl PublishProperties {
         self.named.properties().any(|property| property.tag() == tag)
     }
 
-    /// Fails if the message has two delivery times, or a header with an invalid value.
+    /// Fails if the message has two delivery times, or invalid or oversized headers or keys.
     pub(crate) fn check(&self) -> Result<(), Problem> {
         if self.named.delay.is_some() && self.named.deliver_at.is_some() {
             return Err(Problem::bad("cannot set both delay and deliver_at; remove one of them"));
         }
-        Ok(self.headers.iter().try_for_each(|(name, value)| header(name, value).map(drop))?)
+        self.headers.iter().try_for_each(|(name, value)| header(name, value).map(drop))?;
+        check_keys(&self.named)?;
+        Ok(check_headers(
+            self.headers.iter().filter_map(|(name, value)| {
+                Some(Header { name, value: header(name, value).ok()? })
+            }),
+        )?)
     }
 
     /// Reads the value of a property in JSON. Null is the same as omitting it.

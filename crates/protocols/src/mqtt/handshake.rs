@@ -224,6 +224,7 @@ async fn open(
     // A CONNECT that fails must not disturb the client's session or its other connection.
     acceptance((connect, &agreed), (&client_id, expiry_s), false)?;
     if let Some(will) = &connect.will {
+        super::message::check_properties(&will.message)?;
         Will::check(door, (&principal, &client), will.message.topic)?;
     }
     let deliveries = Arc::new(Deliveries::new(receive_maximum(connect, agreed.version)));

@@ -1,10 +1,13 @@
 //! Converts message properties between MQTT and the broker.
 
+use super::problem::Problem;
 use super::topic::{QUEUE, swap};
+use courant::convert::input::check_headers;
 use courant::convert::properties::{Describe, Draft, delivered_rows};
 use courant::persistent::MqttExtension;
 use courant::span::TRACEPARENT;
 use courant::{ConfirmLevel, DestinationId, Header, Outgoing, Properties, Value};
+use courant_wire::Limits;
 use courant_wire::binary::Property;
 use courant_wire::mqtt::property::{self, id};
 use courant_wire::mqtt::request::is_topic;
@@ -21,6 +24,21 @@ pub(super) fn outgoing<'a>(to: DestinationId, publish: &Publish<'a>) -> Outgoing
     let is_durable = publish.qos > 0;
     let level = if is_durable { ConfirmLevel::Committed } else { ConfirmLevel::Memory };
     Outgoing { to, properties: &Properties::NONE, payload: publish.payload, level, is_durable }
+}
+
+/// Fails if the user properties of a message exceed the limits of headers.
+#[inline]
+pub(super) fn check_properties(publish: &Publish<'_>) -> Result<(), Problem> {
+    /// The size of a user property with an empty name and an empty value.
+    const PAIR_BYTES_MIN: usize = 5;
+    if publish.properties.bytes().len() <= PAIR_BYTES_MIN * Limits::DEFAULT.headers_max {
+        return Ok(());
+    }
+    let headers = publish.properties.iter().filter_map(|(_, value)| match value {
+        mqtt::Value::Pair(name, text) => Some(Header { name, value: Value::Text(text) }),
+        _ => None,
+    });
+    check_headers(headers).map_err(|it| Problem { text: it.sentence, ..it.refusal.into() })
 }
 
 /// The properties of a published message, translated for the broker.

@@ -147,6 +147,7 @@ impl Handler {
         if publish.payload.len() > PAYLOAD_BYTES_MAX {
             return Err(Refusal::MessageTooLarge.into());
         }
+        super::message::check_properties(publish)?;
         if publish.is_retained
             || self.keeps_copy(publish) && self.door.is_sharded()
             || qos == 2 && self.unreleased.contains_key(&id)

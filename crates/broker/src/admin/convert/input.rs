@@ -11,6 +11,7 @@ use courant_engine::{
 use courant_wire::Handle;
 use courant_wire::admin::{REQUEST_BYTES_MAX, Request, Rule};
 use courant_wire::envelope::Envelope;
+use courant_wire::limits::{Limits, MESSAGE_KEY_BYTES_MAX};
 use serde_json::{Map, Value as Json};
 
 /// Parses the JSON of a request.
@@ -148,6 +149,38 @@ pub fn header<'a>(name: &str, value: &'a Json) -> Result<Value<'a>, Refused> {
     })
 }
 
+/// Fails if the headers of a new message exceed their limits.
+pub fn check_headers<'a>(headers: impl Iterator<Item = Header<'a>>) -> Result<(), Refused> {
+    let (mut count, mut bytes) = (0, 0);
+    for Header { name, value } in headers {
+        count += 1;
+        bytes += match value {
+            Value::Text(text) => name.len() + text.len(),
+            Value::Bytes(data) => name.len() + data.len(),
+            _ => name.len() + size_of::<u64>(),
+        };
+    }
+    check_limit(count, Limits::DEFAULT.headers_max, "headers")?;
+    check_limit(bytes, Limits::DEFAULT.headers_bytes_max, "bytes of headers")
+}
+
+/// Fails if the ordering key or the deduplication key of a new message is too long.
+pub fn check_keys(message: &Envelope) -> Result<(), Refused> {
+    let [ordering, dedup] =
+        [&message.ordering_key, &message.dedup_key].map(|it| it.as_ref().map_or(0, Vec::len));
+    check_limit(ordering, MESSAGE_KEY_BYTES_MAX, "bytes in its ordering key")?;
+    check_limit(dedup, MESSAGE_KEY_BYTES_MAX, "bytes in its deduplication key")
+}
+
+fn check_limit(actual: usize, max: usize, unit: &str) -> Result<(), Refused> {
+    if actual <= max {
+        return Ok(());
+    }
+    let fix = "move some of them to the payload";
+    let sentence = format!("the message has {actual} {unit}, but the limit is {max}; {fix}");
+    Err(Refused::new(Refusal::HeadersTooLarge, sentence))
+}
+
 /// Converts the properties of a schedule's message.
 pub(crate) fn properties<'a>(
     message: &'a Envelope,
@@ -160,5 +193,8 @@ pub(crate) fn properties<'a>(
              For a time to live, set the schedule's ttl_ms",
         ));
     }
-    Ok(properties_of(Some(message), headers, 0))
+    check_keys(message)?;
+    let properties = properties_of(Some(message), headers, 0);
+    check_headers(properties.headers.iter().copied())?;
+    Ok(properties)
 }

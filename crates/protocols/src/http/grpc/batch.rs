@@ -6,11 +6,12 @@ use crate::http::problem::Problem;
 use crate::http::v1::publish::{check_payload, destination};
 use crate::publish::Batch;
 use axum::http::HeaderMap;
+use courant::convert::input::check_headers;
 use courant::convert::properties::{Describe, Draft};
 use courant::span::{TRACEPARENT, TRACESTATE};
-use courant::{ConfirmLevel, Outgoing, Properties, Refusal, Session, Value};
+use courant::{ConfirmLevel, Header, Outgoing, Properties, Refusal, Session, Value};
 use courant_wire::binary::Property;
-use courant_wire::{Limits, property};
+use courant_wire::property;
 use pb::header_value::Kind;
 use pb::new_message::Schedule;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
@@ -137,7 +138,6 @@ impl<'a> Messages<'a> {
 
 /// Applies the limits that let every protocol deliver a message.
 fn check(message: &pb::NewMessage, to: &str) -> Result<(), Problem> {
-    let limits = Limits::DEFAULT;
     if to.len() > DESTINATION_BYTES_MAX {
         return Err(Refusal::BadName.into());
     }
@@ -147,22 +147,7 @@ fn check(message: &pb::NewMessage, to: &str) -> Result<(), Problem> {
         let texts = [&it.content_type, &it.content_encoding, &it.reply_to, &it.app_id];
         bytes += texts.into_iter().map(String::len).sum::<usize>();
         bytes += it.correlation_id.len() + it.ordering_key.len();
-        let sizes = it.headers.iter().map(|(name, header)| match value(header) {
-            Value::Text(text) => name.len() + text.len(),
-            Value::Bytes(data) => name.len() + data.len(),
-            _ => name.len() + size_of::<u64>(),
-        });
-        for (actual, max, unit) in [
-            (it.headers.len(), limits.headers_max, "headers"),
-            (sizes.sum(), limits.headers_bytes_max, "bytes of headers"),
-        ] {
-            if actual > max {
-                let fix = "move some of them to the payload";
-                let detail =
-                    format!("the message has {actual} {unit}, but the limit is {max}; {fix}");
-                return Err(Problem::new(Refusal::HeadersTooLarge, detail));
-            }
-        }
+        check_headers(it.headers.iter().map(|(name, it)| Header { name, value: value(it) }))?;
         if it.headers.keys().any(|name| !(1..=usize::from(u8::MAX)).contains(&name.len())) {
             return Err(Problem::bad("the name of a header must have 1 to 255 bytes"));
         }

@@ -4,6 +4,7 @@ mod as_written;
 mod dead_letters;
 mod declarations;
 mod delivery;
+mod header_limits;
 mod limits;
 mod management;
 mod operator;
