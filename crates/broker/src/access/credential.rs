@@ -151,6 +151,8 @@ pub(crate) struct PasswordCheck(Arc<Check>);
 /// The prefix of a `RabbitMQ` hash, which is the salt and the SHA-256 of salt and password in
 /// hexadecimal. Such a hash is easy to brute-force, so new passwords get a stronger one.
 const RABBITMQ: &str = "rabbitmq-sha256:";
+/// The prefix of such a hash with SHA-512.
+const RABBITMQ_512: &str = "rabbitmq-sha512:";
 
 /// The prefixes of Mosquitto hashes. `$7$ROUNDS$SALT$HASH` is PBKDF2 with HMAC-SHA-512, and the
 /// older `$6$SALT$HASH` is the SHA-512 of password and salt.
@@ -161,6 +163,7 @@ enum Hash {
     /// Mosquitto 2.1 uses a 64-byte salt, but a [`PasswordHash`] holds at most 48 bytes.
     Argon2LongSalt(Box<PasswordHash>, Vec<u8>),
     RabbitMq([u8; 4], Digest),
+    RabbitMq512([u8; 4], [u8; 64]),
     Mosquitto {
         rounds: Option<u32>,
         salt: Vec<u8>,
@@ -173,6 +176,9 @@ impl Hash {
     fn parse(text: &str) -> Result<Self, HashError> {
         if let Some(hex) = text.strip_prefix(RABBITMQ) {
             return Self::rabbitmq(hex).ok_or(HashError::Syntax);
+        }
+        if let Some(hex) = text.strip_prefix(RABBITMQ_512) {
+            return Self::rabbitmq_512(hex).ok_or(HashError::Syntax);
         }
         for begin in MOSQUITTO {
             if let Some(rest) = text.strip_prefix(begin) {
@@ -209,6 +215,11 @@ impl Hash {
             Self::RabbitMq(salt, digest) => {
                 Digest::of(&[&salt[..], password.as_bytes()].concat()) == *digest
             }
+            Self::RabbitMq512(salt, digest) => {
+                let own: [u8; 64] =
+                    Sha512::digest([&salt[..], password.as_bytes()].concat()).into();
+                own.ct_eq(digest).into()
+            }
             Self::Mosquitto { rounds, salt, digest } => {
                 let mut own = [0; 64];
                 match rounds {
@@ -240,6 +251,13 @@ impl Hash {
         });
         let (salt, digest) = parts.ok_or(HashError::Syntax)?;
         Ok(Self::Mosquitto { rounds, salt, digest })
+    }
+
+    /// Reads 68 bytes in hexadecimal.
+    fn rabbitmq_512(hex: &str) -> Option<Self> {
+        let (start, end) = hex.split_at_checked(72)?;
+        let Self::RabbitMq(salt, first) = Self::rabbitmq(start)? else { return None };
+        Some(Self::RabbitMq512(salt, [first.0, Digest::from_hex(end)?.0].concat().try_into().ok()?))
     }
 
     /// Reads 36 bytes in hexadecimal.
@@ -301,7 +319,7 @@ impl PasswordCheck {
     pub(super) fn is_cheap(&self) -> bool {
         match self.0.hash {
             Hash::Argon2(_) | Hash::Argon2LongSalt(..) => false,
-            Hash::RabbitMq(..) => true,
+            Hash::RabbitMq(..) | Hash::RabbitMq512(..) => true,
             Hash::Mosquitto { rounds, .. } => rounds <= Some(CHEAP_ROUNDS_MAX),
         }
     }

@@ -182,7 +182,7 @@ impl Directory {
         users
     }
 
-    fn grants(&self, roles: &[String]) -> Arc<[Grant]> {
+    pub(super) fn grants(&self, roles: &[String]) -> Arc<[Grant]> {
         let of_roles: Vec<_> = roles.iter().filter_map(|it| Some(&self.role(it)?.grants)).collect();
         match of_roles[..] {
             [one] => Arc::clone(one),

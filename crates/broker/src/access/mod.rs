@@ -23,6 +23,8 @@ mod options;
 mod source;
 pub(crate) mod stored;
 pub(crate) mod table;
+#[doc(hidden)]
+pub mod tags;
 
 use credential::PasswordCheck;
 use std::collections::HashSet;

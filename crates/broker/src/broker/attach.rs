@@ -1,6 +1,7 @@
 //! Starts sessions, both for protocol adapters and within the process.
 
 use super::Broker;
+use crate::access::tags::{MAX_CHANNELS, MAX_CONNECTIONS};
 use crate::delivery::client_info::Client;
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outbox::carrier::Carrier;
@@ -105,6 +106,14 @@ impl Broker {
                 self.inner.shard.losses.note(loss, &party, namespace, 1);
                 return Err(Refusal::NotAllowed);
             }
+            if presence == Presence::Connection {
+                let (used, _) = engine.connections_and_channels(&principal.name);
+                self.authenticator().directory().check_limit(
+                    &principal.name,
+                    MAX_CONNECTIONS,
+                    used,
+                )?;
+            }
             match self.inner.shard.home_streams.get() {
                 Some(_) => engine.attach_at_home(namespace, principal),
                 None => engine.attach_as(namespace, principal, presence),
@@ -121,13 +130,27 @@ impl Broker {
         first: &Session,
         outlet: Box<dyn Outlet>,
     ) -> Result<Session, Refusal> {
-        let mut session = self.let_in(outlet, |engine| engine.attach_beside(first.id))?;
+        let mut session = self.attach_channel(first.id, outlet)?;
         if let Some(carrier) = Carrier::current() {
             carrier.add(session.outbox());
         }
         session.enable_links(Some(first));
         session.open_client_link(Some(first));
         Ok(session)
+    }
+
+    /// Starts a further session of a client's connection, within the limit of its user.
+    pub(super) fn attach_channel(
+        &self,
+        first: SessionId,
+        outlet: Box<dyn Outlet>,
+    ) -> Result<Session, Refusal> {
+        self.let_in(outlet, |engine| {
+            let (principal, ..) = engine.principal_of(first).ok_or(Refusal::Closing)?;
+            let (_, used) = engine.connections_and_channels(&principal.name);
+            self.authenticator().directory().check_limit(&principal.name, MAX_CHANNELS, used)?;
+            engine.attach_beside(first)
+        })
     }
 
     /// Returns the memory pools of a user, for a request that has no session yet.

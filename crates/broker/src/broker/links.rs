@@ -73,7 +73,7 @@ impl Broker {
         outlet: Box<dyn Outlet>,
     ) -> Result<Session, Refusal> {
         let session = if let Some(first) = first {
-            self.let_in(outlet, |engine| engine.attach_beside(first))?
+            self.attach_channel(first, outlet)?
         } else {
             let principal = self.principal_of_link(hello)?;
             let presence =

@@ -155,6 +155,12 @@ impl Broker {
         self.authenticator().directory().anonymous_user(listener, source)
     }
 
+    /// Returns the tags of a user who is managed as in `RabbitMQ`.
+    #[doc(hidden)]
+    pub fn tagged(&self, principal: &Principal) -> Option<crate::access::tags::Tagged> {
+        self.authenticator().directory().tagged(principal)
+    }
+
     /// Returns true if clients have to log in.
     pub fn has_credentials(&self) -> bool {
         !self.authenticator().directory().is_open()

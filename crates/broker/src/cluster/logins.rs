@@ -61,6 +61,12 @@ impl Logins {
         self.authenticator.directory().credential(principal)
     }
 
+    /// Returns the tags of a user who is managed as in `RabbitMQ`.
+    #[doc(hidden)]
+    pub fn tagged(&self, principal: &Principal) -> Option<crate::access::tags::Tagged> {
+        self.authenticator.directory().tagged(principal)
+    }
+
     /// Returns true if clients have to log in.
     pub fn has_credentials(&self) -> bool {
         !self.authenticator.directory().is_open()

@@ -117,6 +117,12 @@ pub trait Outlet: Send {
         0
     }
 
+    /// Returns a JSON object with the results of the client's handshake, for lists. Called when the
+    /// session starts.
+    fn handshake(&self) -> Option<std::sync::Arc<str>> {
+        None
+    }
+
     /// Adds a delivery for the subscription `tag`.
     fn deliver(&mut self, tag: Tag, message: &Message<'_>);
 

@@ -260,6 +260,23 @@ impl Engine {
         is_seen.then_some(&there.name)
     }
 
+    /// Returns the number of a user's connections, and the number of their channels.
+    pub fn connections_and_channels(&self, user: &String) -> (usize, usize) {
+        let usage = &self.volatile.usage;
+        (usage.user_connections.of(user), usage.user_channels.of(user))
+    }
+
+    /// Returns whether a subscription is exclusive and, if its queue has a single active consumer,
+    /// whether it is that one.
+    pub fn exclusive_and_active(&self, id: SubscriptionId) -> Option<(bool, Option<bool>)> {
+        let queue = self.queues.all.get(&self.volatile.subscriptions.get(id.0)?.queue)?;
+        let consumers = &queue.consumers;
+        let is_active = consumers
+            .active
+            .map_or(consumers.all.iter().take(1).any(|it| *it == id), |it| it == id);
+        Some((consumers.alone == Some(id), queue.policies.single_active.then_some(is_active)))
+    }
+
     /// Returns true if the operation is permitted on everything in the session's namespace.
     pub fn allow_all(&self, session: SessionId, operation: Operation) -> Result<(), Refusal> {
         let who = self.volatile.sessions.get(session.0).ok_or(Refusal::Closing)?;

@@ -61,6 +61,10 @@ impl Engine {
         let now = Arc::clone(&who.principal);
 
         let (claims, subscriptions) = (who.claims, who.subscriptions.clone());
+        if let Some(tally) = self.volatile.usage.tally_of(who) {
+            tally.remove(&before.name, 1);
+            tally.add(&now.name);
+        }
         if who.is_limited() {
             self.volatile.change_user(&before.name, &now.name);
         }

@@ -8,7 +8,7 @@ use crate::exchange::tally::Tally;
 use crate::id::SessionId;
 use crate::name::NamespaceId;
 use crate::refusal::Refusal;
-use crate::state::session::{Drain, Session};
+use crate::state::session::{Drain, Presence, Session};
 use crate::state::volatile::VolatileState;
 use serde::{Deserialize, Serialize};
 
@@ -52,7 +52,22 @@ pub(crate) struct Usage {
     pub(crate) users: Tally<String>,
     /// The sessions that are connections of clients.
     pub(crate) connections: Tally<NamespaceId>,
+    /// The connections of each user, and the channels of those connections.
+    pub(crate) user_connections: Tally<String>,
+    pub(crate) user_channels: Tally<String>,
     pub(crate) queues: Tally<NamespaceId>,
+}
+
+impl Usage {
+    /// Returns the tally in which a session counts for its user, if it is part of a connection.
+    pub(crate) fn tally_of(&mut self, session: &Session) -> Option<&mut Tally<String>> {
+        let tally = if session.beside.is_some() {
+            &mut self.user_channels
+        } else {
+            &mut self.user_connections
+        };
+        (session.presence == Presence::Connection).then_some(tally)
+    }
 }
 
 impl VolatileState {
@@ -71,6 +86,9 @@ impl VolatileState {
         }
         if session.is_connection() {
             self.usage.connections.add(&namespace);
+        }
+        if let Some(tally) = self.usage.tally_of(&session) {
+            tally.add(user);
         }
         if self.drain == Drain::Paused {
             session.drain = Drain::Paused;
@@ -95,6 +113,9 @@ impl VolatileState {
         if session.is_limited() {
             self.usage.sessions.remove(&session.namespace, 1);
             self.usage.users.remove(&session.principal.name, 1);
+        }
+        if let Some(tally) = self.usage.tally_of(&session) {
+            tally.remove(&session.principal.name, 1);
         }
         Some(session)
     }

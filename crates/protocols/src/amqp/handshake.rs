@@ -35,6 +35,8 @@ const FRAME_MIN: u32 = 4096;
 const HEARTBEAT: u16 = 60;
 /// The product name and version that `RabbitMQ` clients expect.
 const RABBITMQ: (&str, &str) = ("RabbitMQ", "3.13.7");
+/// The most bytes of a client's properties that are kept for the management API, as JSON.
+const PROPERTIES_BYTES_MAX: usize = 4096;
 /// The time allowed for sending the error to a rejected client.
 const REASON_WITHIN: Duration = Duration::from_secs(2);
 
@@ -60,6 +62,7 @@ impl From<Problem> for Parted {
 struct About {
     name: String,
     user: Option<String>,
+    properties: serde_json::Map<String, serde_json::Value>,
     hears_cancel: bool,
     hears_blocked: bool,
     /// Whether the client supports `authentication_failure_close`.
@@ -303,6 +306,12 @@ impl Greeting<'_> {
             _ => Err(unexpected("open")),
         });
         let vhost = vhost.await?;
+        let handshake = serde_json::json!({
+            "client_properties": self.about.properties,
+            "channel_max": agreed.channel_max,
+            "frame_max": agreed.frame_max,
+            "timeout": agreed.heartbeat,
+        });
         let line = Arc::new(Line::new(Arc::clone(&self.writer), agreed));
         let client = Client {
             id: self.about.name.as_str().into(),
@@ -310,7 +319,8 @@ impl Greeting<'_> {
             source: Some(self.source),
             ..Client::default()
         };
-        let outlet = ChannelOutlet::new(Arc::clone(&line), 0, client);
+        let mut outlet = ChannelOutlet::new(Arc::clone(&line), 0, client);
+        outlet.handshake = Some(handshake.to_string().into());
         let user = self.about.user.as_deref().unwrap_or_default();
         let session = self.door.door.gate.broker.admit(&vhost, principal, Box::new(outlet)).await;
         let mut session = session.map_err(|refusal| {
@@ -420,6 +430,15 @@ impl About {
             Some(Field::Text(text)) => String::from_utf8_lossy(text).into_owned(),
             _ => String::new(),
         };
+        let mut left = PROPERTIES_BYTES_MAX;
+        for (name, field) in client.iter() {
+            let value = super::message::json(field);
+            if let Some(rest) = left.checked_sub(serde_json::json!([name, value]).to_string().len())
+            {
+                left = rest;
+                self.properties.insert(name.to_owned(), value);
+            }
+        }
         self.name = text("connection_name");
         if self.name.is_empty() {
             self.name = text("product");

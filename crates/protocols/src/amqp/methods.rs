@@ -87,7 +87,14 @@ impl Handler {
                     let text = format!("cannot open more than {max} channels. Close unused ones");
                     return Err(Problem::connection(code::NOT_ALLOWED, text));
                 }
-                let channel = Channel::open(&self.broker, &self.session, &self.line, number)?;
+                let channel = Channel::open(&self.broker, &self.session, &self.line, number);
+                let channel = channel.map_err(|problem| match problem.refusal {
+                    refusal @ Refusal::TooManySessions => {
+                        let text = "the user has reached its max-channels limit. Close unused ones";
+                        Problem { refusal, ..Problem::connection(code::NOT_ALLOWED, text) }
+                    }
+                    _ => problem,
+                })?;
                 let at = usize::from(number);
                 if self.channels.len() <= at {
                     self.channels.resize_with(at + 1, || None);

@@ -69,6 +69,8 @@ pub(super) struct ChannelOutlet {
     pub(super) subscriptions: Arc<Subscriptions>,
     pub(super) unsettled: Arc<Unsettled>,
     pub(super) client: Client,
+    /// On channel 0, the results of the handshake.
+    pub(super) handshake: Option<Arc<str>>,
     /// The subscription that the last delivery was for.
     last: Option<(Tag, Arc<Subscription>)>,
     out: Vec<u8>,
@@ -92,6 +94,7 @@ impl ChannelOutlet {
             subscriptions,
             unsettled: Arc::default(),
             client,
+            handshake: None,
             last: None,
             out: Vec::new(),
             behind: Vec::new(),
@@ -123,6 +126,10 @@ impl Outlet for ChannelOutlet {
 
     fn channel(&self) -> u16 {
         self.channel
+    }
+
+    fn handshake(&self) -> Option<Arc<str>> {
+        self.handshake.clone()
     }
 
     fn deliver(&mut self, tag: Tag, message: &Message<'_>) {

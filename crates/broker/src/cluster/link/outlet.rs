@@ -72,6 +72,7 @@ impl Window {
 pub(super) struct LinkOutlet {
     window: Arc<Window>,
     client: (Client, u16),
+    handshake: Option<Arc<str>>,
     out: Vec<u8>,
     /// The number of bytes that have been given to the writer.
     sent: u64,
@@ -90,7 +91,8 @@ impl LinkOutlet {
         let (names, is_resumable) = (Arc::<LinkedNames>::default(), window.shared.is_some());
         let client = (Client { names: Arc::clone(&names) as _, ..hello.client() }, hello.channel);
         let window = Arc::clone(window);
-        let outlet = Self { window, client, out: Vec::new(), sent: 0, last_bytes: 0 };
+        let handshake = hello.handshake.clone();
+        let outlet = Self { window, client, handshake, out: Vec::new(), sent: 0, last_bytes: 0 };
         let mut session = attach(Box::new(outlet))?;
         Arc::make_mut(&mut session.reporter.party).credential.clone_from(&hello.credential);
         let linked = Linked { home: hello.home, names, is_resumable };
@@ -122,6 +124,10 @@ impl Outlet for LinkOutlet {
 
     fn channel(&self) -> u16 {
         self.client.1
+    }
+
+    fn handshake(&self) -> Option<Arc<str>> {
+        self.handshake.clone()
     }
 
     fn deliver(&mut self, tag: Tag, message: &Message<'_>) {

@@ -30,6 +30,9 @@ pub(crate) struct Hello {
     pub(crate) beside: Option<u64>,
     /// Whether the leader lists and limits the session as a connection.
     pub(crate) is_connection: bool,
+    /// The results of such a connection's handshake, as JSON.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) handshake: Option<std::sync::Arc<str>>,
 }
 
 /// The source of a linked session's permissions.

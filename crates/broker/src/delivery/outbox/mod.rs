@@ -117,6 +117,8 @@ pub struct Outbox {
     pub(crate) linked: OnceLock<Box<linked::Linked>>,
     /// The channel number, or 0 if the session is not a channel.
     pub(crate) channel: u16,
+    /// The value of [`Outlet::handshake`].
+    pub(crate) handshake: Option<Arc<str>>,
     /// The session's start time, in milliseconds since 1970.
     pub(crate) since_ms: u64,
     /// The number of live subscriptions.
@@ -142,6 +144,7 @@ impl Outbox {
     ) -> Arc<Self> {
         let (client, channel) = (outlet.client(), outlet.channel());
         Arc::new(Self {
+            handshake: outlet.handshake(),
             inbox: Mutex::default(),
             pipe: Mutex::new(Pipe { outlet, ..Pipe::default() }),
             queued: AtomicUsize::new(0),

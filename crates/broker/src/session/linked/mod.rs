@@ -102,7 +102,8 @@ impl Session {
     pub(crate) fn open_client_link(&mut self, first: Option<&Self>) {
         let Some(links) = &mut self.links else { return };
         let Some(stream) = links.streams.as_ref().and_then(|all| all.first()) else { return };
-        let hello = Hello { is_connection: first.is_none(), ..links.hello.clone() };
+        let handshake = self.outbox.handshake.clone();
+        let hello = Hello { is_connection: first.is_none(), handshake, ..links.hello.clone() };
         let first = first.and_then(Self::link_of_home).map(|it| &**it);
         links.open.insert(0, Arc::new(stream.open(hello, first, Arc::clone(&self.outbox))));
     }

@@ -12,14 +12,10 @@ use serde::Deserialize;
 
 use pattern::patterns;
 
-/// `RabbitMQ`'s name for the only hash algorithm that can be imported.
-const SHA256: &str = "rabbit_password_hashing_sha256";
-/// The size of its salt and hash.
-const HASH_BYTES: usize = 4 + 32;
+pub use courant::access::tags::TAGS;
 
-/// The tags that grant something, each with its built-in role.
-pub const TAGS: [(&str, &str); 3] =
-    [("administrator", "admin"), ("monitoring", "monitor"), ("impersonator", "impersonator")];
+/// The size of the salt of a password hash.
+const SALT_BYTES: usize = 4;
 
 /// The name under which `RabbitMQ` checks permissions for the default exchange.
 const DEFAULT_EXCHANGE: &str = "amq.default";
@@ -64,9 +60,13 @@ pub fn role_name(user: &str, vhost: &str) -> String {
 
 /// Converts a password hash to Courant's format, if its algorithm is supported.
 pub fn password_hash(base64: &str, algorithm: Option<&str>) -> Option<String> {
-    let is_supported = [SHA256, ""].contains(&algorithm.unwrap_or_default());
-    let bytes = BASE64.decode(base64).ok().filter(|it| is_supported && it.len() == HASH_BYTES)?;
-    let mut hash = "rabbitmq-sha256:".to_owned();
+    let bits = match algorithm.unwrap_or_default() {
+        "" | "rabbit_password_hashing_sha256" => 256,
+        "rabbit_password_hashing_sha512" => 512,
+        _ => return None,
+    };
+    let bytes = BASE64.decode(base64).ok().filter(|it| it.len() == SALT_BYTES + bits / 8)?;
+    let mut hash = format!("rabbitmq-sha{bits}:");
     bytes.iter().try_for_each(|byte| write!(hash, "{byte:02x}")).ok().map(|()| hash)
 }
 

@@ -2,7 +2,7 @@
 
 use super::Merged;
 use super::calls::request;
-use crate::admin::connections::ChannelReport;
+use crate::admin::connections::{ChannelReport, Listening};
 use crate::admin::list::{Item, Page};
 use crate::admin::overview::View;
 use crate::error::Refused;
@@ -51,6 +51,18 @@ pub struct Details {
     pub labels: Vec<Arc<[u8]>>,
     /// The channels of a connection, in the order of their numbers.
     pub channels: Vec<ChannelReport>,
+    /// The results of a connection's handshake, as a JSON object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub handshake: Option<Arc<str>>,
+    /// The channel number of a subscription.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub channel: Option<u16>,
+    /// Whether a subscription keeps other consumers from its queue.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_exclusive: bool,
+    /// Whether a subscription is the active one, if its queue has a single active consumer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_active: Option<bool>,
 }
 
 /// An item of a list and its details.
@@ -170,7 +182,20 @@ impl Session {
                 (details.extras, details.policy) = self.probe_exchange(name).unwrap_or_default();
             }
             Item::Binding(binding) => details.labels = self.listed_labels(binding),
-            Item::Session(report) => details.channels = self.channels(report.listed.id),
+            Item::Session(report) => {
+                details.channels = self.channels(report.listed.id);
+                let outbox = self.shard.lock().outbox_of(report.listed.id);
+                details.handshake = outbox.and_then(|it| it.handshake.clone());
+            }
+            Item::Subscription(report) => {
+                if let Listening::Queue(listed) = &report.listening {
+                    let state = self.shard.lock();
+                    details.channel =
+                        state.outbox_of(listed.session).map(|it| it.channel).filter(|it| *it > 0);
+                    (details.is_exclusive, details.is_active) =
+                        state.engine.exclusive_and_active(listed.id).unwrap_or_default();
+                }
+            }
             _ => {}
         }
         Entry { item, details }
