@@ -19,6 +19,11 @@ const POLICIES: &str = "policies";
 /// The metadata of namespaces is stored along with the policies, and is not counted.
 const METADATA: &str = "metadata";
 
+const DEFAULT_DELIVERY_LIMIT: &str = "the default delivery limit of 20: the imported quorum queues \
+    keep it, but those that clients declare later have no limit. To restore it for them, run this \
+    in each namespace: courant policy set delivery-limit '.*' --apply-to quorum_queues \
+    --priority -1 --definition '{\"delivery-limit\":20}'";
+
 /// One command.
 #[derive(Debug)]
 pub(crate) struct Step {
@@ -75,6 +80,11 @@ impl Plan {
         }
         for queue in &definitions.queues {
             plan.queue(queue, &policies);
+        }
+        if definitions.major_version() >= Some(4)
+            && definitions.queues.iter().any(|queue| queue.kind() == "quorum")
+        {
+            plan.left_out.push(DEFAULT_DELIVERY_LIMIT.to_owned());
         }
         let kinds: BTreeMap<_, _> = definitions
             .exchanges

@@ -2,6 +2,7 @@
 
 use std::fmt::Write as _;
 
+use courant::access::tags::limit_tag;
 use courant_protocols::amqp::permission::{TAGS, password_hash, role, role_name};
 
 use super::definitions::{Definitions, User};
@@ -84,6 +85,9 @@ fn write_user(
         list(&roles)
     );
     if is_stored {
+        let limits = user.limits.as_object().into_iter().flatten();
+        let limits = limits.filter_map(|(name, value)| Some(limit_tag(name, value.as_i64()?)));
+        let tags: Vec<_> = tags.iter().cloned().chain(limits).collect();
         let _ = writeln!(text, "{mark}tags = {}", list(&tags));
     } else if !tags.is_empty() {
         notes.push(format!(
@@ -92,10 +96,10 @@ fn write_user(
                             monitor"
         ));
     }
-    if user.limits.as_object().is_some_and(|limits| !limits.is_empty()) {
+    if !is_stored && user.limits.as_object().is_some_and(|limits| !limits.is_empty()) {
         notes.push(format!(
-            "the limits of user {name}: they are not enforced. limits.sessions_per_user_max sets \
-             one limit for all users"
+            "the limits of user {name}: only --store imports them. \
+             limits.sessions_per_user_max sets one limit for all users"
         ));
     }
 }
