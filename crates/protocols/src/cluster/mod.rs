@@ -86,11 +86,12 @@ impl Listeners {
     /// Opens the HTTP listener.
     pub async fn http(&self, options: HttpOptions, proxy: ProxyOptions) -> io::Result<Listening> {
         let (address, cluster) = (options.address, Arc::clone(&self.cluster));
-        let mut listener = NodeListener::new(cluster, Arc::clone(&self.logins), options, proxy)?;
+        let others = self.streams.lock().iter().map(|(it, port)| it.describe(*port)).collect();
+        let mut listener =
+            NodeListener::new(cluster, Arc::clone(&self.logins), options, proxy, others)?;
         if let Some(home) = &self.home {
             let on_home = |(it, port): &(Arc<StreamListener>, u16)| {
-                let listener = Listener { protocol: it.protocol.name(), port: *port };
-                Some((listener, Arc::clone(&it.home.as_ref()?.1)))
+                Some((it.describe(*port), Arc::clone(&it.home.as_ref()?.1)))
             };
             listener.set_home(home, self.streams.lock().iter().filter_map(on_home).collect());
         }
@@ -134,7 +135,7 @@ impl Listeners {
             let (until, options) = (listener.port.until(&ended), &listener.options);
             let adapter = listener.protocol.adapter(until, broker.clone(), options).await;
             listener.current.set(shard, Some(Arc::clone(&adapter)));
-            adapters.push((Listener { protocol: listener.protocol.name(), port }, adapter));
+            adapters.push((listener.describe(port), adapter));
         }
         self.udp.get().inspect(|udp| udp.set_broker(shard, Some(broker.clone())));
         if let Some(http) = self.http.get() {
@@ -234,6 +235,10 @@ impl Serve for StreamListener {
 }
 
 impl StreamListener {
+    fn describe(&self, number: u16) -> Listener {
+        Listener::new(self.protocol.name(), number, &self.port)
+    }
+
     /// Finds the place for a client. Waits a few seconds if there is no leader.
     async fn route(&self, origin: &Origin) -> Result<Way, Refused> {
         if let Some((home, adapter)) = &self.home

@@ -4,7 +4,7 @@
 //! can reuse it.
 
 use super::problem::Problem;
-use super::{denial, input, memory};
+use super::{denial, input, memory, tags};
 use crate::net::acceptor::Gate;
 use crate::net::log::Stranger;
 use crate::net::source::CountedConnection;
@@ -15,6 +15,7 @@ use base64::Engine as _;
 use base64::engine::DecodePaddingMode;
 use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use courant::access::ListenerKind;
+use courant::access::tags::Tagged;
 use courant::{Client, Credentials, Operations, Outlet, Principal, Refusal, Session};
 use serde::Deserialize;
 use std::net::IpAddr;
@@ -238,6 +239,20 @@ impl Caller {
         &self.principal
     }
 
+    /// Returns the caller's tags, if the caller is managed as in `RabbitMQ`.
+    pub(crate) fn tagged(&self) -> Option<Tagged> {
+        self.connection.gate.broker.tagged(&self.principal)
+    }
+
+    /// Counts and logs a request that was denied for lack of a tag.
+    pub(crate) fn report_missing_tag(&self, method: &axum::http::Method) {
+        use courant::Operation::{Configure, Inspect};
+        if let Ok(Some(session)) = self.any_session() {
+            let operation = if method.is_safe() { Inspect } else { Configure };
+            session.reporter().denied(operation, "management API");
+        }
+    }
+
     /// Returns true if the caller may change users and roles.
     pub(crate) fn is_admin(&self) -> bool {
         self.principal.is_admin() && !self.user().is_empty()
@@ -330,7 +345,12 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
         }
         let principal = connection.login(&credentials).await?;
         let namespace = common.namespace.unwrap_or_else(|| NAMESPACE_DEFAULT.to_owned());
-        Ok(Self { connection, principal, namespace, protocol: "http" }.charged())
+        let caller = Self { connection, principal, namespace, protocol: "http" }.charged();
+        if is_management_api(&parts.uri) {
+            tags::authorize(caller.tagged().as_ref(), parts)
+                .inspect_err(|_| caller.report_missing_tag(&parts.method))?;
+        }
+        Ok(caller)
     }
 }
 

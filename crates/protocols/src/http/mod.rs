@@ -36,6 +36,7 @@ mod router;
 mod schema;
 mod serve;
 mod socket;
+mod tags;
 mod tunnel;
 pub(crate) mod v1;
 
@@ -124,7 +125,9 @@ pub async fn listen_behind_proxy(
     others: &[(&'static str, &Listening)],
 ) -> io::Result<Listening> {
     let gate = Gate::new(broker, &options.listener())?;
-    let others = others.iter().map(|(protocol, it)| (Listener::new(protocol, it), it.door()));
+    let others = others.iter().map(|(protocol, it)| {
+        (Listener::new(protocol, it.local_addr().port(), it.door().port()), it.door())
+    });
     let adapter = Door::new(gate, &options, proxy, others.collect());
     Listening::begin(Arc::new(adapter), options.address).await
 }

@@ -26,7 +26,7 @@ use crate::telemetry::metrics::of_cluster;
 use axum::Router;
 use axum::body::Body;
 use axum::http::header::{EXPECT, HOST, WWW_AUTHENTICATE};
-use axum::http::{Request, Response, StatusCode, Uri, Version};
+use axum::http::{Method, Request, Response, StatusCode, Uri, Version};
 use axum::response::IntoResponse;
 use courant::cluster::{Cluster, Home, Logins, Origin, Route, Tunnel};
 use courant::{Broker, Refusal, Refused};
@@ -72,10 +72,13 @@ impl NodeListener {
         logins: Arc<Logins>,
         options: HttpOptions,
         mut proxy: ProxyOptions,
+        mut listeners: Vec<rabbitmq::Listener>,
     ) -> std::io::Result<Self> {
         let port = Port::new(&options.listener(), logins.has_credentials())?;
         proxy.base_path = proxy.prefix();
-        let ((allowed, rate), router) = (options.guards(), node_routes::routes());
+        listeners.push(rabbitmq::Listener::new("http", options.address.port(), &port));
+        let router = node_routes::routes().merge(rabbitmq::probes::routes(listeners.into()));
+        let (allowed, rate) = options.guards();
         let shared = Rate::new(options.requests_per_second);
         Ok(Self {
             port,
@@ -100,7 +103,7 @@ impl NodeListener {
 
     fn adapter(&self, gate: Gate, others: Others) -> Arc<Door> {
         let door = Door::new(gate, &self.options, self.proxy.clone(), others);
-        Arc::new(door.sharing(self.shared.clone()))
+        Arc::new(door.in_cluster(Arc::clone(&self.cluster), self.shared.clone()))
     }
 
     /// Serves requests with the broker of a shard's new term, until `ended` is set.
@@ -197,6 +200,15 @@ impl Client {
         if node_routes::has_route(uri.path()) && !has_more_metrics {
             *request.uri_mut() = uri;
             return self.respond_here(request).await;
+        }
+        if rabbitmq::probes::has_route(uri.path()) {
+            *request.uri_mut() = uri;
+            return rabbitmq::translate_error(&Method::GET, self.respond_here(request).await);
+        }
+        if uri.path() == "/api/overview"
+            && let Some(Ok(own)) = self.node.cluster.status().node.map(|it| it.parse())
+        {
+            request.headers_mut().insert(rabbitmq::ADDRESSED_NODE, own);
         }
         let management_method = caller::is_management_api(&uri).then(|| request.method().clone());
         let forwarded = if self.lacks_tls(&request) && !WITHOUT_LOGIN.contains(&uri.path()) {

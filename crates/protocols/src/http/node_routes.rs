@@ -1,11 +1,11 @@
 //! The routes that each node of a cluster serves itself, because they must work without a leader:
 //! health checks, metrics, the cluster's status and the dashboard's files.
 
-use super::caller::Common;
+use super::caller::{Common, is_management_api};
 use super::input::{Json, Query};
 use super::problem::Problem;
 use super::v1::cluster::{ClusterNode, ShardCount, StatusQuery, StatusReply, allow_change};
-use super::{dashboard, health, metrics, node_metrics, problem};
+use super::{dashboard, health, metrics, node_metrics, problem, tags};
 use crate::net::acceptor::Port;
 use crate::net::log::Stranger;
 use crate::telemetry::metrics::{gather, of_cluster};
@@ -85,8 +85,8 @@ pub(super) fn problems(cluster: &dyn Cluster, brokers: &[Broker]) -> Vec<String>
 }
 
 /// The authenticated user of a request.
-struct User {
-    context: Context,
+pub(super) struct User {
+    pub(super) context: Context,
     principal: Arc<Principal>,
     namespace: String,
 }
@@ -101,6 +101,9 @@ impl<S: Send + Sync> FromRequestParts<S> for User {
         }
         let (common, mut decoded) = (Common::of(&parts.uri)?, None);
         let credentials = common.credentials(&parts.headers, &mut decoded)?;
+        // RabbitMQ's tools always send credentials, even if the broker has no users.
+        let is_ignored = is_management_api(&parts.uri) && !context.logins.has_credentials();
+        let credentials = if is_ignored { Credentials::None } else { credentials };
         let principal = match anonymous_user(&context.logins, &context.port, context.source) {
             Some(user) if matches!(credentials, Credentials::None) => Ok(user),
             _ => context.logins.login(&credentials, context.source, parts.method.is_safe()).await,
@@ -108,6 +111,9 @@ impl<S: Send + Sync> FromRequestParts<S> for User {
         let principal = principal.inspect_err(|refusal| {
             context.port.log.refused(Stranger::with(context.source, &credentials), *refusal);
         })?;
+        if is_management_api(&parts.uri) {
+            tags::authorize(context.logins.tagged(&principal).as_ref(), parts)?;
+        }
         let namespace = common.namespace.unwrap_or_else(|| "/".to_owned());
         Ok(Self { context, principal, namespace })
     }

@@ -22,7 +22,7 @@ use axum::http::header::WWW_AUTHENTICATE;
 use axum::http::{Request, Response};
 use axum::response::IntoResponse;
 use axum::response::Redirect;
-use courant::cluster::{Boxed, Carrier, Origin};
+use courant::cluster::{Boxed, Carrier, Cluster, Origin};
 use courant::{Broker, Refusal, Refused};
 use futures_util::FutureExt as _;
 use hyper::body::Incoming;
@@ -52,6 +52,7 @@ pub(crate) struct Door {
     allowed: Allowed,
     rate: Rate,
     router: Router,
+    cluster: Option<Arc<dyn Cluster>>,
     proxy: ProxyOptions,
 }
 
@@ -69,7 +70,7 @@ impl Door {
             router = router.merge(tunnel::route(listener.protocol, door));
             listeners.push(listener);
         }
-        listeners.push(rabbitmq::Listener { protocol: "http", port: options.address.port() });
+        listeners.push(rabbitmq::Listener::new("http", options.address.port(), &gate));
         let (allowed, rate) = options.guards();
         let router = router
             .merge(dashboard::routes())
@@ -80,12 +81,12 @@ impl Door {
             .merge(rabbitmq::routes(listeners.into()))
             .fallback(problem::no_route)
             .method_not_allowed_fallback(problem::no_method);
-        Self { gate: Arc::new(gate), allowed, rate, router, proxy }
+        Self { gate: Arc::new(gate), allowed, rate, router, cluster: None, proxy }
     }
 
-    /// Replaces the rate limit with the one that all shards of a cluster node share.
-    pub(super) fn sharing(self, rate: Rate) -> Self {
-        Self { rate, ..self }
+    /// Makes this an adapter of a cluster node. All shards of the node share the rate limit.
+    pub(super) fn in_cluster(self, cluster: Arc<dyn Cluster>, rate: Rate) -> Self {
+        Self { rate, cluster: Some(cluster), ..self }
     }
 }
 
@@ -318,6 +319,9 @@ async fn respond(
         Problem::about(Refusal::TooManyRequests, "").into_response()
     } else {
         request.extensions_mut().insert(connection);
+        if let Some(cluster) = door.cluster.as_ref().filter(|_| management_method.is_some()) {
+            request.extensions_mut().insert(Arc::clone(cluster));
+        }
         let answered = door.router.clone().call(request).await;
         memory::charge_response(answered.unwrap_or_else(|never| match never {}))
     };

@@ -343,3 +343,42 @@ fn exported_definitions_recreate_the_topology() {
     assert!(other.0.head.contains("courant-skipped: users"), "{}", other.0.head);
     site.await_log(&["imported definitions without", "users"]);
 }
+
+#[test]
+fn a_headers_binding_without_arguments_is_named_by_its_key() {
+    let ((_site, mut api), path) = (start(""), "/bindings/%2F/e/amq.headers/q/q");
+    api.run("201 PUT /queues/%2F/q");
+    // The last name is that of earlier releases.
+    for (key, name) in [("", "~"), ("k", "k"), ("k", "k~b2f01832")] {
+        api.call(201, &format!("POST {path} {}", json!({"routing_key": key})));
+        api.call(204, &format!("DELETE {path}/{name}"));
+        assert_eq!(api.get(path), json!([]));
+    }
+}
+
+/// An export in which a quorum queue has the default delivery limit.
+const OF_VERSION_4: &str = r#"{"rabbit_version":"4.1.0",
+    "queues":[{"name":"q","vhost":"/","durable":true,"arguments":{"x-queue-type":"quorum"}}]}"#;
+
+#[test]
+fn an_import_reports_the_policy_for_the_default_delivery_limit() {
+    let (site, mut api) = start("");
+    api.call(204, &format!("POST /definitions {OF_VERSION_4}"));
+    assert!(api.0.head.contains("courant-warning"), "{}", api.0.head);
+    site.await_log(&["20 redeliveries", "delivery-limit"]);
+    let policy = api.0.head.split_once("/delivery-limit ").unwrap().1.lines().next().unwrap();
+    let request = format!("PUT /policies/%2F/p {policy}");
+    api.call(201, &request);
+    api.call(204, &format!("POST /definitions \u{feff}{OF_VERSION_4}"));
+    assert!(!api.0.head.contains("courant-warning"), "{}", api.0.head);
+}
+
+#[test]
+fn the_import_command_prints_the_policy_for_the_default_delivery_limit() {
+    let broker = courant_e2e::broker::Broker::start();
+    std::fs::write(broker.folder().join("d.json"), OF_VERSION_4).unwrap();
+    let report = broker.shell("courant import rabbitmq d.json").stdout;
+    let command = report.split_once("each namespace: ").unwrap().1.lines().next().unwrap();
+    let ended = broker.shell(command);
+    assert!(ended.status.success(), "{ended:?}");
+}

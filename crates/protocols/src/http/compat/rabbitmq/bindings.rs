@@ -100,6 +100,7 @@ impl Binding {
         let to =
             if is_to_queue { BindTo::Queue(destination) } else { BindTo::Exchange(destination) };
         if session.routed().exchange_kind(source, to).await == Some(ExchangeKind::Headers) {
+            binding.written = Some(binding.arguments.clone());
             let arguments = &mut binding.arguments;
             for value in arguments.values_mut().filter(|it| it.is_array() || it.is_object()) {
                 *value = value.to_string().into();
@@ -113,10 +114,22 @@ impl Binding {
     /// the same as in `RabbitMQ`.
     fn properties_key(&self) -> String {
         let key = escape(&self.routing_key, "+");
-        if self.arguments.is_empty() {
-            return if key.is_empty() { "~".to_owned() } else { key };
+        if self.has_arguments() {
+            self.key_with_checksum()
+        } else if key.is_empty() {
+            "~".to_owned()
+        } else {
+            key
         }
-        // Tools store the key, so it must be the same in every version.
+    }
+
+    fn has_arguments(&self) -> bool {
+        !self.written.as_ref().unwrap_or(&self.arguments).is_empty()
+    }
+
+    /// Tools store this key, so it must be the same in every version.
+    fn key_with_checksum(&self) -> String {
+        let key = escape(&self.routing_key, "+");
         let mut checksum = flate2::Crc::new();
         checksum.update(json!(self.arguments).to_string().as_bytes());
         format!("{key}~{:08x}", checksum.sum())
@@ -262,8 +275,12 @@ impl Between {
 
     async fn one(&self, session: &mut Session) -> Result<Binding, Problem> {
         let mut all = self.all(session).await?.into_iter();
-        // Some clients send the routing key itself, encoded only once.
-        let is_key = |it: &Binding| it.arguments.is_empty() && it.routing_key == self.key;
+        // Some clients send the routing key itself, encoded only once. Earlier releases gave every
+        // headers binding a checksum.
+        let is_key = |it: &Binding| {
+            !it.has_arguments()
+                && (it.routing_key == self.key || it.key_with_checksum() == self.key)
+        };
         let found = all.clone().find(|it| it.properties_key() == self.key);
         found.or_else(|| all.find(is_key)).ok_or_else(|| {
             Problem::new(Refusal::NoSuchBinding, format!("binding {:?} does not exist", self.key))

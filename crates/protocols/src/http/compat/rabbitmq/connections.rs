@@ -1,25 +1,31 @@
 //! Connections, channels and consumers.
 //!
-//! The broker reports the sums of a connection's channels, so each connection has one channel here.
+//! A connection of a protocol other than AMQP is shown with one channel.
 
 use std::collections::HashMap;
 
 use axum::Json;
-use axum::http::StatusCode;
+use axum::http::{Method, StatusCode};
 use courant::{
-    Collection, Item, Listening, Resource, Session, SessionId, SessionReport, Settling,
-    SubscriptionReport,
+    ChannelReport, Collection, Details, Item, Listening, Resource, Session, SessionId,
+    SessionReport, Settling, SubscriptionReport,
 };
 use serde_json::{Value, json};
 
-use super::listing::{Listing, Scope, all};
-use super::{Answer, NODE, Reply, Status};
+use super::listing::{Listing, Scope, all, merge};
+use super::members::Members;
+use super::{Answer, Reply, Status};
 use crate::http::caller::Caller;
 use crate::http::input::Path;
 use crate::http::problem::{Problem, not_found};
+use crate::http::tags::Tag;
 
 /// A connection and its virtual host.
-type Connection = (String, SessionReport);
+pub(super) struct Connection {
+    vhost: String,
+    report: SessionReport,
+    details: Details,
+}
 
 /// Returns a name that no other connection has had since the broker started.
 fn name_of(protocol: &str, SessionId(key): SessionId) -> String {
@@ -30,8 +36,8 @@ fn name(report: &SessionReport) -> String {
     name_of(report.client.door, report.listed.id)
 }
 
-fn channel_name(connection: &str) -> String {
-    format!("{connection} (1)")
+fn channel_name(connection: &str, number: u16) -> String {
+    format!("{connection} ({number})")
 }
 
 fn peer_host(report: &SessionReport) -> String {
@@ -48,100 +54,211 @@ pub(super) async fn reports(session: &mut Session) -> Result<Vec<SessionReport>,
     Ok(reports.collect())
 }
 
-async fn connections(caller: &Caller, scope: &Scope) -> Result<Vec<Connection>, Problem> {
+/// Returns the connections that the caller may see. Those of other users require `monitoring`.
+pub(super) async fn visible(caller: &Caller, scope: &Scope) -> Result<Vec<Connection>, Problem> {
+    let sees_all = caller.tagged().is_none_or(|it| Tag::Monitoring.is_held(&it, &Method::GET, ""));
+    let mut found = inspectable(caller, scope).await?;
+    found.retain(|it| sees_all || it.report.listed.user == caller.user());
+    Ok(found)
+}
+
+async fn inspectable(caller: &Caller, scope: &Scope) -> Result<Vec<Connection>, Problem> {
     let mut found = Vec::new();
     for vhost in scope.vhosts(caller).await? {
-        let reports = reports(&mut caller.session_in(&vhost)?).await?;
-        found.extend(reports.into_iter().map(|report| (vhost.clone(), report)));
+        for entry in all(&mut caller.session_in(&vhost)?, Collection::Sessions, None).await? {
+            if let Item::Session(report) = entry.item {
+                found.push(Connection { vhost: vhost.clone(), report, details: entry.details });
+            }
+        }
     }
     Ok(found)
 }
 
+/// Checks the tag for reading or deleting something that belongs to a user.
+pub(super) fn permit(
+    caller: &Caller,
+    method: &Method,
+    owner: &str,
+    vhost: &str,
+) -> Result<(), Problem> {
+    let tag = if method.is_safe() { Tag::Monitoring } else { Tag::Administrator };
+    let user = caller.tagged().filter(|_| owner != caller.user());
+    tag.require(user.as_ref(), method, vhost).inspect_err(|_| caller.report_missing_tag(method))
+}
+
 async fn find(caller: &Caller, wanted: &str) -> Result<Connection, Problem> {
-    let mut all = connections(caller, &Scope(None)).await?.into_iter();
-    all.find(|(_, report)| name(report) == wanted).ok_or_else(|| not_found("connection", wanted))
+    let mut all = inspectable(caller, &Scope(None)).await?.into_iter();
+    let found = all.find(|it| name(&it.report) == wanted);
+    let found = found.ok_or_else(|| not_found("connection", wanted))?;
+    permit(caller, &Method::GET, &found.report.listed.user, &found.vhost).map(|()| found)
 }
 
-fn render((vhost, report): &Connection) -> Value {
-    let protocol = match report.client.door {
-        "amqp" => "AMQP 0-9-1",
-        "mqtt" => "MQTT",
-        other => other,
-    };
-    json!({
-        "name": name(report),
-        "vhost": vhost,
-        "node": NODE,
-        "user": report.listed.user,
-        "type": "network",
-        "protocol": protocol,
-        "state": if report.is_stalled { "flow" } else { "running" },
-        "channels": 1,
-        "connected_at": report.since_ms,
-        "peer_host": peer_host(report),
-        "peer_port": 0,
-        "send_pend": report.bytes,
-        "user_provided_name": report.client.id,
-        "client_properties": {"connection_name": report.client.id},
-    })
+impl Connection {
+    pub(super) fn channel_count(&self) -> usize {
+        if self.report.client.door == "amqp" { self.details.channels.len() } else { 1 }
+    }
+
+    fn render(&self, members: &Members) -> Value {
+        let Self { vhost, report, details } = self;
+        let protocol = match report.client.door {
+            "amqp" => "AMQP 0-9-1",
+            "mqtt" => "MQTT",
+            other => other,
+        };
+        let mut object = json!({
+            "name": name(report),
+            "vhost": vhost,
+            "node": members.own(),
+            "user": report.listed.user,
+            "type": "network",
+            "protocol": protocol,
+            "state": if report.is_stalled { "flow" } else { "running" },
+            "channels": self.channel_count(),
+            "connected_at": report.since_ms,
+            "peer_host": peer_host(report),
+            "peer_port": 0,
+            "send_pend": report.bytes,
+            "user_provided_name": report.client.id,
+        });
+        merge(&mut object, crate::amqp::arguments::parsed(details.handshake.as_deref()).into());
+        object["client_properties"]["connection_name"] = json!(report.client.id);
+        if report.client.door == "mqtt" {
+            object["client_properties"]["client_id"] = json!(report.client.id);
+        }
+        object
+    }
+
+    fn render_channels(&self, members: &Members) -> Vec<Value> {
+        let Self { vhost, report, details } = self;
+        let render = |channel: Option<&ChannelReport>| {
+            let number = channel.map_or(1, |it| it.number);
+            json!({
+                "name": channel_name(&name(report), number),
+                "number": number,
+                "vhost": vhost,
+                "node": members.own(),
+                "user": report.listed.user,
+                "state": if report.is_stalled { "flow" } else { "running" },
+                "consumer_count": channel.map_or(report.listed.subscriptions, |it| it.consumers),
+                "messages_unacknowledged": channel.map_or(report.listed.open, |it| it.unacked),
+                "message_stats": {
+                    "publish": channel.map_or(report.published, |it| it.published),
+                    "ack": channel.map_or(report.settled, |it| it.settled),
+                },
+                "connection_details":
+                    {"name": name(report), "peer_host": peer_host(report), "peer_port": 0},
+            })
+        };
+        (0..self.channel_count()).map(|index| render(details.channels.get(index))).collect()
+    }
+
+    /// Returns false if the connection has ended already.
+    async fn close(&self, caller: &Caller) -> Result<bool, Problem> {
+        permit(caller, &Method::DELETE, &self.report.listed.user, &self.vhost)?;
+        let SessionId(key) = self.report.listed.id;
+        let id = format!("{}.{}", key.index, key.generation);
+        Ok(caller.session_in(&self.vhost)?.close_any_connection(&id).await?)
+    }
 }
 
-fn render_channel((vhost, report): &Connection) -> Value {
-    json!({
-        "name": channel_name(&name(report)),
-        "number": 1,
-        "vhost": vhost,
-        "node": NODE,
-        "user": report.listed.user,
-        "state": if report.is_stalled { "flow" } else { "running" },
-        "consumer_count": report.listed.subscriptions,
-        "messages_unacknowledged": report.listed.open,
-        "message_stats": {"publish": report.published, "ack": report.settled},
-        "connection_details":
-            {"name": name(report), "peer_host": peer_host(report), "peer_port": 0},
-    })
+pub(super) async fn list(
+    caller: Caller,
+    members: Members,
+    scope: Scope,
+    listing: Listing,
+) -> Reply {
+    listing.values(visible(&caller, &scope).await?.iter().map(|it| it.render(&members)).collect())
 }
 
-pub(super) async fn list(caller: Caller, scope: Scope, listing: Listing) -> Reply {
-    listing.values(connections(&caller, &scope).await?.iter().map(render).collect())
-}
-
-pub(super) async fn show(caller: Caller, Path(name): Path<String>, listing: Listing) -> Answer {
-    Ok(Json(listing.select(render(&find(&caller, &name).await?))))
+pub(super) async fn show(
+    caller: Caller,
+    members: Members,
+    Path(name): Path<String>,
+    listing: Listing,
+) -> Answer {
+    Ok(Json(listing.select(find(&caller, &name).await?.render(&members))))
 }
 
 pub(super) async fn close(caller: Caller, Path(name): Path<String>) -> Status {
-    let all = connections(&caller, &Scope(None)).await?;
-    // A user without the permission is denied even if the connection is unknown.
-    let (session, id) = match all.iter().find(|(_, report)| self::name(report) == name) {
-        Some((vhost, _)) => (Some(caller.session_in(vhost)?), name.rsplit('-').next()),
-        None => (caller.any_session()?, None),
+    let all = inspectable(&caller, &Scope(None)).await?;
+    let is_closed = if let Some(found) = all.iter().find(|it| self::name(&it.report) == name) {
+        found.close(&caller).await?
+    } else {
+        permit_closing(&caller).await?;
+        false
     };
-    if let Some(mut session) = session
-        && session.close_any_connection(id.unwrap_or_default()).await?
-    {
-        return Ok(StatusCode::NO_CONTENT);
+    is_closed.then_some(StatusCode::NO_CONTENT).ok_or_else(|| not_found("connection", &name))
+}
+
+/// Denies a user who may not close connections, even if that user can see none.
+async fn permit_closing(caller: &Caller) -> Result<(), Problem> {
+    if let Some(mut session) = caller.any_session()? {
+        session.close_any_connection("").await?;
     }
-    Err(not_found("connection", &name))
+    Ok(())
 }
 
-pub(super) async fn list_channels(caller: Caller, scope: Scope, listing: Listing) -> Reply {
-    listing.values(connections(&caller, &scope).await?.iter().map(render_channel).collect())
+async fn of_user(caller: &Caller, method: &Method, user: &str) -> Result<Vec<Connection>, Problem> {
+    permit(caller, method, user, "")?;
+    let mut found = inspectable(caller, &Scope(None)).await?;
+    found.retain(|it| it.report.listed.user == user);
+    Ok(found)
 }
 
-pub(super) async fn channels_of(caller: Caller, Path(name): Path<String>, list: Listing) -> Reply {
-    list.values(vec![render_channel(&find(&caller, &name).await?)])
+pub(super) async fn list_of_user(
+    caller: Caller,
+    members: Members,
+    Path(user): Path<String>,
+    listing: Listing,
+) -> Reply {
+    let found = of_user(&caller, &Method::GET, &user).await?;
+    listing.values(found.iter().map(|it| it.render(&members)).collect())
 }
 
-pub(super) async fn show_channel(caller: Caller, Path(name): Path<String>) -> Answer {
-    let connection = name.strip_suffix(&channel_name(""));
-    let connection = connection.ok_or_else(|| not_found("channel", &name))?;
-    Ok(Json(render_channel(&find(&caller, connection).await?)))
+pub(super) async fn close_of_user(caller: Caller, Path(user): Path<String>) -> Status {
+    let found = of_user(&caller, &Method::DELETE, &user).await?;
+    if found.is_empty() {
+        permit_closing(&caller).await?;
+    }
+    for connection in found {
+        connection.close(&caller).await?;
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+pub(super) async fn list_channels(
+    caller: Caller,
+    members: Members,
+    scope: Scope,
+    listing: Listing,
+) -> Reply {
+    let found = visible(&caller, &scope).await?;
+    listing.values(found.iter().flat_map(|it| it.render_channels(&members)).collect())
+}
+
+pub(super) async fn channels_of(
+    caller: Caller,
+    members: Members,
+    Path(name): Path<String>,
+    list: Listing,
+) -> Reply {
+    list.values(find(&caller, &name).await?.render_channels(&members))
+}
+
+pub(super) async fn show_channel(
+    caller: Caller,
+    members: Members,
+    Path(name): Path<String>,
+) -> Answer {
+    let (connection, _) = name.split_once(' ').ok_or_else(|| not_found("channel", &name))?;
+    let mut channels = find(&caller, connection).await?.render_channels(&members).into_iter();
+    channels.find(|it| it["name"] == name).map(Json).ok_or_else(|| not_found("channel", &name))
 }
 
 /// Returns the consumers of a virtual host or of one queue, each with the name of its queue.
 pub(super) async fn consumers(
     session: &mut Session,
+    members: &Members,
     vhost: &str,
     queue: Option<&str>,
 ) -> Result<Vec<(String, Value)>, Problem> {
@@ -149,33 +266,39 @@ pub(super) async fn consumers(
     let reports = if found.is_empty() { Vec::new() } else { reports(session).await? };
     let by_id: HashMap<_, _> = reports.iter().map(|report| (report.listed.id, report)).collect();
     let consumers = found.iter().filter_map(|entry| match &entry.item {
-        Item::Subscription(it) => render_consumer(vhost, it, by_id.get(&it.session).copied()),
+        Item::Subscription(it) => {
+            render_consumer(members, vhost, it, &entry.details, by_id.get(&it.session).copied())
+        }
         _ => None,
     });
     Ok(consumers.collect())
 }
 
 fn render_consumer(
+    members: &Members,
     vhost: &str,
     report: &SubscriptionReport,
+    details: &Details,
     connection: Option<&SessionReport>,
 ) -> Option<(String, Value)> {
     let Listening::Queue(listed) = &report.listening else { return None };
     let connection_name = name_of(report.door, report.session);
+    let number = details.channel.unwrap_or(1);
+    let activity = details.is_active.map(|it| if it { "single_active" } else { "waiting" });
     let consumer = json!({
         "consumer_tag": String::from_utf8_lossy(report.name.as_deref().unwrap_or_default()),
         "queue": {"name": listed.queue.as_str(), "vhost": vhost},
         "ack_required": listed.settling == Settling::Manual,
         "prefetch_count": u16::try_from(listed.credit).unwrap_or(0),
-        "exclusive": false,
-        "active": true,
-        "activity_status": "up",
+        "exclusive": details.is_exclusive,
+        "active": details.is_active != Some(false),
+        "activity_status": activity.unwrap_or("up"),
         "arguments": {},
         "channel_details": {
-            "name": channel_name(&connection_name),
-            "number": 1,
+            "name": channel_name(&connection_name, number),
+            "number": number,
             "connection_name": connection_name,
-            "node": NODE,
+            "node": members.own(),
             "user": connection.map_or("", |it| it.listed.user.as_str()),
             "peer_host": connection.map(peer_host).unwrap_or_default(),
             "peer_port": 0,
@@ -184,10 +307,15 @@ fn render_consumer(
     Some((listed.queue.to_string(), consumer))
 }
 
-pub(super) async fn list_consumers(caller: Caller, scope: Scope, listing: Listing) -> Reply {
+pub(super) async fn list_consumers(
+    caller: Caller,
+    members: Members,
+    scope: Scope,
+    listing: Listing,
+) -> Reply {
     let mut found = Vec::new();
     for vhost in scope.vhosts(&caller).await? {
-        found.extend(consumers(&mut caller.session_in(&vhost)?, &vhost, None).await?);
+        found.extend(consumers(&mut caller.session_in(&vhost)?, &members, &vhost, None).await?);
     }
     listing.items(found, |(queue, _)| queue, |(_, consumer)| consumer.clone())
 }

@@ -2,8 +2,10 @@
 //!
 //! Users and permissions are not exported, because no response contains a password hash.
 
+use std::collections::BTreeSet;
+
 use axum::Json;
-use axum::http::StatusCode;
+use axum::http::{HeaderValue, StatusCode};
 use axum::response::IntoResponse as _;
 use courant::{Operation, Session};
 use serde_json::{Value, json};
@@ -22,6 +24,12 @@ const SECTIONS: [&str; 5] = ["parameters", "policies", "exchanges", "queues", "b
 const ACCESS_SECTIONS: [&str; 3] = ["users", "permissions", "topic_permissions"];
 /// The component of the parameter that holds the limits of a virtual host.
 const VHOST_LIMITS: &str = "vhost-limits";
+
+/// The report on quorum queues that have lost their default delivery limit.
+const NO_DELIVERY_LIMIT: &str = "RabbitMQ 4 limits quorum queues to 20 redeliveries by default, \
+    but Courant does not. To restore the limit, add \"delivery-limit\":20 to their policies, or \
+    send PUT /api/policies/VHOST/delivery-limit {\"pattern\":\".*\",\
+    \"apply-to\":\"quorum_queues\",\"priority\":-1,\"definition\":{\"delivery-limit\":20}}";
 
 /// Copies some fields of an object.
 fn pick(object: &Value, keys: &[&str]) -> Value {
@@ -140,7 +148,43 @@ pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fie
         }
     }
     skipped.dedup();
-    Ok(report(&caller, &skipped.join(", ")))
+    let mut response = report(&caller, &skipped.join(", "));
+    let version = document.0.get("rabbit_version").or(document.0.get("rabbitmq_version"));
+    if version.and_then(|it| it.as_str()?.split('.').next()?.parse::<u32>().ok()) >= Some(4) {
+        let queues = sections.iter().filter(|it| it.0 == "queues").flat_map(|it| &it.1);
+        let vhosts =
+            queues.filter_map(|it| only.as_deref().or(it.required("vhost").ok())).collect();
+        if report_delivery_limits(&caller, vhosts).await? {
+            response
+                .headers_mut()
+                .insert("courant-warning", HeaderValue::from_static(NO_DELIVERY_LIMIT));
+        }
+    }
+    Ok(response)
+}
+
+/// Logs the virtual hosts in which a quorum queue has no delivery limit from an argument or a
+/// policy. Returns true if there are any.
+async fn report_delivery_limits(caller: &Caller, vhosts: BTreeSet<&str>) -> Result<bool, Problem> {
+    let is_unlimited = |(_, queue, details): &&queues::Queue| {
+        let (own, applied) =
+            (translate::queue(&queue.policies), translate::applied_policies(details));
+        own["type"] == "quorum"
+            && queue.policies.max_attempts.is_none()
+            && own["arguments"]["x-delivery-limit"].is_null()
+            && applied["effective_policy_definition"]["delivery-limit"].is_null()
+    };
+    let mut has_any = false;
+    for vhost in vhosts {
+        let all = queues::of_vhost(&mut caller.session_in(vhost)?).await?;
+        let queues = all.iter().filter(is_unlimited).count();
+        has_any |= queues > 0;
+        // Other users must not be able to fill the log.
+        if queues > 0 && caller.principal().may_make(vhost) {
+            tracing::warn!(user = caller.user(), vhost, queues, "{NO_DELIVERY_LIMIT}");
+        }
+    }
+    Ok(has_any)
 }
 
 /// Imports users and permissions, if `is_allowed` is true. Returns the sections with skipped

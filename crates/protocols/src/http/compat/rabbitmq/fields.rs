@@ -18,8 +18,10 @@ impl<S: Send + Sync> FromRequest<S> for Fields {
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
         let body = input::json_body(request).await?;
-        json::check(&body, 0)?;
-        if body.is_empty() { Ok(Self::default()) } else { input::parse(&body).map(Self) }
+        // Editors on Windows start a file with a byte order mark.
+        let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body);
+        json::check(body, 0)?;
+        if body.is_empty() { Ok(Self::default()) } else { input::parse(body).map(Self) }
     }
 }
 

@@ -1,56 +1,35 @@
-//! The health checks. They require a login, but no permission.
+//! The health checks about the whole broker. They require a login, but no permission.
 
 use std::sync::Arc;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use axum::{Extension, Json, Router};
+use axum::{Json, Router};
 use courant::{Alarm, Client, Principal};
 use serde_json::json;
 
-use super::{Listener, Reply};
+use super::Reply;
 use crate::http::caller::Caller;
 use crate::http::erased::erased;
 use crate::http::input::Path;
 use crate::http::problem::Problem;
 
-/// The checks that fail only while the broker is stopping.
-const SERVICE_CHECKS: [&str; 9] = [
-    "is-in-service",
-    "ready-to-serve-clients",
-    "below-node-connection-limit",
-    "metadata-store/initialized",
-    "metadata-store/initialized/with-data",
-    "quorum-queues-without-elected-leaders/all-vhosts",
-    "quorum-queues-without-elected-leaders/all-vhosts/pattern/{pattern}",
-    "quorum-queues-without-elected-leaders/vhost/{vhost}",
-    "quorum-queues-without-elected-leaders/vhost/{vhost}/pattern/{pattern}",
-];
-
 pub(super) fn routes() -> Router {
-    let router = Router::new()
+    Router::new()
         .route("/api/aliveness-test/{vhost}", get(erased!(is_alive)))
         .route("/api/healthchecks/node", get(erased!(alarms)))
         .route("/api/healthchecks/node/{node}", get(erased!(alarms)))
         .route("/api/health/checks/alarms", get(erased!(alarms)))
-        .route("/api/health/checks/local-alarms", get(erased!(alarms)))
         .route("/api/health/checks/virtual-hosts", get(erased!(alarms)))
-        .route("/api/health/checks/node-is-mirror-sync-critical", get(erased!(healthy)))
-        .route("/api/health/checks/node-is-quorum-critical", get(erased!(healthy)))
         .route(
             "/api/health/checks/certificate-expiration/{within}/{unit}",
             get(erased!(certificate)),
         )
-        .route("/api/health/checks/port-listener/{port}", get(erased!(has_port)))
-        .route("/api/health/checks/protocol-listener/{protocol}", get(erased!(has_protocols)));
-    SERVICE_CHECKS.iter().fold(router, |router, check| {
-        router.route(&format!("/api/health/checks/{check}"), get(erased!(is_in_service)))
-    })
 }
 
 /// Returns a success, or the failure with the given reason.
-fn result(failure: Option<String>) -> Response {
+pub(super) fn result(failure: Option<String>) -> Response {
     let Some(reason) = failure else { return Json(json!({"status": "ok"})).into_response() };
     let body = Json(json!({"status": "failed", "reason": reason}));
     (StatusCode::SERVICE_UNAVAILABLE, body).into_response()
@@ -62,14 +41,20 @@ async fn is_alive(caller: Caller, Path(vhost): Path<String>) -> Reply {
 }
 
 async fn alarms(caller: Caller) -> Response {
-    let broker = &caller.connection.gate.broker;
-    if broker.is_poisoned() {
+    let is_poisoned = caller.connection.gate.broker.is_poisoned();
+    match alarms_on(&caller).await {
+        Ok(on) => alarm_result(is_poisoned, on.into_iter()),
+        Err(problem) => result(Some(problem.detail)),
+    }
+}
+
+pub(super) fn alarm_result(is_poisoned: bool, alarms: impl Iterator<Item = Alarm>) -> Response {
+    if is_poisoned {
         return result(Some("the write-ahead log cannot be written".to_owned()));
     }
-    let on: Vec<_> = match alarms_on(&caller).await {
-        Ok(on) => on.into_iter().map(Alarm::as_str).collect(),
-        Err(problem) => return result(Some(problem.detail)),
-    };
+    let mut on: Vec<_> = alarms.map(Alarm::as_str).collect();
+    on.sort_unstable();
+    on.dedup();
     result((!on.is_empty()).then(|| format!("resource alarms in effect: {}", on.join(", "))))
 }
 
@@ -87,16 +72,6 @@ pub(super) async fn alarms_on(caller: &Caller) -> Result<Vec<Alarm>, Problem> {
     Ok(all.into_iter().filter(|(_, since)| *since > 0).map(|(alarm, _)| alarm).collect())
 }
 
-async fn is_in_service(caller: Caller) -> Response {
-    let broker = &caller.connection.gate.broker;
-    let is_stopping = broker.is_poisoned() || broker.is_closing();
-    result(is_stopping.then(|| "the broker is stopping".to_owned()))
-}
-
-async fn healthy(_: Caller) -> Response {
-    result(None)
-}
-
 async fn certificate(caller: Caller, Path((within, unit)): Path<(u64, String)>) -> Reply {
     let days = match &*unit {
         "days" => 1,
@@ -110,24 +85,4 @@ async fn certificate(caller: Caller, Path((within, unit)): Path<(u64, String)>) 
     let expiry_s = caller.connection.gate.broker.certificate_expiry();
     let expires = expiry_s.is_some_and(|expiry_s| expiry_s <= until_s);
     Ok(result(expires.then(|| format!("the certificate expires within {within} {unit}"))))
-}
-
-async fn has_port(
-    _: Caller,
-    Path(port): Path<u16>,
-    Extension(listeners): Extension<Arc<[Listener]>>,
-) -> Response {
-    let is_missing = listeners.iter().all(|listener| listener.port != port);
-    result(is_missing.then(|| format!("no active listener on port {port}")))
-}
-
-async fn has_protocols(
-    _: Caller,
-    Path(protocols): Path<String>,
-    Extension(listeners): Extension<Arc<[Listener]>>,
-) -> Response {
-    let protocols = protocols.to_ascii_lowercase();
-    let is_missing = |name: &&str| !listeners.iter().any(|it| name.starts_with(it.protocol));
-    let missing = protocols.split(',').find(is_missing);
-    result(missing.map(|protocol| format!("no active listener for {protocol}")))
 }

@@ -14,12 +14,15 @@ mod fields;
 mod health;
 mod limits;
 mod listing;
+mod members;
 mod messages;
 mod node;
 mod policies;
+pub(crate) mod probes;
 mod properties;
 mod queues;
 mod translate;
+mod user_limits;
 mod users;
 mod vhosts;
 
@@ -29,7 +32,7 @@ use axum::routing::{delete, get, post, put};
 use axum::{Extension, Router};
 
 use crate::http::erased::erased;
-use crate::net::acceptor::Listening;
+use crate::net::acceptor::Port;
 
 pub(crate) use error::translate as translate_error;
 
@@ -39,16 +42,18 @@ pub(crate) struct Listener {
     /// `amqp`, `mqtt`, `http` or `courant`.
     pub(crate) protocol: &'static str,
     pub(crate) port: u16,
+    /// One permit for each further connection that it accepts.
+    permits: Arc<tokio::sync::Semaphore>,
 }
 
 impl Listener {
-    pub(crate) fn new(protocol: &'static str, listening: &Listening) -> Self {
-        Self { protocol, port: listening.local_addr().port() }
+    pub(crate) fn new(protocol: &'static str, port: u16, state: &Port) -> Self {
+        Self { protocol, port, permits: Arc::clone(&state.permits) }
     }
 }
 
-/// The name of the only node.
-const NODE: &str = "courant@localhost";
+/// The header in which a node that forwards a request states its own address.
+pub(crate) const ADDRESSED_NODE: &str = "courant-addressed-node";
 /// The version of `RabbitMQ` that the API reports.
 const VERSION: &str = "3.13.7";
 
@@ -57,7 +62,8 @@ type Reply = Result<axum::response::Response, crate::http::problem::Problem>;
 type Status = Result<axum::http::StatusCode, crate::http::problem::Problem>;
 
 pub(crate) fn routes(listeners: Arc<[Listener]>) -> Router {
-    topology().merge(broker()).merge(health::routes()).layer(Extension(listeners))
+    let probes = probes::routes(Arc::clone(&listeners));
+    topology().merge(broker()).merge(health::routes()).layer(Extension(listeners)).merge(probes)
 }
 
 fn topology() -> Router {
@@ -75,6 +81,7 @@ fn topology() -> Router {
         .route("/api/vhosts", get(erased!(vhosts::list)))
         .route("/api/vhosts/{vhost}", vhost)
         .route("/api/queues", get(erased!(queues::list)))
+        .route("/api/queues/detailed", get(erased!(queues::list)))
         .route("/api/queues/{vhost}", get(erased!(queues::list)))
         .route("/api/queues/{vhost}/{queue}", queue)
         .route("/api/queues/{vhost}/{queue}/contents", delete(erased!(queues::purge)))
@@ -92,6 +99,7 @@ fn topology() -> Router {
         .route("/api/bindings/{vhost}", get(erased!(bindings::list)))
         .route("/api/bindings/{vhost}/e/{source}/{type}/{destination}", between)
         .route("/api/bindings/{vhost}/e/{source}/{type}/{destination}/{key}", binding)
+        .route("/api/all-configuration", definitions.clone())
         .route("/api/definitions", definitions.clone())
         .route("/api/definitions/{vhost}", definitions)
         .merge(policies::routes())
@@ -108,6 +116,8 @@ fn broker() -> Router {
         .route("/api/overview", get(erased!(node::overview)))
         .route("/api/nodes", get(erased!(node::list)))
         .route("/api/nodes/{node}", get(erased!(node::show)))
+        .route("/api/nodes/{node}/memory", get(erased!(node::memory)))
+        .route("/api/federation-links", get(erased!(node::nothing)))
         .route("/api/cluster-name", get(erased!(node::cluster_name)))
         .route("/api/version", get(erased!(node::version)))
         .route("/api/feature-flags", get(erased!(node::feature_flags)))
@@ -117,13 +127,17 @@ fn broker() -> Router {
         .route("/api/parameters", get(erased!(node::nothing)))
         .route("/api/global-parameters", get(erased!(node::nothing)))
         .route("/api/vhost-limits", get(erased!(limits::list)))
-        .route("/api/user-limits", get(erased!(node::nothing)))
+        .route("/api/user-limits", get(erased!(user_limits::list)))
         .route("/api/vhost-limits/{vhost}", get(erased!(limits::list)))
         .route(
             "/api/vhost-limits/{vhost}/{limit}",
             put(erased!(limits::put)).delete(erased!(limits::delete)),
         )
-        .route("/api/user-limits/{user}", get(erased!(node::nothing)))
+        .route("/api/user-limits/{user}", get(erased!(user_limits::show)))
+        .route(
+            "/api/user-limits/{user}/{limit}",
+            put(erased!(user_limits::put)).delete(erased!(user_limits::delete)),
+        )
         .route("/api/parameters/{component}", get(erased!(node::nothing)))
         .route("/api/parameters/{component}/{vhost}", get(erased!(vhosts::nothing)))
         .route("/api/connections", get(erased!(connections::list)))
@@ -133,6 +147,10 @@ fn broker() -> Router {
         )
         .route("/api/connections/{connection}/channels", get(erased!(connections::channels_of)))
         .route("/api/vhosts/{vhost}/connections", get(erased!(connections::list)))
+        .route(
+            "/api/connections/username/{user}",
+            get(erased!(connections::list_of_user)).delete(erased!(connections::close_of_user)),
+        )
         .route("/api/channels", get(erased!(connections::list_channels)))
         .route("/api/channels/{channel}", get(erased!(connections::show_channel)))
         .route("/api/vhosts/{vhost}/channels", get(erased!(connections::list_channels)))
@@ -140,6 +158,8 @@ fn broker() -> Router {
         .route("/api/consumers/{vhost}", get(erased!(connections::list_consumers)))
         .route("/api/whoami", get(erased!(users::whoami)))
         .route("/api/users", get(erased!(users::list)))
+        .route("/api/users/bulk-delete", post(erased!(users::delete_many)))
+        .route("/api/users/without-permissions", get(erased!(users::without_permissions)))
         .route("/api/users/{user}", user)
         .route("/api/users/{user}/permissions", get(erased!(users::permissions_of)))
         .route("/api/permissions", get(erased!(users::list_permissions)))

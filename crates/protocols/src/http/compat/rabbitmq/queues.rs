@@ -14,7 +14,8 @@ use serde_json::{Value, json};
 use super::error::declared;
 use super::fields::Fields;
 use super::listing::{Listing, Scope, all, merge};
-use super::{Answer, NODE, Reply, Status, connections, translate};
+use super::members::{Members, Quorum};
+use super::{Answer, Reply, Status, connections, translate};
 use crate::http::caller::Caller;
 use crate::http::input::{Names, Path, Query};
 use crate::http::problem::Problem;
@@ -101,23 +102,26 @@ struct Context {
 impl Context {
     async fn new(
         session: &mut Session,
+        members: &Members,
         vhost: String,
         queue: Option<&str>,
     ) -> Result<Self, Problem> {
         let mut consumers = HashMap::<_, Vec<_>>::new();
-        for (queue, consumer) in connections::consumers(session, &vhost, queue).await? {
+        for (queue, consumer) in connections::consumers(session, members, &vhost, queue).await? {
             consumers.entry(queue).or_default().push(consumer);
         }
         Ok(Self { vhost, consumers })
     }
 
-    fn render(&self, (name, queue, details): &Queue) -> Value {
+    fn render(&self, cluster: &Members, (name, queue, details): &Queue) -> Value {
+        let Quorum { leader, members, online } = cluster.quorum_of(&self.vhost, name);
+        let leader = leader.unwrap_or_else(|| cluster.own());
         let mut totals = Totals::default();
         totals.add(&queue.counts, details);
         let mut object = json!({
             "name": name,
             "vhost": self.vhost,
-            "node": NODE,
+            "node": leader,
             "state": "running",
             "exclusive": queue.policies.exclusive,
             "consumers": queue.counts.subscriptions,
@@ -129,35 +133,45 @@ impl Context {
         merge(&mut object, translate::queue(&queue.policies));
         merge(&mut object, translate::applied_policies(details));
         if object["type"] == "quorum" {
-            merge(&mut object, json!({"leader": NODE, "members": [NODE], "online": [NODE]}));
+            merge(&mut object, json!({"leader": leader, "members": members, "online": online}));
         }
         object
     }
 }
 
-pub(super) async fn list(caller: Caller, scope: Scope, listing: Listing) -> Reply {
+pub(super) async fn list(
+    caller: Caller,
+    members: Members,
+    scope: Scope,
+    listing: Listing,
+) -> Reply {
     let (mut contexts, mut found) = (Vec::new(), Vec::new());
     for vhost in scope.vhosts(&caller).await? {
         let mut session = caller.session_in(&vhost)?;
         let queues = of_vhost(&mut session).await?;
         found.extend(queues.into_iter().map(|queue| (queue, contexts.len())));
-        contexts.push(Context::new(&mut session, vhost, None).await?);
+        contexts.push(Context::new(&mut session, &members, vhost, None).await?);
     }
     listing.items(
         found,
         |((name, ..), _)| name,
-        |(queue, context)| contexts[*context].render(queue),
+        |(queue, context)| contexts[*context].render(&members, queue),
     )
 }
 
-pub(super) async fn show(caller: Caller, Path((vhost, name)): Names, listing: Listing) -> Answer {
+pub(super) async fn show(
+    caller: Caller,
+    members: Members,
+    Path((vhost, name)): Names,
+    listing: Listing,
+) -> Answer {
     let mut session = caller.session_in(&vhost)?;
     let queue = session.routed().queue(&name).await;
     let queue = Box::new(queue.map_err(|refusal| Problem::about(refusal, &name))?);
     let entry = session.describe(Item::Queue(name.clone(), queue)).await?;
     let queue = queue_of(entry).ok_or(Refusal::Closing)?;
-    let context = Context::new(&mut session, vhost, Some(&name)).await?;
-    Ok(Json(listing.select(context.render(&queue))))
+    let context = Context::new(&mut session, &members, vhost, Some(&name)).await?;
+    Ok(Json(listing.select(context.render(&members, &queue))))
 }
 
 pub(super) async fn declare(caller: Caller, Path((vhost, name)): Names, fields: Fields) -> Status {

@@ -2,14 +2,16 @@
 
 use axum::Json;
 use axum::http::StatusCode;
-use courant::{Operation, Principal, Refusal};
+use courant::access::ListenerKind;
+use courant::access::tags::limit_of;
+use courant::{Credentials, Operation, Principal, Refusal};
 use courant_wire::admin::{self as model, NewUser, Request, Secret, User};
 use serde_json::{Value, json};
 
 use super::error::declared;
 use super::fields::Fields;
 use super::listing::{Listing, Scope};
-use super::{Answer, Reply, Status};
+use super::{Answer, Reply, Status, user_limits};
 use crate::amqp::permission::{Permission, TAGS, TopicPermission, password_hash, role, role_name};
 use crate::http::caller::Caller;
 use crate::http::input::{Names, Path};
@@ -27,10 +29,15 @@ fn tags(user: &Principal) -> &'static [&'static str] {
 }
 
 pub(super) async fn whoami(caller: Caller) -> Json<Value> {
-    Json(json!({"name": caller.user(), "tags": tags(caller.principal())}))
+    let name = caller.user();
+    let Some(mut own) = caller.tagged().and_then(|it| it.tags) else {
+        return Json(json!({"name": name, "tags": tags(caller.principal())}));
+    };
+    own.retain(|tag| limit_of(tag).is_none());
+    Json(json!({"name": name, "tags": own}))
 }
 
-async fn ask(caller: &Caller, request: Request) -> Result<model::Answer, Problem> {
+pub(super) async fn ask(caller: &Caller, request: Request) -> Result<model::Answer, Problem> {
     let mut session = caller.any_session()?.map_or_else(|| caller.session(), Ok)?;
     Ok(session.execute(&request).await?)
 }
@@ -43,7 +50,7 @@ async fn find(caller: &Caller, request: Request) -> Result<Option<model::Answer>
     }
 }
 
-async fn users(caller: &Caller) -> Result<Vec<User>, Problem> {
+pub(super) async fn users(caller: &Caller) -> Result<Vec<User>, Problem> {
     let (mut all, mut after) = (Vec::new(), None);
     while let model::Answer::Users(page) =
         ask(caller, Request::ListUsers { after, count: Some(1000) }).await?
@@ -57,7 +64,7 @@ async fn users(caller: &Caller) -> Result<Vec<User>, Problem> {
     Ok(all)
 }
 
-async fn user(caller: &Caller, name: &str) -> Result<User, Problem> {
+pub(super) async fn user(caller: &Caller, name: &str) -> Result<User, Problem> {
     match find(caller, Request::ShowUser { name: name.to_owned() }).await? {
         Some(model::Answer::User(user)) => Ok(*user),
         _ => Err(not_found("user", name)),
@@ -69,6 +76,7 @@ fn render(caller: &Caller, user: &User) -> Value {
     let is_held = |role: &str| user.roles.iter().any(|it| it == role);
     let mut tags: Vec<_> = user.tags.iter().flatten().map(String::as_str).collect();
     tags.retain(|tag| TAGS.iter().all(|it| it.0 != *tag || is_held(it.1)));
+    tags.retain(|tag| limit_of(tag).is_none());
     let implied = TAGS.into_iter().filter(|it| is_held(it.1) && !tags.contains(&it.0));
     tags.extend(implied.map(|it| it.0).collect::<Vec<_>>());
     if user.source != "stored" {
@@ -76,7 +84,8 @@ fn render(caller: &Caller, user: &User) -> Value {
         tags = principal.map_or(tags, |it| self::tags(&it).into());
     }
     let hash = if user.has_password && user.source == "stored" { HIDDEN } else { "" };
-    json!({"name": user.name, "tags": tags, "limits": {}, "password_hash": hash,
+    let limits = user_limits::among(user.tags.as_deref());
+    json!({"name": user.name, "tags": tags, "limits": limits, "password_hash": hash,
            "hashing_algorithm": "rabbit_password_hashing_sha256"})
 }
 
@@ -84,13 +93,42 @@ pub(super) async fn list(caller: Caller, listing: Listing) -> Reply {
     listing.items(users(&caller).await?, |user| &user.name, |user| render(&caller, user))
 }
 
+pub(super) async fn without_permissions(caller: Caller, listing: Listing) -> Reply {
+    let (vhosts, mut found) = (Scope(None).vhosts(&caller).await?, Vec::new());
+    'users: for user in users(&caller).await? {
+        for vhost in &vhosts {
+            if permission(&caller, &user, vhost).await?.is_some() {
+                continue 'users;
+            }
+        }
+        found.push(user);
+    }
+    listing.items(found, |user| &user.name, |user| render(&caller, user))
+}
+
 pub(super) async fn show(caller: Caller, Path(name): Path<String>, listing: Listing) -> Answer {
     Ok(Json(listing.select(render(&caller, &user(&caller, &name).await?))))
 }
 
 pub(super) async fn put(caller: Caller, Path(name): Path<String>, fields: Fields) -> Status {
-    let is_new = user(&caller, &name).await.is_err();
-    set(&caller, &name, &fields).await.map(|()| declared(is_new))
+    let old = user(&caller, &name).await.ok();
+    if let Some(old) = old.as_ref().filter(|it| it.source != "stored" && caller.is_admin())
+        && is_unchanged(&caller, old, &fields).await?
+    {
+        return Ok(StatusCode::NO_CONTENT);
+    }
+    set(&caller, &name, &fields).await.map(|()| declared(old.is_none()))
+}
+
+/// Returns true if a request repeats the password and the tag of a configured administrator.
+/// Provisioning tools declare the user that they log in as.
+async fn is_unchanged(caller: &Caller, old: &User, fields: &Fields) -> Result<bool, Problem> {
+    let (broker, source) = (&caller.connection.gate.broker, caller.connection.source);
+    let stays_admin = fields.words("tags")?.is_none_or(|it| it.iter().any(|it| it == TAGS[0].0));
+    let Some(password) = fields.text("password")?.filter(|_| stays_admin) else { return Ok(false) };
+    let credentials = Credentials::Password { user: &old.name, password };
+    let user = broker.login_on(ListenerKind::Http, &credentials, source).await;
+    Ok(user.is_ok_and(|it| it.is_admin() && it.name == old.name))
 }
 
 /// Creates or changes a user. Without a password or tags, the old ones stay.
@@ -101,14 +139,20 @@ pub(super) async fn set(caller: &Caller, name: &str, fields: &Fields) -> Result<
     let password = fields.text("password")?.or(hash.filter(|it| it.is_empty()));
     let show = Request::ShowUser { name: name.to_owned() };
     // Other callers get their error from the change itself.
-    let is_new = caller.is_admin() && find(caller, show).await?.is_none();
+    let old = if caller.is_admin() { find(caller, show).await? } else { None };
+    let is_new = caller.is_admin() && old.is_none();
     if is_new && (hash, password) == (Some(HIDDEN), None) {
         return Err(Problem::bad("a new user cannot have a hidden password_hash. Send a password"));
     }
     new.password = password.map(|it| Secret(it.to_owned()));
     if let Some(hash) = hash.filter(|it| !["", HIDDEN].contains(it)) {
         let hash = password_hash(hash, fields.text("hashing_algorithm")?);
-        let invalid = || Problem::bad("password_hash must be a salted SHA-256 hash in Base64");
+        let invalid = || {
+            Problem::bad(
+                "password_hash must be a salted SHA-256 or SHA-512 hash in Base64, as \
+                 hashing_algorithm specifies",
+            )
+        };
         new.password_hash = Some(Secret(hash.ok_or_else(invalid)?));
     }
     new.tags = fields.words("tags")?.or_else(|| is_new.then(Vec::new));
@@ -116,19 +160,47 @@ pub(super) async fn set(caller: &Caller, name: &str, fields: &Fields) -> Result<
         let is_set = tags.iter().any(|it| it == tag);
         if is_set { &mut new.add_roles } else { &mut new.remove_roles }.push(role.to_owned());
     }
+    if let Some(tags) = &mut new.tags {
+        if let Some(model::Answer::User(old)) = old {
+            tags.extend(old.tags.into_iter().flatten().filter(|tag| limit_of(tag).is_some()));
+        }
+        let limits = Fields(fields.object("limits")?);
+        for limit in limits.0.keys() {
+            user_limits::update(tags, limit, limits.integer(limit)?)?;
+        }
+    }
     ask(caller, Request::SetUser(new.into())).await.map(drop)
 }
 
 pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Status {
+    remove(&caller, name).await
+}
+
+/// Deletes several users. As in `RabbitMQ`, unknown names are not an error.
+pub(super) async fn delete_many(caller: Caller, fields: Fields) -> Status {
+    let mut names =
+        fields.words("users")?.ok_or_else(|| Problem::bad("the field \"users\" is missing"))?;
+    // The caller needs its permissions until the end.
+    names.sort_by_key(|name| name == caller.user());
+    for name in names {
+        match remove(&caller, name).await {
+            Err(problem) if problem.status() != StatusCode::NOT_FOUND => return Err(problem),
+            _ => {}
+        }
+    }
+    Ok(StatusCode::NO_CONTENT)
+}
+
+async fn remove(caller: &Caller, name: String) -> Status {
     // The roles go first, so that a request that fails halfway can be repeated.
-    for role in user(&caller, &name).await?.roles {
+    for role in user(caller, &name).await?.roles {
         if let Some(vhost) =
             role.strip_prefix(&role_name(&name, "")).filter(|_| caller.user() != name)
         {
-            clear_permission(&caller, vhost, &name).await?;
+            clear_permission(caller, vhost, &name).await?;
         }
     }
-    ask(&caller, Request::DeleteUser { name }).await.map(|_| StatusCode::NO_CONTENT)
+    ask(caller, Request::DeleteUser { name }).await.map(|_| StatusCode::NO_CONTENT)
 }
 
 pub(super) async fn put_permission(
@@ -157,6 +229,15 @@ pub(super) async fn set_permission(
     let old = user(caller, &permission.user).await.map_err(missing)?;
     caller.session_in(&permission.vhost).map_err(missing)?;
     let (role, mut new) = (role(&permission, topics, &mut Vec::new()), NewUser::new(old.name));
+    // A configured user cannot be changed, but may have exactly this permission already.
+    if old.source != "stored"
+        && caller.is_admin()
+        && let Some(principal) = caller.connection.gate.broker.principal(&new.name)
+        && derived(&principal, &permission.vhost)
+            == Some([&role.configure, &role.publish, &role.consume].map(|it| regex(it)))
+    {
+        return Ok(false);
+    }
     // The user `a@b` in `c` and the user `a` in `b@c` would share a role.
     if let Some(model::Answer::Role(it)) =
         find(caller, Request::ShowRole { name: role.name.clone() }).await?

@@ -11,18 +11,23 @@ use serde_json::{Value, json};
 use super::error::declared;
 use super::fields::Fields;
 use super::listing::{Listing, Scope, all, merge};
+use super::members::{Members, name_of};
 use super::queues::{self, Conditions, Totals};
-use super::{Answer, NODE, Reply, Status, connections, exchanges, limits, users};
+use super::{Answer, Reply, Status, connections, exchanges, limits, users};
 use crate::amqp::vhost;
 use crate::http::caller::Caller;
 use crate::http::input::Path;
 use crate::http::problem::Problem;
 
-async fn render(caller: &Caller, name: &str) -> Result<Value, Problem> {
+async fn render(caller: &Caller, members: &Members, name: &str) -> Result<Value, Problem> {
     let (mut totals, mut session) = (Totals::default(), caller.session_in(name)?);
     totals.add_vhost(&mut session).await?;
     let mut metadata = json!({"description": "", "tags": []});
     merge(&mut metadata, vhost::metadata(&session).into());
+    let states = members
+        .nodes()
+        .iter()
+        .map(|it| (name_of(&it.address), if it.online { "running" } else { "nodedown" }));
     let mut object = json!({
         "name": name,
         "description": metadata["description"],
@@ -30,23 +35,28 @@ async fn render(caller: &Caller, name: &str) -> Result<Value, Problem> {
         "default_queue_type": metadata["default_queue_type"].as_str().unwrap_or("undefined"),
         "tracing": metadata.get("tracing").is_some(),
         "metadata": metadata,
-        "cluster_state": {NODE: "running"},
+        "cluster_state": states.collect::<Value>(),
         "message_stats": totals.message_stats(),
     });
     merge(&mut object, totals.backlog());
     Ok(object)
 }
 
-pub(super) async fn list(caller: Caller, listing: Listing) -> Reply {
+pub(super) async fn list(caller: Caller, members: Members, listing: Listing) -> Reply {
     let mut found = Vec::new();
     for name in Scope(None).vhosts(&caller).await? {
-        found.push(render(&caller, &name).await?);
+        found.push(render(&caller, &members, &name).await?);
     }
     listing.values(found)
 }
 
-pub(super) async fn show(caller: Caller, Path(name): Path<String>, listing: Listing) -> Answer {
-    Ok(Json(listing.select(render(&caller, &name).await?)))
+pub(super) async fn show(
+    caller: Caller,
+    members: Members,
+    Path(name): Path<String>,
+    listing: Listing,
+) -> Answer {
+    Ok(Json(listing.select(render(&caller, &members, &name).await?)))
 }
 
 /// Lists a type of object that no virtual host has.

@@ -1,0 +1,84 @@
+//! The user tags that the routes of `RabbitMQ`'s management API require.
+//!
+//! A `RabbitMQ` permission of `.*` becomes a role for a whole namespace, which would otherwise let
+//! an application manage that namespace. These checks only restrict: permissions still apply.
+
+use super::problem::Problem;
+use axum::http::request::Parts;
+use axum::http::{Method, StatusCode};
+use courant::access::tags::Tagged;
+use courant::{Operation, Operations, Refusal};
+use percent_encoding::percent_decode_str;
+
+/// A tag that a request requires.
+#[derive(Debug, Clone, Copy, derive_more::Display)]
+pub(super) enum Tag {
+    #[display("management")]
+    Management,
+    #[display("policymaker")]
+    Policymaker,
+    #[display("monitoring")]
+    Monitoring,
+    #[display("administrator")]
+    Administrator,
+}
+
+impl Tag {
+    /// Returns the tag for a route. `path` has the segments after `/api`.
+    fn of_route(path: &[&str]) -> Self {
+        match path {
+            ["nodes", ..] => Self::Monitoring,
+            ["policies", _, _] | ["parameters" | "global-parameters", ..] => Self::Policymaker,
+            ["user-limits", _] | ["vhosts"] | ["vhosts", _, "connections" | "channels"] => {
+                Self::Management
+            }
+            ["vhosts" | "users" | "user-limits" | "permissions" | "topic-permissions", ..]
+            | ["definitions" | "all-configuration", ..]
+            | ["operator-policies" | "vhost-limits", _, _] => Self::Administrator,
+            _ => Self::Management,
+        }
+    }
+
+    /// Fails unless the user has this tag, a tag that includes it, or an equivalent role.
+    pub(super) fn require(
+        self,
+        user: Option<&Tagged>,
+        method: &Method,
+        vhost: &str,
+    ) -> Result<(), Problem> {
+        let Some(user) = user.filter(|it| !self.is_held(it, method, vhost)) else { return Ok(()) };
+        let name = &user.without_permissions.name;
+        let fix = if user.tags.is_some() { "add the tag" } else { "send the request" };
+        let detail = format!(
+            "cannot use this route: user {name:?} lacks the {self} tag. Ask an administrator to \
+             {fix}"
+        );
+        Err(Problem { detail, ..Refusal::NotAllowed.into() }.with(StatusCode::UNAUTHORIZED))
+    }
+
+    pub(super) fn is_held(self, user: &Tagged, method: &Method, vhost: &str) -> bool {
+        let Tagged { tags, without_permissions: roles } = user;
+        // If the tags are unknown, only the changes of an administrator are denied.
+        let has = |tag: &str| tags.as_ref().is_none_or(|all| all.iter().any(|it| it == tag));
+        let mut granted = roles.grants.iter().map(|grant| grant.operations);
+        match self {
+            Self::Management => {
+                has("management") || has("policymaker") || granted.any(|it| it != Operations::NONE)
+            }
+            Self::Monitoring => tags.is_none() || granted.any(|it| it.has(Operation::Inspect)),
+            Self::Policymaker => has("policymaker") || roles.may_make(vhost),
+            Self::Administrator => {
+                roles.may_make(vhost)
+                    || tags.is_none() && ![Method::PUT, Method::DELETE].contains(method)
+            }
+        }
+    }
+}
+
+/// Checks the tag for a request of the management API.
+pub(super) fn authorize(user: Option<&Tagged>, request: &Parts) -> Result<(), Problem> {
+    let path: Vec<_> = request.uri.path().split('/').skip(2).take(4).collect();
+    // The routes that require more than `management` have their virtual host here, if any.
+    let vhost = percent_decode_str(path.get(1).unwrap_or(&"")).decode_utf8_lossy();
+    Tag::of_route(&path).require(user, &request.method, &vhost)
+}

@@ -1,0 +1,102 @@
+//! The management API reports the actual nodes, connections and consumers.
+
+use courant_e2e::amqp::Amqp;
+use courant_e2e::broker::site::{ADMIN, Site, authorization};
+use courant_e2e::broker::until;
+use courant_e2e::cluster::Cluster;
+use courant_wire::amqp::{Field, MethodId};
+use serde_json::json;
+
+use super::management::{Api, start};
+
+const CRITICAL: &str = "node-is-quorum-critical";
+
+fn passes(api: &mut Api, check: &str) -> bool {
+    let reply = api.0.call(&format!("GET /api/health/checks/{check}"), "").unwrap();
+    assert!([200, 503].contains(&reply.status), "{reply:?}");
+    reply.status == 200
+}
+
+fn a_dead_node_is_reported(mut cluster: Cluster) {
+    let dead = cluster.follower();
+    let mut apis = [1, 2].map(|next| Api(cluster[(dead + next) % 3].http().unwrap()));
+    let name = cluster[dead].call("GET /api/overview", "").unwrap().is(200)["node"].take();
+    apis[0].run(r#"201 PUT /queues/%2F/q {"durable":true,"arguments":{"x-queue-type":"quorum"}}"#);
+    for api in &mut apis {
+        api.0.headers += &authorization("guest", "guest");
+        until("the node can be stopped", || passes(api, CRITICAL));
+    }
+    cluster[dead].kill();
+    for api in &mut apis {
+        until("the node is critical", || !passes(api, CRITICAL));
+    }
+    let mut get = |path: &str| apis[0].0.call(&format!("GET /api/{path}"), "").unwrap().json();
+    until("only the dead node is not running", || {
+        get("nodes").as_array().is_some_and(|all| {
+            all.len() == 3 && all.iter().all(|it| it["running"] == (it["name"] != name))
+        })
+    });
+    until("the queue has lost a member", || {
+        let queue = get("queues/%2F/q");
+        ["members", "online"].map(|it| queue[it].as_array().map(Vec::len)) == [Some(3), Some(2)]
+    });
+    cluster[(dead + 2) % 3].kill();
+    for check in ["is-in-service", "quorum-queues-without-elected-leaders/all-vhosts"] {
+        until(check, || !passes(&mut apis[0], check));
+    }
+    assert!(passes(&mut apis[0], "protocol-listener/amqp"));
+}
+
+#[test]
+fn a_dead_node_makes_the_others_critical() {
+    a_dead_node_is_reported(Cluster::start(3));
+}
+
+#[test]
+fn a_dead_node_makes_the_others_critical_with_shards() {
+    a_dead_node_is_reported(Cluster::sharded(3, 2));
+}
+
+#[test]
+fn a_node_reports_its_memory() {
+    let (_site, mut api) = start("");
+    let memory = api.get("/nodes/courant@localhost/memory");
+    assert!(memory["memory"]["total"]["rss"].as_u64() > Some(0), "{memory}");
+    api.run("404 GET /nodes/other/memory\n200 GET /federation-links");
+    assert!(passes(&mut api, CRITICAL));
+}
+
+#[test]
+fn a_full_listener_fails_its_check() {
+    let (site, mut api) = start("[native]\nconnections_max = 5\n");
+    assert!(passes(&mut api, "below-node-connection-limit"));
+    let _clients = [(); 5].map(|()| Amqp::raw(site.addresses().amqp).unwrap());
+    until("the check fails", || !passes(&mut api, "below-node-connection-limit"));
+}
+
+#[test]
+fn a_connection_has_its_properties_channels_and_consumers() {
+    for launch in [Site::start, Site::at_follower] {
+        let site = launch("");
+        let (mut client, mut api) = (site.amqp(ADMIN), Api(site.http(ADMIN)));
+        client
+            .declare("q", 2, |it| _ = it.add("x-single-active-consumer", Field::Bool(true)))
+            .unwrap();
+        client.call(7, MethodId(20, 10), |it| it.short(b"")).unwrap();
+        for channel in [1, 7] {
+            client
+                .call(channel, MethodId(60, 20), |it| {
+                    it.u16(0).short(b"q").short(b"c").u8(0).table(|_| {})
+                })
+                .unwrap();
+        }
+        let connection = api.get("/connections?sort=protocol")[0].take();
+        assert_eq!(connection["client_properties"]["capabilities"]["connection.blocked"], true);
+        assert_eq!([&connection["channels"], &connection["frame_max"]], [2, 131_072]);
+        let name = connection["name"].as_str().unwrap();
+        assert_eq!(api.get(&format!("/channels/{name}%20(7)"))["consumer_count"], 1);
+        let consumers = api.get("/consumers?sort=channel_details.number");
+        assert_eq!(consumers[1]["channel_details"]["number"], 7);
+        assert_eq!(json!([consumers[0]["active"], consumers[1]["active"]]), json!([true, false]));
+    }
+}
