@@ -26,7 +26,7 @@ Policies are imported as policies, so they also apply to existing queues and to
 those declared later. Identical objects that already exist are left unchanged.
 
 --store adds the users to the broker, and --users writes them to a configuration file.
-Users keep their passwords, unless those are hashed with MD5 or SHA-512.
+Users keep their passwords, unless those are hashed with MD5.
 
 Examples:
   courant import rabbitmq definitions.json --dry-run
