@@ -1,5 +1,6 @@
 /** Formats message bodies and states, and reads IDs and dead-letter headers. */
 import type { HeaderValue, Listed, Message, QueuedMessage } from "./types.ts";
+import { holdsDeadLetters } from "./queue-role.ts";
 import { cause, sentence } from "./format.ts";
 import { valueText } from "./headers.ts";
 
@@ -74,7 +75,7 @@ export function attemptsOf({ message, deliveries, state }: QueuedMessage): numbe
 export function stateIn(queue: string, { state, message }: QueuedMessage): string {
   const origin = death(message, "queue");
   const waits = state === "ready" || state === "blocked";
-  return waits && origin && origin !== queue && queue.endsWith("/dead") ? "dead" : state;
+  return waits && origin && origin !== queue && holdsDeadLetters(queue) ? "dead" : state;
 }
 
 /** Describes why a message was dead-lettered. Empty for other messages. */

@@ -3,6 +3,7 @@ import type { JSX } from "preact";
 import type { History, Overview, Page as PageOf, Queue } from "../types.ts";
 import { admin } from "../api.ts";
 import { useLive, usePolled } from "../live.ts";
+import { contentsOf } from "../queue-role.ts";
 import {
   Ago, Card, Count, Empty, Figure, Meter, NoneVisible, Page, Pending, Rate,
 } from "../components.tsx";
@@ -137,9 +138,9 @@ function Figures({ overview }: { overview: Overview }): JSX.Element {
 }
 
 function Longest(): JSX.Element {
-  const { data, problem } = useLive<PageOf<Queue>>("queues?sort=ready&descending=true&count=6");
+  const { data, problem } = useLive<PageOf<Queue>>("queues?sort=ready&descending=true&count=50");
   if (!data) return <Card title="Longest queues"><Pending problem={problem} /></Card>;
-  const full = data.items.filter((queue) => queue.ready > 0);
+  const full = data.items.filter((it) => it.ready > 0 && contentsOf(it) !== "results").slice(0, 6);
   const most = full[0]?.ready ?? 1;
   return (
     <Card title="Longest queues" side={<a href={link(["queues"])}>All queues</a>}>

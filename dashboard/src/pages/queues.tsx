@@ -4,6 +4,7 @@ import { useState } from "preact/hooks";
 import type { Page as PageOf, Queue } from "../types.ts";
 import { withQuery } from "../api.ts";
 import { useLive } from "../live.ts";
+import { contentsOf } from "../queue-role.ts";
 import { Ago, Count, Page, Pending, Rate, Search, Table } from "../components.tsx";
 import { link, setQuery, type Route } from "../route.ts";
 import { bytes, exact } from "../format.ts";
@@ -99,8 +100,8 @@ function Head({ sort, descending }: { sort: string; descending: string }): JSX.E
 }
 
 function Row({ queue }: { queue: Queue }): JSX.Element {
-  // A dead-letter queue normally has no consumers.
-  const isIdle = queue.ready > 0 && queue.subscriptions === 0 && !queue.name.endsWith("/dead");
+  // Dead letters and results normally have no consumers.
+  const isIdle = queue.ready > 0 && queue.subscriptions === 0 && contentsOf(queue) === "work";
   return (
     <tr>
       <th scope="row">
