@@ -65,6 +65,10 @@ const _: () = assert!((TURN_MESSAGES_MAX as usize) < STEP_MESSAGES_MAX);
 /// Names, bindings or slots that one page looks at.
 pub(crate) const LOOKED_AT_MAX: usize = 1000;
 
+/// The most messages by which the output of jobs may exceed a queue's `max_length`.
+pub const OVERDRAFT_MESSAGES_MAX: u64 = 10_000;
+/// The most bytes by which the output of jobs may exceed a queue's `max_bytes`.
+pub const OVERDRAFT_BYTES_MAX: u64 = 64 << 20;
 /// The highest priority.
 pub const PRIORITY_MAX: u8 = u8::MAX;
 /// The default of a queue's `max_priority`, and the highest priority before format 7.

@@ -451,14 +451,19 @@ impl Engine {
             let Some(subscription) = self.volatile.subscriptions.get_mut(id.0) else { continue };
             subscription.alarm_ms = None;
             let list = subscription.open;
-            let has_session = self.volatile.sessions.get(subscription.session).is_some();
+            let sessions = &self.volatile.sessions;
+            let session = sessions.get(subscription.session);
+            let has_session = session.is_some();
+            let connection = session.and_then(|it| sessions.get(it.beside?)).or(session);
+            let keeps_leases = connection.is_some_and(|it| now_ms < it.keeps_leases_until_ms);
+            let renewed_ms = now_ms.saturating_add(subscription.visibility_ms.max(1));
             let mut next = u64::MAX;
             let mut due = Vec::new();
             for open in self.volatile.leases.iter(list) {
                 if open.deadline_ms > now_ms {
                     next = next.min(open.deadline_ms);
                 } else if open.is_unread && has_session {
-                    next = next.min(now_ms.saturating_add(subscription.visibility_ms.max(1)));
+                    next = next.min(renewed_ms);
                 } else if due.len() < left {
                     due.push(open.lease);
                 } else {
@@ -468,7 +473,12 @@ impl Engine {
             }
             left -= due.len();
             for lease in due {
-                self.time_out(id, lease, effects);
+                if keeps_leases {
+                    self.volatile.leases.extend(lease, renewed_ms);
+                    next = next.min(renewed_ms);
+                } else {
+                    self.time_out(id, lease, effects);
+                }
             }
             if next < u64::MAX
                 && let Some(subscription) = self.volatile.subscriptions.get_mut(id.0)

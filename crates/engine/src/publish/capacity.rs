@@ -158,9 +158,10 @@ impl Engine {
     /// Returns true if a queue for which a publisher was held has room again, or is gone. It is
     /// forgotten then: who still has no room is held again.
     pub fn has_new_room(&mut self) -> bool {
+        let has_released = !self.volatile.waiting_outputs.is_empty() && self.release_outputs();
         let Self { queues, volatile, .. } = self;
         if volatile.held.is_empty() {
-            return false;
+            return has_released;
         }
         volatile.held.sort_unstable();
         volatile.held.dedup_by_key(|(id, size, _)| (*id, *size));
@@ -170,7 +171,7 @@ impl Engine {
                 (it.is_full(*size) || it.is_full_of_dead_letters) && it.makes_publisher_wait()
             })
         });
-        volatile.held.len() < all
+        has_released || volatile.held.len() < all
     }
 
     /// Lets the oldest messages of queues that hold too many leave, a step's worth at most. Returns

@@ -5,5 +5,6 @@ pub(crate) mod capacity;
 pub(crate) mod dedup;
 mod layout;
 mod listeners;
+pub(crate) mod output;
 pub(crate) mod planned;
 pub(crate) mod route;

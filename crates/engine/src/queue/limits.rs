@@ -30,8 +30,16 @@ impl Queue {
 
     /// Returns true if another message of this size would exceed a limit.
     pub(crate) fn is_full(&self, size: u32) -> bool {
+        self.is_full_beyond(size, 0, 0)
+    }
+
+    /// Like [`Self::is_full`], with limits that are higher by these amounts.
+    #[inline]
+    pub(crate) fn is_full_beyond(&self, size: u32, more_messages: u64, more_bytes: u64) -> bool {
         let (count, bytes) = self.limited_load();
-        self.exceeds((count + self.in_flight + 1, bytes + self.in_flight_bytes + u64::from(size)))
+        let count = count + self.in_flight + 1;
+        let bytes = bytes + self.in_flight_bytes + u64::from(size);
+        self.exceeds((count.saturating_sub(more_messages), bytes.saturating_sub(more_bytes)))
     }
 
     /// Adds the dead letters that the mover has not taken yet to those that it holds. Their size

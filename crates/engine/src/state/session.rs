@@ -80,6 +80,8 @@ pub(crate) struct Session {
     pub(crate) counts_returns: bool,
     /// See [`crate::Engine::excuse`].
     pub(crate) is_excused: bool,
+    /// See [`crate::Engine::keep_leases`].
+    pub(crate) keeps_leases_until_ms: u64,
     /// Only a connection's first session keeps this. Reports take `exclusive` from `owned`.
     pub(crate) queue_use: QueueUse,
     /// The last result of [`crate::Engine::take_queue_use_change`].
@@ -134,6 +136,7 @@ impl Session {
             isolation: None,
             counts_returns: false,
             is_excused: false,
+            keeps_leases_until_ms: 0,
             queue_use: QueueUse::default(),
             reported_use: None,
             logs_transient_queues: false,
