@@ -115,6 +115,8 @@ pub use session::Session;
 pub use session::backpressure::FULL_QUEUE_WAIT;
 pub use session::claim::Claimed;
 pub use session::embedded::{Delivered, EmbeddedSession, Subscription};
+#[doc(hidden)]
+pub use session::output::Confirms;
 pub use session::publish::{Backpressure, DestinationId, Outgoing, Published};
 #[doc(hidden)]
 pub use session::publish_mode as mode;

@@ -35,26 +35,47 @@ pub(crate) fn is_below(was: bool, free: Option<u64>, least: u64) -> bool {
     free.is_some_and(|free| free < least)
 }
 
+/// Returns the usage at which the margin of a memory alarm ends that began at `first`.
+fn memory_ceiling(first: u64, max: u64) -> u64 {
+    first.saturating_add(max / 4).min(max.saturating_mul(4))
+}
+
+/// Returns the free space at which the margin of a disk alarm ends that began at `first`.
+fn disk_floor(first: u64, least: u64) -> u64 {
+    first.saturating_sub(least / 4).max(least / 4)
+}
+
 /// The job that checks memory and disk space.
 pub(crate) struct Watch {
     shard: Arc<Shard>,
     budget: Arc<Budget>,
     /// The alarms that were active after the last check.
     known: AlarmSet,
+    /// The memory usage and the free disk space at the start of their alarms.
+    first_used_bytes: Option<u64>,
+    first_free_bytes: Option<u64>,
     /// The non-durable queues that were at their share at the last look, with their namespaces.
     full_queues: BTreeSet<(Name, Name)>,
 }
 
 impl Watch {
     pub(crate) fn new(shard: Arc<Shard>, budget: Arc<Budget>) -> Self {
-        Self { shard, budget, known: AlarmSet::default(), full_queues: BTreeSet::new() }
+        Self {
+            shard,
+            budget,
+            known: AlarmSet::default(),
+            first_used_bytes: None,
+            first_free_bytes: None,
+            full_queues: BTreeSet::new(),
+        }
     }
 
     /// Updates the alarms and notifies publishers of changes.
     pub(crate) fn look(&mut self) {
         self.check_transient_queues();
         let found = self.find();
-        let Shard { alarms, stats, clock, .. } = &*self.shard;
+        let shard = Arc::clone(&self.shard);
+        let Shard { alarms, stats, clock, .. } = &*shard;
         Stats::set(&stats.memory_bytes, found.used_bytes);
         Stats::set(&stats.disk_free_bytes, found.free_bytes.unwrap_or(0));
         let before = alarms.on();
@@ -123,7 +144,7 @@ impl Watch {
     }
 
     /// Turns the alarms on and off, and returns those that are on.
-    fn judge(&self, before: AlarmSet, found: Found) -> AlarmSet {
+    fn judge(&mut self, before: AlarmSet, found: Found) -> AlarmSet {
         let alarms = &self.shard.alarms;
         let max = alarms.memory_max_bytes();
         let least = alarms.disk_free_min_bytes();
@@ -132,6 +153,14 @@ impl Watch {
         let was_above = before.has(Alarm::Memory);
         now.set(Alarm::Memory, is_above(was_above, found.used_bytes, max));
         now.set(Alarm::Disk, is_short || found.is_full);
+        let Found { used_bytes, free_bytes, .. } = found;
+        self.first_used_bytes =
+            self.first_used_bytes.or(Some(used_bytes)).filter(|_| now.has(Alarm::Memory));
+        self.first_free_bytes = self.first_free_bytes.or(free_bytes).filter(|_| is_short);
+        let ceiling = self.first_used_bytes.map(|first| memory_ceiling(first, max));
+        let floor = self.first_free_bytes.map(|first| disk_floor(first, least));
+        let has_margin = ceiling.is_none_or(|it| used_bytes <= it) && free_bytes >= floor;
+        alarms.set_margin(ceiling.unwrap_or(0), has_margin);
         alarms.store(now, is_short);
         now
     }
@@ -165,6 +194,12 @@ fn log(alarm: Alarm, is_on: bool, found: Found) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_margin_is_a_quarter_of_the_threshold_and_ends_at_a_factor_of_four() {
+        assert_eq!([101, 200, 390].map(|first| memory_ceiling(first, 100)), [126, 225, 400]);
+        assert_eq!([99, 60, 30].map(|first| disk_floor(first, 100)), [74, 35, 25]);
+    }
 
     #[test]
     fn an_alarm_that_is_on_goes_off_later_than_it_came_on() {

@@ -7,10 +7,14 @@
 //!
 //! A large request keeps its memory while it is blocked. If other requests wait for that memory and
 //! its queue has gained no capacity for [`STUCK_MS`], it is rejected early.
+//!
+//! Neither time limit applies to the output of a job (`output.rs`).
 
+use crate::delivery::link::Stake;
 use crate::memory::pool::SMALL_BYTES_MAX;
 use crate::session::Session;
 use crate::session::publish::Outgoing;
+use crate::session::transaction::Transaction;
 use crate::shard::Shard;
 use courant_engine::Engine;
 use std::sync::atomic::Ordering;
@@ -23,6 +27,8 @@ const HOLD_MS: u64 = 30_000;
 const STUCK_MS: u64 = 5_000;
 /// How often a large request checks whether it has to give up its memory.
 const CHECK_MS: u64 = 1_000;
+/// How often the output of a job checks for a deadlock, and for the end of an alarm.
+const OUTPUT_CHECK_MS: u64 = 250;
 
 /// The state of a publisher that waits for capacity.
 #[derive(Debug)]
@@ -51,7 +57,16 @@ impl Hold {
         if is_large && is_stuck && session.outbox.memory().delays_requests() {
             until_ms = now_ms;
         }
-        let retry_ms = if is_large { until_ms.min(now_ms + CHECK_MS) } else { until_ms };
+        let retry_ms = if session.stake(engine, &Transaction::None) != Stake::Nothing {
+            now_ms + OUTPUT_CHECK_MS
+        } else if is_large {
+            until_ms.min(now_ms + CHECK_MS)
+        } else {
+            until_ms
+        };
+        if session.confirms.is_some() {
+            session.outbox.list_later_deliveries();
+        }
         Self { until_ms, seen: Self::count(&session.shard), retry_ms }
     }
 

@@ -4,9 +4,9 @@ use courant_engine::internal::SESSION;
 use courant_engine::{Engine, NoRoom, PartialRoute, Publish, QueueId, Refusal, Route};
 
 use crate::session::Session;
+use crate::session::output::Overflowing;
 use crate::session::publish::DestinationId;
 use crate::session::publish_mode::PartialDelivery;
-use crate::session::route_cache::CachedRoute;
 use crate::shard::state::State;
 
 /// Returns true for the queue of a persistent MQTT session without a connection.
@@ -47,9 +47,6 @@ impl Session {
     /// Queues that depend on a message's headers do not count.
     #[doc(hidden)]
     pub fn consumes_from(&self, to: DestinationId) -> bool {
-        if self.is_at_home() {
-            return self.links.as_ref().is_some_and(|links| links.spread.waits_for_own_queue);
-        }
         let engine = &self.shard.lock().engine;
         let route =
             self.known.get(to.0 as usize).and_then(|it| it.resolve(engine, self.id, None).ok());
@@ -60,13 +57,11 @@ impl Session {
     /// and whether that concerns the publisher. An offline session on a topic never does.
     #[inline(never)]
     pub(super) fn find_capacity(
+        &self,
         state: &mut State,
-        known: &CachedRoute,
-        route: &Route,
-        sizes: (u32, u32),
-        may_hold: bool,
-        rule: PartialDelivery,
+        message: &Overflowing<'_>,
     ) -> Result<(Option<Box<PartialRoute>>, bool), NoRoom> {
+        let Overflowing { known, route, sizes, may_hold, rule, .. } = *message;
         let engine = &mut state.engine;
         if engine.find_room(route, sizes, false).is_ok() {
             return Ok((None, false));
@@ -74,7 +69,8 @@ impl Session {
         let is_direct = matches!(known.publish(), Publish::Queue(_));
         let mut needed = route.clone();
         needed.retain(|id| is_direct || !is_offline(engine, id));
-        let partial = Box::new(engine.without_full(route, sizes));
+        let mut partial = Box::new(engine.without_full(route, sizes));
+        self.overdraw(engine, message, &mut needed, &mut partial)?;
         let refusal = match engine.find_room(&needed, sizes, may_hold) {
             Ok(()) => return Ok((Some(partial), false)),
             Err(NoRoom::Refused(it)) if rule != PartialDelivery::Never => it,

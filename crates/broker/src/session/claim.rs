@@ -74,6 +74,7 @@ impl Session {
         visibility_ms: Option<u64>,
     ) -> Result<Claimed, Refusal> {
         if let Some(shard) = self.other_shard(queue) {
+            self.note_consuming(shard);
             return Ok(self.claim_at(shard, queue, settling, visibility_ms).await??.into_claimed());
         }
         let shard = Arc::clone(&self.shard);

@@ -12,7 +12,7 @@ use courant_storage::Ticket;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 /// The links of a session.
 pub(crate) struct Links {
@@ -23,6 +23,8 @@ pub(crate) struct Links {
     pub(crate) open: BTreeMap<u16, Arc<Link>>,
     /// Set for the sessions of a connection that has several.
     pub(crate) connection: OnceLock<Arc<Connection>>,
+    /// The links on which any session of the connection has subscribed or claimed.
+    pub(crate) consuming: Arc<Mutex<Vec<Weak<Link>>>>,
     /// The last joint ticket of a publish.
     pub(crate) published: Ticket,
     /// The shards that may have acks that are not on disk.
@@ -53,7 +55,6 @@ pub(crate) struct Connection {
 
 /// The batch that is on its way.
 #[derive(Default)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub(crate) struct Spread {
     /// Its messages whose outcomes have not been returned.
     pub(crate) entries: Vec<Entry>,
@@ -71,8 +72,6 @@ pub(crate) struct Spread {
     pub(crate) parts: Vec<Part>,
     /// Set while this shard has not taken all of its part.
     pub(crate) wait: Option<Wait>,
-    /// Whether the last offer found that a leader waits for a queue that the session consumes.
-    pub(crate) waits_for_own_queue: bool,
     /// Whether the last offer ended early only because its batch on the links had.
     pub(crate) has_rest: bool,
 }
@@ -149,6 +148,8 @@ pub(crate) struct Outcome {
 pub(crate) enum Wait {
     Capacity,
     Alarm,
+    /// The part is the output of a job on another shard, and is not committed yet.
+    Commit,
 }
 
 /// A change of a subscription.

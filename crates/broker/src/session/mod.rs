@@ -17,6 +17,7 @@ pub(crate) mod linked;
 pub(crate) mod links;
 pub(crate) mod live;
 pub(crate) mod outcome_log;
+pub(crate) mod output;
 pub(crate) mod publish;
 mod publish_batch;
 mod publish_message;
@@ -34,7 +35,7 @@ pub(crate) mod transaction;
 mod user;
 
 use crate::clock::Stopwatch;
-use crate::delivery::link::Ending;
+use crate::delivery::link::{Ending, Stake};
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::Tag;
 use crate::jobs::Jobs;
@@ -93,6 +94,10 @@ pub struct Session {
     pub(crate) is_publisher: bool,
     /// The wait for queue capacity, if a message is blocked.
     pub(crate) hold: Option<Hold>,
+    /// Set if the session's publishes and acks arrive in one stream.
+    pub(crate) confirms: Option<output::Confirms>,
+    /// The stake of the current publish, as it is sent on links or has been received on one.
+    pub(crate) linked_stake: Stake,
     /// Set if the broker is one of several shards, unless the session itself serves a link.
     pub(crate) links: Option<Box<links::Links>>,
     /// Set if the session serves the link of a node's home.
@@ -131,6 +136,8 @@ impl Session {
             account,
             is_publisher: false,
             hold: None,
+            confirms: None,
+            linked_stake: Stake::Nothing,
             links: None,
             resumable: None,
             is_open: true,
@@ -247,6 +254,9 @@ impl Session {
         verdicts: &[(Selector, Verdict)],
         results: &mut Vec<Result<u32, Refusal>>,
     ) {
+        if self.outbox.has_lost_output() {
+            return self.ignore_verdicts(verdicts.len(), results);
+        }
         if self.links.is_some() {
             let verdicts: Vec<_> = verdicts.iter().map(|it| (it.0, it.1, "")).collect();
             return self.settle_linked(&verdicts, results);
@@ -262,6 +272,9 @@ impl Session {
         verdicts: &[(Selector, Verdict, &str)],
         results: &mut Vec<Result<u32, Refusal>>,
     ) {
+        if self.outbox.has_lost_output() {
+            return self.ignore_verdicts(verdicts.len(), results);
+        }
         if self.links.is_some() {
             return self.settle_linked(verdicts, results);
         }

@@ -161,10 +161,9 @@ impl Session {
         let traced_ns = self.shard.is_tracing.load(Ordering::Relaxed).then(clock::wall_ns);
         // A transaction that only acks helps to end a memory alarm.
         let alarm = self.shard.alarms.refusal().filter(|_| !batch.is_empty());
-        let done = if let Some(refusal) = alarm {
-            self.hold = None;
-            Stats::add(&self.shard.stats.alarm_refused, batch.len() as u64);
-            buffers.reject_all(batch, refusal)
+        let done = if let Some(done) = alarm.and_then(|it| self.meet_alarm(it, batch, &mut buffers))
+        {
+            done
         } else if !wants_ids && !buffers.transaction.is_pending() && self.is_all_live(batch) {
             self.admit_live(batch, &mut buffers)
         } else {
@@ -175,6 +174,11 @@ impl Session {
         let admitted = buffers.outcomes.iter().filter(|outcome| outcome.is_ok()).count();
         if admitted < buffers.outcomes.len() {
             self.report_denials(batch, &buffers.outcomes);
+            buffers
+                .outcomes
+                .iter()
+                .filter_map(|it| it.err())
+                .for_each(|it| self.note_rejection(it));
             buffers.retry_at = Some(Instant::now() + REFUSED_PAUSE);
         }
         if admitted > 0 {

@@ -8,7 +8,9 @@ use crate::session::backpressure::Hold;
 use crate::session::publish::{Backpressure, Outgoing, PublishBuffers, Published};
 use crate::session::publish_message::Routed;
 use crate::session::publish_mode::OnBlockingQueue;
+use crate::session::transaction::Transaction;
 use crate::shard::state::State;
+use crate::stats::Stats;
 use courant_engine::{Engine, NoRoom, Refusal, Route};
 use courant_storage::{OpenBatch, Purpose, Ticket};
 use std::sync::Arc;
@@ -20,6 +22,8 @@ pub(super) struct Admission {
     pub(super) may_hold: bool,
     /// Whether the namespace has exhausted its memory quota.
     pub(super) is_over_quota: bool,
+    /// Whether the disk alarm keeps the batch from the WAL.
+    pub(super) is_disk_short: bool,
     pub(super) transient: Transient,
 }
 
@@ -68,6 +72,28 @@ impl Session {
         Ok(())
     }
 
+    /// Handles a batch during a memory alarm. Returns `None` if it is admitted as usual.
+    #[cold]
+    pub(super) fn meet_alarm(
+        &mut self,
+        refusal: Refusal,
+        batch: &[Outgoing<'_>],
+        buffers: &mut PublishBuffers,
+    ) -> Option<Result<(), Backpressure>> {
+        let shard = Arc::clone(&self.shard);
+        let engine = &mut shard.lock().engine;
+        if self.passes_alarms(engine, &buffers.transaction) {
+            return None;
+        }
+        if self.holds_rejected(engine, refusal, &buffers.transaction) {
+            self.hold = Some(Hold::new(None, self, engine, shard.clock.now_ms(), batch));
+            return Some(Err(Backpressure));
+        }
+        self.hold = None;
+        Stats::add(&shard.stats.alarm_refused, batch.len() as u64);
+        Some(buffers.reject_all(batch, refusal))
+    }
+
     /// Admits the messages of a batch, up to the first one that has to wait.
     pub(super) fn admit_batch(
         &mut self,
@@ -89,14 +115,11 @@ impl Session {
             self.hold = None;
             return Err(Backpressure);
         }
-        let now_ms = shard.clock.now_ms();
-        let may_hold = self.mode.on_blocking_queue == OnBlockingQueue::Wait
-            && self.hold.as_ref().is_none_or(|hold| !hold.is_over(now_ms));
-        let is_over_quota = shard.memory_bounds.is_used_up(&self.account);
-        let mut admission = Admission { now_ms, may_hold, is_over_quota, transient };
+        let mut admission = self.begin_admission(&state.engine, &buffers.transaction, transient);
+        let Admission { now_ms, is_disk_short, .. } = admission;
         let is_transaction = buffers.transaction.is_pending();
         let bytes = buffers.transaction.bytes().map(|own| own + bytes.unwrap_or(0)).or(bytes);
-        if is_transaction && !self.may_go_together(state, now_ms, is_over_quota, batch, buffers) {
+        if is_transaction && !self.may_go_together(state, &admission, batch, buffers) {
             return Ok(());
         }
         let (mut done, outcome_log_bytes) = (Ok(()), buffers.outcome_log_bytes());
@@ -109,7 +132,7 @@ impl Session {
             }
             self.put_outcome_log(state, batch, buffers, log);
         };
-        if let Some(bytes) = bytes.filter(|_| !shard.alarms.is_disk_short()) {
+        if let Some(bytes) = bytes.filter(|_| !is_disk_short) {
             let purpose = Purpose::Messages { bytes: bytes + outcome_log_bytes };
             match shard.append(urgency, purpose, &mut |log| admit(Some(log))) {
                 Ok(appended) => ticket = Some(appended),
@@ -140,6 +163,24 @@ impl Session {
         done
     }
 
+    /// Reads the conditions that stay the same for all messages of a batch.
+    #[inline]
+    fn begin_admission(
+        &self,
+        engine: &Engine,
+        transaction: &Transaction,
+        transient: Transient,
+    ) -> Admission {
+        let shard = &*self.shard;
+        let now_ms = shard.clock.now_ms();
+        let may_hold = self.mode.on_blocking_queue == OnBlockingQueue::Wait
+            && self.hold.as_ref().is_none_or(|hold| !hold.is_over(now_ms));
+        let is_over_quota = shard.memory_bounds.is_used_up(&self.account);
+        let is_disk_short =
+            shard.alarms.is_disk_short() && !self.passes_alarms(engine, transaction);
+        Admission { now_ms, may_hold, is_over_quota, is_disk_short, transient }
+    }
+
     /// Adds the outcome of each message. Fails at a message that waits for capacity in a queue.
     fn admit_all(
         &self,
@@ -168,8 +209,12 @@ impl Session {
             };
             let outcome = match admitted {
                 Ok(published) => Ok(published),
-                Err(NoRoom::Refused(refusal)) => Err(refusal),
-                Err(NoRoom::Held) => {
+                Err(NoRoom::Refused(refusal))
+                    if !self.holds_rejected(&state.engine, refusal, &buffers.transaction) =>
+                {
+                    Err(refusal)
+                }
+                Err(_) => {
                     done = Err(Backpressure);
                     break;
                 }

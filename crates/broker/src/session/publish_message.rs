@@ -6,9 +6,11 @@ use crate::message::confirm::ConfirmLevel;
 use crate::message::envelope::{self, Envelope};
 use crate::session::Session;
 use crate::session::dedup::{self, Sent};
+use crate::session::output::Overflowing;
 use crate::session::publish::{Outgoing, PublishBuffers, Published};
 use crate::session::publish_batch::{Admission, Transient};
 use crate::session::route_cache::CachedRoute;
+use crate::session::transaction::Transaction;
 use crate::shard::Shard;
 use crate::shard::state::State;
 use crate::stats::Stats;
@@ -61,14 +63,14 @@ impl Session {
         };
         let (shard, is_scarce) = (&*self.shard, is_placed && state.transient.is_scarce());
         if is_scarce {
-            state.check_shares(route)?;
+            self.check_shares(state, route, &buffers.transaction)?;
         }
         check_place(shard, is_placed && admission.is_over_quota, is_logged && log.is_none())?;
         let (mut partial, mut level) = (None, ConfirmLevel::Memory);
         if route.is_limited {
             let sizes = (size, u32::try_from(body.len()).unwrap_or(size));
-            let (may_hold, rule) = (admission.may_hold, self.mode.partial_delivery);
-            let (to, is_partial) = Self::find_capacity(state, known, route, sizes, may_hold, rule)?;
+            let limited = self.overflowing(routed, sizes, admission, &buffers.transaction);
+            let (to, is_partial) = self.find_capacity(state, &limited)?;
             partial = to;
             buffers.partial.extend(is_partial.then_some(buffers.outcomes.len()));
             conditions.head_bytes = if route.counts_bodies { size - sizes.1 } else { 0 };
@@ -98,6 +100,19 @@ impl Session {
             dedup::note(shard, state, (UsedKey { seq, ..key }, stamp), log.filter(|_| is_logged));
         }
         Ok(published(shard, route, seq, level))
+    }
+
+    /// Describes a message for the check of its queues' limits.
+    #[inline]
+    fn overflowing<'a>(
+        &self,
+        Routed { known, route, .. }: Routed<'a>,
+        sizes: (u32, u32),
+        &Admission { may_hold, .. }: &Admission,
+        transaction: &'a Transaction,
+    ) -> Overflowing<'a> {
+        let rule = self.mode.partial_delivery;
+        Overflowing { known, route, sizes, may_hold, rule, transaction }
     }
 
     /// Reports a message whose deduplication key was used by the message `seq`.

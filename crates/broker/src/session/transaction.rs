@@ -5,7 +5,9 @@ use crate::log::codec;
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
 use crate::session::Session;
+use crate::session::output::Overflowing;
 use crate::session::publish::{Backpressure, DestinationId, Outgoing, PublishBuffers};
+use crate::session::publish_batch::Admission;
 use crate::session::publish_mode::PartialDelivery;
 use crate::shard::Shard;
 use crate::shard::state::State;
@@ -278,16 +280,15 @@ impl Session {
 
     /// Returns true if every message and accompanying operation would succeed, except in a dry run.
     /// Called with the lock held, immediately before they are admitted.
-    pub(crate) fn may_go_together(
+    pub(super) fn may_go_together(
         &self,
         state: &mut State,
-        now_ms: u64,
-        is_over_quota: bool,
+        &Admission { now_ms, is_over_quota, is_disk_short, .. }: &Admission,
         batch: &[Outgoing<'_>],
         buffers: &mut PublishBuffers,
     ) -> bool {
         let mut noted = Vec::new();
-        let checked = if self.shard.alarms.is_disk_short() {
+        let checked = if is_disk_short {
             Err(TransactionError { place: 0, refusal: Refusal::DiskFull })
         } else {
             self.check_messages(state, now_ms, is_over_quota, batch, buffers, &mut noted)
@@ -360,13 +361,16 @@ impl Session {
             envelope::encode(&mut envelope, names, known.text.publisher(), message.properties);
             let size = size_of_message(envelope.len(), message.payload.len()).map_err(undone)?;
             conditions_of(now_ms, message.properties).map_err(undone)?;
-            state.check_shares(route).map_err(undone)?;
+            let transaction = &buffers.transaction;
+            self.check_shares(state, route, transaction).map_err(undone)?;
             if !route.transient.is_empty() && is_over_quota {
                 return Err(undone(Refusal::NamespaceQuota));
             }
             let body = u32::try_from(message.payload.len()).unwrap_or(size);
             let rule = PartialDelivery::Never;
-            let room = Self::find_capacity(state, known, route, (size, body), false, rule);
+            let sizes = (size, body);
+            let limited = Overflowing { known, route, sizes, may_hold: false, rule, transaction };
+            let room = self.find_capacity(state, &limited);
             room.map_err(|why| match why {
                 NoRoom::Refused(refusal) => undone(refusal),
                 NoRoom::Held => undone(Refusal::QueueFull),

@@ -108,6 +108,11 @@ impl Transient {
         }
     }
 
+    /// Returns true if no memory is left.
+    pub(crate) fn is_used_up(&self) -> bool {
+        self.bytes >= self.bytes_max
+    }
+
     /// Returns true if some queue might have reached its share.
     #[inline]
     pub(crate) fn is_scarce(&self) -> bool {

@@ -10,6 +10,10 @@
 //! messages that need the WAL are rejected. If the WAL itself finds the disk full, it rejects
 //! messages individually, as it would without an alarm.
 //!
+//! The acks that would end an alarm can wait for the output of their jobs. That output is therefore
+//! admitted within a *margin*: until the alarm has worsened by a quarter of its threshold, and
+//! never beyond a factor of four.
+//!
 //! Publishing sessions are notified once when an alarm is raised and once when all are cleared.
 //! Each outbox reads the alarms under its own lock, and the thread that changes them notifies all
 //! outboxes afterward, so no client keeps a stale state. A session that publishes in between
@@ -75,6 +79,9 @@ pub(crate) struct Alarms {
     is_disk_short: AtomicBool,
     memory_max_bytes: AtomicU64,
     disk_free_min_bytes: AtomicU64,
+    /// The memory usage at which the margin ends, or 0 without a memory alarm.
+    memory_margin_bytes: AtomicU64,
+    has_margin: AtomicBool,
 }
 
 impl Alarms {
@@ -104,7 +111,21 @@ impl Alarms {
     pub(crate) fn note_held(&self, held_bytes: u64) {
         if held_bytes > self.memory_max_bytes.load(Ordering::Relaxed) {
             self.on.fetch_or(Alarm::Memory.bit(), Ordering::SeqCst);
+            if held_bytes > self.memory_margin_bytes.load(Ordering::Relaxed) {
+                self.has_margin.store(false, Ordering::Relaxed);
+            }
         }
+    }
+
+    /// Stores the end of the memory's margin, and whether all alarms are within their margins.
+    pub(crate) fn set_margin(&self, memory_margin_bytes: u64, has_margin: bool) {
+        self.memory_margin_bytes.store(memory_margin_bytes, Ordering::Relaxed);
+        self.has_margin.store(has_margin, Ordering::Relaxed);
+    }
+
+    /// Returns true if the output of jobs is admitted in spite of the alarms.
+    pub(crate) fn has_margin(&self) -> bool {
+        self.has_margin.load(Ordering::Relaxed)
     }
 
     pub(crate) fn on(&self) -> AlarmSet {

@@ -1,8 +1,8 @@
-//! Stands in for a DNS name: a port whose new connections can be sent to another address.
+//! Stands in for a DNS name or a network link: a port that forwards to another address.
 
-use std::io;
+use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, RwLock};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
@@ -10,6 +10,8 @@ use std::time::Duration;
 #[derive(Debug)]
 pub struct Forwarder {
     target: Arc<Mutex<Option<SocketAddr>>>,
+    /// No bytes are forwarded while this is locked for writing.
+    gate: Arc<RwLock<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -20,15 +22,23 @@ impl Forwarder {
         listener.set_nonblocking(true)?;
         let shared = Arc::clone(&target);
         let current = move || *shared.lock().expect("no panic");
+        let gate = Arc::default();
+        let shared_gate = Arc::clone(&gate);
         let thread = thread::spawn(move || {
             while let Some(target) = current() {
                 match listener.accept() {
-                    Ok((near, _)) => drop(splice(near, target)),
+                    Ok((near, _)) => drop(splice(near, target, &shared_gate)),
                     Err(_) => thread::sleep(Duration::from_millis(10)),
                 }
             }
         });
-        Ok(Self { target, thread: Some(thread) })
+        Ok(Self { target, gate, thread: Some(thread) })
+    }
+
+    /// Forwards nothing in either direction for a while, and returns afterward.
+    pub fn stall(&self, time: Duration) {
+        let _closed = self.gate.write().expect("no panic");
+        thread::sleep(time);
     }
 
     /// Changes the target. Open connections keep the old one.
@@ -44,12 +54,19 @@ impl Drop for Forwarder {
     }
 }
 
-fn splice(near: TcpStream, target: SocketAddr) -> io::Result<()> {
+fn splice(near: TcpStream, target: SocketAddr, gate: &Arc<RwLock<()>>) -> io::Result<()> {
     let far = TcpStream::connect(target)?;
     for (mut from, mut to) in [(near.try_clone()?, far.try_clone()?), (far, near)] {
         to.set_nodelay(true)?;
+        let gate = Arc::clone(gate);
         thread::spawn(move || {
-            let _ = io::copy(&mut from, &mut to);
+            let mut buffer = vec![0; 64 << 10];
+            while let Ok(count @ 1..) = from.read(&mut buffer) {
+                drop(gate.read());
+                if to.write_all(&buffer[..count]).is_err() {
+                    break;
+                }
+            }
             let _ = to.shutdown(Shutdown::Both);
         });
     }

@@ -1,16 +1,16 @@
 //! The frames that follow a blocked publish.
 //!
-//! Acks overtake it, and everything else stays in order, with one exception. A batch for another
-//! shard waits for a round trip, and a batch ends when the channel changes. A client that
-//! alternates between channels would pay one round trip per message. So the other messages of the
-//! same read go to the publishers of their channels, which all wait at the same time. AMQP orders
-//! messages only within a channel.
+//! Heartbeats and the acks of later deliveries overtake it, and everything else stays in order,
+//! with one exception. A batch for another shard waits for a round trip, and a batch ends when the
+//! channel changes. A client that alternates between channels would pay one round trip per message.
+//! So the other messages of the same read go to the publishers of their channels, which all wait at
+//! the same time. AMQP orders messages only within a channel.
 
-use super::handler::{Batches, Handler, is_ack};
-use crate::net::protocol::{Backpressured, Next, Turn, Wait};
+use super::handler::{Batches, Handler};
+use crate::net::protocol::{Backpressured, Next, Protocol, Turn, Wait};
 use courant::Session;
 use courant_wire::amqp::method::id;
-use courant_wire::amqp::{FrameKind, Method, Read, frame};
+use courant_wire::amqp::{Frame, FrameKind, Method, Read, frame};
 
 impl Backpressured for Handler {
     fn blocked(&self) -> Option<(&Session, Wait)> {
@@ -41,13 +41,10 @@ impl Backpressured for Handler {
         };
         match (frame.kind, Method::id(frame.payload)) {
             (FrameKind::Method, id::PUBLISH) | (FrameKind::Header | FrameKind::Body, _) => {
-                Turn::InOrder(frame.size())
+                Turn::Publish(frame.size())
             }
             (FrameKind::Heartbeat, _) => Turn::Now(frame.size()),
-            (FrameKind::Method, id) if is_ack(id) && self.open_channel(frame.channel).is_some() => {
-                Turn::Now(frame.size())
-            }
-            (FrameKind::Method, _) => Turn::Stop,
+            (FrameKind::Method, _) => self.classify_ack(frame).unwrap_or(Turn::Stop),
         }
     }
 
@@ -58,11 +55,25 @@ impl Backpressured for Handler {
             }
             carry = &carry[frame.size()..];
         }
-        self.session.is_consumer() || self.open_channels().any(|it| it.session.is_consumer())
+        self.is_consumer()
     }
 }
 
 impl Handler {
+    /// Returns the turn of an ack, nack or reject, or `None` for any other method.
+    fn classify_ack(&self, frame: Frame<'_>) -> Option<Turn> {
+        let (tag, is_multiple) = match Method::read(frame.payload).ok()? {
+            Method::Ack { tag, is_multiple } | Method::Nack { tag, is_multiple, .. } => {
+                (tag, is_multiple)
+            }
+            Method::Reject { tag, .. } => (tag, false),
+            _ => return None,
+        };
+        let is_later = |handle| self.session.outbox().is_later_delivery(handle);
+        let passes = self.open_channel(frame.channel)?.unsettled.all(tag, is_multiple, is_later);
+        Some(if passes { Turn::Now(frame.size()) } else { Turn::Ack(frame.size()) })
+    }
+
     /// Notes a channel that has just published, if some of its messages are blocked.
     pub(super) fn note_blocked(&mut self, number: u16, batches: &mut Batches<'_>) {
         if self.open_channel(number).is_some_and(|channel| channel.publisher.is_blocked()) {

@@ -122,8 +122,8 @@ impl Protocol for Handler {
         self.error.as_deref()
     }
 
-    fn ack_count(&mut self) -> u64 {
-        self.open_channels().map(|channel| channel.session.outbox().done().1).sum()
+    fn is_consumer(&mut self) -> bool {
+        self.session.is_consumer() || self.open_channels().any(|it| it.session.is_consumer())
     }
 
     fn congested(&mut self) -> Option<Arc<Outbox>> {

@@ -10,7 +10,7 @@ use super::problem::{Problem, code};
 use crate::publish::{self, Batch, Reports, Scratch, Single};
 use crate::status::Status;
 use courant::{
-    ConfirmLevel, Destination, DestinationId, Outbox, Outgoing, Properties, Published,
+    ConfirmLevel, Confirms, Destination, DestinationId, Outbox, Outgoing, Properties, Published,
     REPLY_ADDRESS_PREFIX, Refusal, Selector, Session, Targets, Ticket, TransactionError, Verdict,
 };
 use courant_wire::amqp::method::{self, Publish, id};
@@ -198,6 +198,7 @@ impl Channel {
     pub(super) fn publish(&mut self, batch: Option<&mut PublishBatch<'_>>) -> Result<(), Problem> {
         let Self { session, publisher, confirmed, replies, reply_consumer, .. } = self;
         let (channel, frame_max) = (self.number, self.frame_max);
+        session.set_confirms(confirmed.map_or(Confirms::Ignored, |_| Confirms::Awaited));
         let reply = |session: &Session, reports: Reports<'_, Receipt>| {
             let mut answers =
                 Answers::new(session, channel, frame_max, reply_consumer.as_ref(), replies);

@@ -119,6 +119,18 @@ impl Unsettled {
         self.tags.lock().position(tag).is_some()
     }
 
+    /// Returns true if the tag is known, and `test` accepts all that [`Self::take`] would remove.
+    pub(super) fn all(&self, tag: u64, is_multiple: bool, test: impl Fn(Handle) -> bool) -> bool {
+        let tags = self.tags.lock();
+        let range = match tags.position(tag) {
+            Some(at) if is_multiple => 0..at + 1,
+            Some(at) => at..at + 1,
+            None if tag == 0 && is_multiple => 0..tags.open.len(),
+            None => return false,
+        };
+        tags.open.range(range).all(|(_, handle)| handle.lease == Lease::NONE || test(*handle))
+    }
+
     /// Removes the delivery with this tag. With `is_multiple`, it also removes all earlier ones,
     /// and tag 0 means all. Returns false if the tag is unknown.
     pub(super) fn take(

@@ -1,4 +1,4 @@
-//! Lets acks and pings overtake a PUBLISH that waits for capacity, which the acks may free.
+//! Lets pings and the acks of later deliveries overtake a PUBLISH that waits for capacity.
 
 use std::collections::hash_map::Entry;
 
@@ -6,6 +6,7 @@ use courant::Session;
 use courant_wire::mqtt::packet::Read;
 use courant_wire::mqtt::{Answer, PacketKind, Publish};
 
+use super::deliveries::Stage;
 use super::handler::Handler;
 use super::problem::Problem;
 use crate::net::protocol::{Backpressured, Next, Turn, Wait};
@@ -20,7 +21,7 @@ pub(super) struct Stalled {
 }
 
 impl Backpressured for Handler {
-    const ACKS_MAY_OVERTAKE: bool = true;
+    const PUBLISHES_MAY_OVERTAKE_ACKS: bool = true;
 
     fn blocked(&self) -> Option<(&Session, Wait)> {
         let batch = self.publisher.is_blocked().then_some(Wait::Room);
@@ -42,14 +43,16 @@ impl Backpressured for Handler {
     fn classify(&self, input: &[u8]) -> Turn {
         let Read::Packet(packet) = self.read(input) else { return Turn::Stop };
         match packet.kind {
-            PacketKind::Publish | PacketKind::Subscribe | PacketKind::Unsubscribe => {
-                Turn::InOrder(packet.size)
-            }
+            PacketKind::Publish => Turn::Publish(packet.size),
+            PacketKind::Subscribe | PacketKind::Unsubscribe => Turn::InOrder(packet.size),
             PacketKind::PubAck | PacketKind::PubRec | PacketKind::PubRel | PacketKind::PubComp => {
                 match Answer::read(packet.body, self.agreed.version) {
                     // Releasing the ID first would turn a resent message into a new one.
                     Ok(answer) if packet.kind == PacketKind::PubRel && self.waits(answer.id) => {
                         Turn::InOrder(packet.size)
+                    }
+                    Ok(answer) if self.ends_earlier_delivery(packet.kind, answer.id) => {
+                        Turn::Ack(packet.size)
                     }
                     Ok(_) => Turn::Now(packet.size),
                     Err(_) => Turn::Stop,
@@ -60,7 +63,7 @@ impl Backpressured for Handler {
         }
     }
 
-    fn note_postponed(&mut self, command: &[u8]) {
+    fn note_postponed(&mut self, command: &[u8], _: Turn) {
         if let Read::Packet(packet) = self.read(command)
             && packet.kind == PacketKind::Publish
             && let Ok(Publish { qos: 2, id, .. }) = Publish::read(&packet, self.agreed.version)
@@ -81,6 +84,21 @@ impl Backpressured for Handler {
 }
 
 impl Handler {
+    /// Returns true if a packet acks a delivery whose output may be among the waiting publishes.
+    fn ends_earlier_delivery(&self, kind: PacketKind, id: u16) -> bool {
+        let is_later = |handle| self.session.outbox().is_later_delivery(handle);
+        let state = self.deliveries.lock();
+        matches!(kind, PacketKind::PubAck | PacketKind::PubRec)
+            && state
+                .get(id)
+                .is_some_and(|it| it.stage == Stage::Sent && !it.handle.is_some_and(is_later))
+    }
+
+    /// Returns true if the client consumes from a queue or a shared subscription.
+    pub(super) fn is_worker(&self) -> bool {
+        !self.subscriptions.is_empty() && !self.deliveries.lock().shared.is_empty()
+    }
+
     /// Runs a PUBLISH by itself, and keeps its packet if it has to wait.
     pub(super) async fn run_or_stall(
         &mut self,

@@ -12,8 +12,8 @@ use crate::status::Status;
 use courant::convert::properties::properties_of;
 use courant::mode::PartialDelivery;
 use courant::{
-    ConfirmLevel, Destination, DestinationId, MessageId, Outgoing, Published, Refusal, Retry,
-    Session, Ticket,
+    ConfirmLevel, Confirms, Destination, DestinationId, MessageId, Outgoing, Published, Refusal,
+    Retry, Session, Ticket,
 };
 use courant_wire::mqtt::property::id;
 use courant_wire::mqtt::{PacketKind, Publish, Version, WireError, reason, reply};
@@ -129,6 +129,10 @@ impl Handler {
     /// Makes an ack mean that every queue has the message. MQTT 3 has to ack a message that is too
     /// large for a queue, so the other queues still get that one.
     fn set_guarantee(&mut self, is_acked: bool) {
+        // MQTT libraries ack a job when its handler returns, whatever the `QoS` of its output. A
+        // plain subscriber must not be blocked by a queue that rejects its telemetry.
+        let confirms = if self.is_worker() { Confirms::Ignored } else { Confirms::Awaited };
+        self.session.set_confirms(confirms);
         self.session.publish_mode_mut().partial_delivery = match (is_acked, self.agreed.version) {
             (false, _) => PartialDelivery::IfTooLargeOrFull,
             (_, Version::V5) => PartialDelivery::NeverAndResent,

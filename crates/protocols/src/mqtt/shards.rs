@@ -68,6 +68,10 @@ impl Handler {
                     self.forwarded = Some(is_routed);
                     return Ok(Err(wait));
                 }
+                // The ack of a job may follow, and be committed on another shard.
+                if !self.delivering_shards().without(STATE_SHARD).is_empty() {
+                    self.session.sync_settles().await?;
+                }
             }
             // The client will send the message again, which needs the same key.
             Err(refusal) if refusal.is_shutdown() || self.session.outbox().is_closed() => {

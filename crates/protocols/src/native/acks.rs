@@ -3,15 +3,16 @@
 //! The results for another shard take a round trip. Such a command therefore runs as one that may
 //! wait, together with the acks that follow it.
 //!
-//! An ack without a reply overtakes a blocked publish. One with a reply does so only if the
-//! connection consumes from a queue that the publish goes to. It then also stays in the input, so
-//! the reply keeps its position.
+//! An extension, or the ack of a later delivery, overtakes a blocked publish. If it has a reply, it
+//! also stays in the input, so the reply keeps its position.
 
 use crate::consumer::Verdicts;
 use crate::native::dialect::Dialect;
 use crate::native::handler::Handler;
+use crate::net::protocol::Turn;
+use courant::convert::id;
 use courant::{ConfirmLevel, Selector};
-use courant_wire::Handle;
+use courant_wire::{BATCH_MAX, Handle};
 
 /// Consecutive ack commands. `T` is the token of a command.
 #[derive(Debug, Default)]
@@ -21,6 +22,14 @@ pub(super) struct AckBatch<T> {
     commands: Vec<(T, usize)>,
     /// Whether the replies wait until the verdicts are on disk.
     pub(super) is_synced: bool,
+}
+
+/// The options of an ack command that decide whether it overtakes a blocked publish.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct AckShape {
+    pub(super) is_extension: bool,
+    pub(super) is_cumulative: bool,
+    pub(super) has_reply: bool,
 }
 
 impl<T> AckBatch<T> {
@@ -43,23 +52,37 @@ impl<D: Dialect> Handler<D> {
     }
 
     /// Returns true if an ack may wait for such a round trip. That is not so while a publish is
-    /// blocked, or while early acks await their replies.
+    /// blocked, or if the ack has already overtaken one.
     #[inline]
     pub(super) fn may_await_acks(&self) -> bool {
-        !self.publisher.is_blocked() && self.early_acks.is_empty()
+        !self.publisher.is_blocked() && self.postponed_acks.front().is_none_or(Option::is_none)
     }
 
-    /// Returns true if an ack with a reply overtakes the blocked publish. Otherwise it waits, so
-    /// the job is redelivered if the client dies while its result is blocked.
-    pub(super) fn may_ack_early(&self, handles: impl Iterator<Item = Handle>) -> bool {
-        (self.session.is_at_home() || !self.is_elsewhere(handles))
-            && self.publisher.blocked_destination().is_some_and(|to| self.session.consumes_from(to))
+    /// Returns the turn of an ack command that follows a blocked publish.
+    pub(super) fn classify_ack(
+        &self,
+        ack: AckShape,
+        handles: impl Iterator<Item = Handle>,
+        bytes: usize,
+    ) -> Turn {
+        let is_later = |handle| match id::selector(handle) {
+            Selector::One(handle) => self.session.outbox().is_later_delivery(handle),
+            Selector::UpTo(_) | Selector::Message(_) => false,
+        };
+        let passes = ack.is_extension || !ack.is_cumulative && handles.into_iter().all(is_later);
+        match (passes, ack.has_reply) {
+            (false, _) => Turn::Ack(bytes),
+            (true, false) => Turn::Now(bytes),
+            // The wait for a leader is brief, and only the leader knows the result.
+            (true, true) if self.session.waits_for_leader() => Turn::Stop,
+            (true, true) => Turn::InOrder(bytes),
+        }
     }
 
     /// Applies a batch whose last command has just been added, unless more may join it.
     #[inline]
     pub(super) fn acknowledge_if_due(&mut self, batch: &mut AckBatch<D::Token<'_>>) {
-        if batch.is_synced || !self.early_acks.is_empty() {
+        if batch.is_synced || !self.postponed_acks.is_empty() {
             self.acknowledge(batch);
         }
     }
@@ -70,21 +93,33 @@ impl<D: Dialect> Handler<D> {
         if batch.is_empty() {
             return;
         }
-        match self.early_acks.pop_front_if(|_| !self.publisher.is_blocked()) {
+        match self.postponed_acks.pop_front_if(|_| !self.publisher.is_blocked()).flatten() {
             Some(results) => self.consumer.settled = results,
             None => self.consumer.settle(&mut self.session, &batch.verdicts),
         }
         self.reply_to_acks(batch);
     }
 
-    /// Applies one command whose reply has to wait behind a blocked publish.
-    pub(super) fn acknowledge_early(&mut self, command: &AckBatch<D::Token<'_>>) {
-        self.consumer.settle(&mut self.session, &command.verdicts);
-        self.early_acks.push_back(self.consumer.settled.clone());
+    /// Returns the most consecutive ack commands that can share a round trip.
+    pub(super) fn awaited_acks_max(&self) -> usize {
+        if self.postponed_acks.is_empty() {
+            return usize::MAX;
+        }
+        self.postponed_acks.iter().take(BATCH_MAX).take_while(|it| it.is_none()).count()
+    }
+
+    /// Notes one command that stays behind a blocked publish, and applies it unless it has to wait.
+    pub(super) fn postpone_ack(&mut self, command: &AckBatch<D::Token<'_>>, turn: Turn) {
+        let results = matches!(turn, Turn::InOrder(_)).then(|| {
+            self.consumer.settle(&mut self.session, &command.verdicts);
+            self.consumer.settled.clone()
+        });
+        self.postponed_acks.push_back(results);
     }
 
     /// Like [`Self::acknowledge`], but waits for the results of other shards.
     pub(super) async fn acknowledge_checked(&mut self, batch: &mut AckBatch<D::Token<'_>>) {
+        self.postponed_acks.drain(..batch.commands.len().min(self.postponed_acks.len()));
         self.consumer.settled.clear();
         let verdicts = batch.verdicts.with_reasons();
         self.session.settle_checked(&verdicts, &mut self.consumer.settled).await;

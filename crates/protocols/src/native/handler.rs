@@ -11,7 +11,7 @@ use crate::net::protocol::{Next, Protocol, Stop};
 use crate::net::write_buffer;
 use crate::publish::{Publisher, Reports};
 use crate::subscriptions::Subscriptions;
-use courant::{Closes, Refusal, Refused, Session};
+use courant::{Closes, Confirms, Refusal, Refused, Session};
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -26,9 +26,10 @@ pub(super) struct Handler<D: Dialect> {
     pub(super) publisher: Publisher<D::Receipt>,
     /// The replies that are being written. It is empty between commands.
     pub(super) replies: Vec<u8>,
-    /// The results of the ack commands that have overtaken a blocked publish, until their replies
-    /// are due.
-    pub(super) early_acks: VecDeque<Vec<Result<u32, Refusal>>>,
+    /// The ack commands that wait in the input, with their results if only their replies wait.
+    pub(super) postponed_acks: VecDeque<Option<Vec<Result<u32, Refusal>>>>,
+    /// Whether the client awaits the confirms of the batch that is being read.
+    pub(super) confirms: Confirms,
     /// Whether a synced ack was written to a full disk, so that reading has to pause.
     pub(super) must_pause: bool,
     /// Whether a transaction may still wait for its sync.
@@ -98,7 +99,8 @@ impl<D: Dialect> Handler<D> {
             consumer: Consumer::new(subscriptions),
             publisher: Publisher::default(),
             replies: Vec::new(),
-            early_acks: VecDeque::new(),
+            postponed_acks: VecDeque::new(),
+            confirms: Confirms::Awaited,
             must_pause: false,
             is_committing: false,
             first_use,
@@ -112,6 +114,7 @@ impl<D: Dialect> Handler<D> {
         if batches.publishes.is_empty() {
             return Ok(());
         }
+        self.session.set_confirms(std::mem::replace(&mut self.confirms, Confirms::Awaited));
         self.publish(Some(&mut batches.publishes));
         if self.publisher.is_blocked() { Err(Stop::Blocked) } else { Ok(()) }
     }

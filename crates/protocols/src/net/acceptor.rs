@@ -16,10 +16,13 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 const NO_CERTIFICATE: &str = "TLS is required, but no certificate is configured";
+/// The most places of a listener that blocked publishers leave for other clients.
+const RESERVE_MAX: usize = 64;
 
 /// The settings and counters of a listener, which can outlive a broker.
 #[derive(Debug)]
@@ -33,6 +36,8 @@ pub(crate) struct Shared {
     pub(crate) permits: Arc<Semaphore>,
     connections_max: usize,
     descriptors: Arc<Holder>,
+    /// The number of blocked publishers that should close, because others have used the reserve.
+    wanted_places: AtomicUsize,
     /// Where connections come from.
     pub(crate) sources: Arc<Sources>,
     pub(crate) log: ConnectionLog,
@@ -99,6 +104,7 @@ impl Port {
             permits: Arc::new(Semaphore::new(options.connections_max)),
             connections_max: options.connections_max,
             descriptors: Arc::default(),
+            wanted_places: AtomicUsize::new(0),
             sources: Arc::new(Sources::new(options.per_source)),
             log: ConnectionLog::default(),
         };
@@ -113,13 +119,43 @@ impl Port {
     /// Counts a connection that did not arrive at the listener's own socket.
     pub(crate) fn admit(&self, source: IpAddr) -> Result<CountedConnection, Refusal> {
         let permit = Arc::clone(&self.permits).try_acquire_owned();
+        self.request_place();
         let permit = permit.map_err(|_| Refusal::TooManyConnections)?;
         Ok(self.sources.admit(source.into())?.holding(permit, None))
     }
 
     /// Counts a socket toward the limits of the listener and the process.
     pub(crate) fn admit_socket(&self) -> Option<(OwnedSemaphorePermit, Descriptor)> {
-        Some((Arc::clone(&self.permits).try_acquire_owned().ok()?, self.descriptors.take()?))
+        let permit = Arc::clone(&self.permits).try_acquire_owned().ok();
+        let admitted = permit.and_then(|permit| Some((permit, self.descriptors.take()?)));
+        self.request_place();
+        admitted
+    }
+
+    /// Returns how many places of the reserve are in use. The reserve is a tenth of all places.
+    fn used_reserve(&self) -> usize {
+        let permits = self.permits.available_permits();
+        let free = permits.min(usize::try_from(self.descriptors.headroom()).unwrap_or(0));
+        let all = self.connections_max - permits + free;
+        (all / 10).clamp(1, RESERVE_MAX).saturating_sub(free)
+    }
+
+    /// Asks one blocked publisher to close if a new client has needed the reserve.
+    fn request_place(&self) {
+        let used = self.used_reserve();
+        let add = |count: usize| Some((count + 1).min(used));
+        let _ = self.wanted_places.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
+    }
+
+    /// Returns true if a blocked publisher should close, so that consumers can connect.
+    pub(super) fn wants_place(&self) -> bool {
+        self.wanted_places.load(Ordering::Relaxed) > 0 && self.used_reserve() > 0
+    }
+
+    /// Returns true if the caller has to close for that reason.
+    pub(super) fn give_place(&self) -> bool {
+        let take = |count: usize| count.checked_sub(1);
+        self.wanted_places.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
     /// The certificate as it is now, and whether TLS is required.

@@ -1,19 +1,20 @@
-//! Waits for capacity to publish without blocking the acknowledgments that would free it.
+//! Waits for capacity to publish, or for the reply of another shard.
 //!
-//! A publish may wait for a full queue that the same connection consumes from. The read loop
-//! therefore continues, up to [`AHEAD_BYTES_MAX`] past the blocked messages, and runs the commands
-//! that the adapter lets overtake them. A batch for other shards also waits here for its reply.
+//! The read loop continues, up to [`AHEAD_BYTES_MAX`] past the blocked messages, and runs the
+//! commands that may overtake them. An ack does so only if none of them can be its job's output.
 //!
 //! The keepalive check continues meanwhile. After the end of the stream, the remaining commands
-//! still run, unless they stay blocked and [`Backpressured::is_awaited`] is true.
+//! still run for as long as they make progress. Otherwise they are dropped together, so the jobs of
+//! the dropped publishes are requeued.
 
 use crate::clock::{self, ahead};
+use crate::net::acceptor::Port;
 use crate::net::input::Input;
 use crate::net::keepalive::Timer;
 use crate::net::log::End;
 use crate::net::protocol::{Backpressured, Keepalive, Next, Wait, ring};
 use crate::net::read_buffer::read_more;
-use courant::{Outbox, Session};
+use courant::{Outbox, Refusal, Session};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,116 +30,163 @@ const READ_AFTER: Duration = Duration::from_millis(10);
 /// The length of a [`Wait::Pause`].
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// How long the commands of a lost client may make no progress.
+/// How often a blocked connection renews its leases, and checks whether it has to end.
+pub(crate) const CHECK_EVERY: Duration = Duration::from_millis(250);
+
+/// How long the commands of a lost client may make no progress, if others wait for its end.
 const LOST_AFTER: Duration = Duration::from_secs(1);
 
-/// The same for a client that has acked a message meanwhile. Its publishes may be all that is left
-/// of that job, so this exceeds their wait for a full queue.
-const LOST_AFTER_ACK: Duration = courant::FULL_QUEUE_WAIT.saturating_add(LOST_AFTER);
+/// That time for any other closed connection. It exceeds the wait for a full queue.
+const ABANDONED_AFTER: Duration = courant::FULL_QUEUE_WAIT.saturating_add(LOST_AFTER);
 
-/// The commands that remain after the end of the stream.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Remaining {
-    bytes: usize,
-    /// The time at which their size last changed.
-    since: Instant,
+/// What a connection knows about its wait, from its first blocked publish until it reads normally.
+#[derive(Debug)]
+pub(super) struct Stall {
+    /// The size of the blocked messages, and the time at which that last changed.
+    held_bytes: usize,
+    progress_at: Instant,
+    check_at: Instant,
+    probed_at: Instant,
+    /// The time at which the stream ended.
+    ended_at: Option<Instant>,
     is_reset: bool,
+    /// Whether the last check found that the listener needs a place for another client.
+    was_crowded: bool,
 }
 
-impl Remaining {
-    fn lost_at(self, has_acked: bool) -> Instant {
-        self.since + if has_acked { LOST_AFTER_ACK } else { LOST_AFTER }
+impl Stall {
+    fn new() -> Self {
+        let now = clock::now();
+        Self {
+            held_bytes: 0,
+            progress_at: now,
+            check_at: now + CHECK_EVERY,
+            probed_at: now,
+            ended_at: None,
+            is_reset: false,
+            was_crowded: false,
+        }
+    }
+
+    /// Notes the size of the blocked messages.
+    pub(super) fn note_held(&mut self, bytes: usize) {
+        if std::mem::replace(&mut self.held_bytes, bytes) != bytes {
+            self.progress_at = clock::now();
+        }
+    }
+
+    fn note_end(&mut self, is_reset: bool) {
+        self.ended_at.get_or_insert_with(clock::now);
+        self.is_reset |= is_reset;
+    }
+
+    /// Returns the reason if the connection has to give up its blocked publishes.
+    fn check<P: Backpressured + Keepalive>(
+        &mut self,
+        protocol: &mut P,
+        carry: &[u8],
+        port: &Port,
+    ) -> Option<End> {
+        // During an election, only the keepalive rule ends the connection.
+        if protocol.blocked().is_some_and(|(session, _)| session.waits_for_leader()) {
+            self.progress_at = clock::now();
+        }
+        let stalled = clock::since(self.progress_at);
+        if stalled < LOST_AFTER {
+            return None;
+        }
+        if self.ended_at.is_some_and(|time| clock::since(time) >= LOST_AFTER)
+            && (stalled >= ABANDONED_AFTER || protocol.is_awaited(carry, self.is_reset))
+        {
+            return Some(End::Disconnected);
+        }
+        // The end of the stream can be hidden behind the bytes that are not read.
+        let unseen = stalled.min(clock::since(self.probed_at));
+        if carry.len() >= AHEAD_BYTES_MAX && unseen >= ABANDONED_AFTER {
+            self.probed_at = clock::now();
+            probe(protocol);
+        }
+        // Closed connections give up their places one check before the others.
+        let is_due = std::mem::replace(&mut self.was_crowded, port.wants_place());
+        let is_due = self.was_crowded && (is_due || self.ended_at.is_some());
+        if is_due && !protocol.is_consumer() && port.give_place() {
+            protocol.refuse(Refusal::TooManyConnections);
+            return Some(End::Refused(Refusal::TooManyConnections));
+        }
+        None
     }
 }
 
-/// Waits until a blocked publish should be offered again. `remaining` is set at the end of the
-/// stream.
+/// Waits until a blocked publish should be offered again.
 pub(super) async fn wait<P: Backpressured + Keepalive>(
     protocol: &mut P,
     input: &mut Input<'_>,
     timer: &mut Timer<'_>,
-    remaining: &mut Option<Remaining>,
+    stall: &mut Option<Box<Stall>>,
+    port: &Port,
 ) -> Next {
     let Some((session, wait)) = protocol.blocked() else { return Next::Go };
     let (outbox, waits_for_shards) = (Arc::clone(session.outbox()), session.waits_for_shards());
     if wait == Wait::Room
         && (waits_for_shards || session.waits_for_subscriber())
-        && let Some(next) = wait_briefly(protocol, input, &outbox, waits_for_shards).await
+        && let Some(next) = wait_briefly(protocol, input, &outbox).await
     {
         return next;
     }
+    let stall = stall.get_or_insert_with(|| Box::new(Stall::new()));
+    stall.note_held(protocol.held_bytes());
     let (pause_end, bell) = ((wait == Wait::Pause).then(|| ahead(PAUSE)), protocol.bell());
     loop {
-        let has_acked = match overtake(protocol, input, &outbox).await {
-            Ok(has_acked) => has_acked,
-            Err(end) => return Next::Close(end),
-        };
-        let bytes = input.carry.len() + protocol.held_bytes();
-        let ended = |is_reset| Some(Remaining { bytes, since: clock::now(), is_reset });
-        if outbox.is_gone() && !remaining.is_some_and(|it| it.is_reset) {
-            *remaining = ended(true);
+        if let close @ Next::Close(_) = input.overtake(protocol).await {
+            return close;
         }
-        let (is_ended, is_reset) = (remaining.is_some(), remaining.is_some_and(|it| it.is_reset));
-        if remaining.is_some_and(|it| it.bytes != bytes) {
-            *remaining = ended(is_reset);
+        outbox.flush();
+        if outbox.is_gone() {
+            stall.note_end(true);
         }
-        let awaited = remaining.filter(|_| protocol.is_awaited(input.carry, is_reset));
-        let lost_at = awaited.map(|it| it.lost_at(has_acked));
-        // The keepalive rule would end the connection before that time.
-        let checks_keepalive = !is_ended || lost_at.is_some() && (waits_for_shards || !has_acked);
+        if clock::now() >= stall.check_at {
+            stall.check_at = ahead(CHECK_EVERY);
+            if let Some(end) = stall.check(protocol, input.carry, port) {
+                return discard(protocol, input, end);
+            }
+            input.presume_hidden_acks(&outbox);
+            if protocol.blocked().is_some_and(|(session, _)| session.keep_jobs()) {
+                return Next::Go;
+            }
+        }
+        let is_ended = stall.ended_at.is_some();
+        let checks_keepalive = !is_ended || protocol.is_awaited(input.carry, stall.is_reset);
         let may_read = !is_ended && input.carry.len() < AHEAD_BYTES_MAX && !outbox.is_leaving();
         tokio::select! {
             biased;
             () = retry_due(protocol.blocked(), pause_end) => return Next::Go,
             () = outbox.closed() => return closed(protocol, input),
-            read = read_or_reset(input, may_read), if !is_reset => match read {
+            read = read_or_reset(input, may_read), if !stall.is_reset => match read {
                 Ok(1..) => timer.has_read = true,
                 Ok(0) => {
-                    *remaining = ended(false);
-                    if !has_acked && !protocol.is_awaited(input.carry, false) {
-                        probe(protocol, input.carry);
+                    stall.note_end(false);
+                    if !protocol.is_awaited(input.carry, false) {
+                        probe_if_awaited(protocol, input.carry);
                     }
                 }
-                Err(_) => *remaining = ended(true),
+                Err(_) => stall.note_end(true),
             },
             () = ring(bell.as_deref()) => {
                 protocol.answer_bell();
             }
-            Some(()) = expiry(lost_at) => match protocol.blocked() {
-                // During an election, only the keepalive rule ends the connection.
-                Some((session, _)) if session.waits_for_leader() => *remaining = ended(is_reset),
-                _ => return discard(protocol, input, End::Disconnected),
-            },
             () = timer.due(), if checks_keepalive => {
                 if !may_read && !is_ended {
                     // Silence cannot be observed without reading.
                     timer.has_read = true;
-                    probe(protocol, input.carry);
+                    probe_if_awaited(protocol, input.carry);
                 }
                 if let Err(refusal) = timer.check(protocol, &[]) {
                     return discard(protocol, input, End::Refused(refusal));
                 }
             }
+            () = Box::pin(tokio::time::sleep_until(stall.check_at)) => {}
         }
     }
-}
-
-/// Runs the commands that may overtake the publish. Returns true if the client has acked a message.
-/// Its connection then outlives a failed write, so that the publish is not discarded.
-async fn overtake(
-    protocol: &mut impl Backpressured,
-    input: &mut Input<'_>,
-    outbox: &Arc<Outbox>,
-) -> Result<bool, End> {
-    // An ack can cause a delivery at once.
-    protocol.session().outbox().set_stays_open(true);
-    if let Next::Close(end) = input.overtake(protocol).await {
-        return Err(end);
-    }
-    outbox.flush();
-    let has_acked = protocol.ack_count() != input.acks_before;
-    protocol.session().outbox().set_stays_open(has_acked);
-    Ok(has_acked)
 }
 
 /// Waits for [`READ_AFTER`] without reading. Returns `None` if the publish is still blocked.
@@ -146,11 +194,8 @@ async fn wait_briefly<P: Backpressured>(
     protocol: &mut P,
     input: &mut Input<'_>,
     outbox: &Arc<Outbox>,
-    waits_for_shards: bool,
 ) -> Option<Next> {
-    // Without the acks between them, the following publishes form one batch.
-    if waits_for_shards
-        && P::ACKS_MAY_OVERTAKE
+    if P::PUBLISHES_MAY_OVERTAKE_ACKS
         && let close @ Next::Close(_) = input.overtake(protocol).await
     {
         return Some(close);
@@ -173,11 +218,16 @@ async fn read_or_reset(input: &mut Input<'_>, may_read: bool) -> io::Result<usiz
     Err(io::ErrorKind::ConnectionReset.into())
 }
 
-/// Makes the host of a dead client reset the connection, if other clients wait for that.
-fn probe(protocol: &mut (impl Backpressured + Keepalive), carry: &[u8]) {
+/// Makes the host of a dead client reset the connection.
+fn probe(protocol: &mut impl Keepalive) {
+    let outbox = Arc::clone(protocol.session().outbox());
+    protocol.probe(&outbox);
+    outbox.flush();
+}
+
+fn probe_if_awaited(protocol: &mut (impl Backpressured + Keepalive), carry: &[u8]) {
     if protocol.is_awaited(carry, true) {
-        let outbox = Arc::clone(protocol.session().outbox());
-        protocol.probe(&outbox);
+        probe(protocol);
     }
 }
 
@@ -196,11 +246,6 @@ fn discard(protocol: &mut impl Backpressured, input: &Input<'_>, end: End) -> Ne
     let client_id = &*protocol.session().outbox().client().id;
     tracing::warn!(client_id, bytes, "dropped the blocked publishes of a closed connection");
     Next::Close(end)
-}
-
-async fn expiry(time: Option<Instant>) -> Option<()> {
-    Box::pin(tokio::time::sleep_until(time?)).await;
-    Some(())
 }
 
 async fn retry_due(blocked: Option<(&Session, Wait)>, pause_end: Option<Instant>) {

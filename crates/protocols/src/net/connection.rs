@@ -6,7 +6,7 @@
 //! is closed if it stays idle.
 
 use crate::clock;
-use crate::net::backpressure;
+use crate::net::backpressure::{self, Stall};
 use crate::net::door::Door;
 use crate::net::input::Input;
 use crate::net::keepalive::{self, Timer};
@@ -56,7 +56,7 @@ async fn run_all<P: Backpressured + Keepalive>(
     let mut timer = Timer::new(sleep, ping_every);
     // One future serves all reads, because each new one would take two locks.
     let mut closed = std::pin::pin!(closed(outbox));
-    let (mut stop, mut remaining) = (input.take(protocol), None);
+    let (mut stop, mut stall) = (input.take(protocol), None);
     loop {
         if matches!(stop, Stop::Incomplete(_)) && outbox.is_leaving() {
             return closed.await;
@@ -79,17 +79,13 @@ async fn run_all<P: Backpressured + Keepalive>(
             Stop::Command(bytes) => {
                 run(protocol, Some(&input.split_command(bytes)), &mut input, outbox).await
             }
-            Stop::Blocked => {
-                match backpressure::wait(protocol, &mut input, &mut timer, &mut remaining).await {
-                    Next::Go => run(protocol, None, &mut input, outbox).await,
-                    close @ Next::Close(_) => close,
-                }
-            }
+            Stop::Blocked => resume(protocol, &mut input, &mut timer, &mut stall, door).await,
             Stop::Incomplete(wanted) if input.needs_reservation(wanted) => tokio::select! {
                 () = input.reserve(outbox, wanted) => continue,
                 end = closed.as_mut() => return end,
             },
             Stop::Incomplete(_) => {
+                stall = None;
                 stop = tokio::select! {
                     biased;
                     read = input.read_and_take(protocol) => {
@@ -115,6 +111,27 @@ async fn run_all<P: Backpressured + Keepalive>(
             Next::Go => stop = input.take(protocol),
         }
     }
+}
+
+/// Waits for capacity, and offers the blocked publishes again.
+async fn resume<P: Backpressured + Keepalive>(
+    protocol: &mut P,
+    input: &mut Input<'_>,
+    timer: &mut Timer<'_>,
+    stall: &mut Option<Box<Stall>>,
+    door: &Door,
+) -> Next {
+    let outbox = Arc::clone(protocol.session().outbox());
+    // The commands that have arrived still run if the client closes its socket meanwhile.
+    outbox.set_stays_open(true);
+    if let close @ Next::Close(_) = backpressure::wait(protocol, input, timer, stall, door).await {
+        return close;
+    }
+    let next = run(protocol, None, input, &outbox).await;
+    if let Some(stall) = stall {
+        stall.note_held(protocol.held_bytes());
+    }
+    next
 }
 
 /// Waits until the session has been closed.

@@ -12,11 +12,10 @@ pub(crate) struct Input<'a> {
     pub(super) reader: &'a mut Reader,
     /// The bytes that were carried over from earlier reads.
     pub(super) carry: &'a mut Vec<u8>,
-    /// The size of the commands at the start of the carry that were classified as
-    /// [`Turn::InOrder`].
+    /// The size of the commands at the start of the carry that wait for their turn.
     postponed: usize,
-    /// The [`Protocol::ack_count`] when nothing was blocked and no command was left.
-    pub(super) acks_before: u64,
+    /// The end of the last [`Turn::Ack`] among them, or 0.
+    acks_end: usize,
     /// The memory of the first command, if that is larger than a read.
     arriving: Option<Reservation>,
     /// That memory after the command has left the carry, while it runs or is blocked.
@@ -26,7 +25,7 @@ pub(crate) struct Input<'a> {
 impl<'a> Input<'a> {
     /// `carry` has the bytes that came after the handshake.
     pub(crate) fn new(reader: &'a mut Reader, carry: &'a mut Vec<u8>) -> Self {
-        Self { reader, carry, postponed: 0, acks_before: 0, arriving: None, taken: None }
+        Self { reader, carry, postponed: 0, acks_end: 0, arriving: None, taken: None }
     }
 
     /// Waits until the memory for a large command is reserved.
@@ -42,9 +41,8 @@ impl<'a> Input<'a> {
 
     /// Reads once and runs the commands. Returns `None` at the end of the stream.
     pub(super) async fn read_and_take(&mut self, protocol: &mut impl Protocol) -> Option<Stop> {
-        self.acks_before = protocol.ack_count();
         let Self { reader, carry, .. } = self;
-        // A command that starts now could be cut off, after an ack that follows it has passed.
+        // A command that starts now could be cut off.
         let mut take = |input: &[u8]| {
             let is_leaving = protocol.session().outbox().is_leaving();
             if is_leaving { (0, Stop::Incomplete(0)) } else { protocol.take(input) }
@@ -60,6 +58,11 @@ impl<'a> Input<'a> {
             return Stop::Blocked;
         }
         self.taken = None;
+        let outbox = protocol.session().outbox();
+        outbox.set_waiting_ack(false);
+        if self.postponed < self.carry.len() {
+            outbox.forget_later_deliveries();
+        }
         let (consumed, stop) = if self.carry.is_empty() {
             (0, Stop::Incomplete(0))
         } else {
@@ -67,7 +70,9 @@ impl<'a> Input<'a> {
         };
         read_buffer::remove(self.carry, 0..consumed);
         if matches!(stop, Stop::Incomplete(_)) {
-            protocol.session().outbox().set_stays_open(false);
+            let outbox = protocol.session().outbox();
+            outbox.forget_later_deliveries();
+            outbox.set_stays_open(false);
         }
         self.note_stop(consumed, stop)
     }
@@ -89,14 +94,26 @@ impl<'a> Input<'a> {
 
     fn note_taken(&mut self, bytes: usize) {
         self.postponed = self.postponed.saturating_sub(bytes);
+        self.acks_end = self.acks_end.saturating_sub(bytes);
         if bytes > 0 && self.arriving.is_some() {
             self.taken = self.arriving.take();
         }
     }
 
+    /// Makes all unacked deliveries depend on the blocked publishes, if their acks may be behind a
+    /// command at which the search has stopped.
+    pub(super) fn presume_hidden_acks(&self, outbox: &Outbox) {
+        if self.postponed < self.carry.len() {
+            outbox.forget_later_deliveries();
+        }
+    }
+
     /// Runs the carried commands that may overtake a blocked publish, and keeps the others in
     /// order. The search continues where the last one ended.
-    pub(super) async fn overtake(&mut self, protocol: &mut impl Backpressured) -> Next {
+    pub(super) async fn overtake<P: Backpressured>(&mut self, protocol: &mut P) -> Next {
+        let moves_acks = P::PUBLISHES_MAY_OVERTAKE_ACKS
+            && protocol.blocked().is_some_and(|(session, _)| session.waits_for_leader());
+        let mut moved = Vec::new();
         let (mut at, mut next) = (self.postponed, Next::Go);
         loop {
             // Consecutive acks run as one batch.
@@ -120,15 +137,38 @@ impl<'a> Input<'a> {
                 }
             }
             // An invalid command remains, because its error has to wait for its turn.
-            let (Turn::InOrder(bytes), Next::Go, true) = (turn, next, at == end) else { break };
-            protocol.note_postponed(&self.carry[at..at + bytes]);
-            if self.postponed < at {
-                self.carry.copy_within(at..at + bytes, self.postponed);
+            if next != Next::Go || at < end {
+                break;
+            }
+            let (Turn::InOrder(bytes) | Turn::Publish(bytes) | Turn::Ack(bytes)) = turn else {
+                break;
+            };
+            let command = at..at + bytes;
+            at += bytes;
+            protocol.note_postponed(&self.carry[command.clone()], turn);
+            match turn {
+                Turn::Ack(_) if moves_acks => {
+                    moved.extend_from_slice(&self.carry[command]);
+                    continue;
+                }
+                Turn::Ack(_) => self.acks_end = self.postponed + bytes,
+                Turn::Publish(_) => protocol.session().outbox().forget_later_deliveries(),
+                _ => {}
+            }
+            if self.postponed < command.start {
+                self.carry.copy_within(command, self.postponed);
             }
             self.postponed += bytes;
-            at += bytes;
+        }
+        if !moved.is_empty() {
+            self.acks_end = self.postponed + moved.len();
+            self.carry[self.postponed..self.acks_end].copy_from_slice(&moved);
+            self.postponed = self.acks_end;
         }
         read_buffer::remove(self.carry, self.postponed..at);
+        let outbox = protocol.session().outbox();
+        outbox.list_later_deliveries();
+        outbox.set_waiting_ack(self.acks_end > 0);
         next
     }
 }

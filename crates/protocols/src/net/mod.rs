@@ -1,7 +1,7 @@
 //! Networking that all protocols share: listeners, connection limits, sockets and TLS.
 
 pub(crate) mod acceptor;
-mod backpressure;
+pub(crate) mod backpressure;
 pub(crate) mod connection;
 pub(crate) mod descriptors;
 pub(crate) mod door;

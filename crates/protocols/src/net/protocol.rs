@@ -49,9 +49,9 @@ pub(crate) trait Protocol {
     /// Returns the size of the blocked and the partly received messages, in bytes.
     fn held_bytes(&self) -> usize;
 
-    /// Returns the number of deliveries that the client has acked, nacked or rejected.
-    fn ack_count(&mut self) -> u64 {
-        self.session().outbox().done().1
+    /// Returns true if the connection has a subscription, a claim or an exclusive queue.
+    fn is_consumer(&mut self) -> bool {
+        self.session().is_consumer()
     }
 
     /// Returns an outbox that has to drain before more is read.
@@ -110,14 +110,19 @@ pub(crate) enum Turn {
     Now(usize),
     /// After the publish. Later commands may overtake it.
     InOrder(usize),
+    /// Like `InOrder`, for another publish or a part of one.
+    Publish(usize),
+    /// Like `InOrder`, for an ack, nack or reject of a job whose output may be among the publishes.
+    Ack(usize),
     /// After the publish, like everything that follows. This also covers an incomplete command.
     Stop,
 }
 
 /// The rules of a protocol for the time in which a publish is blocked.
 pub(crate) trait Backpressured: Protocol {
-    /// Whether acks are independent of the publishes before them, even without backpressure.
-    const ACKS_MAY_OVERTAKE: bool = false;
+    /// Whether an ack can be moved behind the commands that follow it. The publishes among them
+    /// then share one round trip to another shard.
+    const PUBLISHES_MAY_OVERTAKE_ACKS: bool = false;
 
     /// Returns the session of the first blocked publish, and what it waits for.
     fn blocked(&self) -> Option<(&Session, Wait)>;
@@ -130,7 +135,7 @@ pub(crate) trait Backpressured: Protocol {
 
     /// Notes a command that waits in order, and applies what cannot wait. This is called once for
     /// each.
-    fn note_postponed(&mut self, _command: &[u8]) {}
+    fn note_postponed(&mut self, _command: &[u8], _turn: Turn) {}
 
     /// Returns true if the end of the stream means that the client is lost, and other clients wait
     /// for that. `is_reset` is false if the client may have closed only its own side.

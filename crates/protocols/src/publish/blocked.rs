@@ -91,10 +91,6 @@ impl<T: Copy> Blocked<T> {
         self.payloads.len()
     }
 
-    pub(super) fn first_destination(&self) -> Option<DestinationId> {
-        self.messages.front().map(|message| message.to)
-    }
-
     pub(super) fn receipts(&self) -> impl Iterator<Item = T> {
         self.commands.iter().map(|command| command.receipt)
     }

@@ -93,11 +93,6 @@ impl<T: Copy> Publisher<T> {
         self.blocked.is_some()
     }
 
-    /// Returns the destination of the first message that waits.
-    pub(crate) fn blocked_destination(&self) -> Option<DestinationId> {
-        self.blocked.as_ref()?.first_destination()
-    }
-
     /// Returns the receipts of the commands that wait.
     pub(crate) fn blocked_receipts(&self) -> impl Iterator<Item = T> {
         self.blocked.iter().flat_map(|blocked| blocked.receipts())

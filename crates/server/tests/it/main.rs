@@ -55,6 +55,7 @@ mod identity;
 mod import;
 mod import_mosquitto;
 mod inputs;
+mod job_output;
 mod kill9;
 mod library_support;
 mod live;

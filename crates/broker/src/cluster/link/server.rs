@@ -1,13 +1,13 @@
 //! Runs the requests of one link on its session.
 //!
-//! Requests run in order, except that later ones overtake a publish that waits for capacity,
-//! because the acks among them may be what frees it.
+//! Requests run in order, except that later ones overtake a publish that waits for capacity. The
+//! other end sends only those acks meanwhile that do not depend on the publish.
 
 use super::dispatch;
 use super::outlet::{KEPT_BYTES, report_queue_use};
 use super::requests::Requests;
 use crate::delivery::link::frame::{Fields, barrier, event, put, put_field, request};
-use crate::delivery::link::{Ending, encode};
+use crate::delivery::link::{Ending, Stake, encode};
 use crate::message::confirm::ConfirmLevel;
 use crate::session::Session;
 use crate::session::linked::batch::{Received, put_outcomes};
@@ -145,6 +145,13 @@ impl Server {
                 request::CALL => self.call(Fields(&frame)).await?,
                 request::BARRIER => self.barrier(Fields(&frame)).await?,
                 request::GONE => self.session.set_credit(Some(0), None),
+                request::STAKE => {
+                    self.session.linked_stake = Stake::from_number(Fields(&frame).u64()?);
+                    if let Some((publish, _)) = self.blocked.take() {
+                        self.publish(publish)?;
+                    }
+                }
+                request::KEEP_LEASES => self.session.keep_leases_here(),
                 request::END => {
                     let endings =
                         [Ending::Close, Ending::CloseLost, Ending::Leave, Ending::Interrupted];
@@ -181,7 +188,7 @@ impl Server {
         let published = session.publish_rest(&batch, wants_ids, &mut outcomes);
         session.buffers.first_ids.clear();
         let outcome_log = session.buffers.outcome_log.take();
-        // The home learns why a batch waits, and when it stops.
+        // The home learns when a batch waits. One of release 0.4.0 also needs the reason.
         let report = match (is_first_attempt, published) {
             (_, Err(_)) => Some((id, session.consumes_from(batch.get(outcomes.len())?.to))),
             (false, Ok(())) => Some((0, false)),
@@ -204,7 +211,8 @@ impl Server {
         session.reporter.last.take();
         self.put_reply(id, |out| put_outcomes(out, &outcomes));
         let outbox = Arc::clone(self.session.outbox());
-        if outcome_log.is_none() {
+        // The ack of a job follows the reply, and may be committed on another shard.
+        if outcome_log.is_none() && self.session.linked_stake == Stake::Nothing {
             outbox.notice(&self.out);
             self.out.clear();
         }

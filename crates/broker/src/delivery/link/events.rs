@@ -79,7 +79,6 @@ fn handle_all(link: &Shared, frames: &Bytes) -> Option<()> {
             }
             _ => {
                 note(link, kind, fields)?;
-                has_replies |= kind == event::BLOCKED;
                 outbox.map_or(Some(()), |outbox| notify(outbox, link.shard, kind, fields))?;
             }
         }

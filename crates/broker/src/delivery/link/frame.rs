@@ -35,6 +35,10 @@ pub(crate) mod request {
     pub(crate) const END: u8 = 8;
     /// Nothing more can be written to the client, so it should get no more deliveries.
     pub(crate) const GONE: u8 = 9;
+    /// The `Stake` (u64) of the publish that waits, and of the following ones.
+    pub(crate) const STAKE: u8 = 10;
+    /// The client cannot ack because its output waits, so its leases should not expire.
+    pub(crate) const KEEP_LEASES: u8 = 11;
 }
 
 /// The points at which a barrier completes.

@@ -110,6 +110,8 @@ pub(super) struct Journal {
     pub(super) stream: Option<Arc<Writer>>,
     /// The call that applies the session's settings.
     settings: Option<Request<()>>,
+    /// The last [`request::STAKE`] frame, if any.
+    pub(super) stake: Vec<u8>,
     mqtt_client: ByteBuf,
     subscriptions: HashMap<Tag, Subscription>,
     ended: VecDeque<Tag>,
@@ -121,8 +123,8 @@ pub(super) struct Journal {
     seen_up_to: u64,
     /// Whether the leader has answered every request that it has started, and has stopped.
     is_paused: bool,
-    /// The contents of the current leader's last [`event::BLOCKED`].
-    pub(super) blocked: (u64, bool),
+    /// The ID in the current leader's last [`event::BLOCKED`].
+    pub(super) blocked: u64,
     /// Only the link of a connection's first session keeps this.
     pub(super) queue_use: QueueUse,
     /// The deliveries that the home has yet to ack.
@@ -198,6 +200,11 @@ impl Journal {
 
     pub(super) fn has_unacked(&self) -> bool {
         !self.unacked.is_empty()
+    }
+
+    /// Returns the deliveries that the client has to ack.
+    pub(super) fn jobs(&self) -> impl Iterator<Item = Handle> {
+        self.unacked.values().filter(|(_, it)| !it.holder.is_auto).map(|(_, it)| it.handle)
     }
 
     fn of_message(&self, seq: u64) -> impl Iterator<Item = &(u64, Unacked)> {
@@ -303,7 +310,7 @@ impl Journal {
                 let handle = Handle { seq: fields.u64()?, lease: Lease(fields.u64()?) };
                 self.hold(holder, handle, fields.u16()?);
             }
-            event::BLOCKED => self.blocked = (fields.u64()?, fields.u8()? != 0),
+            event::BLOCKED => self.blocked = fields.u64()?,
             event::PAUSED => self.is_paused = true,
             _ => {}
         }
@@ -354,12 +361,15 @@ impl Journal {
         if let Some(settings) = self.settings.take() {
             self.configure(settings);
         }
+        if !self.stake.is_empty() {
+            self.send_once(&self.stake);
+        }
         self.requests.iter().for_each(|it| self.send_once(&it.frame));
     }
 
     /// Notes that the stream has ended after the request `last_id`.
     pub(super) fn detach(&mut self, last_id: u64) {
-        self.blocked = (0, false);
+        self.blocked = 0;
         if self.stream.take().is_some() && !std::mem::take(&mut self.is_paused) {
             self.seen_up_to = last_id;
         }

@@ -54,6 +54,28 @@ pub(crate) enum Ending {
     Interrupted = 3,
 }
 
+/// What depends on a publish. See `session/output.rs`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Stake {
+    /// Its connection has no earlier unacked delivery.
+    #[default]
+    Nothing = 0,
+    /// It may be the output of a job. The client sees an error before it acks that job.
+    Job = 1,
+    /// It may be the output of a job that the client acks without waiting for a confirm.
+    UnguardedJob = 2,
+}
+
+impl Stake {
+    pub(crate) fn from_number(number: u64) -> Self {
+        match number {
+            0 => Self::Nothing,
+            1 => Self::Job,
+            _ => Self::UnguardedJob,
+        }
+    }
+}
+
 /// A session on another shard. Dropping the link closes it.
 pub(crate) struct Link(Arc<Shared>);
 
@@ -79,6 +101,8 @@ struct State {
     journal: Option<Box<Journal>>,
     /// Whether the client is still in its handshake, which reports a failure itself.
     is_quiet: bool,
+    /// The stake that the other end has been told.
+    stake: Stake,
     is_ended: bool,
     failure: Option<Refusal>,
 }
@@ -140,6 +164,34 @@ impl Link {
     /// Returns true if the link of a node's home has a delivery whose end is not committed.
     pub(crate) fn has_unacked(&self) -> bool {
         self.0.with_journal(|journal| journal.has_unacked()) == Some(true)
+    }
+
+    /// Returns true if the client may hold an unacked delivery for which `counts` is true. The link
+    /// of a shard does not know its deliveries.
+    pub(crate) fn may_hold_job(&self, counts: impl FnMut(Handle) -> bool) -> bool {
+        self.0.with_journal(|journal| journal.jobs().any(counts)) != Some(false)
+    }
+
+    /// Tells the other end what depends on the client's publishes.
+    pub(crate) fn set_stake(&self, stake: Stake) {
+        let state = &mut *self.0.state.lock();
+        if std::mem::replace(&mut state.stake, stake) == stake {
+            return;
+        }
+        let mut frame = Vec::new();
+        put(&mut frame, request::STAKE, |out| out.extend((stake as u64).to_le_bytes()));
+        match &mut state.journal {
+            Some(journal) => {
+                journal.send_once(&frame);
+                journal.stake = frame;
+            }
+            None => self.0.writer.append(|out| out.extend(frame)),
+        }
+    }
+
+    /// Keeps the client's leases from expiring for a moment.
+    pub(crate) fn keep_leases(&self) {
+        self.0.signal(request::KEEP_LEASES, 0);
     }
 
     /// Calls a method. The request is sent at once, and dropping the future cancels it.
@@ -445,28 +497,14 @@ impl Pending {
         self.id
     }
 
-    /// Returns `Some` if the leader has reported that this publish waits for capacity. The value is
-    /// true if the publisher consumes from a queue that the message goes to.
-    pub(crate) fn blocked(&self) -> Option<bool> {
-        self.blocked_in(&self.shared.state.lock())
-    }
-
-    fn blocked_in(&self, state: &State) -> Option<bool> {
-        let (id, is_own_queue) = state.journal.as_ref()?.blocked;
-        (id == self.id).then_some(is_own_queue)
+    /// Returns true if the leader has reported that this publish waits for capacity.
+    pub(crate) fn is_blocked(&self) -> bool {
+        self.shared.with_journal(|journal| journal.blocked) == Some(self.id)
     }
 
     /// Waits until [`Self::take`] has a result.
     pub(crate) async fn ready(&self) {
-        self.ready_or_blocked(false).await;
-    }
-
-    /// With `watches`, this also returns once [`Self::blocked`] is `Some(true)`.
-    pub(crate) async fn ready_or_blocked(&self, watches: bool) {
-        let is_open = |state: &State| {
-            state.replies.iter().any(|it| *it == (self.id, None))
-                && !(watches && self.blocked_in(state) == Some(true))
-        };
+        let is_open = |state: &State| state.replies.iter().any(|it| *it == (self.id, None));
         self.shared.wait_until(|state| state.failure.is_some() || !is_open(state)).await;
     }
 

@@ -15,6 +15,7 @@
 //! deliveries. Adapters stop reading commands once replies pile up too. Publishers of live messages
 //! wait briefly, after which the messages are dropped and counted (`live.rs`).
 
+mod ack_order;
 mod alarms;
 pub(crate) mod carrier;
 mod flush;
@@ -73,6 +74,7 @@ pub struct Outbox {
     progress: AtomicU64,
     /// The outbox that counts the progress of all channels of a connection.
     connection: OnceLock<Arc<Outbox>>,
+    ack_order: ack_order::AckOrder,
     share: Share,
     /// Whether anything has been pushed since the inbox was last drained.
     is_dirty: AtomicBool,
@@ -153,6 +155,7 @@ impl Outbox {
             gated_runs: AtomicUsize::new(0),
             progress: AtomicU64::new(0),
             connection: OnceLock::new(),
+            ack_order: ack_order::AckOrder::default(),
             share,
             is_dirty: AtomicBool::new(false),
             is_stalled: AtomicBool::new(false),
@@ -323,6 +326,7 @@ impl Outbox {
     /// Adds deliveries. If the session is ending, they stay unacked and are requeued with its
     /// others. Called with the shard's lock held.
     pub(crate) fn deliver(&self, tag: Tag, source: Source, run: &[Placed]) {
+        self.note_deliveries(run);
         let bytes: usize = run.iter().map(|placed| placed.delivery.size as usize).sum();
         let mut inbox = lock(&self.inbox);
         if inbox.failed.is_some() {

@@ -55,18 +55,22 @@ impl Outbox {
         self.reached(ticket, ConfirmLevel::Committed).await
     }
 
+    /// Like [`Self::committed`], but returns false instead of waiting.
+    pub(crate) fn poll_commit(&self, ticket: Ticket) -> Result<bool, Refusal> {
+        self.poll(ticket, ConfirmLevel::Committed)
+    }
+
+    fn poll(&self, ticket: Ticket, level: ConfirmLevel) -> Result<bool, Refusal> {
+        let inbox = lock(&self.inbox);
+        if inbox.reached(ticket, level) { Ok(true) } else { inbox.failed.map_or(Ok(false), Err) }
+    }
+
     /// Waits until a ticket of this session has reached a level.
     pub(crate) async fn reached(&self, ticket: Ticket, level: ConfirmLevel) -> Result<(), Refusal> {
         loop {
             let news = self.news.notified();
-            {
-                let inbox = lock(&self.inbox);
-                if inbox.reached(ticket, level) {
-                    return Ok(());
-                }
-                if let Some(refusal) = inbox.failed {
-                    return Err(refusal);
-                }
+            if self.poll(ticket, level)? {
+                return Ok(());
             }
             news.await;
         }

@@ -240,6 +240,9 @@ impl Session {
             Subscribed::Copies(_, format) => (Source::Copies, &[][..], "", Some(format)),
         };
         let is_live = format.is_some();
+        if !is_live && options.settling == Settling::Manual {
+            self.note_consuming(shard);
+        }
         self.link(shard).inspect(|link| link.set_format(tag, format));
         let names = (name, Bytes::new(key), durable);
         let label = self.outbox.client.names.name_of(tag);
@@ -312,6 +315,7 @@ impl Session {
         max: u32,
         times: (Duration, Option<Duration>),
     ) -> Result<Vec<Claimed>, Refusal> {
+        self.note_consuming(shard);
         let outbox = Arc::clone(&self.outbox);
         let taken = tokio::select! {
             biased;

@@ -79,12 +79,14 @@ impl Session {
             };
             Some(Arc::clone(first.links.as_ref()?.connection.get_or_init(start)))
         });
+        let consuming = first.and_then(|it| Some(Arc::clone(&it.links.as_ref()?.consuming)));
         self.links = Some(Box::new(Links {
             partition,
             hello,
             streams,
             open: BTreeMap::new(),
             connection: shared.map_or_else(OnceLock::new, OnceLock::from),
+            consuming: consuming.unwrap_or_default(),
             published: Ticket::default(),
             unsynced: ShardSet::NONE,
             begun: ShardSet::NONE,
@@ -233,7 +235,9 @@ impl Session {
             links.unsynced = links.unsynced.with(shard);
         }
         let failure = if self.is_open { Refusal::CrossShard } else { Refusal::Closing };
-        let reply = self.link(shard).map(|link| link.call(request));
+        let stake = self.linked_stake;
+        let link = self.link(shard).inspect(|link| link.set_stake(stake));
+        let reply = link.map(|link| link.call(request));
         Box::pin(async move { reply.ok_or(failure)?.await })
     }
 

@@ -139,6 +139,7 @@ impl Session {
         match wait {
             Wait::Alarm => tokio::time::sleep(REFUSED_PAUSE).await,
             Wait::Capacity => self.room_here().await,
+            Wait::Commit => drop(self.outbox.committed(self.last_ticket).await),
         }
     }
 }

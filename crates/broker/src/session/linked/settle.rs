@@ -165,10 +165,6 @@ impl Session {
             }
         }
         self.outbox.note_progress();
-        if self.is_at_home() {
-            // The lists have the leaders' counts, and only the adapter reads this one.
-            self.outbox.note_done(0, (verdicts.len() - own.len()) as u64);
-        }
         if !own.is_empty() {
             self.settle_each(own.into_iter(), &mut own_results);
         }
@@ -219,6 +215,9 @@ impl Session {
         verdicts: &[(Selector, Verdict, &str)],
         results: &mut Vec<Result<u32, Refusal>>,
     ) {
+        if self.outbox.has_lost_output() {
+            return self.ignore_verdicts(verdicts.len(), results);
+        }
         let start = results.len();
         let others = self.settle_own(verdicts, results);
         let mut replies = Vec::new();

@@ -13,7 +13,7 @@ use super::batch::{put_messages, read_outcome};
 use crate::delivery::joint::Part;
 use crate::delivery::link::frame::{Fields, request};
 use crate::session::Session;
-use crate::session::links::{Entry, Links, Outcome, Share, Spread};
+use crate::session::links::{Entry, Links, Outcome, Share, Spread, Wait};
 use crate::session::publish::{Backpressure, DestinationId, Outgoing, Published};
 use crate::session::publish_mode::PartialDelivery;
 use crate::sharding::topology::lease::WAIT_MAX;
@@ -47,6 +47,7 @@ impl Session {
         batch: &[Outgoing<'_>],
         wants_ids: bool,
     ) -> Result<(), Backpressure> {
+        self.update_linked_stake();
         let is_sent = |it: &&mut Box<Links>| it.partition.is_home() || !it.publishes_locally;
         let Some(links) = self.links.as_mut().filter(|_| self.is_open).filter(is_sent) else {
             return self.publish_whole(batch, wants_ids);
@@ -56,6 +57,7 @@ impl Session {
             // The outcomes are unknown, so the client must get no reply other than this error.
             spread = Spread::default();
             self.outbox.close(refusal);
+            self.outbox.lose_output();
             self.buffers.partial.clear();
             self.buffers.outcomes = vec![Err(refusal); batch.len()];
             self.outbox.hold_replies(Ticket(u64::MAX));
@@ -104,7 +106,6 @@ impl Session {
     ) -> Result<Result<(), Backpressure>, Refusal> {
         spread.has_rest = false;
         self.collect(spread)?;
-        spread.waits_for_own_queue = spread.sent.iter().any(|it| it.1.blocked() == Some(true));
         if spread.questions.is_empty() && spread.sent.is_empty() {
             self.check_offer(spread, batch);
             if spread.entries.is_empty() && !self.begin(spread, batch) {
@@ -121,6 +122,13 @@ impl Session {
             self.replan(spread, batch);
             let offered = spread.entries.iter().take(batch.len());
             count = offered.take_while(|entry| entry.left.is_empty()).count();
+            if count > 0
+                && self.awaits_own_commit()
+                && !self.outbox.poll_commit(self.last_ticket)?
+            {
+                spread.wait = Some(Wait::Commit);
+                count = 0;
+            }
         }
         self.finish(spread, &batch[..count]);
         let rest = &batch[count..];
@@ -159,7 +167,8 @@ impl Session {
         };
         spread.table_deadline = None;
         let here = ShardSet::of(self.here());
-        if questions.is_empty() && ways.iter().all(|it| it.shards == here && it.plan.is_none()) {
+        let is_local = ways.iter().all(|it| it.shards == here && it.plan.is_none());
+        if questions.is_empty() && is_local && !self.awaits_own_commit() {
             return false;
         }
         for (message, way) in batch.iter().zip(ways) {
@@ -232,7 +241,12 @@ impl Session {
         for shard in all.without(here).iter() {
             let (partition, namespace) = (links.partition.clone(), &self.reporter.party.namespace);
             let has_queue = |name: &str| partition.owner(namespace, name) == shard;
-            let pending = links.to(shard, &self.outbox).start(request::PUBLISH, |out| {
+            if self.confirms.is_some() {
+                self.outbox.list_later_deliveries();
+            }
+            let link = links.to(shard, &self.outbox);
+            link.set_stake(self.linked_stake);
+            let pending = link.start(request::PUBLISH, |out| {
                 out.push(modes);
                 put_messages(out, &self.known, (shard, has_queue), part_of(shard));
             });
@@ -295,6 +309,9 @@ impl Session {
                 Err(Refusal::NotAllowed) => self.recall_denial(message.to),
                 _ => {}
             }
+            if let Err(refusal) = result {
+                self.note_rejection(refusal);
+            }
             self.buffers.outcomes.push(result);
             self.buffers.partial.extend(is_partial.then_some(index));
         }
@@ -323,7 +340,7 @@ impl Session {
     #[doc(hidden)]
     pub fn waits_for_leader(&self) -> bool {
         let mut sent = self.links.iter().flat_map(|links| &links.spread.sent);
-        self.waits_for_shards() && !sent.any(|(_, pending)| pending.blocked().is_some())
+        self.waits_for_shards() && !sent.any(|(_, pending)| pending.is_blocked())
     }
 
     /// Does the work of [`Self::room`] for a session that can open links.
@@ -341,7 +358,7 @@ impl Session {
             question.pending.ready().await;
         }
         for (_, pending) in &spread.sent {
-            pending.ready_or_blocked(!spread.waits_for_own_queue).await;
+            pending.ready().await;
         }
         if let Some(wait) = spread.wait {
             self.wait_here(wait).await;

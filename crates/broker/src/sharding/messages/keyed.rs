@@ -73,6 +73,7 @@ impl Session {
         if !self.is_sharded() {
             return Ok(false);
         }
+        self.update_linked_stake();
         // A home repeats its calls at the next leader.
         let random = self.is_at_home().then(|| RandomState::new().hash_one(0).to_le_bytes());
         let key =
@@ -190,6 +191,7 @@ impl Session {
     ) -> Result<bool, Refusal> {
         let mut local = self.local_twin()?;
         local.mode = PublishMode { skips_live: self.may_be_repeated(), ..mode };
+        local.linked_stake = self.linked_stake;
         // A message at `QoS` 0 has no key, and may be lost but not repeated.
         if local.mode.skips_live && parcel.key.is_empty() {
             return Ok(true);

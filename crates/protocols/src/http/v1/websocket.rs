@@ -3,6 +3,7 @@
 //! Each client message is an object with a `type`. Its optional `req` is echoed in the response.
 //! Responses and deliveries pass through the session's outbox, which preserves their order.
 
+use crate::clock;
 use crate::http::caller::Caller;
 use crate::http::input;
 use crate::http::mailbox::{Format, LiveFrames, Mailbox, frame, frames};
@@ -12,13 +13,15 @@ use crate::http::socket::{Piece, Reader, Socket, Upgrade, Writer};
 use crate::http::v1::claim::write;
 use crate::http::v1::publish::{Confirm, NewMessage, Prepared, destination};
 use crate::http::{denial, json};
+use crate::net::backpressure::CHECK_EVERY;
 use crate::net::write_buffer;
-use crate::publish::Scratch;
+use crate::publish::{Outcome, Scratch, try_send};
 use axum::extract::ws::close_code;
 use axum::response::Response;
 use courant::{
-    Alarm, Cause, ConfirmLevel, Destination, Lease, LiveMessage, Message, MessageId, Published,
-    Refusal, Session, Settling, SubscribeOptions, Subscribed, Tag, Ticket, Verdict,
+    Alarm, Cause, ConfirmLevel, Confirms, Destination, Lease, LiveMessage, Message, MessageId,
+    Outgoing, Published, Refusal, Session, Settling, SubscribeOptions, Subscribed, Tag, Ticket,
+    Verdict,
 };
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
@@ -34,6 +37,8 @@ use std::time::Duration;
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// An idle client is pinged at this interval.
 const PING_EVERY: Duration = Duration::from_secs(15);
+/// A client whose request waits is pinged at this interval, because only a write shows its end.
+const PROBE_EVERY: Duration = Duration::from_secs(2);
 /// How long the last messages of a closed session may take to reach the client.
 const LINGER: Duration = Duration::from_secs(5);
 
@@ -260,10 +265,40 @@ async fn receive_all(
         }
         memory = memory.grown(json::parsed_bytes(&text)).await;
         denial::watch(&client.session);
-        Listener::hear(client, &text).await;
+        tokio::select! {
+            biased;
+            () = Listener::hear(client, &text) => {}
+            () = probe(reader.pinger()) => {}
+        }
         drop((text, memory));
         if !outbox.accepts_commands() {
             outbox.drained().await;
+        }
+    }
+}
+
+/// Pings the client until the future is dropped.
+async fn probe(ping: impl Fn()) {
+    loop {
+        tokio::time::sleep(PROBE_EVERY).await;
+        ping();
+    }
+}
+
+/// Publishes a message, and waits for capacity. Nothing is read meanwhile, so the acks of all
+/// unacked deliveries depend on it.
+async fn send(session: &mut Session, message: Outgoing<'_>) -> Outcome {
+    let mut check_at = None;
+    loop {
+        let outcome = try_send(session, message, true);
+        session.outbox().forget_later_deliveries();
+        if let Some(outcome) = outcome {
+            return outcome;
+        }
+        let deadline = *check_at.get_or_insert_with(|| clock::ahead(CHECK_EVERY));
+        let _ = tokio::time::timeout_at(deadline, session.room()).await;
+        if check_at.take_if(|time| clock::now() >= *time).is_some() {
+            session.keep_jobs();
         }
     }
 }
@@ -429,7 +464,8 @@ impl Client<Names> {
         let prepared = prepared.map_err(|(_, problem)| problem)?;
         let (batch, mut scratch) = (prepared.batch((*confirm).into()), Scratch::default());
         let outgoing = batch.messages(&self.session, &mut scratch)[0];
-        let outcome = self.session.send(outgoing).await;
+        self.session.set_confirms(req.map_or(Confirms::Ignored, |_| Confirms::Awaited));
+        let outcome = send(&mut self.session, outgoing).await;
         self.session.forget_destinations();
         let name = message.to.split_once(':').map_or("", |(_, name)| name);
         let published = outcome.map_err(|refusal| Problem::about(refusal, name))?;

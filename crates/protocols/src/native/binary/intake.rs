@@ -1,6 +1,6 @@
 //! Decodes incoming commands, and decides when each of them runs.
 
-use crate::native::acks::AckBatch;
+use crate::native::acks::{AckBatch, AckShape};
 use crate::native::binary::acks::leading_acks;
 use crate::native::binary::publish::{self, Receipt};
 use crate::native::binary::{Binary, Handler, error_frame};
@@ -34,7 +34,8 @@ impl Dialect for Binary {
                     Ok(()) => return Ok(consumed),
                     Err(Untaken::Stop(stop)) => return Err(stop),
                     Err(Untaken::MayWait) => {
-                        let acks: usize = leading_acks(input).map(|(.., bytes)| bytes).sum();
+                        let acks = leading_acks(input).take(handler.awaited_acks_max());
+                        let acks: usize = acks.map(|(.., bytes)| bytes).sum();
                         return Err(Stop::Command(acks.max(consumed)));
                     }
                     Err(Untaken::Invalid(refused)) => (refused, req, Some(consumed)),
@@ -119,11 +120,15 @@ impl Backpressured for Handler {
             return Turn::Stop;
         };
         match command {
-            Command::Publish(_) => Turn::InOrder(consumed),
+            Command::Publish(_) => Turn::Publish(consumed),
             Command::Ping | Command::Pong => Turn::Now(consumed),
-            Command::Settle(_) if req == 0 => Turn::Now(consumed),
-            Command::Settle(ack) if self.may_ack_early(ack.handles.clone()) => {
-                Turn::InOrder(consumed)
+            Command::Settle(ack) => {
+                let shape = AckShape {
+                    is_extension: matches!(ack.verdict, binary::Verdict::Extend { .. }),
+                    is_cumulative: ack.is_upto,
+                    has_reply: req != 0,
+                };
+                self.classify_ack(shape, ack.handles, consumed)
             }
             _ => Turn::Stop,
         }
@@ -139,11 +144,11 @@ impl Backpressured for Handler {
         }
     }
 
-    fn note_postponed(&mut self, command: &[u8]) {
+    fn note_postponed(&mut self, command: &[u8], turn: Turn) {
         if let Some((req, ack, _)) = leading_acks(command).next() {
             let mut batch = AckBatch::default();
             self.add_ack(req, &ack, &mut batch);
-            self.acknowledge_early(&batch);
+            self.postpone_ack(&batch, turn);
         }
     }
 }

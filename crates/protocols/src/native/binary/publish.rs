@@ -9,8 +9,8 @@ use crate::publish::{Batch, Outcome, Report, Reports};
 use crate::refusal::about_destination;
 use courant::convert::id;
 use courant::{
-    ConfirmLevel, Destination, DestinationId, Outbox, Outgoing, Properties, Published, Refusal,
-    Refused, Session, Ticket,
+    ConfirmLevel, Confirms, Destination, DestinationId, Outbox, Outgoing, Properties, Published,
+    Refusal, Refused, Session, Ticket,
 };
 use courant_wire::binary::{self, Confirmed, OpenFrame, Publish, reply};
 use courant_wire::text::DestinationKind;
@@ -55,7 +55,11 @@ impl Handler {
             self.first_use.check(&self.session, kind, to)?;
         }
         add_messages(batch, publish, to, level_in(head.confirm));
-        batch.wants_ids |= req != 0;
+        if req == 0 {
+            self.confirms = Confirms::Ignored;
+        } else {
+            batch.wants_ids = true;
+        }
         batch.end_command(Receipt { req, kind, is_mandatory: head.is_mandatory }, [raw_name, key]);
         Ok(())
     }

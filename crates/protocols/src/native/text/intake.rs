@@ -1,6 +1,6 @@
 //! Decodes incoming commands, and decides when each of them runs.
 
-use crate::native::acks::AckBatch;
+use crate::native::acks::{AckBatch, AckShape};
 use crate::native::dialect::{Batches, Dialect};
 use crate::native::text::acks::{handle_text, leading_acks};
 use crate::native::text::publish::{self, Receipt};
@@ -12,7 +12,7 @@ use crate::net::log::End;
 use crate::net::protocol::{Ahead, Backpressured, Keepalive, Next, Stop, Turn, Wait};
 use crate::publish::Reports;
 use crate::refusal::invalid_line;
-use courant::{Outbox, Refusal, Refused, Selector, Session, Verdict};
+use courant::{Confirms, Outbox, Refusal, Refused, Selector, Session, Verdict};
 use courant_wire::Limits;
 use courant_wire::envelope::Envelope;
 use courant_wire::text::{Command, Decoded, Verb, decode, reply};
@@ -51,7 +51,8 @@ impl Dialect for Text {
                         return Err(Stop::Command(consumed));
                     }
                     Err(Untaken::MayWait) => {
-                        let acks: usize = leading_acks(input).map(|(_, bytes)| bytes).sum();
+                        let acks = leading_acks(input).take(handler.awaited_acks_max());
+                        let acks: usize = acks.map(|(_, bytes)| bytes).sum();
                         return Err(Stop::Command(acks.max(consumed)));
                     }
                     Err(Untaken::Invalid(refused)) => (refused, token, Some(consumed)),
@@ -123,11 +124,15 @@ impl Backpressured for Handler {
         };
         let has_reply = self.dialect.is_verbose || command.req().is_some();
         match &command {
-            Command::Publish(_) => Turn::InOrder(bytes),
+            Command::Publish(_) => Turn::Publish(bytes),
             Command::Ping { .. } | Command::Pong => Turn::Now(bytes),
-            Command::Settle(ack) if !has_reply && !ack.options.confirm_synced() => Turn::Now(bytes),
-            Command::Settle(ack) if self.may_ack_early(ack.handles().chain(ack.upto())) => {
-                Turn::InOrder(bytes)
+            Command::Settle(ack) => {
+                let shape = AckShape {
+                    is_extension: ack.verb == Verb::Extend,
+                    is_cumulative: ack.upto().is_some(),
+                    has_reply: has_reply || ack.options.confirm_synced(),
+                };
+                self.classify_ack(shape, ack.handles(), bytes)
             }
             _ => Turn::Stop,
         }
@@ -145,13 +150,13 @@ impl Backpressured for Handler {
         }
     }
 
-    fn note_postponed(&mut self, command: &[u8]) {
+    fn note_postponed(&mut self, command: &[u8], turn: Turn) {
         self.dialect.ordinals.postpone();
         let mut batch = AckBatch::default();
         if let Some((ack, _)) = leading_acks(command).next()
             && self.add_ack(&ack, Token::default(), &mut batch).is_ok()
         {
-            self.acknowledge_early(&batch);
+            self.postpone_ack(&batch, turn);
         }
     }
 }
@@ -212,6 +217,9 @@ impl Handler {
         if let Command::Publish(publish) = command {
             self.acknowledge(&mut batches.acks);
             return self.add(publish, token, &mut batches.publishes);
+        }
+        if command.verb() == Verb::Ack && !batches.publishes.is_empty() {
+            self.confirms = Confirms::Ignored;
         }
         if !matches!(command, Command::Settle(_)) || !batches.publishes.is_empty() {
             self.finish(batches)?;

@@ -7,7 +7,8 @@ use crate::native::untaken::Untaken;
 use crate::publish::{Batch, Reports, Single};
 use courant::convert::id;
 use courant::{
-    ConfirmLevel, Destination, DestinationId, Outgoing, Properties, Published, Refused, Session,
+    ConfirmLevel, Confirms, Destination, DestinationId, Outgoing, Properties, Published, Refused,
+    Session,
 };
 use courant_wire::binary::Tag;
 use courant_wire::envelope::Envelope;
@@ -43,7 +44,11 @@ impl Handler {
         add_message(batch, message(to, publish), options)?;
         let ordinal = command.map_or(0, |(_, ordinal)| ordinal);
         let is_mandatory = options.yes_no(Key::Mandatory) == Some(true);
-        batch.wants_ids |= self.dialect.is_verbose || req.is_some();
+        if self.dialect.is_verbose || req.is_some() {
+            batch.wants_ids = true;
+        } else {
+            self.confirms = Confirms::Ignored;
+        }
         batch.end_command(Receipt { ordinal, is_mandatory }, [req.unwrap_or_default(), &[]]);
         Ok(())
     }

@@ -81,9 +81,8 @@ fn counts(admin: &mut Client, queue: &str) -> [u16; 2] {
     ["ready", "open"].map(|name| field(&fields, name).unwrap().parse().unwrap())
 }
 
-/// Runs a stream against a queue that is full after `capacity` messages. Acks are only certain to
-/// overtake the blocked message if everything is on one shard.
-fn run<S: Speaker>(at: Addresses, seed: u64, capacity: u16, has_one_shard: bool) {
+/// Runs a stream against a queue that is full after `capacity` messages.
+fn run<S: Speaker>(at: Addresses, seed: u64, capacity: u16) {
     let mut random = Random::part(seed, capacity.into());
     let name = format!("{seed}-{capacity}-{}", std::any::type_name::<S>().replace(':', ""));
     let (queue, work, mut admin) =
@@ -107,9 +106,10 @@ fn run<S: Speaker>(at: Addresses, seed: u64, capacity: u16, has_one_shard: bool)
     speaker.send(second);
 
     until(&format!("the queue is full, {context}"), || counts(&mut admin, &queue)[0] == capacity);
-    if has_one_shard {
-        until(&format!("all acks are applied, {context}"), || counts(&mut admin, &work) == [0, 0]);
-    }
+    let is_blocked = |it: &Step| matches!(it, Step::Publish(numbers, _) if numbers.end > capacity);
+    let waiting = steps.iter().skip_while(|it| !is_blocked(it));
+    let waiting_acks = waiting.filter(|it| matches!(it, Step::Ack(_))).count();
+    assert!(usize::from(counts(&mut admin, &work)[1]) >= waiting_acks, "{context}");
     // Each ack frees one place, so every later message is blocked too.
     admin.line(&format!("SUB queue:{queue} credit:1")).unwrap();
     for step in &steps {
@@ -140,7 +140,7 @@ fn expect_replies(speaker: &mut impl Speaker, mut expected: Vec<String>, context
     assert_eq!(received, expected, "{context}");
 }
 
-/// Runs streams against the client's own full queue, so that each message needs one of its acks.
+/// Runs streams against the client's own full queue, which its acks free only afterward.
 fn into_its_own_queue<S: Speaker>() {
     let site = Site::start("");
     let mut admin = site.addresses().text(ADMIN).unwrap();
@@ -203,7 +203,7 @@ fn at_every_position<S: Speaker>() {
     let site = Site::start("");
     for round in 0..if soak_seed().is_some() { 10 } else { 1 } {
         for capacity in 1..MESSAGES {
-            run::<S>(site.addresses(), seed().wrapping_add(round), capacity, true);
+            run::<S>(site.addresses(), seed().wrapping_add(round), capacity);
         }
     }
 }
@@ -233,10 +233,10 @@ fn each_command_takes_effect_once_across_shards() {
     let cluster = Cluster::sharded_with_users(1, 3, "");
     for capacity in [1, 2, 5, 8] {
         let at = cluster[0].addresses;
-        run::<text::Text>(at, seed(), capacity, false);
-        run::<binary::Binary>(at, seed(), capacity, false);
-        run::<amqp::Channel>(at, seed(), capacity, false);
-        run::<mqtt::Device>(at, seed(), capacity, false);
+        run::<text::Text>(at, seed(), capacity);
+        run::<binary::Binary>(at, seed(), capacity);
+        run::<amqp::Channel>(at, seed(), capacity);
+        run::<mqtt::Device>(at, seed(), capacity);
     }
 }
 
@@ -280,57 +280,6 @@ fn a_blocked_client_that_dies_releases_its_deliveries() {
         let dropped = || broker.server().stderr().matches("dropped the blocked publishes").count();
         until("the publishes are reported", || dropped() == round);
     }
-}
-
-/// A worker publishes a result to a full queue, acks its job and dies. Then more jobs arrive.
-fn the_result_of_an_acked_job_is_kept<S: Speaker>() {
-    let site = Site::start("");
-    let mut admin = site.addresses().text(ADMIN).unwrap();
-    admin.line("DECLARE queue:full max_length:1 overflow:block").unwrap();
-    admin.line("BIND exchange:amq.topic queue:full key:full").unwrap();
-    admin.publish("queue:full", b"first").unwrap();
-    // The second worker acks nothing. Once it is given up, the first would have been too.
-    for (work, acks, number, expected) in [("one", 1, 0, [0, 5]), ("two", 0, 1, [6, 0])] {
-        admin.line(&format!("DECLARE queue:{work}")).unwrap();
-        for _ in 0..ACKS {
-            admin.publish(&format!("queue:{work}"), b"job").unwrap();
-        }
-        let (mut worker, mut bytes) = (S::open(site.addresses(), work), Vec::new());
-        let steps = [Step::Publish(number..number + 1, Style::Plain)].into_iter();
-        for step in steps.chain((0..acks).map(Step::Ack)) {
-            worker.encode(&step, "full", &mut bytes, &mut Vec::new());
-        }
-        worker.send(&bytes);
-        drop(worker);
-        until("only the second worker is given up", || counts(&mut admin, work) == expected);
-    }
-    // The first delivery makes the dead worker's host reset the connection, and the next one fails.
-    until("the dead worker gets no more jobs", || {
-        admin.publish("queue:one", b"job").unwrap();
-        counts(&mut admin, "one")[0] > 0
-    });
-    admin.line("SUB queue:full ack:auto").unwrap();
-    assert_eq!([(); 2].map(|()| admin.message().unwrap().body), [&b"first"[..], b"message 0"]);
-}
-
-#[test]
-fn the_publish_of_a_dead_text_worker_keeps_waiting_after_its_ack() {
-    the_result_of_an_acked_job_is_kept::<text::Text>();
-}
-
-#[test]
-fn the_publish_of_a_dead_binary_worker_keeps_waiting_after_its_ack() {
-    the_result_of_an_acked_job_is_kept::<binary::Binary>();
-}
-
-#[test]
-fn the_publish_of_a_dead_amqp_worker_keeps_waiting_after_its_ack() {
-    the_result_of_an_acked_job_is_kept::<amqp::Channel>();
-}
-
-#[test]
-fn the_publish_of_a_dead_mqtt_worker_keeps_waiting_after_its_ack() {
-    the_result_of_an_acked_job_is_kept::<mqtt::Device>();
 }
 
 #[test]

@@ -67,14 +67,14 @@ fn qos_2_handshakes_continue_in_both_directions() {
         client.subscribe("in", 2).unwrap();
         other.publish(("in", "job"), 2, 1).unwrap();
         let job = client.message().unwrap();
+        client.answer(PacketKind::PubRec, job.id).unwrap();
+        assert_eq!(client.number(PacketKind::PubRel).unwrap(), job.id);
         client.publish(("t", "before"), 2, 1).unwrap();
         client.expect(PacketKind::PubRec).unwrap();
         raise_alarm(&site);
         client.send(&packet(0x34 | retain, &[&text("t"), &[0, 2, 0], b"waits"])).unwrap();
         client.send(&packet(0xa2, &[&[0, 3, 0], &text("unused")])).unwrap();
         assert_eq!(release(&mut client, 1), [0, 1]);
-        client.answer(PacketKind::PubRec, job.id).unwrap();
-        assert_eq!(client.number(PacketKind::PubRel).unwrap(), job.id);
         client.answer(PacketKind::PubComp, job.id).unwrap();
         client.send(&PING).unwrap();
         client.expect(PacketKind::PingResp).unwrap();

@@ -1,0 +1,252 @@
+//! The output of a job: a publish from a connection that holds an earlier unacked delivery.
+//!
+//! The adapter keeps the ack of that delivery behind the publish. This file ensures that such a
+//! publish is stored in the end, or else that the ack does not count:
+//!
+//! - It waits without a time limit, and the leases of its connection do not expire meanwhile.
+//! - If the client does not await a confirm, it also waits where others get a temporary error.
+//! - It exceeds a limit or an alarm's threshold that the acks may be needed for, within a bound.
+//! - If it is dropped anyway, the session ends and ignores further acks, so the jobs return.
+//!
+//! `docs/decisions/job-output.md` has the reasons.
+
+use crate::delivery::link::{Link, Stake};
+use crate::error::Refused;
+use crate::session::Session;
+use crate::session::links::Share;
+use crate::session::publish_mode::PartialDelivery;
+use crate::session::route_cache::CachedRoute;
+use crate::session::transaction::{Transaction, With};
+use crate::shard::state::State;
+use courant_engine::{Engine, NoRoom, Output, OutputRoom, PartialRoute, Refusal, Route};
+use std::sync::{Arc, Weak};
+
+/// How long one call of [`Session::keep_jobs`] protects the leases.
+const KEEP_LEASES_MS: u64 = 2_000;
+
+/// Whether a client learns the outcome of a publish before it acks the job.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Confirms {
+    /// It has asked for a confirm.
+    Awaited,
+    /// It acks whatever happens to the publish.
+    Ignored,
+}
+
+/// A message that some queues of its route are too full for.
+pub(super) struct Overflowing<'a> {
+    pub(super) known: &'a CachedRoute,
+    pub(super) route: &'a Route,
+    pub(super) sizes: (u32, u32),
+    /// Whether it may wait for capacity if it is not the output of a job.
+    pub(super) may_hold: bool,
+    pub(super) rule: PartialDelivery,
+    pub(super) transaction: &'a Transaction,
+}
+
+impl Session {
+    /// Treats the following publishes as the output of the connection's unacked deliveries.
+    #[doc(hidden)]
+    #[inline]
+    pub fn set_confirms(&mut self, confirms: Confirms) {
+        self.confirms = Some(confirms);
+    }
+
+    /// Returns what depends on the current batch.
+    pub(super) fn stake(&self, engine: &Engine, transaction: &Transaction) -> Stake {
+        match transaction {
+            Transaction::Pending(With::Settles(acks) | With::DryRun(acks)) if !acks.is_empty() => {
+                Stake::Job
+            }
+            Transaction::Pending(With::SettlesIn(_, acks)) if !acks.is_empty() => Stake::Job,
+            // A transaction cannot wait, and its client sees any error.
+            Transaction::Pending(_) => self.stake(engine, &Transaction::None).min(Stake::Job),
+            _ => self.stake_if(|| self.holds_job_here(engine)).max(self.linked_stake),
+        }
+    }
+
+    fn stake_if(&self, holds_job: impl FnOnce() -> bool) -> Stake {
+        match self.confirms {
+            None => Stake::Nothing,
+            Some(_) if self.outbox.has_waiting_ack() => Stake::UnguardedJob,
+            Some(_) if !holds_job() => Stake::Nothing,
+            Some(Confirms::Awaited) => Stake::Job,
+            Some(Confirms::Ignored) => Stake::UnguardedJob,
+        }
+    }
+
+    fn holds_job_here(&self, engine: &Engine) -> bool {
+        engine.unacked_of(self.id).any(|(_, handle)| !self.outbox.is_later_delivery(handle))
+    }
+
+    fn holds_job_elsewhere(&self) -> bool {
+        let Some(links) = &self.links else { return false };
+        let holds = |link: Arc<Link>| link.may_hold_job(|it| !self.outbox.is_later_delivery(it));
+        links.consuming.lock().iter().filter_map(Weak::upgrade).any(holds)
+    }
+
+    /// Returns the stake with the jobs of all shards. This takes the shard's lock.
+    fn whole_stake(&self) -> Stake {
+        self.stake_if(|| {
+            self.holds_job_elsewhere()
+                || !self.is_at_home() && self.holds_job_here(&self.shard.lock().engine)
+        })
+    }
+
+    /// Notes that another shard is about to deliver messages that the client has to ack.
+    pub(crate) fn note_consuming(&mut self, shard: u16) {
+        let Some(link) = self.link(shard).map(Arc::downgrade) else { return };
+        let Some(mut all) = self.links.as_ref().map(|it| it.consuming.lock()) else { return };
+        all.retain(|it| it.strong_count() > 0 && !it.ptr_eq(&link));
+        all.push(link);
+    }
+
+    /// Finds the stake for other shards, and tells those that have yet to answer a publish.
+    pub(crate) fn update_linked_stake(&mut self) {
+        let Some(links) = self.links.as_ref().filter(|_| self.confirms.is_some()) else { return };
+        let stake = self.whole_stake();
+        for link in links.spread.sent.iter().filter_map(|(shard, _)| links.open.get(shard)) {
+            link.set_stake(stake);
+        }
+        self.linked_stake = stake;
+    }
+
+    /// Returns true if this shard has to commit a publish before an ack goes to another one.
+    pub(crate) fn awaits_own_commit(&self) -> bool {
+        self.linked_stake != Stake::Nothing && !self.is_at_home() && self.holds_job_elsewhere()
+    }
+
+    /// Keeps the connection's leases from expiring while its output waits. Call it at least once a
+    /// second. Returns true if the publish should be offered again, in case its stake has changed.
+    #[doc(hidden)]
+    pub fn keep_jobs(&self) -> bool {
+        if self.whole_stake() == Stake::Nothing {
+            return self.linked_stake != Stake::Nothing;
+        }
+        self.keep_leases_here();
+        if let Some(links) = &self.links {
+            links.consuming.lock().iter().filter_map(Weak::upgrade).for_each(|it| it.keep_leases());
+        }
+        true
+    }
+
+    pub(crate) fn keep_leases_here(&self) {
+        let until_ms = self.shard.clock.now_ms() + KEEP_LEASES_MS;
+        self.shard.lock().engine.keep_leases(self.id, until_ms);
+    }
+
+    /// Returns true if the current batch is admitted in spite of the alarms.
+    #[cold]
+    pub(super) fn passes_alarms(&self, engine: &Engine, transaction: &Transaction) -> bool {
+        self.shard.alarms.has_margin() && self.stake(engine, transaction) != Stake::Nothing
+    }
+
+    /// Fails if a transient queue has reached its share of memory. The shares depend on each other,
+    /// so the output of a job may use all memory that is left.
+    #[cold]
+    pub(super) fn check_shares(
+        &self,
+        state: &mut State,
+        route: &Route,
+        transaction: &Transaction,
+    ) -> Result<(), Refusal> {
+        state.check_shares(route).or_else(|refusal| {
+            let passes = !state.transient.is_used_up()
+                && self.stake(&state.engine, transaction) != Stake::Nothing
+                && state.engine.unacked_of(self.id).any(|(queue, _)| !queue.is_durable());
+            if passes { Ok(()) } else { Err(refusal) }
+        })
+    }
+
+    /// Applies the rules for the output of a job to the full queues among `needed`. Those that take
+    /// the message anyway leave `needed`, and become part of `partial` again.
+    pub(super) fn overdraw(
+        &self,
+        engine: &mut Engine,
+        message: &Overflowing<'_>,
+        needed: &mut Route,
+        partial: &mut PartialRoute,
+    ) -> Result<(), NoRoom> {
+        let Overflowing { known, route, sizes, rule, transaction, .. } = *message;
+        let stake = self.stake(engine, transaction);
+        if stake == Stake::Nothing {
+            return Ok(());
+        }
+        let has_other_recipient =
+            partial.route.reach() > 0 || !known.live.is_empty() || known.share != Share::Whole;
+        let skips_full = has_other_recipient && rule.tolerates(Refusal::QueueFull);
+        let is_overdue = self.hold.as_ref().is_some_and(|it| it.is_over(self.shard.clock.now_ms()));
+        let output = Output {
+            session: self.id,
+            sizes,
+            must_not_fail: stake == Stake::UnguardedJob && !skips_full,
+            suspects_deadlock: is_overdue && self.shards().len() > 1,
+        };
+        let position = |id| partial.full.binary_search_by_key(&id, |(id, _)| *id).ok();
+        let is_full = |id| position(id).is_some_and(|at| partial.full[at].1 == Refusal::QueueFull);
+        let mut overdrawn = Vec::new();
+        for id in needed.queues().filter(|id| is_full(*id)) {
+            match engine.find_output_room(id, output) {
+                OutputRoom::Overflows => {}
+                OutputRoom::Overdraws => overdrawn.push(id),
+                OutputRoom::Waits => return Err(NoRoom::Held),
+                OutputRoom::Exhausted => {
+                    if stake == Stake::UnguardedJob {
+                        let name = engine.queue_name(id).map_or("", |(_, name)| name.as_str());
+                        self.return_jobs(Refusal::QueueFull, name);
+                    }
+                    return Err(NoRoom::Refused(Refusal::QueueFull));
+                }
+            }
+        }
+        needed.retain(|id| !overdrawn.contains(&id));
+        partial.full.retain(|(id, _)| !overdrawn.contains(id));
+        partial.route = route.clone();
+        partial.route.retain(|id| partial.full.binary_search_by_key(&id, |(id, _)| *id).is_err());
+        Ok(())
+    }
+
+    /// Handles a message that lacks memory or disk space, in case its client would ack the job
+    /// regardless. Returns true if it has to wait instead of failing.
+    #[cold]
+    pub(super) fn holds_rejected(
+        &self,
+        engine: &Engine,
+        refusal: Refusal,
+        transaction: &Transaction,
+    ) -> bool {
+        let is_unguarded = || self.stake(engine, transaction) == Stake::UnguardedJob;
+        match refusal {
+            Refusal::MemoryAlarm | Refusal::MemoryFull | Refusal::DiskFull => {
+                !self.mode.waits_after(refusal) && is_unguarded()
+            }
+            // A quota has no overdraft, so waiting could deadlock.
+            Refusal::NamespaceQuota if is_unguarded() => {
+                self.return_jobs(refusal, "memory");
+                false
+            }
+            _ => false,
+        }
+    }
+
+    /// Ends the session because its output can neither be stored nor wait.
+    fn return_jobs(&self, refusal: Refusal, subject: &str) {
+        let cause = refusal.explain(subject);
+        let sentence = format!("requeued the unacked messages because a publish failed: {cause}");
+        self.outbox.close_because(Refused { refusal, sentence });
+    }
+
+    /// Notes a rejected message. The connection's further acks do not count if it is ending.
+    pub(crate) fn note_rejection(&self, refusal: Refusal) {
+        if self.confirms.is_some() && (refusal.is_shutdown() || self.outbox.is_closed()) {
+            self.outbox.lose_output();
+        }
+    }
+
+    /// Adds the results of verdicts that follow a dropped publish.
+    #[cold]
+    pub(crate) fn ignore_verdicts(&self, count: usize, results: &mut Vec<Result<u32, Refusal>>) {
+        let refusal = self.outbox.refusal().unwrap_or(Refusal::Closing);
+        results.extend(std::iter::repeat_n(Err(refusal), count));
+    }
+}

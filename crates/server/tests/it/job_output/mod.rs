@@ -1,0 +1,254 @@
+//! A job is not gone before its output is stored, and no worker waits for its own ack.
+
+mod faults;
+mod worker;
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use courant_e2e::broker::site::{ADMIN, Addresses, Site, user};
+use courant_e2e::broker::{Broker, bodies, until};
+use courant_e2e::client::{Client, Incoming, field};
+use courant_e2e::cluster::{Cluster, poll};
+use courant_wire::amqp::Basic;
+use worker::{Protocol, Worker};
+
+/// Thresholds that no ack can get below.
+const ALARMS: [&str; 2] =
+    ["limits.disk_free_min_bytes = '1000TiB'", "limits.memory_max_bytes = '1MiB'"];
+/// The time that an ack gets to take effect by mistake.
+const GRACE: Duration = Duration::from_millis(400);
+/// This is shorter than the wait of a publish for a full queue.
+const PROMPTLY: Duration = Duration::from_secs(20);
+
+/// Returns the number of ready and unacked messages.
+fn length(admin: &mut Client, queue: &str) -> u32 {
+    let fields = admin.line(&format!("STATS queue:{queue}")).unwrap();
+    ["ready", "open"].iter().map(|it| field(&fields, it).unwrap().parse::<u32>().unwrap()).sum()
+}
+
+fn await_length(admin: &mut Client, queue: &str, count: u32) {
+    let reached = poll(PROMPTLY, || (length(admin, queue) == count).then_some(()));
+    assert!(reached.is_some(), "{queue} has {} messages, not {count}", length(admin, queue));
+}
+
+/// Declares a queue with one message.
+fn declare(admin: &mut Client, queue: &str, settings: &str) {
+    admin.line(&format!("DECLARE queue:{queue} {settings}")).unwrap();
+    admin.publish(&format!("queue:{queue}"), b"job").unwrap();
+}
+
+/// Declares one queue of jobs for each protocol, which has its name.
+fn declare_jobs(admin: &mut Client) -> [String; 5] {
+    let queues = Protocol::ALL.map(|protocol| format!("{protocol:?}"));
+    for queue in &queues {
+        declare(admin, queue, "");
+    }
+    queues
+}
+
+/// Lets a worker of each protocol publish to `results` and ack its job.
+fn forward_jobs(at: Addresses) -> [Box<dyn Worker>; 5] {
+    let workers = Protocol::ALL.map(|protocol| {
+        let mut worker = protocol.connect(at, &format!("{protocol:?}")).unwrap();
+        worker.forward("results").unwrap();
+        worker
+    });
+    sleep(GRACE);
+    workers
+}
+
+/// Applies a threshold, and waits until the alarms have followed.
+fn set_alarm(site: &Site, threshold: &str) {
+    site.reload(&format!("{threshold}\n{}", user(&format!("u{}", threshold.len()), "")));
+    until("the alarm changes", || (site.count("courant_alarm{") == 0) == threshold.is_empty());
+}
+
+#[test]
+fn a_shutdown_that_drops_a_result_keeps_its_job() {
+    for overflow in ["block", "reject"] {
+        let mut site = Site::launched("", |it| it.with("COURANT_DRAIN", &"1s"));
+        let jobs = declare_jobs(&mut site.text(ADMIN));
+        declare(&mut site.text(ADMIN), "results", &format!("max_length:1 overflow:{overflow}"));
+        let _workers = forward_jobs(site.addresses());
+        site.restart();
+        let mut admin = site.text(ADMIN);
+        assert_eq!(jobs.map(|it| length(&mut admin, &it)), [1; 5], "{overflow}");
+    }
+}
+
+#[test]
+fn the_job_of_a_worker_that_dies_with_a_blocked_result_is_redelivered() {
+    for site in [Site::start(""), Site::at_follower("")] {
+        let mut admin = site.text(ADMIN);
+        let jobs = declare_jobs(&mut admin);
+        declare(&mut admin, "results", "max_length:1 overflow:block");
+        drop(forward_jobs(site.addresses()));
+        for queue in jobs {
+            admin.line(&format!("SUB queue:{queue}")).unwrap();
+            assert!(admin.message_within(PROMPTLY).is_ok(), "{queue}");
+        }
+    }
+}
+
+#[test]
+fn a_result_and_its_ack_wait_for_the_end_of_an_alarm() {
+    for threshold in ALARMS {
+        let site = Site::start("");
+        let mut admin = site.text(ADMIN);
+        let jobs = declare_jobs(&mut site.text(ADMIN));
+        site.declare("DECLARE queue:results");
+        set_alarm(&site, threshold);
+        let _workers = forward_jobs(site.addresses());
+        assert_eq!(jobs.each_ref().map(|it| length(&mut admin, it)), [1; 5], "{threshold}");
+        set_alarm(&site, "");
+        await_length(&mut admin, "results", 5);
+        for queue in &jobs {
+            await_length(&mut admin, queue, 0);
+        }
+    }
+}
+
+#[test]
+fn only_workers_publish_during_an_alarm_that_their_acks_could_end() {
+    let site = Site::start("");
+    let jobs = declare_jobs(&mut site.text(ADMIN));
+    site.declare("DECLARE queue:results");
+    until("the disk is measured", || site.count("courant_disk_free_bytes") > 0);
+    let threshold = site.count("courant_disk_free_bytes") * 2;
+    set_alarm(&site, &format!("limits.disk_free_min_bytes = {threshold}"));
+    let _workers = forward_jobs(site.addresses());
+    let mut admin = site.text(ADMIN);
+    await_length(&mut admin, "results", 5);
+    for queue in &jobs {
+        await_length(&mut admin, queue, 0);
+    }
+    assert!(admin.put("queue:results", b"no job").is_err());
+}
+
+#[test]
+fn a_worker_can_publish_to_its_own_full_queue() {
+    let (site, cluster) = (Site::start(""), Cluster::sharded_with_users(1, 3, ""));
+    for at in [site.addresses(), cluster[0].addresses] {
+        let mut admin = at.text(ADMIN).unwrap();
+        for protocol in Protocol::ALL {
+            let queue = cluster.name_on(&format!("{protocol:?}"), 1);
+            declare(&mut admin, &queue, "max_length:1 overflow:block");
+            let mut worker = protocol.connect(at, &queue).unwrap();
+            worker.take().unwrap();
+            (0..4).for_each(|_| worker.publish(&queue, &"x".repeat(100_000)).unwrap());
+            if protocol == Protocol::Mqtt {
+                // Messages with `QoS` 0 leave the queue as soon as they are delivered.
+                (0..4).for_each(|_| assert_eq!(worker.take().unwrap().len(), 100_000));
+                continue;
+            }
+            await_length(&mut admin, &queue, 5);
+            worker.ack().unwrap();
+            await_length(&mut admin, &queue, 4);
+        }
+    }
+}
+
+#[test]
+fn two_workers_can_publish_to_the_full_queues_of_each_other() {
+    let site = Site::start("");
+    let mut workers = ["a", "b"].map(|queue| {
+        declare(&mut site.text(ADMIN), queue, "max_length:1 overflow:block");
+        Protocol::WebSocket.connect(site.addresses(), queue).unwrap()
+    });
+    for round in 1..=5 {
+        workers[0].forward("b").unwrap();
+        workers[1].forward("a").unwrap();
+        let acks = || site.count("courant_settled_total");
+        assert!(poll(PROMPTLY, || (acks() == 2 * round).then_some(())).is_some());
+    }
+}
+
+#[test]
+fn a_worker_that_exhausts_the_overdraft_gives_its_job_back() {
+    let broker = Broker::start();
+    let (mut admin, mut worker) =
+        (broker.client(), Client::connect_quiet(broker.address()).unwrap());
+    declare(&mut admin, "q", "max_length:1 overflow:block");
+    worker.line("SUB queue:q credit:1 req:1").unwrap();
+    let handle = worker.message().unwrap().handle.unwrap();
+    worker.send("PUB queue:q 1\nx\n".repeat(10_000).as_bytes()).unwrap();
+    await_length(&mut admin, "q", 10_001);
+    worker.send(format!("PUB queue:q 1\nx\nACK msg_id:{handle}\n").as_bytes()).unwrap();
+    let last = String::from_utf8(worker.rest(PROMPTLY).unwrap()).unwrap();
+    assert!(last.contains("queue-full"), "{last}");
+    assert_eq!(length(&mut admin, "q"), 10_001);
+}
+
+#[test]
+fn the_ack_of_a_later_delivery_overtakes_a_blocked_publish() {
+    for site in [Site::start(""), Site::at_follower("")] {
+        let mut admin = site.text(ADMIN);
+        declare(&mut admin, "full", "max_length:1 overflow:block");
+        for protocol in [Protocol::Text, Protocol::Binary, Protocol::Amqp, Protocol::Mqtt] {
+            let queue = format!("{protocol:?}");
+            admin.line(&format!("DECLARE queue:{queue}")).unwrap();
+            admin.line(&format!("DECLARE queue:{queue}-seen")).unwrap();
+            let mut worker = protocol.connect(site.addresses(), &queue).unwrap();
+            worker.publish(&format!("{queue}-seen"), "ready").unwrap();
+            await_length(&mut admin, &format!("{queue}-seen"), 1);
+            worker.publish("full", "unrelated").unwrap();
+            sleep(GRACE * 2);
+            admin.publish(&format!("queue:{queue}"), b"job").unwrap();
+            worker.take().unwrap();
+            worker.ack().unwrap();
+            await_length(&mut admin, &queue, 0);
+        }
+    }
+}
+
+#[test]
+fn neither_a_blocked_result_nor_its_job_times_out() {
+    const START_MS: u64 = 1_800_000_000_000;
+    let broker = Broker::at(START_MS);
+    let (mut admin, mut worker) = (broker.client(), broker.client());
+    declare(&mut admin, "results", "max_length:1 overflow:block");
+    declare(&mut admin, "jobs", "visibility:60000 max_attempts:1");
+    worker.line("SUB queue:jobs").unwrap();
+    let handle = worker.message().unwrap().handle.unwrap();
+    worker.send(format!("PUB queue:results 1\nx\nPING\nACK msg_id:{handle}\n").as_bytes()).unwrap();
+    assert!(matches!(worker.reply().unwrap(), Incoming::Pong));
+    for passed_ms in [59_500, 60_500] {
+        broker.set_clock(START_MS + passed_ms);
+        sleep(GRACE * 3);
+        worker.send(b"PING\n").unwrap();
+        assert!(matches!(worker.reply().unwrap(), Incoming::Pong));
+    }
+    admin.line("SUB queue:results ack:auto").unwrap();
+    assert_eq!(bodies(&[(); 2].map(|()| admin.message().unwrap())), ["job", "x"]);
+    for _ in ["PUB", "ACK"] {
+        assert!(matches!(worker.reply().unwrap(), Incoming::Ok(_)));
+    }
+}
+
+#[test]
+fn blocked_publishers_leave_a_place_for_a_worker() {
+    for stay_connected in [false, true] {
+        let site = Site::start(&format!("native.connections_max = 4\n{}", ALARMS[0]));
+        site.declare("DECLARE queue:jobs");
+        until("the alarm is on", || site.count("courant_alarm{") == 1);
+        let _publishers = [(); 4].map(|()| {
+            let mut publisher = site.amqp(ADMIN);
+            publisher.publish(("", "jobs"), Basic::default(), b"job").unwrap();
+            stay_connected.then_some(publisher)
+        });
+        let worker = poll(PROMPTLY, || Protocol::Amqp.connect(site.addresses(), "jobs").ok());
+        assert!(worker.is_some());
+    }
+}
+
+#[test]
+fn a_publisher_that_closes_during_an_alarm_is_released() {
+    let site = Site::start(ALARMS[0]);
+    site.declare("DECLARE queue:jobs");
+    until("the alarm is on", || site.count("courant_alarm{") == 1);
+    site.amqp(ADMIN).publish(("", "jobs"), Basic::default(), b"job").unwrap();
+    site.mqtt(ADMIN, "", 0).publish(("$queue/jobs", "job"), 1, 1).unwrap();
+    let released = || site.server().stderr().matches("dropped the blocked publishes").count();
+    assert!(poll(PROMPTLY * 3, || (released() == 2).then_some(())).is_some());
+}
