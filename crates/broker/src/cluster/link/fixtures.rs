@@ -8,6 +8,7 @@ use crate::stats::losses::SentTotal;
 use courant_engine::{Cause, Denial, QueueUse, Refusal, RoutingChange};
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::{fmt, fs};
 
@@ -68,20 +69,23 @@ fn extended(signature: &Signature, recorded: &str) -> Result<String, String> {
     if text.lines().next() != Some(&heading) {
         return Err(format!("the arguments have changed to {heading}"));
     }
+    let mut covered = BTreeSet::new();
     for (number, line) in (1..).zip(recorded.lines()).skip(1) {
         let (label, bytes) = line.split_once(' ').unwrap();
         let part = signature.parts.iter().find(|it| it.label == label).unwrap();
         let old: &[u8] = unescape(bytes).leak();
         let new = (part.recode)(old).map_err(|it| format!("cannot decode line {number}: {it}"))?;
-        if !Tree::of(&new).includes(&Tree::of(old)) {
+        if !leaves(label, &new).is_superset(&leaves(label, old)) {
             return Err(format!("line {number} is now sent as {}", escape(&new)));
         }
+        covered.extend(leaves(label, old));
     }
     for part in &signature.parts {
         for sample in part.samples.as_ref().map_err(|it| format!("cannot build samples: {it}"))? {
-            let line = format!("{} {}\n", part.label, escape(sample));
-            if !text.contains(&line) {
-                text.push_str(&line);
+            let found = leaves(part.label, sample);
+            if !covered.is_superset(&found) {
+                covered.extend(found);
+                text.extend([part.label, " ", escape(sample).as_str(), "\n"]);
             }
         }
     }
@@ -107,30 +111,35 @@ fn unescape(text: &str) -> Vec<u8> {
 }
 
 /// Any `MessagePack` value.
-#[derive(PartialEq)]
+#[derive(Debug)]
 enum Tree {
     Scalar(String),
     List(Vec<Tree>),
     Map(Vec<(Tree, Tree)>),
 }
 
-impl Tree {
-    fn of(bytes: &[u8]) -> Self {
-        rmp_serde::from_slice(bytes).unwrap()
-    }
-
-    /// Returns true if this value differs from `old` only by added fields.
-    fn includes(&self, old: &Self) -> bool {
-        match (self, old) {
-            (Self::List(new), Self::List(old)) => {
-                new.len() == old.len() && new.iter().zip(old).all(|(new, old)| new.includes(old))
+/// Returns each scalar, list length and map in a value, with its path. An added field only adds
+/// to this set.
+fn leaves(label: &str, bytes: &[u8]) -> BTreeSet<String> {
+    let mut found = BTreeSet::new();
+    let mut pending = vec![(label.to_owned(), rmp_serde::from_slice::<Tree>(bytes).unwrap())];
+    while let Some((path, tree)) = pending.pop() {
+        let value = match tree {
+            Tree::Scalar(value) => value,
+            Tree::List(items) => {
+                let count = items.len();
+                pending.extend((0..count).map(|index| format!("{path}/{index}")).zip(items));
+                format!("list of {count}")
             }
-            (Self::Map(new), Self::Map(old)) => {
-                old.iter().all(|old| new.iter().any(|new| new.0 == old.0 && new.1.includes(&old.1)))
+            Tree::Map(entries) => {
+                pending
+                    .extend(entries.into_iter().map(|(key, it)| (format!("{path}/{key:?}"), it)));
+                "map".to_owned()
             }
-            _ => self == old,
-        }
+        };
+        found.insert(format!("{path} = {value}"));
     }
+    found
 }
 
 impl<'de> Deserialize<'de> for Tree {
