@@ -285,6 +285,7 @@ impl Persistent {
         put_messages(&mut encoded, &session.known, (0, |_: &str| true), whole.into_iter());
         envelope::encode_properties(&mut stored, retain.properties);
         let retain = (retain.topic, Bytes::new(&stored));
+        session.update_linked_stake();
         let reply = session.retain_at(0, Bytes::new(&encoded), mode, retain).await??;
         let outcome = reply.and_then(|it| Some(read_outcome(&mut Fields(&it))?.result));
         if outcome == Some(Err(Refusal::NotAllowed)) {

@@ -8,7 +8,7 @@
 //! A large request keeps its memory while it is blocked. If other requests wait for that memory and
 //! its queue has gained no capacity for [`STUCK_MS`], it is rejected early.
 //!
-//! Neither time limit applies to the output of a job (`output.rs`).
+//! Only that second limit applies to the output of a job (`output.rs`).
 
 use crate::delivery::link::Stake;
 use crate::memory::pool::SMALL_BYTES_MAX;
@@ -33,7 +33,9 @@ const OUTPUT_CHECK_MS: u64 = 250;
 /// The state of a publisher that waits for capacity.
 #[derive(Debug)]
 pub(crate) struct Hold {
-    until_ms: u64,
+    since_ms: u64,
+    /// Whether the message has to give up its memory.
+    pub(super) is_evicted: bool,
     /// The value of the shard's capacity counter at the last attempt.
     seen: u64,
     /// The time of the next attempt, even if no queue gains capacity.
@@ -50,15 +52,19 @@ impl Hold {
         now_ms: u64,
         batch: &[Outgoing<'_>],
     ) -> Self {
-        let mut until_ms = before.map_or(now_ms.saturating_add(HOLD_MS), |it| it.until_ms);
+        let since_ms = before.map_or(now_ms, |it| it.since_ms);
+        let until_ms = since_ms.saturating_add(HOLD_MS);
         let bytes: usize = batch.iter().map(|message| message.payload.len()).sum();
         let is_large = bytes.max(session.mode.request_bytes) > SMALL_BYTES_MAX;
-        let is_stuck = engine.blocked_for_ms(now_ms) >= STUCK_MS;
-        if is_large && is_stuck && session.outbox.memory().delays_requests() {
-            until_ms = now_ms;
-        }
-        let retry_ms = if session.stake(engine, &Transaction::None) != Stake::Nothing {
+        let is_output = session.stake(engine, &Transaction::None) != Stake::Nothing;
+        let blocked_ms =
+            if is_output { now_ms.saturating_sub(since_ms) } else { engine.blocked_for_ms(now_ms) };
+        let is_evicted =
+            is_large && blocked_ms >= STUCK_MS && session.outbox.memory().delays_requests();
+        let retry_ms = if is_output {
             now_ms + OUTPUT_CHECK_MS
+        } else if is_evicted {
+            now_ms
         } else if is_large {
             until_ms.min(now_ms + CHECK_MS)
         } else {
@@ -67,12 +73,17 @@ impl Hold {
         if session.confirms.is_some() {
             session.outbox.list_later_deliveries();
         }
-        Self { until_ms, seen: Self::count(&session.shard), retry_ms }
+        Self { since_ms, is_evicted, seen: Self::count(&session.shard), retry_ms }
     }
 
     /// Returns true if the message has waited long enough.
     pub(crate) fn is_over(&self, now_ms: u64) -> bool {
-        now_ms >= self.until_ms
+        self.is_evicted || now_ms >= self.since_ms.saturating_add(HOLD_MS)
+    }
+
+    /// Returns true if the message has waited for less than one check of a job's output.
+    pub(super) fn is_early(&self, now_ms: u64) -> bool {
+        now_ms < self.since_ms + OUTPUT_CHECK_MS
     }
 
     /// Waits until a queue gains capacity or the deadline passes.

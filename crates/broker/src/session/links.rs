@@ -72,6 +72,8 @@ pub(crate) struct Spread {
     pub(crate) parts: Vec<Part>,
     /// Set while this shard has not taken all of its part.
     pub(crate) wait: Option<Wait>,
+    /// The time at which a shard was first seen to block the batch.
+    pub(crate) blocked_at: Option<tokio::time::Instant>,
     /// Whether the last offer ended early only because its batch on the links had.
     pub(crate) has_rest: bool,
 }

@@ -98,6 +98,8 @@ pub struct Session {
     pub(crate) confirms: Option<output::Confirms>,
     /// The stake of the current publish, as it is sent on links or has been received on one.
     pub(crate) linked_stake: Stake,
+    /// The session that holds the jobs, if this one only publishes their output.
+    pub(crate) acts_for: Option<SessionId>,
     /// Set if the broker is one of several shards, unless the session itself serves a link.
     pub(crate) links: Option<Box<links::Links>>,
     /// Set if the session serves the link of a node's home.
@@ -138,6 +140,7 @@ impl Session {
             hold: None,
             confirms: None,
             linked_stake: Stake::Nothing,
+            acts_for: None,
             links: None,
             resumable: None,
             is_open: true,

@@ -18,7 +18,9 @@ use crate::session::publish_mode::PartialDelivery;
 use crate::session::route_cache::CachedRoute;
 use crate::session::transaction::{Transaction, With};
 use crate::shard::state::State;
-use courant_engine::{Engine, NoRoom, Output, OutputRoom, PartialRoute, Refusal, Route};
+use courant_engine::{
+    Engine, NoRoom, Output, OutputCapacity, PartialRoute, Patience, Refusal, Route,
+};
 use std::sync::{Arc, Weak};
 
 /// How long one call of [`Session::keep_jobs`] protects the leases.
@@ -175,22 +177,22 @@ impl Session {
         let has_other_recipient =
             partial.route.reach() > 0 || !known.live.is_empty() || known.share != Share::Whole;
         let skips_full = has_other_recipient && rule.tolerates(Refusal::QueueFull);
-        let is_overdue = self.hold.as_ref().is_some_and(|it| it.is_over(self.shard.clock.now_ms()));
+        let is_evicted = self.hold.as_ref().is_some_and(|it| it.is_evicted);
         let output = Output {
-            session: self.id,
+            session: self.acts_for.unwrap_or(self.id),
             sizes,
             must_not_fail: stake == Stake::UnguardedJob && !skips_full,
-            suspects_deadlock: is_overdue && self.shards().len() > 1,
+            patience: self.patience(stake, transaction),
         };
         let position = |id| partial.full.binary_search_by_key(&id, |(id, _)| *id).ok();
         let is_full = |id| position(id).is_some_and(|at| partial.full[at].1 == Refusal::QueueFull);
         let mut overdrawn = Vec::new();
         for id in needed.queues().filter(|id| is_full(*id)) {
-            match engine.find_output_room(id, output) {
-                OutputRoom::Overflows => {}
-                OutputRoom::Overdraws => overdrawn.push(id),
-                OutputRoom::Waits => return Err(NoRoom::Held),
-                OutputRoom::Exhausted => {
+            match engine.find_output_capacity(id, output) {
+                OutputCapacity::Overflows => {}
+                OutputCapacity::Overdraws => overdrawn.push(id),
+                OutputCapacity::Waits if !is_evicted => return Err(NoRoom::Held),
+                OutputCapacity::Waits | OutputCapacity::Exhausted => {
                     if stake == Stake::UnguardedJob {
                         let name = engine.queue_name(id).map_or("", |(_, name)| name.as_str());
                         self.return_jobs(Refusal::QueueFull, name);
@@ -206,10 +208,24 @@ impl Session {
         Ok(())
     }
 
+    fn patience(&self, stake: Stake, transaction: &Transaction) -> Patience {
+        let (hold, now_ms) = (self.hold.as_ref(), self.shard.clock.now_ms());
+        if transaction.is_pending() {
+            Patience::None
+        } else if stake == Stake::Job && hold.is_none_or(|it| it.is_early(now_ms)) {
+            // This paces a producer that shares its connection with a worker.
+            Patience::Early
+        } else if self.shards().len() > 1 && hold.is_some_and(|it| it.is_over(now_ms)) {
+            Patience::Overdue
+        } else {
+            Patience::Normal
+        }
+    }
+
     /// Handles a message that lacks memory or disk space, in case its client would ack the job
     /// regardless. Returns true if it has to wait instead of failing.
     #[cold]
-    pub(super) fn holds_rejected(
+    pub(super) fn guard_rejected(
         &self,
         engine: &Engine,
         refusal: Refusal,
@@ -230,7 +246,7 @@ impl Session {
     }
 
     /// Ends the session because its output can neither be stored nor wait.
-    fn return_jobs(&self, refusal: Refusal, subject: &str) {
+    pub(super) fn return_jobs(&self, refusal: Refusal, subject: &str) {
         let cause = refusal.explain(subject);
         let sentence = format!("requeued the unacked messages because a publish failed: {cause}");
         self.outbox.close_because(Refused { refusal, sentence });

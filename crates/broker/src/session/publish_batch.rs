@@ -85,7 +85,7 @@ impl Session {
         if self.passes_alarms(engine, &buffers.transaction) {
             return None;
         }
-        if self.holds_rejected(engine, refusal, &buffers.transaction) {
+        if self.guard_rejected(engine, refusal, &buffers.transaction) {
             self.hold = Some(Hold::new(None, self, engine, shard.clock.now_ms(), batch));
             return Some(Err(Backpressure));
         }
@@ -210,7 +210,7 @@ impl Session {
             let outcome = match admitted {
                 Ok(published) => Ok(published),
                 Err(NoRoom::Refused(refusal))
-                    if !self.holds_rejected(&state.engine, refusal, &buffers.transaction) =>
+                    if !self.guard_rejected(&state.engine, refusal, &buffers.transaction) =>
                 {
                     Err(refusal)
                 }

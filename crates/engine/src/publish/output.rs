@@ -10,6 +10,7 @@ use crate::limits::{OVERDRAFT_BYTES_MAX, OVERDRAFT_MESSAGES_MAX};
 use crate::name::QueueId;
 use crate::queue::Overflow;
 use crate::state::subscription::Subscription;
+use crate::state::volatile::VolatileState;
 use std::collections::BTreeSet;
 
 /// A job's output that has found a queue full.
@@ -21,13 +22,26 @@ pub struct Output {
     pub sizes: (u32, u32),
     /// Whether a native queue blocks the message even if it rejects others.
     pub must_not_fail: bool,
-    /// Whether the queue's consumers may be waiting for the publisher on another shard.
-    pub suspects_deadlock: bool,
+    /// How long it has waited.
+    pub patience: Patience,
+}
+
+/// How much longer an [`Output`] can wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Patience {
+    /// Nothing shows yet that an ack depends on it, so it waits even for its own queue.
+    Early,
+    /// It waits unless that would deadlock.
+    Normal,
+    /// It has waited so long that the queue's consumers may be waiting for it on another shard.
+    Overdue,
+    /// It is part of a transaction, which cannot wait.
+    None,
 }
 
 /// What a full queue does with an [`Output`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum OutputRoom {
+pub enum OutputCapacity {
     /// The queue's `overflow` setting applies.
     Overflows,
     /// The publisher waits until [`Engine::has_new_room`] returns true.
@@ -55,19 +69,29 @@ impl Engine {
         open.map(|it| (it.queue, Handle { seq: it.taken.seq, lease: it.lease }))
     }
 
+    /// Returns the queues that deliver more once a session's connection acks.
+    fn sources_of(&self, session: SessionId) -> impl Iterator<Item = QueueId> {
+        self.holders_of(session).filter(|it| !it.is_acked_by_node).flat_map(|it| {
+            // Only claims, which have no prefetch, can be from several queues.
+            let count = if it.credit.messages_max == 0 { usize::MAX } else { 1 };
+            let held = self.volatile.leases.iter(it.open).take(count).map(|open| open.queue);
+            held.chain(it.is_counted().then_some(it.queue))
+        })
+    }
+
     /// Returns true if a queue waits for the acks of a session's connection, either directly or
     /// through consumers whose own output waits.
-    pub fn awaits_acks_of(&self, queue: QueueId, session: SessionId) -> bool {
+    fn awaits_acks_of(&self, queue: QueueId, session: SessionId) -> bool {
         let mut reached = BTreeSet::new();
         let mut sessions = vec![session];
         while let Some(session) = sessions.pop() {
-            for (source, _) in self.unacked_of(session) {
+            for source in self.sources_of(session) {
                 if source == queue {
                     return true;
                 }
                 if reached.insert(source) {
-                    let waiting = self.volatile.waiting_outputs.iter();
-                    sessions.extend(waiting.filter(|(_, it)| it.0 == source).map(|(id, _)| *id));
+                    let waiting = self.volatile.waiting_outputs.get(&source);
+                    sessions.extend(waiting.into_iter().flat_map(|(_, all)| all));
                 }
             }
         }
@@ -75,36 +99,56 @@ impl Engine {
     }
 
     /// Decides what a full queue does with the output of a job.
-    pub fn find_output_room(&mut self, id: QueueId, output: Output) -> OutputRoom {
-        let Output { session, sizes: (size, body), must_not_fail, suspects_deadlock } = output;
-        self.volatile.waiting_outputs.remove(&session);
-        let Some(queue) = self.queues.get(id) else { return OutputRoom::Overflows };
+    pub fn find_output_capacity(&mut self, id: QueueId, output: Output) -> OutputCapacity {
+        let Output { session, sizes: (size, body), must_not_fail, patience } = output;
+        let Some(queue) = self.queues.get(id) else { return OutputCapacity::Overflows };
         let settings = &queue.policies;
         let blocks =
             settings.overflow == Overflow::Block || must_not_fail && !settings.follows_rabbitmq();
         if !blocks {
-            return OutputRoom::Overflows;
+            return OutputCapacity::Overflows;
         }
         let size = if settings.counts_bodies() { body } else { size };
-        let fits = !queue.is_full_beyond(size, OVERDRAFT_MESSAGES_MAX, OVERDRAFT_BYTES_MAX);
-        let is_deadlock = self.awaits_acks_of(id, session);
-        if fits && (is_deadlock || suspects_deadlock && queue.leased > 0) {
-            return OutputRoom::Overdraws;
+        let fits = !queue.is_full_of_dead_letters
+            && !queue.is_full_beyond(size, OVERDRAFT_MESSAGES_MAX, OVERDRAFT_BYTES_MAX);
+        let is_own = patience != Patience::Early && self.awaits_acks_of(id, session);
+        let capacity = if fits && (is_own || patience == Patience::Overdue && queue.leased > 0) {
+            OutputCapacity::Overdraws
+        } else if patience == Patience::None {
+            OutputCapacity::Overflows
+        } else if is_own && self.stalled_deliveries(id, session) >= queue.leased {
+            OutputCapacity::Exhausted
+        } else {
+            OutputCapacity::Waits
+        };
+        let VolatileState { waiting_outputs, sessions, .. } = &mut self.volatile;
+        if capacity == OutputCapacity::Waits {
+            let (smallest, waiting) = waiting_outputs.entry(id).or_insert((size, BTreeSet::new()));
+            *smallest = size.min(*smallest);
+            if waiting.insert(session) && waiting.len().is_power_of_two() {
+                waiting.retain(|it| sessions.get(it.0).is_some());
+            }
+        } else if let Some((_, waiting)) = waiting_outputs.get_mut(&id) {
+            waiting.remove(&session);
         }
-        if is_deadlock {
-            return OutputRoom::Exhausted;
-        }
-        self.volatile.waiting_outputs.insert(session, (id, size));
-        OutputRoom::Waits
+        capacity
+    }
+
+    /// Counts the unacked deliveries of a queue that this connection and the waiting ones hold.
+    fn stalled_deliveries(&self, queue: QueueId, session: SessionId) -> u64 {
+        let waiting = self.volatile.waiting_outputs.values().flat_map(|(_, all)| all);
+        let all: BTreeSet<_> =
+            waiting.chain([&session]).map(|it| self.connection_of(*it)).collect();
+        let held = all.into_iter().flat_map(|it| self.unacked_of(it));
+        held.filter(|(source, _)| *source == queue).count() as u64
     }
 
     /// Forgets the outputs whose queues have capacity again. Returns true if there were any.
     pub(super) fn release_outputs(&mut self) -> bool {
         let Self { queues, volatile, .. } = self;
         let count = volatile.waiting_outputs.len();
-        volatile.waiting_outputs.retain(|session, (id, size)| {
-            volatile.sessions.get(session.0).is_some()
-                && queues.get(*id).is_some_and(|it| it.is_full(*size) || it.is_full_of_dead_letters)
+        volatile.waiting_outputs.retain(|id, (size, _)| {
+            queues.get(*id).is_some_and(|it| it.is_full(*size) || it.is_full_of_dead_letters)
         });
         volatile.waiting_outputs.len() < count
     }

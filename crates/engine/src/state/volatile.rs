@@ -52,8 +52,8 @@ pub(crate) struct VolatileState {
     pub(crate) now_ms: u64,
     /// Full queues that block a publisher, with the size of its message and the start of its wait.
     pub(crate) held: Vec<(QueueId, u32, u64)>,
-    /// The full queue that each session's output waits for, and the size of that message.
-    pub(crate) waiting_outputs: BTreeMap<SessionId, (QueueId, u32)>,
+    /// For each full queue, the size of the smallest output that waits, and the waiting sessions.
+    pub(crate) waiting_outputs: BTreeMap<QueueId, (u32, BTreeSet<SessionId>)>,
     /// Dead letters of before the opening that are still in their queues; the oldest last.
     pub(crate) unmoved: Vec<(QueueId, u64)>,
     /// Queues that go because nobody uses them any more, and why: their subscribers are told.

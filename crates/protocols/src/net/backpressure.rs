@@ -80,6 +80,13 @@ impl Stall {
         self.is_reset |= is_reset;
     }
 
+    fn note_half_close(&mut self, protocol: &mut (impl Backpressured + Keepalive), carry: &[u8]) {
+        self.note_end(false);
+        if !protocol.is_awaited(carry, false) {
+            probe_if_awaited(protocol, carry);
+        }
+    }
+
     /// Returns the reason if the connection has to give up its blocked publishes.
     fn check<P: Backpressured + Keepalive>(
         &mut self,
@@ -136,11 +143,16 @@ pub(super) async fn wait<P: Backpressured + Keepalive>(
     let stall = stall.get_or_insert_with(|| Box::new(Stall::new()));
     stall.note_held(protocol.held_bytes());
     let (pause_end, bell) = ((wait == Wait::Pause).then(|| ahead(PAUSE)), protocol.bell());
+    let had_waiting_ack = input.has_waiting_ack();
     loop {
         if let close @ Next::Close(_) = input.overtake(protocol).await {
             return close;
         }
         outbox.flush();
+        if input.has_waiting_ack() && !had_waiting_ack {
+            // The publish may get an overdraft now.
+            return Next::Go;
+        }
         if outbox.is_gone() {
             stall.note_end(true);
         }
@@ -163,12 +175,7 @@ pub(super) async fn wait<P: Backpressured + Keepalive>(
             () = outbox.closed() => return closed(protocol, input),
             read = read_or_reset(input, may_read), if !stall.is_reset => match read {
                 Ok(1..) => timer.has_read = true,
-                Ok(0) => {
-                    stall.note_end(false);
-                    if !protocol.is_awaited(input.carry, false) {
-                        probe_if_awaited(protocol, input.carry);
-                    }
-                }
+                Ok(0) => stall.note_half_close(protocol, input.carry),
                 Err(_) => stall.note_end(true),
             },
             () = ring(bell.as_deref()) => {

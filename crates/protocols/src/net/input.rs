@@ -14,7 +14,7 @@ pub(crate) struct Input<'a> {
     pub(super) carry: &'a mut Vec<u8>,
     /// The size of the commands at the start of the carry that wait for their turn.
     postponed: usize,
-    /// The end of the last [`Turn::Ack`] among them, or 0.
+    /// The end of the last [`Turn::Ack`] among them that has kept its place, or 0.
     acks_end: usize,
     /// The memory of the first command, if that is larger than a read.
     arriving: Option<Reservation>,
@@ -59,7 +59,7 @@ impl<'a> Input<'a> {
         }
         self.taken = None;
         let outbox = protocol.session().outbox();
-        outbox.set_waiting_ack(false);
+        outbox.set_waiting_ack(self.acks_end > 0);
         if self.postponed < self.carry.len() {
             outbox.forget_later_deliveries();
         }
@@ -74,7 +74,13 @@ impl<'a> Input<'a> {
             outbox.forget_later_deliveries();
             outbox.set_stays_open(false);
         }
+        protocol.session().outbox().set_waiting_ack(self.acks_end > consumed);
         self.note_stop(consumed, stop)
+    }
+
+    /// Returns true if an ack waits for the blocked publishes.
+    pub(super) fn has_waiting_ack(&self) -> bool {
+        self.acks_end > 0
     }
 
     /// Removes the first command from the carry.
@@ -160,11 +166,8 @@ impl<'a> Input<'a> {
             }
             self.postponed += bytes;
         }
-        if !moved.is_empty() {
-            self.acks_end = self.postponed + moved.len();
-            self.carry[self.postponed..self.acks_end].copy_from_slice(&moved);
-            self.postponed = self.acks_end;
-        }
+        self.carry[self.postponed..][..moved.len()].copy_from_slice(&moved);
+        self.postponed += moved.len();
         read_buffer::remove(self.carry, self.postponed..at);
         let outbox = protocol.session().outbox();
         outbox.list_later_deliveries();

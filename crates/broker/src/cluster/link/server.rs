@@ -195,7 +195,7 @@ impl Server {
             _ => None,
         };
         session.forget_destinations();
-        if let Some((id, is_own_queue)) = report.filter(|_| session.resumable.is_some()) {
+        if let Some((id, is_own_queue)) = report {
             self.out.clear();
             put(&mut self.out, event::BLOCKED, |out| {
                 out.extend(id.to_le_bytes());

@@ -101,7 +101,12 @@ fn handle_all(link: &Shared, frames: &Bytes) -> Option<()> {
 /// Passes an event to the journal, if the link has one.
 fn note(link: &Shared, kind: u8, mut fields: Fields<'_>) -> Option<()> {
     let state = &mut *link.state.lock();
-    let Some(journal) = &mut state.journal else { return Some(()) };
+    let Some(journal) = &mut state.journal else {
+        if kind == event::BLOCKED {
+            state.blocked = fields.u64()?;
+        }
+        return Some(());
+    };
     if kind != event::DONE {
         return journal.note(kind, fields);
     }

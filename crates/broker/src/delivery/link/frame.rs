@@ -79,7 +79,8 @@ pub(crate) mod stream {
     }
 }
 
-/// The types of the frames that a home receives. Those after `CLOSED` occur only on a stream.
+/// The types of the frames that a home receives. Those after `CLOSED`, except `BLOCKED`, occur
+/// only on a stream.
 pub(crate) mod event {
     /// An ID, the last denial as a field, and the result.
     pub(crate) const REPLY: u8 = 1;

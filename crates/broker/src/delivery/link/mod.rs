@@ -103,6 +103,8 @@ struct State {
     is_quiet: bool,
     /// The stake that the other end has been told.
     stake: Stake,
+    /// The ID in the last `BLOCKED` event, unless the journal keeps it.
+    blocked: u64,
     is_ended: bool,
     failure: Option<Refusal>,
 }
@@ -499,7 +501,8 @@ impl Pending {
 
     /// Returns true if the leader has reported that this publish waits for capacity.
     pub(crate) fn is_blocked(&self) -> bool {
-        self.shared.with_journal(|journal| journal.blocked) == Some(self.id)
+        let state = self.shared.state.lock();
+        state.journal.as_ref().map_or(state.blocked, |journal| journal.blocked) == self.id
     }
 
     /// Waits until [`Self::take`] has a result.

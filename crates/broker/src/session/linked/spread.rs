@@ -11,8 +11,10 @@
 
 use super::batch::{put_messages, read_outcome};
 use crate::delivery::joint::Part;
+use crate::delivery::link::Stake;
 use crate::delivery::link::frame::{Fields, request};
 use crate::session::Session;
+use crate::session::backpressure::FULL_QUEUE_WAIT;
 use crate::session::links::{Entry, Links, Outcome, Share, Spread, Wait};
 use crate::session::publish::{Backpressure, DestinationId, Outgoing, Published};
 use crate::session::publish_mode::PartialDelivery;
@@ -106,6 +108,9 @@ impl Session {
     ) -> Result<Result<(), Backpressure>, Refusal> {
         spread.has_rest = false;
         self.collect(spread)?;
+        if spread.sent.iter().any(|(_, pending)| pending.is_blocked()) {
+            spread.blocked_at.get_or_insert_with(Instant::now);
+        }
         if spread.questions.is_empty() && spread.sent.is_empty() {
             self.check_offer(spread, batch);
             if spread.entries.is_empty() && !self.begin(spread, batch) {
@@ -298,6 +303,10 @@ impl Session {
         if done.is_empty() {
             return;
         }
+        // A leader of release 0.4.0 applies its time limit to the output of jobs.
+        let is_overdue =
+            spread.blocked_at.take().is_some_and(|it| it.elapsed() > FULL_QUEUE_WAIT / 2);
+        let returns_jobs = is_overdue && self.linked_stake == Stake::UnguardedJob;
         for (index, (entry, message)) in spread.entries.drain(..done.len()).zip(done).enumerate() {
             let outcome = entry.outcome.map(|it| (it.result, it.is_partial));
             let (result, is_partial) = outcome.unwrap_or((Err(Refusal::Closing), false));
@@ -307,6 +316,7 @@ impl Session {
                     known.inspect(|it| self.reporter.dropped("unroutable", it.name(), 1));
                 }
                 Err(Refusal::NotAllowed) => self.recall_denial(message.to),
+                Err(full @ Refusal::QueueFull) if returns_jobs => self.return_jobs(full, ""),
                 _ => {}
             }
             if let Err(refusal) = result {
@@ -339,8 +349,11 @@ impl Session {
     /// because a shard is electing a leader.
     #[doc(hidden)]
     pub fn waits_for_leader(&self) -> bool {
-        let mut sent = self.links.iter().flat_map(|links| &links.spread.sent);
-        self.waits_for_shards() && !sent.any(|(_, pending)| pending.is_blocked())
+        let is_blocked = |Links { spread, .. }: &Links| {
+            matches!(spread.wait, Some(Wait::Alarm | Wait::Capacity))
+                || spread.sent.iter().any(|(_, pending)| pending.is_blocked())
+        };
+        self.waits_for_shards() && !self.links.as_deref().is_some_and(is_blocked)
     }
 
     /// Does the work of [`Self::room`] for a session that can open links.

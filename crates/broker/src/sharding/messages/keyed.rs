@@ -192,11 +192,17 @@ impl Session {
         let mut local = self.local_twin()?;
         local.mode = PublishMode { skips_live: self.may_be_repeated(), ..mode };
         local.linked_stake = self.linked_stake;
+        local.acts_for = Some(self.id);
         // A message at `QoS` 0 has no key, and may be lost but not repeated.
         if local.mode.skips_live && parcel.key.is_empty() {
             return Ok(true);
         }
         let published = local.publish_keyed(parcel).await;
+        if let Some(refusal @ (Refusal::QueueFull | Refusal::NamespaceQuota)) =
+            local.outbox.refusal()
+        {
+            self.outbox.close(refusal);
+        }
         if let Some(denial) = local.reporter.last.take() {
             self.reporter.last.set(denial);
         }

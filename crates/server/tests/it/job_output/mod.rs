@@ -6,11 +6,14 @@ mod worker;
 use std::thread::sleep;
 use std::time::Duration;
 
-use courant_e2e::broker::site::{ADMIN, Addresses, Site, user};
+use courant_e2e::broker::site::{ADMIN, Addresses, Site, all_on, user};
 use courant_e2e::broker::{Broker, bodies, until};
 use courant_e2e::client::{Client, Incoming, field};
 use courant_e2e::cluster::{Cluster, poll};
+use courant_e2e::mqtt::{packet, text};
 use courant_wire::amqp::Basic;
+use courant_wire::amqp::method::{MethodId, id};
+use courant_wire::mqtt::PacketKind;
 use worker::{Protocol, Worker};
 
 /// Thresholds that no ack can get below.
@@ -79,11 +82,17 @@ fn a_shutdown_that_drops_a_result_keeps_its_job() {
 
 #[test]
 fn the_job_of_a_worker_that_dies_with_a_blocked_result_is_redelivered() {
-    for site in [Site::start(""), Site::at_follower("")] {
-        let mut admin = site.text(ADMIN);
+    let (site, follower) = (Site::start(""), Site::at_follower(""));
+    let forwarding = Cluster::sharded_with(1, 3, |node| {
+        node.forward_connections();
+        node.configuration = user(ADMIN, &all_on("'#'"));
+        node.user = Some(ADMIN.to_owned());
+    });
+    for at in [site.addresses(), follower.addresses(), forwarding[0].addresses] {
+        let mut admin = at.text(ADMIN).unwrap();
         let jobs = declare_jobs(&mut admin);
         declare(&mut admin, "results", "max_length:1 overflow:block");
-        drop(forward_jobs(site.addresses()));
+        drop(forward_jobs(at));
         for queue in jobs {
             admin.line(&format!("SUB queue:{queue}")).unwrap();
             assert!(admin.message_within(PROMPTLY).is_ok(), "{queue}");
@@ -161,6 +170,62 @@ fn two_workers_can_publish_to_the_full_queues_of_each_other() {
         workers[1].forward("a").unwrap();
         let acks = || site.count("courant_settled_total");
         assert!(poll(PROMPTLY, || (acks() == 2 * round).then_some(())).is_some());
+    }
+}
+
+#[test]
+fn a_worker_can_publish_to_a_full_queue_that_shares_its_prefetch() {
+    let site = Site::start("");
+    let (mut admin, mut worker) = (site.text(ADMIN), site.amqp(ADMIN));
+    declare(&mut admin, "a", "");
+    declare(&mut admin, "b", "max_length:1 overflow:block");
+    worker.call(1, MethodId(60, 10), |it| it.u32(0).u16(1).u8(1)).unwrap();
+    worker.call(1, MethodId(60, 20), |it| it.u16(0).short(b"a").short(b"").u8(0).u32(0)).unwrap();
+    worker.expect(id::DELIVER).unwrap();
+    worker.call(1, MethodId(60, 20), |it| it.u16(0).short(b"b").short(b"").u8(0).u32(0)).unwrap();
+    worker.publish(("", "b"), Basic::default(), b"result").unwrap();
+    worker.say(1, id::ACK, |it| it.u64(1).u8(0)).unwrap();
+    await_length(&mut admin, "a", 0);
+    await_length(&mut admin, "b", 2);
+}
+
+#[test]
+fn a_retained_result_holds_back_the_ack_of_its_job() {
+    for site in [Site::start(""), Site::at_follower("")] {
+        let (mut admin, mut worker) = (site.text(ADMIN), site.mqtt(ADMIN, "", 0));
+        declare(&mut admin, "jobs", "");
+        declare(&mut admin, "results", "max_length:1");
+        admin.line("BIND exchange:amq.topic queue:results key:done").unwrap();
+        worker.subscribe("$queue/jobs", 1).unwrap();
+        let job = worker.message().unwrap();
+        worker.send(&packet(0x33, &[&text("done"), &[0, 1, 0], b"result"])).unwrap();
+        worker.answer(PacketKind::PubAck, job.id).unwrap();
+        sleep(GRACE);
+        assert_eq!(length(&mut admin, "jobs"), 1);
+        admin.line("SUB queue:results ack:auto").unwrap();
+        assert_eq!(bodies(&[(); 2].map(|()| admin.message().unwrap())), ["job", "result"]);
+        await_length(&mut admin, "jobs", 0);
+    }
+}
+
+#[test]
+fn a_publish_with_a_confirm_overdraws_its_own_queue_for_an_ack_or_after_a_moment() {
+    const START_MS: u64 = 1_800_000_000_000;
+    let broker = Broker::at(START_MS);
+    let (mut admin, mut client) = (broker.client(), broker.client());
+    declare(&mut admin, "q", "max_length:1 overflow:block");
+    client.line("SUB queue:q credit:1").unwrap();
+    for acks in [true, false] {
+        let handle = client.message().unwrap().handle.unwrap();
+        client.send(b"PUB queue:q 1\nx\nPING\n").unwrap();
+        assert!(matches!(client.reply().unwrap(), Incoming::Pong));
+        if acks {
+            client.line(&format!("ACK msg_id:{handle}")).unwrap();
+        } else {
+            broker.set_clock(START_MS + 1000);
+        }
+        assert!(matches!(client.reply().unwrap(), Incoming::Ok(_)));
+        await_length(&mut admin, "q", if acks { 1 } else { 2 });
     }
 }
 
