@@ -61,6 +61,7 @@ pub use admin::{
 };
 pub use broker::database::SqlOptions;
 pub use broker::{Broker, Opened, UserReport, copy};
+pub use clock::{EngineTime, Now, WallTime};
 pub use courant_engine::Since;
 pub use courant_engine::Topology;
 pub use courant_engine::access::Pattern;

@@ -56,9 +56,9 @@ pub struct Properties<'a> {
     pub reply_to: Option<&'a str>,
     /// The priority, where 0 is the lowest. Most protocols use at most 9.
     pub priority: Option<u8>,
-    /// The time after which the message is no longer delivered, in Unix milliseconds.
+    /// The time after which the message is no longer delivered, in engine time (`Session::now`).
     pub deadline_ms: Option<u64>,
-    /// The earliest time at which the message is delivered, in Unix milliseconds.
+    /// The earliest time at which the message is delivered, in engine time (`Session::now`).
     pub deliver_at_ms: Option<u64>,
     /// Messages with the same key within the deduplication window are duplicates of the first.
     pub dedup_key: Option<&'a [u8]>,

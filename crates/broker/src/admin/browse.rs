@@ -1,5 +1,6 @@
 //! Browses messages without consuming them, and removes individual messages.
 
+use crate::clock::EngineTime;
 use crate::delivery::link::calls;
 use crate::limits::SHARD;
 use crate::message::envelope;
@@ -133,10 +134,12 @@ impl Session {
         let seqs: Vec<_> = durable.map(|message| message.id.seq).collect();
         let shard = Arc::clone(&self.shard);
         let logged = threads::blocking(move || shard.logged_times(&seqs)).await;
-        let state = self.shard.lock();
+        let (now, state) = (self.now(), self.shard.lock());
         let time = |message: &BrowsedMessage| match message.arrival {
-            Arrival::Logged => logged.get(&message.id.seq).copied(),
-            Arrival::Estimated => Some(state.timeline.time_of(message.id.seq)),
+            Arrival::Logged => logged.get(&message.id.seq).map(|it| now.to_wall(*it).0),
+            Arrival::Estimated => {
+                Some(now.to_wall(EngineTime(state.timeline.time_of(message.id.seq))).0)
+            }
             Arrival::Known(time_ms) => time_ms,
         };
         messages.iter().map(time).collect()
@@ -252,7 +255,10 @@ impl Session {
 
 impl Shard {
     fn show(&self, seen: &Seen, is_durable: bool) -> Result<Option<BrowsedMessage>, Refusal> {
-        let Seen { seq, state, attempts, note, .. } = *seen;
+        let Seen { seq, mut state, attempts, note, .. } = *seen;
+        if let MessageState::Delayed(until_ms) = &mut state {
+            *until_ms = self.clock.now().to_wall(EngineTime(*until_ms)).0;
+        }
         let Some(body) = self.read_body(seq, is_durable)? else { return Ok(None) };
         let id = MessageId { shard: self.number, seq };
         let (deliveries, reason) = (attempts.deliveries, self.text_of(note));

@@ -4,6 +4,7 @@
 //! their creation. Details that only the adapter knows are fetched after the shard's lock is
 //! released.
 
+use crate::clock::EngineTime;
 use crate::delivery::client_info::{Client, protocol_name};
 use crate::delivery::live_router::{ListedLive, LiveId};
 use crate::delivery::outbox::Outbox;
@@ -158,7 +159,7 @@ impl Session {
         after: Option<u32>,
         count: usize,
     ) -> Result<(Vec<SessionReport>, Option<u32>), Refusal> {
-        let state = self.shard.lock();
+        let (now, state) = (self.now(), self.shard.lock());
         let (found, more) = state.engine.list_sessions(self.id, after, count)?;
         let reports = found.into_iter().filter_map(|listed| {
             let outbox = state.outbox_of(listed.id)?;
@@ -166,7 +167,7 @@ impl Session {
             let all: Vec<_> = channels.chain([Arc::clone(&outbox)]).collect();
             Some(SessionReport {
                 client: outbox.client.clone(),
-                since_ms: outbox.since_ms,
+                since_ms: now.to_wall(outbox.since).0,
                 lives: all.iter().map(|it| it.lives()).sum(),
                 bytes: all.iter().map(|it| it.pressure() as u64).sum(),
                 is_stalled: listed.is_stalled || all.iter().any(|it| it.is_behind()),
@@ -284,9 +285,10 @@ impl Session {
         after: Option<u32>,
         count: usize,
     ) -> Result<(Vec<Found>, Option<SubscriptionPlace>), Refusal> {
-        let state = self.shard.lock();
+        let (now, state) = (self.now(), self.shard.lock());
         let (listed, more) = state.engine.list_subscriptions(self.id, of, after, count)?;
-        let found = listed.into_iter().filter_map(|listed| {
+        let found = listed.into_iter().filter_map(|mut listed| {
+            listed.open_since_ms = listed.open_since_ms.map(|ms| now.to_wall(EngineTime(ms)).0);
             let outbox = state.outbox_of(listed.session)?;
             let connection = state.engine.connection_of(listed.session);
             Some((connection, outbox, state.tag_of(listed.id), Listening::Queue(listed)))

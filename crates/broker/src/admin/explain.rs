@@ -343,7 +343,7 @@ impl Session {
         }
         findings.push(match message.state {
             MessageState::Delayed(due_ms) => {
-                let time = duration(due_ms.saturating_sub(self.now_ms()));
+                let time = duration(due_ms.saturating_sub(self.now().wall().0));
                 Finding::new(format!("The message is delayed. It is due in {time}."), "")
             }
             MessageState::Blocked => {

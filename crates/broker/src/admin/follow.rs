@@ -4,7 +4,7 @@
 //! finds the message and adds it to the history again.
 
 use crate::admin::convert::{input, object};
-use crate::clock::Stopwatch;
+use crate::clock::{EngineTime, Stopwatch};
 use crate::error::Refused;
 use crate::message::dead_letter::QUEUE;
 use crate::message::destination::Destination;
@@ -146,13 +146,17 @@ impl Session {
         if shards.has(self.here()) {
             parts.push((self.here(), self.locate_at(self.here(), id, only).await));
         }
-        let (mut all, mut published_ms) = (MessageStatus::default(), 0);
-        for (_, part) in parts {
+        let (mut all, mut published_ms, now) = (MessageStatus::default(), 0, self.now());
+        for (shard, part) in parts {
             let (part, time_ms) =
                 part?.map_err(|it| Refused::about(it, only.unwrap_or_default()))?;
             all.copies.extend(part.copies);
-            all.events.extend(part.events);
-            (all.since, published_ms) = (all.since.max(part.since), published_ms.max(time_ms));
+            let offset = self.shard.clock.offset_to(shard).reversed();
+            let wall_ms = |ms| now.to_wall(EngineTime(offset.add_to(ms))).0;
+            let events = part.events.into_iter();
+            all.events.extend(events.map(|it| MessageEvent { time: wall_ms(it.time), ..it }));
+            all.since = all.since.max(wall_ms(part.since));
+            published_ms = published_ms.max(wall_ms(time_ms));
         }
         if let Some(name) = named.filter(|_| only.is_none()) {
             let is_known = all.copies.iter().any(|it| it.queue == name)
@@ -174,7 +178,7 @@ impl Session {
         all.state = String::from(match all.copies.first().map(|it| &*it.listed.state) {
             Some("retained") => "acked",
             Some(state) => state,
-            None if last_move.is_some_and(|it| it.time + MOVE_MS_MAX > self.now_ms()) => "leaving",
+            None if last_move.is_some_and(|it| it.time + MOVE_MS_MAX > now.wall().0) => "leaving",
             None => end.unwrap_or("unknown"),
         });
         let is_old = published_ms <= all.since && only.is_none();
@@ -239,7 +243,8 @@ impl Session {
 
 crate::delivery::link::calls! {
     /// Returns the copies and the events that one shard has of a message. The time is at most that
-    /// of its publish, or 0 if that was not on this shard and in this run.
+    /// of its publish, or 0 if that was not on this shard and in this run. That time, the events
+    /// and `since` are in the shard's engine time.
     async fn locate_at(session, id: MessageId, only: Option<&str>)
         -> Result<(MessageStatus, u64), Refusal>
     {

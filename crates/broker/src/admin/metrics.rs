@@ -71,10 +71,10 @@ impl Metrics {
                 };
                 // The sampler has read the times of messages from before the start.
                 let row = sample.find(queue.namespace, queue.name.as_str());
-                let known_ms =
-                    row.filter(|row| row.queue.oldest == queue.oldest).and_then(|row| row.since_ms);
+                let known =
+                    row.filter(|row| row.queue.oldest == queue.oldest).and_then(|row| row.since);
                 let since_ms =
-                    queue.oldest.map(|seq| known_ms.unwrap_or(state.timeline.time_of(seq)));
+                    queue.oldest.map(|seq| known.map_or(state.timeline.time_of(seq), |it| it.0));
                 metrics.queues.push(QueueMetrics {
                     namespace,
                     name: queue.name,

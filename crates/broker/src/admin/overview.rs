@@ -4,6 +4,7 @@
 //! session may inspect.
 
 use crate::admin::explain::Finding;
+use crate::clock::{EngineTime, Now};
 use crate::jobs::history::Point;
 use crate::jobs::sample::{self, Rates, Row, Sample};
 use crate::session::Session;
@@ -178,10 +179,10 @@ pub struct FoundQueue {
     pub oldest_ms: Option<u64>,
 }
 
-impl From<&Row> for FoundQueue {
-    fn from(row: &Row) -> Self {
+impl FoundQueue {
+    fn new(row: &Row, now: Now) -> Self {
         let (name, counts) = (row.queue.name.clone(), row.queue.counts);
-        Self { name, counts, rates: row.rates, oldest_ms: row.since_ms }
+        Self { name, counts, rates: row.rates, oldest_ms: row.since.map(|it| now.to_wall(it).0) }
     }
 }
 
@@ -216,6 +217,7 @@ pub struct View {
     namespace_name: Name,
     sample: Arc<Sample>,
     last_denial: LastDenial,
+    now: Now,
 }
 
 impl View {
@@ -271,7 +273,7 @@ impl View {
     /// Returns a queue, or `None` if it is not visible or was created after the latest sample.
     pub fn queue(&self, name: &str) -> Option<FoundQueue> {
         let row = self.sample.find(self.namespace, name).filter(|_| self.sees(name));
-        row.map(FoundQueue::from)
+        row.map(|row| FoundQueue::new(row, self.now))
     }
 
     /// Returns the numbers of messages that a queue has received, delivered and had acknowledged
@@ -290,7 +292,8 @@ impl View {
             search.is_empty() || row.queue.name.as_str().to_lowercase().contains(&search)
         };
         let mut rows: Vec<_> = self.rows().filter(fits).collect();
-        let number = |row: &Row| find.sort.rank(&row.queue.counts, &row.rates, row.since_ms);
+        let number =
+            |row: &Row| find.sort.rank(&row.queue.counts, &row.rates, row.since.map(|it| it.0));
         // They come in order of their names, and what is alike stays so.
         match (find.sort, find.descending) {
             (SortBy::Name, true) => rows.reverse(),
@@ -300,7 +303,7 @@ impl View {
         }
         let total = rows.len();
         let page = rows.into_iter().skip(find.skip).take(find.count);
-        (page.map(FoundQueue::from).collect(), total)
+        (page.map(|row| FoundQueue::new(row, self.now)).collect(), total)
     }
 }
 
@@ -316,7 +319,8 @@ pub struct History {
 }
 
 impl History {
-    fn new(step: Duration, (points, end_ms): (Vec<Point>, u64), max: usize) -> Self {
+    fn new(step: Duration, (points, end): (Vec<Point>, EngineTime), max: usize, now: Now) -> Self {
+        let end_ms = now.to_wall(end).0;
         let missing = std::iter::repeat_n(None, max.saturating_sub(points.len()));
         let points = missing.chain(points.into_iter().map(Some)).collect();
         Self { step_ms: u64::try_from(step.as_millis()).unwrap_or(u64::MAX), end_ms, points }
@@ -324,7 +328,7 @@ impl History {
 }
 
 impl Overview {
-    fn add(&mut self, row: &Row) {
+    fn add(&mut self, row: &Row, now: Now) {
         let QueueCounts { ready, delayed, leased, bytes, subscriptions, .. } = row.queue.counts;
         self.queues += 1;
         self.ready += row.queue.backlog();
@@ -337,7 +341,7 @@ impl Overview {
         }
         if row.is_dead {
             self.dead_letters += ready + delayed + leased;
-        } else if let Some(since_ms) = row.since_ms
+        } else if let Some(since_ms) = row.since.map(|it| now.to_wall(it).0)
             && self.oldest.as_ref().is_none_or(|(_, oldest_ms)| since_ms < *oldest_ms)
         {
             self.oldest = Some((row.queue.name.to_string(), since_ms));
@@ -352,7 +356,7 @@ impl Session {
         let (principal, namespace, namespace_name) = who.ok_or(Refusal::Closing)?;
         let sample = self.jobs.samples.last();
         let last_denial = self.reporter.last.clone();
-        Ok(View { principal, namespace, namespace_name, sample, last_denial })
+        Ok(View { principal, namespace, namespace_name, sample, last_denial, now: self.now() })
     }
 
     /// Like [`Self::view`], but with current counts if there are few queues.
@@ -368,7 +372,7 @@ impl Session {
     /// whole namespace.
     pub fn history(&self) -> Result<History, Refusal> {
         self.shard.lock().engine.allow_all(self.id, Operation::Inspect)?;
-        Ok(History::new(sample::PAUSE, self.jobs.samples.history(), sample::POINTS))
+        Ok(History::new(sample::PAUSE, self.jobs.samples.history(), sample::POINTS, self.now()))
     }
 
     /// Returns a queue's history for the last hour.
@@ -376,7 +380,7 @@ impl Session {
         let id = self.shard.lock().engine.queue_of(self.id, Operation::Inspect, queue)?;
         let view = self.view()?;
         let points = self.jobs.samples.history_of(id, view.sample.find(view.namespace, queue));
-        Ok(History::new(sample::STEP_OF_QUEUE, points, sample::POINTS_OF_QUEUE))
+        Ok(History::new(sample::STEP_OF_QUEUE, points, sample::POINTS_OF_QUEUE, view.now))
     }
 
     /// Returns a summary of the broker's state. Its rates and stuck queues can be 10 seconds old.
@@ -384,13 +388,13 @@ impl Session {
     pub async fn overview(&mut self) -> Result<Overview, Refusal> {
         let view = self.view()?;
         let mut overview = Overview {
-            started_ms: self.jobs.samples.started_ms(),
-            now_ms: self.now_ms(),
+            started_ms: view.now.to_wall(self.jobs.samples.started()).0,
+            now_ms: view.now.wall().0,
             problems: self.shard.problems(),
             ..Overview::default()
         };
         for row in self.current_view()?.rows() {
-            overview.add(row);
+            overview.add(row, view.now);
         }
         if view.sees_all() {
             let shard = &self.shard;

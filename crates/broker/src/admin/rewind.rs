@@ -1,5 +1,6 @@
 //! Replays the retained messages of a queue, either in the same queue or in a fork of it.
 
+use crate::clock::WallTime;
 use crate::delivery::link::calls;
 use crate::session::Session;
 use crate::session::settle_by_id::page_loaded;
@@ -22,7 +23,7 @@ impl Session {
         }
         // Include the messages that were acknowledged before this call.
         self.sync_settles().await?;
-        let mut messages = 0;
+        let (mut messages, since) = (0, self.in_engine_time(since));
         let decided = self.decide(|engine, session, effects| {
             let decided = engine.admit_rewind(session, (queue, since), effects)?;
             Ok(decided.map(|(count, record)| {
@@ -41,7 +42,7 @@ impl Session {
             return self.preview_rewind_at(shard, queue, since).await?;
         }
         self.sync_settles().await?;
-        let id = self.id;
+        let (id, since) = (self.id, self.in_engine_time(since));
         self.step_with_pages(|engine, effects| engine.preview_rewind(id, (queue, since), effects))
             .await
     }
@@ -60,6 +61,7 @@ impl Session {
             shard.protect_from_migration(engine, name, open);
         })
         .await?;
+        let since = self.in_engine_time(since);
         let decided = self.decide(|engine, session, effects| {
             let decided = engine.admit_fork(session, (queue, since), name, effects)?;
             Ok(decided.map(Vec::from))
@@ -67,6 +69,13 @@ impl Session {
         decided.await?;
         let counts = self.inspect(name)?;
         Ok(counts.ready + counts.delayed + counts.leased)
+    }
+
+    fn in_engine_time(&self, since: Since) -> Since {
+        match since {
+            Since::Time(ms) => Since::Time(self.now().to_engine(WallTime(ms)).0),
+            Since::Beginning | Since::Message(_) => since,
+        }
     }
 
     /// Runs `decide` until the queue chunks that it needs are in memory, and writes its records

@@ -11,12 +11,21 @@
 //!
 //! The store keeps a simultaneous reading of all three clocks ([`ClockReading`]), which is
 //! written at startup and whenever the wall clock has been set.
+//!
+//! Users give and see only wall time. [`Clock::now`] converts at that boundary, and
+//! [`Clock::offset_to`] between shards, each of which has its own engine time.
+
+mod time;
+
+pub(crate) use time::Offset;
+pub use time::{EngineTime, Now, WallTime};
 
 use crate::platform;
+use courant_engine::partition::SHARDS_MAX;
 use courant_storage::{ClockReading, Disk, Store};
 use rustix::time::{ClockId, Timespec, clock_gettime};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 /// An apparent downtime longer than this means that the wall clock was or is wrong.
@@ -60,7 +69,7 @@ fn boot_ms() -> u64 {
     u64::try_from(tv_sec.saturating_mul(1_000).saturating_add(tv_nsec / 1_000_000)).unwrap_or(0)
 }
 
-/// The time of day on which the majority of a cluster agrees.
+/// The time of day on which the majority of a cluster agrees, and the engine times of its shards.
 ///
 /// It advances with the boot clock, so setting one node's wall clock does not affect it.
 #[derive(Debug)]
@@ -68,11 +77,21 @@ pub struct ClusterClock {
     clocks: Clocks,
     /// The agreed wall clock minus the boot clock, or 0 without an agreement.
     offset_ms: AtomicU64,
+    /// The engine time of each shard minus the boot clock, or 0 if it is unknown.
+    shard_offsets_ms: Box<[AtomicU64]>,
 }
 
 impl ClusterClock {
     pub(crate) fn on(clocks: Clocks) -> Self {
-        Self { clocks, offset_ms: AtomicU64::new(0) }
+        let shard_offsets_ms = (0..SHARDS_MAX).map(|_| AtomicU64::new(0)).collect();
+        Self { clocks, offset_ms: AtomicU64::new(0), shard_offsets_ms }
+    }
+
+    /// Notes the present time of a shard's leader.
+    pub fn note_shard(&self, shard: u16, now: EngineTime) {
+        if let Some(offset_ms) = self.shard_offsets_ms.get(usize::from(shard)) {
+            offset_ms.store(now.0.wrapping_sub((self.clocks.boot_ms)()), Ordering::Relaxed);
+        }
     }
 
     /// Returns this machine's wall clock, in milliseconds since 1970.
@@ -126,7 +145,10 @@ pub(crate) struct Clock {
     keeper: Keeper,
     /// The last reading that this run wrote.
     kept: Mutex<Option<ClockReading>>,
-    cluster: Option<Arc<ClusterClock>>,
+    /// The wall clock minus the engine's time. It ignores the jitter of readings, so that a time
+    /// is the same whenever it is shown, and converts back exactly.
+    to_wall_ms: AtomicI64,
+    cluster: OnceLock<Arc<ClusterClock>>,
 }
 
 impl Clock {
@@ -134,7 +156,8 @@ impl Clock {
     pub(crate) fn start(clocks: Clocks, keeper: Keeper, last_ms: u64) -> Self {
         let now = clocks.read();
         let offset_ms = go_on(keeper.read(), last_ms, &now).wrapping_sub(now.boot_ms).into();
-        let clock = Self { clocks, offset_ms, keeper, kept: Mutex::default(), cluster: None };
+        let (kept, to_wall_ms, cluster) = Default::default();
+        let clock = Self { clocks, offset_ms, keeper, kept, to_wall_ms, cluster };
         clock.keep();
         clock
     }
@@ -151,11 +174,39 @@ impl Clock {
             offset_ms: self.offset_ms.load(Ordering::Relaxed).into(),
             keeper: self.keeper.clone(),
             kept: Mutex::default(),
-            cluster: Some(cluster),
+            to_wall_ms: AtomicI64::new(0),
+            cluster: cluster.into(),
         }
     }
 
-    /// Returns the milliseconds since 1970. The value never decreases.
+    /// Makes the clock of a home use what its node knows about the cluster's clocks.
+    pub(crate) fn join(&self, cluster: Arc<ClusterClock>) {
+        let _ = self.cluster.set(cluster);
+    }
+
+    /// Reads both clocks.
+    pub(crate) fn now(&self) -> Now {
+        let (engine_ms, wall_ms) = (self.now_ms(), self.wall_ms());
+        let mut to_wall = Offset(self.to_wall_ms.load(Ordering::Relaxed));
+        if to_wall.add_to(engine_ms).abs_diff(wall_ms) > Offset::TOLERANCE_MS {
+            // The second readings rule out a thread that was paused between the first two.
+            let again = || Offset::between(self.now_ms(), self.wall_ms()).0;
+            to_wall = Offset(Offset::between(engine_ms, wall_ms).0.min(again()));
+            self.to_wall_ms.store(to_wall.0, Ordering::Relaxed);
+        }
+        Now { engine: EngineTime(engine_ms), to_wall }
+    }
+
+    /// Returns the offset from this engine time to that of a shard. It reads no clock.
+    pub(crate) fn offset_to(&self, shard: u16) -> Offset {
+        let theirs = self.cluster.get().and_then(|it| it.shard_offsets_ms.get(usize::from(shard)));
+        match theirs.map_or(0, |ms| ms.load(Ordering::Relaxed)) {
+            0 => Offset(0),
+            ms => Offset::between(self.offset_ms.load(Ordering::Relaxed), ms),
+        }
+    }
+
+    /// Returns the engine time, for the engine and for durations. The value never decreases.
     pub(crate) fn now_ms(&self) -> u64 {
         self.at((self.clocks.boot_ms)())
     }
@@ -167,7 +218,7 @@ impl Clock {
 
     /// Like [`Self::wall_ms`], but returns `None` while the nodes of a cluster disagree.
     pub(crate) fn trusted_wall_ms(&self) -> Option<u64> {
-        self.cluster.as_ref().map_or_else(|| Some((self.clocks.wall_ms)()), |it| it.agreed_ms())
+        self.cluster.get().map_or_else(|| Some((self.clocks.wall_ms)()), |it| it.agreed_ms())
     }
 
     fn at(&self, boot_ms: u64) -> u64 {
@@ -190,6 +241,11 @@ impl Clock {
             *kept = Some(now);
         }
     }
+}
+
+/// Returns the time with which a broker would start on a data directory now.
+pub(crate) fn at_start(kept: Option<ClockReading>, last_ms: u64) -> EngineTime {
+    EngineTime(go_on(kept, last_ms, &Clocks::of_machine().read()))
 }
 
 /// Returns the engine's time at startup.

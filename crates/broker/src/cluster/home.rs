@@ -41,6 +41,9 @@ impl Home {
         partition: Partition,
     ) -> Result<Self, OpenError> {
         let broker = Broker::shard_in_memory(options, Some(partition.clone()))?;
+        if let Some(clock) = partition.shards.clock() {
+            broker.shard().clock.join(clock);
+        }
         let shard = Arc::downgrade(broker.shard());
         let adopt_time = Box::new(move |ms| shard.upgrade().map_or((), |it| it.clock.set(ms)));
         let mut reports = Some(Reports { losses: Arc::clone(&broker.shard().losses), adopt_time });

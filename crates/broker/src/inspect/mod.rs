@@ -10,7 +10,7 @@
 
 mod describe;
 
-use crate::clock::Clocks;
+use crate::clock::{self, EngineTime};
 use crate::error::OpenError;
 use crate::limits::SHARD;
 use crate::log::codec::{self, Scratch};
@@ -21,7 +21,8 @@ use courant_engine::{
     Effects, Engine, MessageId, QueueCounts, QueueId, QueueOptions, QueuePolicies,
 };
 use courant_storage::{
-    Check, CheckError, Disk, Frame, LaneId, ReadError, RealDisk, Seen, Seq, Store, Witness,
+    Check, CheckError, ClockReading, Disk, Frame, LaneId, ReadError, RealDisk, Seen, Seq, Store,
+    Witness,
 };
 use describe::decoded;
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,7 @@ pub struct Inspection {
     roots: Roots,
     details: Vec<QueueDetails>,
     state_hash: Option<u64>,
+    clock: Option<ClockReading>,
 }
 
 /// The result of an inspection.
@@ -242,8 +244,8 @@ impl Inspection {
 
     /// Like `begin`, for any `Disk` implementation.
     pub fn begin_on(disk: &Arc<dyn Disk>) -> Result<Self, CheckError> {
-        let check = Check::begin(disk)?;
-        Ok(Self { check, roots: Roots::default(), details: Vec::new(), state_hash: None })
+        let (check, clock) = (Check::begin(disk)?, ClockReading::read(&**disk));
+        Ok(Self { check, roots: Roots::default(), details: Vec::new(), state_hash: None, clock })
     }
 
     /// Returns the number of bytes that `run` reads.
@@ -264,10 +266,11 @@ impl Inspection {
         let (queues, snapshot, unknown) = (Vec::new(), None, None);
         let mut report = Report { log, records, messages, live_bytes, queues, snapshot, unknown };
         self.details = match recovery::replay(&self.check, SHARD, CHUNK_BYTES_MAX) {
-            Ok((mut engine, _)) => {
+            Ok((mut engine, replayed)) => {
+                let now = clock::at_start(self.clock, replayed.last_stamp_ms);
                 let hash = crate::log::snapshot::hash(&engine, &self.check, SHARD);
                 self.state_hash = Some(hash).filter(|hash| *hash != 0);
-                report.take_up(&mut engine, &self.check, (&whole, &state))
+                report.take_up(&mut engine, &self.check, (&whole, &state), now)
             }
             Err(error) => {
                 report.unknown = Some(error);
@@ -353,12 +356,13 @@ impl Report {
         engine: &mut Engine,
         check: &Check,
         (whole, state): (&Seqs, &BTreeMap<u64, u32>),
+        now: EngineTime,
     ) -> Vec<QueueDetails> {
         let ids: Vec<QueueId> = engine.queues().iter().map(|(_, id, _)| *id).collect();
         let unread: BTreeMap<QueueId, String> =
             ids.iter().filter_map(|id| Some((*id, mend(engine, check, *id).err()?))).collect();
         let engine = &*engine;
-        let mut living = Living::new(&self.log);
+        let mut living = Living::new(&self.log, now);
         let (mut queues, mut details) = (engine.queues(), Vec::new());
         queues.sort_by(|one, other| one.0.as_str().cmp(other.0.as_str()));
         for (name, id, counts) in queues {
@@ -441,18 +445,17 @@ struct Living {
     /// By lane and first seq: the last seq, and which segment.
     places: BTreeMap<(u16, u64), (u64, usize)>,
     seqs: Seqs,
-    now_ms: u64,
+    now: EngineTime,
 }
 
 impl Living {
-    fn new(log: &Checked) -> Self {
+    fn new(log: &Checked, now: EngineTime) -> Self {
         let mut places = BTreeMap::new();
         for (at, segment) in log.segments.iter().enumerate() {
             places
                 .extend(segment.lanes.iter().map(|it| ((it.lane.0, it.first.0), (it.last.0, at))));
         }
-        let now_ms = (Clocks::of_machine().wall_ms)();
-        Self { bytes: vec![0; log.segments.len()], places, seqs: Seqs::default(), now_ms }
+        Self { bytes: vec![0; log.segments.len()], places, seqs: Seqs::default(), now }
     }
 
     /// Checks every message of a queue. Returns their number, and how many are not due yet.
@@ -468,7 +471,7 @@ impl Living {
         let mut load = |page, into: &mut Vec<u8>| check.read(lane, Seq(page), into);
         let all = engine.each_of::<ReadError>(id, &mut load, &mut |seq, size, conditions| {
             stored += 1;
-            delayed += u64::from(conditions.not_before_ms > self.now_ms);
+            delayed += u64::from(conditions.not_before_ms > self.now.0);
             let message = MessageId { shard: SHARD, seq };
             queue.oldest.get_or_insert(message);
             if self.seqs.insert(seq) {

@@ -94,7 +94,7 @@ impl Watch {
                 Alarm::Memory => &stats.memory_alarm_since,
                 Alarm::Disk => &stats.disk_alarm_since,
             };
-            Stats::set(since, if now.has(alarm) { clock.now_ms() } else { 0 });
+            Stats::set(since, if now.has(alarm) { clock.wall_ms() } else { 0 });
             log(alarm, now.has(alarm), found);
         }
         self.tell();
@@ -137,7 +137,7 @@ impl Watch {
             );
         }
         if full.is_empty() != self.full_queues.is_empty() {
-            let since_ms = if full.is_empty() { 0 } else { self.shard.clock.now_ms() };
+            let since_ms = if full.is_empty() { 0 } else { self.shard.clock.wall_ms() };
             Stats::set(&self.shard.stats.transient_alarm_since, since_ms);
         }
         self.full_queues = full;

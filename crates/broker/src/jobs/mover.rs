@@ -204,9 +204,9 @@ impl Shard {
                 }
                 _ => (Some(Target::Queue(dead_letter_queue(queue.as_str()))), true),
             };
-            let (queue, time_ms) = (queue.clone(), self.clock.now_ms());
+            let (queue, time) = (queue.clone(), self.clock.now().wall());
             let skips_full = policies.follows_rabbitmq();
-            to.map(|to| Death { queue, to, is_own, skips_full, time_ms })
+            to.map(|to| Death { queue, to, is_own, skips_full, time })
         };
         if death.is_none() {
             self.drop_leaving(leaving, leaving.cause.as_str());

@@ -1,5 +1,6 @@
 //! The history of a dead letter, stored in headers that every protocol can carry.
 
+use crate::clock::WallTime;
 use crate::message::amqp_extension::AmqpExtension;
 use crate::message::destination::Target;
 use crate::message::envelope::{self, Envelope};
@@ -30,7 +31,7 @@ pub(crate) struct Death {
     pub(crate) is_own: bool,
     /// Whether it goes to the destinations that have capacity, instead of waiting for all.
     pub(crate) skips_full: bool,
-    pub(crate) time_ms: u64,
+    pub(crate) time: WallTime,
 }
 
 /// The most recent entry of a dead letter's history.
@@ -138,7 +139,7 @@ impl<'a> Letter<'a> {
             let fields = AmqpExtension::of(&self.properties).fields();
             let cc = fields.filter(|(tag, _)| *tag == AmqpExtension::COPY_KEY);
             let cc = cc.map(|(_, key)| words(key)).collect();
-            let time = death.time_ms;
+            let time = death.time.0;
             Hop { queue, cause, count: 1, time, exchange, key, cc, last_exchange: None }
         };
         hops.insert(0, hop);
@@ -146,7 +147,7 @@ impl<'a> Letter<'a> {
             hops.drain(HOPS_MAX - 1..hops.len() - 1);
         }
         let all = serde_json::to_string(&hops).unwrap_or_default();
-        let (attempts, time_ms) = (leaving.attempts.failed.into(), death.time_ms);
+        let (attempts, time_ms) = (leaving.attempts.failed.into(), death.time.0);
         Note { hops, all, origin, attempts, error: error.to_owned(), time_ms }
     }
 }

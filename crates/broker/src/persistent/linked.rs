@@ -162,7 +162,7 @@ calls! {
     pub(super) async fn replay_step_at(session, step: Step<'_>, tag: Tag)
         -> Result<Option<String>, Refusal>
     {
-        let (persistent, format) = (session.leader_state().await?.0, LinkFormat(tag.to_le_bytes()));
+        let (persistent, format) = (session.leader_state().await?.0, LinkFormat::new(tag, session));
         let next = step.run(persistent.retained().await?, session, &format).await?;
         session.published().await.map(|()| next)
     }
@@ -282,7 +282,8 @@ impl Persistent {
         }
         let (mut encoded, mut stored, mode) = (Vec::new(), Vec::new(), session.mode.encode(true));
         let whole = [(&message, &Way::default(), None)];
-        put_messages(&mut encoded, &session.known, (0, |_: &str| true), whole.into_iter());
+        let clock = &session.shard.clock;
+        put_messages(&mut encoded, &session.known, clock, (0, |_: &str| true), whole.into_iter());
         envelope::encode_properties(&mut stored, retain.properties);
         let retain = (retain.topic, Bytes::new(&stored));
         session.update_linked_stake();

@@ -1,9 +1,10 @@
 //! Schedules, which publish a message at the times given by a cron expression.
 //!
 //! Each run appends the message together with a record of the due time that it covers. Every due
-//! time therefore runs only once, even if the process crashes or the clock is set back.
+//! time therefore runs only once, even if the process crashes or the clock is set back a little.
 
 pub(crate) mod calendar;
+mod correction;
 mod merge;
 pub(crate) mod thread;
 
@@ -27,6 +28,8 @@ use std::sync::Arc;
 pub(crate) const PUBLISHER: &str = "schedule";
 /// The number of upcoming run times in a report.
 const UPCOMING: usize = 5;
+/// The delay after which a run counts as missed.
+const LATE_MS: u64 = 60_000;
 
 courant_engine::named_enum! {
     /// How to handle runs that were due while the broker was down. More variants may be added in
@@ -147,6 +150,10 @@ pub(crate) struct Definition {
     /// Without an owner, it runs without restrictions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     owner: Option<Owner>,
+    /// Its progress before the clock was set back. If the clock jumps beyond this time again, the
+    /// earlier due times have not been missed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    reached_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -220,6 +227,7 @@ impl Session {
             Some((_, old)) => self.template_of(&old).await.is_ok_and(|it| it == body),
             None => false,
         };
+        let _change = Arc::clone(&self.shard.schedule_changes).read_owned().await;
         let written = self.retry_append(|it| it.write_schedule(name, (&text, done_ms), &body));
         let ticket = written.await.map_err(|refusal| match refusal {
             Refusal::NamespaceQuota => Refused::about(refusal, "schedules"),
@@ -274,6 +282,7 @@ impl Session {
         if let Some(shard) = self.other_shard(name) {
             return self.end_schedule_at(shard, name).await?;
         }
+        let _change = Arc::clone(&self.shard.schedule_changes).read_owned().await;
         let id = self.id;
         self.write_records(|engine, _| Ok([engine.admit_schedule_end(id, name)?])).await.map(drop)
     }
@@ -336,8 +345,16 @@ impl Session {
             let of = Definition::read(&schedule.definition)?;
             let calendar = Calendar::new(&of.cron, &of.zone).ok();
             let after_ms = now_ms.max(schedule.done_ms);
-            let problem = problem.map(|it| of.problem(it));
             let next = calendar.as_ref().filter(|_| !of.paused);
+            let waits = next.is_some() && correction::is_ahead(schedule.done_ms, now_ms);
+            let problem = problem.map(|it| of.problem(it));
+            let problem = problem.or_else(|| waits.then(|| correction::WAITING.to_owned()));
+            let mut ran_ms = (schedule.ran_ms > 0).then_some(schedule.ran_ms);
+            if of.reached_ms.is_some() && correction::is_ahead(schedule.ran_ms, now_ms) {
+                // The stored time never decreases, so the last covered due time replaces it.
+                let last_ms = calendar.as_ref().and_then(|it| it.last(schedule.done_ms));
+                ran_ms = last_ms.filter(|ms| *ms == schedule.done_ms);
+            }
             Some(ScheduleReport {
                 name: name.to_string(),
                 about: calendar.as_ref().map(Calendar::describe).unwrap_or_default(),
@@ -349,7 +366,7 @@ impl Session {
                 paused: of.paused,
                 key: of.key,
                 ttl_ms: of.ttl_ms,
-                ran_ms: (schedule.ran_ms > 0).then_some(schedule.ran_ms),
+                ran_ms,
                 problem,
                 owner: of.owner.map(|owner| owner.user),
             })

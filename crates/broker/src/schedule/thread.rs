@@ -3,7 +3,8 @@
 //! It keeps the schedules ordered by their next time and receives changes from the shard, so the
 //! cost of a round depends only on the schedules that are due or have changed.
 
-use super::{Definition, Missed, message_of, outgoing};
+use super::correction::{self, Correction};
+use super::{Definition, LATE_MS, Missed, message_of, outgoing};
 use crate::clock::Stopwatch;
 use crate::jobs::shutdown::Shutdown;
 use crate::schedule::calendar::Calendar;
@@ -23,8 +24,6 @@ const PAUSE: Duration = Duration::from_secs(1);
 const SHORT_PAUSE: Duration = Duration::from_millis(10);
 /// The delay before a rejected message is retried.
 const AGAIN_MS: u64 = 1_000;
-/// The delay after which a run counts as missed.
-const LATE_MS: u64 = 60_000;
 /// The most missed runs that are made up.
 const MADE_UP_MAX: usize = 1_000;
 /// A schedule as its thread knows it.
@@ -38,6 +37,8 @@ struct Known {
     next_ms: Option<u64>,
     /// A due time whose run has failed, and the other shards that have its message.
     sent: (u64, Sent),
+    /// Whether the log has reported that it waits for a clock that was set back.
+    is_reported: bool,
 }
 
 impl Known {
@@ -46,11 +47,17 @@ impl Known {
         let calendar = Calendar::new(&definition.cron, &definition.zone).ok()?;
         let (template, done_ms) = (schedule.template, schedule.done_ms);
         let next_ms = calendar.next(done_ms);
-        Some(Self { template, definition, calendar, done_ms, next_ms, sent: (0, Sent::default()) })
+        let sent = (0, Sent::default());
+        Some(Self { template, definition, calendar, done_ms, next_ms, sent, is_reported: false })
     }
 
     /// Returns the due time that the next run covers, if a run is due now.
     fn due(&mut self, now_ms: u64) -> Option<u64> {
+        if let Some(reached_ms) = self.definition.reached_ms.filter(|ms| *ms <= now_ms)
+            && now_ms.saturating_sub(self.next_ms?) > LATE_MS
+        {
+            self.note_done(reached_ms);
+        }
         let next_ms = self.next_ms.filter(|next_ms| *next_ms <= now_ms)?;
 
         let last_ms = || self.calendar.last(now_ms).unwrap_or(next_ms).max(next_ms);
@@ -87,6 +94,7 @@ impl Known {
     }
 
     fn note_done(&mut self, done_ms: u64) {
+        self.is_reported = false;
         self.done_ms = self.done_ms.max(done_ms);
         self.next_ms = self.calendar.next(self.done_ms);
     }
@@ -103,6 +111,8 @@ struct Agenda {
     next: BTreeSet<(u64, Key)>,
     /// The schedules whose last run was rejected.
     rejected: Vec<Key>,
+    /// An upper bound on the progress of all schedules.
+    done_ms_max: u64,
 }
 
 impl Agenda {
@@ -134,8 +144,38 @@ impl Agenda {
     }
 
     fn plan(&mut self, key: Key) {
-        let next_ms = self.known.get(&key).and_then(|one| one.next_ms);
-        self.next.extend(next_ms.map(|next_ms| (next_ms, key)));
+        let Some(one) = self.known.get(&key) else { return };
+        self.done_ms_max = self.done_ms_max.max(one.done_ms);
+        self.next.extend(one.next_ms.map(|next_ms| (next_ms, key)));
+    }
+
+    /// Handles the schedules that are ahead of the clock.
+    fn correct(&mut self, shard: &Shard, now_ms: u64) {
+        if !correction::is_ahead(self.done_ms_max, now_ms) {
+            return;
+        }
+        self.known.retain(|key, one| {
+            if !correction::is_ahead(one.done_ms, now_ms) {
+                return true;
+            }
+            match correction::correct(shard, key, one.done_ms, now_ms) {
+                // The schedule is read again when the record has been applied.
+                Some(Correction::Written) => {
+                    if let Some(next_ms) = one.next_ms {
+                        self.next.remove(&(next_ms, key.clone()));
+                    }
+                    return false;
+                }
+                Some(Correction::Waits) if !one.is_reported => {
+                    one.is_reported = true;
+                    let (schedule, ahead_s) = (key.1.as_str(), (one.done_ms - now_ms) / 1000);
+                    tracing::warn!(schedule, ahead_s, "{}", correction::WAITING);
+                }
+                Some(Correction::Waits) | None => {}
+            }
+            true
+        });
+        self.done_ms_max = self.known.values().map(|one| one.done_ms).max().unwrap_or(0);
     }
 
     /// Records the result of a run, and plans the next attempt.
@@ -199,6 +239,7 @@ pub(crate) fn run(shard: &Shard, shutdown: &Shutdown, open_session: &OpenSession
             pause = PAUSE;
             continue;
         };
+        agenda.correct(shard, now_ms);
         for (done_ms, key) in agenda.take_due(now_ms) {
             // A schedule that is still running is planned again when that run ends.
             let is_running = runs.as_ref().is_some_and(|runs| runs.has(&key));
@@ -271,6 +312,7 @@ mod tests {
     fn known(missed: Missed, done_ms: u64) -> Known {
         let definition = Definition {
             owner: None,
+            reached_ms: None,
             cron: "0 * * * *".to_owned(),
             zone: "UTC".to_owned(),
             missed,

@@ -236,7 +236,13 @@ impl Session {
         self.shard.lock().engine.exchange_difference(self.id, name, options)
     }
 
-    /// Returns the broker's time in milliseconds since 1970. Deadlines are compared with this time.
+    /// Returns the present moment, which converts between the time of day and engine time.
+    pub fn now(&self) -> crate::clock::Now {
+        self.shard.clock.now()
+    }
+
+    /// Returns the engine time, to which the deadline and the delivery time in a message's
+    /// properties refer. It can differ from the time of day: see [`Self::now`].
     pub fn now_ms(&self) -> u64 {
         self.shard.clock.now_ms()
     }

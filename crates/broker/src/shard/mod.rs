@@ -123,6 +123,8 @@ pub(crate) struct Shard {
     pub(crate) mover: Wakeup,
     /// Wakes the job that publishes scheduled messages.
     pub(crate) scheduler: Wakeup,
+    /// Shared by the requests that change a schedule, until their records are committed.
+    pub(crate) schedule_changes: Arc<tokio::sync::RwLock<()>>,
     /// A page of a long queue was read.
     pub(crate) loaded: Notify,
     pub(crate) reader: Arc<Reader>,
@@ -185,6 +187,7 @@ impl Shard {
             ticks: Wakeup::default(),
             mover: Wakeup::default(),
             scheduler: Wakeup::default(),
+            schedule_changes: Arc::default(),
             loaded: Notify::new(),
             reader: Arc::default(),
             health: parking_lot::Mutex::default(),

@@ -1,5 +1,6 @@
 //! The place of a broker among the shards of a cluster, and its way to the other shards.
 
+use crate::clock::ClusterClock;
 use crate::error::Refused;
 use bytes::Bytes;
 use courant_engine::Refusal;
@@ -44,6 +45,11 @@ pub trait Shards: Send + Sync {
     /// Returns the error for a client that has waited for the leader in vain.
     fn no_leader(&self, _shard: u16) -> Refused {
         Refusal::NoLeader.into()
+    }
+
+    /// Returns what this node knows about the cluster's clocks.
+    fn clock(&self) -> Option<Arc<ClusterClock>> {
+        None
     }
 
     /// Returns the ID of this node.

@@ -72,6 +72,10 @@ pub(super) async fn layout(core: &Core) -> Result<Arc<Layout>, Refused> {
 struct Links(Weak<Core>);
 
 impl Shards for Links {
+    fn clock(&self) -> Option<Arc<courant::cluster::ClusterClock>> {
+        self.0.upgrade().map(|core| Arc::clone(&core.clock))
+    }
+
     fn node(&self) -> u64 {
         self.0.upgrade().map_or(0, |core| core.run)
     }

@@ -248,8 +248,7 @@ impl Handler {
             outcome
         } else {
             let (described, mut headers) = (PublishProperties::read(&publish), Vec::new());
-            let properties =
-                &properties_of(described.as_ref(), &mut headers, self.session.now_ms());
+            let properties = &properties_of(described.as_ref(), &mut headers, self.session.now());
             let message = Outgoing { properties, ..outgoing(to, &publish) };
             publish::try_send(&mut self.session, message, self.state.is_persistent())
         };

@@ -25,15 +25,15 @@ pub(super) async fn publish(
     to: DestinationId,
     publish: &Publish<'_>,
 ) -> Result<Option<Outcome>, Refusal> {
-    let now_ms = session.now_ms();
+    let now = session.now();
     let (published, stored) =
         (PublishProperties::read(publish), PublishProperties::retained(publish));
     let (mut headers, mut stored_headers) = (Vec::new(), Vec::new());
-    let properties = &properties_of(published.as_ref(), &mut headers, now_ms);
+    let properties = &properties_of(published.as_ref(), &mut headers, now);
     let message = Outgoing { properties, ..outgoing(to, publish) };
     let retain = Retain {
         topic: publish.topic,
-        properties: &properties_of(stored.as_ref(), &mut stored_headers, now_ms),
+        properties: &properties_of(stored.as_ref(), &mut stored_headers, now),
     };
     let _ = door.state.retain(session, message, retain).await?;
     Ok(publish::final_outcomes(session).first().copied())

@@ -28,7 +28,7 @@ pub(super) async fn publish_elsewhere(
     key: &[u8],
 ) -> Result<bool, Refusal> {
     let (described, mut headers) = (PublishProperties::read(publish), Vec::new());
-    let properties = &properties_of(described.as_ref(), &mut headers, session.now_ms());
+    let properties = &properties_of(described.as_ref(), &mut headers, session.now());
     let message = Outgoing { properties, ..outgoing(to, publish) };
     match session.publish_elsewhere(message, key).await {
         // The local publish reports a denial.

@@ -272,7 +272,7 @@ async fn publish_plain(
     turn: &mut Option<SemaphorePermit<'_>>,
 ) -> Result<Published, Refusal> {
     let (described, mut headers) = (PublishProperties::read(publish), Vec::new());
-    let properties = &properties_of(described.as_ref(), &mut headers, session.now_ms());
+    let properties = &properties_of(described.as_ref(), &mut headers, session.now());
     let message = Outgoing { properties, level: ConfirmLevel::Memory, ..outgoing(to, publish) };
     loop {
         if let Some(outcome) = publish::try_send(session, message, true) {

@@ -78,10 +78,10 @@ impl<'a, T: Copy, D: Describe> Batch<'a, T, D> {
         if self.described.is_empty() {
             return &self.messages[..];
         }
-        let (Scratch { headers, properties, messages }, now_ms) = (scratch, session.now_ms());
+        let (Scratch { headers, properties, messages }, now) = (scratch, session.now());
         properties.extend(self.described.iter().map(|(_, described)| {
             let Draft { properties, timing, headers, .. } = Draft::of(described, &mut *headers);
-            (timing.apply(properties, now_ms), headers.len())
+            (timing.apply(properties, now), headers.len())
         }));
         messages.extend_from_slice(&self.messages);
         let (headers, mut start): (&'s [Header<'s>], _) = (headers, 0);

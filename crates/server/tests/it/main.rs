@@ -92,4 +92,5 @@ mod transcript;
 mod udp;
 mod unreceived;
 mod upgrade;
+mod wall_time;
 mod websocket;

@@ -194,7 +194,7 @@ pub(crate) fn properties<'a>(
         ));
     }
     check_keys(message)?;
-    let properties = properties_of(Some(message), headers, 0);
+    let properties = properties_of(Some(message), headers, crate::clock::Now::UNUSED);
     check_headers(properties.headers.iter().copied())?;
     Ok(properties)
 }

@@ -1,5 +1,6 @@
 //! Converts between the properties of `courant_wire::property` and those of the broker.
 
+use crate::clock::{Now, WallTime};
 use crate::stats::span::TRACEPARENT;
 use courant_engine::{Header, Properties, Value};
 use courant_wire::binary::{self, Property, Tag};
@@ -23,12 +24,13 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// Sets the deadline, and the delivery time of a delayed message.
-    pub fn apply(self, properties: Properties<'_>, now_ms: u64) -> Properties<'_> {
-        let from_now = |ms: u64| now_ms.saturating_add(ms);
+    /// Returns the properties of a draft with the deadline and the delivery time in engine time.
+    pub fn apply(self, properties: Properties<'_>, now: Now) -> Properties<'_> {
+        let from_now = |ms: u64| now.engine().0.saturating_add(ms);
+        let given_ms = properties.deliver_at_ms.map(|ms| now.to_engine(WallTime(ms)).0);
         Properties {
             deadline_ms: self.ttl_ms.map(from_now),
-            deliver_at_ms: self.delay_ms.map(from_now).or(properties.deliver_at_ms),
+            deliver_at_ms: self.delay_ms.map(from_now).or(given_ms),
             ..properties
         }
     }
@@ -37,7 +39,7 @@ impl Timing {
 /// Collects the properties of one message. The headers of a batch share one list.
 #[derive(Debug)]
 pub struct Draft<'a, 'h> {
-    /// All properties except the headers and the durations.
+    /// All properties except the headers and the durations. The delivery time is still wall time.
     pub properties: Properties<'a>,
     /// The durations.
     pub timing: Timing,
@@ -144,11 +146,11 @@ impl<D: Describe> Describe for &D {
 pub fn properties_of<'s>(
     described: Option<&'s impl Describe>,
     headers: &'s mut Vec<Header<'s>>,
-    now_ms: u64,
+    now: Now,
 ) -> Properties<'s> {
     let Some(described) = described else { return Properties::NONE };
     let Draft { properties, timing, headers, .. } = Draft::of(described, headers);
-    Properties { headers, ..timing.apply(properties, now_ms) }
+    Properties { headers, ..timing.apply(properties, now) }
 }
 
 /// Returns a property that consumers receive. They get neither a time to live nor a delay.

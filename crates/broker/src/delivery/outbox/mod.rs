@@ -26,6 +26,7 @@ mod replies;
 
 pub(crate) use live::{Dropped, LiveWait};
 
+use crate::clock::EngineTime;
 use crate::delivery::body::{Placed, Source};
 use crate::delivery::client_info::Client;
 use crate::delivery::encoder::Pipe;
@@ -121,8 +122,8 @@ pub struct Outbox {
     pub(crate) channel: u16,
     /// The value of [`Outlet::handshake`].
     pub(crate) handshake: Option<Arc<str>>,
-    /// The session's start time, in milliseconds since 1970.
-    pub(crate) since_ms: u64,
+    /// The session's start time.
+    pub(crate) since: EngineTime,
     /// The number of live subscriptions.
     lives: AtomicU32,
     /// The number of live messages that were dropped.
@@ -183,7 +184,7 @@ impl Outbox {
             carrier: OnceLock::new(),
             linked: OnceLock::new(),
             channel,
-            since_ms,
+            since: EngineTime(since_ms),
             lives: AtomicU32::new(0),
             dropped: AtomicU64::new(0),
             published: AtomicU64::new(0),

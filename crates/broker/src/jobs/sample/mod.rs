@@ -6,6 +6,7 @@
 
 pub(crate) mod diagnosis;
 
+use crate::clock::EngineTime;
 use crate::jobs::history::{History, Point};
 use crate::log::codec::{self, Scratch};
 use crate::push::{PushState, stored};
@@ -73,8 +74,8 @@ impl Rates {
 pub(crate) struct Row {
     pub(crate) queue: SampledQueue,
     pub(crate) rates: Rates,
-    /// The arrival time of the oldest message, in milliseconds since 1970.
-    pub(crate) since_ms: Option<u64>,
+    /// The arrival time of the oldest message.
+    pub(crate) since: Option<EngineTime>,
     /// Whether it holds dead letters of other queues.
     pub(crate) is_dead: bool,
     /// Whether one of its push subscriptions cannot connect.
@@ -126,7 +127,7 @@ impl Sample {
         let start_ms = if self.time_ms > 0 { self.time_ms } else { now_ms };
         Row {
             rates: known.map(|known| known.rates).unwrap_or_default(),
-            since_ms: queue.oldest.and(known).and_then(|known| known.since_ms),
+            since: queue.oldest.and(known).and_then(|known| known.since),
             is_dead: known.is_some_and(|known| known.is_dead),
             is_unreachable: known.is_some_and(|known| known.is_unreachable),
             trend: Trend::of(&queue, known, start_ms, now_ms),
@@ -200,26 +201,26 @@ impl Samples {
     }
 
     /// Returns the time of the first round.
-    pub(crate) fn started_ms(&self) -> u64 {
-        self.0.lock().started_ms
+    pub(crate) fn started(&self) -> EngineTime {
+        EngineTime(self.0.lock().started_ms)
     }
 
     /// The points of the whole broker, and when the last one was.
-    pub(crate) fn history(&self) -> (Vec<Point>, u64) {
+    pub(crate) fn history(&self) -> (Vec<Point>, EngineTime) {
         let kept = self.0.lock();
-        (kept.all.points(), kept.last.time_ms)
+        (kept.all.points(), EngineTime(kept.last.time_ms))
     }
 
     /// Returns a queue's points and the time of the last one, which extrapolates the current
     /// minute.
-    pub(crate) fn history_of(&self, id: QueueId, row: Option<&Row>) -> (Vec<Point>, u64) {
+    pub(crate) fn history_of(&self, id: QueueId, row: Option<&Row>) -> (Vec<Point>, EngineTime) {
         let kept = self.0.lock();
         let there = kept.queues.get(&id);
         let mut points = there.map(|there| there.points.points()).unwrap_or_default();
         let passed_ms = kept.last.time_ms.saturating_sub(kept.minute_ms);
         let Some(row) = row.filter(|row| passed_ms > 0 && row.queue.totals != Totals::default())
         else {
-            return (points, kept.minute_ms);
+            return (points, EngineTime(kept.minute_ms));
         };
         let before = there.map(|there| there.totals).unwrap_or_default();
         let step_ms = u64::try_from(STEP_OF_QUEUE.as_millis()).unwrap_or(u64::MAX);
@@ -235,7 +236,7 @@ impl Samples {
         if points.len() > POINTS_OF_QUEUE {
             points.remove(0);
         }
-        (points, kept.last.time_ms)
+        (points, EngineTime(kept.last.time_ms))
     }
 }
 
@@ -324,8 +325,8 @@ impl Sampler {
                 let rounds = &mut row.trend.growing_rounds;
                 *rounds = if is_growing { *rounds + 1 } else { 0 };
                 let unchanged = known.filter(|known| known.queue.oldest == row.queue.oldest);
-                let known_ms = unchanged.and_then(|known| known.since_ms);
-                row.since_ms = known_ms.or_else(|| self.time_of(row.queue.oldest?, &mut lookups));
+                let since = unchanged.and_then(|known| known.since);
+                row.since = since.or_else(|| self.time_of(row.queue.oldest?, &mut lookups));
                 if sample.rows.len() < IDLE_MAX || !row.is_idle() {
                     sample.rows.push(row);
                 }
@@ -335,9 +336,9 @@ impl Sampler {
     }
 
     /// Returns a message's arrival time from the timeline, or from the WAL if it predates startup.
-    fn time_of(&self, seq: u64, lookups: &mut usize) -> Option<u64> {
+    fn time_of(&self, seq: u64, lookups: &mut usize) -> Option<EngineTime> {
         if seq >= self.first_seq {
-            return Some(self.shard.lock().timeline.time_of(seq));
+            return Some(EngineTime(self.shard.lock().timeline.time_of(seq)));
         }
         *lookups = lookups.checked_sub(1)?;
         self.shard.logged_times(&[seq]).remove(&seq)
@@ -380,7 +381,7 @@ impl Sampler {
 
 impl Shard {
     /// Reads the admission times of messages from the WAL.
-    pub(crate) fn logged_times(&self, seqs: &[u64]) -> HashMap<u64, u64> {
+    pub(crate) fn logged_times(&self, seqs: &[u64]) -> HashMap<u64, EngineTime> {
         let (mut times, mut scratch) = (HashMap::new(), Scratch::default());
         for run in seqs.chunk_by(|one, next| one < next && next - one <= GAP_MAX) {
             let (Some(first), Some(last)) = (run.first(), run.last()) else { continue };
@@ -392,7 +393,7 @@ impl Shard {
                         && let Ok(Record::Published { conditions, .. }) =
                             codec::decode(kind, size, frame.head, &mut scratch)
                     {
-                        times.insert(frame.seq.0, conditions.admitted_ms);
+                        times.insert(frame.seq.0, EngineTime(conditions.admitted_ms));
                     }
                 });
         }

@@ -6,6 +6,7 @@
 //! copy of the message. A planned destination is followed by the receiver's part of the plan: its
 //! result (u8), and its recipients as a field.
 
+use crate::clock::Clock;
 use crate::delivery::link::frame::{Fields, put_field, put_field_with};
 use crate::delivery::link::{decode, encode};
 use crate::limits::SHARD;
@@ -43,11 +44,12 @@ fn flag(is_set: bool, flag: u8) -> u8 {
 pub(crate) fn put_messages<'a>(
     out: &mut Vec<u8>,
     known: &[CachedRoute],
+    clock: &Clock,
     (shard, has_queue): (u16, impl Fn(&str) -> bool),
     messages: impl Iterator<Item = (&'a Outgoing<'a>, &'a Way, Option<MessageId>)> + Clone,
 ) {
     out.reserve(messages.clone().map(|it| it.0.payload.len() + 32).sum::<usize>() + 64);
-    let mut last = None;
+    let (mut last, offset) = (None, clock.offset_to(shard));
     for (message, way, first_id) in messages {
         let (share, part) = (way.share(shard), way.plan.as_ref().map(|it| it.part(shard)));
         let is_new = last.replace((message.to, share, part)) != last;
@@ -69,7 +71,9 @@ pub(crate) fn put_messages<'a>(
         }
         put_field_with(out, |out| {
             let first = first_id.map(|id| FirstId { id, checksum: 0, was_dead_lettered: false });
-            envelope::encode_with_id(out, (b"", b""), b"", first, message.properties);
+            let converted = offset.convert(message.properties);
+            let properties = converted.as_ref().unwrap_or(message.properties);
+            envelope::encode_with_id(out, (b"", b""), b"", first, properties);
             out.extend_from_slice(message.payload);
         });
     }

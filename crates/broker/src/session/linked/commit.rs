@@ -111,7 +111,13 @@ impl Session {
             return self.commit_here(&batch, queue, verdicts, is_dry_run).await;
         }
         let (mut messages, shares) = (ByteBuf::new(), batch.iter().map(|it| (&it.0, it.1, None)));
-        put_messages(&mut messages, &self.known, (shard, |_: &str| true), shares);
+        put_messages(
+            &mut messages,
+            &self.known,
+            &self.shard.clock,
+            (shard, |_: &str| true),
+            shares,
+        );
         let verdicts: Vec<_> = verdicts.iter().map(|it| self.to_send((it.0, it.1, ""))).collect();
         let ended = ended_by(&verdicts);
         let ignores_orphans = self.links.as_ref().is_some_and(|links| links.ignores_orphans);

@@ -11,13 +11,14 @@ use crate::session::claim::Claimed;
 use crate::session::links::{Change, Source};
 use crate::session::resumable::Description;
 use crate::session::subscribe::{Held, Subscribed};
+use crate::shard::Shard;
 use courant_engine::limits::CREDIT_MAX;
 use courant_engine::partition::ShardSet;
 use courant_engine::{Delivery, Lease, MessageId, QueueId, Refusal, Settling, SubscribeOptions};
 use serde::{Deserialize, Serialize};
 use serde_bytes::{ByteBuf, Bytes};
 use std::mem::replace;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The number by which live routing tells the frames of links from those of protocols.
@@ -147,7 +148,13 @@ impl Taken {
 }
 
 /// Encodes live messages for the home, which has the client's format.
-pub(crate) struct LinkFormat(pub(crate) [u8; size_of::<Tag>()]);
+pub(crate) struct LinkFormat([u8; size_of::<Tag>()], Weak<Shard>);
+
+impl LinkFormat {
+    pub(crate) fn new(tag: Tag, session: &Session) -> Self {
+        Self(tag.to_le_bytes(), Arc::downgrade(&session.shard))
+    }
+}
 
 impl LiveFormat for LinkFormat {
     fn door(&self) -> u8 {
@@ -166,7 +173,11 @@ impl LiveFormat for LinkFormat {
         put(out, event::LIVE, |out| {
             out.extend_from_slice(&self.0);
             out.extend_from_slice(&id.map_or(0, |id| id.seq).to_le_bytes());
-            envelope::encode(out, (message.exchange, message.key), b"", message.properties);
+            // Only MQTT reports a deadline, and its connections have the time of shard 0.
+            let shard = message.properties.deadline_ms.and_then(|_| self.1.upgrade());
+            let converted = shard.and_then(|it| it.clock.offset_to(0).convert(message.properties));
+            let properties = converted.as_ref().unwrap_or(message.properties);
+            envelope::encode(out, (message.exchange, message.key), b"", properties);
             out.extend_from_slice(message.payload);
         });
     }
@@ -187,7 +198,8 @@ impl Session {
         tag: Tag,
         mut it: Description,
     ) -> Result<(), Refusal> {
-        let ((name, key, durable), format) = (&it.names, Arc::new(LinkFormat(tag.to_le_bytes())));
+        let (name, key, durable) = &it.names;
+        let format = Arc::new(LinkFormat::new(tag, self));
         if matches!(it.source, Source::Queue) && !key.is_empty() {
             self.shard.lock().engine.join_group(self.id, name, &String::from_utf8_lossy(key));
         }

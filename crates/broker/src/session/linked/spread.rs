@@ -253,7 +253,13 @@ impl Session {
             link.set_stake(self.linked_stake);
             let pending = link.start(request::PUBLISH, |out| {
                 out.push(modes);
-                put_messages(out, &self.known, (shard, has_queue), part_of(shard));
+                put_messages(
+                    out,
+                    &self.known,
+                    &self.shard.clock,
+                    (shard, has_queue),
+                    part_of(shard),
+                );
             });
             spread.sent.push((shard, pending));
         }

@@ -9,6 +9,7 @@
 //! shard, and each shard receives its messages in order. A full queue pauses only a *group*: the
 //! messages with the same source queue and routing key.
 
+use crate::clock::WallTime;
 use crate::delivery::link::{Hello, Link};
 use crate::jobs::forward::{Forwarding, Moved};
 use crate::jobs::waiting::PAUSE;
@@ -48,7 +49,7 @@ struct Letter {
     leaving: Leaving,
     /// A hash of the destination in the queue's settings.
     target: u64,
-    time_ms: u64,
+    time: WallTime,
     group: u64,
     progress: Progress,
     plan: Option<Arc<Plan>>,
@@ -151,7 +152,7 @@ impl Crossing {
         let letter = Letter {
             leaving: leaving.clone(),
             target: target_of(death),
-            time_ms: death.time_ms,
+            time: death.time,
             group,
             progress,
             is_local: shard.local_capacity(leaving, moved, how).is_some(),
@@ -343,7 +344,7 @@ impl Letter {
             waiting.push(self.leaving.clone());
             return None;
         }
-        Some(Death { time_ms: self.time_ms, ..death })
+        Some(Death { time: self.time, ..death })
     }
 
     /// Adds it to the queues of this shard and removes it from its old one. This fails only if a

@@ -7,8 +7,8 @@ use crate::shard::state::State;
 use crate::sharding::messages::parcel::{
     Arrival, Forwarded, destinations, is_unroutable, may_pass,
 };
+use courant_engine::Refusal;
 use courant_engine::partition::ShardSet;
-use courant_engine::{Properties, Refusal};
 use std::collections::HashMap;
 
 crate::delivery::link::calls! {
@@ -60,7 +60,8 @@ impl Session {
         }
         message.open(|moved, how| {
             let (engine, headers) = (&state.engine, moved.properties.headers);
-            let mut properties: Properties<'_> = *moved.properties;
+            let offset = shard.clock.offset_to(message.source()).reversed();
+            let mut properties = offset.convert(moved.properties).unwrap_or(*moved.properties);
             if message.is_manual && how.plan.is_none() {
                 match engine.resolve_with(self.id, moved.to, Some(headers)) {
                     Err(refusal) if !is_unroutable(refusal) => return Err(refusal),

@@ -116,13 +116,13 @@ impl Session {
         sent.missing = None;
         let (shards, mut rejection) = (way.shards.without(self.local_shard()), None);
         for shard in ShardSet(shards.0 & !sent.shards.0).iter() {
-            let parcel = self.parcel_of(&message, way, key)?;
+            let parcel = self.parcel_of(shard, &message, way, key)?;
             let mut reply =
                 self.publish_with_modes_at(shard, parcel, self.mode.encode(false)).await;
             if reply == Err(Refusal::NotSupported) {
                 // That shard's leader runs an earlier release.
                 let accepts_partial = self.mode.partial_delivery.tolerates(Refusal::QueueFull);
-                let parcel = self.parcel_of(&message, way, key)?;
+                let parcel = self.parcel_of(shard, &message, way, key)?;
                 reply = self.publish_keyed_at(shard, parcel, accepts_partial).await;
             }
             match reply? {
@@ -145,12 +145,14 @@ impl Session {
     /// Encodes a message for another shard.
     pub(crate) fn parcel_of(
         &self,
+        shard: u16,
         message: &Outgoing<'_>,
         way: &Way,
         key: &[u8],
     ) -> Result<Parcel, Refusal> {
         let known = self.known.get(message.to.0 as usize).ok_or(Refusal::NoSuchQueue)?;
-        let content = (message.properties, message.payload);
+        let converted = self.shard.clock.offset_to(shard).convert(message.properties);
+        let content = (converted.as_ref().unwrap_or(message.properties), message.payload);
         let parcel = Parcel::new(known.publish(), content, !message.is_durable, key);
         Ok(Parcel { plan: way.plan.clone(), ..parcel })
     }

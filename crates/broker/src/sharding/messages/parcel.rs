@@ -148,6 +148,12 @@ impl Forwarded {
         Request::new("accept_forwarded_at", &(batch,))
     }
 
+    /// Returns the shard that the message leaves, to whose clock its times refer.
+    pub(crate) fn source(&self) -> u16 {
+        let seq = self.parcel.key.last_chunk().copied().map_or(0, u64::from_le_bytes);
+        courant_engine::partition::shard_of_seq(seq)
+    }
+
     pub(crate) fn more_keys(&self) -> Vec<&[u8]> {
         self.more_keys.iter().map(|key| key.as_slice()).collect()
     }

@@ -167,7 +167,8 @@ impl ShardReceipts {
                         rows[at].note(*refusal);
                         continue;
                     }
-                    let parcel = session.parcel_of(&batch[at].1, &ways[at], &self.last[at])?;
+                    let parcel =
+                        session.parcel_of(shard, &batch[at].1, &ways[at], &self.last[at])?;
                     bytes += parcel.body.len();
                     parcels.push(parcel);
                     sent.push(at);

@@ -274,7 +274,7 @@ pub(crate) async fn publish_one(
     let mut session = caller.kept_session()?;
     said.check()?;
     let mut headers = Vec::new();
-    let properties = &properties_of(Some(said), &mut headers, session.now_ms());
+    let properties = &properties_of(Some(said), &mut headers, session.now());
     let (to, is_durable) = (session.destination(to), said.durable.unwrap_or(true));
     let message = Outgoing { to, properties, payload, level, is_durable };
     let outcome = publish(&mut session, &[message]).await.pop().unwrap_or(Err(Refusal::Closing));

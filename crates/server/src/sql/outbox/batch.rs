@@ -120,10 +120,10 @@ pub(super) async fn publish(
     undeleted: &[Key],
     unavailable: &Unavailable,
 ) -> Result<Outcome, Refusal> {
-    let (mut outcome, now_ms) = (Outcome::default(), session.now_ms());
+    let (mut outcome, now) = (Outcome::default(), session.now());
     let mut messages = Vec::with_capacity(rows.len());
     for row in rows {
-        match Message::parse(row, now_ms) {
+        match Message::parse(row, now) {
             Ok(message) => messages.push(message),
             Err(reason) => outcome.reject(&row.key, &reason),
         }

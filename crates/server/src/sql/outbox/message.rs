@@ -1,7 +1,7 @@
 //! Converts a row into a message, or explains what is wrong with it.
 
 use courant::persistent::is_internal;
-use courant::{Destination, Header, Name, Properties};
+use courant::{Destination, Header, Name, Now, Properties, WallTime};
 use courant_wire::Limits;
 use courant_wire::admin::Ordered;
 use courant_wire::envelope::HeaderValue;
@@ -34,7 +34,7 @@ pub(super) struct Message<'a> {
 
 impl<'a> Message<'a> {
     /// Validates a row. The error is the text for its `error` column.
-    pub(super) fn parse(row: &'a Row, now_ms: u64) -> Result<Self, String> {
+    pub(super) fn parse(row: &'a Row, now: Now) -> Result<Self, String> {
         let Row { key, size, size_max, .. } = row;
         if size > size_max {
             let is_packet = *size_max < Limits::DEFAULT.body_bytes_max;
@@ -49,13 +49,14 @@ impl<'a> Message<'a> {
         }
         let destination = text(row, "destination")?.unwrap_or_default();
         let ttl_ms = ttl_ms(row)?;
+        let deliver_at = text(row, "deliver_at")?.map(delivery_time).transpose()?.map(WallTime);
         let properties = Properties {
             content_type: short_text(row, "content_type")?,
             ordering_key: short_text(row, "ordering_key")?.map(str::as_bytes),
             dedup_key: short_text(row, "dedup_key")?.map(str::as_bytes),
             priority: priority(row)?,
-            deliver_at_ms: text(row, "deliver_at")?.map(delivery_time).transpose()?,
-            deadline_ms: ttl_ms.map(|ttl_ms| now_ms.saturating_add(ttl_ms)),
+            deliver_at_ms: deliver_at.map(|it| now.to_engine(it).0),
+            deadline_ms: ttl_ms.map(|ttl_ms| now.engine().0.saturating_add(ttl_ms)),
             timestamp_ms: parse_time(&key.1),
             ..Properties::NONE
         };

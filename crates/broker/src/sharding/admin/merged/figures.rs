@@ -104,7 +104,7 @@ impl Session {
             let (overview, mut top) = sum_overviews(parts);
             sort_queues(&mut top, sort, sort != SortBy::Name);
             top.truncate(count);
-            (Overview { now_ms: self.now_ms(), ..overview }, top)
+            (Overview { now_ms: self.now().wall().0, ..overview }, top)
         });
         if !merged.missing.is_empty() {
             merged.value.0.problems.push(INCOMPLETE);

@@ -71,7 +71,7 @@ async fn send(
     };
     let described = PublishProperties::read(basic, header, None)?;
     let mut headers = Vec::new();
-    let properties = &properties_of(Some(&described), &mut headers, session.now_ms());
+    let properties = &properties_of(Some(&described), &mut headers, session.now());
     let (level, is_durable) = (ConfirmLevel::Committed, basic.delivery_mode == Some(2));
     session.publish_mode_mut().partial_delivery = PartialDelivery::IfTooLargeOrFull;
     let message = Outgoing { to, properties, payload, level, is_durable };
