@@ -25,6 +25,11 @@ impl Secret {
         Ok(base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes))
     }
 
+    /// Returns a secret that no other node has.
+    pub fn random() -> io::Result<Self> {
+        Self::parse(&Self::generate()?).ok_or_else(|| io::ErrorKind::InvalidData.into())
+    }
+
     /// Reads a file with one or two secrets, one per line.
     pub fn read(path: &Path) -> Result<Self, ConfigError> {
         let mut text = String::new();

@@ -9,6 +9,7 @@ mod cli;
 mod clock;
 mod cluster_options;
 mod config;
+mod drill;
 mod encoding;
 mod import;
 mod platform;

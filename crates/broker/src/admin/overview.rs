@@ -30,8 +30,8 @@ const MEMORY_LOW: &str = "memory is low: consume messages, or raise limits.memor
 const DISK_LOW: &str = "the disk is nearly full: consume messages, or free some space";
 const SHUTTING_DOWN: &str = "the broker is shutting down";
 /// All problems that a shard can have.
-pub(crate) const PROBLEMS: [&str; 5] =
-    [LOG_FAILED, DATABASE_UNAVAILABLE, MEMORY_LOW, DISK_LOW, SHUTTING_DOWN];
+pub(crate) const PROBLEMS: [&str; 6] =
+    [LOG_FAILED, DATABASE_UNAVAILABLE, MEMORY_LOW, DISK_LOW, SHUTTING_DOWN, crate::push::DRILL];
 
 /// The disk usage of the data directory's volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -411,6 +411,8 @@ impl Session {
                 max_bytes: shard.alarms.memory_max_bytes(),
             });
         }
+        // A drill passes the readiness check, so this is not among the shard's problems.
+        overview.problems.extend(self.shard.pushes.drill.get());
         overview.stuck = self.stuck(&view).await;
         Ok(overview)
     }

@@ -211,6 +211,7 @@ impl Session {
         push.timeout = push.timeout.min(TEST_TIMEOUT_MAX);
         let Some(sender) = self.shard.pushes.sender() else {
             let problem = "this broker runs no sender for push subscriptions";
+            let problem = self.shard.pushes.drill.get().unwrap_or(&problem);
             return Err(failed(Refusal::NotSupported, "test", name, problem));
         };
         let tested = sender.test(&push).await;

@@ -24,3 +24,7 @@ pub use archive::{Archive, Series};
 pub use error::BackupError;
 pub use restore::{Restored, restore, restore_from, skip_ids, skip_ids_of_shard};
 pub use write::{Backup, Progress, Started, Written};
+
+/// The file with which the server marks a data directory as a restore drill.
+#[doc(hidden)]
+pub const DRILL_FILE: &str = "restore-drill";

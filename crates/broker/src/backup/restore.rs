@@ -128,6 +128,7 @@ impl<'a> NewFolder<'a> {
         // A new volume contains `lost+found`.
         let is_allowed = |entry: fs::DirEntry| {
             entry.file_name() == "lost+found"
+                || entry.file_name() == super::DRILL_FILE
                 || about.shard.is_some() && entry.file_name() == SHARDS
         };
         if !entries.all(|entry| entry.is_ok_and(is_allowed)) {

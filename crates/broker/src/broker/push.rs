@@ -94,6 +94,12 @@ impl Broker {
         self.inner.shard.pushes.readings(&all)
     }
 
+    /// Makes the overview and the push subscriptions report that this broker is a restore drill.
+    #[doc(hidden)]
+    pub fn report_drill(&self) {
+        let _ = self.inner.shard.pushes.drill.set(crate::push::DRILL);
+    }
+
     /// Returns the wall clock in milliseconds since 1970.
     pub fn wall_clock_ms(&self) -> u64 {
         self.inner.shard.clock.wall_ms()

@@ -45,6 +45,7 @@ pub struct Inspection {
     details: Vec<QueueDetails>,
     state_hash: Option<u64>,
     clock: Option<ClockReading>,
+    pushes: Vec<(String, String)>,
 }
 
 /// The result of an inspection.
@@ -245,7 +246,14 @@ impl Inspection {
     /// Like `begin`, for any `Disk` implementation.
     pub fn begin_on(disk: &Arc<dyn Disk>) -> Result<Self, CheckError> {
         let (check, clock) = (Check::begin(disk)?, ClockReading::read(&**disk));
-        Ok(Self { check, roots: Roots::default(), details: Vec::new(), state_hash: None, clock })
+        Ok(Self {
+            check,
+            roots: Roots::default(),
+            details: Vec::new(),
+            state_hash: None,
+            clock,
+            pushes: Vec::new(),
+        })
     }
 
     /// Returns the number of bytes that `run` reads.
@@ -270,6 +278,8 @@ impl Inspection {
                 let now = clock::at_start(self.clock, replayed.last_stamp_ms);
                 let hash = crate::log::snapshot::hash(&engine, &self.check, SHARD);
                 self.state_hash = Some(hash).filter(|hash| *hash != 0);
+                self.pushes =
+                    engine.pushes().map(|it| (it.0.to_string(), it.1.to_string())).collect();
                 report.take_up(&mut engine, &self.check, (&whole, &state), now)
             }
             Err(error) => {
@@ -284,6 +294,11 @@ impl Inspection {
     /// [`Report::queues`].
     pub fn queue_details(&self) -> &[QueueDetails] {
         &self.details
+    }
+
+    /// Returns the namespace and the name of each push subscription that the last `run` found.
+    pub fn push_subscriptions(&self) -> &[(String, String)] {
+        &self.pushes
     }
 
     /// Returns a hash of the state that the last `run` found, if it was readable. Cluster members

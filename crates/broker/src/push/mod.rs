@@ -54,3 +54,7 @@ pub const ROTATION_MS: u64 = 24 * 60 * 60 * 1000;
 pub const RESPONSES_MAX: usize = 10;
 /// The number of bytes that are kept of the text of a response.
 pub const RESPONSE_TEXT_BYTES_MAX: usize = 200;
+
+/// How a restore drill describes itself.
+pub(crate) const DRILL: &str = "this broker is a restore drill, so it runs no push subscriptions \
+                                or outbox relays: to end the drill, use `courant activate`";

@@ -18,6 +18,8 @@ pub(crate) type FormatCheck = Box<dyn Fn(u32) -> Result<(), String> + Send + Syn
 pub(crate) struct Registry {
     changes: watch::Sender<()>,
     sender: Mutex<Option<Weak<dyn PushSender>>>,
+    /// Set to [`super::DRILL`] if that is why the broker has no sender.
+    pub(crate) drill: OnceLock<&'static str>,
     /// By the ID of the subscription.
     statuses: Mutex<HashMap<String, Arc<PushStatus>>>,
     /// Held from reading a definition until its successor has been applied. The value is true while

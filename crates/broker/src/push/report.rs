@@ -84,7 +84,7 @@ impl Registry {
         let state = self.state(push, reported.state);
         let (problem, (in_flight, current_concurrency)) = match state {
             PushState::Paused => (push.pause_reason.clone(), (status.load().0, 0)),
-            PushState::Stopped => (None, (0, 0)),
+            PushState::Stopped => (self.drill.get().map(|it| (*it).to_owned()), (0, 0)),
             _ => (Some(reported.detail).filter(|it| !it.is_empty()), status.load()),
         };
         let shown = |response: PushResponse| {

@@ -17,6 +17,8 @@ pub(crate) struct Contents {
     #[deref]
     pub(crate) report: Report,
     pub(crate) details: Vec<QueueDetails>,
+    /// The namespace and the name of each push subscription.
+    pub(crate) pushes: Vec<(String, String)>,
     /// Whether the data is inside a backup file.
     pub(crate) is_backup: bool,
 }

@@ -16,6 +16,7 @@
 
 mod admin;
 mod anonymous;
+mod drill;
 mod environment;
 mod expand;
 pub(crate) mod fault;
@@ -34,6 +35,7 @@ mod table;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+pub(crate) use drill::outside_effects;
 pub(crate) use environment::Environment;
 pub(crate) use expand::expanded;
 pub(crate) use fault::{Fault, Faults};

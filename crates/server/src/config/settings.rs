@@ -120,6 +120,8 @@ pub(crate) struct Settings {
     /// The data directory.
     #[default(PathBuf::from("./courant-data"))]
     pub(crate) data: PathBuf,
+    /// Whether that directory is a drill. This is not an option.
+    pub(crate) is_drill: bool,
     /// The host of the listeners that have no address of their own.
     #[default(NativeOptions::default().address.ip().to_string())]
     pub(crate) listen: String,

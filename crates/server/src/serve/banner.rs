@@ -57,6 +57,9 @@ impl Banner<'_> {
         let settings = self.settings;
         let mut rows =
             vec![(settings.storage_url().map_or("Data directory", |_| "Database"), self.data())];
+        if settings.is_drill {
+            rows.push(("Mode", "restore drill (acts on nothing outside itself)".to_owned()));
+        }
         for (name, addresses) in self.listeners() {
             if is_complete || self.addresses.additional.iter().any(|it| it.0 == name) {
                 rows.push((name, addresses.unwrap_or("off".to_owned())));

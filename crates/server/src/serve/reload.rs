@@ -79,7 +79,10 @@ impl Reload {
 
     /// Runs all steps that can fail.
     fn read(&self) -> Result<(Config, Prepared, TlsFiles), Faults> {
-        let new = self.sources.load()?;
+        let mut new = self.sources.load()?;
+        if self.in_force.settings.is_drill {
+            new.isolate()?;
+        }
         if let Some(what) = lost(&self.in_force, &new) {
             let reason = format!(
                 "{what}. The file may be only partly written. If the change is intended, restart \

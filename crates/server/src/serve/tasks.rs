@@ -35,6 +35,8 @@ pub(crate) struct Tasks {
 }
 
 struct State {
+    /// A drill has no pusher.
+    is_drill: bool,
     push: PushOptions,
     own_addresses: Vec<SocketAddr>,
     /// The pusher of a standalone broker whose listeners are still opening.
@@ -61,7 +63,13 @@ impl Tasks {
         let mut push = settings.push()?;
         push.native = settings.native(certificate);
         let (own_addresses, running) = Default::default();
-        let state = Mutex::new(State { push, own_addresses, prepared: None, running });
+        let state = Mutex::new(State {
+            is_drill: settings.is_drill,
+            push,
+            own_addresses,
+            prepared: None,
+            running,
+        });
         Ok(Self { settings: settings.clone(), export, state })
     }
 
@@ -159,6 +167,10 @@ impl Tasks {
 
 impl State {
     fn prepare_pusher(&self, broker: &Broker) -> Option<Pusher> {
+        if self.is_drill {
+            broker.report_drill();
+            return None;
+        }
         // The file was valid at startup, but a node may become the leader much later.
         let prepared = Pusher::prepare(broker, self.push.clone()).or_else(|error| {
             tracing::error!(

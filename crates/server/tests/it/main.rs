@@ -39,6 +39,7 @@ mod crowd;
 mod dashboard;
 mod dead_letters;
 mod denials;
+mod drill;
 mod drops;
 mod dump;
 mod error_texts;

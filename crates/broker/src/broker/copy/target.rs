@@ -6,6 +6,7 @@
 
 use super::source::Facts;
 use super::{FRAME_BYTES, Location, hash, not_opened, recover, text, unless_down};
+use crate::backup::DRILL_FILE;
 use crate::log::skip::Failure;
 use courant_storage::tables::{TableOptions, TableStore};
 use courant_storage::{
@@ -165,7 +166,7 @@ fn clear(path: &Path) -> Result<Box<dyn Send + Sync>, String> {
         let mut names = text(disk.list())?;
         let was_interrupted = names.iter().any(|name| name == STAGING);
         // A new volume has `lost+found`.
-        names.retain(|name| ![STAGING, LOCK, "lost+found"].contains(&name.as_str()));
+        names.retain(|name| ![STAGING, LOCK, DRILL_FILE, "lost+found"].contains(&name.as_str()));
         let is_leftover =
             |name: &String| was_interrupted && is_wal_file(name) && !name.starts_with(MANIFEST);
         if names.iter().all(is_leftover) {

@@ -221,7 +221,12 @@ pub(crate) fn read(inspection: &mut Inspection, is_backup: bool) -> anyhow::Resu
         done += bytes;
         progress.show(done, total);
     });
-    Ok(Contents { report: report?, details: inspection.queue_details().to_vec(), is_backup })
+    Ok(Contents {
+        report: report?,
+        details: inspection.queue_details().to_vec(),
+        pushes: inspection.push_subscriptions().to_vec(),
+        is_backup,
+    })
 }
 
 /// Formats a report. It ends with advice if `path`, which was checked, is given.

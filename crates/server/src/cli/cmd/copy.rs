@@ -10,11 +10,12 @@ use courant::copy::{Copied, Location, copy, copy_restored};
 use courant_sql::{Dialect, Url};
 use serde_json::json;
 
-use crate::cli::folder_report::{plural, print_either, size};
+use crate::cli::cmd::restore::purpose::drill_note;
+use crate::cli::folder_report::{plural, print_either, size, warn};
 use crate::cli::progress::Progress;
 use crate::config::names_database;
 use crate::serve::descriptors;
-use crate::shards;
+use crate::{drill, shards};
 
 const HELP: &str = "\
 Stop the broker first. The target must be a new or empty directory, or a database
@@ -52,6 +53,10 @@ pub(crate) struct CopyStore {
     #[arg(long)]
     restored: bool,
 
+    /// Make a copy that acts on nothing outside itself, until `courant activate`
+    #[arg(long)]
+    drill: bool,
+
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -72,9 +77,26 @@ impl CopyStore {
         descriptors::raise_limit();
         let (started, progress) = (Instant::now(), Progress::new());
         let copy = if self.restored { copy_restored } else { copy };
-        let copied = copy(&source, &target, &mut |done, of| progress.show(done, of));
+        let run = || anyhow::Ok(copy(&source, &target, &mut |done, of| progress.show(done, of))?);
+        let is_drill =
+            self.drill || matches!(&source, Location::Directory(path) if drill::is_drill(path));
+        let (copied, note) = match &target {
+            Location::Directory(path) => (drill::fill(path, is_drill, run), drill_note(path)),
+            _ if is_drill => bail!(
+                "cannot copy to {}: a drill must be a directory. Choose a directory, or copy \
+                 active data without --drill",
+                target.name()
+            ),
+            _ => (run(), String::new()),
+        };
         drop(progress);
         let Copied { records, bytes, state_hash, .. } = copied?;
+        if self.restored && !is_drill {
+            warn(
+                "a broker on this copy will start its push subscriptions and outbox relays. If the \
+                 original broker still runs, do not start this one, and copy with --drill instead",
+            );
+        }
         let (from, to, elapsed) = (source.name(), target.name(), started.elapsed());
         let json = json!({"from": from, "to": to, "records": records, "bytes": bytes,
                           "state_hash": format!("{state_hash:016x}"),
@@ -82,7 +104,7 @@ impl CopyStore {
         let (records, seconds) = (plural(records, "record", "records"), elapsed.as_secs_f64());
         let text =
             format!("copied {from} to {to}: {records}, {}, in {seconds:.1} s\n", size(bytes));
-        print_either(self.json, &json, &text)
+        print_either(self.json, &json, &(text + &note))
     }
 
     /// Rejects a missing SQLite source, which opening would create, and a copy onto itself.

@@ -14,6 +14,7 @@ use crate::cli::folder_report::print;
 use crate::cli::item;
 
 mod access;
+mod activate;
 mod arguments;
 mod backup;
 mod bench;
@@ -152,6 +153,7 @@ enum Command {
     Bench(bench::Bench),
     Backup(backup::Backup),
     Restore(restore::Restore),
+    Activate(activate::Activate),
     Copy(copy::CopyStore),
     Check(check::Check),
     Inspect(inspect::Inspect),
@@ -240,6 +242,7 @@ pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
         Command::Bench(bench) => run_client(bench.run()),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),
+        Command::Activate(activate) => activate.run(),
         Command::Copy(copy) => copy.run(),
         Command::Check(check) => check.run(),
         Command::Inspect(inspect) => inspect.run(),

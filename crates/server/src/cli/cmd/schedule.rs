@@ -24,9 +24,8 @@ const HELP: &str = "\
 A cron expression has five fields: minute, hour, day of the month, month and day of
 the week. An optional sixth field at the start specifies seconds. Each scheduled
 time runs only once, even if the broker crashes or its clock is set back by up
-to three hours. By
-default, the broker runs a schedule once for all the times that it missed while it
-was down.
+to three hours. By default, the broker runs a schedule once for all the times that
+it missed while it was down.
 
 Examples:
   courant schedule set report --cron '0 6 * * mon-fri' --timezone Europe/Berlin \\

@@ -15,12 +15,14 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::MissedTickBehavior;
 
 use crate::cli::failure::Coded;
-use crate::config::{Environment, Flags, Settings, Sources};
+use crate::config::{Config, Environment, Faults, Flags, Settings, Sources};
+use crate::drill;
 use crate::serve::assemble::Assembly;
 use crate::serve::backend::Backend;
 use crate::serve::banner::Banner;
 use crate::serve::descriptors;
 use crate::serve::log::Log;
+use crate::serve::prepared::Prepared;
 use crate::serve::reload::Reload;
 use crate::serve::signals::{Signals, hangups};
 use crate::serve::tls_files::{self, TlsFiles};
@@ -66,13 +68,14 @@ impl Serve {
     /// Runs the broker until a signal stops it.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let sources = Sources { flags: self.flags, environment: Environment::read() };
-        let config = sources.load().context("invalid configuration")?;
+        let config = load(&sources).context("invalid configuration")?;
         let tls_files = TlsFiles::read(&config.settings);
-        let prepared = config.prepare().context("invalid configuration")?;
+        let mut prepared = config.prepare().context("invalid configuration")?;
         let mut settings = config.settings.clone();
         let no_color = sources.environment.get("NO_COLOR").map(OsString::as_os_str);
         let log = Log::start(settings.log_level, settings.log_format, no_color)?;
         crate::serve::log::open_audit_file(settings.audit_file.as_deref())?;
+        prepare_drill(&mut settings, &mut prepared)?;
         settings.native.connections_max =
             descriptors::for_connections(settings.native.connections_max, settings.cluster_shards);
         let (mut signals, mut hangups) = (Signals::listen()?, hangups()?);
@@ -132,6 +135,32 @@ impl Serve {
         tracing::info!("stopped");
         Ok(())
     }
+}
+
+/// Reads the configuration, and isolates it if the data directory is a drill.
+fn load(sources: &Sources) -> Result<Config, Faults> {
+    let mut config = sources.load()?;
+    if drill::is_drill(&config.settings.data) {
+        config.isolate()?;
+    }
+    Ok(config)
+}
+
+/// Logs what a drill leaves out, and gives it a cluster if it needs one.
+fn prepare_drill(settings: &mut Settings, prepared: &mut Prepared) -> anyhow::Result<()> {
+    if !settings.is_drill {
+        return Ok(());
+    }
+    tracing::warn!(
+        "this broker is a restore drill. It runs no push subscriptions or outbox relays, and \
+         ignores storage.url, the cluster options, otel.endpoint, audit.file and the configuration \
+         file's listener addresses. To end the drill, stop it and run `{}`",
+        drill::activation(&settings.data)
+    );
+    let cluster = drill::own_cluster(&settings.data).context("cannot start the drill")?;
+    settings.cluster_shards = cluster.as_ref().map_or(1, |it| it.shards.into());
+    prepared.cluster = cluster;
+    Ok(())
 }
 
 /// Waits up to `patience` for consumers to acknowledge their messages.

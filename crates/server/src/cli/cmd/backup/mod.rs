@@ -90,6 +90,13 @@ impl Backup {
         let (data, config) = (self.data(&sources)?, sources.file());
         descriptors::raise_limit();
         shards::reject_part(&data)?;
+        if self.is_series() && crate::drill::is_drill(&data) {
+            bail!(
+                "cannot add {} to a series of backups: it is a drill, and a restore would take it \
+                 for the latest state. Back it up to a file in another directory",
+                data.display()
+            );
+        }
         let stored = Shards::find(&data)?;
         if self.is_series() {
             sharded::check_series(&self.to, stored.as_ref().map_or(1, |it| it.count))?;

@@ -1,6 +1,7 @@
 //! `courant restore`: creates a data directory from a backup.
 
 mod choice;
+pub(super) mod purpose;
 mod sharded;
 
 use std::io::{self, Read, Write};
@@ -17,11 +18,16 @@ use crate::cli::moment::{moment_text, parse_past};
 use crate::cli::progress::Progress;
 use crate::serve::descriptors;
 use crate::shards::{self, Shards};
-use crate::shell;
+use crate::{drill, shell};
 
 const HELP: &str = "\
 The data directory must be new or empty. The command verifies all restored data
 before it reports success.
+
+A restored broker takes over the original's outboxes and push subscriptions. To
+test a backup, use --drill. Without --drill or --no-drill, the command asks on a
+terminal. In a script, it restores a fully working broker and lists what that
+will start.
 
 For a cluster with several shards, list the backup directories of enough nodes to
 cover all shards. For each shard, the command compares the latest backups in these
@@ -29,6 +35,7 @@ directories, and uses the one with the most data. With --shard, or with the file
 of one shard, it adds shards to a directory that has others of the same cluster.
 
 Examples:
+  courant restore /backups --drill --data ./drill
   courant restore /backups --data ./courant-data
   courant restore /backups --before \"yesterday 14:00\" --data ./courant-data
   courant restore /backups/mq-1 /backups/mq-4 --data ./courant-data
@@ -58,6 +65,14 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     shard: Vec<u16>,
 
+    /// Make a copy that acts on nothing outside itself, until `courant activate`
+    #[arg(long)]
+    drill: bool,
+
+    /// Restore a fully working broker, without a question or a warning
+    #[arg(long, conflicts_with = "drill")]
+    no_drill: bool,
+
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -70,6 +85,10 @@ impl Restore {
             copy::reject_url("restore", path)?;
         }
         descriptors::raise_limit();
+        drill::fill(&self.data, self.wants_drill()?, || self.restore())
+    }
+
+    fn restore(&self) -> anyhow::Result<()> {
         let from = match &self.from[..] {
             [from] if Shards::find(shards::root_of(from))?.is_none() => from,
             _ => return sharded::from_directories(self),
@@ -85,6 +104,7 @@ impl Restore {
         if report.is_whole() || self.json {
             print(&self.said(&report, &restored))?;
         }
+        self.warn_of_effects(restored.config.as_deref(), &report.pushes);
         verdict(&report, &self.data)
     }
 
@@ -131,12 +151,14 @@ impl Restore {
         let (created, config) = (moment_text(restored.created_ms), &restored.config);
         if self.json {
             let json = json!({"data": self.data, "created": created, "config": config,
-                "queues": report.queue_count(), "messages": queued, "whole": report.is_whole()});
+                "queues": report.queue_count(), "messages": queued, "whole": report.is_whole(),
+                "drill": drill::is_drill(&self.data)});
             return format!("{json}\n");
         }
         let queues = plural(report.queue_count(), "queue", "queues");
         let messages = plural(queued, "message", "messages");
         let (data, argument) = (self.data.display(), shell::path(&self.data));
+        let note = purpose::drill_note(&self.data);
         let with = match config {
             Some(config) => format!(
                 "review the restored configuration in {}, and then start the broker:\n    \
@@ -146,7 +168,9 @@ impl Restore {
             ),
             None => format!("start the broker:\n    courant serve --data {argument}\n"),
         };
-        format!("restored the backup from {created} into {data}: {queues}, {messages}\n{with}")
+        format!(
+            "restored the backup from {created} into {data}: {queues}, {messages}\n{note}{with}"
+        )
     }
 }
 

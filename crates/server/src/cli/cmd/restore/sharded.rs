@@ -9,18 +9,18 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
 use std::path::Path;
 
 use anyhow::{Context, bail};
-use courant::backup::{BackupError, Restored};
+use courant::backup::{BackupError, DRILL_FILE, Restored};
 use courant::cluster::ShardSet;
 use courant_cluster::shard_directory;
 use serde_json::{Value, json};
 
 use super::choice::{self, Candidate};
-use super::{Restore, Source, verdict};
+use super::{Restore, Source, purpose, verdict};
 use crate::cli::cmd::backup::each_shard::EachShard;
 use crate::cli::folder_report::{Contents, plural, print, warn};
 use crate::cli::moment::moment_text;
 use crate::shards::{self, Shards};
-use crate::shell;
+use crate::{drill, shell};
 
 /// A larger difference between the times of the chosen backups causes a warning.
 const SPREAD_MS_MAX: u64 = 3_600_000;
@@ -69,6 +69,7 @@ pub(super) fn restore(
         .collect();
     let stored = Shards::find(data)?.context("the number of shards was not recorded")?;
     let (mut each, mut config) = (EachShard::new(&stored, command.json), None);
+    let mut pushes = Vec::new();
     for (shard, file, result) in results {
         each.run(shard, || -> anyhow::Result<(Value, _)> {
             let ((restored, report), to) = (result?, shard_directory(data, shard));
@@ -84,11 +85,13 @@ pub(super) fn restore(
             }
             let json = json!({"data": to, "created": created, "config": restored.config,
                 "file": file, "queues": queues, "messages": report.queued(),
-                "whole": report.is_whole()});
+                "whole": report.is_whole(), "drill": drill::is_drill(data)});
+            pushes.extend_from_slice(&report.pushes);
             config = config.take().or(restored.config);
             Ok((json, verdict(&report, data)))
         })?;
     }
+    command.warn_of_effects(config.as_deref(), &pushes);
     each.finish()?;
     if command.json { Ok(()) } else { print(&next_step(data, &stored, config.as_deref())) }
 }
@@ -107,7 +110,8 @@ fn prepare(data: &Path, count: u16, added: ShardSet) -> anyhow::Result<()> {
     // A directory without shards must be empty even if shard 0 is not restored now.
     let checked = if there == 1 { added.with(0) } else { added };
     for directory in checked.iter().map(|shard| shard_directory(data, shard)) {
-        let is_data = |name: &Path| name != Path::new("lost+found") && name != Path::new("shards");
+        let is_data =
+            |name: &Path| !["lost+found", "shards", DRILL_FILE].map(Path::new).contains(&name);
         if shards::contains(&directory, is_data)? {
             return Err(BackupError::NotEmpty { folder: directory.display().to_string() }.into());
         }
@@ -166,9 +170,13 @@ fn give_owner(data: &Path, path: &Path) {
 }
 
 fn next_step(data: &Path, stored: &Shards, config: Option<&Path>) -> String {
+    let option = config.map(|it| format!(" --config {}", shell::path(it))).unwrap_or_default();
     let config = config.map(|it| format!("the restored configuration is {}\n", it.display()));
     let step = match stored.lack() {
         Some(lack) => format!("{lack}. Add the others before you start a cluster from it"),
+        None if drill::is_drill(data) => {
+            format!("start the broker:\n    courant serve{option} --data {}", shell::path(data))
+        }
         None if stored.present.iter().any(|(_, it)| courant_cluster::is_member(it)) => {
             format!("finish with:\n    courant cluster recover --data {}", shell::path(data))
         }
@@ -178,5 +186,5 @@ fn next_step(data: &Path, stored: &Shards, config: Option<&Path>) -> String {
             stored.count
         ),
     };
-    format!("\n{}{step}\n", config.unwrap_or_default())
+    format!("\n{}{}{step}\n", config.unwrap_or_default(), purpose::drill_note(data))
 }
