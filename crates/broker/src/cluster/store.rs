@@ -263,7 +263,16 @@ impl Store for ReplicatedStore {
         seqs: (Seq, Seq),
         visit: &mut dyn FnMut(Frame<'_>),
     ) -> Result<(), ReadError> {
-        self.wal().heads(lane, seqs, visit)
+        let (mut next, last) = seqs;
+        self.wal().heads(lane, seqs, &mut |frame| {
+            next = Seq(frame.seq.0.saturating_add(1));
+            visit(frame);
+        })?;
+        // The WAL is synced lazily, and a record can be found only after that.
+        if next > last || self.shared.local.sync().is_err() {
+            return Ok(());
+        }
+        self.wal().heads(lane, (next, last), visit)
     }
 
     fn report_corruption(&self, cause: &str) -> Result<(), ReadError> {
