@@ -113,7 +113,7 @@ fn a_topology_file_and_a_deletion_keep_results() {
     broker.run_with("apply - --delete", "[queues.pay]\n").success().unwrap();
     assert_eq!(show(&broker, "pay/results")["ready"], 1);
     assert!(!broker.done("export").contains("results"));
-    broker.done("set pay/results message-ttl=1h");
+    broker.done("set pay/results message-ttl=default");
     assert!(broker.done("export").contains("pay/results"));
     assert!(warnings(&broker, "delete pay").contains("queue:pay/results was kept, with 1 message"));
 }

@@ -122,7 +122,7 @@ fn is_changed(name: &str, settings: &QueuePolicies) -> bool {
         (Some(86_400_000), Some("none".into()));
     QueueRole::of_name(name) == QueueRole::Results
         && !settings.auto_delete
-        && settings.differing(&declared).is_some()
+        && POLICIES.iter().any(|it| it.get(settings) != it.get(&declared))
 }
 
 fn policies(item: &Item) -> QueuePolicies {
