@@ -39,6 +39,11 @@ impl Name {
         Self::check(bytes).map(|text| Self(Arc::from(text)))
     }
 
+    /// Returns a pattern of names, which must never be stored or sent.
+    pub(crate) fn unchecked(pattern: &str) -> Self {
+        Self(Arc::from(pattern))
+    }
+
     /// Validates the bytes as a name without copying them.
     pub fn check(bytes: &[u8]) -> Result<&str, NameError> {
         if bytes.is_empty() {

@@ -5,6 +5,7 @@
 //! an operation on a name does not allocate.
 
 mod expression;
+mod namespaces;
 mod pattern;
 
 use crate::exchange::{ALL_TOPICS, steps};
@@ -73,10 +74,6 @@ impl Grant {
     /// Returns the grant that permits any `user_id` in AMQP. It is the only one without operations.
     pub fn impersonation(namespace: Option<Name>) -> Self {
         Self { namespace, pattern: Pattern::every(), operations: Operations::NONE }
-    }
-
-    fn covers(&self, namespace: &str) -> bool {
-        self.namespace.as_ref().is_none_or(|only| only.as_str() == namespace)
     }
 }
 

@@ -8,7 +8,7 @@ use crate::name::{Name, NameError};
 use std::fmt;
 
 /// The wildcard for any text within a segment of a [`Pattern`]. No name contains this character.
-const TEXT: &str = "\0";
+pub(super) const TEXT: &str = "\0";
 /// The segment of a [`Pattern`] that matches zero or more segments.
 const SEGMENTS: &str = "\u{1}";
 
@@ -120,6 +120,20 @@ impl Pattern {
     /// Returns true if the pattern contains `%u` or `%c`.
     pub(super) fn has_blank(&self) -> bool {
         self.segments.iter().any(|segment| segment.contains("%u") || segment.contains("%c"))
+    }
+
+    /// Returns true if a segment contains this text.
+    pub(super) fn has_text(&self, text: &str) -> bool {
+        self.segments.iter().any(|segment| segment.contains(text))
+    }
+
+    /// Replaces a text with a name. Returns `None` if that could lead into the broker's own names,
+    /// or contains `%u` or `%c`.
+    pub(super) fn replace(&self, text: &str, name: &str) -> Option<Self> {
+        let replaced = self.segments.join(".").replace(text, name);
+        let new = Self { segments: replaced.split('.').map(Box::from).collect(), ..self.clone() };
+        let is_reserved = name.starts_with('$') || name.split('.').next() == Some("amq");
+        (!is_reserved && !new.has_blank()).then_some(new)
     }
 
     /// Returns the text of a filled pattern, or `None` if that text would match more, because a
@@ -317,7 +331,7 @@ fn split_first(name: &str) -> (&str, Option<&str>) {
 }
 
 /// Returns true if one segment matches, where [`TEXT`] is any text.
-fn segment_matches(pattern: &[u8], text: &[u8]) -> bool {
+pub(super) fn segment_matches(pattern: &[u8], text: &[u8]) -> bool {
     let (mut at, mut taken) = (0, 0);
     let mut retry: Option<(usize, usize)> = None;
     while taken < text.len() {
