@@ -144,6 +144,12 @@ groups:
         labels: { severity: critical }
         annotations:
           summary: "The TLS certificate of {{ $labels.instance }} has expired"
+      - alert: CourantJwtKeysStale
+        expr: courant_jwt_key_age_seconds > 3600 or courant_jwt_keys == 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Broker {{ $labels.instance }} cannot fetch the keys of {{ $labels.issuer }}"
 
   # Every node reports on all nodes. The rules about a node use only the leader's view, so that one
   # problem raises one alert, and `max by` keeps that alert active when the leader changes.

@@ -344,6 +344,20 @@ tests:
             exp_annotations:
               summary: "Broker a takes over a second to confirm more than 1% of messages"
 
+  - name: keys warn long before they lapse
+    interval: 1m
+    input_series:
+      - series: 'courant_jwt_key_age_seconds{instance="a", issuer="id"}'
+        values: "0+60x90"
+    alert_rule_test:
+      - { eval_time: 30m, alertname: CourantJwtKeysStale, exp_alerts: [] }
+      - eval_time: 70m
+        alertname: CourantJwtKeysStale
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a, issuer: id }
+            exp_annotations:
+              summary: "Broker a cannot fetch the keys of id"
+
   - name: a certificate warns before it expires, until it is renewed
     interval: 1m
     input_series:

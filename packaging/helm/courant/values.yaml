@@ -79,6 +79,9 @@ podSecurityContext:
   seccompProfile:
     type: RuntimeDefault
 
+# The broker needs its token only to fetch the keys for the JWTs of Kubernetes service accounts.
+automountServiceAccountToken: false
+
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []

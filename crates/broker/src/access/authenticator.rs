@@ -8,14 +8,15 @@
 use super::backoff::Backoff;
 use super::credential::{Credentials, Digest, PasswordCheck};
 use super::directory::{CERTIFICATE, Directory};
+use super::failures::{FailedLogin, FailureKind, Failures};
 use super::hashing::Hashing;
-use super::jwt::{Jwt, TokenVerifier, is_jwt};
+use super::jwt::{Jwt, LoginStatus, TokenVerifier, jwt_in};
 use super::stored::Update;
 use super::{Access, ListenerKind, Revoked, Source};
 use crate::clock::{Stopwatch, wall_ms};
 use courant_engine::{Principal, Refusal};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -47,6 +48,7 @@ pub(crate) struct Authenticator {
     has_copy: SetOnce<()>,
     backoff: Mutex<Backoff>,
     hashing: Hashing,
+    pub(crate) failures: Mutex<Failures>,
     /// The brokers that use these users. The lock also serializes changes.
     brokers: Mutex<Vec<Weak<dyn Sessions>>>,
     /// The time at which a token expires, and its digest, for the tokens that have been used.
@@ -74,12 +76,38 @@ impl Authenticator {
         })
     }
 
-    /// Replaces the verifier of JWTs. Tokens stay valid for as long as their keys exist.
-    pub(crate) fn set_verifier(&self, verifier: Option<Arc<dyn TokenVerifier>>) {
+    /// Replaces the verifier of JWTs, and with it the configured users if they are given. Sessions
+    /// never see one change without the other. Without a verifier, tokens end with their keys.
+    pub(crate) fn set_logins(
+        &self,
+        access: Option<Access>,
+        verifier: Option<Arc<dyn TokenVerifier>>,
+    ) -> Revoked {
+        let reader = verifier.clone();
+        let reread = |jwt: &Arc<Jwt>| match &reader {
+            Some(verifier) => jwt.reread(&**verifier),
+            None => Some(Arc::clone(jwt)),
+        };
+        // There can be many tokens, so logins continue while most of them are read.
+        let known = self.directory().jwts.clone();
+        let mut read: HashMap<_, _> = known.iter().map(|(id, jwt)| (*id, reread(jwt))).collect();
         self.change(|directory| {
+            if let Some(access) = access {
+                (directory.config, *self.backoff.lock()) = (access, Backoff::default());
+            }
             directory.verifier = verifier;
+            directory.jwts.retain(|id, jwt| {
+                let is_same = known.get(id).is_some_and(|it| Arc::ptr_eq(it, jwt));
+                let new = if is_same { read.remove(id).flatten() } else { reread(jwt) };
+                new.map(|new| *jwt = new).is_some()
+            });
             None
-        });
+        })
+    }
+
+    pub(crate) fn status(&self) -> LoginStatus {
+        let issuers = self.verifier().map(|it| it.key_status()).unwrap_or_default();
+        LoginStatus { failures: self.failures.lock().totals(), issuers }
     }
 
     /// Updates the stored users and roles, unless the copy is already newer.
@@ -114,20 +142,47 @@ impl Authenticator {
         (listener, address): (ListenerKind, IpAddr),
         now_ms: impl Fn() -> u64,
     ) -> Result<Arc<Principal>, Refusal> {
-        if !self.has_copy.initialized() && !self.is_configured(credentials) {
-            let copy = tokio::time::timeout(COPY_WAIT_MAX, self.has_copy.wait()).await;
-            copy.map_err(|_| Refusal::LoginUnavailable)?;
-        }
+        let jwt = match *credentials {
+            Credentials::Token(it) | Credentials::Password { password: it, .. } => jwt_in(it),
+            Credentials::None | Credentials::Certificate(_) => None,
+        };
+        let jwt = jwt.filter(|_| self.verifier().is_some());
+        let needs_copy = !self.has_copy.initialized() && !self.is_configured(credentials);
+        let lacks_copy =
+            needs_copy && tokio::time::timeout(COPY_WAIT_MAX, self.has_copy.wait()).await.is_err();
+        let result = match jwt {
+            _ if lacks_copy => Err(Refusal::LoginUnavailable.into()),
+            Some(token) => self.jwt(token).await,
+            None => match self.local(credentials, (listener, address), now_ms).await {
+                // Browsers and many HTTP clients first try without credentials.
+                Err(Refusal::CredentialsRequired) => return Err(Refusal::CredentialsRequired),
+                result => result.map_err(|it| self.directory().diagnose(credentials, it)),
+            },
+        };
+        result.map_err(|mut failed| {
+            failed.is_jwt = jwt.is_some();
+            let is_new = self.failures.lock().add(&failed);
+            let (user, reason) = (failed.user.as_deref(), &*failed.reason);
+            if is_new && failed.is_jwt {
+                tracing::warn!(reason, user, source = %address, "denied a JWT");
+            } else if is_new {
+                tracing::info!(reason, user, source = %address, "denied a login");
+            }
+            failed.into()
+        })
+    }
+
+    /// Logs in a configured or stored user.
+    async fn local(
+        self: &Arc<Self>,
+        credentials: &Credentials<'_>,
+        (listener, address): (ListenerKind, IpAddr),
+        now_ms: impl Fn() -> u64,
+    ) -> Result<Arc<Principal>, Refusal> {
         let open = self.directory().open_principal();
         // These clients send a default user name and password if they were given none.
         let is_ignored =
             open.is_some() && matches!(listener, ListenerKind::Amqp | ListenerKind::Mqtt);
-        if let Credentials::Token(token) | Credentials::Password { password: token, .. } =
-            credentials
-            && let Some(verifier) = self.verifier().filter(|_| is_jwt(token))
-        {
-            return self.jwt(&*verifier, token).await;
-        }
         match *credentials {
             _ if is_ignored || matches!(credentials, Credentials::None) => {
                 let local = open.filter(|_| address.to_canonical().is_loopback());
@@ -176,31 +231,36 @@ impl Authenticator {
         self.directory().verifier.clone()
     }
 
-    async fn jwt(
-        self: &Arc<Self>,
-        verifier: &dyn TokenVerifier,
-        token: &str,
-    ) -> Result<Arc<Principal>, Refusal> {
+    async fn jwt(self: &Arc<Self>, token: &str) -> Result<Arc<Principal>, FailedLogin> {
         let digest = Digest::of(token.as_bytes()).0;
-        if !self.directory().jwts.get(&digest).is_some_and(Jwt::is_valid) {
-            let jwt = Jwt::new(verifier.verify(token).await?);
-            let (user, mut directory) = (&jwt.claims.user, self.directory.write());
+        while !self.directory().jwts.get(&digest).is_some_and(|it| it.is_valid()) {
+            let verifier = self.verifier().ok_or(Refusal::BadCredentials)?;
+            let claims = verifier.verify_with_reason(token).await?;
+            let jwt = Jwt::new(claims, token.split('.').nth(1).unwrap_or_default().into());
+            let mut directory = self.directory.write();
+            if !directory.verifier.as_ref().is_some_and(|it| Arc::ptr_eq(it, &verifier)) {
+                // A reload has changed the rules meanwhile.
+                continue;
+            }
             if directory.jwts.len() >= JWTS_MAX {
-                return Err(Refusal::LoginUnavailable);
-            } else if directory.user(user).is_some() {
-                tracing::warn!(
-                    user,
-                    reason = "it names a local user. Set user_prefix",
-                    "denied a JWT"
-                );
+                return Err(Refusal::LoginUnavailable.into());
             }
             self.schedule_expiry(jwt.claims.expires_ms, digest);
             if !directory.jwt_keys.iter().any(|it| it.ptr_eq(&jwt.claims.key)) {
                 directory.jwt_keys.push(jwt.claims.key.clone());
             }
             directory.jwts.insert(digest, jwt);
+            break;
         }
-        self.directory().admit_jwt(digest).ok_or(Refusal::BadCredentials)
+        let directory = self.directory();
+        directory.admit_jwt(digest).ok_or_else(|| {
+            let user = directory.jwts.get(&digest).map(|it| &it.claims.user);
+            let reason = "it names a local user. Set user_prefix";
+            match user.filter(|it| directory.user(it).is_some()) {
+                Some(user) => FailedLogin::new(FailureKind::InvalidJwt, reason).of(user),
+                None => Refusal::BadCredentials.into(),
+            }
+        })
     }
 
     fn schedule_expiry(self: &Arc<Self>, at_ms: u64, digest: [u8; 32]) {

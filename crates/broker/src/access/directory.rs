@@ -1,13 +1,14 @@
 //! All current users and roles: the configured ones, the stored ones and the built-in roles. A
 //! configured name hides a stored one.
 
-use super::credential::{Digest, PasswordCheck};
-use super::jwt::{Jwt, TokenVerifier};
+use super::credential::{Credentials, Digest, PasswordCheck};
+use super::failures::{FailedLogin, FailureKind};
+use super::jwt::{Jwt, TokenVerifier, jwt_in};
 use super::table::{Role, Table, TokenRecord, User};
 use super::{Access, Anonymous, ListenerKind, RoleOptions};
 use crate::clock::wall_ms;
 use courant_engine::access::Origin;
-use courant_engine::{Grant, Principal};
+use courant_engine::{Grant, Principal, Refusal};
 use courant_wire::admin::{self as model, Page};
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
@@ -17,7 +18,7 @@ use std::sync::{Arc, LazyLock, Weak};
 
 /// The credential of a session in which the broker or another node acts for a user.
 const DELEGATED: [u8; 32] = [0; 32];
-/// The credential of a certificate. Tokens, passwords and anonymous users have digests.
+/// The credential of a certificate. Tokens and passwords have digests.
 pub(super) const CERTIFICATE: [u8; 32] = [1; 32];
 
 /// The sources of the users and roles that requests cannot change.
@@ -44,7 +45,7 @@ pub(crate) struct Directory {
     pub(crate) version: Option<u64>,
     pub(crate) verifier: Option<Arc<dyn TokenVerifier>>,
     /// The verified JWTs by digest, until they expire.
-    pub(super) jwts: HashMap<[u8; 32], Jwt>,
+    pub(super) jwts: HashMap<[u8; 32], Arc<Jwt>>,
     /// The keys that have signed them.
     pub(super) jwt_keys: Vec<Weak<dyn Any + Send + Sync>>,
 }
@@ -144,7 +145,7 @@ impl Directory {
             Some((owner, token)) => owner == name && token.expires.is_none_or(|it| it > wall_ms()),
             None if credential == CERTIFICATE => self.config.takes_certificates,
             None => {
-                let is_its_rule = |it: &Anonymous| it.user == name && id(it) == credential;
+                let is_its_rule = |it: &Anonymous| it.user == name && admits(it, credential);
                 credential == DELEGATED
                     || user.password.as_ref().is_some_and(|it| it.id() == credential)
                     || self.config.anonymous.iter().any(is_its_rule)
@@ -155,9 +156,39 @@ impl Directory {
             .then(|| Arc::new(Principal { name, grants: self.grants(&user.record.roles), origin }))
     }
 
+    /// Finds out why a local user's login has failed. It omits a name that no user has, because
+    /// clients send secrets there by mistake.
+    pub(super) fn diagnose(&self, credentials: &Credentials<'_>, refusal: Refusal) -> FailedLogin {
+        let (name, secret) = match *credentials {
+            Credentials::Password { user, password } => (Some(user), Some(password)),
+            Credentials::Token(token) => (None, Some(token)),
+            Credentials::Certificate(user) => (Some(user), None),
+            Credentials::None => (None, None),
+        };
+        let owner = secret.and_then(|it| Some(self.token(&Digest::of(it.as_bytes()).0)?.0));
+        let name = name.or(owner).filter(|it| self.user(it).is_some());
+        let wrong = |reason: &str| FailedLogin::new(FailureKind::BadCredentials, reason);
+        let mut failed = match name {
+            _ if refusal != Refusal::BadCredentials => refusal.into(),
+            _ if secret == Some("") => wrong("the password or token is empty"),
+            Some(name) if self.enabled(name).is_none() => {
+                FailedLogin::new(FailureKind::DisabledUser, "the user is disabled")
+            }
+            Some(_) if owner == name => {
+                FailedLogin::new(FailureKind::ExpiredToken, "the token has expired")
+            }
+            _ if owner.is_some() => wrong("the token belongs to another user"),
+            _ if secret.and_then(jwt_in).is_some() => wrong("a JWT requires a [[jwt]] entry"),
+            Some(_) => refusal.into(),
+            None => wrong("no user has this name or token"),
+        };
+        failed.user = name.map(str::to_owned);
+        failed
+    }
+
     /// Returns the principal of a verified JWT, unless it is invalid by now or names a local user.
     pub(super) fn admit_jwt(&self, digest: [u8; 32]) -> Option<Arc<Principal>> {
-        let is_usable = |it: &&Jwt| it.is_valid() && self.user(&it.claims.user).is_none();
+        let is_usable = |it: &&Arc<Jwt>| it.is_valid() && self.user(&it.claims.user).is_none();
         let jwt = self.jwts.get(&digest).filter(is_usable)?;
         let grants = self.grants(&jwt.claims.roles).iter().chain(&jwt.grants).cloned().collect();
         let name = jwt.claims.user.clone();
@@ -173,11 +204,12 @@ impl Directory {
         let mut users = HashSet::new();
         for digest in expired {
             users.extend(self.token(&digest).map(|(user, _)| user.to_owned()));
-            users.extend(self.jwts.remove(&digest).map(|it| it.claims.user));
+            users.extend(self.jwts.remove(&digest).map(|it| it.claims.user.clone()));
         }
         if has_lost_key {
             self.jwt_keys.retain(|it| it.strong_count() > 0);
-            users.extend(self.jwts.extract_if(|_, it| !it.is_valid()).map(|it| it.1.claims.user));
+            let invalid = self.jwts.extract_if(|_, it| !it.is_valid());
+            users.extend(invalid.map(|it| it.1.claims.user.clone()));
         }
         users
     }
@@ -202,7 +234,7 @@ impl Directory {
     ) -> Option<Arc<Principal>> {
         let rules = self.config.anonymous.iter();
         let mut rules = rules.filter(|it| it.listener == listener && it.networks.contains(source));
-        rules.find_map(|rule| self.admit(&rule.user, id(rule)))
+        rules.find_map(|rule| self.admit(&rule.user, anonymous_credential(listener, source)))
     }
 
     /// Returns a principal that outlasts any change of the user's credentials. Without users, it is
@@ -233,15 +265,28 @@ impl Directory {
     pub(crate) fn current(&self, principal: &Arc<Principal>) -> Option<Arc<Principal>> {
         match principal.origin {
             Origin::Process | Origin::Jwt(None) => Some(Arc::clone(principal)),
-            Origin::Jwt(Some(digest)) => self.admit_jwt(digest),
+            Origin::Jwt(Some(digest)) => {
+                self.admit_jwt(digest).filter(|it| it.name == principal.name)
+            }
             Origin::Anonymous => self.open_principal(),
             Origin::Credential(credential) => self.admit(&principal.name, credential),
         }
     }
 }
 
-/// Returns the credential of an anonymous user. Changing its networks closes its sessions.
-fn id(rule: &Anonymous) -> [u8; 32] {
-    let (listener, networks) = (rule.listener.as_str(), rule.networks.list().join(","));
-    Digest::of_parts(&[b"anonymous", listener.as_bytes(), networks.as_bytes()]).0
+/// Returns the credential of an anonymous client. It has the listener and the address, so that a
+/// session lasts for as long as a rule admits them.
+fn anonymous_credential(listener: ListenerKind, source: IpAddr) -> [u8; 32] {
+    let mut credential = Digest::of_parts(&[b"anonymous", listener.as_str().as_bytes()]).0;
+    let address = match source {
+        IpAddr::V4(address) => address.to_ipv6_mapped(),
+        IpAddr::V6(address) => address,
+    };
+    credential[16..].copy_from_slice(&address.octets());
+    credential
+}
+
+fn admits(rule: &Anonymous, credential: [u8; 32]) -> bool {
+    let source = IpAddr::from(credential.last_chunk::<16>().copied().unwrap_or_default());
+    rule.networks.contains(source) && anonymous_credential(rule.listener, source) == credential
 }

@@ -10,13 +10,14 @@
 //! `directory.rs` looks up both kinds of users, and `stored.rs` updates the stored ones.
 //! `authenticator.rs` performs logins, for which `credential.rs` hashes and compares secrets,
 //! `hashing.rs` queues slow hashes, and `backoff.rs` throttles guessing. `jwt.rs` has the users
-//! of identity providers.
+//! of identity providers, and `failures.rs` counts failed logins.
 
 mod anonymous;
 pub(crate) mod authenticator;
 mod backoff;
 pub(crate) mod credential;
 pub(crate) mod directory;
+pub(crate) mod failures;
 mod hashing;
 mod jwt;
 mod options;
@@ -32,7 +33,8 @@ use table::{Role, Table, TokenRecord, User, UserRecord};
 
 pub use anonymous::{Anonymous, InvalidNetwork, ListenerKind, Networks};
 pub use credential::{Credentials, HashError, NewToken, hash_password, new_token};
-pub use jwt::{Claims, TokenVerifier};
+pub use failures::{FailedLogin, FailureKind};
+pub use jwt::{Claims, KeyStatus, LoginStatus, Reread, TokenVerifier};
 pub use options::{AccessError, AccessOptions, IMPERSONATE, RoleOptions, UserOptions};
 pub use source::Source;
 

@@ -23,6 +23,7 @@ impl Session {
             all.push(Finding::new(format!("Cluster: {problem}."), "courant cluster status"));
         }
         all.extend(overview.problems.iter().map(|it| Finding::new(format!("Broker: {it}."), "")));
+        all.extend(self.explain_logins());
         for Stuck { queue, finding: Finding { sentence, command } } in &overview.stuck {
             all.push(Finding::new(format!("{queue}: {sentence}"), command));
         }

@@ -99,6 +99,7 @@ impl Broker {
         self.let_in(outlet, |engine| {
             let current = self.authenticator().directory().current(principal);
             let principal = current.ok_or(Refusal::AccessRevoked)?.of_client(&client.id);
+            let principal = principal.in_namespace(namespace);
             if !principal.may_enter(namespace) {
                 let loss = Loss::Denied { protocol: client.door, permission: "any" };
                 let credential = self.authenticator().directory().credential(&principal);

@@ -187,7 +187,22 @@ impl Broker {
 
     /// Accepts the JSON Web Tokens that a verifier confirms, in place of any token or password.
     pub fn set_token_verifier(&self, verifier: Option<Arc<dyn TokenVerifier>>) {
-        self.authenticator().set_verifier(verifier);
+        self.set_logins(None, verifier);
+    }
+
+    /// Combines [`Self::set_token_verifier`] and, if `access` is given, [`Self::set_access`]. No
+    /// session loses a permission between the two changes.
+    pub fn set_logins(
+        &self,
+        access: Option<Access>,
+        verifier: Option<Arc<dyn TokenVerifier>>,
+    ) -> Revoked {
+        self.authenticator().set_logins(access, verifier)
+    }
+
+    /// Returns the counts of failed logins, and the state of the keys for JWTs.
+    pub fn login_status(&self) -> crate::access::LoginStatus {
+        self.authenticator().status()
     }
 
     /// Returns the current limits and quotas.

@@ -47,7 +47,21 @@ impl Logins {
 
     /// Like [`Broker::set_token_verifier`], for all brokers of the node.
     pub fn set_token_verifier(&self, verifier: Option<Arc<dyn TokenVerifier>>) {
-        self.authenticator.set_verifier(verifier);
+        self.set_logins(None, verifier);
+    }
+
+    /// Like [`Broker::set_logins`], for all brokers of the node.
+    pub fn set_logins(
+        &self,
+        access: Option<Access>,
+        verifier: Option<Arc<dyn TokenVerifier>>,
+    ) -> Revoked {
+        self.authenticator.set_logins(access, verifier)
+    }
+
+    /// Like [`Broker::login_status`], also on a node that leads no shard.
+    pub fn login_status(&self) -> crate::access::LoginStatus {
+        self.authenticator.status()
     }
 
     /// Returns the listener's anonymous user, if it admits clients from `source`. It must be used

@@ -87,11 +87,17 @@ impl Shard {
         [before, basis]: [&Arc<Principal>; 2],
         revoked: &mut Revoked,
     ) {
+        // The grants of another node's JWT, and those of a will, never change.
+        if basis.origin == Origin::Jwt(None) && before == basis {
+            return;
+        }
         let Some(outbox) = self.lock().outbox_of(session) else { return };
         let now = self.authenticator().directory().current(basis);
         // Other nodes do not know the token, and keep the grants that its links were opened with.
         let is_fixed = matches!(basis.origin, Origin::Jwt(_)) && self.partition.get().is_some();
-        let refusal = match now.map(|now| now.of_client(&outbox.client().id)) {
+        let Some((_, _, namespace)) = self.lock().engine.principal_of(session) else { return };
+        let now = now.map(|now| now.of_client(&outbox.client().id));
+        let refusal = match now.map(|now| now.in_namespace(namespace.as_str())) {
             Some(now) if now == *before => return,
             Some(now) if is_fixed && now.grants != before.grants => Refusal::PermissionsChanged,
             Some(now) => {

@@ -206,11 +206,31 @@ impl Caller {
         session.map_err(|_| self.not_admitted(Refusal::NotAllowed, name))
     }
 
+    /// Returns the namespace of each grant. For a pattern, that is the first one that matches.
+    fn granted_namespaces(&self) -> Vec<String> {
+        let namespace = |grant: &courant::Grant| match &grant.namespace {
+            None => Some(NAMESPACE_DEFAULT.to_owned()),
+            Some(name) if !grant.has_namespace_pattern() => Some(name.to_string()),
+            Some(_) => {
+                let (broker, all) = (&self.connection.gate.broker, Principal::unrestricted(""));
+                let lister = broker.internal_session(NAMESPACE_DEFAULT, &all.into(), self.client());
+                let (mut lister, mut after) = (lister.ok()?, None::<String>);
+                loop {
+                    let part = lister.session().namespaces(after.as_deref(), 1000).ok()?;
+                    match part.items.iter().find(|it| grant.covers(it.0.as_str())) {
+                        Some((name, ())) => return Some(name.to_string()),
+                        None => after = Some(part.more?.to_string()),
+                    }
+                }
+            }
+        };
+        self.principal.grants.iter().filter_map(namespace).collect()
+    }
+
     /// Starts a session in any namespace that the user may enter, if one exists.
     pub(crate) fn any_session(&self) -> Result<Option<Session>, Problem> {
-        for grant in self.principal.grants.iter() {
-            let namespace = grant.namespace.as_ref().map_or(NAMESPACE_DEFAULT, |it| it.as_str());
-            match self.session_in(namespace) {
+        for namespace in self.granted_namespaces() {
+            match self.session_in(&namespace) {
                 Err(problem) if problem.number == Refusal::NoSuchNamespace.number() => {}
                 session => return session.map(Some),
             }
@@ -225,8 +245,8 @@ impl Caller {
         if may_enter(&self.namespace) {
             return self;
         }
-        let granted = self.principal.grants.iter().filter_map(|grant| grant.namespace.as_ref());
-        let mut own = granted.map(courant::Name::as_str).filter(|name| may_enter(name));
+        let granted = self.granted_namespaces();
+        let mut own = granted.iter().map(String::as_str).filter(|name| may_enter(name));
         let existing = own.clone().find(|name| self.session_in(name).is_ok());
         if let Some(name) = existing.or_else(|| own.next()).map(str::to_owned) {
             self.namespace = name;

@@ -8,7 +8,7 @@ use super::v1::cluster::{ClusterNode, ShardCount, StatusQuery, StatusReply, allo
 use super::{dashboard, health, metrics, node_metrics, problem, tags};
 use crate::net::acceptor::Port;
 use crate::net::log::Stranger;
-use crate::telemetry::metrics::{gather, of_cluster};
+use crate::telemetry::metrics::{gather, of_cluster, of_logins};
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse, Response};
@@ -175,13 +175,14 @@ impl User {
 /// Returns the metrics of the shards that this node leads, and those of the cluster.
 async fn cluster_metrics(user: User) -> Result<Response, Problem> {
     let status = user.status()?;
-    let User { context: Context { brokers, .. }, principal, .. } = user;
-    let mut page = String::new();
-    if !brokers.is_empty() {
+    let User { context: Context { brokers, logins, .. }, principal, .. } = user;
+    let mut page = if brokers.is_empty() {
+        metrics::page(of_logins(&logins.login_status()))
+    } else {
         let is_visible = move |it: &str| principal.may_with_all(Operation::Inspect, it);
         let write = move || metrics::page(gather(&brokers, is_visible));
-        page = tokio::task::spawn_blocking(write).await.map_err(|_| Refusal::Closing)?;
-    }
+        tokio::task::spawn_blocking(write).await.map_err(|_| Refusal::Closing)?
+    };
     page.push_str(&metrics::page(of_cluster(&status)));
     page.push_str(&metrics::page(node_metrics::of_shards(&status)));
     Ok((metrics::TEXT_FORMAT, page).into_response())

@@ -1,68 +1,87 @@
-//! Turns the verified claims of a token into a user name and roles.
+//! Finds the audience, the user name and the roles in the verified claims of a token.
 
 use super::JwtOptions;
-use super::keys::Key;
-use crate::amqp::permission::{self, Permission};
-use crate::clock;
-use courant::access::Claims;
-use courant_wire::admin::Role;
-use percent_encoding::percent_decode_str;
 use serde_json::Value;
-use std::sync::{Arc, Weak};
 
-pub(super) const EXPIRED: &str = "it has expired";
+/// The claims that OAuth 2.0 defines as space-separated lists.
+pub(super) const SCOPE_CLAIMS: [&str; 2] = ["scope", "scp"];
 
-/// Returns the strings of a claim, which is a list or a string with spaces.
-fn words(claim: &Value) -> impl Iterator<Item = &str> + Clone {
-    let list = claim.as_array().into_iter().flatten().filter_map(Value::as_str);
-    list.chain(claim.as_str().unwrap_or_default().split_whitespace())
+/// Parts of a token that grant nothing although they seem meant to, each with the reason.
+pub(super) type Ignored = Vec<(String, &'static str)>;
+
+/// Returns the values of a claim, which is given by its name, as a JSON pointer, or as a path with
+/// dots. A path continues in every item of a list.
+pub(super) fn find<'a>(claims: &'a Value, name: &str) -> Vec<&'a Value> {
+    if let Some(value) = claims.get(name).or_else(|| claims.pointer(name)) {
+        return vec![value];
+    }
+    name.split('.').fold(vec![claims], |found, step| {
+        found.into_iter().flat_map(items).filter_map(|it| it.get(step)).collect()
+    })
 }
 
-pub(super) fn read(
-    options: &JwtOptions,
-    claims: &Value,
-    key: &Arc<Key>,
-) -> Result<Claims, &'static str> {
-    // The library's leeway is meant only for `nbf`.
-    let expires =
-        claims["exp"].as_f64().and_then(|it| std::time::Duration::try_from_secs_f64(it).ok());
-    let expires_ms = expires.and_then(|it| u64::try_from(it.as_millis()).ok());
-    let expires_ms = expires_ms.filter(|it| *it > clock::wall_ms()).ok_or(EXPIRED)?;
-    let name =
-        claims[options.user_claim.as_deref().unwrap_or("sub")].as_str().filter(|it| !it.is_empty());
-    let user = name.map(|it| format!("{}{it}", options.user_prefix));
-    let user = user.filter(|it| courant::Name::check(it.as_bytes()).is_ok());
-    let user = user.ok_or("its user_claim is missing, or is not a valid user name")?;
-    let values = claims.pointer(options.roles_claim.as_deref().unwrap_or("/roles"));
-    let values = values.into_iter().flat_map(words).chain(["*"]);
-    let mut roles: Vec<_> =
-        values.filter_map(|it| options.roles.get(it)).flatten().cloned().collect();
-    let scopes = words(&claims["scope"]).filter(|_| options.rabbitmq_scopes);
-    let scopes = scopes
-        .filter_map(|it| it.strip_prefix(&options.audience)?.strip_prefix('.')?.split_once(':'));
-    let tags = scopes.clone().filter(|(kind, _)| *kind == "tag");
-    let tags = tags.filter_map(|(_, tag)| permission::TAGS.iter().find(|it| it.0 == tag));
-    roles.extend(tags.map(|it| it.1.to_owned()));
-    roles.sort();
-    roles.dedup();
-    let scopes = scopes.filter_map(role_of_scope).collect();
-    Ok(Claims { user, roles, scopes, expires_ms, key: Arc::downgrade(key) as Weak<Key> })
+fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
 }
 
-/// Converts `RabbitMQ`'s scope `KIND:VHOST/PATTERN`. One that limits routing keys grants nothing.
-fn role_of_scope((kind, scope): (&str, &str)) -> Option<Role> {
-    let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let (vhost, pattern) = scope.split_once('/')?;
-    let pattern =
-        Some(pattern.strip_suffix("/*").unwrap_or(pattern)).filter(|it| !it.contains('/'))?;
-    let parts: Vec<_> =
-        pattern.split('*').map(|it| fancy_regex::escape(&decode(it)).into_owned()).collect();
-    let of =
-        |wanted| if kind == wanted { format!("^{}$", parts.join(".*")) } else { String::new() };
-    let (configure, write, read) = (of("configure"), of("write"), of("read"));
-    let permission =
-        Permission { user: String::new(), vhost: decode(vhost), configure, write, read };
-    let mut role = permission::role(&permission, &[], &mut Vec::new());
-    role.namespace.take_if(|_| vhost == "*");
-    Some(role)
+/// Returns the strings of a list, or the parts of one string.
+pub(super) fn strings<'a>(value: &'a Value, separator: Option<&str>) -> Vec<&'a str> {
+    match value.as_str().zip(separator) {
+        Some((text, separator)) => text.split(separator).map(str::trim).collect(),
+        None => items(value).iter().filter_map(Value::as_str).collect(),
+    }
+}
+
+fn names<'a>(configured: &'a [String], default: &'a str) -> Vec<&'a str> {
+    configured.iter().map(String::as_str).chain(configured.is_empty().then_some(default)).collect()
+}
+
+/// Checks the first audience claim that the token has.
+pub(super) fn check_audience(options: &JwtOptions, claims: &Value) -> Result<(), String> {
+    let names = names(&options.audience_claim, "aud");
+    let Some((name, value)) = names.iter().find_map(|it| Some((it, find(claims, it).pop()?)))
+    else {
+        return Err(format!("it lacks the claim {}. Check audience_claim", names.join(" or ")));
+    };
+    let given = strings(value, SCOPE_CLAIMS.contains(name).then_some(" "));
+    if options.audience.iter().any(|it| given.contains(&it.as_str())) {
+        return Ok(());
+    }
+    Err(format!("its {name} claim is not the configured audience, but {}", given.join(", ")))
+}
+
+/// Returns the name from the first user claim that the token has.
+pub(super) fn user(options: &JwtOptions, claims: &Value) -> Result<String, String> {
+    let names = names(&options.user_claim, "sub");
+    let mut values = names.iter().flat_map(|it| find(claims, it)).filter_map(Value::as_str);
+    let user = values.find(|it| !it.is_empty()).map(|it| format!("{}{it}", options.user_prefix));
+    user.filter(|it| courant::Name::check(it.as_bytes()).is_ok()).ok_or_else(|| {
+        format!("its user_claim ({}) is missing, or is not a valid user name", names.join(", "))
+    })
+}
+
+/// Returns the roles that the values of all role claims are mapped to.
+pub(super) fn roles(options: &JwtOptions, claims: &Value, ignored: &mut Ignored) -> Vec<String> {
+    let is_mapped = |value: &str| options.roles.contains_key(value);
+    let mut values = vec!["*"];
+    for name in names(&options.roles_claim, "roles") {
+        let bare = name.trim_start_matches('/');
+        let separator = SCOPE_CLAIMS.contains(&bare).then_some(" ");
+        let separator = separator.or(options.roles_separator.as_deref());
+        for value in find(claims, name) {
+            values.extend(strings(value, separator));
+            if let Some(text) = value.as_str().filter(|it| separator.is_none() && !is_mapped(it))
+                && text.split([' ', ',']).any(is_mapped)
+            {
+                let reason = "it counts as one group. If it is a list, set roles_separator";
+                ignored.push((text.to_owned(), reason));
+            }
+        }
+        // Entra ID does this for a user with more than 200 groups.
+        if claims["_claim_names"].get(bare).is_some() {
+            let reason = "the provider sent a link in place of this claim. Send fewer values";
+            ignored.push((bare.to_owned(), reason));
+        }
+    }
+    values.into_iter().filter_map(|it| options.roles.get(it)).flatten().cloned().collect()
 }

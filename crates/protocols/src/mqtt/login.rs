@@ -27,17 +27,35 @@ pub(super) async fn log_in<'a>(
         Err(_) if split.is_some() && names_a_user() => Err(Refusal::LoginUnavailable)?,
         principal => principal?,
     };
-    // Some clients send any name with a JWT, also one with a colon.
-    if principal.has_jwt() && !principal.may_enter(namespace) {
-        namespace = "/";
+    let client = || Client { door: "mqtt", source: Some(source), ..Client::default() };
+    if let Some(name) = connect.user.filter(|_| split.is_some() && principal.has_jwt()) {
+        let other = namespace_before_user(name, &principal.name);
+        if !principal.may_enter(namespace) {
+            // Some clients send any name with a JWT, also one with a colon.
+            namespace = other.unwrap_or("/");
+        } else if let Some(other) = other {
+            // In a cluster, only the leader knows whether a namespace exists.
+            let probe = broker.admit(namespace, &principal, Box::new(courant::Discard(client())));
+            if matches!(Box::pin(probe).await, Err(Refusal::NoSuchNamespace)) {
+                namespace = other;
+            }
+        }
     }
     // Taking the client ID would reveal whether it is in use. The session only logs the denial.
     if !principal.may_enter(namespace) {
-        let client = Client { door: "mqtt", source: Some(source), ..Client::default() };
-        drop(broker.internal_session(namespace, &principal, client));
+        drop(broker.internal_session(namespace, &principal, client()));
         return Err(not_admitted(Refusal::NotAllowed, &principal.name, namespace));
     }
     Ok((principal, namespace))
+}
+
+/// Returns the namespace that a name selects if its last colon belongs to the user of a JWT, as in
+/// `system:serviceaccount:shop:mailer`. The name may lack the user's prefix, or be another claim.
+fn namespace_before_user<'a>(name: &'a str, user: &str) -> Option<&'a str> {
+    let splits = name.match_indices(':').map(|(at, _)| (&name[..at], &name[at + 1..]));
+    let mut splits = std::iter::once(("/", name)).chain(splits);
+    let own = splits.find(|(_, rest)| user.ends_with(rest) && rest.contains(':'));
+    own.map(|it| it.0).or((name.matches(':').count() > 1).then_some("/"))
 }
 
 async fn authenticate(
@@ -55,6 +73,8 @@ async fn authenticate(
     let password = std::str::from_utf8(password).map_err(|_| Refusal::BadCredentials)?;
     let certified = writer.certified();
     let credentials = match (user, certified.as_deref()) {
+        // MQTT 5 allows a password without a name, and a JWT needs none.
+        (None, None) if password.starts_with("eyJ") => Credentials::Token(password),
         (None, None) => Credentials::None,
         (user, Some(name)) if user.is_none_or(|user| user == name) => {
             Credentials::Certificate(name)

@@ -163,7 +163,7 @@ impl MqttOutlet {
         (client, principal, namespace): (Client, &Arc<Principal>, Name),
         agreed: Agreed,
     ) -> Self {
-        let principal = principal.of_client(&client.id);
+        let principal = principal.of_client(&client.id).in_namespace(namespace.as_str());
         let (sending, topic, properties) = (Sending::new(socket), Vec::new(), Vec::new());
         let (aliases, held) = (HashMap::new(), Held::default());
         Self {

@@ -26,7 +26,10 @@ impl Trust {
                 let text = format!("cannot use {} as {key}: {cause}", file.display());
                 io::Error::new(ErrorKind::InvalidInput, text)
             };
-            for certificate in CertificateDer::pem_file_iter(file).map_err(|it| invalid(&it))? {
+            let text = std::fs::read(file).map_err(|it| invalid(&it))?;
+            // A byte order mark would hide the first certificate.
+            let text = text.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&text);
+            for certificate in CertificateDer::pem_slice_iter(text) {
                 let certificate = certificate.map_err(|it| invalid(&it))?;
                 RootCertStore::empty().add(certificate.clone()).map_err(|it| invalid(&it))?;
                 configured.push(certificate);

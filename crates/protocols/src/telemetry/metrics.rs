@@ -6,6 +6,7 @@
 //! In a cluster with several shards, a node reports the shards that it leads. Their samples have a
 //! `shard` label, except those that describe the process.
 
+use courant::access::{KeyStatus, LoginStatus};
 use courant::cluster::{ClusterStatus, NodeRole, NodeStatus};
 use courant::queue_role::QueueContents;
 use courant::{Alarm, Broker, Histogram, QueueMetrics, Reading};
@@ -19,11 +20,15 @@ const QUEUES_MAX: usize = 10_000;
 const PROTOCOLS: [&str; 6] = ["amqp", "binary", "grpc", "http", "mqtt", "text"];
 
 /// The metrics that all shards of a node have in common.
-const OF_PROCESS: [&str; 7] = [
+const OF_PROCESS: [&str; 11] = [
     "courant_audit_failures_total",
     "courant_build_info",
     "courant_cpu_seconds_total",
     "courant_disk_free_bytes",
+    "courant_jwt_key_age_seconds",
+    "courant_jwt_key_fetch_failures_total",
+    "courant_jwt_keys",
+    "courant_login_failures_total",
     "courant_memory_bytes",
     "courant_resident_bytes",
     "courant_tls_certificate_expiry_timestamp_seconds",
@@ -147,7 +152,25 @@ pub(crate) fn gather(brokers: &[Broker], is_visible: impl Fn(&str) -> bool) -> V
             }
         }
     }
+    all.extend(brokers.iter().take(1).flat_map(|it| of_logins(&it.login_status())));
     all
+}
+
+/// Returns the metrics of logins, which a node has even if it leads no shard.
+pub(crate) fn of_logins(status: &LoginStatus) -> Vec<Metric> {
+    let per_issuer = |name: &str, help: &str, value: fn(&KeyStatus) -> u64| {
+        let samples = status.issuers.iter().map(|it| (label("issuer", &it.issuer), value(it)));
+        Metric::new(name, help, samples)
+    };
+    let failures = status.failures.iter().map(|(it, count)| (label("reason", it.as_str()), *count));
+    let age =
+        per_issuer("jwt_key_age_seconds", "Time since the keys were fetched.", |it| it.age_ms);
+    vec![
+        Metric::new("login_failures_total", "Logins with credentials that failed.", failures),
+        per_issuer("jwt_keys", "Usable signing keys of an issuer.", |it| it.keys),
+        Metric { scale: 1_000, ..age },
+        per_issuer("jwt_key_fetch_failures_total", "Failed fetches of keys.", |it| it.failures),
+    ]
 }
 
 fn label(name: &'static str, value: &str) -> Labels {

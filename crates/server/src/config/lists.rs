@@ -26,6 +26,10 @@ pub(super) enum Cell<T> {
     Word(fn(&mut T) -> &mut String),
     /// A `Word` for an optional field.
     MaybeWord(fn(&mut T) -> &mut Option<String>),
+    /// A `Word`, or a list of at least one.
+    Words(fn(&mut T) -> &mut Vec<String>),
+    /// A table of plain values, as text.
+    Pairs(fn(&mut T) -> &mut BTreeMap<String, String>),
     /// True or false.
     Switch(fn(&mut T) -> &mut bool),
     /// True or false. If it is true, the string is added to the list.
@@ -64,6 +68,23 @@ impl<T: Default> Cell<T> {
             }
             (Self::Word(at), _) => text.trim().clone_into(at(entry)),
             (Self::MaybeWord(at), _) => *at(entry) = Some(text.trim().to_owned()),
+            (Self::Words(at), _) => {
+                let nodes = match node {
+                    Node::List(nodes) if !nodes.is_empty() => &nodes[..],
+                    _ => std::slice::from_ref(node),
+                };
+                for node in nodes {
+                    let mut word = String::new();
+                    Cell::Word(|it| it).set(&mut word, node)?;
+                    at(entry).push(word);
+                }
+            }
+            (Self::Pairs(at), Node::Table(table))
+                if !table.iter().any(|it| matches!(it.1, Node::List(_) | Node::Table(_))) =>
+            {
+                at(entry).extend(table.iter().map(|(key, node)| (key.clone(), node.to_text())));
+            }
+            (Self::Pairs(_), _) => return Err(wrong(node.kind(), "a table of strings")),
             (Self::Switch(at), _) => {
                 *at(entry) = switch(&text).ok_or_else(|| wrong(shown, "true or false"))?;
             }

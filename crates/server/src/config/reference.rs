@@ -63,6 +63,8 @@ fn columns<T>(page: &mut String, columns: &[Column<T>]) {
             Cell::Text(_) | Cell::MaybeText(_) | Cell::Word(_) | Cell::MaybeWord(_) => "string",
             Cell::Texts(_) => "list of strings",
             Cell::Switch(_) | Cell::Flag(..) => "boolean",
+            Cell::Words(_) => "string or list",
+            Cell::Pairs(_) => "table of strings",
             Cell::Lists(_) => "table of lists",
             Cell::Time(..) => "duration",
         };

@@ -75,7 +75,7 @@ impl Assembly {
             Some(cluster) => Backend::cluster(settings, cluster, access, tasks).await?,
             None => Backend::standalone(settings, access, tasks).await?,
         };
-        backend.set_issuers(issuers);
+        backend.set_logins(settings, None, issuers);
         let mut binder = Binder { needed: &needed, additional: Vec::new() };
         let started = async {
             let listeners = binder.listen(&backend, settings, certificate).await?;

@@ -151,22 +151,20 @@ impl Backend {
         }
     }
 
-    /// Replaces the users with `access`, which was built from `settings`.
-    pub(crate) fn set_access(&self, settings: &Settings, access: Access) -> Revoked {
+    /// Replaces the identity providers, and the users if `access` is given. Both were built from
+    /// `settings`.
+    pub(crate) fn set_logins(
+        &self,
+        settings: &Settings,
+        access: Option<Access>,
+        issuers: Issuers,
+    ) -> Revoked {
         match self {
-            Self::Standalone { broker, .. } => broker.set_access(access),
+            Self::Standalone { broker, .. } => broker.set_logins(access, issuers.start()),
             Self::Cluster { node, terms } => {
                 node.set_users(&describe_users(settings), settings.is_open());
-                terms.logins.set_access(access)
+                terms.logins.set_logins(access, issuers.start())
             }
-        }
-    }
-
-    /// Starts to accept the tokens of these identity providers, in place of any others.
-    pub(crate) fn set_issuers(&self, issuers: Issuers) {
-        match self {
-            Self::Standalone { broker, .. } => broker.set_token_verifier(issuers.start()),
-            Self::Cluster { terms, .. } => terms.logins.set_token_verifier(issuers.start()),
         }
     }
 

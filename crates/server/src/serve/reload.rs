@@ -119,7 +119,11 @@ impl Reload {
             }
         };
         let level = self.in_force.settings.log_level;
-        let anonymous = self.in_force.settings.anonymous.rules();
+        let (before, after) = (&self.in_force.settings, &new.settings);
+        let has_new_issuers = before.jwt != after.jwt;
+        let has_new_access = before.access != after.access
+            || before.anonymous.rules() != after.anonymous.rules()
+            || before.tls_client_authorities.is_some() != after.tls_client_authorities.is_some();
         let mut differences = take(&mut self.in_force, &new);
         if self.in_force.settings.outboxes != new.settings.outboxes {
             differences.waiting.push("outboxes: the changed list".to_owned());
@@ -131,18 +135,15 @@ impl Reload {
         // These come first, so that a new anonymous user does not apply to a new proxy's address.
         let proxies = self.in_force.settings.trusted_proxies().unwrap_or_default();
         assembly.listeners().for_each(|it| it.set_trusted_proxies(proxies.clone()));
-        if self.in_force.settings.access != new.settings.access
-            || anonymous != new.settings.anonymous.rules()
-        {
-            self.in_force.settings.access = new.settings.access;
-            let Revoked { changed, closed } =
-                assembly.backend().set_access(&self.in_force.settings, access);
+        let settings = &mut self.in_force.settings;
+        (settings.access, settings.jwt) = (new.settings.access, new.settings.jwt);
+        let Revoked { changed, closed } =
+            assembly.backend().set_logins(settings, has_new_access.then_some(access), issuers);
+        if has_new_access || has_new_issuers {
             let AccessOptions { users, roles } = &self.in_force.settings.access;
             let (users, roles) = (users.len(), roles.len());
             tracing::info!(users, roles, changed, closed, "configuration: users and roles updated");
         }
-        self.in_force.settings.jwt = new.settings.jwt;
-        assembly.backend().set_issuers(issuers);
         self.tls_files = tls_files;
         if self.set_tls(assembly, certificate.as_ref()) && certificate.is_some() {
             tracing::info!("configuration: certificate reloaded");

@@ -28,7 +28,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ .Values.automountServiceAccountToken | default false }}
       # Service links would add unrelated variables that begin with COURANT_.
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ add .Values.drainSeconds 20 }}

@@ -61,8 +61,14 @@ impl Hello {
 
     /// Describes the session of a client.
     pub(crate) fn of(namespace: &str, principal: &Principal, client: &Client) -> Self {
-        let grant =
-            |it: &Grant| Some((it.namespace.clone(), it.pattern.exact_text()?, it.operations));
+        let grant = |it: &Grant| {
+            let mut only = it.namespace.clone();
+            // Only valid names can be sent, and a link works in one namespace.
+            if it.has_namespace_pattern() {
+                only = Some(Name::new(namespace.as_bytes()).ok().filter(|_| it.covers(namespace))?);
+            }
+            Some((only, it.pattern.exact_text()?, it.operations))
+        };
         let grants = || principal.grants.iter().filter_map(grant).collect();
         let permissions = match principal.origin {
             Origin::Credential(_) => Permissions::OfUser,

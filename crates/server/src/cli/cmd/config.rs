@@ -202,7 +202,7 @@ fn table(config: &Config) -> String {
         let _ = writeln!(text, "role {name}{mark}: namespace {namespace}; {lists}");
     }
     for jwt in &config.settings.jwt {
-        let _ = writeln!(text, "jwt {}: audience {}", jwt.issuer, jwt.audience);
+        let _ = writeln!(text, "jwt {}: audience {}", jwt.issuer, jwt.audience.join(", "));
     }
     for outbox in &config.settings.outboxes {
         let [_, rest @ ..] = outbox.shown();

@@ -73,7 +73,7 @@ fn only_mapped_claim_values_grant_roles() {
     let (provider, site) = start("user_claim = 'name'\nuser_prefix = 'id:'\nroles_claim = '/a/b'");
     for (values, may, is_admin) in [
         (json!(["other", "staff"]), 4, false),
-        (json!("other ops"), 4, true),
+        (json!("ops"), 4, true),
         (json!(["root", "admin", "member", "*"]), 0, false),
     ] {
         let token = provider.token(&json!({"name": "root", "roles": "ops", "a": {"b": values}}));

@@ -1,13 +1,17 @@
 //! Stored users, tokens, JWTs and the audit log.
 
 mod audit;
+mod claims;
 mod cluster;
 mod consumers;
 mod escalation;
 mod imports;
 mod jwt;
+mod keys;
 mod namespaces;
 mod provider;
+mod recipes;
+mod reload;
 mod revocation;
 mod secrets;
 mod stored;

@@ -1,7 +1,7 @@
 //! An identity provider on the loopback interface, with discovery and a key set.
 
-use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::io::{BufRead as _, BufReader, Read, Write};
+use std::net::TcpListener;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -9,6 +9,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, EncodingKey};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
 use super::Login;
@@ -38,7 +41,7 @@ impl Key {
         Self { id, algorithm, private }
     }
 
-    fn public(&self) -> Value {
+    pub(super) fn public(&self) -> Value {
         let mut jwk = json!(Jwk::from_encoding_key(&self.private, self.algorithm).unwrap());
         jwk["kid"] = self.id.into();
         jwk
@@ -58,7 +61,7 @@ impl Key {
 }
 
 /// Adds the fields of `changes` to an object, and removes those that are null.
-fn merged(mut object: Value, changes: &Value) -> Value {
+pub(super) fn merged(mut object: Value, changes: &Value) -> Value {
     let fields = object.as_object_mut().unwrap();
     fields.extend(changes.as_object().unwrap().clone());
     fields.retain(|_, value| !value.is_null());
@@ -75,6 +78,10 @@ struct State {
     /// The key set, or `None` during an outage.
     keys: Option<Vec<Value>>,
     requests: usize,
+    /// A text that the head of every request must contain.
+    required: String,
+    /// Further fields of the discovery document.
+    announced: Option<Value>,
 }
 
 pub(super) struct Provider {
@@ -82,26 +89,80 @@ pub(super) struct Provider {
     /// The key that it publishes at first.
     pub(super) key: Key,
     state: Arc<Mutex<State>>,
+    files: tempfile::TempDir,
+}
+
+/// Returns a self-signed certificate for 127.0.0.1, followed by its key.
+pub(super) fn certificate(name: &str) -> String {
+    let mut params = rcgen::CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.distinguished_name.push(rcgen::DnType::CommonName, name);
+    let key = rcgen::KeyPair::generate().unwrap();
+    params.self_signed(&key).unwrap().pem() + &key.serialize_pem()
 }
 
 impl Provider {
     pub(super) fn start() -> Self {
+        Self::listen(None)
+    }
+
+    /// Starts a provider whose certificate is in the file `ca.crt`.
+    pub(super) fn with_tls() -> Self {
+        let pem = certificate("provider");
+        let chain = vec![CertificateDer::from_pem_slice(pem.as_bytes()).unwrap()];
+        let key = PrivateKeyDer::from_pem_slice(pem.as_bytes()).unwrap();
+        let tls = ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
+        let this = Self::listen(Some(Arc::new(tls.unwrap())));
+        std::fs::write(this.path("ca.crt"), pem).unwrap();
+        this
+    }
+
+    fn listen(tls: Option<Arc<ServerConfig>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let issuer = format!("http://{}", listener.local_addr().unwrap());
-        let this = Self { issuer, key: Key::new("first", Algorithm::ES256), state: Arc::default() };
+        let scheme = if tls.is_some() { "https" } else { "http" };
+        let issuer = format!("{scheme}://{}", listener.local_addr().unwrap());
+        let (key, files) = (Key::new("first", Algorithm::ES256), tempfile::tempdir().unwrap());
+        let this = Self { issuer, key, state: Arc::default(), files };
         this.publish(&[&this.key]);
         let (issuer, state) = (this.issuer.clone(), Arc::clone(&this.state));
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                respond(&stream, &issuer, &state);
+                match tls.clone().map(|it| ServerConnection::new(it).unwrap()) {
+                    Some(tls) => respond(StreamOwned::new(tls, stream), &issuer, &state),
+                    None => respond(stream, &issuer, &state),
+                };
             }
         });
         this
     }
 
+    /// Returns the path of a file in the provider's temporary directory.
+    pub(super) fn path(&self, name: &str) -> String {
+        format!("{}/{name}", self.files.path().display())
+    }
+
     /// Replaces the key set.
     pub(super) fn publish(&self, keys: &[&Key]) {
-        self.state.lock().unwrap().keys = Some(keys.iter().map(|it| it.public()).collect());
+        self.publish_json(keys.iter().map(|it| it.public()).collect());
+    }
+
+    pub(super) fn publish_json(&self, keys: Vec<Value>) {
+        self.state.lock().unwrap().keys = Some(keys);
+    }
+
+    /// Adds fields to the discovery document.
+    pub(super) fn announce(&self, fields: Value) {
+        self.state.lock().unwrap().announced = Some(fields);
+    }
+
+    /// Denies requests without this header.
+    pub(super) fn require(&self, header: &str) {
+        header.clone_into(&mut self.state.lock().unwrap().required);
+    }
+
+    /// Requires a bearer token, and writes it to the file `token`.
+    pub(super) fn require_token(&self, token: &str) {
+        std::fs::write(self.path("token"), format!("{token}\r\n")).unwrap();
+        self.require(&format!("authorization: Bearer {token}"));
     }
 
     /// Stops responding. The port stays bound, so that no other test gets it.
@@ -135,18 +196,27 @@ impl Provider {
     }
 }
 
-fn respond(mut stream: &TcpStream, issuer: &str, state: &Mutex<State>) -> Option<()> {
+pub(super) fn read_head(stream: impl Read) -> String {
     let lines = BufReader::new(stream).lines().map_while(Result::ok);
-    let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+    lines.take_while(|line| !line.is_empty()).collect::<Vec<_>>().join("\n")
+}
+
+fn respond(mut stream: impl Read + Write, issuer: &str, state: &Mutex<State>) -> Option<()> {
+    let head = read_head(&mut stream);
     let mut state = state.lock().unwrap();
     state.requests += 1;
     let keys = state.keys.as_ref()?;
-    let body = match head.first()?.split(' ').nth(1)? {
-        "/.well-known/openid-configuration" => {
-            json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys")})
+    let (status, body) = match head.split(' ').nth(1)? {
+        _ if !head.contains(&state.required) => ("401 Unauthorized", json!({})),
+        "/keys" | "/openid/v1/jwks" => ("200 OK", json!({"keys": keys})),
+        path => {
+            let base = path.strip_suffix("/.well-known/openid-configuration")?;
+            let (issuer, keys) = (format!("{issuer}{base}"), format!("{issuer}/keys"));
+            let about = json!({"issuer": issuer, "jwks_uri": keys});
+            ("200 OK", state.announced.iter().fold(about, merged))
         }
-        "/keys" => json!({"keys": keys}),
-        _ => return None,
     };
-    write!(stream, "HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}").ok()
+    let body = body.to_string();
+    let head = format!("HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {}", body.len());
+    stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).and(stream.flush()).ok()
 }
