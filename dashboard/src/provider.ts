@@ -1,4 +1,4 @@
-/** The requests to an identity provider: OpenID Connect's authorization code flow with PKCE. */
+/** The requests to an identity provider: OpenID Connect's code flow, or its implicit flow. */
 /*! oauth4webapi, Copyright (c) 2022 Filip Skokan, MIT License */
 import * as oauth from "oauth4webapi";
 
@@ -7,12 +7,16 @@ export interface Provider {
   issuer: string;
   client_id: string;
   scopes: string;
+  /** A node of an earlier release omits these. */
+  token?: "access" | "id" | "id-implicit";
+  parameters?: Record<string, string>;
 }
 
 /** A provider and its discovery document. */
 export interface Connection {
   server: oauth.AuthorizationServer;
   client: oauth.Client;
+  token: Provider["token"];
 }
 
 /** The values that tie the provider's response to the tab that started the login. */
@@ -22,7 +26,12 @@ export interface Attempt extends Connection {
   nonce?: string;
 }
 
-export type Tokens = oauth.TokenEndpointResponse;
+export interface Tokens {
+  /** The token for the broker. */
+  access: string;
+  refresh?: string | undefined;
+  lifetimeS: number | undefined;
+}
 
 const TIMEOUT_MS = 10_000;
 
@@ -65,7 +74,7 @@ async function send(url: string, { method, headers, redirect, body }: Sent): Pro
 export async function authorize(provider: Provider, forcesLogin: boolean): Promise<[URL, Attempt]> {
   // PKCE needs SHA-256, which browsers offer only in a secure context.
   if (!isSecureContext) throw new Error("single sign-on requires HTTPS. Open this page over HTTPS");
-  const { client_id, scopes } = provider;
+  const { client_id, scopes, token } = provider;
   const issuer = secure(provider.issuer, "issuer");
   const found = await oauth.discoveryRequest(issuer, optionsFor(provider.issuer, "issuer"));
   const server = await oauth.processDiscoveryResponse(issuer, found);
@@ -74,37 +83,68 @@ export async function authorize(provider: Provider, forcesLogin: boolean): Promi
   const verifier = oauth.generateRandomCodeVerifier();
   const nonce = has("openid") && { nonce: oauth.generateRandomNonce() };
   // OpenID Connect lets a provider ignore offline_access unless the request asks for consent.
-  const prompt = [forcesLogin && "login", has("offline_access") && "consent"].filter(Boolean);
+  const consent = has("offline_access") ? "consent" : "";
   const url = secure(server.authorization_endpoint, "authorization endpoint");
-  const query = {
+  const flow = token === "id-implicit" ? { response_type: "id_token" } : {
     response_type: "code",
+    code_challenge: await oauth.calculatePKCECodeChallenge(verifier),
+    code_challenge_method: "S256",
+  };
+  const query = {
+    // Entra ID accepts only one value.
+    prompt: forcesLogin ? "login" : consent,
+    ...provider.parameters,
+    ...flow,
     client_id,
     redirect_uri: redirectUri(),
     scope: scopes,
     state,
-    code_challenge: await oauth.calculatePKCECodeChallenge(verifier),
-    code_challenge_method: "S256",
     ...nonce,
-    ...(prompt.length > 0 && { prompt: prompt.join(" ") }),
   };
-  for (const [name, value] of Object.entries(query)) url.searchParams.set(name, value);
-  return [url, { server, client: { client_id }, state, verifier, ...nonce }];
+  for (const [name, value] of Object.entries(query)) if (value) url.searchParams.set(name, value);
+  return [url, { server, client: { client_id }, token, state, verifier, ...nonce }];
 }
 
-/** Checks the query with which the provider has redirected back, and redeems its code. */
+/** Reads an ID token without checking its signature and audience, which the broker does. */
+function readIdToken(access: string | null | undefined): [Tokens, oauth.IDToken] {
+  if (!access) throw new Error("the provider returned no ID token");
+  const payload = (access.split(".")[1] ?? "").replace(/-/g, "+").replace(/_/g, "/");
+  const claims = JSON.parse(atob(payload)) as oauth.IDToken;
+  return [{ access, lifetimeS: claims.exp - claims.iat }, claims];
+}
+
+function choose({ token }: Connection, all: oauth.TokenEndpointResponse): Tokens {
+  const refresh = all.refresh_token;
+  if (token === "id") return { ...readIdToken(all.id_token)[0], refresh };
+  return { access: all.access_token, refresh, lifetimeS: all.expires_in };
+}
+
+/** Returns the ID token of the implicit flow, if it answers this tab's request. */
+function acceptIdToken({ state, nonce }: Attempt, query: URLSearchParams): Tokens {
+  const foreign = new Error("the provider's response belongs to another login");
+  if (query.get("state") !== state) throw foreign;
+  if (query.has("error")) throw new oauth.AuthorizationResponseError("denied", { cause: query });
+  const [tokens, claims] = readIdToken(query.get("id_token"));
+  if (!nonce || claims.nonce !== nonce) throw foreign;
+  return tokens;
+}
+
+/** Checks the parameters with which the provider has redirected back, and redeems their code. */
 export async function redeem(attempt: Attempt, query: URLSearchParams): Promise<Tokens> {
+  if (attempt.token === "id-implicit") return acceptIdToken(attempt, query);
   const { server, client, state, verifier, nonce } = attempt;
   const checked = oauth.validateAuthResponse(server, client, query, state);
   const response = await oauth.authorizationCodeGrantRequest(server, client, oauth.None(), checked,
     redirectUri(), verifier, optionsFor(server.token_endpoint, "token endpoint"));
-  return oauth.processAuthorizationCodeResponse(server, client, response,
-    nonce ? { expectedNonce: nonce } : {});
+  return choose(attempt, await oauth.processAuthorizationCodeResponse(server, client, response,
+    nonce ? { expectedNonce: nonce } : {}));
 }
 
-export async function renew({ server, client }: Connection, token: string): Promise<Tokens> {
+export async function renew(connection: Connection, token: string): Promise<Tokens> {
+  const { server, client } = connection;
   const response = await oauth.refreshTokenGrantRequest(server, client, oauth.None(), token,
     optionsFor(server.token_endpoint, "token endpoint"));
-  return oauth.processRefreshTokenResponse(server, client, response);
+  return choose(connection, await oauth.processRefreshTokenResponse(server, client, response));
 }
 
 export async function revoke({ server, client }: Connection, token: string): Promise<void> {

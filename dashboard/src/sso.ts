@@ -41,12 +41,12 @@ function store(session: Session): void {
 
 /** The lifetime counts from the request, because the response may have been delayed. */
 function storeTokens(from: Connection, tokens: Tokens, sentAt: number, oldRefresh?: string): void {
-  const { server, client } = from;
-  const lifetime = Math.max(0, (tokens.expires_in ?? LIFETIME_S_DEFAULT) * 1000 - ROUNDING_MS);
+  const { server, client, token } = from;
+  const lifetime = Math.max(0, (tokens.lifetimeS ?? LIFETIME_S_DEFAULT) * 1000 - ROUNDING_MS);
   const expiresAt = sentAt + lifetime;
   const refreshAt = expiresAt - Math.min(MARGIN_MS, lifetime / 2);
-  const refresh = tokens.refresh_token ?? oldRefresh;
-  store({ server, client, access: tokens.access_token, refresh, refreshAt, expiresAt });
+  const refresh = tokens.refresh ?? oldRefresh;
+  store({ server, client, token, access: tokens.access, refresh, refreshAt, expiresAt });
 }
 
 /** Returns a short name for an issuer. It has the path only if another issuer has the same host. */
@@ -86,12 +86,15 @@ export async function startLogin(provider: Provider): Promise<void> {
 
 /** Completes the login if a provider has redirected to this page, and restores the route. */
 export async function finishLogin(): Promise<void> {
-  const query = new URLSearchParams(location.search);
-  if (!query.has("code") && !query.has("error")) return;
+  // The implicit flow responds in the fragment, where the dashboard's routes begin with a slash.
+  const fragment = /^#\w+=/.test(location.hash) && location.hash.slice(1);
+  const query = [location.search, fragment || ""].map((text) => new URLSearchParams(text))
+    .find((one) => ["code", "id_token", "error"].some((name) => one.has(name)));
+  if (!query) return;
   const started = sessionStorage.getItem(storageKey("attempt"));
   const [attempt, hash = ""] = JSON.parse(started ?? "[]") as [Attempt?, string?];
   sessionStorage.removeItem(storageKey("attempt"));
-  // The code must not stay in the browser's history.
+  // The code or token must not stay in the browser's history.
   history.replaceState(null, "", redirectUri() + hash);
   if (!attempt) {
     failure = stored() ? "" : "Cannot complete a login that this tab did not start. Log in again.";
@@ -190,7 +193,8 @@ export async function recover(isFirst: boolean): Promise<boolean> {
   const issuer = issuerName(session.server.issuer);
   if (isFirst) await refresh(session);
   if (stored()?.access !== session.access) return stored() !== null;
-  fail(session, `The broker rejected the access token from ${issuer}. It must be a JWT with the ` +
+  const kind = session.token?.startsWith("id") ? "ID" : "access";
+  fail(session, `The broker rejected the ${kind} token from ${issuer}. It must be a JWT with the ` +
     "configured audience, and must not name a local user. The broker's log has the reason.");
   return false;
 }

@@ -17,6 +17,8 @@ export class IdentityProvider {
   audience = "courant";
   /** Makes the next access tokens invalid at once, although `expires_in` is unchanged. */
   issuesExpired = false;
+  /** Replaces the nonce of the next ID tokens of the implicit flow. */
+  nonce: string | undefined;
   /** Makes all requests fail without a response. */
   isDown = false;
   /** The number of refresh tokens that clients have revoked. */
@@ -44,10 +46,11 @@ export class IdentityProvider {
     this.#provider.on("grant.revoked", () => { this.revocations += 1; });
   }
 
-  /** Returns a valid access token without a login. */
-  token(): string {
-    const exp = Math.floor(Date.now() / 1000) + LIFETIME_S;
-    const claims = { iss: `http://${this.host}`, aud: "courant", sub: "kim", roles: ["ops"], exp };
+  /** Returns a valid token without a login. */
+  token(more: object = {}): string {
+    const iat = Math.floor(Date.now() / 1000);
+    const claims = { iss: `http://${this.host}`, aud: "courant", sub: "kim", roles: ["ops"], iat,
+      exp: iat + LIFETIME_S, ...more };
     const text = [{ alg: "RS256", kid: "test" }, claims]
       .map((part) => Buffer.from(JSON.stringify(part)).toString("base64url")).join(".");
     return `${text}.${sign("sha256", Buffer.from(text), KEY).toString("base64url")}`;
@@ -100,6 +103,11 @@ export class IdentityProvider {
     const accountId = searchParams.get("user");
     if (this.isDown || !provider) {
       response.destroy();
+    } else if (searchParams.get("response_type") === "id_token") {
+      // This is a mock, because the library allows the implicit flow only over HTTPS.
+      const { nonce, state = "", redirect_uri: url = "" } = Object.fromEntries(searchParams);
+      const token = this.token({ aud: "courant-ui", nonce: this.nonce ?? nonce });
+      response.writeHead(302, { Location: `${url}#state=${state}&id_token=${token}` }).end();
     } else if (!pathname.startsWith("/interaction/")) {
       await provider.callback()(request, response);
     } else if (accountId) {

@@ -7,6 +7,11 @@ import { startBroker } from "./broker.ts";
 import { IdentityProvider, LIFETIME_S } from "./provider.ts";
 import { openBrowser, Reader } from "./reader.ts";
 
+const ACCESS_TOKENS = `audience = "courant"
+  roles = { ops = ["admin"] }`;
+const ID_TOKENS = `audience = ["courant", "courant-ui"]
+  roles = { "*" = ["admin"] }`;
+
 let browser: Browser;
 
 before(async () => {
@@ -23,15 +28,16 @@ interface Setup {
 }
 
 /** Starts a provider and a broker, and opens the Roles tab, which asks for a login. */
-async function start(t: TestContext, base = "", scopes = "openid offline_access"): Promise<Setup> {
+async function start(
+  t: TestContext, base = "", scopes = "openid offline_access", keys = ACCESS_TOKENS,
+): Promise<Setup> {
   const provider = await IdentityProvider.start();
   t.after(() => { provider.stop(); });
   const broker = await startBroker(`
     http.base_path = "${base}"
     [[jwt]]
     issuer = "http://${provider.host}"
-    audience = "courant"
-    roles = { ops = ["admin"] }
+    ${keys}
     dashboard_client_id = "courant-ui"
     dashboard_scopes = "${scopes}"`, { COURANT_ADMIN_USER: "root", COURANT_ADMIN_PASSWORD: "pw" });
   t.after(broker.stop);
@@ -135,7 +141,7 @@ async function checkLogin(t: TestContext, base: string): Promise<void> {
   assert.doesNotMatch(await page.evaluate(() => JSON.stringify(sessionStorage)), /eyJ/);
   await reader.click(reader.button(`Log in with ${provider.host}`));
   await reader.button("Continue as kim").waitFor();
-  assert.equal(queries.at(-1)?.get("prompt"), "login consent");
+  assert.equal(queries.at(-1)?.get("prompt"), "login");
   reader.tolerate(/^401 /);
   await reader.leave();
 }
@@ -182,9 +188,44 @@ async function checkExpiry(t: TestContext): Promise<void> {
   await reader.leave();
 }
 
+async function checkIdToken(t: TestContext): Promise<void> {
+  const setup = await start(t, "", undefined, `${ID_TOKENS}
+    dashboard_token = "id"
+    dashboard_parameters = { audience = "a&b" }`);
+  const { provider, reader } = setup;
+  provider.audience = "another";
+  const sent = reader.page.waitForRequest(/\/auth\?/);
+  await logIn(setup);
+  assert.equal(new URL((await sent).url()).searchParams.get("audience"), "a&b");
+  await reader.reads("monitor");
+  // An ID token from the same second could be identical.
+  await setTimeout(1000);
+  await refreshAfter(reader.page, 86_400 - 50);
+  await reader.page.reload();
+  await reader.reads("monitor");
+  reader.forgive(/^401 /);
+  await reader.leave();
+}
+
+async function checkImplicit(t: TestContext): Promise<void> {
+  const { provider, reader, url } = await start(t, "", "openid", `${ID_TOKENS}
+    dashboard_token = "id-implicit"`);
+  provider.nonce = "stale";
+  await reader.click(reader.button(`Log in with ${provider.host}`));
+  await reader.reads("belongs to another login");
+  provider.nonce = undefined;
+  await reader.click(reader.button(`Log in with ${provider.host}`));
+  await reader.reads("monitor");
+  assert.equal(reader.page.url(), `${url}#/users?show=roles`);
+  reader.forgive(/^401 /);
+  await reader.leave();
+}
+
 void describe("single sign-on", { concurrency: 2 }, () => {
   test("a login outlasts its first token, and a logout revokes it", (t) => checkLogin(t, ""));
   test("a login works under a base path", (t) => checkLogin(t, "/mq"));
+  test("a login can have parameters, and use and refresh the ID token", checkIdToken);
+  test("the implicit flow accepts only the ID token of its own request", checkImplicit);
   test("each failure is explained, and a password still works", checkFailures);
   test("a login without a refresh token ends with a message", checkExpiry);
 });
