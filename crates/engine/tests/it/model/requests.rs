@@ -536,7 +536,7 @@ impl Rig {
         }
         let differing = self.engine.queue_difference(session, &name, &policies);
         if let Some(there) = self.find_queue(who.1, &name) {
-            assert_eq!(differing.is_none(), there.policies == policies, "{name}: {differing:?}");
+            assert_eq!(differing, policies.differing(&there.policies), "{name}");
             self.count("looks", 1);
         }
     }
