@@ -15,8 +15,11 @@ const SHARDS: [(&str, [u64; 6]); 2] = [("old", [1, 0, 1, 0, 0, 1]), ("new", [1, 
 fn restore_and_route(backup: &str) {
     let fixture = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/grown-0.4.0");
     let mut cluster = Cluster::new(1);
-    let line = format!("courant restore {backup} --data {}", cluster[0].data.display());
-    let ended = cli::shell(cluster[0].addresses.native, &line, &fixture).unwrap().end().unwrap();
+    let (backup, directory) = (fixture.join(backup), tempfile::tempdir().unwrap());
+    let line =
+        format!("courant restore '{}' --data {}", backup.display(), cluster[0].data.display());
+    let running = cli::shell(cluster[0].addresses.native, &line, directory.path());
+    let ended = running.unwrap().end().unwrap();
     assert_eq!(ended.code(), Some(0), "{ended:?}");
     cluster[0].set_shards(3);
     cluster.start_all();
