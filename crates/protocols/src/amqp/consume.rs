@@ -89,8 +89,15 @@ impl Channel {
         if consume.queue == REPLY_TO {
             self.reply_consumer = Some((queue, tag.clone()));
         }
-        self.respond(id::CONSUME_OK, no_wait, |it| it.short(tag.as_bytes()));
+        if !no_wait {
+            let mut reply = Vec::new();
+            method::write(&mut reply, self.number, id::CONSUME_OK, |it| it.short(tag.as_bytes()));
+            self.session.outbox().reply(&reply, None);
+        }
+        // A length limit or a TTL of 0 spares a message only if a consumer is waiting, so the
+        // consumer must be waiting before its client sees the reply.
         self.session.begin_deliveries();
+        self.session.outbox().flush();
         Ok(())
     }
 
