@@ -34,8 +34,8 @@ pub(super) struct Handler {
     /// The connection's own session, which owns its exclusive queues.
     pub(super) session: Session,
     pub(super) line: Arc<Line>,
-    /// The channels, indexed by number. Index 0 is unused.
-    pub(super) channels: Vec<Option<Slot>>,
+    /// The channels, sorted by number. A client can choose any numbers.
+    pub(super) channels: Vec<(u16, Slot)>,
     /// The channels whose messages are blocked, in the order in which that happened.
     pub(super) blocked: Vec<u16>,
     pub(super) user: Arc<str>,
@@ -141,7 +141,7 @@ impl Protocol for Handler {
         let is_revoked = self.session.outbox().refusal() == Some(Refusal::AccessRevoked);
         let mut slots = std::mem::take(&mut self.channels);
         let channels = slots.iter_mut().filter_map(|slot| match slot {
-            Some(Slot::Open(channel)) => Some(&mut channel.session),
+            (_, Slot::Open(channel)) => Some(&mut channel.session),
             _ => None,
         });
         let sessions: Vec<_> = channels.chain([&mut self.session]).collect();
@@ -205,7 +205,7 @@ impl Handler {
 
     pub(super) fn open_channels(&self) -> impl Iterator<Item = &Channel> {
         self.channels.iter().filter_map(|slot| match slot {
-            Some(Slot::Open(channel)) => Some(&**channel),
+            (_, Slot::Open(channel)) => Some(&**channel),
             _ => None,
         })
     }
@@ -217,13 +217,19 @@ impl Handler {
         }
     }
 
+    #[inline]
+    fn index_of(&self, number: u16) -> Option<usize> {
+        self.channels.binary_search_by_key(&number, |it| it.0).ok()
+    }
+
     pub(super) fn open_channel(&self, number: u16) -> Option<&Channel> {
-        let Some(Slot::Open(open)) = self.channels.get(usize::from(number))? else { return None };
+        let (_, Slot::Open(open)) = self.channels.get(self.index_of(number)?)? else { return None };
         Some(open)
     }
 
     pub(super) fn slot(&mut self, number: u16) -> Option<&mut Slot> {
-        self.channels.get_mut(usize::from(number))?.as_mut()
+        let index = self.index_of(number)?;
+        Some(&mut self.channels.get_mut(index)?.1)
     }
 
     pub(super) fn channel(&mut self, number: u16) -> Option<&mut Channel> {
@@ -371,8 +377,8 @@ impl Handler {
             self.session.outbox().flush();
             return Some(End::Refused(problem.refusal));
         }
-        if let Some(slot) = self.channels.get_mut(usize::from(number))
-            && let Some(Slot::Open(mut channel)) = slot.replace(Slot::Closing)
+        if let Some(slot) = self.slot(number)
+            && let Slot::Open(mut channel) = std::mem::replace(slot, Slot::Closing)
         {
             let arrived = channel.arriving.as_ref().map_or(0, |arriving| arriving.body.len());
             self.arriving_bytes = self.arriving_bytes.saturating_sub(arrived);

@@ -62,8 +62,8 @@ impl Handler {
 
     /// Closes the sessions of the connection, and waits until all that they held is released.
     async fn release_all(&mut self) {
-        for slot in &mut self.channels {
-            if let Some(Slot::Open(channel)) = slot {
+        for (_, slot) in &mut self.channels {
+            if let Slot::Open(channel) = slot {
                 channel.release().await;
                 // Another thread may still be about to write the channel's last replies.
                 channel.session.outbox().release();
@@ -83,7 +83,7 @@ impl Handler {
             (None, Method::ChannelOpen) => {
                 // As in RabbitMQ, the limit is for the count of channels, not for their numbers.
                 let max = usize::from(self.line.agreed.channel_max);
-                if self.channels.len() > max && self.channels.iter().flatten().count() >= max {
+                if self.channels.len() >= max {
                     let text = format!("cannot open more than {max} channels. Close unused ones");
                     return Err(Problem::connection(code::NOT_ALLOWED, text));
                 }
@@ -95,26 +95,23 @@ impl Handler {
                     }
                     _ => problem,
                 })?;
-                let at = usize::from(number);
-                if self.channels.len() <= at {
-                    self.channels.resize_with(at + 1, || None);
-                }
                 method::write(&mut reply, number, id::CHANNEL_OPEN_OK, |it| it.long(b""));
                 channel.session.outbox().reply(&reply, None);
                 channel.session.outbox().flush();
-                self.channels[at] = Some(Slot::Open(Box::new(channel)));
+                let index = self.channels.partition_point(|it| it.0 < number);
+                self.channels.insert(index, (number, Slot::Open(Box::new(channel))));
             }
             (Some(Slot::Closing), Method::ChannelClose { .. }) => {
                 method::plain(&mut reply, number, id::CHANNEL_CLOSE_OK);
                 self.session.outbox().notice(&reply);
                 self.session.outbox().flush();
             }
-            (Some(Slot::Closing), _) => self.channels[usize::from(number)] = None,
+            (Some(Slot::Closing), _) => self.channels.retain(|it| it.0 != number),
             (Some(Slot::Open(channel)), Method::ChannelClose { .. }) => {
                 Box::pin(channel.release()).await;
                 method::plain(&mut reply, number, id::CHANNEL_CLOSE_OK);
                 channel.close(&reply);
-                self.channels[usize::from(number)] = None;
+                self.channels.retain(|it| it.0 != number);
             }
             (Some(Slot::Open(_)), Method::ChannelOpen) => {
                 return Err(Problem::connection(code::CHANNEL_ERROR, "second 'channel.open' seen"));

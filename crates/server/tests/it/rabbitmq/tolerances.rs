@@ -65,6 +65,10 @@ fn channel_max_limits_the_count_and_not_the_numbers() {
     let mut client = connect(&site, &GREETING, Field::Text(PASSWORD.as_bytes()));
     let mut open = |number| client.call(number, OPEN_CHANNEL, |it| it.short(b"")).unwrap();
     assert_eq!([open(u16::MAX).id, open(3).id], [id::CHANNEL_OPEN_OK; 2]);
+    let closed = client.call(u16::MAX, id::CHANNEL_CLOSE, |it| it.u16(200).short(b"").u32(0));
+    assert_eq!(closed.unwrap().id, id::CHANNEL_CLOSE_OK);
+    let mut open = |number| client.call(number, OPEN_CHANNEL, |it| it.short(b"")).unwrap();
+    assert_eq!(open(2).id, id::CHANNEL_OPEN_OK);
     assert_eq!(open(1).code(), 530);
 }
 
