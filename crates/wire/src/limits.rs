@@ -23,10 +23,6 @@ pub const LINE_BYTES_MAX: usize = 64 * 1024;
 /// Milliseconds of any time that a client asks for: 139 years.
 pub const MS_MAX: u64 = 1 << 42;
 
-/// The longest ordering key or deduplication key. AMQP carries both as headers, so they must fit
-/// into one frame together with the largest headers.
-pub const MESSAGE_KEY_BYTES_MAX: usize = 16 * 1024;
-
 /// What a decoder accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {

@@ -5,7 +5,7 @@ use super::problem::Problem;
 use super::schema;
 use axum::http::HeaderMap;
 use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE};
-use courant::convert::input::{check_headers, check_keys, header};
+use courant::convert::input::{check_headers_and_keys, header};
 use courant::convert::properties::{Describe, Draft};
 use courant::span::{TRACEPARENT, TRACESTATE};
 use courant::{Header, Refusal, Value};
@@ -161,12 +161,11 @@ impl PublishProperties {
             return Err(Problem::bad("cannot set both delay and deliver_at; remove one of them"));
         }
         self.headers.iter().try_for_each(|(name, value)| header(name, value).map(drop))?;
-        check_keys(&self.named)?;
-        Ok(check_headers(
-            self.headers.iter().filter_map(|(name, value)| {
-                Some(Header { name, value: header(name, value).ok()? })
-            }),
-        )?)
+        let headers = self
+            .headers
+            .iter()
+            .filter_map(|(name, value)| Some(Header { name, value: header(name, value).ok()? }));
+        Ok(check_headers_and_keys(headers, &self.named)?)
     }
 
     /// Reads the value of a property in JSON. Null is the same as omitting it.

@@ -6,7 +6,6 @@
 
 use super::body::{Body, push_str16, push_str32};
 use super::error::WireError;
-use crate::limits::MESSAGE_KEY_BYTES_MAX;
 use crate::limits::{Limits, MS_MAX};
 use crate::named_enum::named_enum;
 
@@ -272,10 +271,6 @@ impl<'a> Properties<'a> {
             if let Property::Header(_) = Property::parse(tag, value)? {
                 headers += 1;
                 headers_bytes += value.len();
-            } else if value.len() > MESSAGE_KEY_BYTES_MAX
-                && matches!(tag, Tag::OrderingKey | Tag::DedupKey)
-            {
-                return Err(WireError::HeadersTooLarge { bytes_max: MESSAGE_KEY_BYTES_MAX });
             } else if seen & 1 << number == 0 {
                 seen |= 1 << number;
             } else {

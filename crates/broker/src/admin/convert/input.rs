@@ -11,8 +11,12 @@ use courant_engine::{
 use courant_wire::Handle;
 use courant_wire::admin::{REQUEST_BYTES_MAX, Request, Rule};
 use courant_wire::envelope::Envelope;
-use courant_wire::limits::{Limits, MESSAGE_KEY_BYTES_MAX};
+use courant_wire::limits::Limits;
 use serde_json::{Map, Value as Json};
+
+/// AMQP carries the ordering key and the deduplication key as headers. All of them must fit into
+/// one frame of 128 KiB, along with the other properties.
+const HEADERS_AND_KEYS_BYTES_MAX: usize = 120 << 10;
 
 /// Parses the JSON of a request.
 pub fn request(json: &[u8]) -> Result<Request, Refused> {
@@ -151,6 +155,20 @@ pub fn header<'a>(name: &str, value: &'a Json) -> Result<Value<'a>, Refused> {
 
 /// Fails if the headers of a new message exceed their limits.
 pub fn check_headers<'a>(headers: impl Iterator<Item = Header<'a>>) -> Result<(), Refused> {
+    checked_header_bytes(headers).map(drop)
+}
+
+/// Like [`check_headers`], for an encoding that does not limit the keys of a message.
+pub fn check_headers_and_keys<'a>(
+    headers: impl Iterator<Item = Header<'a>>,
+    message: &Envelope,
+) -> Result<(), Refused> {
+    let keys: usize = message.ordering_key.iter().chain(&message.dedup_key).map(Vec::len).sum();
+    let unit = "bytes in its headers, ordering key and deduplication key";
+    check_limit(checked_header_bytes(headers)? + keys, HEADERS_AND_KEYS_BYTES_MAX, unit)
+}
+
+fn checked_header_bytes<'a>(headers: impl Iterator<Item = Header<'a>>) -> Result<usize, Refused> {
     let (mut count, mut bytes) = (0, 0);
     for Header { name, value } in headers {
         count += 1;
@@ -161,15 +179,7 @@ pub fn check_headers<'a>(headers: impl Iterator<Item = Header<'a>>) -> Result<()
         };
     }
     check_limit(count, Limits::DEFAULT.headers_max, "headers")?;
-    check_limit(bytes, Limits::DEFAULT.headers_bytes_max, "bytes of headers")
-}
-
-/// Fails if the ordering key or the deduplication key of a new message is too long.
-pub fn check_keys(message: &Envelope) -> Result<(), Refused> {
-    let [ordering, dedup] =
-        [&message.ordering_key, &message.dedup_key].map(|it| it.as_ref().map_or(0, Vec::len));
-    check_limit(ordering, MESSAGE_KEY_BYTES_MAX, "bytes in its ordering key")?;
-    check_limit(dedup, MESSAGE_KEY_BYTES_MAX, "bytes in its deduplication key")
+    check_limit(bytes, Limits::DEFAULT.headers_bytes_max, "bytes of headers").map(|()| bytes)
 }
 
 fn check_limit(actual: usize, max: usize, unit: &str) -> Result<(), Refused> {
@@ -193,8 +203,7 @@ pub(crate) fn properties<'a>(
              For a time to live, set the schedule's ttl_ms",
         ));
     }
-    check_keys(message)?;
     let properties = properties_of(Some(message), headers, crate::clock::Now::UNUSED);
-    check_headers(properties.headers.iter().copied())?;
+    check_headers_and_keys(properties.headers.iter().copied(), message)?;
     Ok(properties)
 }

@@ -22,14 +22,15 @@ fn http_limits_headers_and_keys() {
         json!({"headers": headers(1, 1_000_000)}),
         json!({"headers": headers(257, 4)}),
         json!({"ordering_key": "k".repeat(200_000)}),
+        json!({"headers": headers(256, 256), "dedup_key": "k".repeat(60_000)}),
     ] {
         let response = publish(properties);
         assert!(response.contains("headers-too-large"), "{response}");
     }
-    let key = "k".repeat(16 << 10);
+    let key = "k".repeat(28 << 10);
     publish(json!({"headers": headers(256, 256), "ordering_key": key, "dedup_key": key}));
     let (header, _) = site.amqp(ADMIN).get("q").unwrap().unwrap().content.unwrap();
-    assert!((96 << 10..=131_064).contains(&header.len()), "{}", header.len());
+    assert!((120 << 10..=131_064).contains(&header.len()), "{}", header.len());
 }
 
 #[test]
