@@ -56,20 +56,28 @@ impl Tag {
         Err(Problem { detail, ..Refusal::NotAllowed.into() }.with(StatusCode::UNAUTHORIZED))
     }
 
+    /// `vhost` is empty if the request is not about one virtual host.
     pub(super) fn is_held(self, user: &Tagged, method: &Method, vhost: &str) -> bool {
-        let Tagged { tags, without_permissions: roles } = user;
-        // If the tags are unknown, only the changes of an administrator are denied.
+        let Tagged { tags, without_permissions: roles, .. } = user;
+        // If the tags are unknown, only the deletions that require an administrator are denied.
         let has = |tag: &str| tags.as_ref().is_none_or(|all| all.iter().any(|it| it == tag));
-        let mut granted = roles.grants.iter().map(|grant| grant.operations);
         match self {
             Self::Management => {
-                has("management") || has("policymaker") || granted.any(|it| it != Operations::NONE)
+                has("management")
+                    || has("policymaker")
+                    || roles.grants.iter().any(|it| it.operations != Operations::NONE)
             }
-            Self::Monitoring => tags.is_none() || granted.any(|it| it.has(Operation::Inspect)),
+            Self::Monitoring => {
+                let mut whole = roles.grants.iter().filter(|it| it.pattern.is_every());
+                tags.is_none()
+                    || roles.may_with_all(Operation::Inspect, vhost)
+                    || vhost.is_empty() && whole.any(|it| it.operations.has(Operation::Inspect))
+            }
             Self::Policymaker => has("policymaker") || roles.may_make(vhost),
             Self::Administrator => {
                 roles.may_make(vhost)
-                    || tags.is_none() && ![Method::PUT, Method::DELETE].contains(method)
+                    || method.is_safe() && roles.may_with_all(Operation::Inspect, vhost)
+                    || tags.is_none() && *method != Method::DELETE
             }
         }
     }
@@ -79,6 +87,7 @@ impl Tag {
 pub(super) fn authorize(user: Option<&Tagged>, request: &Parts) -> Result<(), Problem> {
     let path: Vec<_> = request.uri.path().split('/').skip(2).take(4).collect();
     // The routes that require more than `management` have their virtual host here, if any.
-    let vhost = percent_decode_str(path.get(1).unwrap_or(&"")).decode_utf8_lossy();
+    let vhost = path.get(1).filter(|_| path.first() != Some(&"nodes"));
+    let vhost = percent_decode_str(vhost.unwrap_or(&"")).decode_utf8_lossy();
     Tag::of_route(&path).require(user, &request.method, &vhost)
 }

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use courant::access::tags::limit_tag;
+use courant::access::tags::TagsAndLimits;
 use courant_protocols::amqp::permission::{TAGS, password_hash, role, role_name};
 
 use super::definitions::{Definitions, User};
@@ -86,8 +86,8 @@ fn write_user(
     );
     if is_stored {
         let limits = user.limits.as_object().into_iter().flatten();
-        let limits = limits.filter_map(|(name, value)| Some(limit_tag(name, value.as_i64()?)));
-        let tags: Vec<_> = tags.iter().cloned().chain(limits).collect();
+        let limits = limits.filter_map(|(name, value)| Some((name.clone(), value.as_i64()?)));
+        let tags = TagsAndLimits { tags: Some(tags), limits: limits.collect() }.into_stored();
         let _ = writeln!(text, "{mark}tags = {}", list(&tags));
     } else if !tags.is_empty() {
         notes.push(format!(

@@ -4,7 +4,7 @@ use courant_e2e::amqp::Amqp;
 use courant_e2e::broker::site::{ADMIN, Site, authorization};
 use courant_e2e::broker::until;
 use courant_e2e::cluster::Cluster;
-use courant_wire::amqp::{Field, MethodId};
+use courant_wire::amqp::{Basic, Field, MethodId};
 use serde_json::json;
 
 use super::management::{Api, start};
@@ -99,4 +99,16 @@ fn a_connection_has_its_properties_channels_and_consumers() {
         assert_eq!(consumers[1]["channel_details"]["number"], 7);
         assert_eq!(json!([consumers[0]["active"], consumers[1]["active"]]), json!([true, false]));
     }
+}
+
+#[test]
+fn an_alarm_shows_a_publisher_as_blocked() {
+    let (site, mut api) = start("");
+    let mut client = site.amqp(ADMIN);
+    client.declare("q", 2, |_| {}).unwrap();
+    let mut state = || api.get("/connections?sort=protocol")[0]["state"].take();
+    assert_eq!(state(), "running");
+    site.reload("[limits]\ndisk_free_min_bytes = '1024 TiB'\n");
+    client.publish(("", "q"), Basic::default(), b"m").unwrap();
+    until("the connection is blocked", || state() == "blocked");
 }

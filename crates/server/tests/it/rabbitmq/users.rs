@@ -27,7 +27,7 @@ fn add(api: &mut Api, name: &str, tags: &str) {
     api.call(201, &format!("PUT /permissions/%2F/{name} {ALL}"));
 }
 
-/// Requests, after the least tag with which `RabbitMQ` serves them.
+/// Requests, after the least tag that they require.
 const ROUTES: &str = r#"management GET /overview
     management GET /vhosts
     management GET /health/checks/is-in-service
@@ -41,9 +41,9 @@ const ROUTES: &str = r#"management GET /overview
     monitoring GET /connections/username/other
     monitoring GET /user-limits/root
     administrator DELETE /connections/username/other
-    administrator GET /users
-    administrator GET /permissions
-    administrator GET /definitions/%2F
+    monitoring GET /users
+    monitoring GET /permissions
+    monitoring GET /definitions/%2F
     administrator POST /definitions {}
     administrator PUT /operator-policies/%2F/p {"pattern":"q","definition":{"max-length":1}}
     administrator PUT /vhosts/%2F {}
@@ -51,7 +51,7 @@ const ROUTES: &str = r#"management GET /overview
     administrator DELETE /vhosts/%252F?escaped=twice"#;
 
 #[test]
-fn each_route_requires_the_tag_that_rabbitmq_requires() {
+fn each_route_requires_its_tag() {
     let (site, mut admin) = start(Site::start);
     for tag in ["", "impersonator", "management", "policymaker", "monitoring", "administrator"] {
         add(&mut admin, &format!("u{tag}"), tag);
@@ -73,8 +73,9 @@ fn each_route_requires_the_tag_that_rabbitmq_requires() {
 fn a_permission_in_the_configuration_does_not_delete_its_vhost() {
     let app = user("app@/", &format!("namespace = '/'\n{}", all_on("'#'")));
     let site = Site::start(&app.replacen("app@/", "app", 1));
-    Api(site.http("app"))
-        .run("201 PUT /queues/%2F/q\n401 DELETE /vhosts/%2F\n200 GET /queues/%2F/q");
+    Api(site.http("app")).run(
+        "201 PUT /queues/%2F/q\n204 PUT /vhosts/%2F\n401 DELETE /vhosts/%2F\n200 GET /queues/%2F/q",
+    );
 }
 
 #[test]
@@ -159,5 +160,68 @@ fn the_limits_of_a_user_apply_and_survive_a_change_of_tags() {
         until("the connection no longer counts", || site.addresses().text("ann").is_ok());
         api.run("204 DELETE /user-limits/ann/max-connections");
         let _both = [site.text("ann"), site.text("ann")];
+    }
+}
+
+fn put_natively(api: &mut Api, path: &str, body: &serde_json::Value) {
+    let reply = api.0.call(&format!("PUT /v1/{path}"), body.to_string()).unwrap();
+    assert!(reply.status < 300, "{reply:?}");
+}
+
+#[test]
+fn a_limit_changes_neither_the_tags_nor_the_access_of_a_user() {
+    let (site, mut api) = start(Site::start);
+    for (name, roles) in [("ann", json!(["admin"])), ("bob", json!([]))] {
+        put_natively(
+            &mut api,
+            &format!("users/{name}"),
+            &json!({"password": PASSWORD, "roles": roles}),
+        );
+    }
+    api.call(201, &format!("PUT /permissions/%2F/bob {ALL}"));
+    for name in ["ann", "bob"] {
+        let view = |api: &mut Api| {
+            let (mut own, path) = (Api(site.http(name)), format!("/users/{name}"));
+            own.run("200 GET /nodes\n200 GET /definitions");
+            [
+                own.get("/whoami"),
+                api.get(&path)["tags"].take(),
+                api.get(&format!("{path}/permissions")),
+            ]
+        };
+        let (before, limit) = (view(&mut api), format!("/user-limits/{name}/max-channels"));
+        api.call(204, &format!(r#"PUT {limit} {{"value":9}}"#));
+        assert_eq!(view(&mut api), before);
+        api.call(204, &format!("DELETE {limit}"));
+        assert_eq!(view(&mut api), before);
+    }
+}
+
+#[test]
+fn limits_are_set_without_tags() {
+    let (_site, mut api) = start(Site::start);
+    add(&mut api, "ann", "management");
+    api.run(r#"204 PUT /users/ann {"limits":{"max-channels":5}}"#);
+    let expected = json!({"tags": ["management"], "limits": {"max-channels": 5}});
+    assert_eq!(api.get("/users/ann?columns=tags,limits"), expected);
+}
+
+#[test]
+fn whoami_follows_a_change_of_roles() {
+    let (site, mut api) = start(Site::start);
+    add(&mut api, "ann", "administrator");
+    put_natively(&mut api, "users/ann", &json!({"roles": ["monitor"]}));
+    assert_eq!(Api(site.http("ann")).get("/whoami")["tags"], json!(["monitoring"]));
+}
+
+#[test]
+fn a_role_in_another_vhost_does_not_reveal_connections() {
+    let (site, mut api) = start(Site::start);
+    add(&mut api, "ann", "");
+    put_natively(&mut api, "roles/viewer", &json!({"namespace": "v", "inspect": ["#"]}));
+    put_natively(&mut api, "users/ann", &json!({"roles": ["ann@/", "viewer"]}));
+    let (_other, mut ann) = (site.amqp(ROOT), Api(site.http("ann")));
+    for path in ["/connections", "/channels", "/connections/username/root"] {
+        assert_eq!(ann.get(path), json!([]), "{path}");
     }
 }

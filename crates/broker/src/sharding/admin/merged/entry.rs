@@ -54,6 +54,9 @@ pub struct Details {
     /// The results of a connection's handshake, as a JSON object.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub handshake: Option<Arc<str>>,
+    /// Whether an alarm blocks the publishes of a connection.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_blocked: bool,
     /// The channel number of a subscription.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub channel: Option<u16>,
@@ -184,8 +187,13 @@ impl Session {
             Item::Binding(binding) => details.labels = self.listed_labels(binding),
             Item::Session(report) => {
                 details.channels = self.channels(report.listed.id);
-                let outbox = self.shard.lock().outbox_of(report.listed.id);
-                details.handshake = outbox.and_then(|it| it.handshake.clone());
+                let (state, id) = (self.shard.lock(), report.listed.id);
+                details.handshake = state.outbox_of(id).and_then(|it| it.handshake.clone());
+                let channels = state.engine.list_channels(self.id, id).into_iter().map(|it| it.id);
+                details.is_blocked = channels
+                    .chain([id])
+                    .filter_map(|id| state.outbox_of(id))
+                    .any(|it| it.is_blocked());
             }
             Item::Subscription(report) => {
                 if let Listening::Queue(listed) = &report.listening {

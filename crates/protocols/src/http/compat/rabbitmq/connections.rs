@@ -56,9 +56,12 @@ pub(super) async fn reports(session: &mut Session) -> Result<Vec<SessionReport>,
 
 /// Returns the connections that the caller may see. Those of other users require `monitoring`.
 pub(super) async fn visible(caller: &Caller, scope: &Scope) -> Result<Vec<Connection>, Problem> {
-    let sees_all = caller.tagged().is_none_or(|it| Tag::Monitoring.is_held(&it, &Method::GET, ""));
+    let tagged = caller.tagged();
+    let sees_all = |vhost: &str| {
+        tagged.as_ref().is_none_or(|it| Tag::Monitoring.is_held(it, &Method::GET, vhost))
+    };
     let mut found = inspectable(caller, scope).await?;
-    found.retain(|it| sees_all || it.report.listed.user == caller.user());
+    found.retain(|it| it.report.listed.user == caller.user() || sees_all(&it.vhost));
     Ok(found)
 }
 
@@ -105,6 +108,7 @@ impl Connection {
             "mqtt" => "MQTT",
             other => other,
         };
+        let flow = if report.is_stalled { "flow" } else { "running" };
         let mut object = json!({
             "name": name(report),
             "vhost": vhost,
@@ -112,7 +116,7 @@ impl Connection {
             "user": report.listed.user,
             "type": "network",
             "protocol": protocol,
-            "state": if report.is_stalled { "flow" } else { "running" },
+            "state": if details.is_blocked { "blocked" } else { flow },
             "channels": self.channel_count(),
             "connected_at": report.since_ms,
             "peer_host": peer_host(report),
@@ -200,7 +204,11 @@ async fn permit_closing(caller: &Caller) -> Result<(), Problem> {
 
 async fn of_user(caller: &Caller, method: &Method, user: &str) -> Result<Vec<Connection>, Problem> {
     permit(caller, method, user, "")?;
-    let mut found = inspectable(caller, &Scope(None)).await?;
+    let mut found = if method.is_safe() {
+        visible(caller, &Scope(None)).await?
+    } else {
+        inspectable(caller, &Scope(None)).await?
+    };
     found.retain(|it| it.report.listed.user == user);
     Ok(found)
 }

@@ -1,58 +1,54 @@
 //! The limits of users, which are stored among their tags.
 
+use std::collections::BTreeMap;
+
 use axum::http::{Method, StatusCode};
-use courant::access::tags::{MAX_CHANNELS, MAX_CONNECTIONS, limit_of, limit_tag};
-use courant_wire::admin::{NewUser, Request};
-use serde_json::{Map, Value, json};
+use courant::access::tags::{MAX_CHANNELS, MAX_CONNECTIONS, TagsAndLimits};
+use courant_wire::admin::{NewUser, Request, User};
+use serde_json::{Value, json};
 
 use super::fields::Fields;
 use super::listing::Listing;
 use super::{Reply, Status, connections, users};
-use crate::amqp::permission::role_name;
 use crate::http::caller::Caller;
 use crate::http::input::{Names, Path};
 use crate::http::problem::Problem;
 
-/// Returns the limits among the tags of a user.
-pub(super) fn among(tags: Option<&[String]>) -> Map<String, Value> {
-    let limits = tags.into_iter().flatten().filter_map(|tag| limit_of(tag));
-    limits.map(|(name, value)| (name.to_owned(), value.into())).collect()
+type Limits = BTreeMap<String, i64>;
+
+fn limits_of(user: &User) -> Limits {
+    TagsAndLimits::parse(user.tags.as_deref()).limits
 }
 
-/// Sets or removes one limit among the tags of a user.
-pub(super) fn update(
-    tags: &mut Vec<String>,
-    limit: &str,
-    value: Option<i64>,
-) -> Result<(), Problem> {
+/// Sets or removes one limit.
+pub(super) fn update(limits: &mut Limits, limit: &str, value: Option<i64>) -> Result<(), Problem> {
     if ![MAX_CONNECTIONS, MAX_CHANNELS].contains(&limit) {
         return Err(Problem::bad("the limit of a user must be max-connections or max-channels"));
     }
-    tags.retain(|tag| limit_of(tag).is_none_or(|it| it.0 != limit));
-    tags.extend(value.map(|value| limit_tag(limit, value)));
+    limits.remove(limit);
+    limits.extend(value.map(|value| (limit.to_owned(), value)));
     Ok(())
 }
 
-fn render(user: &str, tags: Option<&[String]>) -> Option<Value> {
-    let limits = among(tags);
+fn render(user: &str, limits: &Limits) -> Option<Value> {
     (!limits.is_empty()).then(|| json!({"user": user, "value": limits}))
 }
 
 pub(super) async fn list(caller: Caller, listing: Listing) -> Reply {
     let all = users::users(&caller).await?;
-    listing.values(all.iter().filter_map(|it| render(&it.name, it.tags.as_deref())).collect())
+    listing.values(all.iter().filter_map(|it| render(&it.name, &limits_of(it))).collect())
 }
 
 pub(super) async fn show(caller: Caller, Path(name): Path<String>, listing: Listing) -> Reply {
     connections::permit(&caller, &Method::GET, &name, "")?;
-    let tags = match caller.tagged().filter(|_| name == caller.user()) {
-        Some(own) => own.tags,
+    let limits = match caller.tagged().filter(|_| name == caller.user()) {
+        Some(own) => own.limits,
         None => match users::user(&caller, &name).await {
-            Err(problem) if problem.status() == StatusCode::NOT_FOUND => None,
-            user => user?.tags,
+            Err(problem) if problem.status() == StatusCode::NOT_FOUND => Limits::new(),
+            user => limits_of(&user?),
         },
     };
-    listing.values(render(&name, tags.as_deref()).into_iter().collect())
+    listing.values(render(&name, &limits).into_iter().collect())
 }
 
 pub(super) async fn put(caller: Caller, Path(limit): Names, fields: Fields) -> Status {
@@ -67,10 +63,8 @@ pub(super) async fn delete(caller: Caller, Path(limit): Names) -> Status {
 
 async fn set(caller: &Caller, (name, limit): (String, String), value: Option<i64>) -> Status {
     let (old, mut new) = (users::user(caller, &name).await?, NewUser::new(&name));
-    let has_permissions = old.roles.iter().any(|role| role.starts_with(&role_name(&name, "")));
-    // A user who has never had tags could use this API, and a limit must not end that.
-    let initial = || has_permissions.then(|| "policymaker".to_owned()).into_iter().collect();
-    new.tags = old.tags.or_else(|| value.is_some().then(initial));
-    new.tags.iter_mut().try_for_each(|tags| update(tags, &limit, value))?;
+    let mut entries = TagsAndLimits::parse(old.tags.as_deref());
+    update(&mut entries.limits, &limit, value)?;
+    new.tags = (entries.limits != limits_of(&old)).then(|| entries.into_stored());
     users::ask(caller, Request::SetUser(new.into())).await.map(|_| StatusCode::NO_CONTENT)
 }

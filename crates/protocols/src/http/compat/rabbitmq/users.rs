@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use courant::access::ListenerKind;
-use courant::access::tags::limit_of;
+use courant::access::tags::{TagsAndLimits, effective};
 use courant::{Credentials, Operation, Principal, Refusal};
 use courant_wire::admin::{self as model, NewUser, Request, Secret, User};
 use serde_json::{Value, json};
@@ -30,10 +30,9 @@ fn tags(user: &Principal) -> &'static [&'static str] {
 
 pub(super) async fn whoami(caller: Caller) -> Json<Value> {
     let name = caller.user();
-    let Some(mut own) = caller.tagged().and_then(|it| it.tags) else {
+    let Some(own) = caller.tagged().and_then(|it| it.tags) else {
         return Json(json!({"name": name, "tags": tags(caller.principal())}));
     };
-    own.retain(|tag| limit_of(tag).is_none());
     Json(json!({"name": name, "tags": own}))
 }
 
@@ -72,19 +71,14 @@ pub(super) async fn user(caller: &Caller, name: &str) -> Result<User, Problem> {
 }
 
 fn render(caller: &Caller, user: &User) -> Value {
+    let TagsAndLimits { tags, limits } = TagsAndLimits::parse(user.tags.as_deref());
     // A tool may send these tags back, so they must not grant more than the user has.
-    let is_held = |role: &str| user.roles.iter().any(|it| it == role);
-    let mut tags: Vec<_> = user.tags.iter().flatten().map(String::as_str).collect();
-    tags.retain(|tag| TAGS.iter().all(|it| it.0 != *tag || is_held(it.1)));
-    tags.retain(|tag| limit_of(tag).is_none());
-    let implied = TAGS.into_iter().filter(|it| is_held(it.1) && !tags.contains(&it.0));
-    tags.extend(implied.map(|it| it.0).collect::<Vec<_>>());
+    let mut tags = json!(effective(tags.unwrap_or_default(), &user.roles));
     if user.source != "stored" {
         let principal = caller.connection.gate.broker.principal(&user.name);
-        tags = principal.map_or(tags, |it| self::tags(&it).into());
+        tags = principal.map_or(tags, |it| json!(self::tags(&it)));
     }
     let hash = if user.has_password && user.source == "stored" { HIDDEN } else { "" };
-    let limits = user_limits::among(user.tags.as_deref());
     json!({"name": user.name, "tags": tags, "limits": limits, "password_hash": hash,
            "hashing_algorithm": "rabbit_password_hashing_sha256"})
 }
@@ -155,19 +149,20 @@ pub(super) async fn set(caller: &Caller, name: &str, fields: &Fields) -> Result<
         };
         new.password_hash = Some(Secret(hash.ok_or_else(invalid)?));
     }
-    new.tags = fields.words("tags")?.or_else(|| is_new.then(Vec::new));
-    for ((tag, role), tags) in TAGS.into_iter().zip(new.tags.iter().cycle()) {
+    let given = fields.words("tags")?.or_else(|| is_new.then(Vec::new));
+    for ((tag, role), tags) in TAGS.into_iter().zip(given.iter().cycle()) {
         let is_set = tags.iter().any(|it| it == tag);
         if is_set { &mut new.add_roles } else { &mut new.remove_roles }.push(role.to_owned());
     }
-    if let Some(tags) = &mut new.tags {
-        if let Some(model::Answer::User(old)) = old {
-            tags.extend(old.tags.into_iter().flatten().filter(|tag| limit_of(tag).is_some()));
-        }
-        let limits = Fields(fields.object("limits")?);
+    let limits = Fields(fields.object("limits")?);
+    if given.is_some() || !limits.0.is_empty() {
+        let stored = if let Some(model::Answer::User(old)) = old { old.tags } else { None };
+        let mut entries = TagsAndLimits::parse(stored.as_deref());
+        entries.tags = given.or(entries.tags);
         for limit in limits.0.keys() {
-            user_limits::update(tags, limit, limits.integer(limit)?)?;
+            user_limits::update(&mut entries.limits, limit, limits.integer(limit)?)?;
         }
+        new.tags = Some(entries.into_stored());
     }
     ask(caller, Request::SetUser(new.into())).await.map(drop)
 }
@@ -301,8 +296,8 @@ async fn permission(caller: &Caller, user: &User, vhost: &str) -> Result<Option<
     }
     let own = role_name(&user.name, "");
     let is_managed = |role: &String| role.starts_with(&own) || TAGS.iter().any(|it| it.1 == role);
-    let is_derived =
-        user.tags.is_none() || user.roles.iter().any(|role| *role == name || !is_managed(role));
+    let is_derived = TagsAndLimits::parse(user.tags.as_deref()).tags.is_none()
+        || user.roles.iter().any(|role| *role == name || !is_managed(role));
     let principal = || caller.connection.gate.broker.principal(&user.name).filter(|_| is_derived);
     Ok(written.or_else(|| derived(&*principal()?, vhost)).map(|[configure, write, read]| {
         let name = &user.name;
