@@ -3,12 +3,13 @@
 use super::allowlist::DialError;
 use super::connection::{Connection, Head, ResponseError};
 use super::dialer::{CONNECT_TIME_MAX, Dialer, handshake_failure};
+use super::mismatch;
 use super::outcome::{Outcome, Reply};
 use super::request::Content;
 use super::signature::{self, Key, WebhookId};
 use super::target::{Scheme, Target};
 use crate::clock;
-use courant::push::PushDefinition;
+use courant::push::{PushDefinition, RESPONSE_TEXT_BYTES_MAX};
 use rustls::AlertDescription as Alert;
 use std::borrow::Borrow;
 use std::io::{self, Write as _};
@@ -105,16 +106,34 @@ impl Endpoint {
             let error = io::Error::other(rustls::Error::AlertReceived(alert));
             return (DialError::Unreachable(handshake_failure(&self.target, &error)).into(), None);
         }
-        let failure = match response {
+        let is_garbled = matches!(response, Ok(Err(ResponseError::Invalid(_))));
+        let reply = match response {
             Ok(Ok((head, is_sent))) => {
                 let (reply, is_done) = self.read_reply(&mut connection, head).await;
-                return (reply, (is_sent && is_done).then_some(connection));
+                let is_bad_request = reply.status == Some(400) && reply.outcome == Outcome::Failed;
+                if is_reused || !is_bad_request || !mismatch::mentions_tls(&reply.text) {
+                    return (reply, (is_sent && is_done).then_some(connection));
+                }
+                reply
             }
-            Ok(Err(ResponseError::Dropped)) if is_reused => (Outcome::Stale, String::new()),
-            Ok(Err(error)) => (Outcome::Failed, error.to_string()),
-            Err(_) => (Outcome::Failed, format!("no response within {:?}", self.push.timeout)),
+            Ok(Err(ResponseError::Dropped)) if is_reused => {
+                return (Reply::without_status(Outcome::Stale, String::new()), None);
+            }
+            Ok(Err(error)) => Reply::without_status(Outcome::Failed, error.to_string()),
+            Err(_) => {
+                let text = format!("no response within {:?}", self.push.timeout);
+                return (Reply::without_status(Outcome::Failed, text), None);
+            }
         };
-        (Reply::without_status(failure.0, failure.1), None)
+        // A request is counted as one socket.
+        drop(connection);
+        if !is_reused
+            && let Some(problem) =
+                Box::pin(mismatch::find(&self.dialer, &self.target, is_garbled)).await
+        {
+            return (DialError::Unreachable(problem).into(), None);
+        }
+        (reply, None)
     }
 
     async fn connect(&self) -> Result<Connection, DialError> {
@@ -139,8 +158,9 @@ impl Endpoint {
 
     /// Reads the body of a response. Returns true as well if the connection can be reused.
     async fn read_reply(&self, connection: &mut Connection, head: Head) -> (Reply, bool) {
-        let (outcome, mut excerpt) = (Outcome::of(&head), Vec::new());
+        let (mut outcome, mut excerpt) = (Outcome::of(&head), Vec::new());
         let is_redirect = head.is_redirect();
+        let has_moved = outcome == Outcome::Failed && mismatch::has_moved(&self.target, &head);
         let wants_text = !is_redirect && !matches!(outcome, Outcome::Delivered | Outcome::Rejected);
         let mut is_done = false;
         if wants_text || head.keeps_alive {
@@ -170,6 +190,11 @@ impl Endpoint {
                     text = text.replace(part, "(hidden)");
                 }
             }
+        }
+        if has_moved {
+            let end = text.floor_char_boundary(RESPONSE_TEXT_BYTES_MAX);
+            let problem = text[..end].replace(char::is_control, " ");
+            outcome = Outcome::NotConnected(DialError::Unreachable(problem));
         }
         (Reply { outcome, status: Some(head.status), text }, is_done && head.keeps_alive)
     }

@@ -17,6 +17,7 @@ mod dialer;
 mod endpoint;
 mod flow;
 mod inbox;
+mod mismatch;
 mod outcome;
 mod pace;
 mod pool;

@@ -19,7 +19,7 @@ pub(super) enum Outcome {
     /// The whole subscription must wait, for this long if the endpoint has specified it.
     Throttled(Option<Duration>),
     Gone,
-    /// No request was sent.
+    /// No request was sent, or the URL is wrong for every message.
     NotConnected(DialError),
     /// The endpoint closed a reused connection, probably before the request reached it.
     Stale,

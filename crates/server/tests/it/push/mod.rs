@@ -9,6 +9,7 @@ mod faults;
 mod requests;
 mod responses;
 mod self_signed;
+mod wrong_urls;
 
 use courant_e2e::broker::site::{ADMIN, Site};
 use courant_e2e::broker::until;
