@@ -4,8 +4,8 @@ use super::Session;
 use crate::sharding::partition::Boxed;
 use crate::stats::audit::Audit;
 use courant_engine::{
-    Admission, BindTo, Effects, Engine, ExchangeKind, ExchangeOptions, QueueOptions, QueuePolicies,
-    Record, Refusal, Topology, WRITTEN_FORMAT,
+    Admission, BindTo, Effects, Engine, ExchangeKind, ExchangeOptions, Operation, QueueOptions,
+    QueuePolicies, Record, Refusal, Topology, WRITTEN_FORMAT,
 };
 use courant_storage::{Purpose, Ticket, Urgency};
 use futures_util::FutureExt as _;
@@ -189,15 +189,20 @@ impl Session {
         }
     }
 
-    /// Creates a queue, or verifies that it exists with the same settings. Returns the queue's
-    /// name. If `name` is empty, the broker generates a unique one.
+    /// Creates a queue, or verifies that it has the settings that differ from their defaults.
+    /// Returns the queue's name. If `name` is empty, the broker generates a unique one.
+    ///
+    /// A queue that was created without settings receives these. An operator's change stays.
     pub async fn declare_queue(
         &mut self,
         name: &str,
         options: QueueOptions,
     ) -> Result<String, Refusal> {
         let name = if name.is_empty() { self.give_queue_name() } else { name.to_owned() };
-        self.change(Topology::DeclareQueue(&name, options)).await?;
+        match self.change(Topology::DeclareQueue(&name, options)).await {
+            Err(Refusal::DeclaredOtherwise) => self.define_queue(&name, options.into()).await?,
+            declared => declared?,
+        }
         Ok(name)
     }
 
@@ -208,8 +213,39 @@ impl Session {
         policies: &QueuePolicies,
     ) -> Result<String, Refusal> {
         let name = if name.is_empty() { self.give_queue_name() } else { name.to_owned() };
-        self.change(Topology::DeclareQueueWith(&name, policies)).await?;
+        match self.change(Topology::DeclareQueueWith(&name, policies)).await {
+            Err(Refusal::DeclaredOtherwise) => self.define_queue(&name, policies.clone()).await?,
+            declared => declared?,
+        }
         Ok(name)
+    }
+
+    /// Gives the settings of a declaration to a queue that was created without any.
+    fn define_queue<'a>(
+        &'a mut self,
+        name: &'a str,
+        declared: QueuePolicies,
+    ) -> Boxed<'a, Result<(), Refusal>> {
+        Box::pin(async move {
+            // The SDKs declare a TTL for every result, which must not reach a user's own queue.
+            if name.ends_with(courant_wire::admin::RESULTS_SUFFIX) {
+                return Err(Refusal::DeclaredOtherwise);
+            }
+            // This waits for a queue that another client is still creating.
+            let QueueOptions { durable, exclusive, auto_delete, .. } = declared.options;
+            let plain = QueueOptions { durable, exclusive, auto_delete, ..QueueOptions::default() };
+            self.change(Topology::DeclareQueue(name, plain)).await?;
+            let current = self.routed().queue_policies(name, Operation::Configure).await;
+            let current = current.map_err(|refusal| match refusal {
+                Refusal::NotAllowed => Refusal::DeclaredOtherwise,
+                other => other,
+            })?;
+            if declared.differing(&current).is_none() {
+                return Ok(());
+            }
+            let all = current.defined_by(&declared).ok_or(Refusal::DeclaredOtherwise)?;
+            self.change(Topology::ChangeQueue(name, &all)).await
+        })
     }
 
     /// Creates a topic, or verifies that it exists.

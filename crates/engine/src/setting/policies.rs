@@ -52,6 +52,8 @@ pub enum AmqpOverflow {
 pub const RETRY_DELAY_MAX_MS: u64 = 3_600_000;
 /// The default deduplication window: five minutes.
 pub const DEDUP_WINDOW_MS: u64 = 300_000;
+/// The first bit of [`QueuePolicies::explicit`] that marks a change. Every tag is lower.
+pub(crate) const CHANGED_FROM: u8 = 32;
 
 /// All settings of a queue: [`QueueOptions`] and the settings that later releases added.
 ///
@@ -119,7 +121,8 @@ pub struct QueuePolicies {
     /// them.
     #[serde(default)]
     pub arguments: Option<Arc<str>>,
-    /// The settings that were explicitly set to their defaults, as one bit per tag.
+    /// The settings that were explicitly set to their defaults, as one bit per tag. The upper half
+    /// has those that an operator has changed.
     #[serde(default)]
     pub(crate) explicit: u64,
 }
@@ -164,7 +167,9 @@ impl QueuePolicies {
     /// Adds the explicit defaults and the arguments of an equal declaration, if any are missing.
     pub(crate) fn completed_by(&self, declared: &Self) -> Option<Self> {
         let arguments = self.arguments.clone().or_else(|| declared.arguments.clone());
-        let all = Self { arguments, explicit: self.explicit | declared.explicit, ..self.clone() };
+        let unchanged = !self.explicit >> CHANGED_FROM;
+        let explicit = self.explicit | (declared.explicit & unchanged);
+        let all = Self { arguments, explicit, ..self.clone() };
         (all != *self).then_some(all)
     }
 

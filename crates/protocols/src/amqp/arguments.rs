@@ -93,9 +93,18 @@ impl QueueArguments {
         Ok(Self { policies, named })
     }
 
+    /// Returns the settings of the arguments, without those that every AMQP queue has.
+    pub(super) fn for_native_queue(mut self) -> QueuePolicies {
+        self.policies.queue_type = QueueType::Native;
+        if !self.named.contains(&"x-max-priority") {
+            self.policies.max_priority = QueuePolicies::default().max_priority;
+        }
+        self.policies
+    }
+
     /// Returns the first argument in which an existing queue differs. Arguments that the
     /// declaration omits are not compared, because another protocol or a later change may have set
-    /// them.
+    /// them. An operator's change overrides an argument.
     pub(super) fn difference(&self, there: &QueuePolicies) -> Option<&'static str> {
         let own =
             [("durable", "durable"), ("exclusive", "exclusive"), ("auto_delete", "auto_delete")];
@@ -114,6 +123,7 @@ impl QueueArguments {
             Policy::find(name).is_some_and(|policy| {
                 let value = policy.get(&there);
                 value != policy.get(&self.policies)
+                    && !policy.was_changed(&there)
                     && (there.follows_rabbitmq() || value != policy.get(&earlier))
             })
         };

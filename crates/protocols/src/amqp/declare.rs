@@ -34,6 +34,15 @@ pub(crate) async fn queue(
             Err(queue_problem(Refusal::QueueExclusive, name))
         }
         Ok(there) => match wanted.difference(&there) {
+            // A publisher of another protocol may have created the queue without settings.
+            Some(argument) if !there.follows_rabbitmq() => {
+                let settings = wanted.for_native_queue();
+                if there.defined_by(&settings).is_none() {
+                    return Err(inequivalent(argument, "queue", name));
+                }
+                session.admin(AdminRequest::DeclareQueue(name, settings)).await?;
+                Ok(false)
+            }
             Some(argument) => Err(inequivalent(argument, "queue", name)),
             None => Ok(false),
         },

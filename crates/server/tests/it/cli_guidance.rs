@@ -79,11 +79,10 @@ fn a_missing_name_gets_advice_that_fits_the_command() {
 #[test]
 fn a_conflicting_declaration_shows_both_values_and_a_command() {
     let broker = Broker::start();
-    broker.done("declare q --max-attempts 3");
+    broker.done("declare q --max-attempts 3 --max-length 9");
     for (flags, values) in [
         ("--max-attempts 4", "max_attempts (current: 3, requested: 4)"),
         ("--max-attempts 4 --message-ttl 90s", "message_ttl (current: not set, requested: "),
-        ("--max-attempts 4", "requested: not set)"),
     ] {
         let declare = format!("declare q {flags}");
         let error = broker.refused(&declare, values);

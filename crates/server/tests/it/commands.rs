@@ -17,6 +17,7 @@ fn what_is_declared_is_said_and_survives() {
     broker.done("pub topic:events nobody");
     // Declared again with the same options it stays as it is, with others it is refused.
     assert_eq!(broker.done("declare queue orders"), "declared queue:orders\n");
+    broker.done("declare queue orders --visibility 6s");
     broker.refused("declare queue orders --visibility 5s", "205 ");
     assert_eq!(broker.done("get queue:orders"), "one\n");
 }

@@ -38,6 +38,7 @@ mod consuming;
 mod crowd;
 mod dashboard;
 mod dead_letters;
+mod declarations;
 mod denials;
 mod drill;
 mod drops;

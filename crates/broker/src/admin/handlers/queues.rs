@@ -76,6 +76,7 @@ fn changed(mut all: QueuePolicies, mut changes: Vec<Change>) -> Result<QueuePoli
             Some(value) => setting.set(&mut all, value).map_err(|_| Refusal::BadPolicy)?,
             None => setting.reset(&mut all),
         }
+        setting.mark_changed(&mut all);
     }
     Ok(all)
 }

@@ -7,7 +7,7 @@ mod table;
 
 use crate::limits::{ARGUMENTS_BYTES_MAX, PRIORITY_DEFAULT_MAX};
 use crate::setting::home::HOME_FORMAT;
-use crate::setting::policies::{Backoff, QueuePolicies, weights_in};
+use crate::setting::policies::{Backoff, CHANGED_FROM, QueuePolicies, weights_in};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -98,6 +98,11 @@ pub const WRITTEN_FORMAT: u32 = 11;
 pub(crate) const DECLARED_ONLY: [&str; 5] =
     ["durable", "exclusive", "auto_delete", "queue_type", "max_priority"];
 
+/// Every declaration states these settings, because they decide how long the messages last.
+const LIFETIME: [&str; 3] = ["durable", "exclusive", "auto_delete"];
+
+const _: () = assert!(POLICIES[POLICIES.len() - 1].tag < CHANGED_FROM);
+
 /// Records always contain this setting, because its default may change.
 const VISIBILITY: u8 = 1;
 
@@ -129,6 +134,18 @@ impl Policy {
 
     pub(crate) fn is_explicit_default(&self, policies: &QueuePolicies) -> bool {
         policies.explicit & (1 << self.tag) != 0
+    }
+
+    /// Returns true if an operator has set or reset this setting, which overrides declarations.
+    #[doc(hidden)]
+    pub fn was_changed(&self, policies: &QueuePolicies) -> bool {
+        policies.explicit & (1 << (CHANGED_FROM + self.tag)) != 0
+    }
+
+    /// Records that an operator has set or reset this setting.
+    #[doc(hidden)]
+    pub fn mark_changed(&self, policies: &mut QueuePolicies) {
+        policies.explicit |= u64::from(self.tag != 0) << (CHANGED_FROM + self.tag);
     }
 
     /// Resets this setting to its default, which a policy can replace.
@@ -297,15 +314,35 @@ impl QueuePolicies {
         POLICIES.iter().filter_map(|setting| Some((setting, setting.declared(self)?)))
     }
 
-    /// Returns the first setting in which this declaration differs from an existing queue. The
-    /// settings that come from AMQP count only if the declaration names them.
+    /// Returns the first setting in which this declaration conflicts with an existing queue. It
+    /// ignores the settings that the declaration omits, and those that an operator has changed.
     pub fn differing(&self, other: &Self) -> Option<&'static str> {
         let differs = |policy: &&Policy| {
-            let value = policy.get(self);
-            value != policy.get(other)
-                && (policy.tag <= LAST_OF_VERSION_6 || value != policy.usual())
+            policy.get(self) != policy.get(other)
+                && (LIFETIME.contains(&policy.name) || policy.declared(self).is_some())
+                && !policy.was_changed(other)
         };
         POLICIES.iter().find(differs).map(|policy| policy.name)
+    }
+
+    /// Returns these settings with those of a declaration added, if the queue was created without
+    /// any, as by a publisher.
+    #[doc(hidden)]
+    pub fn defined_by(&self, declaration: &Self) -> Option<Self> {
+        let is_open = |it: &Policy| !LIFETIME.contains(&it.name) && !it.was_changed(self);
+        // AMQP always sets the first two, and release 0.4.0 did not mark a pause as a change.
+        let is_implied = |it: &Policy| ["queue_type", "max_priority", "paused"].contains(&it.name);
+        if self.declared().any(|(it, _)| is_open(it) && !is_implied(it)) {
+            return None;
+        }
+        let mut all = self.clone();
+        for (setting, value) in declaration.declared() {
+            if is_open(setting) && setting.name != "queue_type" && setting.declared(self).is_none()
+            {
+                setting.set(&mut all, value).ok()?;
+            }
+        }
+        (all.is_valid() && declaration.differing(&all).is_none()).then_some(all)
     }
 
     /// Returns the settings as records store them: tags and values, in ascending order of tag.

@@ -288,7 +288,7 @@ impl Rig {
             if there.owner.is_some_and(|owner| owner != who.0) {
                 return Err(Refusal::QueueExclusive);
             }
-            return same(there.policies == *policies, Outcome::Done);
+            return same(policies.differing(&there.policies).is_none(), Outcome::Done);
         }
         let is_given = self.given.contains(&(self.oracle.term, name.to_owned()));
         if name.starts_with('$') && !is_given {
@@ -301,7 +301,7 @@ impl Rig {
             _ => None,
         });
         if let Some(there) = pending {
-            return same(**there == *policies, Outcome::Pending);
+            return same(policies.differing(there).is_none(), Outcome::Pending);
         }
         self.expect_room_for_queue(who.1)?;
         Ok(if policies.durable { Outcome::Log } else { Outcome::Done })

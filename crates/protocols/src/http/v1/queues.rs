@@ -35,8 +35,8 @@ pub(crate) async fn make_some_queue(caller: Caller, Json(body): Json<Policies>) 
 
 /// Create a queue
 ///
-/// The request also succeeds if the queue already exists with the same settings. If its settings
-/// differ, the request fails with status 409.
+/// The request also succeeds if the queue already exists. If a setting conflicts with an earlier
+/// declaration, the request fails with status 409.
 #[utoipa::path(put, path = "/v1/queues/{queue}", request_body = Policies)]
 pub(crate) async fn make_queue(
     caller: Caller,

@@ -342,7 +342,7 @@ async fn lines_are_answered_as_in_text() {
     client.hears(&["ITEM 6 queue:a ", "ITEM 6 queue:b ", "OK 6 0 count:2"]).await;
     client.says(say("PURGE queue:a")).await;
     client.hears(&["OK 6 0 messages:0"]).await;
-    client.says(say("DECLARE queue:b")).await;
+    client.says(say("DECLARE queue:b max_length:6")).await;
     client.hears(&["REFUSED 6:0+0 205 Nothing b already exists with a different value"]).await;
     client.says(say("DECLARE queue:b nonsense:1")).await;
     client.hears(&["REFUSED 6:0+0 103 Nothing"]).await;

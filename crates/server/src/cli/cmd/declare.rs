@@ -16,7 +16,8 @@ use crate::cli::endpoint::CommonFlags;
 use crate::cli::session::Session;
 
 const HELP: &str = "\
-If the object already exists with the same options, nothing changes. If its options
+A queue that exists without settings receives the given ones, and a change made with
+courant set stays. Otherwise, an existing object does not change: if its options
 differ, the command fails and names the option. Durations need a unit (500ms, 30s,
 5m, 2h), and sizes can have one (64KiB, 1GiB).
 

@@ -73,7 +73,7 @@ fn differences() -> Vec<Case> {
             "max_length:5 max_bytes:500 max_attempts:3 overflow:drop-oldest",
         ),
         then("declared with other attempts", "max_length:5 max_bytes:500 max_attempts:4"),
-        then("declared without its limits", "visibility:30000"),
+        then("declared with another visibility", "visibility:31000"),
         then("declared with a life", "max_length:5 max_bytes:500 max_attempts:3 expires:60000"),
     ]
 }

@@ -180,7 +180,8 @@ fn objects_are_declared_bound_and_deleted() {
         ("retry_delay", Kind::StringValue("10s".into())),
     ];
     assert_eq!(declare(&client, queue("a", &settings)).unwrap(), "a");
-    declare(&client, queue("a", &[])).unwrap_err().is(ALREADY_EXISTS, "DECLARED_OTHERWISE");
+    let conflicting = queue("a", &[("max_attempts", Kind::NumberValue(6.0))]);
+    declare(&client, conflicting).unwrap_err().is(ALREADY_EXISTS, "DECLARED_OTHERWISE");
     let exclusive = queue("b", &[("exclusive", Kind::BoolValue(true))]);
     declare(&client, exclusive).unwrap_err().is(UNIMPLEMENTED, "NOT_SUPPORTED");
     let soon = queue("b", &[("retry_delay", Kind::StringValue("soon".into()))]);

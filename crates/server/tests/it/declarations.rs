@@ -1,0 +1,67 @@
+//! A worker's declaration succeeds after an operator or a publisher has touched its queue.
+
+use courant_e2e::broker::Broker;
+use courant_e2e::broker::site::{ADMIN, Site};
+use courant_wire::amqp::Field;
+use courant_wire::amqp::method::id;
+use serde_json::{Value, json};
+
+fn shown(site: &Site, queue: &str) -> Value {
+    site.http(ADMIN).call(&format!("GET /v1/queues/{queue}"), "").unwrap().is(200)
+}
+
+#[test]
+fn the_changes_of_an_operator_stay_also_after_a_restart() {
+    let mut broker = Broker::start();
+    let declare = "declare queue q --max-attempts 5 --max-length 9 --retry-delay 10s";
+    broker.done(declare);
+    broker.done("pause queue:q");
+    broker.done("set queue:q max-attempts=8 max-length=default visibility=5m");
+    broker.kill();
+    broker.done(declare);
+    broker.done("declare queue q");
+    let queue = &broker.json("ls queues --json")[0];
+    let found = json!([queue["paused"], queue["max_attempts"], queue["max_length"]]);
+    assert_eq!(found, json!([true, 8, null]));
+    broker.refused("declare queue q --retry-delay 11s", "retry_delay");
+    broker.refused("declare queue q --message-ttl 1s", "message_ttl");
+}
+
+#[test]
+fn a_queue_without_settings_gets_those_of_the_first_declaration() {
+    for site in [Site::start(""), Site::at_follower("")] {
+        site.declare("DECLARE queue:q\nDECLARE queue:q change:yes max_length:7");
+        site.declare("DECLARE topic:t\nDECLARE topic:t name:s\nDECLARE queue:q/results");
+        site.amqp(ADMIN).declare("classic", 2, |_| {}).unwrap();
+        let mut client = site.text(ADMIN);
+        for (target, name) in
+            [("queue:q", "q"), ("topic:t name:s", "t%2Fs"), ("queue:classic", "classic")]
+        {
+            client.line(&format!("DECLARE {target} max_attempts:5 max_length:9")).unwrap();
+            assert_eq!(shown(&site, name)["max_attempts"], 5);
+            let conflict = client.refused(&format!("DECLARE {target} max_attempts:6"));
+            assert_eq!(conflict.unwrap().number, 205);
+        }
+        assert_eq!(shown(&site, "q")["max_length"], 7);
+        assert_eq!(client.refused("DECLARE queue:q/results message_ttl:5").unwrap().number, 205);
+    }
+}
+
+#[test]
+fn amqp_rejects_only_what_conflicts_with_another_declaration() {
+    let site = Site::start("");
+    let declare = |queue, length| {
+        let length = Field::Int(b'I', length);
+        let reply =
+            site.amqp(ADMIN).declare(queue, 2, |it| _ = it.add("x-max-length", length)).unwrap();
+        assert!(reply.id == id::QUEUE_DECLARE_OK || reply.code() == 406, "{}", reply.text());
+        reply.id == id::QUEUE_DECLARE_OK
+    };
+    assert!(declare("q", 5) && !declare("q", 6));
+    site.declare("DECLARE queue:q change:yes max_length:50\nDECLARE queue:native");
+    assert!(declare("q", 5));
+    assert_eq!(shown(&site, "q")["max_length"], 50);
+    assert!(declare("native", 5) && declare("native", 5) && !declare("native", 6));
+    site.amqp(ADMIN).declare("classic", 2, |_| {}).unwrap();
+    assert!(!declare("classic", 5));
+}
