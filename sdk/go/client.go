@@ -185,13 +185,13 @@ func (c *Client) Publish(
 	}
 	ctx, cancel := c.limit(ctx)
 	defer cancel()
-	done := make(chan struct{})
+	done, start := make(chan struct{}), time.Now()
 	m.finish = func(*outgoing) { close(done) }
 	c.link.sender.add(m)
 	select {
 	case <-done:
 	case <-ctx.Done():
-		cause := fmt.Errorf("no confirm: %w", c.link.explain(ctx.Err()))
+		cause := fmt.Errorf("no confirm: %w", c.link.explain(waitError(ctx, start)))
 		c.link.sender.cancel(m, cause)
 		<-done
 	}

@@ -30,9 +30,9 @@ type Codec struct {
 type codecs map[string]Codec
 
 func defaultCodecs() codecs {
-	packed := Codec{msgpack.Marshal, msgpack.Unmarshal}
+	packed := Codec{lossless(msgpack.Marshal, "\x80"), msgpack.Unmarshal}
 	return codecs{
-		ContentTypeJSON:           {json.Marshal, unmarshalJSON},
+		ContentTypeJSON:           {lossless(json.Marshal, "{}"), unmarshalJSON},
 		ContentTypeMessagePack:    packed,
 		"application/x-msgpack":   packed,
 		"application/vnd.msgpack": packed,

@@ -133,7 +133,7 @@ func (c *conn) call(ctx context.Context, encode encoder) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	replies := make(chan reply, 1)
+	replies, start := make(chan reply, 1), time.Now()
 	if !c.send(encode, func(r reply) bool { replies <- r; return true }) {
 		return nil, c.err
 	}
@@ -144,7 +144,7 @@ func (c *conn) call(ctx context.Context, encode encoder) ([]byte, error) {
 		}
 		return r.body, r.err
 	case <-ctx.Done():
-		return nil, fmt.Errorf("%w: %w", ErrOutcomeUnknown, ctx.Err())
+		return nil, fmt.Errorf("%w: %w", ErrOutcomeUnknown, waitError(ctx, start))
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"example.com/courant/internal/wire"
@@ -23,7 +24,10 @@ const (
 type lease struct {
 	// Delivery is the one that started the handler.
 	wire.Delivery
-	worker *worker
+	worker  *worker
+	outputs outputs
+	// stalled means that the broker has made a commit wait.
+	stalled atomic.Bool
 
 	// The worker's lock guards these fields.
 
@@ -85,6 +89,23 @@ func (l *lease) state() (c *conn, isOver bool) {
 	l.worker.mu.Lock()
 	defer l.worker.mu.Unlock()
 	return l.conn, l.released || l.canceled
+}
+
+// keepWaiting prepares for another commit, and reports whether the handler may still make one.
+func (l *lease) keepWaiting(cause error) bool {
+	w := l.worker
+	if !l.stalled.Swap(true) {
+		w.log.Warn("courant: a job waits for the broker", "id", idOf(l.Handle), "error", cause)
+	}
+	w.mu.Lock()
+	// The ticker skips a lease whose commit is in flight.
+	wasSkipped := time.Until(l.expires) < w.lease-w.renewal()
+	isOver := l.released || l.canceled
+	w.mu.Unlock()
+	if wasSkipped {
+		w.extend()
+	}
+	return !isOver
 }
 
 func (l *lease) assumeAcked() {

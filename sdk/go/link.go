@@ -148,7 +148,7 @@ func (l *link) wait(ctx context.Context, stale *conn) (*conn, error) {
 	earlier := l.rejection
 	l.mu.Unlock()
 	l.demand()
-	for {
+	for start := time.Now(); ; {
 		l.mu.Lock()
 		c, err, changed := l.conn, l.err, l.changed
 		if c == nil && err == nil && l.rejection != earlier {
@@ -161,7 +161,7 @@ func (l *link) wait(ctx context.Context, stale *conn) (*conn, error) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return nil, l.explain(ctx.Err())
+			return nil, l.explain(waitError(ctx, start))
 		}
 	}
 }

@@ -110,6 +110,8 @@ type outgoing struct {
 	data    []byte
 	endSpan func(error)
 	finish  func(*outgoing)
+	// outputs is set if the ack of a job waits for this message.
+	outputs *outputs
 	serial  uint64
 	// lane is a hash of the ordering key, or 0 if there is none.
 	lane  uint32

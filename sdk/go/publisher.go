@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"sync"
+	"time"
 )
 
 // A FullMode is what a [Publisher] does with a new message when its queue is full.
@@ -139,6 +140,9 @@ func (p *Publisher) Publish(
 		err = p.admit(m)
 	}
 	if err == nil {
+		if p.whenFull == Block || p.whenFull == Fail {
+			m.outputs = beginOutput(ctx)
+		}
 		p.lane(m.lane, m.serial).add(m)
 		return nil
 	}
@@ -168,11 +172,12 @@ func (p *Publisher) reserve(ctx context.Context, hash uint32) error {
 		}
 		switch p.whenFull {
 		case Block:
+			start := time.Now()
 			select {
 			case p.slots <- struct{}{}:
 				return nil
 			case <-ctx.Done():
-				return fmt.Errorf("%w: %w", ctx.Err(), ErrPublisherFull)
+				return fmt.Errorf("%w: %w", waitError(ctx, start), ErrPublisherFull)
 			}
 		case DropNew:
 			return errDropped
@@ -218,6 +223,11 @@ func (p *Publisher) record(m *outgoing) {
 	dropped := err != nil && errors.Is(err, errDropped)
 	if err != nil && !dropped {
 		p.report(err)
+	}
+	if err != nil && (p.onError == nil || isTrouble(err)) {
+		m.outputs.end(err)
+	} else {
+		m.outputs.end(nil)
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -276,6 +286,7 @@ func (p *Publisher) wait(ctx context.Context) error {
 		close(f.done)
 	}
 	p.mu.Unlock()
+	start := time.Now()
 	select {
 	case <-f.done:
 	case <-ctx.Done():
@@ -285,7 +296,7 @@ func (p *Publisher) wait(ctx context.Context) error {
 	delete(p.flushes, f)
 	if f.open > 0 {
 		return fmt.Errorf("cannot flush (unconfirmed messages: %d): %w",
-			f.open, p.links[0].explain(ctx.Err()))
+			f.open, p.links[0].explain(waitError(ctx, start)))
 	}
 	return nil
 }

@@ -215,8 +215,6 @@ func canFollowDisconnect(err error) bool {
 
 func (m *Message[T]) commitResult(ctx context.Context, payload []byte, result *draft) error {
 	c, results := m.client, m.Queue()+"/results"
-	ctx, cancel := c.limit(ctx)
-	defer cancel()
 	firstID, err := m.findJob(ctx)
 	if err != nil {
 		return err

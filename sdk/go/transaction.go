@@ -10,6 +10,9 @@ import (
 	"example.com/courant/internal/wire"
 )
 
+// commitPause is the time before a rejected commit is sent again.
+const commitPause = 500 * time.Millisecond
+
 // A Transaction collects publishes and acks, which the broker applies atomically. Nothing is sent
 // before Commit, so there is nothing to roll back. It is not safe for concurrent use.
 type Transaction struct {
@@ -56,12 +59,15 @@ func (t *Transaction) Ack(m Delivered) {
 	}
 }
 
-// Commit applies all operations or none, and returns once they are on disk. It never repeats a
-// transaction: if the connection is lost before the reply, the error matches [ErrOutcomeUnknown].
+// Commit applies all operations or none, and returns once they are on disk. If the connection is
+// lost before the reply, the error matches [ErrOutcomeUnknown].
+//
+// It waits during an alarm, as [Client.Publish] does. With an ack, the client's [Timeout] does not
+// limit that wait, and Commit also waits that long for a full queue.
 func (t *Transaction) Commit(ctx context.Context) error {
 	err := t.err
 	if err == nil && len(t.messages)+len(t.leases) > 0 {
-		err = t.send(ctx)
+		err = t.sendPatiently(ctx)
 	}
 	for _, m := range t.messages {
 		if m.endSpan != nil {
@@ -73,6 +79,31 @@ func (t *Transaction) Commit(ctx context.Context) error {
 		return fmt.Errorf("cannot commit: %w", err)
 	}
 	return nil
+}
+
+// sendPatiently repeats the commit while the broker cannot take it.
+func (t *Transaction) sendPatiently(ctx context.Context) error {
+	for _, l := range t.leases {
+		if err := l.outputs.wait(ctx, false); err != nil {
+			return err
+		}
+	}
+	limited, cancel := t.client.limit(ctx)
+	defer cancel()
+	for {
+		err := t.send(ctx)
+		if isLost(err) || !isAlarm(err) && (!isFull(err) || len(t.leases) == 0) {
+			return err
+		}
+		patience := limited
+		if isAlarm(err) && len(t.leases) > 0 {
+			patience = ctx
+		}
+		isOver := func(l *lease) bool { return !l.keepWaiting(err) }
+		if slices.ContainsFunc(t.leases, isOver) || !sleep(patience, commitPause) {
+			return err
+		}
+	}
 }
 
 func (t *Transaction) send(ctx context.Context) (err error) {

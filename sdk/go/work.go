@@ -17,7 +17,8 @@ const (
 
 // A Handler processes one message. Its result decides what happens to the message:
 //
-//   - nil acks it.
+//   - nil acks it, once the messages that it gave to a [Publisher] with ctx are confirmed.
+//   - A temporary error of the broker, such as [ErrQueueFull], snoozes it for 5 seconds.
 //   - An error from [Reject] dead-letters it without a retry.
 //   - An error from [Snooze] redelivers it later, without counting a failed attempt.
 //   - Any other error, a panic or [runtime.Goexit] nacks it. The retry delay comes from the queue's
@@ -162,7 +163,10 @@ func Work[T any](
 			err = errors.New("the handler did not return")
 			defer func() { end(err) }()
 		}
-		return handle(ctx, m)
+		if err := handle(context.WithValue(ctx, outputsKey{}, &l.outputs), m); err != nil {
+			return err
+		}
+		return l.outputs.wait(ctx, true)
 	}
 	return w.run(ctx)
 }

@@ -391,6 +391,13 @@ func (w *worker) abandon(l *lease) {
 // judge returns the verdict for a handler's error. cause is set if the handler was canceled.
 func (w *worker) judge(l *lease, err, cause error) wire.Verdict {
 	v := classify(int(l.Attempt), err, cause)
+	if v.Action == wire.Nack && errors.Is(cause, ErrHandlerTimeout) && l.stalled.Load() {
+		v.Action = wire.Snooze
+	}
+	if v.Action == wire.Snooze && v.Reason != "" {
+		w.log.Warn("courant: the broker has postponed a job", "id", idOf(l.Handle), "error", v.Reason)
+		return postpone
+	}
 	if v.Action != wire.Snooze {
 		w.log.Warn("courant: the handler failed", "id", idOf(l.Handle), "attempt", l.Attempt,
 			"rejected", v.Action == wire.Reject, "error", v.Reason)
@@ -426,6 +433,8 @@ func classify(attempt int, err, cause error) (v wire.Verdict) {
 		return wire.Verdict{Action: wire.Reject, Reason: err.Error()}
 	case errors.Is(cause, ErrShutdown) || errors.Is(cause, ErrLeaseLost):
 		return giveBack
+	case isTrouble(err):
+		return wire.Verdict{Action: wire.Snooze, MS: postpone.MS, Reason: err.Error()}
 	case cause != nil && !errors.Is(err, cause):
 		return nack(cause.Error() + ": " + err.Error())
 	}

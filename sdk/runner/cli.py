@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Awaitable
 from pathlib import Path
 
-from . import tutorial
+from . import readmes, tutorial
 from .broker import Broker
 from .process import CheckError, shell
 from .scenarios import Stage
@@ -35,7 +35,7 @@ class Checks:
         self._scenarios = [each for each in scenarios if re.search(options.k, each["name"])]
         if not self._scenarios:
             raise CheckError(f"no scenario matches {options.k}")
-        self._stage = Stage(self._binary, directory, options.verbose)
+        self._stage = Stage(self._binary, directory, options.verbose, options.alarm_ms)
         self._stage.ready_drivers = self._ready_drivers
         self._command_slots = asyncio.Semaphore((os.cpu_count() or 1) + 1)
         self._scenario_slots = asyncio.Semaphore(options.jobs)
@@ -156,6 +156,9 @@ class Checks:
             await shell(command, sdk.directory, env)
             if sdk.name in tutorial.SECTIONS and command == sdk.commands["package"][0]:
                 await tutorial.follow(sdk.name, directory / "project", env)
+            senders = [each for each in await self._ready_drivers() if not each.service]
+            for worker in sdk.workers:
+                await readmes.check(worker, directory / "project", env, broker, senders)
         finally:
             await broker.kill()
 
@@ -202,6 +205,7 @@ def main() -> int:
     )
     parser.add_argument("-k", default="", metavar="REGEX", help="select scenarios by name")
     parser.add_argument("-j", "--jobs", type=int, default=20, help="concurrent scenarios")
+    parser.add_argument("--alarm-ms", type=int, default=4000, help="the length of a long alarm")
     parser.add_argument("--failures", type=Path, help="also write the failures to this file")
     parser.add_argument("-v", "--verbose", action="store_true", help="print all driver traffic")
     options = parser.parse_args()

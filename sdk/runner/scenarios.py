@@ -26,7 +26,7 @@ TRACE_LINES = 40
 class Stage:
     """The resources that all scenarios share."""
 
-    def __init__(self, binary: Path, directory: Path, verbose: bool) -> None:
+    def __init__(self, binary: Path, directory: Path, verbose: bool, alarm_ms: int) -> None:
         #: Waits until the drivers are built, and returns those that were built successfully.
         self.ready_drivers: Callable[[], Awaitable[list[DriverSpec]]]
         self._binary = binary
@@ -37,6 +37,7 @@ class Stage:
         self._provider = Provider()
         self._shared: dict[str, Broker] = {}
         self._variables: dict[str, str | int] = {"password": quote(PASSWORD, safe="")}
+        self._variables["alarm_ms"] = alarm_ms
         self._senders: dict[str, Driver] = {}
         self._senders_lock = asyncio.Lock()
 

@@ -50,6 +50,7 @@ class Sdk:
         self.work = ROOT / "target/sdk" / self.name
         self.apt: list[str] = checks.pop("apt", [])
         self.conda: list[str] = checks.pop("conda", [])
+        self.workers: list[str] = checks.pop("workers", [])
         self.commands: dict[str, list[str]] = {
             stage: checks.pop(stage, []) for stage in ("setup", "lint", "test", "package", "bench")
         }

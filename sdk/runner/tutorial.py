@@ -66,5 +66,8 @@ async def _run_worker(command: str, directory: Path, env: Mapping[str, str]) -> 
             raise CheckError(f"`{command}` printed {lines}")
         listed = "courant dlq ls queue:emails"
         await poll(lambda: shell(listed, directory, env), {"$regex": "max-attempts"})
+        await shell(re.findall(r"`(courant pub .*?)`", PAGE.read_text())[0], directory, env)
+        line = await asyncio.wait_for(worker.stdout.readline(), DEADLINE)
+        expect(line.decode(), "eve@example.com: attempt 1\n")
     finally:
         await kill(worker)

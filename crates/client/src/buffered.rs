@@ -21,6 +21,7 @@ use crate::new_message::NewMessage;
 use crate::options::setters::setters;
 use crate::publisher::Sent;
 use crate::trace;
+use crate::worker::outputs::{Output, is_trouble};
 
 /// What a [`BufferedPublisher`] does with a new message when its queue is full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -87,8 +88,7 @@ pub struct BufferOptions {
     #[default(1)]
     connections: usize,
     #[debug(skip)]
-    #[default(Arc::new(log_failure))]
-    on_error: Arc<dyn Fn(Failed) + Send + Sync>,
+    on_error: Option<Arc<dyn Fn(Failed) + Send + Sync>>,
 }
 
 fn log_failure(Failed { to, error, .. }: Failed) {
@@ -122,7 +122,7 @@ impl BufferOptions {
         /// Sets the function that receives each message that could not be published. It runs in a
         /// background task and must not block. The default logs an error with `tracing`.
         pub fn on_error(on_error: impl Fn(Failed) + Send + Sync + 'static)
-            => on_error = Arc::new(on_error);
+            => on_error = Some(Arc::new(on_error));
     }
 
     fn in_flight_max(&self) -> usize {
@@ -179,6 +179,7 @@ impl Buffers {
 struct Entry {
     to: Destination,
     message: NewMessage,
+    output: Option<Output>,
 }
 
 /// A connection, and the channel to the task that collects its confirms.
@@ -218,7 +219,9 @@ impl BufferedPublisher {
         trace::propagate(&mut message);
         message.check()?;
         let BufferOptions { queue_size, when_full, .. } = self.options;
-        let mut entry = Some(Entry { to: to.clone(), message });
+        let is_lossy = matches!(when_full, WhenFull::DropNew | WhenFull::DropOld);
+        let output = if is_lossy { None } else { Output::begin() };
+        let mut entry = Some(Entry { to: to.clone(), message, output });
         loop {
             self.state.send_if_modified(|state| {
                 if state.stats.pending < queue_size {
@@ -226,7 +229,7 @@ impl BufferedPublisher {
                     state.unsent.extend(entry.take());
                     return true;
                 }
-                if matches!(when_full, WhenFull::DropNew | WhenFull::DropOld) {
+                if is_lossy {
                     let new = entry.take();
                     if when_full == WhenFull::DropOld && state.unsent.pop_front().is_some() {
                         state.unsent.extend(new);
@@ -327,14 +330,20 @@ async fn collect(
     state: watch::Sender<State>,
     options: BufferOptions,
 ) {
-    while let Some((Entry { to, message }, sent)) = confirms.recv().await {
+    while let Some((Entry { to, message, output }, sent)) = confirms.recv().await {
         let error = match sent {
             Ok(sent) => sent.await.err(),
             Err(error) => Some(error),
         };
         let has_failed = error.is_some();
         if let Some(error) = error {
-            let report = || (options.on_error)(Failed { to, message, error });
+            if let Some(output) = &output
+                && (options.on_error.is_none() || is_trouble(&error))
+            {
+                output.fail(error.clone());
+            }
+            let on_error = options.on_error.as_deref().unwrap_or(&log_failure);
+            let report = || on_error(Failed { to, message, error });
             // A panic in the application's function must not leave `flush` waiting forever.
             let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(report));
         }

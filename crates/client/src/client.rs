@@ -10,6 +10,7 @@ use courant_wire::limits::LINE_BYTES_MAX;
 use courant_wire::{BATCH_MAX, Handle, Limits};
 use tokio::sync::{Semaphore, broadcast, mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep};
 
 use crate::buffered::{BufferOptions, BufferedPublisher, Buffers};
 use crate::connection::accept::Acceptor;
@@ -33,9 +34,14 @@ use crate::subscription::{Inbox, Subscribe, Subscription};
 use crate::trace;
 use crate::transaction::Transaction;
 use crate::worker::Worker;
+use crate::worker::outputs::{Output, Outputs};
 
 /// How long [`Client::close`] waits for outstanding confirms and a clean shutdown.
 const CLOSE_WITHIN: Duration = Duration::from_secs(10);
+/// The pause before a rejected commit is sent again.
+const COMMIT_PAUSE: Duration = Duration::from_millis(500);
+/// How long a handler's commit waits for a full queue, if the client has no timeout.
+const FULL_WAIT: Duration = Duration::from_secs(30);
 
 /// A client of a Courant broker.
 ///
@@ -199,6 +205,7 @@ impl Client {
     ) -> Result<Receipt, PublishError> {
         let mut message = message.into();
         trace::propagate(&mut message);
+        let _output = Output::begin();
         let Some(timeout) = message.timeout.or(self.options().timeouts.request) else {
             return self.send_with(to, &message, None).await?.receipt().await;
         };
@@ -219,7 +226,8 @@ impl Client {
     ) -> Result<Sent, PublishError> {
         let mut message = message.into();
         trace::propagate(&mut message);
-        self.send_with(to, &message, None).await
+        let output = Output::begin();
+        Ok(self.send_with(to, &message, None).await?.tracked(output))
     }
 
     /// Creates a publisher, which sends many messages and tracks their confirms in the background.
@@ -373,13 +381,42 @@ impl Client {
     /// The whole transaction fails if any of its deliveries is no longer unacked. The response
     /// contains the IDs of the published messages.
     ///
+    /// The commit waits during an alarm, as a publish does. If it acks a handler's job, only the
+    /// worker's timeout limits that wait, and it also waits for a full queue, by default for 30 s.
+    ///
     /// After [`RequestError::Unknown`], the transaction may or may not have been committed. Give
     /// each message a [`NewMessage::dedup_key`] so that it is safe to send again.
     pub async fn commit(&self, transaction: Transaction) -> Result<Answer, RequestError> {
         if transaction.frames.len() + 4 > Limits::DEFAULT.frame_bytes_max {
             return Err(RequestError::Unsayable);
         }
-        self.request_of_task(|answer| Command::Commit { transaction, answer }).await
+        let job = Outputs::current().filter(|_| transaction.has_verdicts);
+        if let Some(outputs) = &job {
+            outputs.confirmed().await.map_err(|error| match error {
+                PublishError::Refused(refusal) => RequestError::Refused(refusal),
+                _ => RequestError::Unknown,
+            })?;
+        }
+        let (start, limit) = (Instant::now(), self.options().timeouts.request);
+        loop {
+            let commit = |answer| Command::Commit { transaction: transaction.clone(), answer };
+            let result = self.request_of_task(commit).await;
+            let Err(RequestError::Refused(error)) = &result else { return result };
+            let is_within = |limit: Duration| start.elapsed() < limit;
+            let waits = match job {
+                Some(_) if error.is_full() => is_within(limit.unwrap_or(FULL_WAIT)),
+                Some(_) => error.is_alarm(),
+                None => error.is_alarm() && limit.is_none_or(is_within),
+            };
+            if let Some(outputs) = &job {
+                outputs
+                    .note_rejection(waits, transaction.epoch.is_some_and(|it| it != self.epoch()));
+            }
+            if !waits {
+                return result;
+            }
+            sleep(dial::jittered(COMMIT_PAUSE)).await;
+        }
     }
 
     /// Runs an administrative command of the text protocol, such as DECLARE, DELETE, BIND, PURGE or

@@ -32,6 +32,24 @@ pub struct Refusal {
 }
 
 impl Refusal {
+    /// Returns true for `too-many-in-flight`, `memory-alarm` and `disk-full`.
+    pub(crate) fn is_alarm(&self) -> bool {
+        matches!(self.number, 604 | 613 | 703)
+    }
+
+    /// Returns true for `queue-full`, `memory-full` and `namespace-quota`.
+    pub(crate) fn is_full(&self) -> bool {
+        matches!(self.number, 403 | 608 | 612)
+    }
+
+    /// Returns true if the broker is short of capacity, is stopping or is changing its leader.
+    pub(crate) fn is_trouble(&self) -> bool {
+        self.is_alarm()
+            || self.is_full()
+            || matches!(self.number, LOG_POISONED | CLOSING | NO_LEADER | LEADER_CHANGED)
+            || matches!(&*self.name, "too-many-requests" | "shard-unavailable" | "shards-changing")
+    }
+
     pub(crate) fn of(refused: &Refused<'_>) -> Self {
         Self {
             number: refused.number,

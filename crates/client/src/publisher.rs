@@ -18,6 +18,7 @@ use crate::error::PublishError;
 use crate::new_message::NewMessage;
 use crate::options::WindowSize;
 use crate::trace;
+use crate::worker::outputs::{Output, Outputs};
 
 /// The broker's confirmation that it accepted a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -120,6 +121,17 @@ impl Account {
         self.news.notify_one();
     }
 
+    /// Once the first `sent` messages have their results, returns the first unreported failure.
+    pub(crate) fn outcome(&self, sent: u64) -> Option<Result<(), PublishError>> {
+        (self.messages.load(Ordering::Acquire) >= sent).then(|| {
+            let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+            failures
+                .front()
+                .filter(|it| it.number < sent)
+                .map_or(Ok(()), |it| Err(it.error.clone()))
+        })
+    }
+
     #[inline]
     fn take_failure(&self) -> Result<(), Unconfirmed> {
         if !self.has_failures.load(Ordering::Acquire) {
@@ -173,6 +185,9 @@ impl Publisher {
         handed_over.map_err(|_| Unconfirmed { number, error: PublishError::Closed })?;
         self.sent += 1;
         self.sent_bytes += bytes;
+        if let Some(outputs) = Outputs::current() {
+            outputs.include(&self.account, self.sent);
+        }
         Ok(number)
     }
 
@@ -238,6 +253,18 @@ pub struct Sent {
 }
 
 impl Sent {
+    /// Makes a handler's job wait for the confirm, even if the handler drops this future.
+    pub(crate) fn tracked(self, output: Option<Output>) -> Self {
+        let Some(output) = output else { return self };
+        let (sender, receiver) = oneshot::channel();
+        tokio::spawn(async move {
+            if let Err(Err(unseen)) = sender.send(self.receipt().await) {
+                output.fail(unseen);
+            }
+        });
+        Self { receiver }
+    }
+
     /// Waits for the confirm, and returns it with more detail.
     pub async fn receipt(self) -> Result<Receipt, PublishError> {
         self.receiver.await.unwrap_or(Err(PublishError::Closed))

@@ -29,6 +29,9 @@ use crate::trace;
 pub struct Transaction {
     /// One PUBLISH or SETTLE frame per operation.
     pub(crate) frames: Vec<u8>,
+    pub(crate) has_verdicts: bool,
+    /// The connection of the first message that it acks.
+    pub(crate) epoch: Option<u64>,
 }
 
 impl Transaction {
@@ -71,11 +74,13 @@ impl Transaction {
     pub fn ack(&mut self, message: &Message) {
         if let Some(handle) = message.current_handle() {
             self.settle(Verdict::Ack, handle);
+            self.epoch.get_or_insert(message.current_epoch());
         }
     }
 
     /// Adds a verdict for the delivery with this handle. Deadline extensions are not allowed.
     pub fn settle(&mut self, verdict: Verdict, handle: Handle) {
+        self.has_verdicts = true;
         let open = request::begin_settle(&mut self.frames, 0, verdict, false, false);
         request::handle(&mut self.frames, handle);
         open.end(&mut self.frames);

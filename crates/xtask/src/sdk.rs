@@ -18,6 +18,15 @@ pub(crate) fn install(root: &Path) -> Result<()> {
 
 /// Runs these stages of `sdk/check`.
 pub(crate) fn check(root: &Path, stages: &[&str]) -> Result<Outcome> {
+    run(root, stages.iter().flat_map(|stage| ["--stage", stage]))
+}
+
+/// Runs the scenarios with an alarm, which then lasts for a minute.
+pub(crate) fn soak(root: &Path) -> Result<Outcome> {
+    run(root, ["--stage", "scenarios", "-k", "^alarm-", "--alarm-ms", "60000"])
+}
+
+fn run<'a>(root: &Path, arguments: impl IntoIterator<Item = &'a str>) -> Result<Outcome> {
     packages::install()?;
     let binary = process::dev_binary(root)?;
     let artifacts =
@@ -29,7 +38,7 @@ pub(crate) fn check(root: &Path, stages: &[&str]) -> Result<Outcome> {
         .with_context(|| format!("cargo did not build the example `{DRIVER}`"))?;
     let mut check = Command::new(root.join("sdk/check"));
     check.arg("--broker").arg(binary).env("COURANT_RUST_DRIVER", driver);
-    check.args(stages.iter().flat_map(|stage| ["--stage", stage]));
+    check.args(arguments);
     // The summary repeats the failures, because CI systems cut long logs.
     let file = root.join("target/sdk-failures.txt");
     std::fs::create_dir_all(root.join("target"))?;

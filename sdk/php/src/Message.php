@@ -4,6 +4,7 @@ declare(strict_types=1);
 
 namespace Courant;
 
+use Courant\Codec\Json;
 use Courant\Exception\CanceledException;
 use Courant\Exception\ConfigException;
 use Courant\Exception\DecodeException;
@@ -65,6 +66,20 @@ final class Message extends Envelope
             $this->received->decoded ??= [$codecs->decode($this->payload, $contentType)];
             $value = $this->received->decoded[0];
             return $class === null ? $value : $codecs->instantiate($class, $value);
+        } catch (DecodeException $error) {
+            throw $this->received->decodeError = $error;
+        }
+    }
+
+    /**
+     * Returns the payload decoded as JSON, whatever its content type is. Objects become arrays.
+     *
+     * @throws DecodeException If the handler does not catch it, the message is dead-lettered.
+     */
+    public function json(): mixed
+    {
+        try {
+            return $this->session->codecs->decode($this->payload, Json::CONTENT_TYPE);
         } catch (DecodeException $error) {
             throw $this->received->decodeError = $error;
         }

@@ -15,6 +15,7 @@ use Courant\Internal\Poll;
 use Courant\Internal\Publishers;
 use Courant\Internal\Session;
 use Courant\Internal\Tally;
+use Courant\Internal\Trouble;
 
 /**
  * Sends messages in batches, from a queue of limited size.
@@ -122,7 +123,7 @@ final class Publisher
         for ($this->poll(); $this->pending() > 0; $this->poll()) {
             if (Clock::now() >= $deadline) {
                 $text = "cannot flush in time (unconfirmed messages: {$this->pending()})";
-                throw new TimeoutException($text, true, $this->lanes[0]->problem);
+                throw Trouble::blame(new TimeoutException($text, true, $this->lanes[0]->problem));
             }
             $this->wait($deadline);
         }
@@ -145,13 +146,26 @@ final class Publisher
     private function adopt(): void
     {
         if ($this->pid !== getmypid()) {
-            [$this->pid, $this->tally] = [getmypid(), new Tally($this->onError)];
+            [$this->pid, $this->tally] = [getmypid(), new Tally($this->reporter())];
             $pacer = new Pacer($this->rate);
             $this->lanes = array_map(
                 fn (): Lane => new Lane($this->session, $this->tally, $pacer, $this->maxRetries),
                 range(1, $this->connections),
             );
         }
+    }
+
+    /** Wraps `onError`, which does not release a job whose message the broker could not take. */
+    private function reporter(): ?\Closure
+    {
+        [$self, $onError] = [\WeakReference::create($this), $this->onError];
+        $report = static function (\Throwable $error, mixed ...$rest) use ($self, $onError): void {
+            if (Trouble::explains($error)) {
+                Publishers::fail($self->get(), $error);
+            }
+            $onError($error, ...$rest);
+        };
+        return $onError === null ? null : $report;
     }
 
     private function pending(): int
@@ -184,6 +198,9 @@ final class Publisher
         $poll = new Poll();
         foreach ($this->lanes as $lane) {
             $lane->watch($poll);
+            if ($lane->problem !== null) {
+                Trouble::$job?->noteStall();
+            }
         }
         $poll->wait($deadline);
     }

@@ -9,8 +9,10 @@ use Courant\Exception\ConnectionException;
 use Courant\Exception\TimeoutException;
 use Courant\Internal\Http\Request;
 use Courant\Internal\Outgoing;
+use Courant\Internal\Publishers;
 use Courant\Internal\Received;
 use Courant\Internal\Session;
+use Courant\Internal\Trouble;
 
 /** Collects up to 10,000 publishes and acks for `Client::transaction`. */
 final class Transaction
@@ -40,7 +42,13 @@ final class Transaction
         $error = null;
         try {
             $build($transaction);
-            return $transaction->commit($repeatable);
+            $commit = static fn (): array => $transaction->commit($repeatable);
+            if ($transaction->acks === []) {
+                return $commit();
+            }
+            [$job, $timeout] = [$transaction->acks[0], $session->options->timeout];
+            Publishers::flushNow($session, $job->hasParent() ? INF : $timeout);
+            return Trouble::outwait($job, $timeout, $commit);
         } catch (\Throwable $error) {
             throw $error;
         } finally {

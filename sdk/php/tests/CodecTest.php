@@ -9,6 +9,7 @@ use Courant\Codec\Codecs;
 use Courant\Codec\Json;
 use Courant\Codec\MessagePack;
 use Courant\Envelope;
+use Courant\Exception\ConfigException;
 use Courant\Exception\DecodeException;
 use Courant\Format;
 use PHPUnit\Framework\TestCase;
@@ -125,5 +126,21 @@ final class CodecTest extends TestCase
     {
         $this->expectException(DecodeException::class);
         (new MessagePack())->decode($data);
+    }
+
+    public function testAValueThatHasNotBeenComputedIsNotEncoded(): void
+    {
+        $load = static function (): \Generator {
+            yield 1;
+        };
+        foreach ([$load, ['items' => $load()]] as $value) {
+            foreach (['application/json', 'application/msgpack'] as $contentType) {
+                try {
+                    $this->fail((new Codecs([]))->encode($value, $contentType)[0]);
+                } catch (ConfigException $error) {
+                    $this->assertStringContainsString('cannot encode', $error->getMessage());
+                }
+            }
+        }
     }
 }

@@ -88,7 +88,7 @@ final class CommitTest extends WorkerCase
             });
             return $this->app->jobStatus($id)->state === 'acked';
         });
-        self::assertSame(2, $this->app->result($id)->data());
+        self::assertSame(1, $this->app->result($id)->data());
     }
 
     public function testDrainReportsALostLeaseWithoutSleeping(): void

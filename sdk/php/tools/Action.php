@@ -9,6 +9,7 @@ use Courant\Exception\CanceledException;
 use Courant\Message;
 use Courant\Reject;
 use Courant\Snooze;
+use Courant\Transaction;
 
 /** What a scenario's handler and middleware do with a message. */
 final class Action
@@ -26,9 +27,7 @@ final class Action
             throw $error;
         }
         usleep(1000 * ($action['block_ms'] ?? 0));
-        if (isset($action['forward'])) {
-            $client->publish($action['forward'], 'forwarded');
-        }
+        self::publish($action, $client, $message);
         if (isset($action['reply'])) {
             $message->reply($action['reply']);
         }
@@ -41,6 +40,25 @@ final class Action
             isset($action['snooze_ms']) => throw new Snooze($action['snooze_ms'] / 1000),
             default => null,
         };
+    }
+
+    /** @param array<string, mixed> $action */
+    private static function publish(array $action, Client $client, Message $message): void
+    {
+        static $publisher;
+        if (isset($action['forward'])) {
+            $client->publish($action['forward'], 'forwarded');
+        }
+        if ($to = $action['enqueue'] ?? $action['detach'] ?? null) {
+            $publisher ??= $client->publisher();
+            $publisher->publish($to, 'enqueued');
+        }
+        if (isset($action['commit'])) {
+            $client->transaction(static function (Transaction $both) use ($action, $message): void {
+                $both->publish($action['commit'], 'committed');
+                $both->ack($message);
+            });
+        }
     }
 
     /** @param array<string, string> $layer */

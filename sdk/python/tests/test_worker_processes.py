@@ -355,3 +355,16 @@ def test_a_cancel_reaches_the_child(worker: Running) -> None:
     assert worker.line() == "True"
     worker.send("say('next')")
     assert worker.line() == "next"
+
+
+def test_a_timeout_at_a_blocking_queue_is_not_a_failed_attempt(
+    broker: Broker, app: courant.Client
+) -> None:
+    worker = Running(broker, app, "queue:stalled")
+    app.declare(worker.queue, max_attempts=1)
+    app.declare("queue:blocking", max_length=1, overflow="block")
+    app.publish("queue:blocking", "filler")
+    with worker.stack:
+        worker.start(TIMEOUT)
+        worker.send("app.publish('queue:blocking', 'result')")
+        wait_for(lambda: app.stats(worker.queue).delayed == 1)

@@ -86,6 +86,8 @@ class Driver:
     async def work(self, command: Fields) -> None:
         layers = [middleware(layer) for layer in command.get("middleware", [])]
 
+        tasks: list[asyncio.Task[courant.Confirm]] = []
+
         @self.app.worker(command["from"], middleware=layers, **worker_options(command))
         async def handle(_: Any, message: courant.Message) -> None:
             action = action_for(command, message)
@@ -97,6 +99,13 @@ class Driver:
             time.sleep(action.get("block_ms", 0) / 1000)
             if "forward" in action:
                 await self.app.publish(action["forward"], "forwarded")
+            if "detach" in action:
+                tasks.append(asyncio.create_task(self.app.publish(action["detach"], "detached")))
+            if "enqueue" in action:
+                await self.app.publisher().publish(action["enqueue"], "enqueued")
+            if "commit" in action:
+                async with self.app.transaction(ack=message) as transaction:
+                    transaction.publish(action["commit"], "committed")
             if "reply" in action:
                 await self.app.reply(message, action["reply"])
             if "complete" in action:

@@ -30,6 +30,9 @@ interface Action
   extends Optional<"sleep_ms" | "block_ms" | "snooze_ms", number>,
     Optional<"crash_on" | "reply" | "fail" | "reject", string> {
   forward?: Destination;
+  detach?: Destination;
+  enqueue?: Destination;
+  commit?: Destination;
   complete?: unknown;
 }
 
@@ -186,6 +189,15 @@ export class Driver {
     if (action.sleep_ms) await this.#sleep(action.sleep_ms, job.signal);
     if (action.block_ms) block(action.block_ms);
     if (action.forward) await this.#host.forward(this.#client, job, action.forward, "forwarded");
+    const { detach, enqueue, commit } = action;
+    if (detach) void this.#host.forward(this.#client, job, detach, "detached");
+    if (enqueue) await this.#client.publisher().send(enqueue, "enqueued");
+    if (commit) {
+      await this.#client.transaction((transaction) => {
+        transaction.publish(commit, "committed");
+        transaction.ack(job);
+      });
+    }
     if (action.reply !== undefined) await job.reply(action.reply);
     if (action.complete !== undefined) await job.complete(action.complete, { codec: json });
     if (action.fail !== undefined) throw new Error(action.fail);

@@ -18,8 +18,8 @@ const browser: Platform = {
   },
   defer: (task) => queueMicrotask(task),
   nextTurn: (task) => setTimeout(task),
-  withTrace: (_, run) => run(),
-  currentTrace: () => undefined,
+  withScope: ({ outputs }, run) => outputs.during(run),
+  currentScope: () => undefined,
   onExit: () => () => {},
 };
 

@@ -35,3 +35,12 @@ export function generatorError(what: string): ConfigError {
     `${what} must not be or return a generator, whose body would not run. Use an async function.`,
   );
 }
+
+/** Turns an exception into a rejection. Unlike `async`, it returns the function's own promise. */
+export function rejecting<T>(run: () => Promise<T>): Promise<T> {
+  try {
+    return run();
+  } catch (error) {
+    return Promise.reject(error);
+  }
+}

@@ -1,5 +1,6 @@
 import type { QueueSettings } from "./admin/settings.js";
 import type { QueueInfo } from "./admin/types.js";
+import { rejecting } from "./checks.js";
 import type { Client } from "./client.js";
 import type { Handler } from "./consume/job.js";
 import type { Worker, WorkerOptions } from "./consume/worker.js";
@@ -29,14 +30,18 @@ export class Queue<T = unknown> {
     toTarget(this.destination);
   }
 
-  /** Creates the queue, unless it exists with the same settings. */
+  /** Creates the queue, or verifies the given settings. An operator's change stays. */
   async declare(settings?: QueueSettings): Promise<this> {
     await this.#client.declare(this.destination, settings);
     return this;
   }
 
   /** Publishes a message. It fails if a sync `schema` accepts the data but not its decoded form. */
-  async publish(data: T, options?: PublishOptions): Promise<Confirm> {
+  publish(data: T, options?: PublishOptions): Promise<Confirm> {
+    return rejecting(() => this.#publish(data, options));
+  }
+
+  #publish(data: T, options?: PublishOptions): Promise<Confirm> {
     const { codec, schema } = this.#options;
     const given = { codec, ...options };
     if (!schema) return this.#client.publish(this.destination, data, given);

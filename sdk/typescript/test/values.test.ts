@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { ConfigError, DecodeError, Message, msgpack, parseConfig } from "../src/index.js";
+import { ConfigError, DecodeError, json, Message, msgpack, parseConfig } from "../src/index.js";
 import { parseUrl } from "../src/net/url.js";
 
 const unhex = (text: string) => new Uint8Array(Buffer.from(text, "hex"));
@@ -127,4 +127,25 @@ test("JSON keeps every digit of an integer", () => {
   assert.equal(Buffer.from(Message.from(value).payload).toString(), text);
   assert.equal(decode("18446744073709551615"), 2n ** 64n - 1n);
   assert.throws(() => decode("{1234567890123456789:1}"), /cannot decode/);
+});
+
+test("a value whose content would be lost is not encoded", () => {
+  const cases: [unknown, RegExp][] = [
+    [Promise.resolve(1), /Promise.*Await it/],
+    [new Error("no stock"), /Error.*its message/],
+    [Object.assign(new Error("no stock"), { code: 7 }), /Error.*its message/],
+    [/a/, /RegExp/],
+    [[1].values(), /Iterator/],
+    [new Blob(["a"]), /Blob/],
+    [new URLSearchParams("a=1"), /URLSearchParams/],
+  ];
+  for (const codec of [json, msgpack]) {
+    for (const [value, error] of cases) {
+      assert.throws(() => codec.encode(value), error);
+      assert.throws(() => codec.encode({ id: 1, items: [{ value }] }), error);
+    }
+    const described = Object.assign(new Error(), { toJSON: () => "no stock" });
+    const empty = [Object.create(null), new (class {})(), []];
+    assert.deepEqual(codec.encode([described, ...empty]), codec.encode(["no stock", {}, {}, []]));
+  }
 });

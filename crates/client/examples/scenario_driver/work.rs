@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use courant_client::{
-    Client, CodecError, FromJob, Handler, Job, JobError, NewMessage, Next, Reject, Snooze, Worker,
-    shutdown_signal,
+    BufferOptions, Client, CodecError, FromJob, Handler, Job, JobError, NewMessage, Next, Reject,
+    Snooze, Transaction, Worker, shutdown_signal,
 };
 use serde_json::{Value, json};
 
@@ -82,6 +82,19 @@ async fn perform(client: &Client, job: &Job, action: &Value) -> Result<(), JobEr
     }
     if let Some(to) = action["forward"].as_str() {
         client.publish(&to.parse()?, NewMessage::text("forwarded")).await?;
+    }
+    if let Some(to) = action["detach"].as_str() {
+        drop(client.send(&to.parse()?, NewMessage::text("detached")).await?);
+    }
+    if let Some(to) = action["enqueue"].as_str() {
+        let publisher = client.buffered_publisher(BufferOptions::new()).await?;
+        publisher.publish(&to.parse()?, NewMessage::text("enqueued")).await?;
+    }
+    if let Some(to) = action["commit"].as_str() {
+        let mut transaction = Transaction::new();
+        transaction.publish(&to.parse()?, NewMessage::text("committed"))?;
+        transaction.ack(job);
+        client.commit(transaction).await?;
     }
     if let Some(text) = action["reply"].as_str() {
         job.reply(NewMessage::text(text)).await?;

@@ -34,7 +34,7 @@ impl Client {
         serde_json::from_slice(&response?).map_err(|_| RequestError::UnexpectedAnswer)
     }
 
-    /// Creates a queue, or verifies that it exists with the same settings. If `name` is empty, the
+    /// Creates a queue, or verifies the settings that the call states. If `name` is empty, the
     /// broker chooses one.
     pub async fn declare_queue(
         &self,

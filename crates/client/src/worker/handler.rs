@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
+use super::outputs::is_trouble;
 use crate::message::Message;
 use crate::payload::CodecError;
 
@@ -95,13 +96,16 @@ pub struct Snooze(pub Duration);
 /// The error of a handler. Any error converts into it, so a handler can use `?` on everything.
 ///
 /// The message is nacked with the error as the reason, and is retried later. [`Reject`] and
-/// [`Snooze`] change that, also if they are the source of another error.
+/// [`Snooze`] change that, also if they are the source of another error. A temporary error of the
+/// broker, such as a full queue, postpones the message without a failed attempt.
 #[derive(Debug)]
 pub struct JobError(pub(super) Failure);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     Retry(String),
+    /// A temporary error of the broker, which costs no attempt.
+    Trouble(String),
     Reject(String),
     Undecodable(String),
     Snooze(Duration),
@@ -120,6 +124,9 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for JobError {
             if cause.is::<Reject>() {
                 return Self(Failure::Reject(causes.join(": ")));
             }
+            if is_trouble(cause) {
+                return Self(Failure::Trouble(causes.join(": ")));
+            }
             next = cause.source();
         }
         Self(Failure::Retry(causes.join(": ")))
@@ -129,9 +136,10 @@ impl<E: Into<Box<dyn Error + Send + Sync>>> From<E> for JobError {
 impl fmt::Display for JobError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Failure::Retry(reason) | Failure::Reject(reason) | Failure::Undecodable(reason) => {
-                formatter.write_str(reason)
-            }
+            Failure::Retry(reason)
+            | Failure::Trouble(reason)
+            | Failure::Reject(reason)
+            | Failure::Undecodable(reason) => formatter.write_str(reason),
             Failure::Snooze(time) => fmt::Display::fmt(&Snooze(*time), formatter),
         }
     }

@@ -5,6 +5,7 @@
 mod control;
 mod handler;
 mod outcomes;
+pub(crate) mod outputs;
 mod pool;
 
 use std::future::{pending, poll_fn};

@@ -41,7 +41,7 @@ pub(super) struct Outcomes {
 impl Outcomes {
     /// Notes an outcome that was sent. A redelivery after a nack or a snooze is intended.
     pub(super) fn note_sent(&mut self, job: &Message, outcome: &Outcome) {
-        if matches!(outcome, Err(Failure::Retry(_) | Failure::Snooze(_))) {
+        if matches!(outcome, Err(Failure::Retry(_) | Failure::Trouble(_) | Failure::Snooze(_))) {
             return;
         }
         if self.sent.len() == OUTCOMES_MAX {

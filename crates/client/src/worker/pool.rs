@@ -2,6 +2,8 @@
 //! their outcomes to the broker.
 
 use std::collections::{HashMap, VecDeque};
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use courant_wire::Handle;
@@ -13,6 +15,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, tim
 use super::Settings;
 use super::handler::{Failure, Handler, Job, JobError};
 use super::outcomes::{Identity, Outcome, Outcomes};
+use super::outputs::{Outputs, TROUBLE_DELAY};
 use crate::client::{Client, Status};
 use crate::connection::dial::jittered;
 use crate::limits::{SHUTDOWN_STEP_WITHIN, milliseconds};
@@ -341,6 +344,10 @@ impl Pool {
             Err(Failure::Snooze(time)) => {
                 let _ = job.snooze(milliseconds(time)).await;
             }
+            Err(Failure::Trouble(reason)) => {
+                tracing::warn!(queue = job.queue(), reason, "the broker has postponed a job");
+                let _ = job.snooze(milliseconds(TROUBLE_DELAY)).await;
+            }
             Err(Failure::Reject(reason)) => job.reject_because(&reason),
             Err(Failure::Undecodable(reason)) if self.client.current_status().can_keep => {
                 job.dead_letter(&reason);
@@ -378,14 +385,29 @@ impl Drop for Pool {
 
 /// Runs a handler with its timeout, in the trace context of its message.
 async fn run<A>(handler: impl Handler<A>, job: Job, time_max: Duration) -> Result<(), JobError> {
-    let handled = timeout(time_max, handler.handle(job.clone()));
+    let outputs = Arc::new(Outputs::default());
+    let work = pin!(Arc::clone(&outputs).scope(async {
+        handler.handle(job.clone()).await.map_err(|JobError(failure)| match failure {
+            Failure::Retry(reason) if outputs.was_interrupted() => {
+                JobError(Failure::Trouble(reason))
+            }
+            other => JobError(other),
+        })?;
+        outputs.confirmed().await.map_err(JobError::from)
+    }));
+    let handled = timeout(time_max, work);
     let handled = match TraceContext::of(&job) {
         Some(context) => context.scope(handled).await,
         None => handled.await,
     };
     handled.unwrap_or_else(|_| {
         job.cancel();
-        Err(timed_out(time_max))
+        let error = timed_out(time_max);
+        Err(if outputs.is_stalled() {
+            JobError(Failure::Trouble(error.to_string()))
+        } else {
+            error
+        })
     })
 }
 

@@ -34,6 +34,7 @@ pub(super) struct Handler<D: Dialect> {
     pub(super) must_pause: bool,
     /// Whether a transaction may still wait for its sync.
     pub(super) is_committing: bool,
+    pub(super) excused: super::transaction::Excused,
     pub(super) first_use: FirstUse,
     /// The shortest interval of pings, if the client has asked for a longer idle timeout.
     pub(super) ping_every_min: Duration,
@@ -103,6 +104,7 @@ impl<D: Dialect> Handler<D> {
             confirms: Confirms::Awaited,
             must_pause: false,
             is_committing: false,
+            excused: super::transaction::Excused::default(),
             first_use,
             ping_every_min,
         }

@@ -7,13 +7,51 @@ use crate::native::handler::Handler;
 use crate::publish::{self, Batch, Scratch};
 use courant::convert::id;
 use courant::convert::properties::Describe;
-use courant::{Refusal, Refused};
+use courant::{Refusal, Refused, Selector, Verdict};
+use std::collections::BTreeSet;
 use std::mem::take;
 
 /// The most operations in one transaction.
 pub(crate) const OPERATIONS_MAX: usize = 10_000;
 /// The largest total size of a transaction's commands, in bytes.
 pub(crate) const BYTES_MAX: usize = 64 << 20;
+
+/// The most deliveries that [`Excused`] remembers.
+const EXCUSED_MAX: usize = 4096;
+const EXCUSED_DELAY_MS: u64 = 5000;
+
+/// The leases and sequence numbers of the deliveries whose commit found no capacity.
+///
+/// The workers of the 0.4.0 SDKs nack such a job, which must not cost it an attempt.
+#[derive(Debug, Default)]
+pub(super) struct Excused(BTreeSet<(u64, u64)>);
+
+impl Excused {
+    fn note(&mut self, refusal: Refusal, verdicts: &Verdicts) {
+        use Refusal as R;
+        let is_alarm = matches!(refusal, R::DiskFull | R::MemoryAlarm | R::TooManyInFlight);
+        if is_alarm || matches!(refusal, R::QueueFull | R::MemoryFull | R::NamespaceQuota) {
+            self.0.extend(verdicts.all.iter().filter_map(|it| Self::key(it.0)));
+            while self.0.len() > EXCUSED_MAX {
+                self.0.pop_first();
+            }
+        }
+    }
+
+    /// Turns a worker's nacks of these deliveries into snoozes.
+    pub(super) fn apply(&self, verdicts: &mut [(Selector, Verdict)]) {
+        for (selector, verdict) in verdicts {
+            let is_nack = matches!(verdict, Verdict::NackFor(_)) && !verdict.is_reject();
+            if is_nack && Self::key(*selector).is_some_and(|it| self.0.contains(&it)) {
+                *verdict = Verdict::Snooze(EXCUSED_DELAY_MS);
+            }
+        }
+    }
+
+    fn key(selector: Selector) -> Option<(u64, u64)> {
+        if let Selector::One(handle) = selector { Some((handle.lease.0, handle.seq)) } else { None }
+    }
+}
 
 impl<D: Dialect> Handler<D> {
     /// Waits until the earlier transactions have taken effect.
@@ -36,7 +74,7 @@ impl<D: Dialect> Handler<D> {
             Refused::new(refused.refusal, message)
         });
         self.publisher.evict_destinations(session);
-        committed?;
+        committed.inspect_err(|it| self.excused.note(it.refusal, verdicts))?;
         self.is_committing = true;
         Ok(fields(|line| {
             let line = line.number("messages", messages.len() as u64);

@@ -381,3 +381,40 @@ fn failed_jobs_and_failed_buffered_messages_are_logged() {
         logged("a buffered message was not published", "undeclared").await;
     });
 }
+
+#[test]
+fn the_broker_excuses_a_nack_that_follows_a_commit_without_capacity() {
+    with_client(async |client| {
+        let jobs = client.declare_queue("jobs", QueueSettings::new()).await.unwrap();
+        let full = client.declare_queue("full", QueueSettings::new().max_length(1)).await.unwrap();
+        client.publish(&full, "filler").await.unwrap();
+        client.publish(&jobs, "job").await.unwrap();
+        let ((started, mut attempts), own) = (mpsc::channel(1), client.clone());
+        tokio::spawn(client.worker(&jobs).run(async move |job: Job| {
+            started.send(job.attempt()).await?;
+            let mut transaction = Transaction::new();
+            transaction.publish(&full, "result")?;
+            transaction.ack(&job);
+            // In another task and without its error's type, the commit fails as in release 0.4.0.
+            let result = tokio::spawn(async move { own.commit(transaction).await }).await?;
+            Err(result.unwrap_err().to_string().into())
+        }));
+        assert_eq!([attempts.recv().await, attempts.recv().await], [Some(1); 2]);
+    });
+}
+
+#[test]
+fn a_job_fails_with_a_message_that_its_handler_did_not_flush() {
+    with_client(async |client| {
+        let settings = QueueSettings::new().max_attempts(1);
+        let jobs = client.declare_queue("jobs", settings).await.unwrap();
+        let (id, own) = (client.publish(&jobs, "job").await.unwrap().id.unwrap(), client.clone());
+        tokio::spawn(client.worker(&jobs).run(async move |_: Job| {
+            let options = courant_client::PublisherOptions::default();
+            own.publisher(&Destination::queue("missing")?, options).send("result").await?;
+            Ok(())
+        }));
+        let error = client.result::<u8>(id, Duration::from_secs(20)).await.unwrap_err();
+        assert!(error.to_string().ends_with("dead"), "{error}");
+    });
+}

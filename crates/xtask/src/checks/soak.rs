@@ -134,6 +134,7 @@ const OVERLAPPING: &[Step] = &[
 
 /// The campaigns with tight time limits, which run alone.
 const TIMED: &[Step] = &[
+    Step { name: "sdk", about: "workers during a one-minute alarm", run: crate::sdk::soak },
     Step {
         name: "backlog",
         about: "memory, disk and recovery time of a long backlog",

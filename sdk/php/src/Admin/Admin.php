@@ -19,7 +19,7 @@ final class Admin
     {
     }
 
-    /** Creates a queue, or verifies that it exists with the same settings. */
+    /** Creates a queue, or verifies the settings that the call states. */
     public function declareQueue(string $name, QueueSettings $settings = new QueueSettings()): void
     {
         $this->session->admin('declare_queue', [

@@ -84,8 +84,9 @@ final class Codecs
 
     private static function rejectHiddenState(mixed $value): void
     {
-        if ($value instanceof \Closure) {
-            return;
+        if ($value instanceof \Closure || $value instanceof \Generator) {
+            $fix = $value instanceof \Closure ? 'call it' : 'use iterator_to_array';
+            throw new ConfigException('cannot encode a ' . $value::class . ": $fix first");
         }
         $isRecord = is_object($value) && !$value instanceof \JsonSerializable;
         $all = $isRecord || is_array($value) ? (array) $value : [];

@@ -55,6 +55,17 @@ final class Publishers
         return $scope->failure;
     }
 
+    /** Flushes the publishers before a transaction acks a job, and throws their first failure. */
+    public static function flushNow(Session $session, float $wait): void
+    {
+        if (self::$current !== null) {
+            self::flush($session, $wait);
+        }
+        if (self::$current?->failure !== null) {
+            throw self::$current->failure;
+        }
+    }
+
     public static function add(Publisher $publisher, WhenFull $whenFull): void
     {
         $isLossy = $whenFull === WhenFull::DropNew || $whenFull === WhenFull::DropOld;

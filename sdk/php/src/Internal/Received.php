@@ -32,6 +32,8 @@ final class Received
     public ?\Throwable $decodeError = null;
     private ?CancelReason $reason = null;
     private ?string $newId = null;
+    private bool $committing = false;
+    private bool $stalled = false;
 
     /**
      * @param array<string, mixed> $json The message as the broker sent it.
@@ -67,6 +69,15 @@ final class Received
         $this->report(committing: false);
     }
 
+    /** Tells the worker that the broker keeps the handler waiting, which excuses a timeout. */
+    public function noteStall(): void
+    {
+        if (!$this->stalled) {
+            $this->stalled = true;
+            $this->report($this->committing);
+        }
+    }
+
     public function hasParent(): bool
     {
         return $this->parent !== null;
@@ -90,7 +101,9 @@ final class Received
     private function report(bool $committing): void
     {
         $id = explode('.', $this->json['id'])[0];
-        $this->parent?->write(['commit' => [$committing, $this->committed], 'of' => $id]);
+        $this->committing = $committing;
+        $state = [$committing, $this->committed, $this->stalled];
+        $this->parent?->write(['commit' => $state, 'of' => $id]);
     }
 
     private function readFrames(): void

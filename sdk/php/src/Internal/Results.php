@@ -84,7 +84,7 @@ final class Results
             }
             $problem = "cannot complete job $job->id: the request timed out, and an earlier commit "
                 . 'may or may not have been applied';
-            throw new TimeoutException($problem, true, $error->getPrevious());
+            throw Trouble::blame(new TimeoutException($problem, true, $error->getPrevious()));
         }
     }
 

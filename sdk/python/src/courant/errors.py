@@ -20,6 +20,8 @@ class CourantError(Exception):
     retry: Retry = "never"
     #: True if the request was sent, so that it may have taken effect despite this error.
     outcome_unknown: bool = False
+    #: The broker was unreachable or did not respond, which costs a job no attempt.
+    _is_trouble = False
 
 
 class ConfigError(CourantError, ValueError):
@@ -32,6 +34,7 @@ class ConnectionFailedError(CourantError, ConnectionError):
     """No broker is reachable, or the connection was lost during a request that is not repeated."""
 
     retry: Retry = "later"
+    _is_trouble = True
 
 
 class TimedOutError(CourantError, TimeoutError):

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar, overload
 
 from ._core import envelope, properties, wire
 from ._core.convert import from_payload, from_plain
+from ._core.outputs import Outputs
 from ._core.properties import HeaderValue, Properties
 from ._time import Duration, from_epoch, milliseconds, seconds, to_epoch
 from .codecs import DEFAULT_CODECS, JSON, Codecs, _is_json
@@ -119,6 +120,9 @@ class Message:
     _may_have_result = False
     #: In a child process, passes the message and its encoded result to the parent.
     _complete_in_parent: Callable[[Message, Any], None] | None = None
+    _outputs: Outputs | None = None
+    #: The broker has kept the handler waiting, so a timeout is not its fault.
+    _is_stalled = False
     _cancellation: str | None = None
     _on_cancel: tuple[Callable[[], object], ...] = ()
 

@@ -45,6 +45,12 @@ export class Job<T = unknown> extends ReceivedMessage<T> {
     return this.lease.signal;
   }
 
+  /** Like `client.publish`. In browsers too, it continues the trace and precedes the job's ack. */
+  override get publish(): ReceivedMessage["publish"] {
+    const publish = super.publish;
+    return (to, data, options) => this.lease.outputs.during(() => publish(to, data, options));
+  }
+
   /**
    * Acks the job and stores a result of at most 1 MiB for `client.result`, in one transaction. The
    * handler's own outcome then no longer affects the message. The result is published to the queue

@@ -6,12 +6,16 @@ import { formatId, HANDLE_BYTES, ID_BYTES } from "../wire/id.js";
 import type { Delivery } from "../wire/replies.js";
 import { BATCH_MAX, type Settlement, settle, Verdict } from "../wire/requests.js";
 import type { Origin } from "./origin.js";
+import { Outputs } from "./outputs.js";
 
 const RETRY_FIRST_MS = 1000;
 const RETRY_MAX_MS = 300_000;
 
 /** Returns a message to its queue without a failed attempt. */
 export const GIVE_BACK: Settlement = { verdict: Verdict.snooze, ms: 0 };
+
+/** Delays a job that the broker has kept from finishing, without a failed attempt. */
+export const POSTPONE: Settlement = { verdict: Verdict.snooze, ms: 5000 };
 
 export function nack(attempt: number, reason: Uint8Array | undefined): Settlement {
   const ms = backoff(attempt, RETRY_FIRST_MS, RETRY_MAX_MS);
@@ -29,6 +33,7 @@ export class Lease {
   connection: Connection;
   readonly origin: Origin;
   readonly sub: number;
+  readonly outputs = new Outputs();
   /** Set after the connection is lost. It resolves at the redelivery or the cancellation. */
   detached: Deferred | undefined;
   /** The handler was told to stop, so its result does not count. */

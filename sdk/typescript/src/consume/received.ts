@@ -1,3 +1,4 @@
+import { rejecting } from "../checks.js";
 import { ConfigError } from "../errors.js";
 import type { Codec } from "../payload/codecs.js";
 import { Message } from "../payload/message.js";
@@ -32,12 +33,14 @@ export class ReceivedMessage<T = unknown> extends Message<T> {
 
   /** Answers a `client.request`. The reply is discarded if the requester is gone. */
   get reply(): (data: unknown, options?: PublishOptions) => Promise<Confirm> {
-    return async (data, options) => {
-      const { replyTo, correlationId } = this.properties;
-      if (replyTo === undefined) throw new ConfigError("cannot reply: the message has no replyTo");
-      const { destination, key } = parseReplyTo(replyTo);
-      return this.publish(destination, data, { key, correlationId, ...options });
-    };
+    return (data, options) =>
+      rejecting(() => {
+        const { replyTo, correlationId } = this.properties;
+        if (replyTo === undefined)
+          throw new ConfigError("cannot reply: the message has no replyTo");
+        const { destination, key } = parseReplyTo(replyTo);
+        return this.publish(destination, data, { key, correlationId, ...options });
+      });
   }
 
   /** @internal Lets `console.log` show the data instead of the raw payload. */

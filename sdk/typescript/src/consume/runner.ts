@@ -17,8 +17,9 @@ import { traceOf } from "../tracing.js";
 import { truncatedUtf8 } from "../wire/bytes.js";
 import { settle, Verdict } from "../wire/requests.js";
 import { type Complete, type Handler, Job, Reject, Snooze } from "./job.js";
-import { extend, GIVE_BACK, type Lease, nack } from "./leases.js";
+import { extend, GIVE_BACK, type Lease, nack, POSTPONE } from "./leases.js";
 import { ACK, Outcomes } from "./outcomes.js";
+import { blameBroker, isTrouble } from "./outputs.js";
 
 export interface RunnerOptions<T> {
   handler: Handler<T>;
@@ -219,7 +220,8 @@ export class Runner<T> {
     this.#running.set(lease, job);
     if (this.#timeoutTimer === undefined) this.#checkTimeouts();
     try {
-      const result = platform.withTrace(traceOf(job.properties), () =>
+      const scope = { trace: traceOf(job.properties), outputs: lease.outputs };
+      const result = platform.withScope(scope, () =>
         tracing ? tracing.process(job, () => this.#call(job)) : this.#call(job),
       );
       if (typeof (result as PromiseLike<unknown> | undefined)?.then === "function") {
@@ -278,10 +280,12 @@ export class Runner<T> {
   };
 
   #finish(job: Job<T>, result: unknown): void {
-    if (job.lease.completion) {
-      // A missing `await` must not ack the job without its result.
+    const { completion, outputs, isCancelled } = job.lease;
+    outputs.hasReturned = true;
+    if (completion || !(outputs.isConfirmed || isCancelled)) {
+      // A missing `await` must not ack the job without its result or its messages.
       this.#unfinished?.set(job.lease.key, job.lease);
-      job.lease.completion.then(
+      (completion ?? outputs.confirmed(true)).then(
         () => this.#finish(this.#returned(job), result),
         (error) => this.#fail(this.#returned(job), error),
       );
@@ -307,7 +311,8 @@ export class Runner<T> {
     } else {
       const reason = truncatedUtf8(messageOf(error), REASON_MAX);
       const reject = { verdict: Verdict.reject, reason, keep: error instanceof Undecodable };
-      this.#outcomes.add(lease, error instanceof Reject ? reject : nack(job.attempt, reason));
+      const retry = isTrouble(error) ? POSTPONE : nack(job.attempt, reason);
+      this.#outcomes.add(lease, error instanceof Reject ? reject : retry);
       this.#report(asError(error), job);
     }
     this.#release(job);
@@ -323,8 +328,10 @@ export class Runner<T> {
     const { logger } = this.#context;
     const { onError } = this.#options;
     const log = () => {
-      const isExpected = error instanceof Reject || error === job.signal.reason;
-      const what = `message ${job.id} from ${job.source} failed on attempt ${job.attempt}`;
+      const isPostponed = !(error instanceof Reject) && isTrouble(error);
+      const outcome = isPostponed ? "was postponed" : `failed on attempt ${job.attempt}`;
+      const isExpected = isPostponed || error instanceof Reject || error === job.signal.reason;
+      const what = `message ${job.id} from ${job.source} ${outcome}`;
       logger.warn(`${what}: ${isExpected ? error : (error.stack ?? error)}`);
     };
     guard(
@@ -347,7 +354,7 @@ export class Runner<T> {
       for (const job of [...this.#running.values()]) {
         if (now - job.lease.startedAt < timeout) break;
         const error = new TimeoutError(`the handler timed out after ${timeout} ms`);
-        this.#fail(job, error);
+        this.#fail(job, job.lease.outputs.isStalled ? blameBroker(error) : error);
         job.lease.cancel(error);
       }
       this.#checkTimeouts();

@@ -1,3 +1,4 @@
+import { blameBroker } from "../consume/outputs.js";
 import {
   asError,
   BrokerError,
@@ -131,7 +132,9 @@ export class Link {
     const timer = after(timeout, () => {
       const why = this.problem?.message ?? "the broker did not reply";
       const details = { cause: this.problem, outcomeUnknown: wasSent };
-      result.reject(new TimeoutError(`cannot ${what} within ${timeout} ms: ${why}`, details));
+      result.reject(
+        blameBroker(new TimeoutError(`cannot ${what} within ${timeout} ms: ${why}`, details)),
+      );
     });
     attempt();
     return result.promise.finally(() => {

@@ -1,3 +1,4 @@
+import type { Outputs } from "../consume/outputs.js";
 import type { Endpoint, TlsOptions } from "./options.js";
 
 /** A byte stream to the broker. */
@@ -20,6 +21,12 @@ export interface TraceContext {
   tracestate: string | undefined;
 }
 
+/** The state of the handler that is running. */
+export interface Scope {
+  trace: TraceContext | undefined;
+  outputs: Outputs;
+}
+
 /** Everything that differs between Node.js and browsers. */
 export interface Platform {
   dial(endpoint: Endpoint, tls: TlsOptions | undefined, events: TransportEvents): Transport;
@@ -27,9 +34,9 @@ export interface Platform {
   defer(task: () => void): void;
   /** Runs a task after the event loop has had a chance to handle timers and I/O. */
   nextTurn(task: () => void): void;
-  /** Makes a trace context current for a function and everything that it awaits. */
-  withTrace<T>(context: TraceContext | undefined, run: () => T): T;
-  currentTrace(): TraceContext | undefined;
+  /** Makes a scope current for a function and everything that it awaits. */
+  withScope<T>(scope: Scope, run: () => T): T;
+  currentScope(): Scope | undefined;
   /** Runs `task` when the process exits. Returns a function that cancels this. */
   onExit(task: () => void): () => void;
 }

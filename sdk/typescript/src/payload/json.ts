@@ -1,5 +1,7 @@
 /** JSON in which an integer keeps all of its digits. */
 
+import { hasPromiseOrError, rejectOpaque } from "./opaque.js";
+
 /** Unlike a quantifier, the repeated class lets V8 skip most characters. */
 const LONG_NUMBER = new RegExp("\\d".repeat(16));
 const LONG_INTEGER = /(?<![\d."])\d{16}/;
@@ -38,7 +40,8 @@ export function stringifyJson(value: unknown): string {
     // A replacer is slow, so it runs only if the output has a shape that mangled values have.
     const output: string | undefined = JSON.stringify(value);
     const has = (shape: string) => output?.includes(shape);
-    if (!MANGLED.some(has) && (hasWarned || !has(BUFFER))) return output;
+    if (!MANGLED.some(has) && (hasWarned || !has(BUFFER)) && !hasPromiseOrError(value))
+      return output;
   } catch {
     // Unless a bigint was the cause, the second attempt throws again.
   }
@@ -68,9 +71,13 @@ function warnOfBuffer(key: string, value: unknown): void {
 }
 
 function rejectLossy(key: string, value: unknown): unknown {
+  if (typeof value !== "object" || value === null) return value;
   const isCollection = value instanceof Map || value instanceof Set;
-  if (!isCollection && !ArrayBuffer.isView(value) && !(value instanceof ArrayBuffer)) return value;
   const where = key === "" ? "" : ` at the key ${JSON.stringify(key)}`;
+  if (!isCollection && !ArrayBuffer.isView(value) && !(value instanceof ArrayBuffer)) {
+    rejectOpaque(value, "JSON", where);
+    return value;
+  }
   const fix = isCollection
     ? "Convert it to an object or an array, or use the msgpack codec"
     : "Convert it to a base64 string or an array, or send a Uint8Array as the payload or with the msgpack codec";

@@ -2,6 +2,7 @@
 
 import { DecodeError } from "../errors.js";
 import { fromUtf8, Reader, setField, toUtf8, Writer } from "../wire/bytes.js";
+import { rejectOpaque } from "./opaque.js";
 
 const DEPTH_MAX = 256;
 const TIMESTAMP = 0xff;
@@ -85,6 +86,7 @@ function writeObject(out: Writer, value: object, depth: number): Writer {
     const fix = "Convert it to an array or a Uint8Array";
     throw new TypeError(`MessagePack cannot hold the ${value.constructor.name}. ${fix}.`);
   }
+  if (!(value instanceof Map)) rejectOpaque(value, "MessagePack");
   const entries = value instanceof Map ? [...value] : Object.entries(value);
   const present = entries.filter(([, item]) => item !== undefined);
   writeCount(out, 0x80, 0xde, present.length);

@@ -1,3 +1,4 @@
+import { Outputs } from "../consume/outputs.js";
 import { asError, QueueFullError } from "../errors.js";
 import type { Link } from "../net/link.js";
 import { Deferred, type Duration, toTimeout } from "../time.js";
@@ -38,7 +39,7 @@ export class ConfirmedPublisher {
   }
 
   publish(destination: string, data: unknown, options: PublishOptions): Promise<Confirm> {
-    return new Promise((resolve, reject) => {
+    const call: Promise<Confirm> = new Promise((resolve, reject) => {
       const { context, ended } = this.#sender.link;
       const { signal, timeout } = options;
       if (ended) throw ended;
@@ -47,7 +48,9 @@ export class ConfirmedPublisher {
       const ms = timeout === undefined ? context.timeout : toTimeout("timeout", timeout);
       const message = encode(context, this.#slab, destination, data, options);
       const abort = signal && (() => this.#sender.finish(entry, asError(signal.reason)));
+      const outputs = Outputs.begin(context.platform, "messages");
       const done: Done = (outcome, offset) => {
+        outputs?.endCall("messages", call, outcome instanceof Error ? outcome : undefined);
         this.#bytes -= costOf(message);
         if (abort) signal.removeEventListener("abort", abort);
         if (this.#bytes === 0) this.#idle?.resolve();
@@ -59,6 +62,7 @@ export class ConfirmedPublisher {
       const entry = this.#sender.add(message, done, ms);
       if (abort) signal.addEventListener("abort", abort);
     });
+    return call;
   }
 
   /** Resolves when no message is waiting for its outcome. */

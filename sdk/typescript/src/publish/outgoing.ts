@@ -1,4 +1,5 @@
 import { optionCheck } from "../checks.js";
+import type { Outputs } from "../consume/outputs.js";
 import { ConfigError } from "../errors.js";
 import type { Context } from "../net/options.js";
 import { bytes, type Codec, encodeWith } from "../payload/codecs.js";
@@ -39,6 +40,8 @@ export interface Outgoing {
   readonly record: Uint8Array;
   /** Ends the message's span. */
   readonly traced: ((error?: Error) => void) | undefined;
+  /** Set if the ack of a job waits for this buffered message. */
+  outputs: Outputs | undefined;
 }
 
 const PROPERTIES_MAX = 0xffff;
@@ -79,7 +82,7 @@ export function encode(
     traced = context.tracing.publish(target.destination, headers);
     options = { ...options, headers };
   }
-  options = withTrace(options, context.platform.currentTrace());
+  options = withTrace(options, context.platform.currentScope()?.trace);
   try {
     writeRecord(slab, options, options.contentType ?? codec.contentType, payload);
   } catch (error) {
@@ -87,7 +90,7 @@ export function encode(
     traced?.(error as Error);
     throw error;
   }
-  return { target, flags, record: slab.take(), traced };
+  return { target, flags, record: slab.take(), traced, outputs: undefined };
 }
 
 /** Decodes an outgoing message again, to report its failure. */

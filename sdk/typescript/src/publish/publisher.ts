@@ -1,4 +1,5 @@
 import { guard, optionCheck } from "../checks.js";
+import { blameBroker, isTrouble, Outputs } from "../consume/outputs.js";
 import { Deque } from "../deque.js";
 import { ClosedError, ConfigError, messageOf, QueueFullError, TimeoutError } from "../errors.js";
 import { Link } from "../net/link.js";
@@ -127,6 +128,9 @@ export class Publisher implements AsyncDisposable {
       if (this.#closing) throw new ClosedError("the publisher is closed");
       const message = encode(this.#context, this.#slab, destination, data, options);
       const sender = this.#choose(options.ordering ?? (data as Message)?.properties?.ordering);
+      if (this.#whenFull === "block" || this.#whenFull === "fail") {
+        message.outputs = Outputs.begin(this.#context.platform, "messages");
+      }
       if (sender.link.ended) return this.#refuse(message, sender.link.ended);
       if (this.#isFull() || this.#blocked.length > 0) return this.#overflow(message, sender);
       this.#add(message, sender);
@@ -143,7 +147,7 @@ export class Publisher implements AsyncDisposable {
       this.#idle ??= new Deferred();
       if (!(await settlesWithin(this.#idle.promise, ms))) {
         const text = `the publisher did not flush within ${ms} ms (${this.stats.pending} pending)`;
-        throw new TimeoutError(text, { outcomeUnknown: true });
+        throw blameBroker(new TimeoutError(text, { outcomeUnknown: true }));
       }
     }
     return this.stats;
@@ -164,6 +168,7 @@ export class Publisher implements AsyncDisposable {
     const closed = new ClosedError("the publisher was closed");
     for (const { message, reject } of this.#blocked.replace()) {
       message.traced?.(closed);
+      message.outputs?.end("messages", closed);
       reject(closed);
     }
     await Promise.all(this.#senders.map(({ link }) => link.close(closed)));
@@ -189,6 +194,7 @@ export class Publisher implements AsyncDisposable {
 
   #refuse(message: Outgoing, error: Error): Promise<void> {
     message.traced?.(error);
+    message.outputs?.end("messages");
     return Promise.reject(error);
   }
 
@@ -233,6 +239,8 @@ export class Publisher implements AsyncDisposable {
       this.#totals.dropped += 1;
       return;
     }
+    const failsJob = outcome instanceof Error && (!this.#onError || isTrouble(outcome));
+    message.outputs?.end("messages", failsJob ? outcome : undefined);
     if (outcome instanceof Error) this.#report(outcome, message);
     else this.#totals.confirmed += 1;
     this.#admit();
@@ -248,6 +256,7 @@ export class Publisher implements AsyncDisposable {
       this.#blockedBytes -= costOf(message);
       if (sender.link.ended) {
         message.traced?.(sender.link.ended);
+        message.outputs?.end("messages", sender.link.ended);
         reject(sender.link.ended);
       } else {
         this.#add(message, sender);

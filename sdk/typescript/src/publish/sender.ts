@@ -1,3 +1,4 @@
+import { ALARMS, blameBroker } from "../consume/outputs.js";
 import { Deque } from "../deque.js";
 import { ClosedError, ConnectionError, TimeoutError, UnroutableError } from "../errors.js";
 import type { Connection } from "../net/connection.js";
@@ -45,8 +46,6 @@ const WINDOW_BYTES = 8 * 1024 * 1024;
 /** The approximate memory for one message, in addition to its record. */
 const ENTRY_BYTES = 400;
 const SWEEP_MS = 25;
-/** Errors about the broker and not the message: too much in flight, memory, disk, no leader. */
-const ALARMS = new Set([604, 613, 703, 704]);
 
 let published = 0;
 
@@ -311,7 +310,7 @@ export class Sender implements LinkListener {
       ? "The message may have been stored, so resend it only if it has a dedup key."
       : "The message was not stored.";
     const what = `cannot publish to ${target.destination} within ${entry.timeout} ms`;
-    return new TimeoutError(`${what}: ${why}. ${outcome}`, { cause, outcomeUnknown });
+    return blameBroker(new TimeoutError(`${what}: ${why}. ${outcome}`, { cause, outcomeUnknown }));
   }
 }
 

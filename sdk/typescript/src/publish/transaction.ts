@@ -1,7 +1,9 @@
 import { generatorError, isGenerator } from "../checks.js";
 import type { Job } from "../consume/job.js";
+import { ALARMS, blameBroker, FULL, Outputs } from "../consume/outputs.js";
 import {
   asError,
+  BrokerError,
   ClosedError,
   ConfigError,
   CourantError,
@@ -10,11 +12,14 @@ import {
 } from "../errors.js";
 import type { Connection, Encode } from "../net/connection.js";
 import type { Link } from "../net/link.js";
-import { settlesWithin } from "../time.js";
+import { after, settlesWithin } from "../time.js";
 import { Writer } from "../wire/bytes.js";
 import type { Destination } from "../wire/destination.js";
 import * as frames from "../wire/requests.js";
 import { encode, type MessageOptions, type Outgoing } from "./outgoing.js";
+
+/** The pause before a rejected commit is sent again. */
+const PAUSE_MS = 500;
 
 /** Collects operations that the broker applies atomically. Nothing is sent until the commit. */
 export interface Transaction {
@@ -27,10 +32,29 @@ export interface Transaction {
  * Runs `build`, and commits its operations unless it throws. With `keepsLeases`, a lost connection
  * does not cancel the jobs, so that the caller can retry.
  */
-export async function transact<T>(
+export function transact<T>(
   link: Link,
   build: (transaction: Transaction) => T | Promise<T>,
   keepsLeases = false,
+): Promise<T> {
+  const outputs = keepsLeases ? undefined : Outputs.begin(link.context.platform, "commits");
+  const call: Promise<T> = run(link, build, keepsLeases).then(
+    (result) => {
+      outputs?.end("commits");
+      return result;
+    },
+    (error) => {
+      outputs?.endCall("commits", call, asError(error));
+      throw error;
+    },
+  );
+  return call;
+}
+
+async function run<T>(
+  link: Link,
+  build: (transaction: Transaction) => T | Promise<T>,
+  keepsLeases: boolean,
 ): Promise<T> {
   const slab = new Writer(4096);
   const messages: Outgoing[] = [];
@@ -64,7 +88,28 @@ export async function transact<T>(
   }
 }
 
+/** Repeats a commit while the broker cannot take it. The lease of a job stays alive meanwhile. */
 async function commit(link: Link, messages: Outgoing[], jobs: Job[], keepsLeases: boolean) {
+  for (const { lease } of jobs) await lease.outputs.confirmed(false);
+  const deadline = performance.now() + link.context.timeout;
+  for (;;) {
+    try {
+      return await commitOnce(link, messages, jobs, keepsLeases);
+    } catch (error) {
+      if (!(error instanceof BrokerError) || error.outcomeUnknown) throw error;
+      const [isAlarm, hasTime] = [ALARMS.has(error.number), performance.now() < deadline];
+      const waits = jobs[0] ? isAlarm || (FULL.has(error.number) && hasTime) : isAlarm && hasTime;
+      if (!waits) throw error;
+      for (const { id, source, lease } of jobs.filter((it) => !it.lease.outputs.hasWaited)) {
+        lease.outputs.hasWaited = true;
+        link.context.logger.warn(`message ${id} from ${source} waits: ${error.message}`);
+      }
+    }
+    await new Promise<void>((resolve) => after(PAUSE_MS, resolve));
+  }
+}
+
+async function commitOnce(link: Link, messages: Outgoing[], jobs: Job[], keepsLeases: boolean) {
   const redeliveries = jobs.flatMap(({ lease }) => lease.detached?.promise ?? []);
   if (redeliveries.length > 0) await settlesWithin(Promise.all(redeliveries), link.context.timeout);
   const body = new Writer(4096);
@@ -108,7 +153,7 @@ async function commitWithAcks(connection: Connection, jobs: Job[], request: Enco
     const reply = connection.call(request);
     if (!(await settlesWithin(reply, ms))) {
       const text = `the broker did not confirm the transaction within ${ms} ms`;
-      throw new TimeoutError(text, { outcomeUnknown: true });
+      throw blameBroker(new TimeoutError(text, { outcomeUnknown: true }));
     }
     await reply;
     for (const { lease } of jobs) lease.isOver = lease.isCommitted = true;

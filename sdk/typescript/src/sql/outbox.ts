@@ -89,7 +89,7 @@ export class Outbox<Tx extends Database | Executor> {
       throw new ConfigError(`the payload has ${payload.length} bytes, but the limit is 16 MiB`);
     }
     this.#tracing?.publish(to, headers)();
-    const traced = withTrace(options, this.#platform.currentTrace());
+    const traced = withTrace(options, this.#platform.currentScope()?.trace);
     const properties = normalize(traced, options.contentType ?? codec.contentType);
     return {
       destination: to,

@@ -44,6 +44,7 @@ impl Handler {
             }
         }));
         if settle.is_fallback {
+            self.excused.apply(&mut batch.verdicts.all[before..]);
             self.session.prefer_retry_delay(&mut batch.verdicts.all[before..]);
         }
         batch.verdicts.explain(before, settle.reason.to_owned());

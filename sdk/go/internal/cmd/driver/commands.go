@@ -280,6 +280,7 @@ type action struct {
 	Snooze                       millis `json:"snooze_ms"`
 	CrashOn                      string `json:"crash_on"`
 	Forward, Reply, Fail, Reject string
+	Detach, Enqueue, Commit      string
 	Complete                     any
 }
 
@@ -296,6 +297,20 @@ func (a *action) perform(ctx context.Context, c *courant.Client, m *courant.Mess
 	time.Sleep(a.Block.duration())
 	if a.Forward != "" {
 		if _, err := c.Publish(ctx, a.Forward, "forwarded"); err != nil {
+			return err
+		}
+	}
+	if to := a.Enqueue + a.Detach; to != "" {
+		p, _ := c.NewPublisher() // The defaults are valid.
+		if err := p.Publish(ctx, to, "enqueued"); err != nil {
+			return err
+		}
+	}
+	if a.Commit != "" {
+		tx := c.Begin()
+		tx.Publish(ctx, a.Commit, "committed")
+		tx.Ack(m)
+		if err := tx.Commit(ctx); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ use Courant\Exception\ConnectionException;
 use Courant\Exception\TimeoutException;
 use Courant\Internal\Clock;
 use Courant\Internal\Poll;
+use Courant\Internal\Trouble;
 
 /**
  * Makes blocking requests, and repeats them while the broker is unavailable.
@@ -72,9 +73,11 @@ final class Transport
                     throw $last;
                 }
             }
+            Trouble::$job?->noteStall();
         } while (self::pause(++$attempt, $deadline));
         $outcome = $unknown ? 'it may or may not have been applied' : 'it was not applied';
-        throw new TimeoutException("the request timed out, and $outcome", $unknown, $last);
+        $problem = "the request timed out, and $outcome";
+        throw Trouble::blame(new TimeoutException($problem, $unknown, $last));
     }
 
     private function connect(float $deadline): void

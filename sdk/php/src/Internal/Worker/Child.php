@@ -9,6 +9,7 @@ use Courant\Internal\Clock;
 use Courant\Internal\Poll;
 use Courant\Internal\Quiet;
 use Courant\Internal\Session;
+use Courant\Internal\Trouble;
 
 /**
  * A forked process that runs one handler after another. It is canceled through its pipe, because a
@@ -130,7 +131,8 @@ final class Child
     {
         for ($frame = $this->pipe->read(); isset($frame['commit']); $frame = $this->pipe->read()) {
             if ($frame['of'] === $this->claim?->messageId) {
-                [$this->claim->committing, $this->claim->committed] = $frame['commit'];
+                $claim = $this->claim;
+                [$claim->committing, $claim->committed, $claim->stalled] = $frame['commit'];
             }
         }
         return $frame;
@@ -154,9 +156,13 @@ final class Child
 
     private function finish(Verdict $verdict): void
     {
-        $interrupted = $this->claim->canceled === CancelReason::Shutdown
-            && $verdict->action === 'nack';
-        $this->claim->verdict = $interrupted ? Verdict::giveBack() : $verdict;
+        $cause = $verdict->action === 'nack' ? $this->claim->canceled : null;
+        $this->claim->verdict = match ($cause) {
+            CancelReason::Shutdown => Verdict::giveBack(),
+            CancelReason::Timeout
+                => $this->claim->stalled ? Verdict::giveBack(Trouble::DELAY) : $verdict,
+            default => $verdict,
+        };
         $this->claim->committing = false;
         [$this->claim, $this->killAt] = [null, INF];
     }

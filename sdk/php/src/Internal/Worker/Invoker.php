@@ -8,6 +8,7 @@ use Courant\Exception\DecodeException;
 use Courant\Internal\Publishers;
 use Courant\Internal\Received;
 use Courant\Internal\Session;
+use Courant\Internal\Trouble;
 use Courant\Message;
 use Courant\Reject;
 use Courant\Snooze;
@@ -28,7 +29,8 @@ final class Invoker
         Received $received,
         float $flushWait = INF,
     ): Verdict {
-        $outer = Session::$trace;
+        $outer = [Session::$trace, Trouble::$job];
+        Trouble::$job = $received;
         [$message, $endSpan, $error] = [null, null, null];
         try {
             $message = new Message($session, $received);
@@ -54,7 +56,7 @@ final class Invoker
             }
             return self::judge($session, $received, $error);
         } finally {
-            Session::$trace = $outer;
+            [Session::$trace, Trouble::$job] = $outer;
             $endSpan?->__invoke($error);
         }
     }
@@ -63,6 +65,10 @@ final class Invoker
     {
         ['id' => $id, 'attempt' => $attempt] = $received->json;
         $reason = get_debug_type($error) . ": {$error->getMessage()}";
+        if (!$error instanceof Reject && Trouble::explains($error)) {
+            $session->warn("message $id in queue $received->queue was postponed after $reason");
+            return Verdict::giveBack(Trouble::DELAY);
+        }
         $session->warn(
             "attempt $attempt of message $id in queue $received->queue failed with $reason "
             . "at {$error->getFile()}:{$error->getLine()}",

@@ -16,11 +16,13 @@ T = TypeVar("T")
 class Call:
     """Something that a caller waits for, such as a reply."""
 
-    __slots__ = ("abandon", "error", "is_done", "notify", "value", "was_sent", "what")
+    __slots__ = ("abandon", "error", "is_done", "notify", "restarts", "value", "was_sent", "what")
 
     def __init__(self, what: str) -> None:
         self.what = what
         self.is_done = self.was_sent = False
+        #: The flow's timeout does not apply to this call, and starts again after it.
+        self.restarts = False
         self.value: Any = None
         self.error: BaseException | None = None
         #: Wakes the caller.
@@ -47,6 +49,8 @@ class Call:
         outcome = ", and the request may have taken effect" if self.was_sent else ""
         self.error = TimedOutError(f"no {self.what} within {seconds:g} s{outcome}{hint}")
         self.error.outcome_unknown = self.was_sent
+        # Replies and live messages come from other clients.
+        self.error._is_trouble = self.what not in ("reply", "message")
 
 
 #: An operation of the API. It yields the calls that it waits for, and receives their values or

@@ -32,6 +32,7 @@ from ..options import WorkerOptions, check_names, integer, positive
 from . import handlers, middleware, outcomes, wire
 from .calls import Call, Condition, Flow
 from .outcomes import ACK, Outcome, Outcomes
+from .outputs import BLOCKED_ERRORS, FULL_ERRORS, TROUBLE_DELAY_MS, is_trouble
 from .session import LOGIN_INTERVAL, LOGIN_PATIENCE, Session, State
 from .wire import DELIVER_SUSPECT, ID_SIZE, Command, Reply, Verdict
 
@@ -41,6 +42,8 @@ logger = logging.getLogger("courant")
 STUCK_AFTER = 1.0
 #: The most seconds between lease extensions, whose failure reveals that a job was canceled.
 EXTEND_INTERVAL_MAX = 5.0
+#: The seconds before a rejected commit is sent again.
+COMMIT_PAUSE = 0.5
 #: The numbers of the subscription, and of the one without prefetch that replaces it in a pause.
 _ACTIVE, _PAUSED = 1, 2
 TIMED_OUT = "the handler exceeded the worker's timeout"
@@ -214,7 +217,29 @@ class Consumer:
         return self._is_grace_over or message in self._overdue
 
     def commit(self, session: Session, message: Message, frames: bytes) -> Flow[None]:
-        """Commits a transaction that acks a handler's message, after a reconnect if necessary."""
+        """Commits a transaction that acks a handler's message, once the broker can take it."""
+        deadline = session.clock() + session.settings.timeout
+        while True:
+            try:
+                yield from self._commit_once(session, message, frames)
+                return
+            except BrokerError as error:
+                awaits_capacity = error.number in FULL_ERRORS and session.clock() < deadline
+                if message._cancellation or not (awaits_capacity or error.number in BLOCKED_ERRORS):
+                    raise
+                if not message._is_stalled:
+                    logger.warning(
+                        "message %s of %s waits: %s", message.id, self.spec.source, error
+                    )
+            message._is_stalled = True
+            # The timer skips a lease whose commit is in flight.
+            if delivery := self._held.get(message._id):
+                self._extend_batch([delivery], session.clock() + self.spec.lease)
+            yield from session.sleep(COMMIT_PAUSE, restarts=True)
+            if message._cancellation:
+                raise HandlerCancelledError(message._cancellation)
+
+    def _commit_once(self, session: Session, message: Message, frames: bytes) -> Flow[None]:
         if session is not self.session and self._is_running(message) and not message._cancellation:
             raise ConfigError("cannot ack a message that another client has received")
         # If the commit fails, a plain ack of the redelivery would lose the transaction's messages.
@@ -229,9 +254,14 @@ class Consumer:
         disconnects = self.disconnects
         try:
             yield session.request(Command.COMMIT, frames + ack)
-        except BrokerError:
-            if disconnects == self.disconnects and message not in self._overdue:
+        except BaseException as error:
+            if disconnects != self.disconnects:
+                raise
+            if isinstance(error, BrokerError) and message not in self._overdue:
                 self._held.setdefault(message._id, delivery)
+            else:
+                # If the commit is not applied, the expiry of the lease would cost an attempt.
+                self._outcomes.send(delivery, outcomes.snooze(TROUBLE_DELAY_MS))
             raise
         message._is_committed = True
 
@@ -289,6 +319,9 @@ class Consumer:
         if isinstance(error, Reject) or error is message._decode_error:
             reason = _text(error)
             logger.warning("rejected message %s of %s: %s", message.id, self.spec.source, reason)
+        elif _snooze_ms(error) is None and is_trouble(error):
+            reason = _text(error)
+            logger.warning("postponed message %s of %s: %s", message.id, self.spec.source, reason)
         elif _snooze_ms(error) is None and not message._cancellation:
             about = message.attempt, message.id, self.spec.source
             logger.error("attempt %d failed for message %s of %s", *about, exc_info=error)
@@ -302,6 +335,8 @@ class Consumer:
             return outcomes.snooze(delay)
         if message._cancellation == SHUT_DOWN:
             return outcomes.snooze()
+        if is_trouble(error):
+            return outcomes.snooze(TROUBLE_DELAY_MS)
         reason = f"{type(error).__name__}: {_text(error)}".removesuffix(": ")
         return outcomes.nack(message.attempt, reason)
 
@@ -402,10 +437,13 @@ class Consumer:
             if message not in self._overdue and message._cancellation != SHUT_DOWN:
                 logger.error("message %s of %s: %s", message.id, self.spec.source, TIMED_OUT)
                 self._overdue[message], message._is_void = now, True
+                message._is_stalled |= bool(message._outputs and message._outputs.is_stalled())
                 self._cancel(message, TIMED_OUT)
                 # The attempt fails now, because the handler may never return.
                 if delivery := self._held.pop(message._id, None):
-                    self._outcomes.send(delivery, outcomes.nack(delivery.attempt, TIMED_OUT))
+                    failure = outcomes.nack(delivery.attempt, TIMED_OUT)
+                    excuse = outcomes.snooze(TROUBLE_DELAY_MS)
+                    self._outcomes.send(delivery, excuse if message._is_stalled else failure)
         self.session.call_later(delay, self._cancel_overdue)
 
     # Handlers that ignore their cancellation
@@ -445,6 +483,8 @@ class Consumer:
     def _defer(self, retry: Message, message: Message) -> Outcome:
         """Offers the retry of a hung handler to other workers, and fails it once per timeout."""
         now = self.session.clock()
+        if message._outputs and message._outputs.is_stalled():
+            self._overdue[message] = now
         if now - self._overdue[message] < max(self.spec.timeout, 2 * STUCK_AFTER):
             return outcomes.snooze(round(STUCK_AFTER * 1000))
         self._overdue[message] = now

@@ -10,12 +10,11 @@ from typing import TYPE_CHECKING, Protocol
 from ..errors import BrokerError, CourantError
 from . import wire
 from .calls import Call
+from .outputs import BLOCKED_ERRORS, Outputs
 
 if TYPE_CHECKING:
     from .session import Session
 
-#: The errors of a broker that is low on memory or disk space, or has too much to write.
-BLOCKED_ERRORS = frozenset({604, 613, 703})
 BATCH_BYTES = 192 << 10
 
 
@@ -24,6 +23,8 @@ class Outgoing:
 
     # Defaults on the class cost nothing per message.
     call: Call | None = None
+    #: Set if the ack of a job waits for this buffered message.
+    outputs: Outputs | None = None
     retries = 0
     is_abandoned = False
     #: True once a connection was lost while the message was unconfirmed.

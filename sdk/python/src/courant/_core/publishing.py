@@ -16,6 +16,7 @@ from ..options import PublisherOptions, Settings, Tracer, check_names, integer
 from . import properties, wire
 from .calls import Call, Condition, Flow
 from .outbox import Outgoing
+from .outputs import Outputs, is_trouble, tracked
 from .session import Session
 
 logger = logging.getLogger("courant")
@@ -134,7 +135,8 @@ def publish(session: Session, item: Outgoing) -> Flow[Confirm]:
     call.abandon = abandon
     session.outbox.waiting.append(item)
     session.wake()
-    confirm: Confirm = yield call
+    with tracked(handled.get()):
+        confirm: Confirm = yield call
     return confirm
 
 
@@ -179,6 +181,8 @@ class Pool:
             if not self._make_room(session):
                 return True
         self.pending += 1
+        if (job := handled.get()) and self._when_full in ("block", "fail"):
+            item.outputs = Outputs.begin(job)
         session.outbox.waiting.append(item)
         if not session.is_lingering:
             session.wake_soon()
@@ -250,10 +254,15 @@ class Pool:
 
     def confirmed(self, items: list[Outgoing], entry: wire.Confirmed) -> None:
         self.confirmed_count += len(items)
+        for item in items:
+            if item.outputs:
+                item.outputs.end()
         self._release(len(items))
 
     def failed(self, item: Outgoing, error: CourantError) -> None:
         self.failed_count += 1
+        if item.outputs:
+            item.outputs.end(error if self._on_error is None or is_trouble(error) else None)
         self._release(1)
         to, message = _decode(self.sessions[0].settings, item)
         if self._on_error is None:

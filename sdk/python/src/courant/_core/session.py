@@ -177,10 +177,11 @@ class Session:
         yield from self._changed.until(lambda: self._has_logged_in or self.state is State.CLOSED)
         self.check_open()
 
-    def sleep(self, delay: float) -> Flow[None]:
+    def sleep(self, delay: float, *, restarts: bool = False) -> Flow[None]:
         """Waits for some seconds, or until the session is closed."""
         self.check_open()
         call = Call("timer")
+        call.restarts = restarts
         self._sleepers.add(call)
         self.call_later(delay, call.finish)
         try:

@@ -9,7 +9,8 @@ from ..message import Message, PublishOptions
 from ..options import Settings
 from . import wire
 from .calls import Flow
-from .consumer import Consumer, runs_in_child
+from .consumer import COMMIT_PAUSE, Consumer, runs_in_child
+from .outputs import BLOCKED_ERRORS
 from .publishing import encode
 from .session import Session
 from .wire import Command
@@ -50,4 +51,16 @@ class Transaction:
         if self._ack and self._consumer:
             yield from self._consumer.commit(session, self._ack, bytes(frames))
         elif frames:
-            yield session.request(Command.COMMIT, bytes(frames))
+            yield from _commit_messages(session, bytes(frames))
+
+
+def _commit_messages(session: Session, frames: bytes) -> Flow[None]:
+    deadline = session.clock() + session.settings.timeout
+    while True:
+        try:
+            yield session.request(Command.COMMIT, frames)
+            return
+        except BrokerError as error:
+            if error.number not in BLOCKED_ERRORS or session.clock() + COMMIT_PAUSE >= deadline:
+                raise
+        yield from session.sleep(COMMIT_PAUSE, restarts=True)

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, overload
 
 from .. import _signals
-from .._core import admin, jobs, publishing
+from .._core import admin, jobs, outputs, publishing
 from .._core.base import BaseClient
 from .._core.calls import Flow
 from .._core.consumer import WorkerSpec
@@ -146,6 +146,7 @@ class Client(BaseClient):
         """Publishes the block's messages atomically, and with them acks a handler's message."""
         transaction = Transaction(self._settings, ack)
         yield transaction
+        outputs.wait(ack)
         link = self._link_of(transaction._consumer)
         link.run(transaction._commit(link.session), self._settings.timeout)
 
@@ -282,6 +283,7 @@ class Client(BaseClient):
     def complete(self, message: Message, value: object, *, content_type: str | None = None) -> None:
         """Acks a handler's message and stores a result of up to 1 MiB, in one transaction."""
         completion = jobs.encode(self._settings, message, value, content_type)
+        outputs.wait(message)
         if message._complete_in_parent:
             message._complete_in_parent(message, completion)
             return

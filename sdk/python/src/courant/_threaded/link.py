@@ -84,6 +84,10 @@ class Link:
                     self._start()
                 if isinstance(threading.current_thread(), _IoThread):
                     raise RuntimeError("on_error must not wait for the broker: use another thread")
+                if call.restarts and timeout is not None:
+                    done.acquire()
+                    deadline = time.monotonic() + timeout
+                    continue
                 done.acquire(
                     timeout=-1 if deadline is None else max(deadline - time.monotonic(), 0)
                 )

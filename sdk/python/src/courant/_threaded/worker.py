@@ -7,7 +7,7 @@ import sys
 import threading
 from collections.abc import Callable
 
-from .._core import django_db
+from .._core import django_db, outputs
 from .._core.base import CLEANUP_SECONDS
 from .._core.consumer import Consumer, runs_in_child
 from .._core.handlers import check_result
@@ -120,6 +120,8 @@ def run_handler(consumer: Consumer, message: Message) -> BaseException | None:
                 result = consumer.spec.invoke(message)
         if result is not None:
             check_result(result)
+        if message._outputs:
+            outputs.wait(message, is_final=True)
     except BaseException as raised:
         error = raised
         consumer.log_failure(message, error)

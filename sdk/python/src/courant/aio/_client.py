@@ -18,6 +18,7 @@ from .._core.base import BaseClient
 from .._core.calls import Flow
 from .._core.consumer import WorkerSpec
 from .._core.live import Live, reply_arguments
+from .._core.outputs import tracked
 from .._core.transaction import Transaction
 from .._time import Duration
 from ..config import Config
@@ -29,7 +30,7 @@ from ..stats import Binding, ExchangeStats, Finding, JobStatus, QueueStats
 from ._link import Link
 from ._publisher import Publisher
 from ._subscription import Subscription
-from ._worker import Worker
+from ._worker import Worker, confirmed
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -132,7 +133,9 @@ class Client(BaseClient):
         transaction = Transaction(self._settings, ack)
         yield transaction
         link = self._link_of(transaction._consumer)
-        await link.run(transaction._commit(link.session), self._settings.timeout)
+        with tracked(ack or publishing.handled.get(), is_commit=True):
+            await confirmed(ack)
+            await link.run(transaction._commit(link.session), self._settings.timeout)
 
     def _link_of(self, consumer: object) -> Link:
         """A delivery can only be acknowledged on the connection that received it."""
@@ -262,8 +265,10 @@ class Client(BaseClient):
         completion = jobs.encode(self._settings, message, value, content_type)
         link = self._link_of(message._consumer)
         completer = jobs.Completer(link.session, message, completion)
-        while not completer.is_done:
-            await link.run(completer.attempt(), self._settings.timeout)
+        with tracked(message, is_commit=True):
+            await confirmed(message)
+            while not completer.is_done:
+                await link.run(completer.attempt(), self._settings.timeout)
 
     # Administration
 

@@ -63,6 +63,10 @@ class Link:
                 done = loop.create_future()
                 call.notify = functools.partial(_resolve, done)
                 self._start()
+                if call.restarts and timeout is not None:
+                    await done
+                    deadline = loop.time() + timeout
+                    continue
                 timer = None if deadline is None else loop.call_at(deadline, _resolve, done)
                 await done
                 if timer and timeout is not None:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import functools
 import importlib
 import sys
 import time
@@ -14,8 +16,27 @@ from .._core.consumer import Consumer
 from .._core.handlers import check_result
 from .._core.publishing import handled
 from .._core.session import LINGER
+from ..errors import HandlerCancelledError
 from ..message import Message
 from ._link import Link, spawn
+
+
+async def confirmed(job: Message | None, *, is_final: bool = False) -> None:
+    """Waits until the broker has confirmed the messages of a job's handler."""
+    while job and job._outputs:
+        idle = asyncio.Event()
+        wake = functools.partial(_wake, asyncio.get_running_loop(), idle)
+        if not job._outputs.must_wait(wake, is_final=is_final):
+            return
+        if job.cancelled:
+            raise HandlerCancelledError(job._cancellation)
+        await idle.wait()
+
+
+def _wake(loop: asyncio.AbstractEventLoop, event: asyncio.Event) -> None:
+    # The confirm of a blocking client can arrive after the loop has closed.
+    with contextlib.suppress(RuntimeError):
+        loop.call_soon_threadsafe(event.set)
 
 
 class Worker:
@@ -87,6 +108,8 @@ class Worker:
         invoke = consumer.spec.invoke if consumer.tracer is None else self._invoke_in_span
         on_cancel, pause_at = (task.cancel,), time.monotonic() + LINGER
         message: Message | None = first
+        # This shows whether a handler may have created a task. Other loops do not reveal that.
+        scheduled = getattr(task.get_loop(), "_ready", None)
         while message is not None:
             error: BaseException | None = None
             try:
@@ -101,10 +124,18 @@ class Worker:
                     message._is_void = True
                     raise asyncio.CancelledError
                 handled.set(message)
+                last = scheduled[-1] if scheduled else None
                 if hasattr(result := invoke(message), "__await__"):
                     result = await result
                 if result is not None:
                     check_result(result)
+                if scheduled is None or (scheduled and scheduled[-1] is not last):
+                    # A publish in a new task has to begin before the job can wait for it.
+                    message._on_cancel = ()
+                    await asyncio.sleep(0)
+                    message._on_cancel = on_cancel
+                if message._outputs:
+                    await confirmed(message, is_final=True)
             except (KeyboardInterrupt, GeneratorExit):
                 # These come from the interpreter, and are not failures of the handler.
                 raise

@@ -31,6 +31,12 @@ class Completed(NamedTuple):
     error: CourantError | None
 
 
+class Stalled(NamedTuple):
+    """Reports whether the handler is waiting for an overdue confirm."""
+
+    is_stalled: bool
+
+
 class Result(NamedTuple):
     #: None if the handler returned.
     failure: Outcome | None

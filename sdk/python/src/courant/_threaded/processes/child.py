@@ -14,12 +14,13 @@ from collections.abc import Callable
 from ... import _signals
 from ..._core.consumer import Consumer
 from ..._core.jobs import Completion
+from ..._core.outputs import STALLED_AFTER
 from ...errors import ConfigError
 from ...message import Message, received
 from ..link import fork_aware
 from ..publisher import Publisher
 from ..worker import run_handler
-from .channel import CLOSED, Cancel, Channel, Completed, Job, Result
+from .channel import CLOSED, Cancel, Channel, Completed, Job, Result, Stalled
 from .template import STOP_SIGNALS, flush_streams
 
 
@@ -30,7 +31,7 @@ class _Completer:
         self.responses: queue.SimpleQueue[Completed] = queue.SimpleQueue()
         self._channel = channel
         self._message: Message | None = None
-        self._is_waiting = False
+        self._is_waiting = self._is_stalled = False
         # The handler can have threads, and they can outlive it.
         self._lock = threading.Lock()
 
@@ -39,7 +40,18 @@ class _Completer:
 
     def end(self) -> None:
         with self._lock:
-            self._message = None
+            self._message, self._is_stalled = None, False
+
+    def report_stall(self) -> None:
+        """The parent enforces the timeout, so it has to know whether the broker is to blame."""
+        if self._lock.acquire(blocking=False):
+            try:
+                outputs = self._message._outputs if self._message else None
+                if outputs and outputs.is_stalled() != self._is_stalled:
+                    self._is_stalled = not self._is_stalled
+                    self._channel.send(Stalled(self._is_stalled))
+            finally:
+                self._lock.release()
 
     def _complete(self, message: Message, completion: Completion) -> None:
         with self._lock:
@@ -94,6 +106,8 @@ def _receive(
     try:
         with contextlib.suppress(*CLOSED):
             while True:
+                while not channel.poll(STALLED_AFTER):
+                    completer.report_stall()
                 match channel.recv():
                     case Job(delivery):
                         message = received(delivery, consumer.session.settings.codecs)

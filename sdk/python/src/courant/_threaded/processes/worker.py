@@ -22,7 +22,7 @@ from ..._core.outcomes import Outcome
 from ...errors import ClosedError, CourantError
 from ...message import Message
 from ..worker import Worker
-from .channel import CLOSED, Cancel, Completed, Job, Result
+from .channel import CLOSED, Cancel, Completed, Job, Result, Stalled
 from .child import run_child
 from .template import Template
 
@@ -161,10 +161,13 @@ class ProcessWorker(Worker):
             child.send(message, self._consumer.spec.timeout + PATIENCE_SECONDS)
             while True:
                 if child.channel.poll(_POLL_SECONDS):
-                    sent: Result | jobs.Completion = child.channel.recv()
+                    sent: Result | Stalled | jobs.Completion = child.channel.recv()
                     if isinstance(sent, Result):
                         return sent
-                    child.channel.send(self._complete(message, sent))
+                    if isinstance(sent, Stalled):
+                        message._is_stalled = sent.is_stalled
+                    else:
+                        child.channel.send(self._complete(message, sent))
                 if message._cancellation and not is_told:
                     is_told = True
                     child.channel.send(Cancel(message._cancellation))

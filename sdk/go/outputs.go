@@ -1,0 +1,111 @@
+package courant
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"example.com/courant/internal/wire"
+)
+
+// A handler that has waited this long for the broker is not to blame for a timeout.
+const stalledAfter = 500 * time.Millisecond
+
+// postpone delays a job that the broker has kept from finishing, without a failed attempt.
+var postpone = wire.Verdict{Action: wire.Snooze, MS: 5000}
+
+func hasNumber(err error, numbers ...int) bool {
+	var rejected *Error
+	return errors.As(err, &rejected) && slices.Contains(numbers, rejected.Number)
+}
+
+// isAlarm reports whether the broker is low on memory or disk space, or has too much to write.
+func isAlarm(err error) bool { return hasNumber(err, 604, 613, 703) }
+
+// isFull reports whether a queue or namespace is full.
+func isFull(err error) bool { return hasNumber(err, 403, 608, 612) }
+
+// isTrouble reports whether err is a temporary error of the broker, which is not a job's fault.
+// The numbers are those of a broker that is overloaded, is stopping or is changing its leader.
+func isTrouble(err error) bool {
+	return isAlarm(err) || isFull(err) || isLost(err) || errors.As(err, new(stalledError)) ||
+		hasNumber(err, 614, 700, 701, 704, 705, 709, 710)
+}
+
+// A stalledError is a timeout for which the broker is to blame.
+type stalledError struct{ error }
+
+func (e stalledError) Unwrap() error { return e.error }
+
+// waitError returns the error of a context that has ended a wait for the broker.
+func waitError(ctx context.Context, start time.Time) error {
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(start) >= stalledAfter {
+		return stalledError{ctx.Err()}
+	}
+	return ctx.Err()
+}
+
+// outputsKey is the context key of a handler's *outputs.
+type outputsKey struct{}
+
+// outputs keeps a job from being acked before the broker has its handler's buffered messages.
+type outputs struct {
+	mu      sync.Mutex
+	pending int
+	// idle is closed when pending returns to 0.
+	idle    chan struct{}
+	failure error
+	// returned means that later messages do not belong to the job.
+	returned bool
+}
+
+// beginOutput counts a message until end is called. It returns nil outside a handler.
+func beginOutput(ctx context.Context) *outputs {
+	o, ok := ctx.Value(outputsKey{}).(*outputs)
+	if !ok {
+		return nil
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.returned {
+		return nil
+	}
+	if o.pending++; o.pending == 1 {
+		o.idle = make(chan struct{})
+	}
+	return o
+}
+
+func (o *outputs) end(failure error) {
+	if o == nil {
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.failure == nil {
+		o.failure = failure
+	}
+	if o.pending--; o.pending == 0 {
+		close(o.idle)
+	}
+}
+
+// wait returns the first failure, once all messages have their outcomes.
+func (o *outputs) wait(ctx context.Context, hasReturned bool) error {
+	o.mu.Lock()
+	o.returned = o.returned || hasReturned
+	pending, idle, failure := o.pending, o.idle, o.failure
+	o.mu.Unlock()
+	if pending == 0 {
+		return failure
+	}
+	start := time.Now()
+	select {
+	case <-idle:
+		return o.wait(ctx, hasReturned)
+	case <-ctx.Done():
+		return waitError(ctx, start)
+	}
+}

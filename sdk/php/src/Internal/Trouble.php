@@ -1,0 +1,77 @@
+<?php
+
+declare(strict_types=1);
+
+namespace Courant\Internal;
+
+use Courant\Exception\BrokerException;
+use Courant\Exception\ConnectionException;
+use Courant\Exception\TimeoutException;
+
+/**
+ * Recognizes the temporary errors of the broker, which cost a job no attempt.
+ *
+ * @internal
+ */
+final class Trouble
+{
+    /** The delay of a job that the broker has kept from finishing, in seconds. */
+    public const DELAY = 5;
+    /** The seconds before a rejected commit is sent again. */
+    private const PAUSE = 0.5;
+    /** The errors of a full queue or namespace, and of a broker that has too much to write. */
+    private const FULL = [403, 604, 608, 612];
+    /** The errors of a broker that is stopping or is changing its leader. */
+    private const CHANGING = [700, 701, 705, 709, 710];
+
+    /** The message whose handler this process is running. */
+    public static ?Received $job = null;
+    /** @var ?\WeakMap<TimeoutException, true> */
+    private static ?\WeakMap $blamed = null;
+
+    /** Marks a timeout as the broker's fault, unlike one of a reply or a result. */
+    public static function blame(TimeoutException $error): TimeoutException
+    {
+        self::$blamed ??= new \WeakMap();
+        self::$blamed[$error] = true;
+        return $error;
+    }
+
+    public static function explains(?\Throwable $error): bool
+    {
+        return match (true) {
+            $error === null => false,
+            $error instanceof ConnectionException, isset(self::$blamed[$error]) => true,
+            $error instanceof BrokerException => $error->isUnavailable()
+                || in_array($error->number, [...self::FULL, ...self::CHANGING], true),
+            default => self::explains($error->getPrevious()),
+        };
+    }
+
+    /**
+     * Repeats the commit of a job during an alarm, and for `$timeout` seconds at a full queue.
+     *
+     * @template T
+     * @param \Closure(): T $commit
+     * @return T
+     */
+    public static function outwait(Received $job, float $timeout, \Closure $commit): mixed
+    {
+        $deadline = Clock::now() + $timeout;
+        do {
+            try {
+                return $commit();
+            } catch (BrokerException $error) {
+                $waits = in_array($error->number, self::FULL, true) && Clock::now() < $deadline;
+            } catch (TimeoutException $error) {
+                $waits = !$error->unknown && $error->getPrevious() instanceof BrokerException;
+            }
+            // Without a parent process, nothing extends the lease.
+            if (!$waits || !$job->hasParent()) {
+                break;
+            }
+            $job->noteStall();
+        } while ($job->awaitCancel(self::PAUSE) === null);
+        throw $error;
+    }
+}

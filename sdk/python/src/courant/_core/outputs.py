@@ -1,0 +1,114 @@
+"""Keeps a job from being acked before the broker has its messages, and from failing an attempt
+because the broker cannot take them."""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+import time
+from collections.abc import Callable, Iterator
+from typing import TYPE_CHECKING
+
+from ..errors import CourantError, HandlerCancelledError
+
+if TYPE_CHECKING:
+    from ..message import Message
+
+#: The errors of a broker that is low on memory or disk space, or has too much to write.
+BLOCKED_ERRORS = frozenset({604, 613, 703})
+#: The errors of a full queue or namespace.
+FULL_ERRORS = frozenset({403, 608, 612})
+#: The others come from a broker that is overloaded, is stopping or is changing its leader.
+_TROUBLES = BLOCKED_ERRORS | FULL_ERRORS | {614, 700, 701, 704, 705, 709, 710}
+#: The delay of a job that the broker has kept from finishing.
+TROUBLE_DELAY_MS = 5000
+#: A handler that has waited this many seconds for a confirm is not to blame for its timeout.
+STALLED_AFTER = 0.5
+_CAUSES_MAX = 16
+
+
+def is_trouble(error: BaseException | None) -> bool:
+    """Returns True if an exception or one of its causes is a temporary error of the broker."""
+    for _ in range(_CAUSES_MAX):
+        if error is None:
+            break
+        if isinstance(error, CourantError) and (error._is_trouble or error.number in _TROUBLES):
+            return True
+        error = error.__cause__
+    return False
+
+
+class Outputs:
+    """The unconfirmed messages of one handler. Their confirms can arrive on any thread."""
+
+    def __init__(self) -> None:
+        #: The handler has returned, so later messages do not belong to its job.
+        self.has_returned = False
+        #: The first error that the handler has not seen.
+        self.failure: CourantError | None = None
+        self._messages = self._commits = 0
+        self._since = 0.0
+        self._lock = threading.Lock()
+        self._waiters: list[Callable[[], object]] = []
+
+    @staticmethod
+    def begin(job: Message | None, *, is_commit: bool = False) -> Outputs | None:
+        """Counts a message or a commit of a running handler, until `end`."""
+        if job is None:
+            return None
+        outputs = job._outputs = job._outputs or Outputs()
+        with outputs._lock:
+            if outputs.has_returned:
+                return None
+            if not outputs._messages:
+                outputs._since = time.monotonic()
+            outputs._commits += is_commit
+            outputs._messages += not is_commit
+        return outputs
+
+    def end(self, failure: CourantError | None = None, *, is_commit: bool = False) -> None:
+        with self._lock:
+            self.failure, self._since = self.failure or failure, time.monotonic()
+            self._commits -= is_commit
+            self._messages -= not is_commit
+            while self._waiters and not self._messages:
+                self._waiters.pop()()
+
+    def is_stalled(self) -> bool:
+        return self._messages > 0 and time.monotonic() - self._since >= STALLED_AFTER
+
+    def must_wait(self, wake: Callable[[], object], *, is_final: bool) -> bool:
+        """Returns True if `wake` will be called. Otherwise, it raises any failure."""
+        with self._lock:
+            self.has_returned |= is_final
+            if self._messages or (is_final and self._commits):
+                self._waiters.append(wake)
+                return True
+        if self.failure:
+            raise self.failure
+        return False
+
+
+@contextlib.contextmanager
+def tracked(job: Message | None, *, is_commit: bool = False) -> Iterator[None]:
+    """Covers a call that raises its error, which fails the job only if the handler has returned."""
+    outputs, failure = Outputs.begin(job, is_commit=is_commit), None
+    try:
+        yield
+    except CourantError as error:
+        failure = error
+        raise
+    finally:
+        if outputs:
+            outputs.end(failure if outputs.has_returned else None, is_commit=is_commit)
+
+
+def wait(job: Message | None, *, is_final: bool = False) -> None:
+    """Blocks until the broker has confirmed the messages of a job's handler."""
+    while job and job._outputs:
+        idle = threading.Event()
+        if not job._outputs.must_wait(idle.set, is_final=is_final):
+            return
+        while not idle.wait(0.1):
+            if job.cancelled:
+                raise HandlerCancelledError(job._cancellation)
