@@ -411,7 +411,7 @@ fn a_job_fails_with_a_message_that_its_handler_did_not_flush() {
         let (id, own) = (client.publish(&jobs, "job").await.unwrap().id.unwrap(), client.clone());
         tokio::spawn(client.worker(&jobs).run(async move |_: Job| {
             let options = courant_client::PublisherOptions::default();
-            own.publisher(&Destination::queue("missing")?, options).send("result").await?;
+            own.publisher(&"exchange:missing".parse()?, options).send("result").await?;
             Ok(())
         }));
         let error = client.result::<u8>(id, Duration::from_secs(20)).await.unwrap_err();
