@@ -5,7 +5,7 @@ use crate::sharding::partition::Boxed;
 use crate::stats::audit::Audit;
 use courant_engine::{
     Admission, BindTo, Effects, Engine, ExchangeKind, ExchangeOptions, Operation, QueueOptions,
-    QueuePolicies, Record, Refusal, Topology, WRITTEN_FORMAT,
+    QueuePolicies, QueueRole, Record, Refusal, Topology, WRITTEN_FORMAT,
 };
 use courant_storage::{Purpose, Ticket, Urgency};
 use futures_util::FutureExt as _;
@@ -228,7 +228,7 @@ impl Session {
     ) -> Boxed<'a, Result<(), Refusal>> {
         Box::pin(async move {
             // The SDKs declare a TTL for every result, which must not reach a user's own queue.
-            if name.ends_with(courant_wire::admin::RESULTS_SUFFIX) {
+            if QueueRole::of_name(name) == QueueRole::Results {
                 return Err(Refusal::DeclaredOtherwise);
             }
             // This waits for a queue that another client is still creating.

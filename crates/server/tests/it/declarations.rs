@@ -7,7 +7,8 @@ use courant_wire::amqp::method::id;
 use serde_json::{Value, json};
 
 fn shown(site: &Site, queue: &str) -> Value {
-    site.http(ADMIN).call(&format!("GET /v1/queues/{queue}"), "").unwrap().is(200)["policies"].take()
+    site.http(ADMIN).call(&format!("GET /v1/queues/{queue}"), "").unwrap().is(200)["policies"]
+        .take()
 }
 
 #[test]
