@@ -4,11 +4,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use super::node::Node;
-use super::{Config, Fault, Faults, Origin, file};
+use super::{Address, Config, Fault, Faults, Origin, file};
 
 /// The keys that [`Config::isolate`] turns off besides the outboxes, and what each of them starts.
 const OUTSIDE: [(&str, &str); 4] = [
-    ("storage.url", "the database in storage.url, in place of this directory"),
+    ("storage.url", "writes to the database in storage.url, in place of this directory"),
     ("cluster.peers", "connections to the nodes in cluster.peers"),
     ("otel.endpoint", "the telemetry export to otel.endpoint"),
     ("audit.file", "the audit log in audit.file"),
@@ -42,14 +42,14 @@ impl Config {
         Ok(())
     }
 
-    /// Moves the listeners to free ports on loopback, unless a flag or a variable places them. On
+    /// Moves the listeners to free ports, unless their own flag or variable places them. On
     /// production's ports, a drill would get production's clients while that broker restarts.
     fn move_listeners(&mut self) {
-        let free = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
-        let is_shared = |key: &&str| {
-            let key = if *self.origin(key) == Origin::Listen { "listen" } else { key };
-            matches!(self.origin(key), Origin::Default | Origin::File(_))
-        };
+        let is_shared =
+            |key: &&str| !matches!(self.origin(key), Origin::Flag(_) | Origin::Variable(_));
+        let host = (!is_shared(&"listen")).then_some(&self.settings.listen);
+        let on_host = host.and_then(|host| Address::resolve(&format!("{host}:0")));
+        let free = on_host.map_or(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), |it| it.first);
         let keys = self.settings.addresses().map(|(key, _)| key).chain(["udp.address"]);
         let shared: Vec<_> = keys.filter(is_shared).collect();
         let settings = &mut self.settings;

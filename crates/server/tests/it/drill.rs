@@ -131,6 +131,7 @@ fn a_script_gets_a_working_broker_and_a_list_of_what_will_start() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn a_terminal_is_asked() {
     let site = Production::new();
     for (answer, is_drill) in [("y", true), ("n", false)] {
@@ -140,6 +141,10 @@ fn a_terminal_is_asked() {
         assert_eq!(shown.matches("Is this a drill").count(), 2, "{shown}");
         assert_eq!(site.is_drill(answer), is_drill);
     }
+    let pasted = "read first; courant restore b.tar --data pasted; read next; echo got $next";
+    let shown =
+        site.done(&format!("printf '\\nnext command\\n' | script -qec '{pasted}' /dev/null"));
+    assert!(shown.contains("got next command") && !shown.contains("Is this"), "{shown}");
 }
 
 #[test]
@@ -160,7 +165,7 @@ fn copies_stay_drills_and_active_data_never_becomes_one() {
 
 /// Runs the command that a restore has printed, and returns the broker's native address.
 fn run_printed(printed: &str, unused: SocketAddr, directory: &Path) -> (cli::Running, SocketAddr) {
-    let command = format!("exec {}", printed.lines().last().unwrap());
+    let command = format!("COURANT_LISTEN=127.0.0.1 exec {}", printed.lines().last().unwrap());
     let running = cli::shell(unused, &command, directory).unwrap();
     let ready = running.line().unwrap().expect("a ready line");
     (running, ready.split(' ').find_map(|word| word.parse().ok()).unwrap())

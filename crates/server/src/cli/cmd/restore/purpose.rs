@@ -14,6 +14,8 @@ use crate::drill;
 
 /// An unattended script can have a terminal, and must not wait forever.
 const ANSWER_WITHIN: Timespec = Timespec { tv_sec: 60, tv_nsec: 0 };
+/// More pending input than this is not an early answer, but the next commands of a pasted runbook.
+const ANSWER_BYTES_MAX: u64 = 5;
 /// The most push subscriptions that the warning names.
 const NAMED_MAX: usize = 20;
 
@@ -29,6 +31,8 @@ impl Restore {
         // A background job would be stopped if it read from its terminal.
         let has_user = stdin.is_terminal()
             && stderr.is_terminal()
+            && io::stdout().is_terminal()
+            && rustix::io::ioctl_fionread(&stdin).unwrap_or(0) <= ANSWER_BYTES_MAX
             && !tcgetpgrp(&stdin).is_ok_and(|group| group != getpgrp())
             && !self.json
             && self.from.iter().all(|it| it.as_os_str() != "-");
