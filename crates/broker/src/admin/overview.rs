@@ -29,9 +29,18 @@ const DATABASE_UNAVAILABLE: &str =
 const MEMORY_LOW: &str = "memory is low: consume messages, or raise limits.memory_max_bytes";
 const DISK_LOW: &str = "the disk is nearly full: consume messages, or free some space";
 const SHUTTING_DOWN: &str = "the broker is shutting down";
+const CLOCK_SET_BACK: &str =
+    "schedules are waiting because the clock was set back: see `courant schedule ls`";
 /// All problems that a shard can have.
-pub(crate) const PROBLEMS: [&str; 6] =
-    [LOG_FAILED, DATABASE_UNAVAILABLE, MEMORY_LOW, DISK_LOW, SHUTTING_DOWN, crate::push::DRILL];
+pub(crate) const PROBLEMS: [&str; 7] = [
+    LOG_FAILED,
+    DATABASE_UNAVAILABLE,
+    MEMORY_LOW,
+    DISK_LOW,
+    SHUTTING_DOWN,
+    CLOCK_SET_BACK,
+    crate::push::DRILL,
+];
 
 /// The disk usage of the data directory's volume.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -411,7 +420,9 @@ impl Session {
                 max_bytes: shard.alarms.memory_max_bytes(),
             });
         }
-        // A drill passes the readiness check, so this is not among the shard's problems.
+        // These do not fail the readiness check, so they are not among the shard's problems.
+        let waits = self.shard.has_waiting_schedules.load(Ordering::Relaxed);
+        overview.problems.extend(waits.then_some(CLOCK_SET_BACK));
         overview.problems.extend(self.shard.pushes.drill.get());
         overview.stuck = self.stuck(&view).await;
         Ok(overview)

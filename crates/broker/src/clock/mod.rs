@@ -32,6 +32,8 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 const STOPPED_MS_MAX: u64 = 366 * 24 * 3_600_000;
 /// The deviation from the expected time above which the wall clock is assumed to have been set.
 const SET_MS: u64 = 1_000;
+/// The largest error of a time that another node has sent in a slow response.
+const ROUGH_ERROR_MS: u64 = 10_000;
 
 /// The system clocks, which tests can replace.
 #[derive(Debug, Clone, Copy)]
@@ -77,19 +79,27 @@ pub struct ClusterClock {
     clocks: Clocks,
     /// The agreed wall clock minus the boot clock, or 0 without an agreement.
     offset_ms: AtomicU64,
-    /// The engine time of each shard minus the boot clock, or 0 if it is unknown.
-    shard_offsets_ms: Box<[AtomicU64]>,
+    shards: Box<[ShardOffset]>,
+}
+
+/// The engine time of a shard minus the boot clock, or 0 if it is unknown.
+#[derive(Debug, Default)]
+struct ShardOffset {
+    accurate_ms: AtomicU64,
+    /// From a slow response. It is used only until a fast one has arrived.
+    rough_ms: AtomicU64,
 }
 
 impl ClusterClock {
     pub(crate) fn on(clocks: Clocks) -> Self {
-        let shard_offsets_ms = (0..SHARDS_MAX).map(|_| AtomicU64::new(0)).collect();
-        Self { clocks, offset_ms: AtomicU64::new(0), shard_offsets_ms }
+        let shards = (0..SHARDS_MAX).map(|_| ShardOffset::default()).collect();
+        Self { clocks, offset_ms: AtomicU64::new(0), shards }
     }
 
     /// Notes the present time of a shard's leader.
-    pub fn note_shard(&self, shard: u16, now: EngineTime) {
-        if let Some(offset_ms) = self.shard_offsets_ms.get(usize::from(shard)) {
+    pub fn note_shard(&self, shard: u16, now: EngineTime, is_accurate: bool) {
+        if let Some(it) = self.shards.get(usize::from(shard)) {
+            let offset_ms = if is_accurate { &it.accurate_ms } else { &it.rough_ms };
             offset_ms.store(now.0.wrapping_sub((self.clocks.boot_ms)()), Ordering::Relaxed);
         }
     }
@@ -199,11 +209,13 @@ impl Clock {
 
     /// Returns the offset from this engine time to that of a shard. It reads no clock.
     pub(crate) fn offset_to(&self, shard: u16) -> Offset {
-        let theirs = self.cluster.get().and_then(|it| it.shard_offsets_ms.get(usize::from(shard)));
-        match theirs.map_or(0, |ms| ms.load(Ordering::Relaxed)) {
-            0 => Offset(0),
-            ms => Offset::between(self.offset_ms.load(Ordering::Relaxed), ms),
-        }
+        let theirs = self.cluster.get().and_then(|it| it.shards.get(usize::from(shard)));
+        let offset = |theirs: &AtomicU64| {
+            let ms = theirs.load(Ordering::Relaxed);
+            (ms != 0).then(|| Offset::between(self.offset_ms.load(Ordering::Relaxed), ms))
+        };
+        let rough = || offset(&theirs?.rough_ms).filter(|it| it.0.unsigned_abs() > ROUGH_ERROR_MS);
+        theirs.and_then(|it| offset(&it.accurate_ms)).or_else(rough).unwrap_or(Offset(0))
     }
 
     /// Returns the engine time, for the engine and for durations. The value never decreases.

@@ -212,8 +212,11 @@ impl Replica {
         let ReplicaHandle { shared, shard } = &self.handle;
         let engine = std::mem::take(&mut shard.lock_intact().ok()?.engine);
         shard.clock.set(shard.clock.now_ms().max(replayed.last_stamp_ms));
-        clock
-            .note_shard(shard.partition.get().map_or(0, |it| it.shard), shard.clock.now().engine());
+        clock.note_shard(
+            shard.partition.get().map_or(0, |it| it.shard),
+            shard.clock.now().engine(),
+            true,
+        );
         let clock = shard.clock.for_leader(clock);
         let store = ReplicatedStore::leader(Arc::clone(shared), proposer, &self.options);
         let partition = shard.partition.get().cloned();

@@ -9,7 +9,7 @@ use courant_engine::{Name, NamespaceId, Record};
 use courant_storage::{Purpose, Urgency};
 
 /// The longest time for which a schedule waits for the clock.
-const WAIT_MS_MAX: u64 = 3 * 3_600_000;
+pub(super) const WAIT_MS_MAX: u64 = 3 * 3_600_000;
 
 /// The problem of a schedule that waits.
 pub(super) const WAITING: &str = "the clock was set back, so the times that have already run are \

@@ -17,6 +17,7 @@ use crate::sharding::messages::schedules::{Finished, Key, Runs};
 use courant_engine::{Refusal, Schedule};
 use std::collections::BTreeSet;
 use std::collections::HashMap;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 /// The longest sleep between checks, because the clock may be set.
@@ -54,8 +55,12 @@ impl Known {
     /// Returns the due time that the next run covers, if a run is due now.
     fn due(&mut self, now_ms: u64) -> Option<u64> {
         if let Some(reached_ms) = self.definition.reached_ms.filter(|ms| *ms <= now_ms)
-            && now_ms.saturating_sub(self.next_ms?) > LATE_MS
+            && self.next_ms.is_some_and(|ms| ms <= reached_ms && now_ms - ms > LATE_MS)
         {
+            tracing::warn!(
+                destination = self.definition.name,
+                "a schedule skips the times that it had passed before the clock was set back"
+            );
             self.note_done(reached_ms);
         }
         let next_ms = self.next_ms.filter(|next_ms| *next_ms <= now_ms)?;
@@ -155,7 +160,8 @@ impl Agenda {
             return;
         }
         self.known.retain(|key, one| {
-            if !correction::is_ahead(one.done_ms, now_ms) {
+            let waits = one.is_reported && one.done_ms <= now_ms + correction::WAIT_MS_MAX;
+            if waits || !correction::is_ahead(one.done_ms, now_ms) {
                 return true;
             }
             match correction::correct(shard, key, one.done_ms, now_ms) {
@@ -166,12 +172,12 @@ impl Agenda {
                     }
                     return false;
                 }
-                Some(Correction::Waits) if !one.is_reported => {
+                Some(Correction::Waits) => {
                     one.is_reported = true;
                     let (schedule, ahead_s) = (key.1.as_str(), (one.done_ms - now_ms) / 1000);
                     tracing::warn!(schedule, ahead_s, "{}", correction::WAITING);
                 }
-                Some(Correction::Waits) | None => {}
+                None => {}
             }
             true
         });
@@ -240,6 +246,8 @@ pub(crate) fn run(shard: &Shard, shutdown: &Shutdown, open_session: &OpenSession
             continue;
         };
         agenda.correct(shard, now_ms);
+        let is_ahead = correction::is_ahead(agenda.done_ms_max, now_ms);
+        shard.has_waiting_schedules.store(is_ahead, Ordering::Relaxed);
         for (done_ms, key) in agenda.take_due(now_ms) {
             // A schedule that is still running is planned again when that run ends.
             let is_running = runs.as_ref().is_some_and(|runs| runs.has(&key));

@@ -123,6 +123,8 @@ pub(crate) struct Shard {
     pub(crate) mover: Wakeup,
     /// Wakes the job that publishes scheduled messages.
     pub(crate) scheduler: Wakeup,
+    /// Whether a schedule waits for a clock that was set back.
+    pub(crate) has_waiting_schedules: AtomicBool,
     /// Shared by the requests that change a schedule, until their records are committed.
     pub(crate) schedule_changes: Arc<tokio::sync::RwLock<()>>,
     /// A page of a long queue was read.
@@ -187,6 +189,7 @@ impl Shard {
             ticks: Wakeup::default(),
             mover: Wakeup::default(),
             scheduler: Wakeup::default(),
+            has_waiting_schedules: AtomicBool::new(false),
             schedule_changes: Arc::default(),
             loaded: Notify::new(),
             reader: Arc::default(),

@@ -119,10 +119,11 @@ pub(super) fn greet_due(core: &Arc<Core>, interval: Duration) {
 async fn greet(core: &Core, address: &str) {
     let client = core.channels.to(address, Target::default());
     let hello = core.peers.greet(client, address, core.cluster(), &core.current_options()).await;
+    let latest = core.peers.online().into_iter().find(|it| it.address == address);
     for shard in core.shards() {
-        let report = hello.as_ref().and_then(|it| it.report(shard));
+        let report = hello.as_ref().or(latest.as_ref()).and_then(|it| it.report(shard));
         if let Some(leader) = report.filter(|it| it.leading.is_some() && it.engine_ms > 0) {
-            core.clock.note_shard(shard, courant::EngineTime(leader.engine_ms));
+            core.clock.note_shard(shard, courant::EngineTime(leader.engine_ms), hello.is_some());
         }
     }
     if core.is_sharded() {

@@ -78,10 +78,14 @@ impl<'a, T: Copy, D: Describe> Batch<'a, T, D> {
         if self.described.is_empty() {
             return &self.messages[..];
         }
-        let (Scratch { headers, properties, messages }, now) = (scratch, session.now());
+        let Scratch { headers, properties, messages } = scratch;
+        let (now, mut clocks) = (courant::EngineTime(session.now_ms()), None);
         properties.extend(self.described.iter().map(|(_, described)| {
             let Draft { properties, timing, headers, .. } = Draft::of(described, &mut *headers);
-            (timing.apply(properties, now), headers.len())
+            (
+                timing.apply(properties, now, || *clocks.get_or_insert_with(|| session.now())),
+                headers.len(),
+            )
         }));
         messages.extend_from_slice(&self.messages);
         let (headers, mut start): (&'s [Header<'s>], _) = (headers, 0);

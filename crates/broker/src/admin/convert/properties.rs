@@ -1,6 +1,6 @@
 //! Converts between the properties of `courant_wire::property` and those of the broker.
 
-use crate::clock::{Now, WallTime};
+use crate::clock::{EngineTime, Now, WallTime};
 use crate::stats::span::TRACEPARENT;
 use courant_engine::{Header, Properties, Value};
 use courant_wire::binary::{self, Property, Tag};
@@ -25,9 +25,15 @@ pub struct Timing {
 
 impl Timing {
     /// Returns the properties of a draft with the deadline and the delivery time in engine time.
-    pub fn apply(self, properties: Properties<'_>, now: Now) -> Properties<'_> {
-        let from_now = |ms: u64| now.engine().0.saturating_add(ms);
-        let given_ms = properties.deliver_at_ms.map(|ms| now.to_engine(WallTime(ms)).0);
+    /// Only a message with a delivery time needs both `clocks`.
+    pub fn apply(
+        self,
+        properties: Properties<'_>,
+        now: EngineTime,
+        clocks: impl FnOnce() -> Now,
+    ) -> Properties<'_> {
+        let from_now = |ms: u64| now.0.saturating_add(ms);
+        let given_ms = properties.deliver_at_ms.map(|ms| clocks().to_engine(WallTime(ms)).0);
         Properties {
             deadline_ms: self.ttl_ms.map(from_now),
             deliver_at_ms: self.delay_ms.map(from_now).or(given_ms),
@@ -150,7 +156,7 @@ pub fn properties_of<'s>(
 ) -> Properties<'s> {
     let Some(described) = described else { return Properties::NONE };
     let Draft { properties, timing, headers, .. } = Draft::of(described, headers);
-    Properties { headers, ..timing.apply(properties, now) }
+    Properties { headers, ..timing.apply(properties, now.engine(), || now) }
 }
 
 /// Returns a property that consumers receive. They get neither a time to live nor a delay.

@@ -124,7 +124,8 @@ impl Forwarded {
         how: Forwarding<'_>,
         group: u64,
     ) -> Self {
-        // A message can be in several queues, and each of them forwards it.
+        // A message can be in several queues, and each of them forwards it. The seq must be last,
+        // because `source` reads it.
         let key = [&b"moved"[..], &leaving.queue.0.to_le_bytes(), &leaving.seq.to_le_bytes()];
         let headers = how.headers.map(|headers| {
             let (mut out, properties) = (Vec::new(), Properties { headers, ..Properties::NONE });
