@@ -32,8 +32,11 @@ impl Tag {
             ["user-limits", _] | ["vhosts"] | ["vhosts", _, "connections" | "channels"] => {
                 Self::Management
             }
-            ["vhosts" | "users" | "user-limits" | "permissions" | "topic-permissions", ..]
-            | ["definitions" | "all-configuration", ..]
+            [
+                "vhosts" | "users" | "user-limits" | "permissions" | "topic-permissions"
+                | "definitions" | "all-configuration",
+                ..,
+            ]
             | ["operator-policies" | "vhost-limits", _, _] => Self::Administrator,
             _ => Self::Management,
         }

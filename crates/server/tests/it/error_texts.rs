@@ -92,7 +92,7 @@ fn a_denied_namespace_is_named_with_the_user() {
 #[test]
 fn an_amqp_error_escapes_control_characters() {
     let site = Site::start("");
-    for (name, escaped) in [("nl\n", r"nl\n"), ("nu\0l", r"nu\0l")] {
+    for (name, escaped) in [("tab\t", r"tab\t"), ("nu\0l", r"nu\0l")] {
         let text = site.amqp(ADMIN).declare(name, 2, |_| ()).unwrap().text();
         assert!(text.contains(escaped) && !text.contains(char::is_control), "{text:?}");
     }
