@@ -33,7 +33,7 @@ func (c *Client) admin(ctx context.Context, op string, request object, result an
 	return nil
 }
 
-// DeclareQueue creates a queue, or verifies the settings that the call states. Otherwise it
+// DeclareQueue creates a queue, or verifies the settings that the call states. A conflict
 // fails with [ErrDeclaredOtherwise].
 func (c *Client) DeclareQueue(ctx context.Context, name string, settings QueueSettings) error {
 	if name == "" {

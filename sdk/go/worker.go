@@ -395,7 +395,7 @@ func (w *worker) judge(l *lease, err, cause error) wire.Verdict {
 		v.Action = wire.Snooze
 	}
 	if v.Action == wire.Snooze && v.Reason != "" {
-		w.log.Warn("courant: the broker has postponed a job", "id", idOf(l.Handle), "error", v.Reason)
+		w.log.Warn("courant: a job was postponed", "id", idOf(l.Handle), "error", v.Reason)
 		return postpone
 	}
 	if v.Action != wire.Snooze {

@@ -1,6 +1,7 @@
 //! Publishing with a window that limits unconfirmed messages and applies backpressure.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -121,14 +122,12 @@ impl Account {
         self.news.notify_one();
     }
 
-    /// Once the first `sent` messages have their results, returns the first unreported failure.
-    pub(crate) fn outcome(&self, sent: u64) -> Option<Result<(), PublishError>> {
-        (self.messages.load(Ordering::Acquire) >= sent).then(|| {
+    /// Once these messages have their results, returns the first unreported failure among them.
+    pub(crate) fn outcome(&self, sent: &Range<u64>) -> Option<Result<(), PublishError>> {
+        (self.messages.load(Ordering::Acquire) >= sent.end).then(|| {
             let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-            failures
-                .front()
-                .filter(|it| it.number < sent)
-                .map_or(Ok(()), |it| Err(it.error.clone()))
+            let own = failures.iter().find(|it| sent.contains(&it.number));
+            own.map_or(Ok(()), |it| Err(it.error.clone()))
         })
     }
 
@@ -186,7 +185,7 @@ impl Publisher {
         self.sent += 1;
         self.sent_bytes += bytes;
         if let Some(outputs) = Outputs::current() {
-            outputs.include(&self.account, self.sent);
+            outputs.include(&self.account, number);
         }
         Ok(number)
     }

@@ -4,8 +4,8 @@ use super::Session;
 use crate::sharding::partition::Boxed;
 use crate::stats::audit::Audit;
 use courant_engine::{
-    Admission, BindTo, Effects, Engine, ExchangeKind, ExchangeOptions, Operation, QueueOptions,
-    QueuePolicies, QueueRole, Record, Refusal, Topology, WRITTEN_FORMAT,
+    Admission, BindTo, Effects, Engine, ExchangeKind, ExchangeOptions, Operation, Overflow,
+    QueueOptions, QueuePolicies, QueueRole, Record, Refusal, Topology, WRITTEN_FORMAT,
 };
 use courant_storage::{Purpose, Ticket, Urgency};
 use futures_util::FutureExt as _;
@@ -244,6 +244,15 @@ impl Session {
                 return Ok(());
             }
             let all = current.defined_by(&declared).ok_or(Refusal::DeclaredOtherwise)?;
+            // Only an operator may put the messages that are already there at risk.
+            let (counts, _) = self.routed().probe_queue(name).await?;
+            let length = counts.ready + counts.delayed + counts.leased;
+            let is_over = all.max_length.is_some_and(|it| length > it)
+                || all.max_bytes.is_some_and(|it| counts.bytes > it);
+            let trims = is_over && (all.overflow == Overflow::DropOldest || all.follows_rabbitmq());
+            if trims || (length > 0 && all.expires_ms != current.expires_ms) {
+                return Err(Refusal::DeclaredOtherwise);
+            }
             self.change(Topology::ChangeQueue(name, &all)).await
         })
     }

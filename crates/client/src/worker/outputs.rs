@@ -2,6 +2,7 @@
 //! because the broker cannot take them.
 
 use std::error::Error;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -33,8 +34,8 @@ struct State {
     pending: usize,
     /// The start of the wait for the next confirm.
     since: Option<Instant>,
-    /// The publishers that the handler has used, each with its number of messages at that time.
-    accounts: Vec<(Arc<Account>, u64)>,
+    /// The publishers that the handler has used, each with the numbers of its messages.
+    accounts: Vec<(Arc<Account>, Range<u64>)>,
     /// The first error that the handler has not seen.
     failure: Option<PublishError>,
     has_waited: bool,
@@ -55,11 +56,12 @@ impl Outputs {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Includes the first `sent` messages of a publisher.
-    pub(crate) fn include(&self, account: &Arc<Account>, sent: u64) {
+    /// Includes a message of a publisher.
+    pub(crate) fn include(&self, account: &Arc<Account>, number: u64) {
         let mut state = self.lock();
-        state.accounts.pop_if(|it| Arc::ptr_eq(&it.0, account));
-        state.accounts.push((Arc::clone(account), sent));
+        let run = state.accounts.pop_if(|it| Arc::ptr_eq(&it.0, account) && it.1.end == number);
+        let (first, end) = (run.map_or(number, |it| it.1.start), number + 1);
+        state.accounts.push((Arc::clone(account), first..end));
         state.since = Some(Instant::now());
     }
 
@@ -78,7 +80,7 @@ impl Outputs {
     pub(super) fn is_stalled(&self) -> bool {
         let state = self.lock();
         let is_waiting =
-            state.pending > 0 || state.accounts.iter().any(|it| it.0.outcome(it.1).is_none());
+            state.pending > 0 || state.accounts.iter().any(|it| it.0.outcome(&it.1).is_none());
         state.has_waited
             || (is_waiting && state.since.is_some_and(|it| it.elapsed() >= STALLED_AFTER))
     }
@@ -88,7 +90,7 @@ impl Outputs {
         let (accounts, mut pause) = (self.lock().accounts.clone(), Duration::from_millis(1));
         for (account, sent) in accounts {
             // An account can wake only its publisher.
-            while account.outcome(sent).transpose()?.is_none() {
+            while account.outcome(&sent).transpose()?.is_none() {
                 sleep(pause).await;
                 pause = POLL_MAX.min(pause * 2);
             }

@@ -345,7 +345,7 @@ impl Pool {
                 let _ = job.snooze(milliseconds(time)).await;
             }
             Err(Failure::Trouble(reason)) => {
-                tracing::warn!(queue = job.queue(), reason, "the broker has postponed a job");
+                tracing::warn!(queue = job.queue(), reason, "a job was postponed");
                 let _ = job.snooze(milliseconds(TROUBLE_DELAY)).await;
             }
             Err(Failure::Reject(reason)) => job.reject_because(&reason),

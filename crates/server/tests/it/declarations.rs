@@ -66,3 +66,14 @@ fn amqp_rejects_only_what_conflicts_with_another_declaration() {
     site.amqp(ADMIN).declare("classic", 2, |_| {}).unwrap();
     assert!(!declare("classic", 5));
 }
+
+#[test]
+fn a_declaration_does_not_delete_a_backlog() {
+    let broker = Broker::start();
+    broker.done("pub queue:q one --declare");
+    broker.done("pub queue:q two");
+    broker.refused("declare queue q --max-length 1 --overflow drop-oldest", "205 ");
+    broker.refused("declare queue q --expires 1s", "205 ");
+    broker.done("declare queue q --max-length 2 --overflow drop-oldest");
+    assert_eq!(broker.done("get queue:q"), "one\n");
+}
