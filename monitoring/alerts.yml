@@ -45,7 +45,7 @@ groups:
       # The broker leaves out dead-letter queues and delay queues, which need no consumers.
       - alert: CourantQueueWithoutConsumer
         expr: |
-          (courant_queue_ready unless courant_queue_dead_letters)
+          courant_queue_ready{queue!~".+/dead"}
           and ignoring (cause) courant_queue_stuck{cause="no-consumers"}
         for: 30m
         labels: { severity: warning }
@@ -76,8 +76,7 @@ groups:
       # less often than once a minute.
       - alert: CourantOldMessages
         expr: |
-          courant_queue_oldest_message_age_seconds > 3600
-          unless courant_queue_dead_letters
+          courant_queue_oldest_message_age_seconds{queue!~".+/dead"} > 3600
           and max_over_time(courant_queue_consumers[30m]) > 0
         for: 15m
         labels: { severity: warning }

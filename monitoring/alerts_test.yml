@@ -194,8 +194,6 @@ tests:
         values: "0x90"
       - series: 'courant_queue_oldest_message_age_seconds{instance="a", namespace="shop", queue="orders/dead"}'
         values: "0+60x90"
-      - series: 'courant_queue_dead_letters{instance="a", namespace="shop", queue="orders/dead"}'
-        values: "3x90"
       - series: 'courant_queue_consumers{instance="a", namespace="shop", queue="orders/dead"}'
         values: "1x90"
     alert_rule_test:

@@ -340,7 +340,7 @@ impl Overview {
     fn add(&mut self, row: &Row, now: Now) {
         let QueueCounts { ready, delayed, leased, bytes, subscriptions, .. } = row.queue.counts;
         self.queues += 1;
-        self.ready += row.queue.backlog();
+        self.ready += row.queue.ready_work();
         self.delayed += delayed;
         self.open += leased;
         self.bytes += bytes;

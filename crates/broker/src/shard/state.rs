@@ -19,7 +19,7 @@ use crate::stats::histogram::Histogram;
 use crate::stats::history::History;
 use crate::stats::timeline::Timeline;
 use courant_engine::internal::is_internal;
-use courant_engine::internal::role::{QueueContents, QueueRole};
+use courant_engine::internal::role::QueueContents;
 use courant_engine::{Cause, Dropped};
 use courant_engine::{
     Delivery, Effects, Engine, Name, NamespaceId, Refusal, SessionId, SubscriptionId,
@@ -265,7 +265,7 @@ impl State {
     #[cold]
     fn report_drops(&self, shard: &Shard) {
         for Dropped { namespace, queue, cause, count } in &self.effects.dropped {
-            let is_loss = match QueueRole::of_name(queue.as_str()).contents() {
+            let is_loss = match self.engine.role_in(*namespace, queue.as_str()).contents() {
                 QueueContents::Work | QueueContents::DeadLetters => true,
                 QueueContents::Results => *cause != Cause::Expired,
                 QueueContents::Records => false,

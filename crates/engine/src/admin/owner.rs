@@ -26,7 +26,8 @@ impl Engine {
     pub(crate) fn role_of(&self, queue: &Queue) -> QueueRole {
         let (namespace, name) = (queue.namespace, queue.name.as_str());
         let exists = |owner: &str| self.find_queue(namespace, owner).is_some();
-        let is_consumed = queue.totals.acked > 0 || !queue.consumers.all.is_empty();
+        let was_consumed = queue.totals.acked > 0 && !queue.own_settings().is_for_results();
+        let is_consumed = was_consumed || !queue.consumers.all.is_empty();
         match queue.own_settings().role(name, exists) {
             // An application that consumes its results uses them as work.
             QueueRole::Results if is_consumed => QueueRole::Ordinary,
@@ -40,6 +41,12 @@ impl Engine {
             }
             role => role,
         }
+    }
+
+    /// Returns the role of a queue, or that of its name if it has been deleted.
+    pub fn role_in(&self, namespace: NamespaceId, name: &str) -> QueueRole {
+        let queue = self.find_queue(namespace, name).and_then(|id| self.queues.get(id));
+        queue.map_or_else(|| QueueRole::of_name(name), |it| self.role_of(it))
     }
 
     /// Returns why a queue with this role is cut off from its topic, if it is.

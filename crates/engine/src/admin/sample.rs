@@ -67,7 +67,7 @@ pub struct SampledQueue {
 
 impl SampledQueue {
     /// Returns the number of ready messages that wait to be consumed.
-    pub fn backlog(&self) -> u64 {
+    pub fn ready_work(&self) -> u64 {
         if self.role.contents().is_backlog() { self.counts.ready } else { 0 }
     }
 }

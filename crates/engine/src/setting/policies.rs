@@ -205,10 +205,13 @@ impl QueuePolicies {
         if role != QueueRole::Results {
             return role;
         }
-        let is_like_sdk =
-            self.message_ttl_ms.is_some() && self.dead_letter.as_deref() == Some(NOWHERE);
-        let is_owned = is_like_sdk || role.owning_queue(name).is_some_and(exists);
+        let is_owned = self.is_for_results() || role.owning_queue(name).is_some_and(exists);
         if is_owned && !self.follows_rabbitmq() { role } else { QueueRole::Ordinary }
+    }
+
+    /// Returns true if messages expire without becoming dead letters, as the SDKs' results do.
+    pub(crate) fn is_for_results(&self) -> bool {
+        self.message_ttl_ms.is_some() && self.dead_letter.as_deref() == Some(NOWHERE)
     }
 
     /// Returns the effective destination of dead letters.

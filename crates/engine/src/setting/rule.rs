@@ -20,6 +20,16 @@ const LIMITS: [&str; 6] =
 const SESSION_LIMITS: [&str; 4] = ["max_length", "max_bytes", "max_message_bytes", "message_ttl"];
 /// The limits that need not remove a message.
 const CAPACITY: [&str; 2] = ["max_length", "max_bytes"];
+/// The settings that reject or remove results. An operator can still impose the first two.
+const AGAINST_RESULTS: &[&str] = &[
+    "max_bytes",
+    "max_message_bytes",
+    "max_length",
+    "message_ttl",
+    "expires",
+    "overflow",
+    "amqp_overflow",
+];
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
 
 named_enum! {
@@ -179,13 +189,13 @@ pub struct AppliedPolicies {
 }
 
 impl AppliedPolicies {
-    fn add(&mut self, own: &QueuePolicies, rule: &Arc<PolicyRule>, only: Option<&[&str]>) {
+    fn add(&mut self, own: &QueuePolicies, rule: &Arc<PolicyRule>, reach: Reach) {
         if !rule.is_operator && rule.has_delivery_limit() && own.has_default_delivery_limit() {
             self.settings.options.max_attempts = None;
         }
         let mut changes: Vec<_> =
             rule.settings.iter().filter(|it| self.takes(own, rule, it)).collect();
-        changes.retain(|(setting, _)| only.is_none_or(|it| it.contains(&setting.name)));
+        changes.retain(|(setting, _)| reach.includes(setting));
         // A setting that depends on another one comes later in the table.
         let place = |setting| super::policy::POLICIES.iter().position(|it| it == setting);
         changes.sort_by_key(|(setting, _)| place(*setting));
@@ -249,8 +259,19 @@ struct Compiled {
 enum Reach {
     All,
     Only(&'static [&'static str]),
+    Except(&'static [&'static str]),
     /// Only these limits, which reject new messages and never remove stored ones.
     Rejecting(&'static [&'static str]),
+}
+
+impl Reach {
+    fn includes(self, setting: &Policy) -> bool {
+        match self {
+            Self::All => true,
+            Self::Only(names) | Self::Rejecting(names) => names.contains(&setting.name),
+            Self::Except(names) => !names.contains(&setting.name),
+        }
+    }
 }
 
 impl Compiled {
@@ -278,7 +299,13 @@ impl Compiled {
             // A policy for a queue must not expire or drop that queue's dead letters.
             QueueRole::DeadLetters if is_for_owner => limits(&CAPACITY),
             // The number of results grows with the throughput, and says nothing about a backlog.
-            QueueRole::Results if is_for_owner => limits(&["max_bytes"]),
+            QueueRole::Results if is_for_owner && own.is_for_results() => limits(&["max_bytes"]),
+            // An application may consume this queue, and rely on its retries and retention.
+            QueueRole::Results if is_for_owner => {
+                let imposed = if self.rule.is_operator { 2 } else { 0 };
+                let reach = Reach::Except(&AGAINST_RESULTS[imposed..]);
+                self.rule.settings.iter().any(|(it, _)| reach.includes(it)).then_some(reach)
+            }
             QueueRole::Ordinary
             | QueueRole::Subscriber { .. }
             | QueueRole::DeadLetters
@@ -377,18 +404,14 @@ impl PolicyRules {
         let (settings, sources) = (own.clone(), BTreeMap::new());
         let mut applied = AppliedPolicies { settings, policy, operator_policy, sources };
         for (rule, reach) in rules.into_iter().flatten() {
-            match reach {
-                Reach::All => applied.add(own, rule, None),
-                Reach::Only(names) => applied.add(own, rule, Some(names)),
-                Reach::Rejecting(names) => {
-                    applied.add(own, rule, Some(names));
-                    let drops =
-                        applied.settings.overflow == Overflow::DropOldest || own.follows_rabbitmq();
-                    if drops && applied.sources.values().any(|it| it.is_operator) {
-                        applied.settings.options.overflow = Overflow::Reject;
-                        applied.sources.insert("overflow", Arc::clone(rule));
-                    }
-                }
+            applied.add(own, rule, reach);
+            let drops = applied.settings.overflow == Overflow::DropOldest || own.follows_rabbitmq();
+            if matches!(reach, Reach::Rejecting(_))
+                && drops
+                && applied.sources.values().any(|it| it.is_operator)
+            {
+                applied.settings.options.overflow = Overflow::Reject;
+                applied.sources.insert("overflow", Arc::clone(rule));
             }
         }
         let is_unset = !chose_overflow(own) && !applied.sources.contains_key("overflow");

@@ -8,7 +8,7 @@
 
 use courant::access::{KeyStatus, LoginStatus};
 use courant::cluster::{ClusterStatus, NodeRole, NodeStatus};
-use courant::queue_role::QueueContents;
+use courant::queue_role::QueueRole;
 use courant::{Alarm, Broker, Histogram, QueueMetrics, Reading};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -317,23 +317,9 @@ fn queues(all: &mut Vec<Metric>, mut queues: Vec<QueueMetrics>, queues_max: usiz
         let scale = if name.ends_with("_seconds") { 1000 } else { 1 };
         all.push(Metric { scale, ..Metric::new(name, help, samples) });
     }
-    let (mut results, mut dead_letters) = (Vec::new(), Vec::new());
-    for (labels, queue) in &queues {
-        let samples = match queue.role.contents() {
-            QueueContents::Results => &mut results,
-            QueueContents::DeadLetters => &mut dead_letters,
-            QueueContents::Work | QueueContents::Records => continue,
-        };
-        samples.push((Rc::clone(labels), queue.counts.ready));
-    }
-    all.extend([
-        Metric::new("queue_results", "Stored results of jobs.", results),
-        Metric::new(
-            "queue_dead_letters",
-            "Ready messages in a default dead-letter queue.",
-            dead_letters,
-        ),
-    ]);
+    let results = queues.iter().filter(|(_, queue)| queue.role == QueueRole::Results);
+    let results = results.map(|(labels, queue)| (Rc::clone(labels), queue.counts.ready));
+    all.push(Metric::new("queue_results", "Stored results of jobs.", results));
     let with_cause = |labels: &Labels, cause: &str| -> Labels {
         labels.iter().cloned().chain([("cause", cause.to_owned())]).collect()
     };

@@ -58,7 +58,7 @@ fn results_follow_only_the_policies_that_are_meant_for_them() {
 #[test]
 fn a_name_alone_does_not_make_a_results_queue() {
     let mut broker = Broker::start();
-    broker.done("policy set p ^ max-length=2");
+    broker.done("policy set p ^ max-length=2 max-attempts=5");
     let declared = "DECLARE queue:lab/results\nDECLARE topic:t\nDECLARE topic:t name:results";
     broker.client().lines(declared).unwrap();
     for queue in ["lab/results", "t/results"] {
@@ -70,6 +70,7 @@ fn a_name_alone_does_not_make_a_results_queue() {
     // A replay and a snapshot derive the same settings as the running broker.
     for (change, is_limited) in [("declare lab", false), ("delete lab", true)] {
         broker.done(change);
+        assert_eq!(show(&broker, "lab/results")["max_attempts"], 5);
         for next in [Broker::kill, Broker::restart, |_: &mut Broker| ()] {
             assert_eq!(broker.client().put("queue:lab/results", b"x").is_err(), is_limited);
             next(&mut broker);
@@ -88,11 +89,24 @@ fn results_are_no_backlog() {
     assert_eq!((site.count("courant_queue_ready"), site.count("courant_queue_results")), (0, 3));
     let explained = site.done(&format!("explain pay/results --user {ADMIN} --password {PASSWORD}"));
     assert!(explained.contains("need no consumer"), "{explained}");
+    let mut operator = site.text(ADMIN);
+    operator.line("GET queue:pay/results").unwrap();
+    let handle = operator.message().unwrap().handle.unwrap();
+    operator.line(&format!("ACK msg_id:{handle} confirm:synced")).unwrap();
+    assert_eq!(site.count("courant_queue_ready"), 0);
     // A consumer makes them work again.
     let mut consumer = site.text(ADMIN);
     consumer.line("SUB queue:pay/results credit:1").unwrap();
     consumer.message().unwrap();
-    assert_eq!(site.count("courant_queue_ready"), 2);
+    assert_eq!(site.count("courant_queue_ready"), 1);
+}
+
+#[test]
+fn expiry_in_a_queue_that_is_only_named_like_results_is_reported() {
+    let site = Site::start("");
+    site.declare("DECLARE queue:lab/results message_ttl:1");
+    site.text(ADMIN).put("queue:lab/results", b"x").unwrap();
+    site.await_log(&["expired", "lab/results"]);
 }
 
 #[test]

@@ -352,7 +352,7 @@ impl Sampler {
         if is_first {
             kept.started_ms = sample.time_ms;
         } else {
-            let waiting = sum(|row| row.queue.backlog());
+            let waiting = sum(|row| row.queue.ready_work());
             let bytes = sum(|row| row.queue.counts.bytes);
             kept.all.push(Point { waiting, bytes, ..done(&before.totals, &sample.totals) }, POINTS);
         }

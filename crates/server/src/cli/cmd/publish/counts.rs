@@ -52,9 +52,10 @@ impl Counts {
 
 /// Warns that a message has reached no queue, unless live subscribers can have received it.
 pub(super) async fn warn_unqueued(session: &Session, to: &Destination, key: Option<&str>) {
+    let unknown = || Some(format!("only live subscribers of {to} can have received it"));
     let lookup = async {
         if session.visible(to.kind, &to.name).await.is_none() {
-            return Some(format!("only live subscribers of {to} can have received it"));
+            return unknown();
         }
         if to.kind == DestinationKind::Topic && has_subscriptions(session, to).await {
             return None;
@@ -63,7 +64,7 @@ pub(super) async fn warn_unqueued(session: &Session, to: &Destination, key: Opti
     };
     // The requests can be behind messages that wait for an alarm to end.
     let why = tokio::time::timeout(LOOKUP_WITHIN, lookup).await;
-    if let Some(why) = why.unwrap_or_else(|_| Some(format!("no binding of {to} matched"))) {
+    if let Some(why) = why.unwrap_or_else(|_| unknown()) {
         warn(&format!("a message was not routed to any queue: {why}"));
     }
 }
