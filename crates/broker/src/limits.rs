@@ -42,9 +42,9 @@ pub(crate) const SHARD: u16 = 0;
 
 /// The most stored users.
 pub const USERS_MAX: usize = 1_000_000;
-/// The most stored roles.
-pub const ROLES_MAX: usize = 100_000;
-/// The most tokens of a stored user.
+/// The most stored roles. An import can create one for each user.
+pub const ROLES_MAX: usize = USERS_MAX;
+/// The most tokens of a stored user. Expired ones are removed when their places are needed.
 pub const TOKENS_PER_USER_MAX: usize = 16;
 /// The most bytes of the definition of a stored user or role.
 pub const ACCOUNT_BYTES_MAX: usize = 64 << 10;

@@ -119,6 +119,16 @@ impl Authenticator {
         }
     }
 
+    /// Requires logins until the stored users have been loaded.
+    pub(crate) fn expect_stored_users(&self) {
+        self.directory.write().expects_stored = true;
+    }
+
+    /// Waits until the stored users have been loaded.
+    pub(crate) async fn loaded(&self) {
+        self.has_copy.wait().await;
+    }
+
     /// Runs `work` while no change of users is in progress.
     pub(crate) fn between_changes<T>(&self, work: impl FnOnce() -> T) -> T {
         let _turn = self.brokers.lock();

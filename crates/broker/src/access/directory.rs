@@ -43,6 +43,8 @@ pub(crate) struct Directory {
     pub(crate) stored: Table,
     /// The version of the stored users and roles. It is `None` until they have been loaded.
     pub(crate) version: Option<u64>,
+    /// Whether stored users are assumed to exist until then.
+    pub(super) expects_stored: bool,
     pub(crate) verifier: Option<Arc<dyn TokenVerifier>>,
     /// The verified JWTs by digest, until they expire.
     pub(super) jwts: HashMap<[u8; 32], Arc<Jwt>>,
@@ -54,7 +56,8 @@ impl Directory {
     /// Returns true if local clients need no credentials. Once a user or role has been stored, this
     /// is always false.
     pub(crate) fn is_open(&self) -> bool {
-        self.config.is_empty() && self.verifier.is_none() && self.version.is_none_or(|it| it == 0)
+        let has_stored = self.version.map_or(self.expects_stored, |it| it > 0);
+        self.config.is_empty() && self.verifier.is_none() && !has_stored
     }
 
     /// Returns the places to look for a name, in order, each with the name of its source.
@@ -112,6 +115,8 @@ impl Directory {
         (user.roles, user.tags) = (record.roles.clone(), record.tags.clone());
         (user.disabled, user.has_password) = (record.disabled, record.password_hash.is_some());
         user.tokens = record.tokens.iter().map(TokenRecord::describe).collect();
+        let rules = self.config.anonymous.iter().filter(|it| it.user == name);
+        user.anonymous_on = rules.map(|it| it.listener.as_str().to_owned()).collect();
         Some(user)
     }
 

@@ -21,6 +21,7 @@ pub(crate) mod failures;
 mod hashing;
 mod jwt;
 mod options;
+mod revoked;
 mod source;
 pub(crate) mod stored;
 pub(crate) mod table;

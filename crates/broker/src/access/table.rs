@@ -14,6 +14,9 @@ use std::sync::Arc;
 pub(crate) struct UserRecord {
     pub(crate) password_hash: Option<String>,
     pub(crate) tokens: Vec<TokenRecord>,
+    /// The fingerprints of former credentials, oldest first. They are stored among the tokens.
+    #[serde(skip)]
+    pub(crate) revoked: Box<[String]>,
     pub(crate) roles: Vec<String>,
     pub(crate) disabled: bool,
     pub(crate) tags: Option<Vec<String>>,
@@ -62,6 +65,7 @@ impl User {
         if let Some(at) = record.tokens.iter().position(|it| it.digest().is_none()) {
             return Err(AccessError::TokenHash { user: user(), ordinal: at + 1 });
         }
+        record.extract_revoked();
         // There can be a million users.
         record.tokens.shrink_to_fit();
         record.roles.shrink_to_fit();

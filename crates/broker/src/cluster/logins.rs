@@ -81,6 +81,16 @@ impl Logins {
         self.authenticator.directory().tagged(principal)
     }
 
+    /// Requires logins until the node knows whether the cluster has stored users.
+    pub fn expect_stored_users(&self) {
+        self.authenticator.expect_stored_users();
+    }
+
+    /// Waits until the node has its first copy of the stored users.
+    pub async fn loaded(&self) {
+        self.authenticator.loaded().await;
+    }
+
     /// Returns true if clients have to log in.
     pub fn has_credentials(&self) -> bool {
         !self.authenticator.directory().is_open()

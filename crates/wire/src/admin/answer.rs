@@ -3,8 +3,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Binding, Consumer, Exchange, Found, Message, MessageStatus, Namespace, Ordered, Overview,
-    Policy, Push, PushResponse, Queue, Role, Schedule, Session, Token, User, Worker, is_default,
+    Binding, Consumer, Exchange, Found, MergedUser, Message, MessageStatus, Namespace, Ordered,
+    Overview, Policy, Push, PushResponse, Queue, Role, Schedule, Session, Token, User, Worker,
+    is_default,
 };
 
 /// The answer to a successful request. More variants may be added in later releases.
@@ -93,6 +94,11 @@ pub enum Answer {
     Found(Found),
     /// The status of a message.
     MessageStatus(Box<MessageStatus>),
+    /// The result of `merge_users`.
+    Merged {
+        /// The effect on each user, except those that already matched the request.
+        users: Vec<MergedUser>,
+    },
     /// An answer from a newer broker.
     #[serde(other)]
     Unknown,

@@ -35,7 +35,7 @@ pub use request::{
     Check, CloseConnection, Collection, ExchangeKind, ExchangeWith, List, NewExchange, NewPolicy,
     NewSchedule, Redrive, Request,
 };
-pub use user::{NewToken, NewUser, Role, Secret, Token, User};
+pub use user::{MergedUser, NewToken, NewUser, Role, Secret, Token, User};
 
 /// Queue settings by name. Durations are in milliseconds and sizes are in bytes.
 pub type Settings = serde_json::Map<String, serde_json::Value>;

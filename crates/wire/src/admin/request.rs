@@ -325,6 +325,18 @@ pub enum Request {
         /// Considers only the queue with this name.
         queue: Option<String>,
     },
+    /// Like `import_users`, but keeps the credentials that have been rotated or revoked since an
+    /// earlier import, and returns what has changed.
+    MergeUsers {
+        /// The users. They can have a password hash, but no password.
+        users: Vec<NewUser>,
+        /// Sets the credentials as they are given, even if that restores revoked ones.
+        #[serde(default)]
+        replace_credentials: bool,
+        /// Returns the same answer, and changes nothing.
+        #[serde(default)]
+        dry_run: bool,
+    },
 }
 
 impl Request {

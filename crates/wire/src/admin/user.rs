@@ -76,6 +76,24 @@ pub struct User {
     /// The tags that were set through the `RabbitMQ` API.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tags: Option<Vec<String>>,
+    /// The listeners whose clients act as this user if they have no credentials.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub anonymous_on: Vec<String>,
+}
+
+/// The effect of `merge_users` on one user.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MergedUser {
+    /// The user's name.
+    pub name: String,
+    /// Whether the user is new.
+    pub created: bool,
+    /// The properties that changed: `password`, `tokens`, `roles`, `state` or `tags`.
+    pub replaced: Vec<String>,
+    /// The credentials that differ from the request, because it would have undone a rotation or a
+    /// revocation: `password` or `tokens`.
+    pub kept: Vec<String>,
 }
 
 /// A token of a user.

@@ -20,6 +20,7 @@ fn changes() -> Vec<String> {
     let all = r#"{"configure":".*","write":".*","read":".*"}"#;
     let requests = [
         json!({"op": "import_users", "users": [ann]}),
+        json!({"op": "merge_users", "users": [ann], "dry_run": true}),
         json!({"op": "import_users", "users": [ann], "dry_run": true}),
         json!({"op": "with_owner", "owner": ROOT, "request": set_user}),
         set_user,

@@ -10,7 +10,7 @@ use crate::error::Refused;
 use crate::limits::{ACCOUNT_BYTES_MAX, ROLES_MAX, TOKENS_PER_USER_MAX, USERS_MAX};
 use courant_engine::access::Pattern;
 use courant_engine::{Account, Name, Refusal};
-use courant_wire::admin::{self as model, Answer, NewToken, NewUser, Request, Secret};
+use courant_wire::admin::{self as model, Answer, MergedUser, NewToken, NewUser, Request, Secret};
 use serde::Serialize;
 use std::collections::HashSet;
 
@@ -31,6 +31,12 @@ fn conflict(sentence: String) -> Refused {
 
 fn invalid(error: impl std::fmt::Display) -> Refused {
     Refused::bad_option(format!("{error}"))
+}
+
+/// Adds the line of an imported user to its error.
+fn at_line(user: &NewUser, error: &Refused) -> Refused {
+    let line = user.line.map(|it| format!("line {it}: ")).unwrap_or_default();
+    Refused::new(error.refusal, line + &error.sentence)
 }
 
 /// Fails if a request has added more than `max` users or roles.
@@ -74,11 +80,18 @@ impl<'a> Changes<'a> {
             Request::ImportUsers { roles, users, dry_run } => {
                 roles.iter().try_for_each(|role| this.set_role(role))?;
                 for user in users {
-                    let line = user.line.map(|it| format!("line {it}: ")).unwrap_or_default();
-                    let set = this.set_user(user);
-                    set.map_err(|it| Refused::new(it.refusal, line + &it.sentence))?;
+                    this.set_user(user).map_err(|it| at_line(user, &it))?;
                 }
                 this.entries.retain(|_| !dry_run);
+            }
+            Request::MergeUsers { users: all, replace_credentials, dry_run } => {
+                let mut users = Vec::new();
+                for user in all {
+                    let merged = this.merge_user(user.clone(), *replace_credentials);
+                    users.extend(merged.map_err(|it| at_line(user, &it))?);
+                }
+                this.entries.retain(|_| !dry_run);
+                answer = Answer::Merged { users };
             }
             _ => return Err(Refused::about(Refusal::NotSupported, "this admin request")),
         }
@@ -101,6 +114,39 @@ impl<'a> Changes<'a> {
     }
 
     fn set_user(&mut self, new: &NewUser) -> Result<(), Refused> {
+        self.store_user(&new.name, self.changed_user(new)?)
+    }
+
+    /// Returns `None` if the user already matches the definition.
+    fn merge_user(
+        &mut self,
+        mut new: NewUser,
+        replace_credentials: bool,
+    ) -> Result<Option<MergedUser>, Refused> {
+        let (old, mut merged) = (self.stored_user(&new.name)?, MergedUser::default());
+        if let Some(old) = old.as_ref().filter(|_| !replace_credentials) {
+            merged.kept = old.protect(&mut new);
+        }
+        let user = self.changed_user(&new)?;
+        merged.created = old.is_none();
+        if let Some(old) = old {
+            let changes = [
+                ("password", old.password_hash != user.password_hash),
+                ("tokens", old.tokens != user.tokens),
+                ("roles", old.roles != user.roles),
+                ("state", old.disabled != user.disabled),
+                ("tags", old.tags != user.tags),
+            ];
+            merged.replaced.extend(changes.iter().filter(|it| it.1).map(|it| it.0.to_owned()));
+        }
+        self.store_user(&new.name, user)?;
+        let differs = merged != MergedUser::default();
+        merged.name = new.name;
+        Ok(differs.then_some(merged))
+    }
+
+    /// Returns the record that a definition leads to.
+    fn changed_user(&self, new: &NewUser) -> Result<UserRecord, Refused> {
         // A misspelled name in a request that only takes access away must not look like a success.
         let is_removal = new.disabled.is_some()
             || new.password.as_ref().is_some_and(|it| it.0.is_empty())
@@ -148,12 +194,13 @@ impl<'a> Changes<'a> {
         }
         let (disabled, tags) =
             (new.disabled.unwrap_or(user.disabled), new.tags.clone().or(user.tags));
-        self.store_user(name, UserRecord { roles, disabled, tags, ..user })
+        Ok(UserRecord { roles, disabled, tags, ..user })
     }
 
     fn create_token(&mut self, new: &NewToken) -> Result<model::Token, Refused> {
         let (NewToken { user, name, .. }, mut record) = (new, self.existing_user(&new.user)?);
         Name::check(name.as_bytes()).map_err(|it| invalid(format!("invalid token name: {it}")))?;
+        record.tokens.retain(|it| it.name != *name || !it.is_expired());
         if record.tokens.iter().any(|it| it.name == *name) {
             return Err(conflict(format!(
                 "user {user:?} already has a token {name:?}. Choose another name, and remove the \
@@ -169,8 +216,13 @@ impl<'a> Changes<'a> {
         self.store_user(user, record).map(|()| token)
     }
 
-    fn store_user(&mut self, name: &str, record: UserRecord) -> Result<(), Refused> {
-        let (user, stored) = (User::new(name, record).map_err(invalid)?, &self.directory.stored);
+    fn store_user(&mut self, name: &str, mut record: UserRecord) -> Result<(), Refused> {
+        let stored = &self.directory.stored;
+        let old = stored.users.get(name).map(|it| &it.record);
+        if let Some(old) = old {
+            record.supersede(name, old);
+        }
+        let user = User::new(name, record).map_err(invalid)?;
         if user.record.tokens.len() > TOKENS_PER_USER_MAX {
             return Err(conflict(format!(
                 "user {name:?} can have at most {TOKENS_PER_USER_MAX} tokens. Remove unused ones"
@@ -185,9 +237,9 @@ impl<'a> Changes<'a> {
             let user = name.to_owned();
             return Err(invalid(crate::access::AccessError::TokenTwice { user, ordinal: at + 1 }));
         }
-        let old = stored.users.get(name).map(|it| &it.record);
         count(&mut self.counts.0, old.is_none(), USERS_MAX, "users")?;
-        self.store(format!("{USER}{name}"), old, &user.record)
+        let old = old.map(UserRecord::to_stored);
+        self.store(format!("{USER}{name}"), old.as_ref(), &user.record.to_stored())
     }
 
     /// Fails if a role is not one that requests can change.

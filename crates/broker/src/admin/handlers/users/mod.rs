@@ -37,6 +37,7 @@ pub(super) fn serves(request: &Request) -> bool {
             | R::ListRoles { .. }
             | R::DeleteRole { .. }
             | R::ImportUsers { .. }
+            | R::MergeUsers { .. }
     )
 }
 
@@ -140,7 +141,9 @@ fn audited(
     let change = (if value.is_some() { "set" } else { "delete" }, key.to_string());
     let user = key.strip_prefix(USER).zip(value.as_deref());
     let Some((name, json)) = user else { return vec![change] };
-    let new = facts(name, &serde_json::from_str(json).unwrap_or_default());
+    let mut record: UserRecord = serde_json::from_str(json).unwrap_or_default();
+    record.extract_revoked();
+    let new = facts(name, &record);
     let old =
         directory.stored.users.get(name).map(|it| facts(name, &it.record)).unwrap_or_default();
     let removed = old.difference(&new).map(|(_, action, object, _)| (*action, object.clone()));

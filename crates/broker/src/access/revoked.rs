@@ -1,0 +1,93 @@
+//! Remembers a stored user's former credentials, so that an outdated file cannot restore them.
+//!
+//! A former credential is stored as a token that has no name and has expired. Every release can
+//! read such a token, and none accepts it.
+
+use super::credential::Digest;
+use super::table::{TokenRecord, UserRecord};
+use crate::clock::wall_ms;
+use crate::limits::TOKENS_PER_USER_MAX;
+use courant_wire::admin::{NewUser, Secret};
+
+/// The most former credentials that are remembered for a user.
+const REVOKED_MAX: usize = 8;
+
+/// Identifies a hash. It includes the user, because no two users may have the same token.
+fn fingerprint(user: &str, hash: &str) -> String {
+    let hash = hash.to_ascii_lowercase();
+    let digest = Digest::of_parts(&[b"revoked", user.as_bytes(), hash.as_bytes()]);
+    format!("{:x}", bytes::Bytes::copy_from_slice(&digest.0))
+}
+
+impl TokenRecord {
+    pub(crate) fn is_expired(&self) -> bool {
+        self.expires.is_some_and(|it| it <= wall_ms())
+    }
+
+    /// Returns true if the token looks like one of [`Self::numbered`].
+    fn is_imported(&self) -> bool {
+        self.expires.is_none() && self.name.parse().is_ok_and(|it: usize| it <= TOKENS_PER_USER_MAX)
+    }
+}
+
+impl UserRecord {
+    /// Moves the former credentials of a record that has been read out of its tokens.
+    pub(crate) fn extract_revoked(&mut self) {
+        let found = self.tokens.extract_if(.., |it| it.name.is_empty()).map(|it| it.hash);
+        self.revoked = self.revoked.iter().cloned().chain(found).collect();
+    }
+
+    /// Returns the record to serialize.
+    pub(crate) fn to_stored(&self) -> Self {
+        let mut stored = self.clone();
+        let token = |hash| TokenRecord { name: String::new(), hash, expires: Some(0) };
+        stored.tokens.extend(std::mem::take(&mut stored.revoked).into_iter().map(token));
+        stored
+    }
+
+    /// Remembers the credentials that only `old` has. Expired tokens, and then the oldest former
+    /// credentials, give up their places to valid tokens.
+    pub(crate) fn supersede(&mut self, user: &str, old: &Self) {
+        let of = |record: &Self| -> Vec<String> {
+            let tokens = record.tokens.iter().filter(|it| it.is_imported()).map(|it| &it.hash);
+            tokens.chain(&record.password_hash).map(|it| fingerprint(user, it)).collect()
+        };
+        let current = of(self);
+        let all = old.revoked.iter().cloned().chain(of(old));
+        let revoked: Vec<_> = all.filter(|it| !current.contains(it)).collect();
+        let count = revoked.len().min(REVOKED_MAX);
+        let excess = (self.tokens.len() + count).saturating_sub(TOKENS_PER_USER_MAX);
+        self.tokens.extract_if(.., |it| it.is_expired()).take(excess).for_each(drop);
+        let count = count.min(TOKENS_PER_USER_MAX.saturating_sub(self.tokens.len()));
+        self.revoked = revoked[revoked.len() - count..].into();
+    }
+
+    /// Removes the parts of a definition that would undo a rotation or a revocation. Returns the
+    /// names of the credentials that this affects.
+    pub(crate) fn protect(&self, new: &mut NewUser) -> Vec<String> {
+        let is_revoked = |it: &Secret| self.revoked.contains(&fingerprint(&new.name, &it.0));
+        let mut kept = Vec::new();
+        if new.password_hash.take_if(|it| is_revoked(it)).is_some() {
+            kept.push("password".to_owned());
+        }
+        // An empty list revokes all tokens.
+        let Some(given) = new.token_hashes.take_if(|it| !it.is_empty()) else { return kept };
+        let is_same = |token: &TokenRecord, it: &Secret| token.hash.eq_ignore_ascii_case(&it.0);
+        let find = |hash: &Secret| self.tokens.iter().find(|it| is_same(it, hash));
+        let (stale, valid): (Vec<_>, Vec<_>) = given
+            .into_iter()
+            .partition(|it| is_revoked(it) || find(it).is_some_and(TokenRecord::is_expired));
+        let (imported, created): (Vec<_>, Vec<_>) =
+            self.tokens.iter().partition(|it| it.is_imported());
+        let adds = valid.iter().any(|it| find(it).is_none());
+        let removes = imported.iter().any(|token| !valid.iter().any(|it| is_same(token, it)));
+        // This also covers a rotation whose old token has been forgotten.
+        let is_rotated = imported.is_empty() && !created.is_empty();
+        let applies = !is_rotated && (adds || removes && !valid.is_empty());
+        if !stale.is_empty() || !applies && !created.is_empty() {
+            kept.push("tokens".to_owned());
+        }
+        new.token_hashes = applies.then_some(valid);
+        kept
+    }
+}
