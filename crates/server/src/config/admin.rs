@@ -23,11 +23,12 @@ const ADMIN: &str = "admin";
 const SHADOWED_ADMIN: &str = "built-in admin";
 
 /// Adds the administrators, and the built-in roles that are in use. Returns the names of those
-/// roles.
+/// roles. With `has_store`, stored users may take the place of the hash file.
 pub(super) fn complete(
     access: &mut AccessOptions,
     environment: &Environment,
     hash_file: Option<&Path>,
+    has_store: bool,
 ) -> Result<Vec<String>, Fault> {
     let is_defined = |name: &str| access.roles.iter().any(|role| role.name == name);
     let mut built_in: Vec<_> =
@@ -38,7 +39,7 @@ pub(super) fn complete(
         add(&mut access.users, USER, (name, hash), role)?;
     }
     if let Some(path) = hash_file
-        && let Some(hash) = read_hash(path, access.users.is_empty())?
+        && let Some(hash) = read_hash(path, access.users.is_empty() && !has_store)?
     {
         add(&mut access.users, "admin_hash_file", (ADMIN, hash), role)?;
     }
@@ -112,17 +113,20 @@ fn from_environment(environment: &Environment) -> Result<Option<(&str, String)>,
 fn read_hash(path: &Path, is_needed: bool) -> Result<Option<String>, Fault> {
     let name = "admin_hash_file";
     match path.try_exists() {
-        Ok(false) if is_needed => {
-            let reason = format!(
-                "there are no users, and {} does not exist. Set {USER} and {PASSWORD}, or save the \
-                 output of `courant user hash` in that file",
-                path.display()
-            );
-            Err(Fault::invalid(name, reason))
-        }
+        Ok(false) if is_needed => Err(missing_hash_file(path)),
         Ok(false) => Ok(None),
         _ => line(path, name).map(Some),
     }
+}
+
+/// Returns the error for a missing `admin_hash_file` on a broker that has no other users.
+pub(crate) fn missing_hash_file(path: &Path) -> Fault {
+    let reason = format!(
+        "there are no users, and {} does not exist. Set {USER} and {PASSWORD}, or save the output \
+         of `courant user hash` in that file",
+        path.display()
+    );
+    Fault::invalid("admin_hash_file", reason)
 }
 
 /// Returns the one line that a file contains. `name` is the variable or key that names the file.

@@ -54,14 +54,19 @@ impl AnonymousUsers {
         })
     }
 
-    /// Returns the error for the first listener whose options cannot be used.
-    pub(super) fn conflict(&self, is_open: bool) -> Option<Fault> {
-        let (_, listener) = self.enabled().find(|(it, _)| is_open || it.networks().is_none())?;
-        let (key, reason) = if is_open {
-            ("user", "must name a user, but the configuration defines none")
-        } else {
-            ("networks", "must list the IP addresses or networks to admit, such as 10.0.0.0/8")
-        };
-        Some(Fault::invalid(&format!("{}.anonymous_{key}", listener.as_str()), reason))
+    /// Returns the error for the first listener whose networks are not valid.
+    pub(super) fn conflict(&self) -> Option<Fault> {
+        let (_, listener) = self.enabled().find(|(it, _)| it.networks().is_none())?;
+        let reason = "must list the IP addresses or networks to admit, such as 10.0.0.0/8";
+        Some(Fault::invalid(&format!("{}.anonymous_networks", listener.as_str()), reason))
+    }
+
+    /// Returns the errors that apply if the broker has no users.
+    pub(crate) fn faults_without_users(&self) -> impl Iterator<Item = Fault> {
+        let reason = "must name a user, but the broker has none. Define it in the configuration \
+                      file, or set COURANT_ADMIN_USER and COURANT_ADMIN_PASSWORD and store it";
+        self.enabled().map(move |(_, listener)| {
+            Fault::invalid(&format!("{}.anonymous_user", listener.as_str()), reason)
+        })
     }
 }

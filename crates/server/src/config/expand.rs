@@ -11,37 +11,54 @@ use super::file;
 use super::node::Node;
 use crate::visible::one_line;
 
-/// Expands every text value of a file's tables, and returns an error for each one that fails.
-pub(super) fn all(table: &mut [(String, Node)], environment: &Environment) -> Vec<String> {
-    let mut errors = Vec::new();
-    for (name, node) in table {
-        inside(node, name, environment, &mut errors);
-    }
-    errors
+/// The findings of expanding a file.
+#[derive(Default)]
+pub(super) struct Expansion {
+    /// An error for each value that could not be expanded.
+    pub(super) errors: Vec<String>,
+    /// Each reference that is empty and has no default, after its key.
+    pub(super) empty: Vec<(String, String)>,
 }
 
-fn inside(node: &mut Node, key: &str, environment: &Environment, errors: &mut Vec<String>) {
+/// Expands every text value of a file's tables.
+pub(super) fn all(table: &mut [(String, Node)], environment: &Environment) -> Expansion {
+    let mut found = Expansion::default();
+    for (name, node) in table {
+        inside(node, name, environment, &mut found);
+    }
+    found
+}
+
+fn inside(node: &mut Node, key: &str, environment: &Environment, found: &mut Expansion) {
     match node {
-        Node::Text(text) => match expanded(text, environment) {
-            Ok(whole) => *text = whole,
-            Err(reason) => errors.push(one_line(&format!("{key}: {reason}"))),
-        },
+        Node::Text(text) => {
+            let on_empty = |it: &str| found.empty.push((key.to_owned(), it.to_owned()));
+            match expanded(text, environment, on_empty) {
+                Ok(whole) => *text = whole,
+                Err(reason) => found.errors.push(one_line(&format!("{key}: {reason}"))),
+            }
+        }
         Node::List(list) => {
             for (index, node) in list.iter_mut().enumerate() {
-                inside(node, &format!("{key}[{index}]"), environment, errors);
+                inside(node, &format!("{key}[{index}]"), environment, found);
             }
         }
         Node::Table(table) => {
             for (name, node) in table {
-                inside(node, &format!("{key}.{name}"), environment, errors);
+                inside(node, &format!("{key}.{name}"), environment, found);
             }
         }
         Node::Null | Node::Switch(_) | Node::Whole(_) | Node::Real(_) => {}
     }
 }
 
-/// Expands one value. The error is a message for the user.
-pub(crate) fn expanded(text: &str, environment: &Environment) -> Result<String, String> {
+/// Expands one value. The error is a message for the user. `on_empty` gets the text between the
+/// braces of each reference that is empty and has no default.
+pub(crate) fn expanded(
+    text: &str,
+    environment: &Environment,
+    mut on_empty: impl FnMut(&str),
+) -> Result<String, String> {
     let mut whole = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(at) = rest.find("${") {
@@ -54,7 +71,11 @@ pub(crate) fn expanded(text: &str, environment: &Environment) -> Result<String, 
         whole.push_str(&rest[..at]);
         let inner = &rest[at + 2..];
         let end = inner.find('}').ok_or("${ has no closing }. For a literal ${, write $${")?;
-        whole.push_str(&one(&inner[..end], environment)?);
+        let value = one(&inner[..end], environment)?;
+        if value.trim().is_empty() && !inner[..end].contains(":-") {
+            on_empty(&inner[..end]);
+        }
+        whole.push_str(&value);
         rest = &inner[end + 1..];
     }
     whole.push_str(rest);
@@ -91,6 +112,10 @@ fn one(inner: &str, environment: &Environment) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn expanded(text: &str, environment: &Environment) -> Result<String, String> {
+        super::expanded(text, environment, |_| {})
+    }
 
     #[test]
     fn values_are_put_in_once_and_nothing_else_is_touched() {

@@ -17,6 +17,7 @@
 mod admin;
 mod anonymous;
 mod drill;
+mod empty;
 mod environment;
 mod expand;
 pub(crate) mod fault;
@@ -35,6 +36,7 @@ mod table;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+pub(crate) use admin::missing_hash_file;
 pub(crate) use drill::outside_effects;
 pub(crate) use environment::Environment;
 pub(crate) use expand::expanded;
@@ -89,6 +91,8 @@ pub(crate) struct Config {
     pub(crate) is_file_blank: bool,
     /// The names of the roles in `settings` that are built in.
     pub(crate) built_in_roles: Vec<String>,
+    /// The file's references that are empty and have no default, each after its key.
+    pub(crate) empty: Vec<(String, String)>,
 }
 
 impl Config {
@@ -170,7 +174,8 @@ impl<'a> Load<'a> {
         match file::read(path) {
             Ok(Parsed { mut table, is_blank }) => {
                 self.config.is_file_blank = is_blank;
-                let errors = expand::all(&mut table, self.environment);
+                let expand::Expansion { errors, empty } = expand::all(&mut table, self.environment);
+                self.config.empty = empty;
                 self.faults.extend(errors.iter().map(|error| Fault::in_file(path, error)));
                 self.table(path, "", &table);
                 self.end_source(&path.display().to_string(), str::to_owned);
@@ -264,7 +269,7 @@ impl<'a> Load<'a> {
     /// Moves the listeners that have no address of their own to the host in `listen`.
     fn listen(&mut self) {
         if !self.config.is_set("listen") {
-            return;
+            return self.config.settings.admit_both_loopbacks();
         }
         let Config { settings, origins, .. } = &mut self.config;
         let host = settings.listen.clone();
@@ -287,8 +292,9 @@ impl<'a> Load<'a> {
                           storage.url. If this is a path, start it with ./";
             self.faults.push(Fault::invalid("data", reason));
         }
+        let has_store = self.config.settings.has_store();
         let Settings { access, admin_hash_file, .. } = &mut self.config.settings;
-        match admin::complete(access, self.environment, admin_hash_file.as_deref()) {
+        match admin::complete(access, self.environment, admin_hash_file.as_deref(), has_store) {
             Ok(roles) => self.config.built_in_roles = roles,
             Err(fault) => self.faults.push(fault),
         }
@@ -297,7 +303,12 @@ impl<'a> Load<'a> {
         {
             self.faults.push(fault);
         }
-        if self.faults.is_empty() { Ok(self.config) } else { Err(Faults(self.faults)) }
+        if self.faults.is_empty() {
+            return Ok(self.config);
+        }
+        // These may be the cause of the other errors.
+        self.faults.extend(self.config.empty_references());
+        Err(Faults(self.faults))
     }
 }
 

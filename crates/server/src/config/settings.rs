@@ -3,10 +3,11 @@
 
 use courant_protocols::http::ProxyOptions;
 use courant_protocols::{InvalidProxy, TrustedProxies};
-use std::net::{SocketAddr, ToSocketAddrs};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use courant::access::Networks;
 use courant::cluster::TransientQueues;
 use courant::persistent::SessionLimits;
 use courant::{Access, AccessError, AccessOptions, Limits, Options, memory};
@@ -60,9 +61,17 @@ pub(crate) struct Address {
     pub(crate) first: SocketAddr,
     /// The others of the name.
     pub(crate) others: Vec<SocketAddr>,
+    /// Whether this is a default address, whose listener can do without `others`.
+    pub(crate) is_default: bool,
 }
 
 impl Address {
+    /// Returns a default address. It includes `::1`, to which many clients resolve `localhost`.
+    fn loopbacks(first: SocketAddr) -> Self {
+        let others = vec![(Ipv6Addr::LOCALHOST, first.port()).into()];
+        Self { others, is_default: true, ..first.into() }
+    }
+
     /// Looks a name up; `None` if it has no address.
     pub(crate) fn resolve(typed: &str) -> Option<Self> {
         let typed = typed.trim();
@@ -73,7 +82,7 @@ impl Address {
         all.sort_unstable();
         all.dedup();
         let (first, others) = all.split_first()?;
-        Some(Self { shown: typed.to_owned(), first: *first, others: others.to_vec() })
+        Some(Self { shown: typed.to_owned(), others: others.to_vec(), ..(*first).into() })
     }
 
     /// All of them.
@@ -84,7 +93,7 @@ impl Address {
 
 impl From<SocketAddr> for Address {
     fn from(first: SocketAddr) -> Self {
-        Self { shown: first.to_string(), first, others: Vec::new() }
+        Self { shown: first.to_string(), first, others: Vec::new(), is_default: false }
     }
 }
 
@@ -138,18 +147,18 @@ pub(crate) struct Settings {
     pub(crate) log_format: LogFormat,
     pub(crate) audit_file: Option<PathBuf>,
     /// The address of the native listener.
-    #[default(NativeOptions::default().address.into())]
+    #[default(Address::loopbacks(NativeOptions::default().address))]
     pub(crate) native_address: Address,
     /// The limits and timeouts of the listeners. `native()` adds the address and certificate.
     pub(crate) native: NativeOptions,
     /// Whether native clients create queues and topics on first use by default.
     pub(crate) native_auto_declare: bool,
     /// The address of the AMQP listener, unless it is off.
-    #[default(Some(AmqpOptions::default().address.into()))]
+    #[default(Some(Address::loopbacks(AmqpOptions::default().address)))]
     pub(crate) amqp_address: Option<Address>,
     /// Whether the AMQP handshake reports Courant instead of `RabbitMQ`.
     pub(crate) amqp_says_courant: bool,
-    #[default(Some(MqttOptions::default().address.into()))]
+    #[default(Some(Address::loopbacks(MqttOptions::default().address)))]
     pub(crate) mqtt_address: Option<Address>,
     pub(crate) mqtt_tls_address: Option<Address>,
     /// The limit on the session expiry, or zero for none.
@@ -157,7 +166,7 @@ pub(crate) struct Settings {
     #[default(SessionLimits::default().max_length)]
     pub(crate) mqtt_session_max_length: u64,
     /// The address of the HTTP listener, unless it is off.
-    #[default(Some(HttpOptions::default().address.into()))]
+    #[default(Some(Address::loopbacks(HttpOptions::default().address)))]
     pub(crate) http_address: Option<Address>,
     /// Names by which the broker may be called there.
     pub(crate) http_hosts: Vec<String>,
@@ -321,6 +330,26 @@ impl Settings {
         all.into_iter().filter_map(|(key, address)| Some((key, address?)))
     }
 
+    /// Adds `::1` to the lists that contain 127.0.0.1, for the listeners on default addresses. A
+    /// client that connects to `localhost` can arrive from either.
+    pub(super) fn admit_both_loopbacks(&mut self) {
+        let is_default = |it: &Option<Address>| it.as_ref().is_some_and(|it| it.is_default);
+        let has_default = self.addresses().any(|(_, it)| it.is_default);
+        for (applies, list) in [
+            (self.native_address.is_default, &mut self.anonymous.native.networks),
+            (is_default(&self.amqp_address), &mut self.anonymous.amqp.networks),
+            (is_default(&self.mqtt_address), &mut self.anonymous.mqtt.networks),
+            (is_default(&self.http_address), &mut self.anonymous.http.networks),
+            (has_default, &mut self.proxy_trusted),
+        ] {
+            let networks: Networks = list.join(",").parse().unwrap_or_default();
+            let (v4, v6) = (Ipv4Addr::LOCALHOST, Ipv6Addr::LOCALHOST);
+            if applies && networks.contains(v4.into()) && !networks.contains(v6.into()) {
+                list.push(v6.to_string());
+            }
+        }
+    }
+
     /// Returns the files from which [`Self::certificate`] is loaded.
     pub(crate) fn tls_files(&self) -> impl Iterator<Item = &PathBuf> {
         [&self.tls_certificate, &self.tls_key, &self.tls_client_authorities].into_iter().flatten()
@@ -373,7 +402,7 @@ impl Settings {
             _ if self.tls_client_certificate_required && self.tls_client_authorities.is_none() => {
                 ("tls.client_certificate_required", "requires tls.client_ca_file")
             }
-            _ => return self.anonymous.conflict(self.is_open()),
+            _ => return self.anonymous.conflict(),
         };
         Some(Fault::invalid(key, reason))
     }

@@ -38,7 +38,8 @@ pub(crate) const OPTIONS: &[Row] = options! {
         "Data directory, created if missing";
     Restart "listen" => Host(listen),
         "Host for all listeners that have no address of their own, such as `0.0.0.0` for \
-         IPv4 or `::` for IPv6 and IPv4. A broker without users can listen only on loopback";
+         IPv4 or `::` for IPv6 and IPv4. The default also covers `::1`. A broker without users \
+         can listen only on loopback";
     Reload "admin_hash_file" => MaybePath(admin_hash_file),
         "File with the output of `courant user hash`, which defines an administrator named \
          `admin`. The file may be missing if there are other users";

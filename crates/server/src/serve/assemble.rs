@@ -18,7 +18,7 @@ use futures_util::future::OptionFuture;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::config::{Address, Settings};
+use crate::config::{Address, Faults, Settings};
 use crate::serve::backend::Backend;
 use crate::serve::prepared::Prepared;
 use crate::serve::tasks::Tasks;
@@ -67,17 +67,25 @@ pub(crate) struct Assembly {
 impl Assembly {
     /// Opens or creates the data directory, and starts the listeners.
     pub(crate) async fn start(settings: &Settings, prepared: Prepared) -> anyhow::Result<Self> {
-        let Prepared { access, issuers, certificate, needed, export, cluster } = prepared;
+        let Prepared { access, issuers, certificate, needed, export, cluster, without_users } =
+            prepared;
+        let without_users = (!without_users.is_empty())
+            .then(|| format!("invalid configuration: {}", Faults(without_users)));
         let peers = cluster.iter().flat_map(|it| &it.peers).filter_map(|it| it.parse().ok());
         let peers: Vec<_> = peers.chain(cluster.as_ref().map(|it| it.listen)).collect();
         let tasks = Tasks::new(settings, certificate.clone(), export)?;
         let mut backend = match cluster {
-            Some(cluster) => Backend::cluster(settings, cluster, access, tasks).await?,
+            Some(cluster) => {
+                Backend::cluster(settings, cluster, access, tasks, without_users.clone()).await?
+            }
             None => Backend::standalone(settings, access, tasks).await?,
         };
         backend.set_logins(settings, None, issuers);
         let mut binder = Binder { needed: &needed, additional: Vec::new() };
         let started = async {
+            if let Some(error) = without_users.filter(|_| !backend.has_users()) {
+                bail!(error);
+            }
             let listeners = binder.listen(&backend, settings, certificate).await?;
             let udp = settings.udp()?.map(|options| {
                 let address = options.address;
@@ -180,13 +188,13 @@ impl Binder<'_> {
         settings: &Settings,
         certificate: Option<Certificate>,
     ) -> anyhow::Result<[Option<Listening>; 4]> {
-        let Address { first, others, .. } = &settings.native_address;
+        let address = &settings.native_address;
         let proxies = settings.trusted_proxies()?;
         let trust = |listener: &Listening| listener.set_trusted_proxies(proxies.clone());
         let common = settings.native(certificate.clone());
         let native = backend.native(common.clone()).await.inspect(trust);
-        let native = native.map_err(|error| describe(error, *first, NATIVE))?;
-        self.listen_also(&native, others, NATIVE).await?;
+        let native = native.map_err(|error| describe(error, address.first, NATIVE))?;
+        self.listen_also(&native, address, NATIVE).await?;
         let mut listeners = [Some(native), None, None, None];
         if let Some(address) = &settings.amqp_address {
             let (common, says_courant) = (common.clone(), settings.amqp_says_courant);
@@ -195,7 +203,7 @@ impl Binder<'_> {
             if certificate.is_some()
                 && let Ok(listener) = &opened
             {
-                self.listen_for_tls(listener, AMQP).await;
+                self.listen_for_tls(listener, address, AMQP).await;
             }
             listeners[1] = self.finish(opened, address, AMQP).await?;
         }
@@ -213,7 +221,7 @@ impl Binder<'_> {
             } else if certificate.is_some()
                 && let Ok(listener) = &opened
             {
-                self.listen_for_tls(listener, MQTT).await;
+                self.listen_for_tls(listener, address, MQTT).await;
             }
             listeners[2] = self.finish(opened, address, MQTT).await?;
         }
@@ -230,19 +238,19 @@ impl Binder<'_> {
     }
 
     /// Adds the conventional TLS port to a listener that is on its protocol's default port.
-    async fn listen_for_tls(&mut self, listener: &Listening, Protocol { name, .. }: Protocol) {
-        let address = listener.local_addr();
-        let Some((_, port)) = PORTS.into_iter().find(|(plain, _)| *plain == address.port()) else {
-            return;
-        };
-        let address = SocketAddr::new(address.ip(), port);
-        match listener.listen_also(address).await {
-            Ok(()) => self.additional.push((name, address)),
-            Err(error) => tracing::warn!(
-                %address,
-                %error,
-                "cannot listen on the {name} TLS port. TLS clients must use the main port"
-            ),
+    async fn listen_for_tls(&mut self, listener: &Listening, main: &Address, protocol: Protocol) {
+        let (name, port) = (protocol.name, listener.local_addr().port());
+        let Some((_, port)) = PORTS.into_iter().find(|(plain, _)| *plain == port) else { return };
+        for address in main.all().map(|it| SocketAddr::new(it.ip(), port)) {
+            match listener.listen_also(address).await {
+                Ok(()) => self.additional.push((name, address)),
+                Err(error) if is_missing(&error) => {}
+                Err(error) => tracing::warn!(
+                    %address,
+                    %error,
+                    "cannot listen on the {name} TLS port. TLS clients must use the main port"
+                ),
+            }
         }
     }
 
@@ -251,12 +259,12 @@ impl Binder<'_> {
     async fn finish(
         &mut self,
         opened: std::io::Result<Listening>,
-        Address { first, others, .. }: &Address,
+        address: &Address,
         protocol: Protocol,
     ) -> anyhow::Result<Option<Listening>> {
-        match opened.map_err(|error| describe(error, *first, protocol)) {
+        match opened.map_err(|error| describe(error, address.first, protocol)) {
             Ok(listener) => {
-                self.listen_also(&listener, others, protocol).await?;
+                self.listen_also(&listener, address, protocol).await?;
                 Ok(Some(listener))
             }
             Err(error) if self.needed.contains(&protocol.key) => Err(error),
@@ -271,7 +279,7 @@ impl Binder<'_> {
     async fn listen_also(
         &mut self,
         listener: &Listening,
-        others: &[SocketAddr],
+        Address { others, is_default, .. }: &Address,
         protocol: Protocol,
     ) -> anyhow::Result<()> {
         for other in others {
@@ -282,6 +290,10 @@ impl Binder<'_> {
                 // `localhost` resolves to ::1 even on machines without IPv6.
                 Err(error) if is_missing(&error) => {
                     tracing::debug!(%address, "skipped an address that this host does not have");
+                }
+                Err(error) if *is_default => {
+                    let error = describe(error, address, protocol);
+                    tracing::warn!("{} listens only on IPv4: {error:#}", protocol.name);
                 }
                 Err(error) => return Err(describe(error, address, protocol)),
             }

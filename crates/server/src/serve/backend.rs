@@ -37,6 +37,8 @@ pub(crate) struct Terms {
     home: Option<Home>,
     tasks: Tasks,
     state: Mutex<TermState>,
+    /// The error that stops the node if the cluster turns out to have no stored users.
+    without_users: Option<String>,
 }
 
 struct TermState {
@@ -65,6 +67,7 @@ impl Backend {
         cluster: ClusterOptions,
         access: Access,
         tasks: Tasks,
+        without_users: Option<String>,
     ) -> anyhow::Result<Self> {
         #[cfg_attr(not(feature = "testing"), expect(unused_mut, reason = "tests set the clock"))]
         let mut options = settings.broker();
@@ -80,10 +83,13 @@ impl Backend {
         }
         let node = Node::start(cluster, &settings.data, options.clone()).await;
         let node = node.context("cannot start the cluster node")?;
-        node.set_users(&describe_users(settings), settings.is_open());
+        node.set_users(&describe_users(settings), settings.is_open() && without_users.is_none());
         node.set_settings(settings.shared());
         let logins = Arc::new(Logins::start(node.partition()));
         logins.set_access(access);
+        if without_users.is_some() {
+            logins.expect_stored_users();
+        }
         let mut listeners = Listeners::new(node.cluster(), Arc::clone(&logins));
         let transient_queues = settings.failover.transient_queues;
         let start_home = || Home::start(options, transient_queues, node.partition());
@@ -94,7 +100,8 @@ impl Backend {
             listeners.set_home(home.clone());
         }
         let state = Mutex::new(TermState { settings: settings.clone(), brokers: BTreeMap::new() });
-        Ok(Self::Cluster { node, terms: Arc::new(Terms { listeners, logins, home, tasks, state }) })
+        let terms = Arc::new(Terms { listeners, logins, home, tasks, state, without_users });
+        Ok(Self::Cluster { node, terms })
     }
 
     /// Starts the work that must wait until all listeners are open.
@@ -123,6 +130,14 @@ impl Backend {
         }
     }
 
+    /// Returns true if clients have to log in.
+    pub(crate) fn has_users(&self) -> bool {
+        match self {
+            Self::Standalone { broker, .. } => broker.has_credentials(),
+            Self::Cluster { terms, .. } => terms.logins.has_credentials(),
+        }
+    }
+
     /// Waits until the backend has stopped by itself, and returns the reason.
     pub(crate) async fn failed(&self) -> String {
         match self {
@@ -135,7 +150,10 @@ impl Backend {
                  the cause, and then restart it"
                     .to_owned()
             }
-            Self::Cluster { node, .. } => node.failed().await,
+            Self::Cluster { node, terms } => tokio::select! {
+                cause = node.failed() => cause,
+                Some(cause) = terms.lacks_users() => cause,
+            },
         }
     }
 
@@ -162,7 +180,7 @@ impl Backend {
         match self {
             Self::Standalone { broker, .. } => broker.set_logins(access, issuers.start()),
             Self::Cluster { node, terms } => {
-                node.set_users(&describe_users(settings), settings.is_open());
+                node.set_users(&describe_users(settings), settings.is_open() && !self.has_users());
                 terms.logins.set_logins(access, issuers.start())
             }
         }
@@ -281,6 +299,13 @@ fn describe_users(settings: &Settings) -> String {
 }
 
 impl Terms {
+    /// Waits for the stored users if the configuration needs any. Returns the error if none exist.
+    async fn lacks_users(&self) -> Option<String> {
+        let error = self.without_users.as_ref()?;
+        self.logins.loaded().await;
+        (!self.logins.has_credentials()).then(|| error.clone())
+    }
+
     fn home(&self) -> Option<&Broker> {
         self.home.as_ref().map(Home::broker)
     }

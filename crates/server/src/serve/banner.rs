@@ -73,6 +73,7 @@ impl Banner<'_> {
         };
         let users = match settings.access.users.len() {
             0 if self.is_open => "none (local clients have full access)".to_owned(),
+            0 if settings.is_open() => "stored in the broker".to_owned(),
             count if settings.anonymous.rules().is_empty() => format!("{count} (login required)"),
             count => count.to_string(),
         };
@@ -132,7 +133,8 @@ impl Banner<'_> {
         let has_secret =
             |it: &courant::UserOptions| it.password_hash.is_some() || !it.token_hashes.is_empty();
         let rules = self.settings.anonymous.rules();
-        let is_excluded = !rules.is_empty() && !rules.iter().any(admits_this_host);
+        let has_users = !rules.is_empty() || users.is_empty() && !self.is_open;
+        let is_excluded = has_users && !rules.iter().any(admits_this_host);
         // The anonymous user's roles are often too narrow for the command, so a login is preferred.
         let login = if users.iter().any(has_secret) || is_excluded {
             "COURANT_USER=NAME COURANT_PASSWORD=PASSWORD "

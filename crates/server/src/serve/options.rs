@@ -1,5 +1,7 @@
 //! Turns the settings of SQL storage, push subscriptions and UDP into their components' options.
 
+use std::path::Path;
+
 use courant::SqlOptions;
 use courant_protocols::push::{Allowlist, PushOptions};
 use courant_protocols::udp::UdpOptions;
@@ -11,6 +13,14 @@ impl Settings {
     /// Returns the URL of the database that stores the write-ahead log, if there is one.
     pub(crate) fn storage_url(&self) -> Option<&str> {
         Some(self.storage_url.as_str()).filter(|url| !url.is_empty())
+    }
+
+    /// Returns false if the store is certainly new. A database server is not asked.
+    pub(crate) fn has_store(&self) -> bool {
+        match self.storage_url() {
+            Some(url) => Url::parse(url).is_ok_and(|it| it.sqlite_path().is_none_or(Path::exists)),
+            None => ["manifest", "manifest.2"].iter().any(|it| self.data.join(it).exists()),
+        }
     }
 
     /// Names the data directory or the database, without credentials.

@@ -3,6 +3,7 @@
 //!
 //! `courant serve` and SIGHUP run these steps first, and `courant config check` runs only these.
 
+use std::collections::HashSet;
 use std::net::UdpSocket;
 use std::path::Path;
 
@@ -12,7 +13,7 @@ use courant_protocols::jwt::Issuers;
 use courant_protocols::otlp::{Collector, OtlpOptions};
 use rustix::fs::{Access as Permission, access};
 
-use crate::config::{Address, Config, Fault, Faults, Origin};
+use crate::config::{Address, Config, Fault, Faults, Origin, missing_hash_file};
 
 /// The objects that are built from a configuration.
 #[derive(Debug)]
@@ -29,6 +30,8 @@ pub(crate) struct Prepared {
     pub(crate) export: Option<(Collector, OtlpOptions)>,
     /// The settings of a cluster node, or `None` for a standalone broker.
     pub(crate) cluster: Option<courant_cluster::ClusterOptions>,
+    /// The errors that apply if the store turns out to have no users.
+    pub(crate) without_users: Vec<Fault>,
 }
 
 impl Config {
@@ -42,8 +45,10 @@ impl Config {
         let issuers = Issuers::new(&settings.jwt, directory);
         let issuers =
             issuers.map_err(|it| faults.push(Fault::invalid("jwt", it))).unwrap_or_default();
-        if settings.is_open() {
-            faults.extend(self.exposed());
+        let mut without_users = self.faults_without_users();
+        if !settings.has_store() {
+            faults.extend(self.empty_references());
+            faults.append(&mut without_users);
         }
         if let Err(error) = settings.trusted_proxies() {
             faults.push(Fault::Unusable {
@@ -71,10 +76,38 @@ impl Config {
                 let mut needed: Vec<_> = keys.filter(|key| self.is_set(key)).collect();
                 // The TLS address is a part of the MQTT listener.
                 needed.extend(settings.mqtt_tls_address.is_some().then_some("mqtt.address"));
-                Ok(Prepared { access, issuers, certificate, needed, export, cluster })
+                Ok(Prepared {
+                    access,
+                    issuers,
+                    certificate,
+                    needed,
+                    export,
+                    cluster,
+                    without_users,
+                })
             }
             _ => Err(Faults(faults)),
         }
+    }
+
+    /// Returns an error for each option that needs a user, unless the configuration has one.
+    pub(crate) fn faults_without_users(&self) -> Vec<Fault> {
+        let settings = &self.settings;
+        if !settings.is_open() {
+            return Vec::new();
+        }
+        let hash_file = settings.admin_hash_file.as_deref().map(missing_hash_file);
+        let anonymous = settings.anonymous.faults_without_users();
+        hash_file.into_iter().chain(self.exposed()).chain(anonymous).collect()
+    }
+
+    /// Fails if a reload needs users that the broker lacks, or has a new empty reference.
+    pub(crate) fn check_reload(&self, in_force: &Self, has_users: bool) -> Result<(), Faults> {
+        let mut faults = if has_users { Vec::new() } else { self.faults_without_users() };
+        let known: HashSet<_> = in_force.empty_references().iter().map(Fault::to_string).collect();
+        let empty = self.empty_references().into_iter();
+        faults.extend(empty.filter(|it| !known.contains(&it.to_string())));
+        if faults.is_empty() { Ok(()) } else { Err(Faults(faults)) }
     }
 
     /// Returns each address with the key that determines it and that key's value.

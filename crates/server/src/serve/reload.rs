@@ -78,7 +78,7 @@ impl Reload {
     }
 
     /// Runs all steps that can fail.
-    fn read(&self) -> Result<(Config, Prepared, TlsFiles), Faults> {
+    fn read(&self, assembly: &Assembly) -> Result<(Config, Prepared, TlsFiles), Faults> {
         let mut new = self.sources.load()?;
         if self.in_force.settings.is_drill {
             new.isolate()?;
@@ -90,6 +90,7 @@ impl Reload {
             );
             return Err(Faults(vec![Fault::in_file(&new.file.unwrap_or_default(), reason)]));
         }
+        new.check_reload(&self.in_force, assembly.backend().has_users())?;
         let tls_files = TlsFiles::read(&new.settings);
         let prepared = new.prepare()?;
         Ok((new, prepared, tls_files))
@@ -108,16 +109,17 @@ impl Reload {
 
     /// Returns false if the configuration is invalid.
     fn apply(&mut self, assembly: &Assembly) -> bool {
-        let (new, Prepared { access, issuers, certificate, .. }, tls_files) = match self.read() {
-            Ok(read) => read,
-            Err(faults) => {
-                for fault in &faults.0 {
-                    tracing::error!("configuration: {fault}");
+        let (new, Prepared { access, issuers, certificate, .. }, tls_files) =
+            match self.read(assembly) {
+                Ok(read) => read,
+                Err(faults) => {
+                    for fault in &faults.0 {
+                        tracing::error!("configuration: {fault}");
+                    }
+                    tracing::error!("configuration: reload failed, so nothing was changed");
+                    return false;
                 }
-                tracing::error!("configuration: reload failed, so nothing was changed");
-                return false;
-            }
-        };
+            };
         let level = self.in_force.settings.log_level;
         let (before, after) = (&self.in_force.settings, &new.settings);
         let has_new_issuers = before.jwt != after.jwt;
@@ -128,6 +130,7 @@ impl Reload {
         if self.in_force.settings.outboxes != new.settings.outboxes {
             differences.waiting.push("outboxes: the changed list".to_owned());
         }
+        self.in_force.empty = new.empty;
         self.in_force.is_file_blank = new.is_file_blank;
         self.in_force.built_in_roles = new.built_in_roles;
         // Keep the more verbose level until the changes have been logged.

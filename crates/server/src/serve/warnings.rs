@@ -7,7 +7,7 @@ use courant::access::{Anonymous, ListenerKind};
 use courant_sql::{Dialect, Url};
 
 use super::assemble::Addresses;
-use crate::config::{Environment, Settings};
+use crate::config::{Config, Environment, Settings};
 
 /// The variables with which libpq asks for security, and the URL parameter of each.
 const LIBPQ_VARIABLES: [(&str, &str); 3] = [
@@ -17,7 +17,14 @@ const LIBPQ_VARIABLES: [(&str, &str); 3] = [
 ];
 
 /// Logs the warnings that do not depend on the listeners.
-pub(crate) fn before_start(settings: &Settings, environment: &Environment) {
+pub(crate) fn before_start(config: &Config, environment: &Environment) {
+    let settings = &config.settings;
+    for fault in config.empty_references() {
+        tracing::warn!(store = settings.store_name(), "{fault}");
+    }
+    for name in config.empty_variables(environment) {
+        tracing::warn!("the variable {name} is empty, so the default applies");
+    }
     for (unknown, meant) in environment.likely_typos() {
         tracing::warn!("ignored unknown variable {unknown}; did you mean {meant}?");
     }

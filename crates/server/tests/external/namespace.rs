@@ -66,6 +66,32 @@ until grep -q 'users and roles updated' log; do sleep 0.05; done
 requests
 "#;
 
+/// Connects to the default ports on both loopback addresses, and then on a host without IPv6.
+const LOOPBACKS: &str = r#"
+set -eu
+ip link set lo up
+export COURANT_ADMIN_USER=ann COURANT_ADMIN_PASSWORD=secret
+for hosts in '127.0.0.1 ::1' 127.0.0.1; do
+    : > out
+    "$0" serve --http-anonymous-user ann --http-anonymous-networks 127.0.0.0/8 >> out &
+    until grep -q Dashboard out; do kill -0 $!; sleep 0.05; done
+    for host in $hosts; do
+        for port in 7530 5672 1883; do bash -c ": < /dev/tcp/$host/$port"; done
+        case $host in *:*) host="[$host]";; esac
+        curl -gsSf --noproxy '*' "http://$host:7531/v1/me" > /dev/null
+        echo "$host"
+    done
+    kill $!
+    wait $!
+    ip -6 address flush dev lo
+done
+"#;
+
+#[test]
+fn the_default_listeners_use_the_loopback_addresses_that_exist() {
+    assert_eq!(run_isolated(LOOPBACKS), "127.0.0.1\n[::1]\n127.0.0.1\n");
+}
+
 fn run_isolated(script: &str) -> String {
     let directory = tempfile::tempdir().unwrap();
     let mut command = Command::new("unshare");

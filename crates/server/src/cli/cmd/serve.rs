@@ -79,7 +79,7 @@ impl Serve {
         settings.native.connections_max =
             descriptors::for_connections(settings.native.connections_max, settings.cluster_shards);
         let (mut signals, mut hangups) = (Signals::listen()?, hangups()?);
-        warnings::before_start(&settings, &sources.environment);
+        warnings::before_start(&config, &sources.environment);
         if settings.storage_standby {
             // A standby can wait for longer than systemd allows a service to start.
             let _ = sd_notify::notify(&[NotifyState::Ready]);
@@ -91,8 +91,7 @@ impl Serve {
         if let Backend::Standalone { broker, .. } = assembly.backend() {
             report(&settings, broker.opened());
         }
-        let is_open = settings.is_open()
-            && !assembly.backend().brokers().iter().any(courant::Broker::has_credentials);
+        let is_open = !assembly.backend().has_users();
         let banner = Banner { settings: &settings, addresses: &assembly.addresses(), is_open };
         banner.log();
         warnings::after_start(&settings, banner.addresses);

@@ -197,7 +197,9 @@ impl Push {
 fn expand(headers: &BTreeMap<String, String>) -> anyhow::Result<BTreeMap<String, String>> {
     let environment = Environment::read();
     let one = |(name, value): (&String, &String)| {
-        let value = expanded(value, &environment).map_err(|why| anyhow!("header {name}: {why}"))?;
+        let on_empty = |it: &str| warn(&format!("header {name}: ${{{it}}} is empty"));
+        let value = expanded(value, &environment, on_empty);
+        let value = value.map_err(|why| anyhow!("header {name}: {why}"))?;
         Ok((name.clone(), value))
     };
     headers.iter().map(one).collect()
