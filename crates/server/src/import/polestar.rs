@@ -36,6 +36,8 @@ const NO_WRITE: &str =
     "data for slow clients is limited by size instead. See memory.send_buffers_bytes";
 const IN_CLIENT: &str = "set this in the client library";
 const OVERFLOW: &str = "this is a queue setting: courant declare queue NAME --overflow MODE";
+const DROPS_OLDEST: &str = "this is the queue setting overflow. Only drop-oldest keeps an absent \
+                            subscriber from stopping the publishers";
 const ATTEMPTS: &str = "this is the queue setting max-attempts, which a policy can set";
 
 const HUB: &[(&str, Fate)] = &[
@@ -52,7 +54,8 @@ const HUB: &[(&str, Fate)] = &[
     ("clientDialTimeout", Left(NO_DIAL)),
     ("clientWriteTimeout", Left(NO_WRITE)),
     ("clientMaxRetries", Left(NO_DIAL)),
-    ("clientQueueFullBehaviour", Left(OVERFLOW)),
+    ("clientQueueFullBehaviour", Left(DROPS_OLDEST)),
+    ("queueFullBehaviour", Left(DROPS_OLDEST)),
 ];
 
 const PUBLISHER: &[(&str, Fate)] = &[
@@ -175,8 +178,10 @@ impl Keys {
 /// Writes a hub's options.
 fn hub(keys: &Keys, networks: &AnonymousNetworks, text: &mut String) -> Result<(), ImportError> {
     let port = keys.port("port")?;
-    policy(keys, &port, text);
     let ip = keys.plain("ip")?;
+    if let Some(command) = policy(keys, &networks.local_address(&ip, &port)) {
+        text.push_str(&networks.instruction("To give all queues the hub's limits", &command));
+    }
     let options = format!("# The hub's ip is {}.\n{}", one_line(&ip), networks.options(&ip, &port));
     let _ = write!(text, "{}\n[native]\n{options}auto_declare = true\n", networks.users());
     if let Some(ms) = keys.read_timeout_ms() {
@@ -186,18 +191,18 @@ fn hub(keys: &Keys, networks: &AnonymousNetworks, text: &mut String) -> Result<(
     Ok(())
 }
 
-/// Writes the command that gives all queues the hub's limits.
-fn policy(keys: &Keys, port: &str, text: &mut String) {
+/// Returns the command that gives all queues the hub's limits.
+fn policy(keys: &Keys, address: &str) -> Option<String> {
     let number = |key| keys.get(key)?.to_text().trim().parse::<u32>().ok().map(u64::from);
     let length = ["clientQueueSize", "queueSize"].into_iter().filter_map(number).find(|it| *it > 0);
     let length = length.map(|it| format!(" max-length={it}"));
     let attempts = number("maxRetries").map(|it| format!(" max-attempts={}", it + 1));
-    let settings: String = length.into_iter().chain(attempts).collect();
-    if !settings.is_empty() {
-        let address = shell_word(&joined("localhost", port));
-        text.push_str("# To give all queues the hub's limits, start the broker and run:\n");
-        let _ = writeln!(text, "#   courant policy set polestar '.*'{settings} --addr {address}");
-    }
+    // In Polestar, an absent consumer loses its own messages, whatever a full queue does.
+    let overflow = length.is_some().then(|| " overflow=drop-oldest".to_owned());
+    let settings: String = length.into_iter().chain(attempts).chain(overflow).collect();
+    let command =
+        format!("courant policy set polestar '.*'{settings} --addr {}", shell_word(address));
+    (!settings.is_empty()).then_some(command)
 }
 
 fn publisher(keys: &Keys, text: &mut String) -> Result<(), ImportError> {
@@ -331,10 +336,13 @@ mod tests {
         assert_eq!(value(&text, "native.ping_interval", &environment), "15s");
         for (key, _) in HUB.iter().filter(|(_, fate)| matches!(fate, Left(_))) {
             let is_named = text.to_lowercase().contains(&format!("#   {} = ", key.to_lowercase()));
-            assert!(is_named || *key == "clientQueueFullBehaviour", "{key}: {text}");
+            assert!(is_named || key.ends_with("FullBehaviour"), "{key}: {text}");
         }
         assert_eq!(value(&text, "native.auto_declare", &environment), "true");
-        assert!(text.contains("'.*' max-length=1000 max-attempts=4 --addr"), "{text}");
+        assert!(
+            text.contains("'.*' max-length=1000 max-attempts=4 overflow=drop-oldest"),
+            "{text}"
+        );
         assert!(text.contains("#   colour: not a Polestar key"), "{text}");
         assert!(text.contains("workerCount = 100: Courant has no worker pool"), "{text}");
     }

@@ -10,6 +10,13 @@ use crate::import::polestar::ImportError;
 const DEFAULT_PORT: u16 = 8060;
 const DEFAULT_DATABASE: &str = "pub-sub";
 
+const FILLING: &str = "
+# SUBSCRIBE on /ws leaves messages in their queue. If nothing else consumes them, the queue
+# fills, and /publish then fails.
+";
+const POLICY: &str =
+    "courant policy set pub-sub '.*' max-length=1000 max-bytes=16MiB overflow=drop-oldest";
+
 /// Returns the configuration as TOML.
 pub(crate) fn import(path: &Path, networks: &AnonymousNetworks) -> Result<String, ImportError> {
     let mut page = Page::new(path, "pub-sub");
@@ -54,7 +61,8 @@ pub(crate) fn import(path: &Path, networks: &AnonymousNetworks) -> Result<String
             _ => page.leave(key, "not a pub-sub variable"),
         }
     }
-    page.finish(networks, DEFAULT_PORT)
+    let limit = networks.instruction("To keep only the newest messages of each queue", POLICY);
+    Ok(page.finish(networks, DEFAULT_PORT)? + FILLING + &limit)
 }
 
 /// Converts a list of host names or origins into a list of each. A name allows both schemes.

@@ -55,6 +55,7 @@ mod http_conventions;
 mod http_guards;
 mod identity;
 mod import;
+mod import_commands;
 mod import_mosquitto;
 mod inputs;
 mod job_output;

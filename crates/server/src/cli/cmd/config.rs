@@ -68,23 +68,17 @@ pub(crate) enum Import {
     BlockQueue(ImportArgs),
     /// Convert mosquitto.conf and its password and ACL files
     #[command(after_help = HELP)]
-    Mosquitto(Input),
+    Mosquitto(ImportArgs),
     /// Convert the `.env` file of a pub-sub broker
     #[command(after_help = HELP)]
     PubSub(ImportArgs),
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct Input {
+pub(crate) struct ImportArgs {
     /// The other broker's configuration file
     #[arg(value_name = "FILE")]
     file: PathBuf,
-}
-
-#[derive(Debug, Args)]
-pub(crate) struct ImportArgs {
-    #[command(flatten)]
-    input: Input,
 
     /// Admit clients from this network without credentials, such as 10.0.0.0/8. Can be repeated
     #[arg(long, value_name = "NETWORK")]
@@ -110,16 +104,25 @@ impl Configuration {
                 if config.is_file_blank {
                     warn("the file is empty, so it sets no options and defines no users");
                 }
+                config.empty_references().iter().for_each(|it| warn(&it.to_string()));
+                if !config.faults_without_users().is_empty() {
+                    warn(
+                        "the configuration defines no user, so the broker starts only if it has \
+                         stored users. This command does not open the store",
+                    );
+                }
                 print(&said)
             }
             Self::Import(import) => {
                 let (args, convert): (_, Convert) = match import {
                     Import::Polestar(args) => (args, polestar::import),
                     Import::BlockQueue(args) => (args, blockqueue::import),
-                    Import::Mosquitto(Input { file }) => return print(&convert_mosquitto(&file)?),
+                    Import::Mosquitto(it) => {
+                        return print(&convert_mosquitto(&it.file, &it.anonymous, "")?);
+                    }
                     Import::PubSub(args) => (args, pub_sub::import),
                 };
-                let ImportArgs { input: Input { file }, anonymous } = args;
+                let ImportArgs { file, anonymous } = args;
                 let text = convert(&file, &AnonymousNetworks::new(&anonymous));
                 print(&text.with_context(|| format!("cannot import {}", file.display()))?)
             }

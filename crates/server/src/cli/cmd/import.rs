@@ -1,18 +1,22 @@
 //! `courant import`: imports the configuration or definitions of another broker.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
+use courant::access::Networks;
+use courant_wire::admin::{Collection, List, Policy, Request};
 
-use crate::cli::cmd::access;
+use crate::cli::cmd::access::import::{self as store, Replace, RoleConflict};
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{plural, print, warn};
 use crate::cli::progress::Progress;
 use crate::cli::refused::Refused;
-use crate::cli::session::Session;
+use crate::cli::session::{Session, expect_answer};
 use crate::encoding;
+use crate::import::listener::AnonymousNetworks;
 use crate::import::mosquitto;
 use crate::import::rabbitmq::definitions::Definitions;
 use crate::import::rabbitmq::plan::Plan;
@@ -57,6 +61,21 @@ pub(crate) struct Mosquitto {
     #[arg(long)]
     store: bool,
 
+    /// Only report what --store would change
+    #[arg(long, requires = "store")]
+    dry_run: bool,
+
+    /// Start the names of the roles with this text, to keep them apart from another import's
+    #[arg(long, value_name = "TEXT")]
+    role_prefix: Option<String>,
+
+    /// Admit clients from this network without credentials, such as 10.0.0.0/8. Can be repeated
+    #[arg(long, value_name = "NETWORK")]
+    anonymous: Vec<Networks>,
+
+    #[command(flatten)]
+    replace: Replace,
+
     #[command(flatten)]
     endpoint: Endpoint,
 }
@@ -76,6 +95,9 @@ pub(crate) struct Rabbitmq {
     #[arg(long, conflicts_with = "users")]
     store: bool,
 
+    #[command(flatten)]
+    replace: Replace,
+
     /// Only report what would be imported, with the policies of each queue
     #[arg(long)]
     dry_run: bool,
@@ -93,18 +115,36 @@ impl Import {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self {
             Self::Rabbitmq(import) => import.run().await,
-            Self::Mosquitto(it) if it.store => print(
-                &access::import::configuration(&it.endpoint, &convert_mosquitto(&it.file)?).await?,
+            Self::Mosquitto(import) => import.run().await,
+        }
+    }
+}
+
+impl Mosquitto {
+    async fn run(self) -> anyhow::Result<()> {
+        let prefix = self.role_prefix.unwrap_or_default();
+        let text = convert_mosquitto(&self.file, &self.anonymous, &prefix)?;
+        if !self.store {
+            return print(&text);
+        }
+        match store::configuration(&self.endpoint, &text, &self.replace, self.dry_run).await {
+            Err(error) if error.is::<RoleConflict>() => bail!(
+                "{error}. If the file belongs to a second broker, give its roles their own names \
+                 with --role-prefix instead"
             ),
-            Self::Mosquitto(it) => print(&convert_mosquitto(&it.file)?),
+            rest => print(&rest?),
         }
     }
 }
 
 /// Returns the converted configuration. Warnings also go to stderr, because stdout is usually
 /// redirected to a file.
-pub(super) fn convert_mosquitto(file: &Path) -> anyhow::Result<String> {
-    let imported = mosquitto::import(file);
+pub(super) fn convert_mosquitto(
+    file: &Path,
+    anonymous: &[Networks],
+    role_prefix: &str,
+) -> anyhow::Result<String> {
+    let imported = mosquitto::import(file, &AnonymousNetworks::new(anonymous), role_prefix);
     let imported = imported.with_context(|| format!("cannot import {}", file.display()))?;
     imported.warnings.iter().for_each(|warning| warn(warning));
     Ok(imported.text)
@@ -130,9 +170,14 @@ impl Rabbitmq {
             if !self.dry_run {
                 write_new(file, &configuration)?;
             }
-        } else if self.store && !self.dry_run {
-            access::import::configuration(&self.endpoint, &configuration).await?;
-        } else if !self.store && !definitions.users.is_empty() {
+        } else if self.store {
+            let (endpoint, replace) = (&self.endpoint, &self.replace);
+            match store::configuration(endpoint, &configuration, replace, self.dry_run).await {
+                // A dry run also works without a broker.
+                Err(error) if self.dry_run => warn(&format!("--store would fail: {error:#}")),
+                stored => drop(stored?),
+            }
+        } else if !definitions.users.is_empty() {
             let users = plural(definitions.users.len() as u64, "user", "users");
             plan.left_out.push(format!(
                 "{users}: not imported; add --store to store users and roles in the broker, or \
@@ -142,7 +187,9 @@ impl Rabbitmq {
         if self.dry_run {
             plan.policies.append(&mut plan.without_policy);
         } else {
+            let before = self.policies(&plan).await;
             self.carry_out(&mut plan).await?;
+            warn_of_replaced(&before, &self.policies(&plan).await);
         }
         self.report(&plan)?;
         let rejected = plural(plan.refused.len() as u64, "definition", "definitions");
@@ -172,6 +219,29 @@ impl Rabbitmq {
             );
         }
         Ok(definitions)
+    }
+
+    /// Returns the broker's policies in the namespaces for which the plan has any.
+    async fn policies(&self, plan: &Plan) -> Policies {
+        let steps = plan.steps.iter().filter(|it| it.is_policy());
+        let mut all = Policies::new();
+        for namespace in steps.map(|it| &it.namespace).collect::<BTreeSet<_>>() {
+            let endpoint = self.endpoint.in_namespace(namespace);
+            // The namespace may not exist yet. The steps report any other error.
+            let Ok(session) = Session::open(&endpoint, "courant import").await else { continue };
+            let list = |after| {
+                Request::List(List { what: Collection::Policies, after, ..List::default() })
+            };
+            let found = session.all(list, |answer| expect_answer!(Policies, answer)).await;
+            for Policy { name, operator, pattern, priority, settings, .. } in
+                found.unwrap_or_default()
+            {
+                let settings = serde_json::to_string(&settings).unwrap_or_default();
+                let text = format!("the pattern {pattern:?}, priority {priority} and {settings}");
+                all.insert((namespace.clone(), name, operator), text);
+            }
+        }
+        all
     }
 
     /// Sends the commands, with one session per namespace. A rejected command is recorded and does
@@ -244,6 +314,17 @@ impl Rabbitmq {
             }
         }
         print(&text)
+    }
+}
+
+/// The descriptions of policies by namespace, name, and whether they are operator policies.
+type Policies = BTreeMap<(String, String, bool), String>;
+
+fn warn_of_replaced(before: &Policies, after: &Policies) {
+    for (key @ (namespace, name, _), old) in before {
+        if after.get(key).is_some_and(|new| new != old) {
+            warn(&format!("replaced the policy {name:?} in namespace {namespace:?}. It had {old}"));
+        }
     }
 }
 

@@ -143,9 +143,16 @@ impl<'a> Selection<'a> {
         candidates.find(|it| it.needs_certificate && it.has_tls())
     }
 
-    /// Appends the addresses of the `[mqtt]` section, and the `[http]` section.
-    pub(super) fn write(&self, has_users: bool, text: &mut String, report: &mut Report) {
-        let Some(main) = self.main() else { return };
+    /// Appends the addresses of the `[mqtt]` section, and the `[http]` section. `anonymous` has the
+    /// keys for clients without credentials, which a listener with stricter rules does not get.
+    pub(super) fn write(
+        &self,
+        has_users: bool,
+        anonymous: &str,
+        text: &mut String,
+        report: &mut Report,
+    ) {
+        let Some(main) = self.main() else { return text.push_str(anonymous) };
         let keys = ["address", "tls_address", "\n[http]\naddress"];
         for (key, listener) in keys.into_iter().zip([self.mqtt, self.tls, self.websocket]) {
             let Some(listener) = listener else { continue };
@@ -162,8 +169,8 @@ impl<'a> Selection<'a> {
                 Some(format!("it would get the access rules of {}", main.address()))
             } else if !has_users && listener.is_public() {
                 let obstacle = "remote clients must log in, and there are no users. To admit \
-                    devices without credentials, define a user with their role, and set \
-                    mqtt.anonymous_user, mqtt.anonymous_networks and a public mqtt.address";
+                    devices without credentials, import the file with --anonymous NETWORK, which \
+                    sets mqtt.anonymous_user";
                 Some(obstacle.to_owned())
             } else {
                 None
@@ -176,6 +183,12 @@ impl<'a> Selection<'a> {
                 report.warn(&name, &format!("listens only on {address}, because {obstacle}"));
             }
             let _ = writeln!(text, "{key} = {}", literal(&address));
+            let is_stricter = listener.checks_more_than(main)
+                || listener.allows_anonymous != Some(true) && main.allows_anonymous == Some(true);
+            // The TLS address shares the section of the plaintext one.
+            if !is_stricter && !is_same(self.tls, listener) {
+                text.push_str(anonymous);
+            }
             if main.has_tls() && main.is_stricter_than(listener) {
                 report.warn(&name, &format!("now has the TLS requirements of {}", main.address()));
             }

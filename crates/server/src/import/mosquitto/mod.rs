@@ -17,6 +17,7 @@ use self::listener::{Listener, Selection};
 use self::people::People;
 use self::source::{Rule, Source};
 use crate::config::{Fault, file};
+use crate::import::listener::AnonymousNetworks;
 use crate::import::output::{comments, literal, title};
 use crate::import::polestar::ImportError;
 
@@ -46,13 +47,17 @@ impl Report {
     }
 }
 
-/// Converts the configuration at `path`.
-pub(crate) fn import(path: &Path) -> Result<Imported, ImportError> {
+/// Converts the configuration at `path`. The names of all roles start with `role_prefix`.
+pub(crate) fn import(
+    path: &Path,
+    networks: &AnonymousNetworks,
+    role_prefix: &str,
+) -> Result<Imported, ImportError> {
     let mut report = Report::default();
     let source = Source::read(path, &mut report)?;
     let selection = Selection::new(&source.listeners, &mut report);
     let main = selection.main().unwrap_or(&source.global);
-    let people = people(&source, main, &selection, &mut report)?;
+    let people = people(&source, main, &selection, networks, &mut report)?;
 
     let mut text = title(path, "mosquitto");
     let limits = [main.connections_max, source.connections_max];
@@ -70,9 +75,10 @@ pub(crate) fn import(path: &Path) -> Result<Imported, ImportError> {
     for (key, value) in &source.session_limits {
         let _ = writeln!(text, "{key} = {value}");
     }
-    selection.write(people.has_users(), &mut text, &mut report);
+    let anonymous = people.anonymous().map(|user| networks.keys(user)).unwrap_or_default();
+    selection.write(people.has_users(), &anonymous, &mut text, &mut report);
     write_tls(&source, main, &selection, &mut text, &mut report);
-    people.write(&mut text, &mut report);
+    people.write(role_prefix, &mut text, &mut report);
     text.push_str(&comments("Warnings", &report.warnings));
     text.push_str(&comments("Not imported", &report.ignored));
     Ok(Imported { text, warnings: report.warnings })
@@ -84,6 +90,7 @@ fn people(
     source: &Source,
     main: &Listener,
     selection: &Selection<'_>,
+    networks: &AnonymousNetworks,
     report: &mut Report,
 ) -> Result<People, Fault> {
     let mut people = People::new(main.is_client_id_the_user);
@@ -119,10 +126,18 @@ fn people(
         let consequence = "clients keep their own IDs, so each needs one that is unique and stable";
         report.warn("use_username_as_clientid", consequence);
     }
-    if people.has_users() && main.allows_anonymous == Some(true) {
+    if !networks.is_empty() {
+        people.add_anonymous();
+        if main.allows_anonymous != Some(true) {
+            report.warn("--anonymous", "admits clients although allow_anonymous is not true");
+        }
+        let consequence = "the dashboard and the courant commands need a login. Start the broker \
+                           with COURANT_ADMIN_USER and COURANT_ADMIN_PASSWORD";
+        report.warn("--anonymous", consequence);
+    } else if people.has_users() && main.allows_anonymous == Some(true) {
         report.warn(
             "allow_anonymous true",
-            "every client must log in, unless you set mqtt.anonymous_user",
+            "every client must log in, unless you import the file with --anonymous NETWORK",
         );
     }
     if needs_login && !people.has_users() {
@@ -192,6 +207,10 @@ EHMSlEhU94ZzzYQ==
 bob:$6$u8fu7bgaad7pgKn0$gWSMPB9JZtqH3nFACU+o6ZwlHWaejLSYZfuDb4DJZnAaR4QZnUQQaYWL4HDgJELklUOF0Ei5orT\
 sCq3PsiYgGQ==
 ";
+
+    fn import(path: &Path) -> Result<Imported, ImportError> {
+        super::import(path, &AnonymousNetworks::default(), "")
+    }
 
     /// The text that files become, of which the first is the configuration, and what it means.
     fn imported(files: &[(&str, &str)]) -> (String, Settings) {

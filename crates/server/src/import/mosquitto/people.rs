@@ -3,7 +3,7 @@
 //! A role cannot deny anything. If a `deny` line restricts a grant, the whole grant is omitted with
 //! a warning, so that no user may do more than before.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::fmt::Write as _;
 use std::path::Path;
 
@@ -22,7 +22,7 @@ const ALL_TOPICS: &str = "*.#";
 const STATISTICS: &str = "mqtt/sys";
 
 /// The clients that an ACL line applies to.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Who {
     Anonymous,
     User(String),
@@ -47,6 +47,8 @@ struct Line {
 enum Login {
     PasswordHash(String),
     Certificate,
+    /// The user stands for the clients without credentials.
+    Anonymous,
     /// A token that nobody has.
     Impossible,
 }
@@ -57,6 +59,11 @@ pub(super) struct People {
     users: Vec<(String, Login)>,
     names: BTreeSet<String>,
     lines: Vec<Line>,
+    /// The positions in `lines` of the grants and of the denials, by the clients that they name.
+    grants: HashMap<Who, Vec<usize>>,
+    denials: HashMap<Who, Vec<usize>>,
+    /// The name of the user for clients without credentials.
+    anonymous: Option<String>,
     /// Whether users may use only the topics in `lines`.
     is_restricted: bool,
     is_client_id_the_user: bool,
@@ -88,6 +95,25 @@ impl People {
     /// Adds a user who cannot log in, because a broker without users grants everything.
     pub(super) fn add_placeholder(&mut self) {
         self.add("placeholder", Login::Impossible);
+    }
+
+    /// Adds the user for clients without credentials, under a name that is not taken.
+    pub(super) fn add_anonymous(&mut self) {
+        let mut name = "anonymous".to_owned();
+        while !self.add(&name, Login::Anonymous) {
+            name.push('_');
+        }
+        self.anonymous = Some(name);
+        // In Mosquitto, a `pattern` line also applies to such a client, unless it contains `%u`.
+        for index in [&mut self.grants, &mut self.denials] {
+            let mut shared = index.get(&Who::Everybody).cloned().unwrap_or_default();
+            shared.retain(|at| !self.lines[*at].topic.contains("%u"));
+            index.entry(Who::Anonymous).or_default().extend(shared);
+        }
+    }
+
+    pub(super) fn anonymous(&self) -> Option<&str> {
+        self.anonymous.as_deref()
     }
 
     /// Adds the users that the ACL file names. They log in with a certificate.
@@ -159,6 +185,8 @@ impl People {
             // Courant lets clients choose their IDs, so `%c` would no longer identify the user.
             let is_pinned = self.is_client_id_the_user && who == Who::Everybody;
             let topic = if is_pinned { topic.replace("%c", "%u") } else { topic.to_owned() };
+            let index = if rule == Rule::Deny { &mut self.denials } else { &mut self.grants };
+            index.entry(who.clone()).or_default().push(self.lines.len());
             self.lines.push(Line { place, who, rule, topic });
         }
         if self.lines.is_empty() {
@@ -168,26 +196,30 @@ impl People {
     }
 
     /// Appends the users and roles.
-    pub(super) fn write(&self, text: &mut String, report: &mut Report) {
-        let mut roles = String::new();
+    pub(super) fn write(&self, prefix: &str, text: &mut String, report: &mut Report) {
+        let (mut roles, everybody) = (String::new(), format!("{prefix}{EVERYBODY}"));
         let everybody = if self.is_restricted {
             self.report_unused_lines(report);
-            self.role(EVERYBODY, &Who::Everybody, &mut roles, report)
+            self.role(&everybody, &Who::Everybody, &mut roles, report)
         } else if self.has_users() {
             let consume = [ALL_TOPICS.to_owned(), "$SYS.#".to_owned()];
-            write_role(&mut roles, EVERYBODY, &consume[..1], &consume);
-            Some(EVERYBODY.to_owned())
+            write_role(&mut roles, &everybody, &consume[..1], &consume);
+            Some(everybody)
         } else {
             None
         };
+        let patterns = self.select(&self.grants, &Who::Everybody);
+        let patterns: Vec<_> = patterns.filter(|it| self.convert(&it.who, it).is_ok()).collect();
         for (name, login) in &self.users {
-            let who = Who::User(name.clone());
-            let own = self.role(&format!("topics of {name}"), &who, &mut roles, report);
-            let shared = everybody.clone().filter(|_| !self.is_denied_shared(name, report));
+            let is_anonymous = matches!(login, Login::Anonymous);
+            let who = if is_anonymous { Who::Anonymous } else { Who::User(name.clone()) };
+            let own = self.role(&format!("{prefix}topics of {name}"), &who, &mut roles, report);
+            let shared = everybody.clone().filter(|_| !(is_anonymous && self.is_restricted));
+            let shared = shared.filter(|_| !self.is_denied_shared(name, &patterns, report));
             let names: Vec<_> = own.into_iter().chain(shared).collect();
             let credential = match login {
                 Login::PasswordHash(hash) => format!("password_hash = {}\n", literal(hash)),
-                Login::Certificate => String::new(),
+                Login::Certificate | Login::Anonymous => String::new(),
                 Login::Impossible => format!("token_hashes = {}\n", list(&["0".repeat(64)])),
             };
             let (name, names) = (literal(name), list(&names));
@@ -200,10 +232,10 @@ impl People {
     fn report_unused_lines(&self, report: &mut Report) {
         for Line { place, who, .. } in &self.lines {
             match who {
-                Who::Anonymous => report.warn(
+                Who::Anonymous if self.anonymous.is_none() => report.warn(
                     place,
-                    "anonymous clients cannot log in. To admit them, set mqtt.anonymous_user and \
-                     mqtt.anonymous_networks, and add this topic to that user's role",
+                    "anonymous clients cannot log in. To admit them, import the file with \
+                     --anonymous NETWORK",
                 ),
                 Who::User(name) if !self.names.contains(name) => {
                     report.warn(place, &format!("the user {name} has no password"));
@@ -216,12 +248,16 @@ impl People {
     /// Appends the role for the lines of `who`. Returns its name, unless it would be empty.
     fn role(&self, name: &str, who: &Who, out: &mut String, report: &mut Report) -> Option<String> {
         let (mut publish, mut consume) = (Vec::new(), Vec::new());
-        for Line { place, rule, topic, .. } in self.lines.iter().filter(|line| line.who == *who) {
+        for line @ Line { place, rule, topic, .. } in self.select(&self.grants, who) {
             let Rule::Permit { read, write } = *rule else { continue };
-            let pattern = match self.convert(who, topic) {
+            let pattern = match self.convert(who, line) {
                 Ok(pattern) => pattern,
                 Err(reason) => {
-                    let loser = if let Who::User(user) = who { user } else { "every user" };
+                    let loser = match who {
+                        Who::User(user) => user,
+                        Who::Anonymous => "an anonymous client",
+                        Who::Everybody => "every user",
+                    };
                     report.warn(place, &format!("{loser} loses all of {topic}, because {reason}"));
                     continue;
                 }
@@ -235,11 +271,12 @@ impl People {
             } else if read && Pattern::new(&pattern).is_ok_and(|it| it.matches(STATISTICS)) {
                 report.warn(place, &format!("{topic} also permits reading the $SYS topics"));
             }
-            for (list, is_permitted) in [(&mut publish, write), (&mut consume, read)] {
-                if is_permitted && !list.contains(&pattern) {
-                    list.push(pattern.clone());
-                }
-            }
+            publish.extend(write.then(|| pattern.clone()));
+            consume.extend(read.then_some(pattern));
+        }
+        for list in [&mut publish, &mut consume] {
+            let mut seen = HashSet::new();
+            list.retain(|it| seen.insert(it.clone()));
         }
         if publish.is_empty() && consume.is_empty() {
             return None;
@@ -249,12 +286,13 @@ impl People {
     }
 
     /// Returns the pattern for a permitted topic filter, or the reason why there is no safe one.
-    fn convert(&self, who: &Who, topic: &str) -> Result<String, String> {
-        if let Some(denied) = self.denied(who).find(|denied| overlap(&denied.topic, topic)) {
+    fn convert(&self, who: &Who, line: &Line) -> Result<String, String> {
+        let topic = line.topic.as_str();
+        if let Some(denied) = self.select(&self.denials, who).find(|it| overlap(&it.topic, topic)) {
             let denied = &denied.topic;
             return Err(format!("a role cannot deny {denied}. Grant narrower patterns instead"));
         }
-        let pattern = pattern(topic, *who == Who::Everybody);
+        let pattern = pattern(topic, line.who == Who::Everybody);
         let pattern = pattern.ok_or("no pattern matches the same topics")?;
         let is_harmless_user = !self.names.contains("amq") && !self.names.contains("topic");
         let filled = if is_harmless_user { topic.replace("%u", "user") } else { topic.to_owned() };
@@ -268,19 +306,21 @@ impl People {
         Ok(pattern)
     }
 
-    fn denied(&self, who: &Who) -> impl Iterator<Item = &Line> {
-        self.lines.iter().filter(move |line| line.who == *who && line.rule == Rule::Deny)
+    /// Returns the grants or the denials of `who`.
+    fn select<'a>(
+        &'a self,
+        index: &'a HashMap<Who, Vec<usize>>,
+        who: &Who,
+    ) -> impl Iterator<Item = &'a Line> + use<'a> {
+        index.get(who).into_iter().flatten().map(|at| &self.lines[*at])
     }
 
     /// Returns true, with a warning, if a user is denied a topic that the shared role grants.
-    fn is_denied_shared(&self, user: &str, report: &mut Report) -> bool {
-        let shared = self.lines.iter().filter(|line| {
-            let is_grant = line.who == Who::Everybody && line.rule != Rule::Deny;
-            is_grant && self.convert(&line.who, &line.topic).is_ok()
-        });
-        let is_shared = |denied: &&Line| shared.clone().any(|it| overlap(&denied.topic, &it.topic));
+    fn is_denied_shared(&self, user: &str, shared: &[&Line], report: &mut Report) -> bool {
+        let is_shared = |denied: &&Line| shared.iter().any(|it| overlap(&denied.topic, &it.topic));
         let who = Who::User(user.to_owned());
-        let Some(Line { place, topic, .. }) = self.denied(&who).find(is_shared) else {
+        let Some(Line { place, topic, .. }) = self.select(&self.denials, &who).find(is_shared)
+        else {
             return false;
         };
         let consequence =

@@ -1,5 +1,6 @@
 //! Converts users, permissions and limits to a part of the configuration.
 
+use std::collections::HashMap;
 use std::fmt::Write as _;
 
 use courant::access::tags::TagsAndLimits;
@@ -21,10 +22,12 @@ pub(crate) fn configuration(definitions: &Definitions, is_stored: bool) -> (Stri
             "role {name}: not imported, because its virtual host has max-connections 0"
         ));
     }
+    let mut roles_by_user = HashMap::<_, Vec<_>>::new();
+    for it in &permissions {
+        roles_by_user.entry(&it.user).or_default().push(role_name(&it.user, &it.vhost));
+    }
     for user in &definitions.users {
-        let own = permissions.iter().filter(|permission| permission.user == user.name);
-        let roles: Vec<_> =
-            own.map(|permission| role_name(&permission.user, &permission.vhost)).collect();
+        let roles = roles_by_user.get(&user.name).cloned().unwrap_or_default();
         write_user(user, roles, is_stored, &mut text, &mut notes);
     }
     for permission in permissions {

@@ -8,12 +8,14 @@ mod escalation;
 mod imports;
 mod jwt;
 mod keys;
+mod mistakes;
 mod namespaces;
 mod provider;
 mod recipes;
 mod reload;
 mod revocation;
 mod secrets;
+mod startup;
 mod stored;
 
 use std::fmt::Write as _;

@@ -1,26 +1,81 @@
-//! Stores many users and roles. The broker checks all of them before the first is stored.
+//! Stores many users and roles. The broker checks all users before the first is stored.
+//!
+//! An import names what it replaces. It restores a revoked credential only if a flag asks for that.
+//! The import of another broker's users also needs a flag to change a role, or to give one to an
+//! existing user.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::Write as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
-use courant_wire::admin::{NewUser, REQUEST_BYTES_MAX, Request, Role, User};
+use clap::Args;
+use courant_wire::admin::{Answer, MergedUser, NewUser, REQUEST_BYTES_MAX, Request, Role, User};
 
-use super::{CommonFlags, open};
+use super::{CommonFlags, open, role};
+use crate::cli::cmd::push::is_unsupported;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{plural, print_either, warn};
 use crate::cli::progress::Progress;
+use crate::cli::session::Session;
 use crate::encoding;
 
-/// Imports a file with one JSON object per line.
-pub(super) async fn file(path: &Path, common: &CommonFlags) -> anyhow::Result<()> {
-    let cannot = || format!("cannot import {}", path.display());
-    let bytes = std::fs::read(path).with_context(cannot)?;
-    let users = parse(encoding::text(&bytes).with_context(cannot)?).with_context(cannot)?;
-    store(&common.endpoint, &[], &users).await.with_context(cannot)?;
-    let (json, count) = (serde_json::json!({"imported": users.len()}), users.len() as u64);
-    print_either(common.json, &json, &format!("imported {}\n", plural(count, "user", "users")))
+/// The most names in one message.
+const NAMES_MAX: usize = 20;
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportFile {
+    /// One JSON object per line, with the keys of users in a configuration file
+    file: PathBuf,
+
+    /// Only report what would change
+    #[arg(long)]
+    dry_run: bool,
+
+    /// Also replace rotated passwords and tokens, and restore revoked ones
+    #[arg(long)]
+    replace_credentials: bool,
+
+    #[command(flatten)]
+    common: CommonFlags,
+}
+
+/// The flags that let `--store` override the users and roles of the broker.
+#[derive(Debug, Args)]
+pub(crate) struct Replace {
+    /// Let --store change existing roles, and give existing users more roles
+    #[arg(long = "replace-roles", requires = "store")]
+    roles: bool,
+
+    /// Let --store restore passwords that have been changed in the broker
+    #[arg(long = "replace-credentials", requires = "store")]
+    credentials: bool,
+}
+
+impl ImportFile {
+    pub(super) async fn run(self) -> anyhow::Result<()> {
+        let Self { file, dry_run, replace_credentials, common } = self;
+        let cannot = || format!("cannot import {}", file.display());
+        let users = read(&file).with_context(cannot)?;
+        let session = open(&common.endpoint).await.with_context(cannot)?;
+        let run = |dry_run| merge(&session, &users, replace_credentials, dry_run);
+        let mut merged = run(true).await.with_context(cannot)?;
+        if !dry_run {
+            merged = run(false).await.with_context(cannot)?;
+        }
+        report(&merged, dry_run);
+        let mut json = serde_json::json!({"imported": users.len()});
+        if dry_run {
+            json["users"] = serde_json::to_value(merged)?;
+        }
+        let verb = if dry_run { "would import" } else { "imported" };
+        let count = plural(users.len() as u64, "user", "users");
+        print_either(common.json, &json, &format!("{verb} {count}\n"))
+    }
+}
+
+fn read(path: &Path) -> anyhow::Result<Vec<NewUser>> {
+    parse(encoding::text(&std::fs::read(path)?)?)
 }
 
 fn parse(text: &str) -> anyhow::Result<Vec<NewUser>> {
@@ -48,57 +103,172 @@ fn parse(text: &str) -> anyhow::Result<Vec<NewUser>> {
     Ok(users)
 }
 
+/// The import would change the permissions of existing users or roles.
+#[derive(Debug, thiserror::Error)]
+#[error("nothing was imported, because the import would {0}")]
+pub(in crate::cli::cmd) struct RoleConflict(String);
+
 /// Stores the users and roles of a generated configuration. Returns the rest of it. It keeps the
 /// existing administrators, one of whom may be running the import.
 pub(in crate::cli::cmd) async fn configuration(
     endpoint: &Endpoint,
     text: &str,
+    replace: &Replace,
+    dry_run: bool,
 ) -> anyhow::Result<String> {
     let mut rest: toml::Table = text.parse()?;
+    rest.retain(|key, _| key != "roles" && key != "users");
     // Only a configuration file needs `${` to be escaped.
     let mut lists: toml::Table = text.replace("$${", "${").parse()?;
-    let [roles, users] = ["roles", "users"].map(|key| {
-        rest.remove(key).and(lists.remove(key)).unwrap_or(toml::Value::Array(Vec::new()))
-    });
-    let (roles, mut users): (Vec<_>, Vec<NewUser>) = (roles.try_into()?, users.try_into()?);
-    let names: HashSet<_> = users.iter().map(|it| it.name.clone()).collect();
-    let mut existing = super::user::all(endpoint).await?;
-    existing.retain(|it| names.contains(&it.name));
-    let is_admin = |it: &mut User| {
+    let [roles, users] =
+        ["roles", "users"].map(|key| lists.remove(key).unwrap_or(toml::Value::Array(Vec::new())));
+    let (roles, mut users): (Vec<Role>, Vec<NewUser>) = (roles.try_into()?, users.try_into()?);
+    let existing = super::user::all(endpoint).await?;
+    let existing: HashMap<_, _> = existing.iter().map(|it| (it.name.as_str(), it)).collect();
+    let is_admin = |it: &&User| {
         endpoint.user.as_ref() == Some(&it.name) || it.roles.iter().any(|role| role == "admin")
     };
-    for admin in existing.extract_if(.., is_admin) {
+    for admin in users.extract_if(.., |it| existing.get(&*it.name).is_some_and(is_admin)) {
         warn(&format!("user {:?} is already an administrator, and keeps its login", admin.name));
-        users.retain(|it| it.name != admin.name);
     }
-    store(endpoint, &roles, &users).await?;
+    let session = open(endpoint).await?;
+    // The broker would reject the roles that it does not have yet.
+    let mut without_roles = users.clone();
+    for user in &mut without_roles {
+        user.roles = None;
+    }
+    let mut merged = merge(&session, &without_roles, replace.credentials, true).await?;
+    let changed = role::differing(&session, &roles).await?;
+    let (widened, narrowed) = reassigned(&users, &existing);
+    if !replace.roles {
+        check_roles(&changed, &widened)?;
+    }
+    for (_, roles) in batches(&roles) {
+        session.admin(Request::ImportUsers { roles, users: Vec::new(), dry_run }).await?;
+    }
+    if dry_run {
+        note("would replace the roles of", "user", &[widened, narrowed].concat());
+    } else {
+        merged = merge(&session, &users, replace.credentials, false).await?;
+    }
+    note(if dry_run { "would replace" } else { "replaced" }, "role", &changed);
+    report(&merged, dry_run);
     for user in users.iter().filter(|it| it.roles.iter().flatten().any(|role| role == "admin")) {
         warn(&format!("user {:?} has the role admin, which can change all users", user.name));
     }
+    let replaced = merged.iter().filter(|it| !it.replaced.is_empty()).count();
     let users = plural(users.len() as u64, "user", "users");
     let roles = plural(roles.len() as u64, "role", "roles");
-    let _ = writeln!(std::io::stderr(), "stored {users} ({} replaced) and {roles}", existing.len());
+    let _ = if dry_run {
+        writeln!(std::io::stderr(), "would store {users} and {roles}")
+    } else {
+        writeln!(std::io::stderr(), "stored {users} ({replaced} replaced) and {roles}")
+    };
     Ok(toml::to_string(&rest)?)
 }
 
-/// Stores the roles, and then checks and stores the users. Running it again changes nothing.
-async fn store(endpoint: &Endpoint, roles: &[Role], users: &[NewUser]) -> anyhow::Result<()> {
-    let (session, progress) = (open(endpoint).await?, Progress::counting());
-    for (_, roles) in batches(roles) {
-        session.admin(Request::ImportUsers { roles, users: Vec::new(), dry_run: false }).await?;
-    }
-    let total = users.len();
-    for (start, dry_run) in [(0, true), (total, false)] {
-        for (done, users) in batches(users) {
-            progress.show((start + done) as u64, 2 * total as u64);
-            let sent = session.admin(Request::ImportUsers { roles: Vec::new(), users, dry_run });
-            sent.await.with_context(|| match done {
-                _ if dry_run => "no user was changed".to_owned(),
-                _ => format!("stopped after {done} of {total} users. Run the command again"),
-            })?;
+/// Returns the existing users that would gain a role, and those that would only lose roles.
+fn reassigned<'a>(
+    users: &'a [NewUser],
+    existing: &HashMap<&str, &User>,
+) -> (Vec<&'a str>, Vec<&'a str>) {
+    let (mut widened, mut narrowed) = (Vec::new(), Vec::new());
+    for user in users {
+        let Some((old, new)) = existing.get(&*user.name).zip(user.roles.as_ref()) else { continue };
+        let [old, new] = [&old.roles, new].map(HashSet::<_>::from_iter);
+        if !new.is_subset(&old) {
+            widened.push(user.name.as_str());
+        } else if new != old {
+            narrowed.push(user.name.as_str());
         }
     }
-    Ok(())
+    (widened, narrowed)
+}
+
+fn check_roles(changed: &[&str], widened: &[&str]) -> Result<(), RoleConflict> {
+    let all = [("change", "existing role", changed), ("give roles to", "existing user", widened)];
+    let found = all.into_iter().filter(|it| !it.2.is_empty());
+    let found: Vec<_> =
+        found.map(|(verb, noun, names)| format!("{verb} {}", listed(noun, names))).collect();
+    if found.is_empty() {
+        return Ok(());
+    }
+    let effects = found.join(" and ");
+    Err(RoleConflict(format!("{effects}. If that is intended, add --replace-roles")))
+}
+
+/// Checks or stores the users. Running it again changes nothing.
+async fn merge(
+    session: &Session,
+    all: &[NewUser],
+    replace_credentials: bool,
+    dry_run: bool,
+) -> anyhow::Result<Vec<MergedUser>> {
+    let (progress, total, mut merged) = (Progress::counting(), all.len(), Vec::new());
+    for (done, users) in batches(all) {
+        progress.show((done + if dry_run { 0 } else { total }) as u64, 2 * total as u64);
+        let request = Request::MergeUsers { users: users.clone(), replace_credentials, dry_run };
+        let mut answer = session.admin(request).await;
+        if answer.as_ref().is_err_and(is_unsupported) {
+            if dry_run && done == 0 {
+                warn("the broker is too old to report changes, or to keep rotated credentials");
+            }
+            let roles = Vec::new();
+            answer = session.admin(Request::ImportUsers { roles, users, dry_run }).await;
+        }
+        let answer = answer.with_context(|| match done {
+            _ if dry_run => "no user was changed".to_owned(),
+            _ => format!("stopped after {done} of {total} users. Run the command again"),
+        })?;
+        if let Answer::Merged { users } = answer {
+            merged.extend(users);
+        }
+    }
+    Ok(merged)
+}
+
+/// Prints the new and the changed users to stderr.
+fn report(merged: &[MergedUser], dry_run: bool) {
+    let by = |properties: fn(&MergedUser) -> &Vec<String>| {
+        let mut groups = BTreeMap::<&str, Vec<&str>>::new();
+        for user in merged {
+            for property in properties(user) {
+                groups.entry(property).or_default().push(&user.name);
+            }
+        }
+        groups
+    };
+    let [create, replace, keep] = if dry_run {
+        ["would create", "would replace", "would keep"]
+    } else {
+        ["created", "replaced", "kept"]
+    };
+    let created: Vec<_> = merged.iter().filter(|it| it.created).map(|it| &*it.name).collect();
+    note(create, "user", &created);
+    for (property, names) in by(|it| &it.replaced) {
+        note(&format!("{replace} the {property} of"), "user", &names);
+    }
+    for (property, names) in by(|it| &it.kept) {
+        warn(&format!(
+            "the file has the outdated {property} of {}, so the import {keep} the later changes. \
+             Update the file, or add --replace-credentials to restore even revoked credentials",
+            listed("user", &names)
+        ));
+    }
+}
+
+/// Prints a line such as `created 1 user ("ann")` to stderr, unless there are no names.
+fn note(action: &str, noun: &str, names: &[&str]) {
+    if !names.is_empty() {
+        let _ = writeln!(std::io::stderr(), "{action} {}", listed(noun, names));
+    }
+}
+
+fn listed(noun: &str, names: &[&str]) -> String {
+    let shown = names.iter().take(NAMES_MAX).map(|it| format!("{it:?}"));
+    let more = (names.len() > NAMES_MAX).then(|| format!("and {} more", names.len() - NAMES_MAX));
+    let shown: Vec<_> = shown.chain(more).collect();
+    format!("{} ({})", plural(names.len() as u64, noun, &format!("{noun}s")), shown.join(", "))
 }
 
 /// Splits a list into parts that fit a request. Each comes with the position of its first item.

@@ -1,6 +1,7 @@
 //! The commands for users, tokens and roles, and what they share.
 
 pub(super) mod import;
+pub(super) mod owned;
 mod password;
 pub(super) mod role;
 pub(super) mod token;
@@ -33,6 +34,12 @@ async fn open(endpoint: &Endpoint) -> anyhow::Result<Session> {
 impl CommonFlags {
     async fn ask(&self, request: Request) -> anyhow::Result<Answer> {
         open(&self.endpoint).await?.admin(request).await
+    }
+
+    /// Returns the object that a change is about. If the broker rejects the request, the change
+    /// either creates the object or reports the cause.
+    async fn look_up(&self, request: Request) -> anyhow::Result<Option<Answer>> {
+        Ok(open(&self.endpoint).await?.admin(request).await.ok())
     }
 
     /// Runs a request, and prints a line such as `removed user:ann`.

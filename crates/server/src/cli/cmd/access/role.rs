@@ -1,11 +1,13 @@
 //! `courant role`: manages stored roles.
 
+use std::collections::{BTreeSet, HashMap};
+
 use clap::{Args, Subcommand};
-use courant_wire::admin::{Request, Role};
+use courant_wire::admin::{Answer, Request, Role};
 
 use super::{CommonFlags, Named, open};
 use crate::cli::folder_report::warn;
-use crate::cli::session::expect_answer;
+use crate::cli::session::{Session, expect_answer};
 
 const HELP: &str = "\
 A role applies to the namespace in --namespace, which is / by default. Repeat an
@@ -74,14 +76,24 @@ impl Roles {
                 (role.name, role.impersonate) = (name.clone(), set.impersonate);
                 (role.publish, role.consume) = (set.publish, set.consume);
                 (role.configure, role.inspect) = (set.configure, set.inspect);
-                common.change(Request::SetRole(role.into()), "set", format!("role:{name}")).await
+                let old = common.look_up(Request::ShowRole { name: name.clone() }).await?;
+                let request = Request::SetRole(role.clone().into());
+                common.change(request, "set", format!("role:{name}")).await?;
+                if let Some(Answer::Role(old)) = old
+                    && !grants_the_same(&old, &role)
+                {
+                    let [_, _, namespace, permissions] = row(&old);
+                    let permissions = if permissions.is_empty() { "none" } else { &permissions };
+                    warn(&format!(
+                        "replaced the role {name:?} for all of its users. Its permissions in \
+                         namespace {namespace} were: {permissions}"
+                    ));
+                }
+                Ok(())
             }
             Self::List(common) => {
-                let page = |answer| expect_answer!(Roles, answer);
-                let session = open(&common.endpoint).await?;
-                let roles =
-                    session.all(|after| Request::ListRoles { after, count: Some(200) }, page);
-                common.print(&roles.await?, ["Role", "Source", "Namespace", "Permissions"], row)
+                let roles = all(&open(&common.endpoint).await?).await?;
+                common.print(&roles, ["Role", "Source", "Namespace", "Permissions"], row)
             }
             Self::Remove(Named { name, common }) => {
                 let object = format!("role:{name}");
@@ -89,6 +101,30 @@ impl Roles {
             }
         }
     }
+}
+
+async fn all(session: &Session) -> anyhow::Result<Vec<Role>> {
+    let page = |answer| expect_answer!(Roles, answer);
+    session.all(|after| Request::ListRoles { after, count: Some(200) }, page).await
+}
+
+/// Returns the names of the roles that the broker has with other permissions.
+pub(super) async fn differing<'a>(
+    session: &Session,
+    roles: &'a [Role],
+) -> anyhow::Result<Vec<&'a str>> {
+    let existing = all(session).await?;
+    let existing: HashMap<_, _> = existing.iter().map(|it| (&it.name, it)).collect();
+    let differs = |new: &&Role| existing.get(&new.name).is_some_and(|it| !grants_the_same(it, new));
+    Ok(roles.iter().filter(differs).map(|it| it.name.as_str()).collect())
+}
+
+fn grants_the_same(one: &Role, other: &Role) -> bool {
+    let [one, other] = [one, other].map(|it| {
+        let lists = [&it.publish, &it.consume, &it.configure, &it.inspect];
+        (&it.namespace, it.impersonate, lists.map(BTreeSet::from_iter))
+    });
+    one == other
 }
 
 /// Warns of a valid pattern that is written like a destination or an MQTT filter.

@@ -1,15 +1,14 @@
 //! `courant user`: manages stored users, and generates credentials for a configuration file.
 
-use std::path::PathBuf;
-
 use clap::{Args, Subcommand};
 use courant::access::{hash_password, new_token};
-use courant_wire::admin::{NewUser, Request, Secret, User};
+use courant_wire::admin::{Answer, NewUser, Request, Secret, User};
 
+use super::owned::{self, Remove};
 use super::password::read_password;
 use super::{CommonFlags, Named, import, open};
 use crate::cli::endpoint::Endpoint;
-use crate::cli::folder_report::print;
+use crate::cli::folder_report::{print, warn};
 use crate::cli::session::expect_answer;
 
 const HELP: &str = "\
@@ -21,7 +20,8 @@ Examples:
   courant user set ann --role admin --password-stdin
   courant user set d17 --role devices && courant token create d17
   courant user set d17 --disable
-  courant user import users.jsonl
+  courant user rm ann --new-owner bob
+  courant user import users.jsonl --dry-run
   printf '%s' \"$PASSWORD\" | courant user hash
 ";
 
@@ -37,14 +37,9 @@ pub(crate) enum Users {
     List(CommonFlags),
     /// Remove a user, and close its connections
     #[command(name = "rm", visible_alias = "delete")]
-    Remove(Named),
+    Remove(Remove),
     /// Create or change many users. If a line is invalid, nothing changes
-    Import {
-        /// One JSON object per line, with the keys of users in a configuration file
-        file: PathBuf,
-        #[command(flatten)]
-        common: CommonFlags,
-    },
+    Import(import::ImportFile),
     /// Read a password from stdin, and print its hash for a configuration file or an import
     Hash,
     /// Print a new token, and its hash for a configuration file or an import
@@ -96,17 +91,25 @@ impl Users {
                 new.disabled = (set.disable || set.enable).then_some(set.disable);
                 let password = set.password_stdin.then(read_password).transpose()?;
                 new.password = password.or(set.no_password.then(String::new)).map(Secret);
-                common.change(Request::SetUser(new.into()), "set", format!("user:{name}")).await
+                let lost = lost_roles(&common, &new).await?;
+                common.change(Request::SetUser(new.into()), "set", format!("user:{name}")).await?;
+                for role in lost {
+                    warn(&format!(
+                        "user {name:?} no longer has the role {role:?}, because --role replaces \
+                         all roles. To add one, use --add-role"
+                    ));
+                }
+                if set.disable {
+                    owned::warn_of_disabled(&common.endpoint, &name).await;
+                }
+                Ok(())
             }
             Self::List(common) => {
                 let titles = ["User", "Source", "State", "Password", "Tokens", "Roles"];
                 common.print(&all(&common.endpoint).await?, titles, row)
             }
-            Self::Remove(Named { name, common }) => {
-                let object = format!("user:{name}");
-                common.change(Request::DeleteUser { name }, "removed", object).await
-            }
-            Self::Import { file, common } => import::file(&file, &common).await,
+            Self::Remove(remove) => remove.run().await,
+            Self::Import(import) => import.run().await,
             Self::Hash => print(&format!("{}\n", hash_password(&read_password()?)?)),
             Self::Token => {
                 let made = new_token()?;
@@ -114,6 +117,16 @@ impl Users {
             }
         }
     }
+}
+
+/// Returns the roles that a user loses although the definition does not name them.
+async fn lost_roles(common: &CommonFlags, new: &NewUser) -> anyhow::Result<Vec<String>> {
+    let Some(roles) = &new.roles else { return Ok(Vec::new()) };
+    let old = common.look_up(Request::ShowUser { name: new.name.clone() }).await?;
+    let Some(Answer::User(mut old)) = old else { return Ok(Vec::new()) };
+    let named = [roles, &new.add_roles, &new.remove_roles];
+    old.roles.retain(|role| !named.iter().any(|it| it.contains(role)));
+    Ok(old.roles)
 }
 
 /// Returns all users.

@@ -2,7 +2,7 @@
 
 mod api;
 mod owner;
-mod recover;
+pub(super) mod recover;
 mod report;
 
 use std::io::{self, IsTerminal as _, Write as _};

@@ -157,7 +157,7 @@ fn summary(node: &Recovered) -> String {
     format!("Node        {}\nTerm        {}\nLast index  {last_index}\n", node.address, node.term)
 }
 
-pub(super) fn confirm(consequence: &str) -> anyhow::Result<()> {
+pub(in crate::cli::cmd) fn confirm(consequence: &str) -> anyhow::Result<()> {
     let stdin = io::stdin();
     ensure!(stdin.is_terminal(), "nothing was changed. {consequence}. To confirm, add --yes");
     let _ = write!(io::stderr(), "\n{consequence}.\nType yes to continue: ");

@@ -1,0 +1,173 @@
+//! Imports and commands do not widen access, restore a credential or stop work unnoticed.
+
+use courant_e2e::broker::site::{PASSWORD, Site};
+use courant_e2e::broker::until;
+use courant_e2e::scenario::webhook::endpoint::{Endpoint, Response};
+use serde_json::json;
+
+use super::imports::{definitions, devices};
+use super::{
+    Login, ROOT, accounts, add_token, add_user, call, configuration, done, fails, hash_of,
+    password_hash, site, write,
+};
+
+const DENIED: &str = "bad-credentials";
+
+/// Runs a `courant` command, whose output must contain all `parts`.
+#[track_caller]
+fn prints(site: &Site, command: &str, parts: &[&str]) {
+    let output = done(site, &format!("courant {command} 2>&1"));
+    assert!(parts.iter().all(|it| output.contains(it)), "{command}: {output}");
+}
+
+/// Writes `USER.conf`, the configuration of a Mosquitto broker that has one user.
+fn mosquitto(site: &Site, user: &str, acl: &str) {
+    write(site, user, &format!("{user}:{}\n", password_hash(PASSWORD)));
+    write(site, "acl", acl);
+    let acl = if acl.is_empty() { "" } else { "acl_file acl" };
+    write(site, &format!("{user}.conf"), &format!("password_file {user}\n{acl}\n"));
+}
+
+#[test]
+fn a_second_mosquitto_import_leaves_the_roles_of_the_first() {
+    let site = site("");
+    mosquitto(&site, "d1", "pattern readwrite d/%u/#\n");
+    done(&site, "for _ in 1 2; do courant import mosquitto d1.conf --store; done");
+    mosquitto(&site, "lab", "");
+    let (before, second) = (accounts(site.addresses()), "import mosquitto lab.conf --store");
+    fails(&site, ROOT, &format!("courant {second}"), r#"1 existing role ("everybody")"#);
+    let preview = [r#"would replace 1 role ("everybody")"#, r#"would create 1 user ("lab")"#];
+    prints(&site, &format!("{second} --replace-roles --dry-run"), &preview);
+    assert_eq!(accounts(site.addresses()), before);
+
+    let reads_other = |user| site.mqtt(user, user, 0).subscribe("d/d2/#", 0).unwrap() == 0;
+    prints(&site, &format!("{second} --role-prefix lab-"), &["stored 1 user"]);
+    assert_eq!(["d1", "lab"].map(reads_other), [false, true]);
+    prints(&site, &format!("{second} --replace-roles"), &[r#"replaced 1 role ("everybody")"#]);
+    assert!(reads_other("d1"));
+}
+
+#[test]
+fn a_rabbitmq_import_keeps_what_an_administrator_has_changed() {
+    let (site, import) = (site(""), "import rabbitmq export.json --store");
+    let mut export = definitions("monitoring");
+    export["policies"] =
+        json!([{"vhost": "/", "name": "p", "pattern": "a", "definition": {"max-length": 1}}]);
+    write(&site, "export.json", &export.to_string());
+    prints(&site, import, &[]);
+    done(&site, "echo new | courant user set ann --password-stdin");
+    done(&site, "courant policy set p a max-length=777");
+    prints(&site, import, &[r#"password of 1 user ("ann")"#, "replaced the policy", "777"]);
+    let logins = [Login::of("ann"), Login::password("ann", "new")];
+    assert_eq!(logins.map(|it| it.outcome(site.addresses())), [DENIED, "ok"]);
+    for (change, error) in [
+        ("user set ann --remove-role monitor", r#"give roles to 1 existing user ("ann")"#),
+        ("role set ann@/ --consume one", r#"change 1 existing role ("ann@/")"#),
+    ] {
+        fails(&site, ROOT, &format!("courant {change}; courant {import}"), error);
+    }
+    prints(&site, &format!("{import} --replace-roles --replace-credentials"), &["1 replaced"]);
+    assert_eq!(Login::of("ann").outcome(site.addresses()), "ok");
+}
+
+#[test]
+fn an_import_restores_no_revoked_token() {
+    let mut site = site("");
+    write(&site, "users", &devices(4));
+    done(&site, "courant user import users");
+    // d0 and d1 are rotated, d2 is only revoked, and d3 is in the middle of a rotation.
+    let new = [("d0", "new"), ("d1", "2"), ("d3", "new")];
+    let new = new.map(|(user, name)| add_token(site.addresses(), user, name));
+    done(&site, "for user in d0 d1 d2; do courant token rm $user 1; done");
+    site.kill();
+    let at = site.addresses();
+    let imported = || ["t0", "t1", "t2", "t3", "t4"].map(|it| Login::token("", it).outcome(at));
+    write(&site, "users", &devices(5));
+    let output = done(&site, "courant user import users 2>&1");
+    assert_eq!(imported(), [DENIED, DENIED, DENIED, "ok", "ok"]);
+    assert_eq!(new.map(|it| it.outcome(at)), ["ok"; 3]);
+    assert!(output.contains(r#"4 users ("d0", "d1", "d2", "d3")"#), "{output}");
+    assert_eq!(call(at, "GET /v1/users/d2").is(200)["tokens"], json!([]));
+
+    let (before, forced) = (accounts(at), "user import users --replace-credentials");
+    prints(&site, &format!("{forced} --dry-run"), &["would replace the tokens of 4 users"]);
+    assert_eq!(accounts(at), before);
+    prints(&site, forced, &["replaced the tokens of 4 users"]);
+    assert_eq!(imported(), ["ok"; 5]);
+}
+
+#[test]
+fn a_file_can_rotate_tokens_but_not_back() {
+    let site = site("");
+    for (file, valid) in [("a", "a"), ("ab", "ab"), ("b", "b"), ("a", "b"), ("ac", "c"), ("", "")] {
+        let hashes: Vec<_> = file.chars().map(|it| hash_of(&it.to_string())).collect();
+        write(
+            &site,
+            "users",
+            &json!({"name": "d", "token_hashes": hashes, "roles": ["member"]}).to_string(),
+        );
+        done(&site, "courant user import users");
+        let works = |it: &&str| Login::token("d", it).outcome(site.addresses()) == "ok";
+        assert_eq!(["a", "b", "c"].into_iter().filter(works).collect::<String>(), valid, "{file}");
+    }
+}
+
+#[test]
+fn expired_tokens_give_up_their_places_and_names() {
+    let site = site("");
+    let at = site.addresses();
+    add_user(at, "ann", "member");
+    let lasting = add_token(at, "ann", "lasting");
+    for nth in (0..20).chain([19]) {
+        let token = json!({"name": format!("t{nth}"), "expires_in_ms": 1});
+        let created = call(at, &format!("POST /v1/users/ann/tokens {token}")).is(201);
+        let expires = u128::from(created["expires"].as_u64().unwrap());
+        until("it expires", || std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() > expires);
+    }
+    assert_eq!(lasting.outcome(at), "ok");
+}
+
+#[test]
+fn removing_an_owner_lists_its_work_and_offers_another_owner() {
+    let endpoint = Endpoint::start(|_| Response::status(204));
+    let more = "push.allow = ['127.0.0.1']\nmqtt.anonymous_user = 'bob'";
+    for start in [Site::start, Site::at_follower] {
+        let site = start(&configuration(more));
+        for (user, role) in [("ann", ROOT), ("bob", ROOT), ("eve", "monitor")] {
+            add_user(site.addresses(), user, role);
+        }
+        let setup = format!(
+            "courant declare namespace b; export COURANT_NAMESPACE=b; courant declare queue q
+             courant schedule set s --cron @yearly --to q --ttl 7s --owner ann
+             courant push set p --from queue:q --url {} --owner ann",
+            endpoint.url()
+        );
+        done(&site, &setup);
+        let owned = [r#"schedule "s" in namespace "b""#, r#"push subscription "p""#, "owner"];
+        prints(&site, "user set ann --disable", &owned);
+        fails(&site, ROOT, "courant user rm ann --new-owner eve", "nobody was removed");
+        prints(&site, "user rm ann --new-owner bob", &["transferred", "removed user:ann"]);
+        prints(&site, "user rm bob", &[owned[0], owned[1], "--new-owner", "mqtt.anonymous_user"]);
+        prints(&site, "user rm bob --new-owner root", &owned[..2]);
+        prints(&site, "push ls --namespace b --json", &[r#""owner":"root""#]);
+        prints(&site, "schedule ls --namespace b --json", &[r#""owner":"root""#, "7000"]);
+    }
+}
+
+#[test]
+fn a_schedule_can_change_only_its_owner() {
+    let site = site("");
+    add_user(site.addresses(), "ann", "member");
+    done(&site, "courant schedule set s --cron @yearly --to topic:news");
+    done(&site, "courant schedule set s --owner ann");
+    prints(&site, "schedule ls --json", &[r#""owner":"ann""#]);
+}
+
+#[test]
+fn replacing_a_role_or_the_roles_of_a_user_shows_the_old_ones() {
+    let site = site("");
+    let set = "courant role set r --consume a 2>&1; courant user set ann --role r 2>&1";
+    assert!(!done(&site, &format!("{set}; {set}")).contains("warning"));
+    prints(&site, "role set r --publish b", &["were: consume a"]);
+    prints(&site, "user set ann --role monitor", &[r#"no longer has the role "r""#]);
+}
