@@ -266,22 +266,26 @@ impl<'a> Load<'a> {
         }
     }
 
-    /// Moves the listeners that have no address of their own to the host in `listen`.
+    /// Moves the listeners that have no address of their own to the host in `listen`, or by
+    /// default to both loopback addresses.
     fn listen(&mut self) {
-        if !self.config.is_set("listen") {
-            return self.config.settings.admit_both_loopbacks();
-        }
+        let has_host = self.config.is_set("listen");
         let Config { settings, origins, .. } = &mut self.config;
         let host = settings.listen.clone();
         for (key, address) in settings.addresses_mut() {
             let index = options::position(key).filter(|index| origins[*index] == Origin::Default);
             let Some(index) = index else { continue };
+            if !has_host {
+                *address = Address::loopbacks(address.first);
+                continue;
+            }
             let Some(moved) = Address::resolve(&format!("{host}:{}", address.first.port())) else {
                 self.faults.push(Fault::invalid("listen", "cannot resolve the host"));
                 return;
             };
             (*address, origins[index]) = (moved, Origin::Listen);
         }
+        settings.admit_both_loopbacks();
     }
 
     fn finish(mut self) -> Result<Config, Faults> {

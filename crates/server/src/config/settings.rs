@@ -67,7 +67,7 @@ pub(crate) struct Address {
 
 impl Address {
     /// Returns a default address. It includes `::1`, to which many clients resolve `localhost`.
-    fn loopbacks(first: SocketAddr) -> Self {
+    pub(super) fn loopbacks(first: SocketAddr) -> Self {
         let others = vec![(Ipv6Addr::LOCALHOST, first.port()).into()];
         Self { others, is_default: true, ..first.into() }
     }
@@ -147,18 +147,18 @@ pub(crate) struct Settings {
     pub(crate) log_format: LogFormat,
     pub(crate) audit_file: Option<PathBuf>,
     /// The address of the native listener.
-    #[default(Address::loopbacks(NativeOptions::default().address))]
+    #[default(NativeOptions::default().address.into())]
     pub(crate) native_address: Address,
     /// The limits and timeouts of the listeners. `native()` adds the address and certificate.
     pub(crate) native: NativeOptions,
     /// Whether native clients create queues and topics on first use by default.
     pub(crate) native_auto_declare: bool,
     /// The address of the AMQP listener, unless it is off.
-    #[default(Some(Address::loopbacks(AmqpOptions::default().address)))]
+    #[default(Some(AmqpOptions::default().address.into()))]
     pub(crate) amqp_address: Option<Address>,
     /// Whether the AMQP handshake reports Courant instead of `RabbitMQ`.
     pub(crate) amqp_says_courant: bool,
-    #[default(Some(Address::loopbacks(MqttOptions::default().address)))]
+    #[default(Some(MqttOptions::default().address.into()))]
     pub(crate) mqtt_address: Option<Address>,
     pub(crate) mqtt_tls_address: Option<Address>,
     /// The limit on the session expiry, or zero for none.
@@ -166,7 +166,7 @@ pub(crate) struct Settings {
     #[default(SessionLimits::default().max_length)]
     pub(crate) mqtt_session_max_length: u64,
     /// The address of the HTTP listener, unless it is off.
-    #[default(Some(Address::loopbacks(HttpOptions::default().address)))]
+    #[default(Some(HttpOptions::default().address.into()))]
     pub(crate) http_address: Option<Address>,
     /// Names by which the broker may be called there.
     pub(crate) http_hosts: Vec<String>,
