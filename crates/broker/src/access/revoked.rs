@@ -7,7 +7,6 @@ use super::credential::Digest;
 use super::table::{TokenRecord, UserRecord};
 use crate::clock::wall_ms;
 use crate::limits::TOKENS_PER_USER_MAX;
-use courant_wire::admin::{NewUser, Secret};
 
 /// The most former credentials that are remembered for a user.
 const REVOKED_MAX: usize = 8;
@@ -62,32 +61,36 @@ impl UserRecord {
         self.revoked = revoked[revoked.len() - count..].into();
     }
 
-    /// Removes the parts of a definition that would undo a rotation or a revocation. Returns the
+    /// Takes back the changes from `old` that would undo a rotation or a revocation. Returns the
     /// names of the credentials that this affects.
-    pub(crate) fn protect(&self, new: &mut NewUser) -> Vec<String> {
-        let is_revoked = |it: &Secret| self.revoked.contains(&fingerprint(&new.name, &it.0));
+    pub(crate) fn keep_rotations(&mut self, user: &str, old: &Self) -> Vec<String> {
+        let is_revoked = |hash: &str| old.revoked.contains(&fingerprint(user, hash));
         let mut kept = Vec::new();
-        if new.password_hash.take_if(|it| is_revoked(it)).is_some() {
+        if self.password_hash != old.password_hash
+            && self.password_hash.as_deref().is_some_and(is_revoked)
+        {
+            self.password_hash.clone_from(&old.password_hash);
             kept.push("password".to_owned());
         }
         // An empty list revokes all tokens.
-        let Some(given) = new.token_hashes.take_if(|it| !it.is_empty()) else { return kept };
-        let is_same = |token: &TokenRecord, it: &Secret| token.hash.eq_ignore_ascii_case(&it.0);
-        let find = |hash: &Secret| self.tokens.iter().find(|it| is_same(it, hash));
-        let (stale, valid): (Vec<_>, Vec<_>) = given
-            .into_iter()
-            .partition(|it| is_revoked(it) || find(it).is_some_and(TokenRecord::is_expired));
-        let (imported, created): (Vec<_>, Vec<_>) =
-            self.tokens.iter().partition(|it| it.is_imported());
-        let adds = valid.iter().any(|it| find(it).is_none());
-        let removes = imported.iter().any(|token| !valid.iter().any(|it| is_same(token, it)));
-        // This also covers a rotation whose old token has been forgotten.
-        let is_rotated = imported.is_empty() && !created.is_empty();
-        let applies = !is_rotated && (adds || removes && !valid.is_empty());
-        if !stale.is_empty() || !applies && !created.is_empty() {
+        if self.tokens.is_empty() || self.tokens == old.tokens {
+            return kept;
+        }
+        let created: Vec<_> = old.tokens.iter().filter(|it| !it.is_imported()).cloned().collect();
+        let is_created = |hash: &str| created.iter().any(|it| it.hash.eq_ignore_ascii_case(hash));
+        let count = self.tokens.len();
+        self.tokens.retain(|it| !is_revoked(&it.hash) && !is_created(&it.hash));
+        if self.tokens.len() < count || !created.is_empty() {
             kept.push("tokens".to_owned());
         }
-        new.token_hashes = applies.then_some(valid);
+        // An earlier release may have removed the imported token without remembering it.
+        let may_be_rotated =
+            old.revoked.is_empty() && !created.is_empty() && created.len() == old.tokens.len();
+        if may_be_rotated || self.tokens.is_empty() {
+            self.tokens.clone_from(&old.tokens);
+        } else {
+            self.tokens.extend(created);
+        }
         kept
     }
 }

@@ -15,7 +15,6 @@ const GUARDED: &[&str] = &[
     "audit.file",
     "http.hosts",
     "proxy.trusted",
-    "push.allow",
     "tls.certificate",
     "tls.key",
     "tls.client_ca_file",

@@ -334,7 +334,9 @@ impl Settings {
     /// client that connects to `localhost` can arrive from either.
     pub(super) fn admit_both_loopbacks(&mut self) {
         let is_default = |it: &Option<Address>| it.as_ref().is_some_and(|it| it.is_default);
-        let has_default = self.addresses().any(|(_, it)| it.is_default);
+        // All listeners share the proxies, so ::1 must not reach one that has its own address.
+        let has_default = self.addresses().any(|(_, it)| it.is_default)
+            && self.addresses().all(|(_, it)| it.is_default || it.all().all(|at| at.is_ipv4()));
         for (applies, list) in [
             (self.native_address.is_default, &mut self.anonymous.native.networks),
             (is_default(&self.amqp_address), &mut self.anonymous.amqp.networks),

@@ -38,6 +38,10 @@ const IN_CLIENT: &str = "set this in the client library";
 const OVERFLOW: &str = "this is a queue setting: courant declare queue NAME --overflow MODE";
 const DROPS_OLDEST: &str = "this is the queue setting overflow. Only drop-oldest keeps an absent \
                             subscriber from stopping the publishers";
+const DROPS_NOTE: &str = "\
+# With the following policy, a full queue drops its oldest messages, so an absent subscriber
+# does not stop the publishers. Narrow its pattern if some queues must lose nothing.
+";
 const ATTEMPTS: &str = "this is the queue setting max-attempts, which a policy can set";
 
 const HUB: &[(&str, Fate)] = &[
@@ -180,6 +184,9 @@ fn hub(keys: &Keys, networks: &AnonymousNetworks, text: &mut String) -> Result<(
     let port = keys.port("port")?;
     let ip = keys.plain("ip")?;
     if let Some(command) = policy(keys, &networks.local_address(&ip, &port)) {
+        if command.contains("overflow=") {
+            text.push_str(DROPS_NOTE);
+        }
         text.push_str(&networks.instruction("To give all queues the hub's limits", &command));
     }
     let options = format!("# The hub's ip is {}.\n{}", one_line(&ip), networks.options(&ip, &port));

@@ -12,7 +12,8 @@ const DEFAULT_DATABASE: &str = "pub-sub";
 
 const FILLING: &str = "
 # SUBSCRIBE on /ws leaves messages in their queue. If nothing else consumes them, the queue
-# fills, and /publish then fails.
+# fills, and /publish then fails. The following policy drops older messages, so narrow its
+# pattern if workers consume some of your queues.
 ";
 const POLICY: &str =
     "courant policy set pub-sub '.*' max-length=1000 max-bytes=16MiB overflow=drop-oldest";

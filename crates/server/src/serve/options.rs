@@ -58,6 +58,10 @@ impl Settings {
         options.namespace.clone_from(&self.udp.namespace);
         options.rate = self.udp.rate;
         if self.access.users.is_empty() && !address.ip().is_loopback() {
+            if self.has_store() {
+                let reason = "can use only loopback addresses, unless udp.user is in [[users]]";
+                return Err(Fault::invalid("udp.address", reason));
+            }
             return Err(Fault::Exposed { key: "udp.address", address: address.to_string() });
         }
         self.check_user("udp.user", options.user.as_deref())?;

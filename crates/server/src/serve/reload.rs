@@ -181,7 +181,7 @@ fn lost(in_force: &Config, new: &Config) -> Option<&'static str> {
     } else if has_users(in_force) && !has_users(new)
         || new.settings.is_open() && !in_force.settings.is_open()
     {
-        Some("no users are left")
+        Some("no users are left in the configuration")
     } else if RoleOptions::built_in().iter().any(is_gone) {
         Some("its own admin, monitor or impersonator role is gone, so the built-in one would apply")
     } else {

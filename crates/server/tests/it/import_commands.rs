@@ -104,6 +104,14 @@ fn anonymous_mosquitto_clients_keep_their_topics() {
     }
 }
 
+#[test]
+fn a_tls_listener_that_required_a_login_admits_no_anonymous_clients() {
+    let conf = "per_listener_settings true\nlistener 1883\nallow_anonymous true\n\
+                listener 8883\ncertfile a\nkeyfile b\nallow_anonymous false\n";
+    let text = import("import mosquitto m.conf --anonymous 10.0.0.0/8", &[("m.conf", conf)]);
+    assert!(!text.contains("anonymous_user =") && text.contains("8883 would deny"), "{text}");
+}
+
 /// With quadratic time, the command exceeds its limit of 30 s.
 #[test]
 fn a_large_mosquitto_acl_is_imported() {

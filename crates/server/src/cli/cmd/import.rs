@@ -127,13 +127,14 @@ impl Mosquitto {
         if !self.store {
             return print(&text);
         }
-        match store::configuration(&self.endpoint, &text, &self.replace, self.dry_run).await {
-            Err(error) if error.is::<RoleConflict>() => bail!(
-                "{error}. If the file belongs to a second broker, give its roles their own names \
-                 with --role-prefix instead"
-            ),
-            rest => print(&rest?),
+        let mut rest =
+            store::configuration(&self.endpoint, &text, &self.replace, self.dry_run).await;
+        if let Err(error) = &mut rest
+            && let Some(conflict) = error.downcast_mut::<RoleConflict>()
+        {
+            conflict.advice = "For a second broker, keep its roles apart with --role-prefix. ";
         }
+        print(&rest?)
     }
 }
 

@@ -183,11 +183,20 @@ impl<'a> Selection<'a> {
                 report.warn(&name, &format!("listens only on {address}, because {obstacle}"));
             }
             let _ = writeln!(text, "{key} = {}", literal(&address));
-            let is_stricter = listener.checks_more_than(main)
-                || listener.allows_anonymous != Some(true) && main.allows_anonymous == Some(true);
-            // The TLS address shares the section of the plaintext one.
-            if !is_stricter && !is_same(self.tls, listener) {
-                text.push_str(anonymous);
+            if !anonymous.is_empty() && !is_same(self.tls, listener) {
+                // The TLS address shares the section of the plaintext one.
+                let tls = self.tls.filter(|_| is_same(self.mqtt, listener));
+                let is_stricter = |it: &&Listener| {
+                    it.checks_more_than(main)
+                        || it.allows_anonymous != Some(true) && main.allows_anonymous == Some(true)
+                };
+                if let Some(stricter) = std::iter::once(listener).chain(tls).find(is_stricter) {
+                    let other = stricter.address();
+                    let cause = format!("admits no anonymous clients, which {other} would deny");
+                    report.warn(&name, &cause);
+                } else {
+                    text.push_str(anonymous);
+                }
             }
             if main.has_tls() && main.is_stricter_than(listener) {
                 report.warn(&name, &format!("now has the TLS requirements of {}", main.address()));

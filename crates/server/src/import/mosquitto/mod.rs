@@ -57,7 +57,7 @@ pub(crate) fn import(
     let source = Source::read(path, &mut report)?;
     let selection = Selection::new(&source.listeners, &mut report);
     let main = selection.main().unwrap_or(&source.global);
-    let people = people(&source, main, &selection, networks, &mut report)?;
+    let mut people = people(&source, main, &selection, networks, &mut report)?;
 
     let mut text = title(path, "mosquitto");
     let limits = [main.connections_max, source.connections_max];
@@ -77,6 +77,10 @@ pub(crate) fn import(
     }
     let anonymous = people.anonymous().map(|user| networks.keys(user)).unwrap_or_default();
     selection.write(people.has_users(), &anonymous, &mut text, &mut report);
+    // A user without credentials is valid only if a listener names it.
+    if !text.contains(&anonymous) {
+        people.lock_anonymous();
+    }
     write_tls(&source, main, &selection, &mut text, &mut report);
     people.write(role_prefix, &mut text, &mut report);
     text.push_str(&comments("Warnings", &report.warnings));

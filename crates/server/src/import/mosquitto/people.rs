@@ -112,6 +112,13 @@ impl People {
         }
     }
 
+    /// Keeps the anonymous user, but as one who cannot log in.
+    pub(super) fn lock_anonymous(&mut self) {
+        for (_, login) in self.users.iter_mut().filter(|it| matches!(it.1, Login::Anonymous)) {
+            *login = Login::Impossible;
+        }
+    }
+
     pub(super) fn anonymous(&self) -> Option<&str> {
         self.anonymous.as_deref()
     }
@@ -211,7 +218,7 @@ impl People {
         let patterns = self.select(&self.grants, &Who::Everybody);
         let patterns: Vec<_> = patterns.filter(|it| self.convert(&it.who, it).is_ok()).collect();
         for (name, login) in &self.users {
-            let is_anonymous = matches!(login, Login::Anonymous);
+            let is_anonymous = self.anonymous.as_ref() == Some(name);
             let who = if is_anonymous { Who::Anonymous } else { Who::User(name.clone()) };
             let own = self.role(&format!("{prefix}topics of {name}"), &who, &mut roles, report);
             let shared = everybody.clone().filter(|_| !(is_anonymous && self.is_restricted));

@@ -85,15 +85,22 @@ fn an_import_restores_no_revoked_token() {
     write(&site, "users", &devices(5));
     let output = done(&site, "courant user import users 2>&1");
     assert_eq!(imported(), [DENIED, DENIED, DENIED, "ok", "ok"]);
-    assert_eq!(new.map(|it| it.outcome(at)), ["ok"; 3]);
+    assert_eq!(new.each_ref().map(|it| it.outcome(at)), ["ok"; 3]);
     assert!(output.contains(r#"4 users ("d0", "d1", "d2", "d3")"#), "{output}");
     assert_eq!(call(at, "GET /v1/users/d2").is(200)["tokens"], json!([]));
+
+    let line = json!({"name": "d0", "token_hashes": [hash_of("t0"), hash_of("more")]});
+    write(&site, "one", &line.to_string());
+    done(&site, "courant user import one");
+    let logins = [Login::token("d0", "t0"), Login::token("d0", "more"), new[0].clone()];
+    assert_eq!(logins.map(|it| it.outcome(at)), [DENIED, "ok", "ok"]);
 
     let (before, forced) = (accounts(at), "user import users --replace-credentials");
     prints(&site, &format!("{forced} --dry-run"), &["would replace the tokens of 4 users"]);
     assert_eq!(accounts(at), before);
     prints(&site, forced, &["replaced the tokens of 4 users"]);
     assert_eq!(imported(), ["ok"; 5]);
+    prints(&site, "user rm d4", &["remove its line too"]);
 }
 
 #[test]

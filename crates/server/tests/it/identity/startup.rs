@@ -9,7 +9,7 @@ use courant_e2e::server::{Launch, Server};
 use courant_wire::mqtt::Version;
 use rustix::process::Signal;
 
-use super::{ROOT, add_user, configuration, done, site, write};
+use super::{ROOT, add_token, add_user, configuration, done, site, write};
 
 const SENSORS: &str =
     "[mqtt]\nanonymous_user = \"sensors\"\nanonymous_networks = [\"127.0.0.0/8\"]\n";
@@ -53,7 +53,8 @@ fn the_anonymous_user_can_be_stored() {
 #[test]
 fn a_stored_administrator_permits_a_public_listener() {
     let mut site = site("");
-    let (mut at, ann) = (site.addresses(), add_user(site.addresses(), "ann", "admin"));
+    done(&site, "courant user set ann --role admin");
+    let (mut at, ann) = (site.addresses(), add_token(site.addresses(), "ann", "main"));
     site.terminate(WITHIN);
     // The container image names a hash file, which need not exist.
     for text in ["", "admin_hash_file = 'missing'"] {

@@ -87,7 +87,7 @@ impl<'a> Changes<'a> {
             Request::MergeUsers { users: all, replace_credentials, dry_run } => {
                 let mut users = Vec::new();
                 for user in all {
-                    let merged = this.merge_user(user.clone(), *replace_credentials);
+                    let merged = this.merge_user(user, *replace_credentials);
                     users.extend(merged.map_err(|it| at_line(user, &it))?);
                 }
                 this.entries.retain(|_| !dry_run);
@@ -120,14 +120,14 @@ impl<'a> Changes<'a> {
     /// Returns `None` if the user already matches the definition.
     fn merge_user(
         &mut self,
-        mut new: NewUser,
+        new: &NewUser,
         replace_credentials: bool,
     ) -> Result<Option<MergedUser>, Refused> {
         let (old, mut merged) = (self.stored_user(&new.name)?, MergedUser::default());
+        let mut user = self.changed_user(new)?;
         if let Some(old) = old.as_ref().filter(|_| !replace_credentials) {
-            merged.kept = old.protect(&mut new);
+            merged.kept = user.keep_rotations(&new.name, old);
         }
-        let user = self.changed_user(&new)?;
         merged.created = old.is_none();
         if let Some(old) = old {
             let changes = [
@@ -141,7 +141,7 @@ impl<'a> Changes<'a> {
         }
         self.store_user(&new.name, user)?;
         let differs = merged != MergedUser::default();
-        merged.name = new.name;
+        merged.name.clone_from(&new.name);
         Ok(differs.then_some(merged))
     }
 

@@ -65,7 +65,7 @@ impl ImportFile {
         }
         report(&merged, dry_run);
         let mut json = serde_json::json!({"imported": users.len()});
-        if dry_run {
+        if dry_run || merged.iter().any(|it| !it.kept.is_empty()) {
             json["users"] = serde_json::to_value(merged)?;
         }
         let verb = if dry_run { "would import" } else { "imported" };
@@ -105,8 +105,15 @@ fn parse(text: &str) -> anyhow::Result<Vec<NewUser>> {
 
 /// The import would change the permissions of existing users or roles.
 #[derive(Debug, thiserror::Error)]
-#[error("nothing was imported, because the import would {0}")]
-pub(in crate::cli::cmd) struct RoleConflict(String);
+#[error(
+    "nothing was imported, because the import would {effects}. {advice}If the change is intended, \
+     add --replace-roles"
+)]
+pub(in crate::cli::cmd) struct RoleConflict {
+    effects: String,
+    /// A sentence with a safer fix, if the import has one.
+    pub(in crate::cli::cmd) advice: &'static str,
+}
 
 /// Stores the users and roles of a generated configuration. Returns the rest of it. It keeps the
 /// existing administrators, one of whom may be running the import.
@@ -167,7 +174,7 @@ pub(in crate::cli::cmd) async fn configuration(
     Ok(toml::to_string(&rest)?)
 }
 
-/// Returns the existing users that would gain a role, and those that would only lose roles.
+/// Returns the existing users that would gain a role or a tag, and those that only lose roles.
 fn reassigned<'a>(
     users: &'a [NewUser],
     existing: &HashMap<&str, &User>,
@@ -175,8 +182,10 @@ fn reassigned<'a>(
     let (mut widened, mut narrowed) = (Vec::new(), Vec::new());
     for user in users {
         let Some((old, new)) = existing.get(&*user.name).zip(user.roles.as_ref()) else { continue };
+        let is_new = |tag: &String| !old.tags.iter().flatten().any(|it| it == tag);
+        let gains_tag = user.tags.iter().flatten().any(is_new);
         let [old, new] = [&old.roles, new].map(HashSet::<_>::from_iter);
-        if !new.is_subset(&old) {
+        if gains_tag || !new.is_subset(&old) {
             widened.push(user.name.as_str());
         } else if new != old {
             narrowed.push(user.name.as_str());
@@ -193,8 +202,7 @@ fn check_roles(changed: &[&str], widened: &[&str]) -> Result<(), RoleConflict> {
     if found.is_empty() {
         return Ok(());
     }
-    let effects = found.join(" and ");
-    Err(RoleConflict(format!("{effects}. If that is intended, add --replace-roles")))
+    Err(RoleConflict { effects: found.join(" and "), advice: "" })
 }
 
 /// Checks or stores the users. Running it again changes nothing.
@@ -250,8 +258,9 @@ fn report(merged: &[MergedUser], dry_run: bool) {
     }
     for (property, names) in by(|it| &it.kept) {
         warn(&format!(
-            "the file has the outdated {property} of {}, so the import {keep} the later changes. \
-             Update the file, or add --replace-credentials to restore even revoked credentials",
+            "{keep} the changes that were made in the broker to the {property} of {}: what was \
+             added stays valid, and the file's credentials may not work. To use exactly those, \
+             even if they were revoked, import these users with --replace-credentials",
             listed("user", &names)
         ));
     }

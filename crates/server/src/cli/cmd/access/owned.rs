@@ -7,7 +7,9 @@ use std::io::IsTerminal as _;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use courant_wire::admin::{Answer, Collection, List, NewPush, NewSchedule, Request, Schedule};
+use courant_wire::admin::{
+    Answer, Collection, List, NewPush, NewSchedule, Request, Schedule, User,
+};
 
 use super::{Named, open};
 use crate::cli::cmd::cluster::recover::confirm;
@@ -65,25 +67,45 @@ impl Remove {
                 return Ok(());
             }
         }
-        if let Some(user) = user.filter(|_| !is_configured) {
-            let owns = warn_of_owned(endpoint, &name).await;
-            if owns {
-                warn(&format!(
-                    "to give them another owner, before or after the removal, run: courant user \
-                     rm {} --new-owner USER{}",
-                    shell::word(&name),
-                    endpoint.address_flags()
-                ));
-            }
-            warn_of_listeners(&name, &user.anonymous_on);
-            let is_attended = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
-            if (owns || !user.anonymous_on.is_empty()) && is_attended && !yes && !common.json {
+        let mut user = user.filter(|_| !is_configured);
+        let is_attended = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+        let asks = is_attended && !yes && !common.json;
+        // The search takes time, so it follows the removal unless it needs that user's login.
+        if let Some(user) = user.take_if(|_| asks || endpoint.user.as_ref() == Some(&name)) {
+            let has_effects = warn_of_removal(endpoint, &user).await;
+            if has_effects && asks {
                 confirm(&format!("Removing the user {name:?} stops what is listed above"))?;
             }
         }
         let object = format!("user:{name}");
-        common.change(Request::DeleteUser { name }, "removed", object).await
+        common.change(Request::DeleteUser { name }, "removed", object).await?;
+        if let Some(user) = user {
+            warn_of_removal(endpoint, &user).await;
+        }
+        Ok(())
     }
+}
+
+/// Lists the consequences of removing a user. Returns false if it certainly stops nothing.
+async fn warn_of_removal(endpoint: &Endpoint, user: &User) -> bool {
+    let name = &user.name;
+    if user.tokens.iter().any(|it| it.name.parse::<u8>().is_ok()) {
+        warn(&format!(
+            "if {name:?} came from a file, remove its line too. Otherwise, the next import \
+             restores the user and its tokens"
+        ));
+    }
+    let owns = warn_of_owned(endpoint, name).await;
+    if owns {
+        warn(&format!(
+            "to give them another owner, before or after the removal, run: courant user rm {} \
+             --new-owner USER{}",
+            shell::word(name),
+            endpoint.address_flags()
+        ));
+    }
+    warn_of_listeners(name, &user.anonymous_on);
+    owns || !user.anonymous_on.is_empty()
 }
 
 impl Owned {
