@@ -4,8 +4,8 @@ use crate::clock::Stopwatch;
 use courant_engine::Refusal;
 use std::collections::{BTreeMap, HashSet};
 
-/// A series of failures ends after this time without one.
-const QUIET_MS: u64 = 5 * 60_000;
+/// A series counts the failures of this time, and is listed for as long after its last one.
+const SERIES_MS: u64 = 5 * 60_000;
 /// The length from which a series is a problem, if typing errors or strangers can cause it.
 const SERIES_MIN: u64 = 10;
 /// In each period, at most [`LINES_MAX`] different failures are logged.
@@ -78,50 +78,53 @@ impl From<FailedLogin> for Refusal {
     }
 }
 
-/// Failures of one type without a long pause between them.
+/// Recent failures of one type.
 #[derive(Clone)]
 pub(crate) struct Series {
     pub(crate) count: u64,
     pub(crate) last: FailedLogin,
+    since_first: Stopwatch,
     pub(crate) since_last: Stopwatch,
 }
 
+/// Failures without a user have their own series and log lines, so strangers cannot hide others.
 #[derive(Default)]
 pub(crate) struct Failures {
-    /// The total and the latest series of each type.
-    kinds: BTreeMap<&'static str, (u64, Option<Series>)>,
+    totals: BTreeMap<&'static str, u64>,
+    series: BTreeMap<(&'static str, bool), Series>,
     period: Option<Stopwatch>,
     /// The users and reasons that were logged in this period.
-    logged: HashSet<(Option<String>, String)>,
+    logged: [HashSet<(Option<String>, String)>; 2],
 }
 
 impl Failures {
     /// Counts a failure. Returns true if it should be logged.
     pub(super) fn add(&mut self, failed: &FailedLogin) -> bool {
-        let (total, series) = self.kinds.entry(failed.kind.as_str()).or_default();
-        let running = series.take().filter(|it| it.since_last.passed_ms() < QUIET_MS);
-        let count = running.map_or(1, |it| it.count + 1);
-        *series = Some(Series { count, last: failed.clone(), since_last: Stopwatch::start() });
-        *total += 1;
+        let (key, now) = ((failed.kind.as_str(), failed.user.is_some()), Stopwatch::start());
+        *self.totals.entry(key.0).or_default() += 1;
+        let running = self.series.get(&key).filter(|it| it.since_first.passed_ms() < SERIES_MS);
+        let (count, since_first) = running.map_or((1, now), |it| (it.count + 1, it.since_first));
+        let series = Series { count, last: failed.clone(), since_first, since_last: now };
+        self.series.insert(key, series);
         if self.period.is_none_or(|it| it.passed_ms() >= PERIOD_MS) {
-            self.period = Some(Stopwatch::start());
-            self.logged.clear();
+            self.period = Some(now);
+            self.logged.iter_mut().for_each(HashSet::clear);
         }
-        self.logged.len() < LINES_MAX
-            && self.logged.insert((failed.user.clone(), failed.reason.clone()))
+        let logged = &mut self.logged[usize::from(key.1)];
+        logged.len() < LINES_MAX && logged.insert((failed.user.clone(), failed.reason.clone()))
     }
 
     pub(super) fn totals(&self) -> Vec<(FailureKind, u64)> {
-        let total = |kind: FailureKind| self.kinds.get(kind.as_str()).map_or(0, |it| it.0);
+        let total = |kind: FailureKind| self.totals.get(kind.as_str()).copied().unwrap_or(0);
         FailureKind::VARIANTS.map(|kind| (kind, total(kind))).into()
     }
 
-    /// Returns the running series that an operator should look at.
+    /// Returns the series that an operator should look at.
     pub(crate) fn problems(&self) -> Vec<Series> {
         let is_problem = |it: &&Series| {
             let is_noise = it.last.user.is_none() || it.last.kind == FailureKind::BadCredentials;
-            it.since_last.passed_ms() < QUIET_MS && (!is_noise || it.count >= SERIES_MIN)
+            it.since_last.passed_ms() < SERIES_MS && (!is_noise || it.count >= SERIES_MIN)
         };
-        self.kinds.values().filter_map(|it| it.1.as_ref()).filter(is_problem).cloned().collect()
+        self.series.values().filter(is_problem).cloned().collect()
     }
 }

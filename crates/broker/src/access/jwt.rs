@@ -35,6 +35,7 @@ pub trait TokenVerifier: Send + Sync {
 
 /// The effect of a new verifier on a token that is in use.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum Reread {
     /// The token keeps its claims.
     Unchanged,

@@ -32,7 +32,7 @@ fn of_keys(status: &KeyStatus) -> Option<String> {
     Some(format!("the keys of {issuer} cannot be fetched, so {effect}. Cause: {cause}."))
 }
 
-fn of_series(Series { count, last, since_last }: &Series) -> String {
+fn of_series(Series { count, last, since_last, .. }: &Series) -> String {
     let (count, age) = (plural(*count, "login", "logins"), duration(since_last.passed_ms()));
     let what = if last.is_jwt { "a JWT" } else { "a login" };
     let user = last.user.as_ref().map(|it| format!(" of user {it:?}")).unwrap_or_default();

@@ -133,7 +133,7 @@ impl Pattern {
         let replaced = self.segments.join(".").replace(text, name);
         let new = Self { segments: replaced.split('.').map(Box::from).collect(), ..self.clone() };
         let is_reserved = name.starts_with('$') || name.split('.').next() == Some("amq");
-        (!is_reserved && !new.has_blank()).then_some(new)
+        (!is_reserved && !new.has_blank() && !new.matches(ALL_TOPICS)).then_some(new)
     }
 
     /// Returns the text of a filled pattern, or `None` if that text would match more, because a

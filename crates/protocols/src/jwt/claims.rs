@@ -47,7 +47,8 @@ pub(super) fn check_audience(options: &JwtOptions, claims: &Value) -> Result<(),
     if options.audience.iter().any(|it| given.contains(&it.as_str())) {
         return Ok(());
     }
-    Err(format!("its {name} claim is not the configured audience, but {}", given.join(", ")))
+    let (given, wanted) = (given.join(", "), options.audience.join(" or "));
+    Err(format!("its {name} claim is {given}, but the audience must be {wanted}"))
 }
 
 /// Returns the name from the first user claim that the token has.

@@ -6,7 +6,7 @@
 use super::JwtOptions;
 use super::claims::{Ignored, SCOPE_CLAIMS, find, strings};
 use crate::amqp::permission::{self, Permission};
-use courant::{Grant, Name};
+use courant::{ALL_TOPICS, Grant, Name, Pattern};
 use courant_wire::admin::Role;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -36,8 +36,8 @@ pub(super) fn read(
     let mut granted = Vec::new();
     for scope in scopes {
         let result = match scope.split_once(':') {
-            // Every user with a permission may use the dashboard and the API.
-            Some(("tag", "management")) => Ok(()),
+            // A JWT needs only permissions for the routes of these tags.
+            Some(("tag", "management" | "policymaker")) => Ok(()),
             Some(("tag", tag)) => {
                 let known = permission::TAGS.iter().find(|it| it.0 == tag);
                 let reason = "only administrator, monitoring and impersonator have roles";
@@ -98,10 +98,16 @@ fn role(kind: &str, scope: &str, claims: &Value) -> Result<Role, &'static str> {
     let parts = literals(if vhost == "{vhost}" { "*" } else { vhost }, claims, None)?;
     Name::check(parts.join("*").as_bytes()).map_err(|_| MALFORMED)?;
     let own = if let [only] = &parts[..] { only.as_str() } else { Grant::NAMESPACE };
-    let name = literals(name, claims, Some(own))?;
-    let regex: Vec<_> = name.iter().map(|it| fancy_regex::escape(it)).collect();
-    let [configure, write, read] = PERMISSIONS
-        .map(|it| if it == kind { format!("^{}$", regex.join(".*")) } else { String::new() });
+    let texts = literals(name, claims, Some(own))?;
+    let texts: Vec<_> = texts.iter().map(|it| fancy_regex::escape(it)).collect();
+    let regex = format!("^{}$", texts.join(".*"));
+    // These exchanges reach every queue and topic.
+    let is_wide = |it: Pattern| it.matches("amq.default") || it.matches(ALL_TOPICS);
+    if name.contains('{') && Pattern::new(&format!("$regex:{regex}")).is_ok_and(is_wide) {
+        return Err("the value of its variable makes it match amq.default or amq.topic");
+    }
+    let [configure, write, read] =
+        PERMISSIONS.map(|it| if it == kind { regex.clone() } else { String::new() });
     let vhost = parts.join(Grant::ANY_TEXT);
     let permission = Permission { user: String::new(), vhost, configure, write, read };
     let mut role = permission::role(&permission, &[], &mut Vec::new());

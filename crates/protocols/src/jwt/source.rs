@@ -118,6 +118,11 @@ impl Source {
         match self.send(request.clone(), proxy.as_ref()).await {
             // The variables may be meant for other programs, and omit an internal provider.
             Err(first) if proxy.is_some() && self.proxy.is_none() => {
+                tracing::warn!(
+                    cause = first,
+                    "cannot reach an identity provider, so trying without the proxy. If it needs \
+                     none, add its host to NO_PROXY"
+                );
                 self.send(request, None).await.map_err(|second| format!("{first} or {second}"))
             }
             sent => sent,

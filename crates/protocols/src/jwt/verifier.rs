@@ -78,10 +78,8 @@ impl Verifier {
         // Google omits the scheme in some tokens.
         let is_short =
             |it: &&Issuer| it.options.issuer.split_once("://").is_some_and(|it| it.1 == name);
-        exact.or_else(|| self.issuers.iter().find(is_short)).ok_or_else(|| {
-            let name = name[..name.floor_char_boundary(200)].escape_debug();
-            invalid(format!("its iss claim is not the issuer of any [[jwt]] entry, but '{name}'"))
-        })
+        let issuer = exact.or_else(|| self.issuers.iter().find(is_short));
+        issuer.ok_or_else(|| invalid("its iss claim is not the issuer of any [[jwt]] entry"))
     }
 
     /// Interprets the claims of a token that `key` has signed.

@@ -55,7 +55,7 @@ fn namespace_before_user<'a>(name: &'a str, user: &str) -> Option<&'a str> {
     let splits = name.match_indices(':').map(|(at, _)| (&name[..at], &name[at + 1..]));
     let mut splits = std::iter::once(("/", name)).chain(splits);
     let own = splits.find(|(_, rest)| user.ends_with(rest) && rest.contains(':'));
-    own.map(|it| it.0).or((name.matches(':').count() > 1).then_some("/"))
+    own.map(|it| it.0).or(name.starts_with("system:serviceaccount:").then_some("/"))
 }
 
 async fn authenticate(

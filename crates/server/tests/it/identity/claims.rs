@@ -52,6 +52,7 @@ fn scopes_come_from_several_claims_and_ignored_ones_are_logged() {
         ("scope_prefix = ''", json!({"scope": "read:*/*"}), None),
         ("", json!({"scope": "courant.read:*/*/key"}), Some("cannot limit routing keys")),
         ("", json!({"scope": "courant.read:*/{team}*"}), Some("its variable is missing")),
+        ("", json!({"scope": "courant.write:*/{a}*", "a": "am"}), Some("match amq.default")),
         ("", json!({"scope": "courant.read:%00/*"}), Some("must have the form")),
     ] {
         site.reload(&configuration(&entry(keys)));

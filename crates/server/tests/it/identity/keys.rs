@@ -166,7 +166,7 @@ fn failed_fetches_are_a_problem_but_fail_no_health_check() {
     let explained = done(&site, "courant health; courant explain");
     assert!(explained.contains("cannot be fetched, so its JWTs will be denied in"), "{explained}");
     assert!(site.count("courant_jwt_key_fetch_failures_total{issuer=") > 0);
-    assert!(site.metric("courant_jwt_key_age_seconds{issuer=") > 0.0);
+    until("the keys age", || site.metric("courant_jwt_key_age_seconds{issuer=") > 0.0);
     assert_eq!(site.count("courant_jwt_keys{issuer="), 1);
     provider.publish(&[&provider.key]);
     site.reload(&configuration(&provider.entry("")));
@@ -184,7 +184,7 @@ fn failed_logins_are_counted_and_explained_with_the_user_and_the_reason() {
     for (login, user, kind, reason) in [
         (ann, "\"ann\"", "disabled-user", "the user is disabled"),
         (expired, "\"joe\"", "expired-token", "it has expired"),
-        (provider.token(&json!({"aud": "other"})), "\"joe\"", "invalid-jwt", "but other"),
+        (provider.token(&json!({"aud": "other"})), "\"joe\"", "invalid-jwt", "claim is other"),
     ] {
         assert_eq!(login.outcome(at), "bad-credentials");
         assert_eq!(site.count(&format!("courant_login_failures_total{{reason=\"{kind}\"")), 1);
@@ -195,6 +195,8 @@ fn failed_logins_are_counted_and_explained_with_the_user_and_the_reason() {
             "{explained}"
         );
     }
+    assert_eq!(super::Login::token("", "eyJ..").outcome(at), "bad-credentials");
+    assert!(done(&site, "courant explain").contains("claim is other"));
     assert!(run(&site, "bob", "courant explain").stdout.starts_with("No problems"));
     let token = done(&site, "courant token create bob --name short --expires 3s");
     let token = super::Login::token("bob", token.trim());

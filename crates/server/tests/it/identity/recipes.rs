@@ -101,8 +101,8 @@ fn cognito() {
 fn google() {
     let (provider, email) = (Provider::start(), "mailer@PROJECT.iam.gserviceaccount.com");
     let user = json!({"iss": provider.issuer.strip_prefix("http://"), "aud": "DASHBOARD_ID",
-        "sub": "107", "email": "kim@example.com", "email_verified": true, "hd": "example.com"});
-    let service = json!({"aud": "courant", "azp": "108", "sub": "108", "email": email});
+        "sub": "USER_ID", "email": "kim@example.com", "email_verified": true, "hd": "example.com"});
+    let service = json!({"aud": "courant", "azp": "1", "sub": "SERVICE_ID", "email": email});
     let name = format!("sso-{email}");
     check(
         "Google",

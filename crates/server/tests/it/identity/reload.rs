@@ -57,6 +57,7 @@ fn a_key_keeps_its_connections_with_new_fields_and_at_a_new_url() {
     // After a restart, the keys from another place would not count either.
     provider.stop();
     site.reload(&configuration(&provider.entry("")));
+    site.await_log(&["cannot fetch the keys"]);
     consumers.assert_closed(Instant::now());
 }
 
