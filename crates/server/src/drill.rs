@@ -9,7 +9,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
 
 use anyhow::{Context, ensure};
-use courant::backup::DRILL_FILE;
+use courant::backup::{DRILL_FILE, raise_drill_format};
 use courant_cluster::{ClusterOptions, Secret, is_member, shard_directory};
 
 use crate::shards::{self, Shards};
@@ -37,6 +37,18 @@ pub(crate) fn fill<T>(
     as_drill: bool,
     write: impl FnOnce() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
+    let write = || -> anyhow::Result<T> {
+        // No broker starts without shard 0, so its format protects the other shards too.
+        let has_first_shard = || data.join("manifest").exists();
+        let (is_new, written) = (!has_first_shard(), write());
+        if is_new && has_first_shard() && is_drill(data) {
+            let raised = raise_drill_format(data);
+            if written.is_ok() {
+                raised?;
+            }
+        }
+        written
+    };
     if has_data(data) {
         ensure!(
             !as_drill || is_drill(data),

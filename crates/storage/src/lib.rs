@@ -57,5 +57,5 @@ pub use wal::{
     Backup, Check, CheckError, Checked, Fault, Gap, Outcome, Seal, Seen, SegmentSeen, SetAside,
     Span, Verified, Witness,
 };
-pub use wal::{CLUSTER_DIRECTORY, FORMAT_VERSION, is_wal_file, repair_body};
+pub use wal::{CLUSTER_DIRECTORY, FORMAT_VERSION, is_wal_file, raise_format, repair_body};
 pub use wal::{Defect, Progress, Recovered, RottenBody, TornTail, Wal, WalOptions};

@@ -245,6 +245,11 @@ pub trait Store: Send + Sync {
         None
     }
 
+    /// Returns false if another node with a copy of this store may be unable to read a format.
+    fn supports_format(&self, _format: u32) -> bool {
+        true
+    }
+
     /// Reports corruption before the caller works around it. A store that gets its data repaired
     /// from another copy returns a temporary error, and the caller must then change nothing.
     fn report_corruption(&self, _cause: &str) -> Result<(), ReadError> {

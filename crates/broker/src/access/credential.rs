@@ -152,7 +152,7 @@ pub(crate) struct PasswordCheck(Arc<Check>);
 /// hexadecimal. Such a hash is easy to brute-force, so new passwords get a stronger one.
 const RABBITMQ: &str = "rabbitmq-sha256:";
 /// The prefix of such a hash with SHA-512.
-const RABBITMQ_512: &str = "rabbitmq-sha512:";
+pub(crate) const RABBITMQ_512: &str = "rabbitmq-sha512:";
 
 /// The prefixes of Mosquitto hashes. `$7$ROUNDS$SALT$HASH` is PBKDF2 with HMAC-SHA-512, and the
 /// older `$6$SALT$HASH` is the SHA-512 of password and salt.

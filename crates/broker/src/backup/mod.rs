@@ -22,6 +22,8 @@ mod write;
 pub use about::ShardLabel;
 pub use archive::{Archive, Series};
 pub use error::BackupError;
+#[doc(hidden)]
+pub use restore::raise_drill_format;
 pub use restore::{Restored, restore, restore_from, skip_ids, skip_ids_of_shard};
 pub use write::{Backup, Progress, Started, Written};
 

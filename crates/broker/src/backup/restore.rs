@@ -9,8 +9,8 @@ use super::about::{About, STREAM};
 use super::archive::{Archive, LAST};
 use super::error::{BackupError, failed};
 use super::write::{Progress, STEP_BYTES};
-use crate::log::skip;
-use courant_storage::{ClockReading, OpenError, RealDisk, Wal};
+use crate::log::{EXTENDED_FORMAT, skip};
+use courant_storage::{ClockReading, OpenError, RealDisk, Wal, raise_format};
 use std::fs;
 use std::io::{self, Read, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, lchown};
@@ -90,6 +90,12 @@ pub fn skip_ids(folder: &Path) -> Result<(), BackupError> {
 /// Like [`skip_ids`], for one of several shards, whose IDs have to stay within its own range.
 pub fn skip_ids_of_shard(folder: &Path, shard: u16) -> Result<(), BackupError> {
     skip_in(folder, Some(shard))
+}
+
+/// Keeps releases that do not support drills from opening a directory.
+pub fn raise_drill_format(folder: &Path) -> Result<(), BackupError> {
+    let raised = RealDisk::new(folder).and_then(|disk| raise_format(&disk, EXTENDED_FORMAT));
+    raised.map_err(failed("raising the storage format of", folder))
 }
 
 fn skip_in(folder: &Path, shard: Option<u16>) -> Result<(), BackupError> {

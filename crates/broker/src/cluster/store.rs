@@ -275,6 +275,10 @@ impl Store for ReplicatedStore {
         self.wal().heads(lane, (next, last), visit)
     }
 
+    fn supports_format(&self, format: u32) -> bool {
+        self.shared.peers.check_format(format).is_ok()
+    }
+
     fn report_corruption(&self, cause: &str) -> Result<(), ReadError> {
         Err(self.shared.corrupt(cause))
     }

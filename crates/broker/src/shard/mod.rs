@@ -10,6 +10,7 @@
 pub(crate) mod ack_batch;
 pub(crate) mod apply;
 pub(crate) mod damage;
+pub(crate) mod extended;
 mod health;
 pub(crate) mod local_log;
 mod lock;
@@ -30,6 +31,7 @@ use crate::delivery::live_router::Router;
 use crate::delivery::outbox::{LiveWait, Outbox, Owner};
 use crate::delivery::route_versions::Counters;
 use crate::limits::LIVE_WAIT_MS;
+use crate::log::EXTENDED_FORMAT;
 use crate::log::codec::{self, Form};
 use crate::memory::account::MemoryBounds;
 use crate::memory::pool::Pools;
@@ -37,6 +39,7 @@ use crate::message::confirm::ConfirmLevel;
 use crate::options::quota::Limits;
 use crate::platform::threads::Wakeup;
 use crate::push::registry::Registry;
+use crate::shard::extended::is_extended;
 use crate::shard::state::State;
 use crate::sharding::partition::Partition;
 use crate::sharding::topology::lease::Routing;
@@ -248,6 +251,9 @@ impl Shard {
     ) {
         let form = Form::of(record);
         open.needs_folder_version(form.folder);
+        if is_extended(record) && self.store.supports_format(EXTENDED_FORMAT) {
+            open.needs_folder_version(EXTENDED_FORMAT);
+        }
         let head = |out: &mut Vec<u8>| codec::encode(record, out);
         open.push_with(self.meta(form, seq), head, |out| out.extend_from_slice(body));
     }

@@ -11,13 +11,14 @@ use crate::net::messages::{Hello, Method};
 use crate::options::normalize;
 use courant::cluster::{Layout, SHARDS_MAX};
 use courant::{Refusal, Refused};
-use courant_storage::FORMAT_VERSION;
 use openraft::BasicNode;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
+/// The storage format that added shards need.
+const LAYOUT_FORMAT: u32 = 13;
 const POLL: Duration = Duration::from_millis(50);
 /// The longest wait for the result of a request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -129,7 +130,7 @@ pub(super) async fn add_shards(core: &Arc<Core>, count: u16) -> Result<(), Refus
         return Err(conflict(&format!("shards cannot be removed, so the number must be {range}")));
     } else if layout.wanted < count {
         let differs = |it: &Hello| {
-            it.format < FORMAT_VERSION || it.replicas != u32::from(core.options.replicas)
+            it.format < LAYOUT_FORMAT || it.replicas != u32::from(core.options.replicas)
         };
         let reports = growth::fresh_reports(core).await.map_err(|it| conflict(&it))?;
         if let Some(Hello { address, .. }) = reports.into_iter().find(differs) {

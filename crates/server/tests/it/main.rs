@@ -47,6 +47,7 @@ mod error_texts;
 mod explain;
 mod first_start;
 mod follow;
+mod format_14;
 mod grpc;
 mod guides;
 mod http;

@@ -93,6 +93,15 @@ impl Copies {
     }
 }
 
+/// Durably raises the format version of a directory that no broker has open.
+pub fn raise_format(disk: &dyn Disk, version: u32) -> io::Result<()> {
+    let (mut copies, mut manifest, _) = Copies::read(disk).map_err(io::Error::other)?;
+    if !manifest.raise_version(version) {
+        return Ok(());
+    }
+    copies.replace(disk, &manifest, false).map_err(io::Error::other)
+}
+
 fn refused(found: &[Found]) -> OpenError {
     let version = found.iter().find_map(|(read, _)| match read {
         Err(ManifestFault::Newer(found)) => {

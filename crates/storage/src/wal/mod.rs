@@ -62,6 +62,7 @@ pub use backup::{Backup, Seal, Verified};
 pub use check::{
     Check, CheckError, Checked, Fault, Gap, Outcome, Seen, SegmentSeen, Span, Witness,
 };
+pub use copies::raise_format;
 pub use defect::Defect;
 pub use folder::{CLUSTER_DIRECTORY, is_wal_file};
 pub use manifest::FORMAT_VERSION;

@@ -11,6 +11,7 @@ use crate::admin::convert::input;
 use crate::error::Refused;
 use crate::platform::threads;
 use crate::session::Session;
+use crate::shard::extended;
 use crate::stats::audit::Audit;
 use changes::Changes;
 use courant_engine::{ACCOUNTS_FORMAT, Account, Definition, Operation, Record, Refusal};
@@ -99,6 +100,7 @@ async fn change(session: &mut Session, mut request: Request) -> Result<Answer, R
             check(ACCOUNTS_FORMAT)
                 .map_err(|it| Refused::new(Refusal::ClusterConflict, failed(it)))?;
         }
+        extended::check_users(&shard, &entries)?;
         let mut audit = Audit::new(&session.reporter.party);
         audit.add(
             entries

@@ -1,0 +1,63 @@
+//! Format 14, which adds values to the fields of existing records.
+//!
+//! Release 0.4.0 can decode these records, so a cluster that may have such a member writes them
+//! without raising its format. [`check_users`] rejects the values that are not safe to ignore.
+
+use crate::access::credential::RABBITMQ_512;
+use crate::access::stored::USER;
+use crate::access::table::UserRecord;
+use crate::access::tags::TagsAndLimits;
+use crate::error::Refused;
+use crate::log::EXTENDED_FORMAT;
+use crate::shard::Shard;
+use courant_engine::{Account, Definition, POLICIES, Record, Refusal};
+
+/// Returns true if a record has a value of this format.
+pub(crate) fn is_extended(record: &Record<'_>) -> bool {
+    match record {
+        Record::QueueDeclared { policies, .. } | Record::QueueChanged { policies, .. } => {
+            POLICIES.iter().any(|setting| setting.was_changed(policies))
+        }
+        // Quotes within a JSON string are escaped, so only the key can match.
+        Record::ScheduleSet { definition, .. } => definition.contains(r#","reached_ms":"#),
+        Record::Defined(definition) => match &**definition {
+            Definition::Accounts(_, entries) => users(entries).any(|(_, user)| {
+                features(&user).contains(&true) || user.tokens.iter().any(|it| it.name.is_empty())
+            }),
+            _ => false,
+        },
+        _ => false,
+    }
+}
+
+/// Fails if a user gains a hash that a member cannot verify, or a limit that it would not enforce.
+/// A user who has one already can always be changed, so that its access can be revoked.
+pub(crate) fn check_users(shard: &Shard, entries: &[Account]) -> Result<(), Refused> {
+    let Some(check) = shard.pushes.format_check.get() else { return Ok(()) };
+    let Err(cause) = check(EXTENDED_FORMAT) else { return Ok(()) };
+    for (name, user) in users(entries) {
+        let old = shard.authenticator().directory().user(name).map(|it| features(&it.record));
+        let what = match (old.unwrap_or_default(), features(&user)) {
+            ([false, _], [true, _]) => "a SHA-512 password hash",
+            ([_, false], [_, true]) => "a limit",
+            _ => continue,
+        };
+        let text = format!("cannot store {what} for user \"{name}\": {cause}");
+        return Err(Refused::new(Refusal::ClusterConflict, text));
+    }
+    Ok(())
+}
+
+/// Returns whether a user has a SHA-512 hash from `RabbitMQ`, and whether it has limits.
+fn features(user: &UserRecord) -> [bool; 2] {
+    [
+        user.password_hash.as_deref().is_some_and(|it| it.starts_with(RABBITMQ_512)),
+        !TagsAndLimits::parse(user.tags.as_deref()).limits.is_empty(),
+    ]
+}
+
+fn users(entries: &[Account]) -> impl Iterator<Item = (&str, UserRecord)> {
+    entries.iter().filter_map(|(key, json)| {
+        Some((key.strip_prefix(USER)?, serde_json::from_str(json.as_deref()?).ok()?))
+    })
+}
