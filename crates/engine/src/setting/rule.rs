@@ -281,7 +281,10 @@ impl Compiled {
             return None;
         }
         let owner = role.owning_queue(name).filter(|_| !own.follows_rabbitmq());
-        let is_for_owner = owner.is_some_and(|it| self.pattern.matches(it));
+        // A pattern that only excludes the owner, such as `^(?!pay$)`, is not meant for this queue
+        // either. Unlike `/dead$` or `^pay/`, it also matches with an arbitrary suffix.
+        let is_for_owner = owner
+            .is_some_and(|it| self.pattern.matches(it) || self.pattern.matches(&format!("{it}zq")));
         let is_server_named = name.starts_with('$');
         if !self.rule.is_operator && is_server_named {
             return None;

@@ -242,3 +242,23 @@ fn a_warning_causes_no_denial() {
     assert!(stderr.contains("not routed to any queue"), "{stderr}");
     assert_eq!(site.count("courant_denials_total"), 0);
 }
+
+#[test]
+fn a_policy_that_excludes_a_queue_skips_its_dead_letters_and_results() {
+    for flag in ["", " --operator"] {
+        let broker = Broker::start();
+        broker
+            .client()
+            .lines(&format!("{PAY}\nDECLARE queue:pay/dead\nDECLARE queue:tmp"))
+            .unwrap();
+        for (pattern, expected) in [
+            ("^(?!pay$)", [false, false, true]),
+            ("^pay/", [true, true, false]),
+            ("/dead$", [true, false, false]),
+        ] {
+            broker.done(&format!("policy set idle {pattern} expires=1h{flag}"));
+            let expires = |queue| show(&broker, queue)["expires"] == 3_600_000;
+            assert_eq!(["pay/dead", "pay/results", "tmp"].map(expires), expected, "{pattern}");
+        }
+    }
+}
