@@ -109,6 +109,8 @@ pub use message::envelope::FirstId;
 pub use message::envelope::{encode_properties, split_properties};
 pub use options::Options;
 pub use options::quota::Limits;
+#[doc(hidden)]
+pub use push::DRILL as DRILL_NOTICE;
 pub use schedule::calendar::Calendar;
 pub use schedule::{Missed, ScheduleChange, ScheduleMessage, ScheduleReport};
 pub use session::Session;

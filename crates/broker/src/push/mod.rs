@@ -56,5 +56,6 @@ pub const RESPONSES_MAX: usize = 10;
 pub const RESPONSE_TEXT_BYTES_MAX: usize = 200;
 
 /// How a restore drill describes itself.
-pub(crate) const DRILL: &str = "this broker is a restore drill, so it runs no push subscriptions \
-                                or outbox relays: to end the drill, use `courant activate`";
+#[doc(hidden)]
+pub const DRILL: &str = "this broker is a restore drill, so it runs no push subscriptions \
+                         or outbox relays: to end the drill, use `courant activate`";

@@ -104,14 +104,17 @@ fn a_drill_changes_nothing_outside_itself_until_it_is_activated() {
     }
     assert_eq!(bodies(&connect(&server).drain("orders").unwrap()), ["old"]);
     site.fails("courant activate --data copy", "Stop it first");
-    site.fails("courant backup series/ --data copy", "it is a drill");
+    for to in ["series/", "drill.tar", "-"] {
+        site.fails(&format!("courant backup {to} --data copy"), "it is a drill");
+    }
+    run(&server, "health").success().unwrap();
     server.stop().unwrap();
     assert_eq!((site.app.pending(), site.hook.count()), (Some(1), 0));
     assert!(outside.accept().is_err());
     assert!(!root.join("store.db").exists() && !root.join("audit.log").exists());
     site.fails("COURANT_DATA=copy courant serve --config shared.toml", "pass it with --data");
 
-    assert!(site.done("courant activate --data copy").contains("activated"));
+    assert!(site.done("courant activate --data copy").contains("if storage.url is set"));
     assert!(site.done("courant activate --data copy").contains("already active"));
     site.assert_copy_works();
 }

@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::cli::cmd::copy;
 use crate::cli::folder_report::print_either;
 use crate::serve::descriptors;
-use crate::{drill, shards};
+use crate::{drill, shards, shell};
 
 const HELP: &str = "\
 Stop the drill's broker and the original one first. From its next start, the
@@ -54,7 +54,10 @@ impl Activate {
             drill::activate(data).with_context(|| format!("cannot activate {name}"))?;
             format!(
                 "activated {name}. From its next start, the broker runs its push subscriptions and \
-                 uses all of its configuration, including outboxes\n"
+                 uses all of its configuration, including outboxes\n\
+                 if storage.url is set, the broker uses that database and ignores this directory. \
+                 Unset it, or point it to an empty database and first run: courant copy {} URL\n",
+                shell::path(data)
             )
         } else {
             format!("{name} is already active\n")

@@ -148,7 +148,10 @@ impl Health {
         let problems = tokio::time::timeout(LOGIN_WITHIN, async {
             let session = Session::open(&self.endpoint, "courant health").await?;
             let request = Request::Overview { sort: Some("ready".to_owned()), count: Some(0) };
-            anyhow::Ok(expect_answer!(Overview, session.admin(request).await?)?.problems)
+            let mut problems = expect_answer!(Overview, session.admin(request).await?)?.problems;
+            // A drill is healthy, as it is for `/readyz`.
+            problems.retain(|it| !it.ends_with(courant::DRILL_NOTICE));
+            anyhow::Ok(problems)
         });
         let timed_out = |_| Err(anyhow!("no response within {} seconds", LOGIN_WITHIN.as_secs()));
         let is_denied = |error: &anyhow::Error| {

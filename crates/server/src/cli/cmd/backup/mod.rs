@@ -90,10 +90,11 @@ impl Backup {
         let (data, config) = (self.data(&sources)?, sources.file());
         descriptors::raise_limit();
         shards::reject_part(&data)?;
-        if self.is_series() && crate::drill::is_drill(&data) {
+        if crate::drill::is_drill(&data) {
             bail!(
-                "cannot add {} to a series of backups: it is a drill, and a restore would take it \
-                 for the latest state. Back it up to a file in another directory",
+                "cannot back up {}: it is a drill, and a restore would take its data for \
+                 production's. Back up the original broker instead. To keep the drill, stop it and \
+                 copy its directory",
                 data.display()
             );
         }
