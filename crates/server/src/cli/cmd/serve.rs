@@ -141,6 +141,8 @@ fn load(sources: &Sources) -> Result<Config, Faults> {
     let mut config = sources.load()?;
     if drill::is_drill(&config.settings.data) {
         config.isolate()?;
+    } else {
+        config.check_storage_variable(&sources.environment)?;
     }
     Ok(config)
 }

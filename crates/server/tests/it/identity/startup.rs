@@ -116,10 +116,13 @@ fn an_empty_variable_stops_only_a_new_broker() {
         relaunch(&broker, &format!("[storage]\nurl = \"{url}\"\n")).with("SHOP_DB", &"")
     };
     assert_stops(&launch("${SHOP_DB}"), cause);
+    let direct = relaunch(&broker, "").with("COURANT_STORAGE_URL", &"");
+    assert_stops(&direct, "COURANT_STORAGE_URL is empty");
     assert!(!broker.data().exists());
     let log = launch("${SHOP_DB:-}").with("COURANT_AUDIT_FILE", &"").start().unwrap().stop();
     let log = log.unwrap().stderr;
     assert!(!log.contains("SHOP_DB") && log.contains("COURANT_AUDIT_FILE is empty"), "{log}");
+    relaunch(&broker, "").with("COURANT_STORAGE_URL", &"").start().unwrap().stop().unwrap();
     let server = launch("${SHOP_DB}").start().unwrap();
     until("it warns", || server.stderr().contains(cause));
     reload(&server, "configuration: reloaded");
