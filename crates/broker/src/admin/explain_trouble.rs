@@ -1,7 +1,8 @@
 //! Describes the troubles that the diagnosis finds, each with a safe next step.
 
 use crate::admin::convert::object::message_id;
-use crate::admin::explain::{Finding, duration, plural, quoted};
+use crate::admin::explain::{Finding, LOOKED_AT_MAX, duration, plural, quoted};
+use crate::admin::list::{Collection, Item, ListRequest};
 use crate::admin::overview::{STUCK_MAX, SortBy, Stuck};
 use crate::error::Refused;
 use crate::jobs::sample::diagnosis::{Outcomes, Trouble};
@@ -24,6 +25,7 @@ impl Session {
         }
         all.extend(overview.problems.iter().map(|it| Finding::new(format!("Broker: {it}."), "")));
         all.extend(self.explain_logins());
+        all.extend(Box::pin(self.explain_schedules()).await);
         for Stuck { queue, finding: Finding { sentence, command } } in &overview.stuck {
             all.push(Finding::new(format!("{queue}: {sentence}"), command));
         }
@@ -35,6 +37,36 @@ impl Session {
             all.push(Finding::new(sentence, ""));
         }
         Ok(all)
+    }
+
+    /// Describes the blocked schedules that this session may inspect.
+    async fn explain_schedules(&mut self) -> Vec<Finding> {
+        let (mut all, mut after) = (Vec::new(), None::<String>);
+        loop {
+            let mut wanted = ListRequest::new(Collection::Schedules);
+            (wanted.after, wanted.count) = (after.as_deref(), LOOKED_AT_MAX);
+            let page = match self.merged_list(&wanted).await {
+                Ok(merged) => merged.value,
+                Err(Refused { sentence, .. }) => {
+                    all.push(Finding::new(format!("Cannot list the schedules: {sentence}."), ""));
+                    return all;
+                }
+            };
+            for entry in page.entries {
+                let Item::Schedule(it) = entry.item else { continue };
+                let Some(problem) = it.problem.as_ref().filter(|_| !it.paused) else { continue };
+                if all.len() == STUCK_MAX {
+                    all.push(Finding::new("More schedules are blocked.", ""));
+                    return all;
+                }
+                let sentence = format!("The schedule {:?} is blocked: {problem}.", it.name);
+                all.push(Finding::new(sentence, ""));
+            }
+            after = page.next;
+            if after.is_none() {
+                return all;
+            }
+        }
     }
 
     /// Returns the current state of a queue of this shard, with its recent past.

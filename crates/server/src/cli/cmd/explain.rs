@@ -15,7 +15,7 @@ use crate::visible::one_line;
 
 const HELP: &str = "\
 Without DEST, the command lists the problems of the cluster and the broker, and the
-stuck queues of the namespace.
+stuck queues and blocked schedules of the namespace.
 
 For a queue, the command explains what its messages, consumers and publishers are
 waiting for. With MSG_ID, it explains the state of that message. For a topic or

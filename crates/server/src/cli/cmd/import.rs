@@ -1,6 +1,6 @@
 //! `courant import`: imports the configuration or definitions of another broker.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::HashSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -10,6 +10,7 @@ use courant::access::Networks;
 use courant_wire::admin::{Collection, List, Policy, Request};
 
 use crate::cli::cmd::access::import::{self as store, Replace, RoleConflict};
+use crate::cli::cmd::push::is_unsupported;
 use crate::cli::endpoint::Endpoint;
 use crate::cli::folder_report::{plural, print, warn};
 use crate::cli::progress::Progress;
@@ -98,6 +99,10 @@ pub(crate) struct Rabbitmq {
     #[command(flatten)]
     replace: Replace,
 
+    /// Replace existing policies that differ from the file. This can delete messages
+    #[arg(long)]
+    replace_policies: bool,
+
     /// Only report what would be imported, with the policies of each queue
     #[arg(long)]
     dry_run: bool,
@@ -127,8 +132,14 @@ impl Mosquitto {
         if !self.store {
             return print(&text);
         }
-        let mut rest =
-            store::configuration(&self.endpoint, &text, &self.replace, self.dry_run).await;
+        let mut rest = store::configuration(
+            &self.endpoint,
+            &text,
+            &HashSet::new(),
+            &self.replace,
+            self.dry_run,
+        )
+        .await;
         if let Err(error) = &mut rest
             && let Some(conflict) = error.downcast_mut::<RoleConflict>()
         {
@@ -165,6 +176,7 @@ impl Rabbitmq {
                  add --namespace {argument}"
             ));
         }
+        self.check_policies(&plan).await?;
         let (configuration, without) = users::configuration(&definitions, self.store);
         plan.left_out.extend(without);
         if let Some(file) = &self.users {
@@ -173,7 +185,11 @@ impl Rabbitmq {
             }
         } else if self.store {
             let (endpoint, replace) = (&self.endpoint, &self.replace);
-            match store::configuration(endpoint, &configuration, replace, self.dry_run).await {
+            let plaintext = definitions.users.iter().filter(|it| it.password.is_some());
+            let plaintext = plaintext.map(|it| it.name.as_str()).collect();
+            let stored =
+                store::configuration(endpoint, &configuration, &plaintext, replace, self.dry_run);
+            match stored.await {
                 // A dry run also works without a broker.
                 Err(error) if self.dry_run => warn(&format!("--store would fail: {error:#}")),
                 stored => drop(stored?),
@@ -188,9 +204,7 @@ impl Rabbitmq {
         if self.dry_run {
             plan.policies.append(&mut plan.without_policy);
         } else {
-            let before = self.policies(&plan).await;
             self.carry_out(&mut plan).await?;
-            warn_of_replaced(&before, &self.policies(&plan).await);
         }
         self.report(&plan)?;
         let rejected = plural(plan.refused.len() as u64, "definition", "definitions");
@@ -222,11 +236,10 @@ impl Rabbitmq {
         Ok(definitions)
     }
 
-    /// Returns the broker's policies in the namespaces for which the plan has any.
-    async fn policies(&self, plan: &Plan) -> Policies {
-        let steps = plan.steps.iter().filter(|it| it.is_policy());
-        let mut all = Policies::new();
-        for namespace in steps.map(|it| &it.namespace).collect::<BTreeSet<_>>() {
+    /// Names the policies that the plan would change, and fails unless that is permitted.
+    async fn check_policies(&self, plan: &Plan) -> anyhow::Result<()> {
+        let mut count = 0;
+        for (namespace, new) in &plan.new_policies {
             let endpoint = self.endpoint.in_namespace(namespace);
             // The namespace may not exist yet. The steps report any other error.
             let Ok(session) = Session::open(&endpoint, "courant import").await else { continue };
@@ -234,15 +247,35 @@ impl Rabbitmq {
                 Request::List(List { what: Collection::Policies, after, ..List::default() })
             };
             let found = session.all(list, |answer| expect_answer!(Policies, answer)).await;
-            for Policy { name, operator, pattern, priority, settings, .. } in
-                found.unwrap_or_default()
-            {
-                let settings = serde_json::to_string(&settings).unwrap_or_default();
-                let text = format!("the pattern {pattern:?}, priority {priority} and {settings}");
-                all.insert((namespace.clone(), name, operator), text);
+            if found.as_ref().is_err_and(is_unsupported) {
+                warn("the broker is too old to report the policies that the import replaces");
+                break;
+            }
+            let cannot = || format!("cannot list the policies in namespace {namespace:?}");
+            for old in found.with_context(cannot)? {
+                let Some(new) = new.get(&(old.name.clone(), old.operator)) else { continue };
+                let (before, after) = (effect(&old), effect(new));
+                if before != after {
+                    count += 1;
+                    let kind = if old.operator { "operator policy" } else { "policy" };
+                    warn(&format!(
+                        "the file changes the {kind} {:?} in namespace {namespace:?} from {before} \
+                         to {after}",
+                        old.name
+                    ));
+                }
             }
         }
-        all
+        if count > 0 && !self.replace_policies {
+            let reason = format!(
+                "the file changes {}, which can delete messages. Update the policies in the file, \
+                 or add --replace-policies if the change is intended",
+                plural(count, "existing policy", "existing policies")
+            );
+            ensure!(self.dry_run, "nothing was imported, because {reason}");
+            warn(&format!("the import would fail, because {reason}"));
+        }
+        Ok(())
     }
 
     /// Sends the commands, with one session per namespace. A rejected command is recorded and does
@@ -318,15 +351,16 @@ impl Rabbitmq {
     }
 }
 
-/// The descriptions of policies by namespace, name, and whether they are operator policies.
-type Policies = BTreeMap<(String, String, bool), String>;
-
-fn warn_of_replaced(before: &Policies, after: &Policies) {
-    for (key @ (namespace, name, _), old) in before {
-        if after.get(key).is_some_and(|new| new != old) {
-            warn(&format!("replaced the policy {name:?} in namespace {namespace:?}. It had {old}"));
-        }
+/// Returns the parts of a policy that determine its effect.
+fn effect(policy: &Policy) -> serde_json::Value {
+    let Policy { pattern, apply_to, priority, settings, alternate, .. } = policy;
+    let mut effect = serde_json::json!({
+        "pattern": pattern, "apply_to": apply_to, "priority": priority, "settings": settings,
+    });
+    if let Some(alternate) = alternate {
+        effect["alternate"] = alternate.as_str().into();
     }
+    effect
 }
 
 /// Creates a file that only its owner can read. Fails if it exists.

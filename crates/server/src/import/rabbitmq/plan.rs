@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use courant::ExchangeKind;
 use courant_protocols::amqp::{queue_policies, vhost_metadata};
+use courant_wire::admin::Policy;
 use courant_wire::text::{DestinationKind, Line, request};
 use serde_json::{Map, Value, json};
 
@@ -48,6 +49,8 @@ pub(crate) struct Plan {
     pub(crate) left_out: Vec<String>,
     /// The definitions that the broker rejected.
     pub(crate) refused: Vec<String>,
+    /// The policies to store, by namespace, and then by name and whether they are an operator's.
+    pub(crate) new_policies: BTreeMap<String, BTreeMap<(String, bool), Policy>>,
     /// The policies that apply to each queue.
     pub(crate) policies: Vec<String>,
     /// The queues to which no policy applies, in the same format.
@@ -74,6 +77,8 @@ impl Plan {
         for policy in &policies.all {
             let what = (POLICIES, format!("policy {}", policy.rule.name));
             plan.add(&policy.vhost, what, |out| *out = policy.command());
+            let key = (policy.rule.name.clone(), policy.rule.is_operator);
+            plan.new_policies.entry(policy.vhost.clone()).or_default().insert(key, policy.listed());
         }
         for exchange in definitions.exchanges.iter().filter(|it| !it.name.starts_with("amq.")) {
             plan.exchange(exchange);

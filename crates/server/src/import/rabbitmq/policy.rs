@@ -76,6 +76,14 @@ impl Converted {
         converted
     }
 
+    /// Returns the policy as the broker will list it.
+    pub(super) fn listed(&self) -> courant_wire::admin::Policy {
+        let mut rule = self.rule.clone();
+        // The definition has only valid keys.
+        let _ = define_policy(&mut rule, &self.definition);
+        courant::convert::object::policy(&rule)
+    }
+
     /// Returns the command that creates the policy.
     pub(super) fn command(&self) -> Vec<u8> {
         let (rule, mut out) = (&self.rule, Vec::new());

@@ -50,14 +50,11 @@ fn a_second_mosquitto_import_leaves_the_roles_of_the_first() {
 #[test]
 fn a_rabbitmq_import_keeps_what_an_administrator_has_changed() {
     let (site, import) = (site(""), "import rabbitmq export.json --store");
-    let mut export = definitions("monitoring");
-    export["policies"] =
-        json!([{"vhost": "/", "name": "p", "pattern": "a", "definition": {"max-length": 1}}]);
+    let export = definitions("monitoring");
     write(&site, "export.json", &export.to_string());
     prints(&site, import, &[]);
     done(&site, "echo new | courant user set ann --password-stdin");
-    done(&site, "courant policy set p a max-length=777");
-    prints(&site, import, &[r#"password of 1 user ("ann")"#, "replaced the policy", "777"]);
+    prints(&site, import, &[r#"password of 1 user ("ann")"#]);
     let logins = [Login::of("ann"), Login::password("ann", "new")];
     assert_eq!(logins.map(|it| it.outcome(site.addresses())), [DENIED, "ok"]);
     for (change, error) in [
@@ -177,4 +174,55 @@ fn replacing_a_role_or_the_roles_of_a_user_shows_the_old_ones() {
     assert!(!done(&site, &format!("{set}; {set}")).contains("warning"));
     prints(&site, "role set r --publish b", &["were: consume a"]);
     prints(&site, "user set ann --role monitor", &[r#"no longer has the role "r""#]);
+}
+
+#[test]
+fn an_import_changes_a_policy_only_on_request() {
+    let (site, import) = (site(""), "import rabbitmq export.json");
+    let definition = json!({"max-length": 1, "overflow": "drop-head", "expires": 9_000_000,
+        "dead-letter-exchange": "", "dead-letter-routing-key": "k", "alternate-exchange": "x"});
+    let export = json!({"queues": [{"name": "q", "durable": true}],
+        "policies": [{"name": "p", "pattern": "^q", "definition": definition}]});
+    write(&site, "export.json", &export.to_string());
+    done(&site, &format!("courant {import} && courant {import}"));
+    done(&site, "courant policy set p ^q max-length=777; seq 5 | courant pub q --lines");
+    fails(&site, ROOT, &format!("courant {import}"), "nothing was imported");
+    prints(&site, &format!("{import} --dry-run"), &["777", "would fail", "--replace-policies"]);
+    prints(&site, "show q --json", &[r#""ready":5"#]);
+    prints(&site, &format!("{import} --replace-policies"), &["777"]);
+    prints(&site, import, &[]);
+}
+
+#[test]
+fn an_import_takes_over_a_user_only_on_request() {
+    let (site, import) = (site(""), "courant import mosquitto d.conf --store");
+    mosquitto(&site, "d", "");
+    done(&site, import);
+    write(&site, "d", &format!("d:{}\n", password_hash("other")));
+    fails(&site, ROOT, import, r#"credentials of 1 existing user ("d")"#);
+    assert_eq!(Login::of("d").outcome(site.addresses()), "ok");
+    done(&site, &format!("{import} --replace-credentials"));
+    assert_eq!(Login::password("d", "other").outcome(site.addresses()), "ok");
+
+    let mut export = definitions("monitoring");
+    for (password, output) in [(PASSWORD, "created"), ("other", "keeps its login")] {
+        export["users"][0]["password"] = password.into();
+        write(&site, "export.json", &export.to_string());
+        prints(&site, "import rabbitmq export.json --store", &[output]);
+        assert_eq!(Login::of("ann").outcome(site.addresses()), "ok");
+    }
+}
+
+#[test]
+fn a_disabled_or_removed_owner_is_named_as_the_cause() {
+    for start in [Site::start, Site::at_follower] {
+        let site = start(&configuration(""));
+        done(&site, "courant user set o --role admin; courant user set x --role admin --disable");
+        done(&site, "courant declare topic:news");
+        done(&site, "courant schedule set s --cron '* * * * * *' --to topic:news --owner o");
+        fails(&site, ROOT, "courant user rm o --new-owner x", r#""x" is disabled"#);
+        done(&site, "courant user rm o");
+        let finding = r#"schedule "s" is blocked: access was revoked"#;
+        until(finding, || done(&site, "courant explain").contains(finding));
+    }
 }

@@ -128,7 +128,20 @@ pub(super) fn session_of_owner(
         return Err(Refused::bad_option("only a schedule or a push subscription has an owner"));
     }
     let principal = session.shard.authenticator().directory().principal(owner);
-    let principal = principal.ok_or_else(|| Refused::about(Refusal::NoSuchUser, owner))?;
+    let principal = principal.ok_or_else(|| {
+        let mut error = Refused::about(Refusal::NoSuchUser, owner);
+        if session
+            .shard
+            .authenticator()
+            .directory()
+            .user(owner)
+            .is_some_and(|it| it.record.disabled)
+        {
+            error.sentence =
+                format!("user {owner:?} is disabled. Choose another owner, or enable the user");
+        }
+        error
+    })?;
     // The request's own entry names the owner as its user.
     session.reporter.audit("delegate", format!("{USER}{owner}")).end(Ok(()))?;
     Ok(session.detached_as(Some(principal.of_client(&session.outbox.client.id)))?)

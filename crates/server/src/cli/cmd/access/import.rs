@@ -1,14 +1,14 @@
 //! Stores many users and roles. The broker checks all users before the first is stored.
 //!
 //! An import names what it replaces. It restores a revoked credential only if a flag asks for that.
-//! The import of another broker's users also needs a flag to change a role, or to give one to an
-//! existing user.
+//! The import of another broker's users also needs a flag to change a role, or to give an existing
+//! user a role or another password.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
 use courant_wire::admin::{Answer, MergedUser, NewUser, REQUEST_BYTES_MAX, Request, Role, User};
 
@@ -47,7 +47,7 @@ pub(crate) struct Replace {
     #[arg(long = "replace-roles", requires = "store")]
     roles: bool,
 
-    /// Let --store restore passwords that have been changed in the broker
+    /// Let --store replace the passwords of existing users, even with revoked ones
     #[arg(long = "replace-credentials", requires = "store")]
     credentials: bool,
 }
@@ -116,10 +116,12 @@ pub(in crate::cli::cmd) struct RoleConflict {
 }
 
 /// Stores the users and roles of a generated configuration. Returns the rest of it. It keeps the
-/// existing administrators, one of whom may be running the import.
+/// existing administrators, one of whom may be running the import. `plaintext` names the users
+/// whose hashes have a new salt on every run.
 pub(in crate::cli::cmd) async fn configuration(
     endpoint: &Endpoint,
     text: &str,
+    plaintext: &HashSet<&str>,
     replace: &Replace,
     dry_run: bool,
 ) -> anyhow::Result<String> {
@@ -138,6 +140,10 @@ pub(in crate::cli::cmd) async fn configuration(
     for admin in users.extract_if(.., |it| existing.get(&*it.name).is_some_and(is_admin)) {
         warn(&format!("user {:?} is already an administrator, and keeps its login", admin.name));
     }
+    if !replace.credentials {
+        let is_known = |name: &str| plaintext.contains(name) && existing.contains_key(name);
+        users.iter_mut().filter(|it| is_known(&it.name)).for_each(keep_login);
+    }
     let session = open(endpoint).await?;
     // The broker would reject the roles that it does not have yet.
     let mut without_roles = users.clone();
@@ -149,6 +155,9 @@ pub(in crate::cli::cmd) async fn configuration(
     let (widened, narrowed) = reassigned(&users, &existing);
     if !replace.roles {
         check_roles(&changed, &widened)?;
+    }
+    if !replace.credentials {
+        check_credentials(&merged)?;
     }
     for (_, roles) in batches(&roles) {
         session.admin(Request::ImportUsers { roles, users: Vec::new(), dry_run }).await?;
@@ -203,6 +212,30 @@ fn check_roles(changed: &[&str], widened: &[&str]) -> Result<(), RoleConflict> {
         return Ok(());
     }
     Err(RoleConflict { effects: found.join(" and "), advice: "" })
+}
+
+fn keep_login(user: &mut NewUser) {
+    user.password_hash = None;
+    warn(&format!(
+        "user {:?} already exists, and keeps its login. To set the file's password, add \
+         --replace-credentials",
+        user.name
+    ));
+}
+
+/// Fails if a login would change. The broker cannot tell a new password from an outdated one, or
+/// from that of another broker's user with the same name.
+fn check_credentials(merged: &[MergedUser]) -> anyhow::Result<()> {
+    let is_login = |it: &String| it == "password" || it == "tokens";
+    let changed = merged.iter().filter(|it| it.replaced.iter().any(is_login));
+    let names: Vec<_> = changed.map(|it| it.name.as_str()).collect();
+    ensure!(
+        names.is_empty(),
+        "nothing was imported, because the import would replace the credentials of {}. Rename or \
+         remove such users in the file, or add --replace-credentials if the change is intended",
+        listed("existing user", &names)
+    );
+    Ok(())
 }
 
 /// Checks or stores the users. Running it again changes nothing.
