@@ -15,7 +15,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const NOW: u64 = 1_700_000_000_000;
 
 pub(crate) fn open(disk: &SimDisk, boot_ms: fn() -> u64) -> Broker {
-    let clocks = Clocks { wall_ms: || NOW, boot_ms, boot_id: 1 };
+    open_with(disk, Clocks { wall_ms: || NOW, boot_ms, boot_id: 1 })
+}
+
+fn open_with(disk: &SimDisk, clocks: Clocks) -> Broker {
     let testing = Testing { clocks: Some(clocks), ..Testing::default() };
     let options = Options { testing, ..Options::default() };
     let broker = tokio::task::block_in_place(|| Broker::open_disk(disk.mount(), options)).unwrap();
@@ -38,7 +41,10 @@ fn names(view: &View, find: &Find<'_>) -> (Vec<String>, usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rates_and_the_last_hour_are_those_of_what_was_done() {
     static CLOCK: AtomicU64 = AtomicU64::new(1000);
-    let broker = open(&SimDisk::new(), || CLOCK.load(Ordering::SeqCst));
+    let (boot_ms, wall_ms) =
+        (|| CLOCK.load(Ordering::SeqCst), || NOW - 1000 + CLOCK.load(Ordering::SeqCst));
+    let clocks = Clocks { wall_ms, boot_ms, boot_id: 1 };
+    let broker = open_with(&SimDisk::new(), clocks);
     let mut client = Client::new(&broker);
     client.declare("q").await;
     for _ in 0..20 {
@@ -101,7 +107,10 @@ async fn stored_results_are_neither_publishes_nor_a_backlog() {
 async fn what_does_not_move_is_said_to_be_stuck_and_how_long_it_waits() {
     static CLOCK: AtomicU64 = AtomicU64::new(1000);
     let disk = SimDisk::new();
-    let broker = open(&disk, || CLOCK.load(Ordering::SeqCst));
+    let (boot_ms, wall_ms) =
+        (|| CLOCK.load(Ordering::SeqCst), || NOW - 1000 + CLOCK.load(Ordering::SeqCst));
+    let clocks = Clocks { wall_ms, boot_ms, boot_id: 1 };
+    let broker = open_with(&disk, clocks);
     let mut client = Client::new(&broker);
     for (name, count) in [("few", 1), ("many", 3), ("none", 0)] {
         client.declare(name).await;
@@ -127,7 +136,7 @@ async fn what_does_not_move_is_said_to_be_stuck_and_how_long_it_waits() {
     drop(client);
     broker.close().await.unwrap();
     // After a restart the log says when they came: at the beginning.
-    let broker = open(&disk, || CLOCK.load(Ordering::SeqCst));
+    let broker = open_with(&disk, clocks);
     let overview = Client::new(&broker).session.overview().await.unwrap();
     assert_eq!(overview.oldest, Some(("few".to_owned(), NOW)));
 }
