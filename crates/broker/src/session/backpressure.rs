@@ -8,7 +8,7 @@
 //! A large request keeps its memory while it is blocked. If other requests wait for that memory and
 //! its queue has gained no capacity for [`STUCK_MS`], it is rejected early.
 //!
-//! Only that second limit applies to the output of a job (`output.rs`).
+//! `output.rs` has the exceptions for the output of a job.
 
 use crate::delivery::link::Stake;
 use crate::memory::pool::SMALL_BYTES_MAX;

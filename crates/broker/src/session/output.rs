@@ -3,9 +3,10 @@
 //! The adapter keeps the ack of that delivery behind the publish. This file ensures that such a
 //! publish is stored in the end, or else that the ack does not count:
 //!
-//! - It waits without a time limit, and the leases of its connection do not expire meanwhile.
-//! - If the client does not await a confirm, it also waits where others get a temporary error.
-//! - It exceeds a limit or an alarm's threshold that the acks may be needed for, within a bound.
+//! - The leases of its connection do not expire while it waits.
+//! - Within a bound, it exceeds a queue's limit instead of failing or waiting for its own acks, and
+//!   it passes the alarms.
+//! - If the client does not await a confirm, it waits for the end of any further alarm.
 //! - If it is dropped anyway, the session ends and ignores further acks, so the jobs return.
 //!
 //! `docs/decisions/job-output.md` has the reasons.
@@ -95,6 +96,12 @@ impl Session {
         })
     }
 
+    /// Returns true if the ack of a delivery may depend on the current publish.
+    #[doc(hidden)]
+    pub fn holds_job(&self) -> bool {
+        self.whole_stake() != Stake::Nothing
+    }
+
     /// Notes that another shard is about to deliver messages that the client has to ack.
     pub(crate) fn note_consuming(&mut self, shard: u16) {
         let Some(link) = self.link(shard).map(Arc::downgrade) else { return };
@@ -122,7 +129,7 @@ impl Session {
     /// second. Returns true if the publish should be offered again, in case its stake has changed.
     #[doc(hidden)]
     pub fn keep_jobs(&self) -> bool {
-        if self.whole_stake() == Stake::Nothing {
+        if !self.holds_job() {
             return self.linked_stake != Stake::Nothing;
         }
         self.keep_leases_here();
@@ -215,7 +222,7 @@ impl Session {
         } else if stake == Stake::Job && hold.is_none_or(|it| it.is_early(now_ms)) {
             // This paces a producer that shares its connection with a worker.
             Patience::Early
-        } else if self.shards().len() > 1 && hold.is_some_and(|it| it.is_over(now_ms)) {
+        } else if hold.is_some_and(|it| it.is_over(now_ms)) {
             Patience::Overdue
         } else {
             Patience::Normal

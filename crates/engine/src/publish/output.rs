@@ -1,7 +1,7 @@
 //! Finds capacity for the output of a job: a message from a connection that has unacked deliveries.
 //!
-//! The acks of those deliveries wait until the message is stored. If the full queue in turn waits
-//! for these acks, the message may exceed its limits. That excess is the queue's *overdraft*.
+//! The acks of those deliveries wait until the message is stored. The message exceeds the limits of
+//! a queue that waits for these acks, or that would reject it. That is the queue's *overdraft*.
 
 use crate::delivery::Handle;
 use crate::engine::Engine;
@@ -20,7 +20,7 @@ pub struct Output {
     pub session: SessionId,
     /// The size of the message with its properties, and of its body, in bytes.
     pub sizes: (u32, u32),
-    /// Whether a native queue blocks the message even if it rejects others.
+    /// Whether a native queue takes the message even if it rejects others.
     pub must_not_fail: bool,
     /// How long it has waited.
     pub patience: Patience,
@@ -33,7 +33,7 @@ pub enum Patience {
     Early,
     /// It waits unless that would deadlock.
     Normal,
-    /// It has waited so long that the queue's consumers may be waiting for it on another shard.
+    /// It has waited for as long as any publish does.
     Overdue,
     /// It is part of a transaction, which cannot wait.
     None,
@@ -48,7 +48,7 @@ pub enum OutputCapacity {
     Waits,
     /// The queue takes the message beyond its limits.
     Overdraws,
-    /// Waiting would deadlock, and the overdraft is used up.
+    /// The message cannot wait, and the overdraft is used up.
     Exhausted,
 }
 
@@ -103,20 +103,20 @@ impl Engine {
         let Output { session, sizes: (size, body), must_not_fail, patience } = output;
         let Some(queue) = self.queues.get(id) else { return OutputCapacity::Overflows };
         let settings = &queue.policies;
-        let blocks =
-            settings.overflow == Overflow::Block || must_not_fail && !settings.follows_rabbitmq();
-        if !blocks {
+        let blocks = settings.overflow == Overflow::Block;
+        if !blocks && (!must_not_fail || settings.follows_rabbitmq()) {
             return OutputCapacity::Overflows;
         }
         let size = if settings.counts_bodies() { body } else { size };
         let fits = !queue.is_full_of_dead_letters
             && !queue.is_full_beyond(size, OVERDRAFT_MESSAGES_MAX, OVERDRAFT_BYTES_MAX);
         let is_own = patience != Patience::Early && self.awaits_acks_of(id, session);
-        let capacity = if fits && (is_own || patience == Patience::Overdue && queue.leased > 0) {
+        let is_overdue = patience == Patience::Overdue;
+        let capacity = if fits && (is_own || is_overdue || !blocks) {
             OutputCapacity::Overdraws
         } else if patience == Patience::None {
             OutputCapacity::Overflows
-        } else if is_own && self.stalled_deliveries(id, session) >= queue.leased {
+        } else if is_overdue || is_own && self.stalled_deliveries(id, session) >= queue.leased {
             OutputCapacity::Exhausted
         } else {
             OutputCapacity::Waits

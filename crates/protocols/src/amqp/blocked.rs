@@ -18,6 +18,11 @@ impl Backpressured for Handler {
         Some((&first.session, Wait::Room))
     }
 
+    fn expects_confirms(&self) -> bool {
+        let mut blocked = self.blocked.iter().filter_map(|number| self.open_channel(*number));
+        blocked.all(|channel| channel.confirmed.is_some())
+    }
+
     async fn resume(&mut self) -> Next {
         for number in std::mem::take(&mut self.blocked) {
             let Some(channel) = self.channel(number) else { continue };

@@ -15,6 +15,7 @@ use crate::net::protocol::{Backpressured, Next, Turn, Wait};
 #[derive(Debug)]
 pub(super) struct Stalled {
     packet: Vec<u8>,
+    qos: u8,
     /// Its packet ID, if it has `QoS` 2.
     unreleased_id: Option<u16>,
     wait: Wait,
@@ -26,6 +27,11 @@ impl Backpressured for Handler {
     fn blocked(&self) -> Option<(&Session, Wait)> {
         let batch = self.publisher.is_blocked().then_some(Wait::Room);
         Some((&self.session, batch.or(self.stalled.as_ref().map(|stalled| stalled.wait))?))
+    }
+
+    fn expects_confirms(&self) -> bool {
+        self.stalled.as_ref().is_none_or(|stalled| stalled.qos > 0)
+            && self.publisher.blocked_receipts().all(|receipt| receipt.qos > 0)
     }
 
     async fn resume(&mut self) -> Next {
@@ -105,10 +111,12 @@ impl Handler {
         publish: Publish<'_>,
         packet: &[u8],
     ) -> Result<(), Problem> {
-        let unreleased_id = (publish.qos == 2).then_some(publish.id);
+        let qos = publish.qos;
+        let unreleased_id = (qos == 2).then_some(publish.id);
         unreleased_id.inspect(|id| self.note_taken(*id));
         if let Err(wait) = self.run_publish(publish).await? {
-            self.stalled = Some(Box::new(Stalled { packet: packet.to_vec(), unreleased_id, wait }));
+            self.stalled =
+                Some(Box::new(Stalled { packet: packet.to_vec(), qos, unreleased_id, wait }));
         }
         Ok(())
     }

@@ -4,8 +4,8 @@
 //! commands that may overtake them. An ack does so only if none of them can be its job's output.
 //!
 //! The keepalive check continues meanwhile. After the end of the stream, the remaining commands
-//! still run for as long as they make progress. Otherwise they are dropped together, so the jobs of
-//! the dropped publishes are requeued.
+//! still run. If they stay blocked, they are dropped together once others wait for the connection's
+//! end, its jobs or its place, or if the client knows that its messages were not confirmed.
 
 use crate::clock::{self, ahead};
 use crate::net::acceptor::Port;
@@ -36,7 +36,7 @@ pub(crate) const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// How long the commands of a lost client may make no progress, if others wait for its end.
 const LOST_AFTER: Duration = Duration::from_secs(1);
 
-/// That time for any other closed connection. It exceeds the wait for a full queue.
+/// That time if the messages will be sent again. It exceeds the wait for a full queue.
 const ABANDONED_AFTER: Duration = courant::FULL_QUEUE_WAIT.saturating_add(LOST_AFTER);
 
 /// What a connection knows about its wait, from its first blocked publish until it reads normally.
@@ -102,14 +102,18 @@ impl Stall {
         if stalled < LOST_AFTER {
             return None;
         }
+        // Any other client believes that its messages have arrived.
+        let is_abandoned = stalled >= ABANDONED_AFTER
+            && (protocol.expects_confirms()
+                || protocol.blocked().is_some_and(|(session, _)| session.holds_job()));
         if self.ended_at.is_some_and(|time| clock::since(time) >= LOST_AFTER)
-            && (stalled >= ABANDONED_AFTER || protocol.is_awaited(carry, self.is_reset))
+            && (is_abandoned || protocol.is_awaited(carry, self.is_reset))
         {
             return Some(End::Disconnected);
         }
         // The end of the stream can be hidden behind the bytes that are not read.
-        let unseen = stalled.min(clock::since(self.probed_at));
-        if carry.len() >= AHEAD_BYTES_MAX && unseen >= ABANDONED_AFTER {
+        let is_probe_due = is_abandoned && clock::since(self.probed_at) >= ABANDONED_AFTER;
+        if is_probe_due && carry.len() >= AHEAD_BYTES_MAX {
             self.probed_at = clock::now();
             probe(protocol);
         }

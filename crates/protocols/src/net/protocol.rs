@@ -127,6 +127,11 @@ pub(crate) trait Backpressured: Protocol {
     /// Returns the session of the first blocked publish, and what it waits for.
     fn blocked(&self) -> Option<(&Session, Wait)>;
 
+    /// Returns true if the client expects a confirm for each blocked message.
+    fn expects_confirms(&self) -> bool {
+        false
+    }
+
     /// Offers the blocked messages again.
     fn resume(&mut self) -> impl Future<Output = Next> + Send;
 
