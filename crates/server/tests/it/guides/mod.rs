@@ -17,8 +17,10 @@ use page::{Page, STOP};
 fn every_guide_has_a_test() {
     for entry in std::fs::read_dir(binary::workspace().join("docs/guides")).unwrap() {
         let path = entry.unwrap().path();
-        let is_external = path.ends_with("cluster.md") || path.ends_with("sharding.md");
-        if path.extension().is_some_and(|extension| extension == "md") && !is_external {
+        // The external tests run the first two, and `identity::recipes` runs the third.
+        let elsewhere = ["cluster.md", "sharding.md", "identity-providers.md"];
+        let is_elsewhere = elsewhere.iter().any(|name| path.ends_with(name));
+        if path.extension().is_some_and(|extension| extension == "md") && !is_elsewhere {
             let call =
                 format!("Page::read(\"docs/guides/{}\")", path.file_name().unwrap().display());
             assert!(include_str!("mod.rs").contains(&call), "add a test that calls {call}");

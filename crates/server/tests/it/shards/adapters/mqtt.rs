@@ -108,22 +108,23 @@ fn retained_messages_and_wills_reach_the_owner_of_their_topic_once() {
 }
 
 #[test]
-fn a_retained_message_reaches_other_shards_once_while_its_client_makes_room_for_it() {
+fn a_retained_message_reaches_other_shards_once_while_it_waits_for_capacity() {
     let shards = Shards::start(1);
     let (topic, full) = (topic_on(&shards, 2), name_on("full", 0));
     let declare = format!("DECLARE queue:{full} max_length:1 overflow:block");
     shards.client().lines(&format!("{declare}\nBIND topic:{topic} queue:{full}")).unwrap();
     let mut client = connect(&shards, "publisher", false);
     client.publish_acked((&topic, "first"), true, &[]).unwrap();
-    client.subscribe(&format!("$queue/{full}"), 1).unwrap();
-    let first = client.message().unwrap();
+    let mut consumer = connect(&shards, "consumer", true);
+    consumer.subscribe(&format!("$queue/{full}"), 1).unwrap();
+    let first = consumer.message().unwrap();
     client.send(&packet(0x35, &[&text(&topic), &[0, 7, 0], b"second"])).unwrap();
     assert!(client.is_quiet().unwrap());
     client.answer(PacketKind::PubRel, 9).unwrap();
     client.expect(PacketKind::PubComp).unwrap();
-    client.answer(PacketKind::PubAck, first.id).unwrap();
-    let kinds = [(); 2].map(|()| client.hear().unwrap().kind);
-    assert!(kinds.contains(&PacketKind::PubRec) && kinds.contains(&PacketKind::Publish));
+    consumer.answer(PacketKind::PubAck, first.id).unwrap();
+    client.expect(PacketKind::PubRec).unwrap();
+    assert_eq!(consumer.message().unwrap().payload, "second");
     assert_eq!(shards.drain(&format!("{topic}/copy")), ["first", "second"]);
 }
 
