@@ -84,6 +84,7 @@ pub(crate) struct Mosquitto {
 #[derive(Debug, Args)]
 #[command(about = "Import a RabbitMQ definitions file into a running broker")]
 #[command(after_help = HELP)]
+#[expect(clippy::struct_excessive_bools, reason = "independent flags")]
 pub(crate) struct Rabbitmq {
     /// Path of the exported definitions.json
     file: PathBuf,
