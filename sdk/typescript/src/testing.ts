@@ -4,8 +4,9 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { rmSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
+import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import type { Client } from "./client.js";
 import { ConfigError } from "./errors.js";
 import { connect } from "./index.js";
@@ -13,7 +14,10 @@ import type { ConnectOptions } from "./net/options.js";
 import { after, Deferred } from "./time.js";
 
 export interface BrokerOptions {
-  /** The broker's executable. The default is `COURANT_BIN`, or else `courant` on the `PATH`. */
+  /**
+   * The broker's executable. The default is the first of `COURANT_BIN`, the installed
+   * `courant-server` package and `courant` on the `PATH`.
+   */
   binary?: string | undefined;
   /** Additional arguments for `courant serve`. */
   args?: readonly string[] | undefined;
@@ -75,7 +79,7 @@ export class TestBroker implements AsyncDisposable {
   /** Kills the broker if it is running, and starts it with the same data and ports. */
   async restart(): Promise<void> {
     await this.kill();
-    const { binary = process.env.COURANT_BIN || "courant", args = [], env } = this.#options;
+    const { binary = process.env.COURANT_BIN || defaultBinary(), args = [], env } = this.#options;
     const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith("COURANT_"));
     this.#process = spawn(binary, ["serve", ...args], {
       stdio: ["ignore", "pipe", "pipe"],
@@ -124,6 +128,19 @@ export async function startBroker(options: BrokerOptions = {}): Promise<TestBrok
     await broker.stop();
     throw error;
   }
+}
+
+/** Prefers the npm package's command, which is on the `PATH` only in npm's scripts. */
+function defaultBinary(): string {
+  // Search from the working directory, and then from the main script.
+  for (const file of ["package.json", ...process.argv.slice(1, 2)]) {
+    try {
+      return createRequire(resolve(file)).resolve("courant-server/bin/courant");
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== "MODULE_NOT_FOUND") throw error;
+    }
+  }
+  return "courant";
 }
 
 /** Resolves with the broker's standard output, which lists its addresses. */

@@ -9,6 +9,7 @@ import subprocess
 import tempfile
 import threading
 import time
+from importlib import metadata
 from pathlib import Path
 
 from ._threaded.client import Client
@@ -17,15 +18,25 @@ from .errors import ConfigError, ConnectionFailedError, TimedOutError
 _START_SECONDS = 30
 
 
+def _default_binary() -> str:
+    """Prefers the wheel's binary, which is on the PATH only in an activated environment."""
+    for wheel in metadata.distributions(name="courant-server"):
+        for file in wheel.files or ():
+            if file.name == "courant" and (found := shutil.which(str(file.locate()))):
+                return found
+    return "courant"
+
+
 class Broker:
     """A broker on a free loopback port, with a temporary data directory.
 
-    The binary is `binary`, or else `$COURANT_BIN`, or else `courant` on the PATH. `arguments` are
-    added to `courant serve`. Use it in a `with` block, or call `close`.
+    The binary is the first of `binary`, `$COURANT_BIN`, the installed `courant-server` wheel and
+    `courant` on the PATH. `arguments` are added to `courant serve`. Use it in a `with` block, or
+    call `close`.
     """
 
     def __init__(self, *arguments: str, binary: str | os.PathLike[str] | None = None) -> None:
-        name = os.fspath(binary or os.environ.get("COURANT_BIN") or "courant")
+        name = os.fspath(binary or os.environ.get("COURANT_BIN") or _default_binary())
         if not (found := shutil.which(name)):
             raise ConfigError(f"cannot find {name}: install the broker, or set COURANT_BIN")
         self._binary, self._arguments = str(Path(found).resolve()), arguments

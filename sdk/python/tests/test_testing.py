@@ -1,0 +1,47 @@
+"""How the test broker finds its binary."""
+
+import os
+import sys
+from pathlib import Path
+
+import pytest
+
+from courant.errors import ConfigError, ConnectionFailedError
+from courant.testing import Broker
+
+
+def program(directory: Path) -> Path:
+    """Writes a `courant` that prints the name of its directory and exits."""
+    directory.mkdir()
+    path = directory / "courant"
+    path.write_text(f"#!/bin/sh\necho 'ran {directory.name}' >&2\n")
+    path.chmod(0o755)
+    return path
+
+
+def test_search_order(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    site = tmp_path / "lib/python3/site-packages"
+    monkeypatch.delenv("COURANT_BIN", raising=False)
+    monkeypatch.setenv("PATH", str(tmp_path / "path"))
+    monkeypatch.setattr(sys, "path", [os.path.dirname(os.__file__)])
+    with pytest.raises(ConfigError, match="cannot find courant"):
+        Broker()
+
+    program(tmp_path / "path")
+    with pytest.raises(ConnectionFailedError, match="ran path"):
+        Broker()
+
+    # The wheel is installed in a virtual environment that is not activated.
+    program(tmp_path / "bin")
+    installed = site / "courant_server-0.5.0.dist-info"
+    installed.mkdir(parents=True)
+    (installed / "RECORD").write_text("../../../bin/courant-server,,\n../../../bin/courant,,\n")
+    monkeypatch.syspath_prepend(site)
+    with pytest.raises(ConnectionFailedError, match="ran bin"):
+        Broker()
+
+    monkeypatch.setenv("COURANT_BIN", str(program(tmp_path / "variable")))
+    with pytest.raises(ConnectionFailedError, match="ran variable"):
+        Broker()
+    with pytest.raises(ConnectionFailedError, match="ran argument"):
+        Broker(binary=program(tmp_path / "argument"))
