@@ -92,6 +92,46 @@ jobs:
           path: target/debian/*.deb
           if-no-files-found: error
 
+  packages:
+    name: wheel and npm package (${{ matrix.platform }})
+    # This is the only job on macOS, so it also runs between releases.
+    if: github.ref_type == 'tag' || github.ref_name == github.event.repository.default_branch
+    needs: checks
+    strategy:
+      fail-fast: false
+      matrix:
+        # The Linux packages can require a C library as new as the one that they were built with.
+        include:
+          - platform: linux-amd64
+            runner: ubuntu-24.04
+            container: docker.io/library/rust:1.95.0-bookworm
+          - platform: linux-arm64
+            runner: ubuntu-24.04-arm
+            container: docker.io/library/rust:1.95.0-bookworm
+          - platform: macos-arm64
+            runner: macos-15
+    runs-on: ${{ matrix.runner }}
+    container: ${{ matrix.container }}
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 20
+      - uses: astral-sh/setup-uv@v7
+        with:
+          enable-cache: false
+      - run: rustup toolchain install
+      - run: COURANT_COMMIT="$GITHUB_SHA" packaging/build-packages.sh
+      - run: packaging/checks/packages.sh
+      - uses: actions/upload-artifact@v6
+        with:
+          name: packages-${{ matrix.platform }}
+          path: target/packages
+          if-no-files-found: error
+
   image:
     name: image (${{ matrix.arch }})
     if: github.ref_type == 'tag'
@@ -103,7 +143,7 @@ jobs:
           - { arch: amd64, runner: ubuntu-24.04 }
           - { arch: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: 60
+    timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6
         with:
