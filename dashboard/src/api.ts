@@ -67,11 +67,12 @@ export async function request<T>(
   path: string,
   body?: unknown,
   signal?: AbortSignal,
+  within: string = namespace,
 ): Promise<T> {
   const headers: Record<string, string> = { "X-Requested-With": "XMLHttpRequest" };
   if (body !== undefined) headers["Content-Type"] = "application/json";
   const joint = path.includes("?") ? "&" : "?";
-  const place = namespace === "/" ? "" : `${joint}namespace=${encodeURIComponent(namespace)}`;
+  const place = within === "/" ? "" : `${joint}namespace=${encodeURIComponent(within)}`;
   const response = await withLogin((login) => fetch(`v1/${path}${place}`, {
     method,
     headers: login ? { ...headers, Authorization: login } : headers,

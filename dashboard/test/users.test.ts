@@ -217,3 +217,21 @@ test("long lists are paged, and start at a typed name", async () => {
   await reader.reads("admin, r0099");
   await reader.leave();
 });
+
+test("the work of an owner is listed before the user is disabled or deleted", async () => {
+  const request = { op: "set_schedule", name: "nightly", cron: "@yearly", to: "queue:q" };
+  assert.ok((await call("admin", { op: "declare_namespace", name: "shop" })).ok);
+  for (const operation of [
+    { op: "set_user", name: "owner", roles: ["admin"] },
+    { op: "declare_queue", name: "q" },
+    { op: "with_owner", owner: "owner", request },
+  ]) assert.ok((await call("admin?namespace=shop", operation)).ok, operation.op);
+  const reader = await logIn("ann");
+  await reader.go("#/users/owner");
+  for (const action of ["Disable", "Delete"]) {
+    await reader.click(reader.button(action));
+    await reader.page.getByText("Schedule nightly in namespace shop").waitFor();
+    await reader.click(reader.button("Cancel"));
+  }
+  await reader.leave();
+});

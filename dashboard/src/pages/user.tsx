@@ -10,6 +10,7 @@ import { plural } from "../format.ts";
 import { useLive } from "../live.ts";
 import { link, type Route } from "../route.ts";
 import { useIsAdmin } from "../user.ts";
+import { Owned } from "./owned.tsx";
 import { Tokens } from "./tokens.tsx";
 import { OwnUser, UserDialog } from "./user-dialog.tsx";
 
@@ -82,7 +83,8 @@ interface QuestionProps {
   close: () => void;
 }
 
-function Disable({ user: { name }, close }: QuestionProps): JSX.Element {
+function Disable({ user, close }: QuestionProps): JSX.Element {
+  const { name } = user;
   const act = async () => {
     await change("PUT", at`users/${name}`, { disabled: true });
     notify(`Disabled user ${name}.`);
@@ -94,12 +96,14 @@ function Disable({ user: { name }, close }: QuestionProps): JSX.Element {
         The user's connections are closed, and the user cannot log in. The password, tokens and
         roles are kept, so you can enable the user again.
       </p>
+      <Owned by={user} />
       <OwnUser name={name}>Only another administrator can enable it again.</OwnUser>
     </Dialog>
   );
 }
 
-function Delete({ user: { name, tokens }, close }: QuestionProps): JSX.Element {
+function Delete({ user, close }: QuestionProps): JSX.Element {
+  const { name, tokens } = user;
   const act = async () => {
     // A refresh would request the user that no longer exists.
     await request("DELETE", at`users/${name}`);
@@ -111,9 +115,10 @@ function Delete({ user: { name, tokens }, close }: QuestionProps): JSX.Element {
       close={close}>
       <p>
         The user's connections are closed
-        {tokens.length > 0 && `, and ${plural(tokens.length, "token")} will be lost`}. Schedules and
-        push subscriptions that the user owns stop working. This cannot be undone.
+        {tokens.length > 0 && `, and ${plural(tokens.length, "token")} will be lost`}.
+        This cannot be undone.
       </p>
+      <Owned by={user} />
       <OwnUser name={name}>You will be logged out.</OwnUser>
     </Dialog>
   );
