@@ -18,6 +18,8 @@ pub(crate) struct Subscription {
     name: (usize, usize),
     /// Whether it is to all topics that match its name.
     is_pattern: bool,
+    /// The arguments of an AMQP consumer, as a JSON object.
+    pub(crate) arguments: Option<Arc<str>>,
 }
 
 impl Subscription {
@@ -26,7 +28,7 @@ impl Subscription {
         let start = prefix.len();
         let text = [prefix, name.as_bytes(), sub_id].concat().into();
         let is_pattern = kind == DestinationKind::Topic && has_wildcard(name.as_bytes());
-        Self { kind, text, name: (start, start + name.len()), is_pattern }
+        Self { kind, text, name: (start, start + name.len()), is_pattern, arguments: None }
     }
 
     /// What its messages begin with. In text `MSG destination sub_id:S msg_id:`, or for a live one
@@ -145,5 +147,9 @@ impl Subscriptions {
 impl SubscriptionNames for Subscriptions {
     fn name_of(&self, tag: Tag) -> Option<Box<[u8]>> {
         self.get(tag).map(|subscription| subscription.sub_id().into())
+    }
+
+    fn arguments_of(&self, tag: Tag) -> Option<Arc<str>> {
+        self.get(tag)?.arguments.clone()
     }
 }

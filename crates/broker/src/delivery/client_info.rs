@@ -31,21 +31,36 @@ pub(crate) fn protocol_name(name: &str) -> &'static str {
 
 /// The names of the subscriptions of a client whose home is another shard.
 #[derive(Default)]
-pub(crate) struct LinkedNames(Mutex<HashMap<Tag, Box<[u8]>>>);
+pub(crate) struct LinkedNames(Mutex<HashMap<Tag, LinkedName>>);
+
+struct LinkedName {
+    name: Box<[u8]>,
+    arguments: Option<Arc<str>>,
+}
 
 impl LinkedNames {
     pub(crate) fn set(&self, tag: Tag, name: Option<&[u8]>) {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         drop(match name {
-            Some(name) => names.insert(tag, name.into()),
+            Some(name) => names.insert(tag, LinkedName { name: name.into(), arguments: None }),
             None => names.remove(&tag),
         });
+    }
+
+    pub(crate) fn set_arguments(&self, tag: Tag, arguments: Option<Arc<str>>) {
+        if let Some(it) = self.0.lock().unwrap_or_else(PoisonError::into_inner).get_mut(&tag) {
+            it.arguments = arguments;
+        }
     }
 }
 
 impl SubscriptionNames for LinkedNames {
     fn name_of(&self, tag: Tag) -> Option<Box<[u8]>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&tag).cloned()
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&tag).map(|it| it.name.clone())
+    }
+
+    fn arguments_of(&self, tag: Tag) -> Option<Arc<str>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&tag)?.arguments.clone()
     }
 }
 
@@ -69,6 +84,11 @@ pub struct Client {
 pub trait SubscriptionNames: Send + Sync {
     /// Returns the name of a subscription. This must not block.
     fn name_of(&self, tag: Tag) -> Option<Box<[u8]>>;
+
+    /// Returns the arguments of a subscription as a JSON object. This must not block.
+    fn arguments_of(&self, _tag: Tag) -> Option<Arc<str>> {
+        None
+    }
 }
 
 /// The lookup for a client that does not name its subscriptions.

@@ -49,6 +49,9 @@ pub(crate) struct Description {
     pub(crate) names: (String, ByteBuf, String),
     /// The name that the client has given it.
     pub(crate) label: Option<ByteBuf>,
+    /// The arguments that the client has given it, as a JSON object.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) arguments: Option<std::sync::Arc<str>>,
     pub(crate) options: SubscribeOptions,
     /// `None` for a live subscription.
     pub(crate) queue: Option<QueueId>,

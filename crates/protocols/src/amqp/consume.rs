@@ -22,6 +22,14 @@ use std::sync::Arc;
 const QUORUM: &[u8] = b"quorum";
 /// The most attempts to find a reply address on a suitable shard.
 const ADDRESS_TRIES_MAX: usize = 256;
+/// The most bytes of a consumer's arguments that are kept for the management API, as JSON.
+const LISTED_BYTES_MAX: usize = 4096;
+
+/// Returns the arguments that the management API shows for a consumer.
+fn listed_arguments(table: Table<'_>) -> Option<Arc<str>> {
+    let object = Some(super::arguments::object(table)).filter(|it| !it.is_empty())?;
+    serde_json::to_string(&object).ok().filter(|it| it.len() <= LISTED_BYTES_MAX).map(Arc::from)
+}
 
 impl Channel {
     /// Resolves a queue name. An empty name refers to the most recently declared queue.
@@ -57,11 +65,12 @@ impl Channel {
         let settling = if no_ack { Settling::Auto } else { Settling::Manual };
         let visibility_ms = Some(visibility(consume.arguments, timeout_ms));
         let options = SubscribeOptions { credit, credit_bytes: None, settling, visibility_ms };
-        let subscription = Subscription::new(
+        let mut subscription = Subscription::new(
             (DestinationKind::Queue, &queue),
             tag.as_bytes(),
             if is_quorum { QUORUM } else { b"" },
         );
+        subscription.arguments = listed_arguments(consume.arguments);
         // The reply follows the pending confirms, and no delivery may overtake it.
         self.session.published().await.map_err(|refusal| queue_problem(refusal, &queue))?;
         let to = Subscribed::Queue(&queue);

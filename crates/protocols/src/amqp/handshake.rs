@@ -10,7 +10,7 @@ use crate::net::handshake::{Connected, secure, within};
 use crate::net::log::Stranger;
 use crate::net::read_buffer::read_more;
 use crate::net::socket::{Reader, Stream, Writer};
-use crate::net::source::CountedConnection;
+use crate::net::source::{CountedConnection, PeerPort};
 use courant::access::ListenerKind;
 use courant::{Client, Credentials, Principal, Refusal, Session};
 use courant_wire::amqp::method::{self, id};
@@ -81,6 +81,7 @@ pub(super) async fn accept(
     let mut greeting = Greeting {
         door,
         source,
+        peer_port: counted.peer_port,
         reader,
         writer,
         carry,
@@ -113,6 +114,7 @@ pub(super) async fn accept(
 struct Greeting<'a> {
     door: &'a AmqpDoor,
     source: IpAddr,
+    peer_port: PeerPort,
     reader: Reader,
     writer: Arc<Writer>,
     carry: &'a mut Vec<u8>,
@@ -311,6 +313,7 @@ impl Greeting<'_> {
             "channel_max": agreed.channel_max,
             "frame_max": agreed.frame_max,
             "timeout": agreed.heartbeat,
+            "peer_port": self.peer_port.0,
         });
         let line = Arc::new(Line::new(Arc::clone(&self.writer), agreed));
         let client = Client {

@@ -14,7 +14,7 @@ use crate::net::handshake::{Connected, secure, within};
 use crate::net::log::{End, Stranger};
 use crate::net::read_buffer::read_more;
 use crate::net::socket::{Reader, Stream, Writer};
-use crate::net::source::CountedConnection;
+use crate::net::source::{CountedConnection, PeerPort};
 use crate::publish::Publisher;
 use courant::limits::CREDIT_MAX;
 use courant::mode::{OnAlarm, PublishMode};
@@ -47,6 +47,7 @@ pub(super) async fn accept(
     let deadline = ahead(door.door.handshake_within);
     let (mut reader, writer) = secure(stream, source, deadline, &door.door).await.ok()?;
     let writer = Arc::new(writer);
+    let peer_port = counted.peer_port;
     // `within` would hold two copies of an unboxed future.
     let connected = Box::pin(async {
         let packet = match listen(&mut reader, carry).await {
@@ -60,7 +61,7 @@ pub(super) async fn accept(
         };
         let connect = Connect::read(packet.body)?;
         let agreed = agree(door, &connect, Connect::is_bridge(packet.body));
-        let handler = open(door, (&connect, agreed), (source, &writer)).await?;
+        let handler = open(door, (&connect, agreed), (source, &writer), peer_port).await?;
         Ok(Some((handler, packet.size)))
     });
     let problem = match within(deadline, &door.door, connected).await {
@@ -209,6 +210,7 @@ async fn open(
     door: &Arc<MqttDoor>,
     (connect, agreed): (&Connect<'_>, Agreed),
     (source, writer): (IpAddr, &Arc<Writer>),
+    peer_port: PeerPort,
 ) -> Result<Handler, Problem> {
     let (principal, namespace) = log_in(door, connect, (source, writer)).await?;
     let door = &door.of(namespace);
@@ -229,12 +231,9 @@ async fn open(
     }
     let deliveries = Arc::new(Deliveries::new(receive_maximum(connect, agreed.version)));
     let id_guard = door.state.take_client_id(&client, &principal.name).await.map_err(no_session)?;
-    let outlet = MqttOutlet::new(
-        Arc::clone(writer),
-        Arc::clone(&deliveries),
-        (client, &principal, Name::new(namespace.as_bytes()).map_err(|_| Refusal::BadName)?),
-        agreed.clone(),
-    );
+    let user = (client, &principal, Name::new(namespace.as_bytes()).map_err(|_| Refusal::BadName)?);
+    let socket = Arc::clone(writer);
+    let outlet = MqttOutlet::new(socket, Arc::clone(&deliveries), user, agreed.clone(), peer_port);
     let session = door.door.gate.broker.admit(namespace, &principal, Box::new(outlet)).await;
     let mut session =
         session.map_err(|refusal| not_admitted(refusal, &principal.name, namespace))?;

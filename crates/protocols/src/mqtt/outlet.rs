@@ -7,6 +7,7 @@ use super::problem::Problem;
 use super::share;
 use super::topic::topic_of;
 use crate::net::socket::Writer;
+use crate::net::source::PeerPort;
 use crate::net::write_buffer::Sending;
 use crate::refusal::CLOSED_BY_ADMIN;
 use crate::status::Status;
@@ -117,6 +118,7 @@ pub(super) struct MqttOutlet {
     has_disconnected: bool,
     deliveries: Arc<Deliveries>,
     client: Client,
+    peer_port: PeerPort,
     /// The permissions of the user when the client connected.
     principal: Arc<Principal>,
     namespace: Name,
@@ -162,6 +164,7 @@ impl MqttOutlet {
         deliveries: Arc<Deliveries>,
         (client, principal, namespace): (Client, &Arc<Principal>, Name),
         agreed: Agreed,
+        peer_port: PeerPort,
     ) -> Self {
         let principal = principal.of_client(&client.id).in_namespace(namespace.as_str());
         let (sending, topic, properties) = (Sending::new(socket), Vec::new(), Vec::new());
@@ -171,6 +174,7 @@ impl MqttOutlet {
             has_disconnected: false,
             deliveries,
             client,
+            peer_port,
             principal,
             namespace,
             agreed,
@@ -329,6 +333,10 @@ fn start(state: &mut State, (tag, handle): (Tag, Handle), plan: Plan) -> Option<
 impl Outlet for MqttOutlet {
     fn client(&self) -> Client {
         self.client.clone()
+    }
+
+    fn handshake(&self) -> Option<Arc<str>> {
+        self.peer_port.handshake()
     }
 
     fn deliver(&mut self, tag: Tag, message: &Message<'_>) {

@@ -114,9 +114,10 @@ pub(super) async fn accept(
     let writer = Arc::new(writer);
     let client_id = login.client_id.as_deref().unwrap_or_default();
     let (socket, names) = (Arc::clone(&writer), Arc::clone(&subscriptions));
+    let port = counted.peer_port;
     let outlet = match &form {
-        Form::Text(_) => NativeOutlet::<Lines>::boxed(socket, names, client_id, source),
-        Form::Binary(_) => NativeOutlet::<Frames>::boxed(socket, names, client_id, source),
+        Form::Text(_) => NativeOutlet::<Lines>::boxed(socket, names, client_id, source, port),
+        Form::Binary(_) => NativeOutlet::<Frames>::boxed(socket, names, client_id, source, port),
     };
     let namespace = login.namespace.as_deref().unwrap_or(NAMESPACE_DEFAULT);
     let mut session = match door.gate.broker.admit(namespace, &principal, outlet).await {

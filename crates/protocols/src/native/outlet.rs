@@ -1,6 +1,7 @@
 //! The sending side of a native connection.
 
 use crate::net::socket::Writer;
+use crate::net::source::PeerPort;
 use crate::net::write_buffer::Sending;
 use crate::refusal::CLOSED_BY_ADMIN;
 use crate::subscriptions::{Subscription, Subscriptions};
@@ -50,6 +51,7 @@ pub(super) struct NativeOutlet<E> {
     sending: Sending,
     subscriptions: Arc<Subscriptions>,
     client: Client,
+    peer_port: PeerPort,
     /// The subscription that the last delivery was for.
     last: Option<(Tag, Arc<Subscription>)>,
 }
@@ -60,11 +62,12 @@ impl<E: Encoder> NativeOutlet<E> {
         subscriptions: Arc<Subscriptions>,
         client_id: &str,
         source: IpAddr,
+        peer_port: PeerPort,
     ) -> Box<dyn Outlet> {
         let names = Arc::clone(&subscriptions) as Arc<dyn SubscriptionNames>;
         let client = Client { id: client_id.into(), door: E::NAME, source: Some(source), names };
         let (encoder, sending) = (E::default(), Sending::new(socket));
-        Box::new(Self { encoder, sending, subscriptions, client, last: None })
+        Box::new(Self { encoder, sending, subscriptions, client, peer_port, last: None })
     }
 
     /// Returns the buffer for anything but a delivery.
@@ -77,6 +80,10 @@ impl<E: Encoder> NativeOutlet<E> {
 impl<E: Encoder> Outlet for NativeOutlet<E> {
     fn client(&self) -> Client {
         self.client.clone()
+    }
+
+    fn handshake(&self) -> Option<Arc<str>> {
+        self.peer_port.handshake()
     }
 
     fn deliver(&mut self, tag: Tag, message: &Message<'_>) {

@@ -5,6 +5,7 @@ use crate::net::descriptors::Descriptor;
 use crate::net::log::{self, Stranger};
 use crate::net::proxy;
 use crate::net::socket::Stream;
+use crate::net::source::PeerPort;
 use crate::refusal::about_source;
 use courant::access::Source;
 use courant::{Refusal, Refused};
@@ -53,7 +54,7 @@ pub(crate) fn start(listener: TcpListener, door: Arc<dyn Serve>) {
                 () = door.port().stopped() => return door.port().log.restart(),
             };
             match accepted {
-                Ok((stream, peer)) => admit(stream, peer.ip().to_canonical(), &door).await,
+                Ok((stream, peer)) => admit(stream, peer, &door).await,
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept connections at the moment");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -63,7 +64,8 @@ pub(crate) fn start(listener: TcpListener, door: Arc<dyn Serve>) {
     });
 }
 
-async fn admit(mut stream: TcpStream, peer: IpAddr, door: &Arc<dyn Serve>) {
+async fn admit(mut stream: TcpStream, address: SocketAddr, door: &Arc<dyn Serve>) {
+    let peer = address.ip().to_canonical();
     let Some(permit) = door.port().admit_socket() else {
         return refuse(&stream, &**door, peer, &Refused::about(Refusal::TooManyConnections, ""))
             .await;
@@ -73,7 +75,7 @@ async fn admit(mut stream: TcpStream, peer: IpAddr, door: &Arc<dyn Serve>) {
         return;
     }
     if !door.port().is_trusted(peer) {
-        if let Some(work) = enter(stream, peer, permit, door).await {
+        if let Some(work) = enter(stream, address, permit, door).await {
             tokio::spawn(work);
         }
         return;
@@ -85,7 +87,7 @@ async fn admit(mut stream: TcpStream, peer: IpAddr, door: &Arc<dyn Serve>) {
             () = door.port().stopped() => return,
         };
         let source = match header {
-            Ok(Ok(source)) => source.unwrap_or(peer),
+            Ok(Ok(source)) => source.unwrap_or(address),
             Ok(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
                 let stranger = Stranger { source: peer, user: None, client_id: None };
                 return door.port().log.refused_because(
@@ -106,14 +108,16 @@ async fn admit(mut stream: TcpStream, peer: IpAddr, door: &Arc<dyn Serve>) {
 /// Counts a connection for its source, and returns the work that serves it.
 async fn enter(
     stream: TcpStream,
-    source: IpAddr,
+    address: SocketAddr,
     (permit, socket): (OwnedSemaphorePermit, Descriptor),
     door: &Arc<dyn Serve>,
 ) -> Option<Work> {
+    let source = address.ip().to_canonical();
     let place = Source::from(source);
     match door.port().sources.admit(place) {
         Ok(counted) => {
-            let counted = counted.holding(permit, Some(socket));
+            let mut counted = counted.holding(permit, Some(socket));
+            counted.peer_port = PeerPort(address.port());
             Some(Arc::clone(door).serve(Stream::Tcp(stream), source, counted))
         }
         Err(refusal) => {

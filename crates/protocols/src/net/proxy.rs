@@ -4,7 +4,7 @@
 //! header is optional, so health checks and direct clients at such an address also work.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -78,7 +78,7 @@ pub(crate) async fn has_header(stream: &TcpStream) -> bool {
 }
 
 /// Consumes the header, if there is one, and returns the client's address that it states.
-pub(crate) async fn read_header(stream: &mut TcpStream) -> io::Result<Option<IpAddr>> {
+pub(crate) async fn read_header(stream: &mut TcpStream) -> io::Result<Option<SocketAddr>> {
     let invalid = |error: &dyn std::fmt::Display| {
         io::Error::new(io::ErrorKind::InvalidData, format!("invalid PROXY header: {error}"))
     };
@@ -95,8 +95,8 @@ pub(crate) async fn read_header(stream: &mut TcpStream) -> io::Result<Option<IpA
                 return Ok(None);
             }
             match v1::Header::try_from(&line[..]).map_err(|error| invalid(&error))?.addresses {
-                v1::Addresses::Tcp4(it) => Some(IpAddr::from(it.source_address)),
-                v1::Addresses::Tcp6(it) => Some(it.source_address.into()),
+                v1::Addresses::Tcp4(it) => Some((IpAddr::from(it.source_address), it.source_port)),
+                v1::Addresses::Tcp6(it) => Some((it.source_address.into(), it.source_port)),
                 v1::Addresses::Unknown => None,
             }
         }
@@ -110,11 +110,15 @@ pub(crate) async fn read_header(stream: &mut TcpStream) -> io::Result<Option<IpA
             }
             let header = v2::Header::try_from(&bytes[..]).map_err(|error| invalid(&error))?;
             match (header.command, header.addresses) {
-                (v2::Command::Proxy, v2::Addresses::IPv4(it)) => Some(it.source_address.into()),
-                (v2::Command::Proxy, v2::Addresses::IPv6(it)) => Some(it.source_address.into()),
+                (v2::Command::Proxy, v2::Addresses::IPv4(it)) => {
+                    Some((it.source_address.into(), it.source_port))
+                }
+                (v2::Command::Proxy, v2::Addresses::IPv6(it)) => {
+                    Some((it.source_address.into(), it.source_port))
+                }
                 _ => None,
             }
         }
     };
-    Ok(address.map(|address| address.to_canonical()))
+    Ok(address.map(SocketAddr::from))
 }

@@ -41,11 +41,23 @@ struct Table {
 #[derive(Debug, Default)]
 pub(crate) struct Sources(Mutex<Table>);
 
+/// The TCP port of a client, or 0 if it is unknown.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct PeerPort(pub(crate) u16);
+
+impl PeerPort {
+    /// Returns the value of [`courant::Outlet::handshake`] for a protocol without other details.
+    pub(crate) fn handshake(self) -> Option<Arc<str>> {
+        (self.0 > 0).then(|| format!(r#"{{"peer_port":{}}}"#, self.0).into())
+    }
+}
+
 /// One connection, as it counts for its source.
 #[derive(Debug)]
 pub(crate) struct CountedConnection {
     sources: Arc<Sources>,
     source: Source,
+    pub(crate) peer_port: PeerPort,
     is_unauthenticated: bool,
     is_forwarded: bool,
     /// Its place among all connections of the listener, and its socket if it has one.
@@ -97,6 +109,7 @@ impl Sources {
         Ok(CountedConnection {
             sources: Arc::clone(self),
             source,
+            peer_port: PeerPort::default(),
             is_unauthenticated: true,
             is_forwarded,
             permit: None,

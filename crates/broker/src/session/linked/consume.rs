@@ -64,6 +64,12 @@ calls! {
         session.subscribe_described(tag.0, description).await
     }
 
+    /// Sets the arguments that lists show for a subscription.
+    async fn set_arguments_at(session, tag: Tag, json: &str) -> () {
+        session.outbox.linked.get().inspect(|it| it.names.set_arguments(tag, Some(json.into())));
+        session.describe_again(Some(tag), |it| it.arguments.replace(json.into()).is_none());
+    }
+
     /// Starts the deliveries of new subscriptions.
     async fn begin_deliveries_at(session) -> () {
         session.begin_deliveries();
@@ -218,6 +224,10 @@ impl Session {
             self.prepare_subscription(to, tag, it.options).await?;
         }
         self.outbox.name_subscription(tag, it.label.as_deref().map(Vec::as_slice));
+        self.outbox
+            .linked
+            .get()
+            .inspect(|linked| linked.names.set_arguments(tag, it.arguments.clone()));
         let Some(resumable) = &mut self.resumable else { return Ok(()) };
         if let Some(&Held::Queue(id, _)) = self.held.get(&tag) {
             let engine = &mut self.shard.lock().engine;
@@ -261,6 +271,10 @@ impl Session {
         let named = (tag, label.as_deref().map(Bytes::new));
         let subscribed = self.subscribe_at(shard, source, names, named, options).await.flatten();
         if subscribed.is_ok() {
+            if let Some(json) = self.outbox.client.names.arguments_of(tag) {
+                self.link(shard)
+                    .inspect(|link| link.notify(&request::set_arguments_at(tag, &json)));
+            }
             self.held.insert(tag, Held::Linked { shard, is_live });
             if let Some(links) = &mut self.links {
                 links.begun = links.begun.with(shard);

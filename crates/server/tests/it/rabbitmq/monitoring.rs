@@ -1,10 +1,12 @@
 //! The management API reports the actual nodes, connections and consumers.
 
 use courant_e2e::amqp::Amqp;
-use courant_e2e::broker::site::{ADMIN, Site, authorization};
+use courant_e2e::broker::site::{ADMIN, PASSWORD, Site, authorization};
 use courant_e2e::broker::until;
 use courant_e2e::cluster::Cluster;
+use courant_e2e::mqtt::{Hello, Mqtt};
 use courant_wire::amqp::{Basic, Field, MethodId};
+use courant_wire::mqtt::Version;
 use serde_json::json;
 
 use super::management::{Api, start};
@@ -111,4 +113,31 @@ fn an_alarm_shows_a_publisher_as_blocked() {
     site.reload("[limits]\ndisk_free_min_bytes = '1024 TiB'\n");
     client.publish(("", "q"), Basic::default(), b"m").unwrap();
     until("the connection is blocked", || state() == "blocked");
+}
+
+#[test]
+fn clients_have_their_ports_and_consumers_their_arguments() {
+    let header = |port: u16| format!("PROXY TCP4 127.0.0.1 127.0.0.1 {port} 1\r\n").into_bytes();
+    for launch in [Site::start, Site::at_follower] {
+        let site = launch("proxy.trusted = ['127.0.0.1']");
+        let (at, mut api, text) = (site.addresses(), Api(site.http(ADMIN)), site.text(ADMIN));
+        let (mut amqp, mut mqtt) =
+            (Amqp::raw(at.amqp).unwrap(), Mqtt::raw(at.mqtt, Version::V5).unwrap());
+        amqp.send(&header(11)).and(mqtt.send(&header(12))).unwrap();
+        let hello = Hello { id: "a", is_clean: true, will: None, expiry_s: 0 };
+        mqtt.log_in(&hello, ADMIN, PASSWORD).unwrap();
+        let mut amqp = amqp.open_as(ADMIN, PASSWORD).unwrap();
+        let ports = api.get("/connections?columns=peer_port");
+        for port in [11, 12, text.socket().unwrap().local_addr().unwrap().port()] {
+            assert!(ports.as_array().unwrap().contains(&json!({"peer_port": port})), "{ports}");
+        }
+        amqp.declare("q", 2, |_| {}).unwrap();
+        amqp.call(1, MethodId(60, 20), |it| {
+            it.u16(0).short(b"q").short(b"c").u8(0).table(|it| _ = it.add("a", Field::Bool(true)))
+        })
+        .unwrap();
+        let mut consumer = || api.get("/queues/%2F/q")["consumer_details"][0].clone();
+        until("the arguments are listed", || consumer()["arguments"] == json!({"a": true}));
+        assert_eq!(consumer()["channel_details"]["peer_port"], 11);
+    }
 }

@@ -60,6 +60,9 @@ pub struct Details {
     /// The channel number of a subscription.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub channel: Option<u16>,
+    /// The arguments of a subscription, as a JSON object.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub arguments: Option<Arc<str>>,
     /// Whether a subscription keeps other consumers from its queue.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_exclusive: bool,
@@ -202,6 +205,9 @@ impl Session {
                         state.outbox_of(listed.session).map(|it| it.channel).filter(|it| *it > 0);
                     (details.is_exclusive, details.is_active) =
                         state.engine.exclusive_and_active(listed.id).unwrap_or_default();
+                    let (outbox, tag) = (state.outbox_of(listed.session), state.tag_of(listed.id));
+                    drop(state);
+                    details.arguments = outbox.and_then(|it| it.client.names.arguments_of(tag));
                 }
             }
             _ => {}

@@ -15,6 +15,7 @@ use serde_json::{Value, json};
 use super::listing::{Listing, Scope, all, merge};
 use super::members::Members;
 use super::{Answer, Reply, Status};
+use crate::amqp::arguments::parsed;
 use crate::http::caller::Caller;
 use crate::http::input::Path;
 use crate::http::problem::{Problem, not_found};
@@ -42,6 +43,11 @@ fn channel_name(connection: &str, number: u16) -> String {
 
 fn peer_host(report: &SessionReport) -> String {
     report.client.source.map(|source| source.to_string()).unwrap_or_default()
+}
+
+/// Returns 0 if the port is unknown, because typed clients require a number.
+fn peer_port(details: &Details) -> u64 {
+    parsed(details.handshake.as_deref()).get("peer_port").and_then(Value::as_u64).unwrap_or(0)
 }
 
 /// Returns the connections of a namespace that the session may see.
@@ -120,11 +126,11 @@ impl Connection {
             "channels": self.channel_count(),
             "connected_at": report.since_ms,
             "peer_host": peer_host(report),
-            "peer_port": 0,
+            "peer_port": peer_port(details),
             "send_pend": report.bytes,
             "user_provided_name": report.client.id,
         });
-        merge(&mut object, crate::amqp::arguments::parsed(details.handshake.as_deref()).into());
+        merge(&mut object, parsed(details.handshake.as_deref()).into());
         object["client_properties"]["connection_name"] = json!(report.client.id);
         if report.client.door == "mqtt" {
             object["client_properties"]["client_id"] = json!(report.client.id);
@@ -134,6 +140,7 @@ impl Connection {
 
     fn render_channels(&self, members: &Members) -> Vec<Value> {
         let Self { vhost, report, details } = self;
+        let port = peer_port(details);
         let render = |channel: Option<&ChannelReport>| {
             let number = channel.map_or(1, |it| it.number);
             json!({
@@ -150,7 +157,7 @@ impl Connection {
                     "ack": channel.map_or(report.settled, |it| it.settled),
                 },
                 "connection_details":
-                    {"name": name(report), "peer_host": peer_host(report), "peer_port": 0},
+                    {"name": name(report), "peer_host": peer_host(report), "peer_port": port},
             })
         };
         (0..self.channel_count()).map(|index| render(details.channels.get(index))).collect()
@@ -271,8 +278,16 @@ pub(super) async fn consumers(
     queue: Option<&str>,
 ) -> Result<Vec<(String, Value)>, Problem> {
     let found = all(session, Collection::Subscriptions, queue.map(Resource::Queue)).await?;
-    let reports = if found.is_empty() { Vec::new() } else { reports(session).await? };
-    let by_id: HashMap<_, _> = reports.iter().map(|report| (report.listed.id, report)).collect();
+    let sessions = if found.is_empty() {
+        Vec::new()
+    } else {
+        all(session, Collection::Sessions, None).await?
+    };
+    let by_id = sessions.iter().filter_map(|entry| match &entry.item {
+        Item::Session(report) => Some((report.listed.id, (report, peer_port(&entry.details)))),
+        _ => None,
+    });
+    let by_id: HashMap<_, _> = by_id.collect();
     let consumers = found.iter().filter_map(|entry| match &entry.item {
         Item::Subscription(it) => {
             render_consumer(members, vhost, it, &entry.details, by_id.get(&it.session).copied())
@@ -287,9 +302,10 @@ fn render_consumer(
     vhost: &str,
     report: &SubscriptionReport,
     details: &Details,
-    connection: Option<&SessionReport>,
+    connection: Option<(&SessionReport, u64)>,
 ) -> Option<(String, Value)> {
     let Listening::Queue(listed) = &report.listening else { return None };
+    let (connection, port) = connection.unzip();
     let connection_name = name_of(report.door, report.session);
     let number = details.channel.unwrap_or(1);
     let activity = details.is_active.map(|it| if it { "single_active" } else { "waiting" });
@@ -301,7 +317,7 @@ fn render_consumer(
         "exclusive": details.is_exclusive,
         "active": details.is_active != Some(false),
         "activity_status": activity.unwrap_or("up"),
-        "arguments": {},
+        "arguments": parsed(details.arguments.as_deref()),
         "channel_details": {
             "name": channel_name(&connection_name, number),
             "number": number,
@@ -309,7 +325,7 @@ fn render_consumer(
             "node": members.own(),
             "user": connection.map_or("", |it| it.listed.user.as_str()),
             "peer_host": connection.map(peer_host).unwrap_or_default(),
-            "peer_port": 0,
+            "peer_port": port.unwrap_or(0),
         },
     });
     Some((listed.queue.to_string(), consumer))

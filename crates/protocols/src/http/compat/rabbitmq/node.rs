@@ -125,6 +125,7 @@ async fn render(caller: &Caller, members: &Members) -> Result<Vec<Value>, Proble
             "type": "disc",
             "running": status.online && !(is_own && broker.is_poisoned()),
             "being_drained": is_own && broker.is_closing(),
+            // These are nodes whose data has diverged, which Raft prevents.
             "partitions": [],
             "mem_alarm": is_leader && alarms.contains(&Alarm::Memory),
             "disk_free_alarm": status.disk_low || is_leader && alarms.contains(&Alarm::Disk),
