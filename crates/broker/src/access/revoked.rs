@@ -1,4 +1,4 @@
-//! Remembers a stored user's former credentials, so that an outdated file cannot restore them.
+//! Remembers a stored user's former access, so that an outdated file cannot restore it.
 //!
 //! A former credential is stored as a token that has no name and has expired. Every release can
 //! read such a token, and none accepts it.
@@ -7,8 +7,9 @@ use super::credential::Digest;
 use super::table::{TokenRecord, UserRecord};
 use crate::clock::wall_ms;
 use crate::limits::TOKENS_PER_USER_MAX;
+use std::collections::HashSet;
 
-/// The most former credentials that are remembered for a user.
+/// The most former credentials, and the most former roles, that are remembered for a user.
 const REVOKED_MAX: usize = 8;
 
 /// Identifies a hash. It includes the user, because no two users may have the same token.
@@ -59,13 +60,39 @@ impl UserRecord {
         self.tokens.extract_if(.., |it| it.is_expired()).take(excess).for_each(drop);
         let count = count.min(TOKENS_PER_USER_MAX.saturating_sub(self.tokens.len()));
         self.revoked = revoked[revoked.len() - count..].into();
+        let lacking = self.revoked_roles.iter().filter(|it| !self.roles.contains(it));
+        self.revoked_roles = lacking.cloned().collect();
+        self.locked &= self.disabled;
+    }
+
+    /// Remembers the access that `set_user` takes away. A file may undo its own changes, so imports
+    /// do not call this.
+    pub(crate) fn note_revocations(&mut self, old: &Self) {
+        let held: HashSet<_> = self.roles.iter().collect();
+        let all = old.revoked_roles.iter().chain(&old.roles);
+        let lost: Vec<_> = all.filter(|it| !held.contains(it)).cloned().collect();
+        self.revoked_roles = lost[lost.len().saturating_sub(REVOKED_MAX)..].into();
+        self.locked |= self.disabled && !old.disabled;
+    }
+
+    /// Omits the roles that were revoked. Returns false if there are none.
+    pub(crate) fn omit_revoked_roles(&mut self, old: &Self) -> bool {
+        let count = self.roles.extract_if(.., |it| old.revoked_roles.contains(it)).count();
+        if count > 0 && self.roles.is_empty() {
+            self.roles.clone_from(&old.roles);
+        }
+        count > 0
     }
 
     /// Takes back the changes from `old` that would undo a rotation or a revocation. Returns the
-    /// names of the credentials that this affects.
+    /// names of the properties that this affects.
     pub(crate) fn keep_rotations(&mut self, user: &str, old: &Self) -> Vec<String> {
         let is_revoked = |hash: &str| old.revoked.contains(&fingerprint(user, hash));
         let mut kept = Vec::new();
+        if old.locked && !self.disabled {
+            self.disabled = true;
+            kept.push("state".to_owned());
+        }
         if self.password_hash != old.password_hash
             && self.password_hash.as_deref().is_some_and(is_revoked)
         {
@@ -80,17 +107,34 @@ impl UserRecord {
         let is_created = |hash: &str| created.iter().any(|it| it.hash.eq_ignore_ascii_case(hash));
         let count = self.tokens.len();
         self.tokens.retain(|it| !is_revoked(&it.hash) && !is_created(&it.hash));
-        if self.tokens.len() < count || !created.is_empty() {
+        // An earlier release may have removed the imported token without remembering it.
+        let may_be_rotated = !old.created_without_login
+            && old.revoked.is_empty()
+            && created.len() == old.tokens.len()
+            && (!created.is_empty() || old.password_hash.is_none());
+        if may_be_rotated || self.tokens.len() < count || !created.is_empty() {
             kept.push("tokens".to_owned());
         }
-        // An earlier release may have removed the imported token without remembering it.
-        let may_be_rotated =
-            old.revoked.is_empty() && !created.is_empty() && created.len() == old.tokens.len();
         if may_be_rotated || self.tokens.is_empty() {
             self.tokens.clone_from(&old.tokens);
         } else {
             self.tokens.extend(created);
         }
         kept
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_that_an_earlier_release_has_revoked_stays_revoked() {
+        let json = r#"{"password_hash":null,"tokens":[],"roles":[],"disabled":false,"tags":null}"#;
+        let old: UserRecord = serde_json::from_str(json).unwrap();
+        let mut new =
+            UserRecord { tokens: TokenRecord::numbered(["ab".repeat(32)]), ..old.clone() };
+        assert_eq!(new.keep_rotations("d", &old), ["tokens"]);
+        assert_eq!(serde_json::to_string(&new).unwrap(), json);
     }
 }

@@ -20,6 +20,15 @@ pub(crate) struct UserRecord {
     pub(crate) roles: Vec<String>,
     pub(crate) disabled: bool,
     pub(crate) tags: Option<Vec<String>>,
+    /// The roles that `set_user` has removed, oldest first.
+    #[serde(default, skip_serializing_if = "<[String]>::is_empty")]
+    pub(crate) revoked_roles: Box<[String]>,
+    /// Whether `set_user`, rather than an import, has disabled the user.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) locked: bool,
+    /// Distinguishes a new user from one whose tokens an earlier release has revoked.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) created_without_login: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -166,6 +166,11 @@ impl Broker {
         !self.authenticator().directory().is_open()
     }
 
+    /// Returns true if the store has a user.
+    pub fn has_stored_users(&self) -> bool {
+        !self.authenticator().directory().stored.users.is_empty()
+    }
+
     /// Returns all users, sorted by name.
     pub fn users(&self) -> Vec<UserReport> {
         let users = self.authenticator().directory().users(None, usize::MAX).items;

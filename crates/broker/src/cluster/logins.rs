@@ -91,6 +91,11 @@ impl Logins {
         self.authenticator.loaded().await;
     }
 
+    /// Returns true if the store has a user.
+    pub fn has_stored_users(&self) -> bool {
+        !self.authenticator.directory().stored.users.is_empty()
+    }
+
     /// Returns true if clients have to log in.
     pub fn has_credentials(&self) -> bool {
         !self.authenticator.directory().is_open()

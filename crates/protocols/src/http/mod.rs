@@ -28,6 +28,7 @@ mod node_home;
 mod node_metrics;
 mod node_routes;
 mod openapi;
+mod owned;
 mod problem;
 mod properties;
 mod rate;
@@ -39,6 +40,7 @@ mod socket;
 mod tags;
 mod tunnel;
 pub(crate) mod v1;
+mod warning;
 
 pub use router::router;
 

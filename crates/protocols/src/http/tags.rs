@@ -51,7 +51,11 @@ impl Tag {
     ) -> Result<(), Problem> {
         let Some(user) = user.filter(|it| !self.is_held(it, method, vhost)) else { return Ok(()) };
         let name = &user.without_permissions.name;
-        let fix = if user.tags.is_some() { "add the tag" } else { "send the request" };
+        let fix = match user.tags {
+            Some(_) => "add the tag",
+            None if user.without_permissions.has_jwt() => "add the tag to the token's scopes",
+            None => "send the request",
+        };
         let detail = format!(
             "cannot use this route: user {name:?} lacks the {self} tag. Ask an administrator to \
              {fix}"
@@ -62,7 +66,8 @@ impl Tag {
     /// `vhost` is empty if the request is not about one virtual host.
     pub(super) fn is_held(self, user: &Tagged, method: &Method, vhost: &str) -> bool {
         let Tagged { tags, without_permissions: roles, .. } = user;
-        // If the tags are unknown, only the deletions that require an administrator are denied.
+        // If the tags are unknown, only the deletions that require an administrator are denied. A
+        // JWT's administrator tag is known, because its scope becomes a role.
         let has = |tag: &str| tags.as_ref().is_none_or(|all| all.iter().any(|it| it == tag));
         match self {
             Self::Management => {
@@ -80,7 +85,7 @@ impl Tag {
             Self::Administrator => {
                 roles.may_make(vhost)
                     || method.is_safe() && roles.may_with_all(Operation::Inspect, vhost)
-                    || tags.is_none() && *method != Method::DELETE
+                    || tags.is_none() && !roles.has_jwt() && *method != Method::DELETE
             }
         }
     }

@@ -3,7 +3,7 @@
 //! Compose and Helm turn a missing value into an empty one. Such a reference stops a new broker. A
 //! broker that has a store only warns, because it may have been running with that value.
 
-use super::{Config, Environment, Fault, Faults, Origin, options};
+use super::{Config, Environment, Fault, Origin, options};
 
 /// The keys and lists in which an empty value moves the data or removes a protection.
 const GUARDED: &[&str] = &[
@@ -44,20 +44,6 @@ impl Config {
             Fault::invalid(key, reason)
         };
         self.empty.iter().filter(|it| is_guarded(&it.0)).map(fault).collect()
-    }
-
-    /// Fails if an empty variable would put a new store in a directory instead of a database.
-    pub(crate) fn check_storage_variable(&self, environment: &Environment) -> Result<(), Faults> {
-        let (settings, name) = (&self.settings, options::variable("storage.url"));
-        let is_new = !settings.has_store() && settings.cluster_peers.is_empty();
-        if is_new && self.empty_variables(environment).contains(&name) {
-            let reason = format!(
-                "the variable {name} is empty. Give it a value, or unset it to keep the data in {}",
-                settings.data.display()
-            );
-            return Err(Faults(vec![Fault::invalid("storage.url", reason)]));
-        }
-        Ok(())
     }
 
     /// Returns the empty `COURANT_…` variables that leave a guarded key at its default.

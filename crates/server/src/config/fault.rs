@@ -88,7 +88,8 @@ pub(crate) enum Fault {
     #[error(
         "{key}: cannot listen on {address}: a broker without users can use only loopback \
          addresses, such as 127.0.0.1. Set COURANT_ADMIN_USER and COURANT_ADMIN_PASSWORD, or \
-         define a user in the configuration file"
+         define a user in the configuration file. If the users are stored, set data or \
+         COURANT_DATA to their data directory"
     )]
     Exposed {
         /// The key in full.

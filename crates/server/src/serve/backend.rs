@@ -138,6 +138,13 @@ impl Backend {
         }
     }
 
+    pub(crate) fn has_stored_users(&self) -> bool {
+        match self {
+            Self::Standalone { broker, .. } => broker.has_stored_users(),
+            Self::Cluster { terms, .. } => terms.logins.has_stored_users(),
+        }
+    }
+
     /// Waits until the backend has stopped by itself, and returns the reason.
     pub(crate) async fn failed(&self) -> String {
         match self {

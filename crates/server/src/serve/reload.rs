@@ -1,9 +1,9 @@
 //! Reloads the configuration from the same sources on SIGHUP.
 //!
 //! 1. Everything is read and validated, and any error cancels the reload. A file that has become
-//!    empty or has lost all its users is an error. Without users, every local client has full
-//!    access, and a partly written file must not cause that. To remove all users, restart the
-//!    broker.
+//!    empty, or that leaves the broker without users, is an error. Without users, every local
+//!    client has full access, and a partly written file must not cause that. To remove all users,
+//!    restart the broker.
 //! 2. The options that can change at run time are applied. This step cannot fail.
 //! 3. The changes are logged. Those that need a restart are listed now and on every later SIGHUP.
 //!
@@ -83,7 +83,7 @@ impl Reload {
         if self.in_force.settings.is_drill {
             new.isolate()?;
         }
-        if let Some(what) = lost(&self.in_force, &new) {
+        if let Some(what) = lost(&self.in_force, &new, assembly.backend().has_stored_users()) {
             let reason = format!(
                 "{what}. The file may be only partly written. If the change is intended, restart \
                  the broker"
@@ -168,8 +168,7 @@ impl Reload {
 }
 
 /// Returns the reason why `new` looks like a partly written file.
-fn lost(in_force: &Config, new: &Config) -> Option<&'static str> {
-    let has_users = |config: &Config| !config.settings.access.users.is_empty();
+fn lost(in_force: &Config, new: &Config, has_stored_users: bool) -> Option<&'static str> {
     let defines = |config: &Config, name: &String| {
         !config.built_in_roles.contains(name)
             && config.settings.access.roles.iter().any(|role| role.name == *name)
@@ -178,10 +177,8 @@ fn lost(in_force: &Config, new: &Config) -> Option<&'static str> {
     let is_gone = |it: &RoleOptions| defines(in_force, &it.name) && !defines(new, &it.name);
     if new.is_file_blank && !in_force.is_file_blank {
         Some("the file is empty")
-    } else if has_users(in_force) && !has_users(new)
-        || new.settings.is_open() && !in_force.settings.is_open()
-    {
-        Some("no users are left in the configuration")
+    } else if !has_stored_users && new.settings.is_open() && !in_force.settings.is_open() {
+        Some("no users are left in the configuration, and none are stored")
     } else if RoleOptions::built_in().iter().any(is_gone) {
         Some("its own admin, monitor or impersonator role is gone, so the built-in one would apply")
     } else {
@@ -242,7 +239,7 @@ mod tests {
             (&options, &users, false),
             (&blank, &blank, false),
         ] {
-            assert_eq!(lost(in_force, new).is_some(), is_lost, "{in_force:?} {new:?}");
+            assert_eq!(lost(in_force, new, false).is_some(), is_lost, "{in_force:?} {new:?}");
         }
     }
 

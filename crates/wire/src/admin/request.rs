@@ -330,9 +330,12 @@ pub enum Request {
     MergeUsers {
         /// The users. They can have a password hash, but no password.
         users: Vec<NewUser>,
-        /// Sets the credentials as they are given, even if that restores revoked ones.
+        /// Sets the credentials and `disabled` as they are given, even if that restores a login.
         #[serde(default)]
         replace_credentials: bool,
+        /// Sets the roles as they are given, even those that `set_user` has removed.
+        #[serde(default)]
+        replace_roles: bool,
         /// Returns the same answer, and changes nothing.
         #[serde(default)]
         dry_run: bool,

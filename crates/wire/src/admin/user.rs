@@ -91,8 +91,8 @@ pub struct MergedUser {
     pub created: bool,
     /// The properties that changed: `password`, `tokens`, `roles`, `state` or `tags`.
     pub replaced: Vec<String>,
-    /// The credentials that differ from the request, because it would have undone a rotation or a
-    /// revocation: `password` or `tokens`.
+    /// The properties that differ from the request, because it would have undone a rotation or a
+    /// revocation: `password`, `tokens`, `roles` or `state`.
     pub kept: Vec<String>,
 }
 

@@ -6,7 +6,11 @@ use crate::schedule::{Missed, ScheduleChange};
 use crate::session::Session;
 use courant_wire::admin::NewSchedule;
 
-pub(super) async fn set(session: &mut Session, new: &NewSchedule) -> Result<(), Refused> {
+pub(super) async fn set(
+    session: &mut Session,
+    new: &NewSchedule,
+    sets_owner: bool,
+) -> Result<(), Refused> {
     let missed = new.missed.as_deref().map(|word| {
         Missed::from_word(word)
             .ok_or_else(|| Refused::bad_option("missed must be once, all or skip"))
@@ -23,6 +27,7 @@ pub(super) async fn set(session: &mut Session, new: &NewSchedule) -> Result<(), 
         paused: new.paused,
         to,
         ttl_ms: new.ttl_ms,
+        sets_owner,
         message: properties.as_ref().zip(new.message.as_ref().map(|it| &it.payload[..])),
     };
     session.set_schedule(&new.name, &change).await

@@ -2,6 +2,7 @@
 
 use crate::http::caller::Caller;
 use crate::http::input::{Json, Names, Path, Query};
+use crate::http::owned;
 use crate::http::v1::reply::{After, Page, Reply, run};
 use courant_wire::admin::{NewToken, NewUser, Request, Role, Token, User};
 
@@ -21,6 +22,9 @@ pub(crate) async fn set_user(
     Json(mut new): Json<NewUser>,
 ) -> Reply {
     new.name = name;
+    if new.disabled == Some(true) {
+        return revoke(&caller, new.name.clone(), Request::SetUser(new.into())).await;
+    }
     run(&caller, Request::SetUser(new.into())).await
 }
 
@@ -29,7 +33,13 @@ pub(crate) async fn set_user(
 /// This closes the user's connections.
 #[utoipa::path(delete, path = "/v1/users/{user}")]
 pub(crate) async fn delete_user(caller: Caller, Path(name): Path<String>) -> Reply {
-    run(&caller, Request::DeleteUser { name }).await
+    revoke(&caller, name.clone(), Request::DeleteUser { name }).await
+}
+
+/// Runs a request that ends a user's access, and reports what stops with it.
+async fn revoke(caller: &Caller, user: String, request: Request) -> Reply {
+    let warning = owned::warning(caller, &[user]).await;
+    Ok(warning.report(caller, run(caller, request).await?))
 }
 
 /// Create a token

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
+use courant::Refusal;
 use courant::access::Networks;
-use courant_wire::admin::{Collection, List, Policy, Request};
+use courant_wire::admin::{Collection, List, Policy, Queue, Request};
 
 use crate::cli::cmd::access::import::{self as store, Replace, RoleConflict};
 use crate::cli::cmd::push::is_unsupported;
@@ -21,6 +22,7 @@ use crate::import::listener::AnonymousNetworks;
 use crate::import::mosquitto;
 use crate::import::rabbitmq::definitions::Definitions;
 use crate::import::rabbitmq::plan::Plan;
+use crate::import::rabbitmq::policy::compile;
 use crate::import::rabbitmq::users;
 use crate::visible::one_line;
 
@@ -100,7 +102,7 @@ pub(crate) struct Rabbitmq {
     #[command(flatten)]
     replace: Replace,
 
-    /// Replace existing policies that differ from the file. This can delete messages
+    /// Apply policies that differ from existing ones, or that can delete queued messages
     #[arg(long)]
     replace_policies: bool,
 
@@ -242,8 +244,18 @@ impl Rabbitmq {
         let mut count = 0;
         for (namespace, new) in &plan.new_policies {
             let endpoint = self.endpoint.in_namespace(namespace);
-            // The namespace may not exist yet. The steps report any other error.
-            let Ok(session) = Session::open(&endpoint, "courant import").await else { continue };
+            // The namespace may not exist yet, and the steps report a lack of permission.
+            let has_no_effect = |it: &Refused| {
+                [Refusal::NoSuchNamespace, Refusal::NotAllowed]
+                    .iter()
+                    .any(|known| known.number() == it.number())
+            };
+            let session = match Session::open(&endpoint, "courant import").await {
+                Err(error) if self.dry_run || error.downcast_ref().is_some_and(has_no_effect) => {
+                    continue;
+                }
+                session => session?,
+            };
             let list = |after| {
                 Request::List(List { what: Collection::Policies, after, ..List::default() })
             };
@@ -253,9 +265,10 @@ impl Rabbitmq {
                 break;
             }
             let cannot = || format!("cannot list the policies in namespace {namespace:?}");
+            let mut added = new.clone();
             for old in found.with_context(cannot)? {
-                let Some(new) = new.get(&(old.name.clone(), old.operator)) else { continue };
-                let (before, after) = (effect(&old), effect(new));
+                let Some(new) = added.remove(&(old.name.clone(), old.operator)) else { continue };
+                let (before, after) = (effect(&old), effect(&new));
                 if before != after {
                     count += 1;
                     let kind = if old.operator { "operator policy" } else { "policy" };
@@ -266,12 +279,13 @@ impl Rabbitmq {
                     ));
                 }
             }
+            count += report_losses(&session, namespace, added.into_values().collect()).await?;
         }
         if count > 0 && !self.replace_policies {
             let reason = format!(
-                "the file changes {}, which can delete messages. Update the policies in the file, \
-                 or add --replace-policies if the change is intended",
-                plural(count, "existing policy", "existing policies")
+                "the file adds or changes {}, which can delete messages. Update the policies in \
+                 the file, or add --replace-policies if the change is intended",
+                plural(count, "policy", "policies")
             );
             ensure!(self.dry_run, "nothing was imported, because {reason}");
             warn(&format!("the import would fail, because {reason}"));
@@ -362,6 +376,46 @@ fn effect(policy: &Policy) -> serde_json::Value {
         effect["alternate"] = alternate.as_str().into();
     }
     effect
+}
+
+/// Names and counts the new policies that can delete queued messages. Priorities are not compared.
+async fn report_losses(
+    session: &Session,
+    namespace: &str,
+    added: Vec<Policy>,
+) -> anyhow::Result<u64> {
+    if added.is_empty() {
+        return Ok(0);
+    }
+    let list = |after| Request::List(List { what: Collection::Queues, after, ..List::default() });
+    let queues = session.all(list, |answer| expect_answer!(Queues, answer)).await?;
+    let mut count = 0;
+    for policy in added.iter().filter(|it| !matches!(&*it.apply_to, "exchanges" | "streams")) {
+        let Some(regex) = compile(&policy.pattern) else { continue };
+        let mut exposed = queues.iter().filter(|it| can_delete(policy, it));
+        if let Some(queue) = exposed.find(|it| regex.is_match(&it.name).unwrap_or(true)) {
+            count += 1;
+            warn(&format!(
+                "the new policy {:?} in namespace {namespace:?} can delete messages of queue {:?}",
+                policy.name, queue.name
+            ));
+        }
+    }
+    Ok(count)
+}
+
+/// Returns true if a policy's settings can remove messages that a queue has now.
+fn can_delete(policy: &Policy, queue: &Queue) -> bool {
+    let (settings, length) = (&policy.settings, queue.ready + queue.delayed);
+    let exceeds = |name: &str, used: u64| {
+        settings.get(name).and_then(serde_json::Value::as_u64).is_some_and(|max| used > max)
+    };
+    let rejects = settings.iter().any(|(name, value)| {
+        name.ends_with("overflow") && value.as_str().is_some_and(|it| it.starts_with("reject"))
+    });
+    let overflows = exceeds("max_length", length) || exceeds("max_bytes", queue.bytes);
+    let expires = settings.get("expires").is_some() && queue.subscriptions == 0;
+    length > 0 && (overflows && !rejects || expires || settings.get("message_ttl").is_some())
 }
 
 /// Creates a file that only its owner can read. Fails if it exists.

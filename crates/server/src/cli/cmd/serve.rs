@@ -141,8 +141,6 @@ fn load(sources: &Sources) -> Result<Config, Faults> {
     let mut config = sources.load()?;
     if drill::is_drill(&config.settings.data) {
         config.isolate()?;
-    } else {
-        config.check_storage_variable(&sources.environment)?;
     }
     Ok(config)
 }

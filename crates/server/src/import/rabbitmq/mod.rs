@@ -3,5 +3,5 @@
 pub(crate) mod definitions;
 mod limits;
 pub(crate) mod plan;
-mod policy;
+pub(crate) mod policy;
 pub(crate) mod users;

@@ -29,6 +29,11 @@ const NUMBERS: [&str; 7] = [
 /// The delivery limit of a quorum queue that sets none, since `RabbitMQ` 4.0.
 const DELIVERY_LIMIT_DEFAULT: u64 = 20;
 
+/// Compiles the pattern of a policy.
+pub(crate) fn compile(pattern: &str) -> Option<Regex> {
+    Regex::new(pattern).or_else(|_| Regex::new(&Pattern::regex_from_pcre(pattern))).ok()
+}
+
 /// A policy in a form that the broker accepts.
 pub(super) struct Converted {
     pub(super) vhost: String,
@@ -70,9 +75,7 @@ impl Converted {
                 converted.rule.pattern
             ));
         }
-        let pattern = &converted.rule.pattern;
-        converted.regex =
-            Regex::new(pattern).or_else(|_| Regex::new(&Pattern::regex_from_pcre(pattern))).ok();
+        converted.regex = compile(&converted.rule.pattern);
         converted
     }
 

@@ -145,3 +145,26 @@ fn a_jwt_is_found_after_colons_before_a_line_break_and_without_a_name() {
     device.send(&connect).unwrap();
     assert_eq!(device.hear().unwrap().body[1], 0);
 }
+
+#[test]
+fn only_the_administrator_tag_reaches_the_routes_of_administrators() {
+    let provider = Provider::start();
+    let site = site(&provider.entry("rabbitmq_scopes = true"));
+    let at = site.addresses();
+    for (tag, is_admin) in [("", false), ("courant.tag:administrator", true)] {
+        let scope = format!("courant.configure:*/* courant.read:*/* courant.write:*/* {tag}");
+        let token = provider.token(&json!({"roles": null, "scope": scope}));
+        for request in [
+            "PUT /api/vhosts/v",
+            r#"PUT /api/vhost-limits/v/max-queues {"value":1}"#,
+            r#"PUT /api/operator-policies/%2F/p {"pattern":"q","definition":{"max-length":1}}"#,
+            "POST /api/definitions {}",
+            "GET /api/users",
+        ] {
+            let expected = if is_admin { 200..205 } else { 401..402 };
+            assert!(expected.contains(&token.call(at, request).status), "{tag} {request}");
+        }
+        token.call(at, "GET /api/queues").is(200);
+        assert_eq!(token.call(at, "GET /api/whoami").body.contains("administrator"), is_admin);
+    }
+}

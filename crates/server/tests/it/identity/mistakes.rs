@@ -165,6 +165,10 @@ fn a_schedule_can_change_only_its_owner() {
     done(&site, "courant schedule set s --cron @yearly --to topic:news");
     done(&site, "courant schedule set s --owner ann");
     prints(&site, "schedule ls --json", &[r#""owner":"ann""#]);
+    let request =
+        json!({"op": "with_owner", "owner": ROOT, "request": {"op": "set_schedule", "name": "s"}});
+    call(site.addresses(), &format!("POST /v1/admin {request}")).is(200);
+    prints(&site, "schedule ls --json", &[r#""owner":"root""#]);
 }
 
 #[test]
@@ -225,4 +229,128 @@ fn a_disabled_or_removed_owner_is_named_as_the_cause() {
         let finding = r#"schedule "s" is blocked: access was revoked"#;
         until(finding, || done(&site, "courant explain").contains(finding));
     }
+}
+
+#[test]
+fn a_file_undoes_its_own_changes_of_roles_and_state_but_not_those_of_a_command() {
+    let mut site = site("");
+    let check = |site: &Site, roles: &[&str], disabled: bool| {
+        let user = call(site.addresses(), "GET /v1/users/d").is(200);
+        assert_eq!(json!([user["roles"], user["disabled"]]), json!([roles, disabled]));
+    };
+    for (role, disabled) in [(ROOT, false), ("member", true), (ROOT, false)] {
+        let line = json!({"name": "d", "roles": [role], "disabled": disabled});
+        write(&site, "users", &line.to_string());
+        done(&site, "courant user import users");
+        check(&site, &[role], disabled);
+    }
+    done(&site, "courant user set d --role monitor --disable");
+    site.kill();
+    for _ in 0..2 {
+        prints(&site, "user import users", &["--replace-roles", "stay disabled"]);
+        check(&site, &["monitor"], true);
+    }
+    for flags in ["--replace-roles --replace-credentials", ""] {
+        let output = done(&site, &format!("courant user import users {flags} 2>&1"));
+        assert!(!output.contains("warning"), "{output}");
+        check(&site, &[ROOT], false);
+    }
+}
+
+#[test]
+fn a_file_gives_tokens_to_users_that_a_command_has_created() {
+    let site = site("");
+    done(&site, "for user in d0 d1; do courant user set $user --role member; done");
+    add_token(site.addresses(), "d1", "own");
+    write(&site, "users", &devices(2));
+    done(&site, "courant user import users");
+    assert_eq!(["t0", "t1"].map(|it| Login::token("", it).outcome(site.addresses())), ["ok"; 2]);
+}
+
+/// Sends a request that must return 204, and returns its header `Courant-Warning`.
+fn warning(site: &Site, method: &str, path: &str, body: &str) -> String {
+    write(site, "body", body);
+    let (at, json) = (site.addresses().http, "Content-Type:application/json");
+    let curl = format!("curl -si --noproxy '*' -u {ROOT}:{PASSWORD} -H {json} -d @body");
+    let head = done(site, &format!("{curl} -X {method} http://{at}{path}"));
+    assert!(head.contains(" 204 "), "{head}");
+    head.lines().filter_map(|it| it.strip_prefix("courant-warning: ")).collect()
+}
+
+#[test]
+fn posted_definitions_name_the_access_that_they_replace() {
+    let site = site("");
+    let post =
+        || warning(&site, "POST", "/api/definitions", &definitions("monitoring").to_string());
+    assert_eq!([post(), post()], ["", ""]);
+    done(&site, "echo new | courant user set ann --password-stdin --remove-role monitor");
+    done(&site, "courant role set ann@/ --consume one");
+    let (text, parts) = (post(), [r#"password of "ann""#, "roles of", r#"of "ann" in "/""#]);
+    assert!(parts.iter().all(|it| text.contains(it)), "{text}");
+    site.await_log(&["changed existing users", "ann"]);
+    assert_eq!(Login::of("ann").outcome(site.addresses()), "ok");
+}
+
+#[test]
+fn removing_an_owner_over_http_lists_its_work() {
+    let endpoint = Endpoint::start(|_| Response::status(204));
+    let site = site("push.allow = ['127.0.0.1']\nmqtt.anonymous_user = 'ann'");
+    for user in ["ann", "bob"] {
+        add_user(site.addresses(), user, ROOT);
+    }
+    let setup = format!(
+        "courant declare namespace b; export COURANT_NAMESPACE=b; courant declare queue q
+         courant schedule set é --cron @yearly --to q --owner ann
+         courant push set p --from queue:q --url {} --owner ann",
+        endpoint.url()
+    );
+    done(&site, &setup);
+    assert_eq!(warning(&site, "DELETE", "/v1/users/bob", ""), "");
+    for (method, path, body) in [
+        ("PUT", "/v1/users/ann", r#"{"disabled":true}"#),
+        ("DELETE", "/v1/users/ann", ""),
+        ("DELETE", "/api/users/ann", ""),
+        ("POST", "/api/users/bulk-delete", r#"{"users":["ann"]}"#),
+    ] {
+        add_user(site.addresses(), "ann", ROOT);
+        let text = warning(&site, method, path, body);
+        let parts = [r#"schedule "%C3%A9" in namespace "b""#, r#"subscription "p""#, "mqtt"];
+        assert!(parts.iter().all(|it| text.contains(it)), "{path}: {text}");
+    }
+    site.await_log(&["stopped along with the user", "schedule"]);
+}
+
+#[test]
+fn a_new_policy_deletes_queued_messages_only_on_request() {
+    let (site, import) = (site(""), "courant import rabbitmq export.json");
+    done(&site, "seq 5 | courant pub queue:q --lines --declare");
+    let export = |name: &str, pattern: &str, key: &str, value: u64| {
+        let policy = json!({"name": name, "pattern": pattern, "definition": {key: value}});
+        write(&site, "export.json", &json!({"queues": [], "policies": [policy]}).to_string());
+    };
+    for key in ["max-length", "max-length-bytes", "message-ttl", "expires"] {
+        export("a", "^q", key, if key == "expires" { 1000 } else { 1 });
+        fails(&site, ROOT, import, r#"can delete messages of queue "q""#);
+    }
+    for (name, pattern, max) in [("b", "^q", 5), ("c", "^other", 1)] {
+        export(name, pattern, "max-length", max);
+        done(&site, import);
+    }
+    prints(&site, "show q --json", &[r#""ready":5"#]);
+    export("a", "^q", "max-length", 1);
+    done(&site, &format!("{import} --replace-policies"));
+}
+
+#[test]
+fn an_import_keeps_the_limits_that_it_does_not_name() {
+    let (site, mut export) = (site(""), definitions("monitoring"));
+    let (at, import) = (site.addresses(), "courant import rabbitmq export.json --store");
+    write(&site, "export.json", &export.to_string());
+    done(&site, import);
+    call(at, r#"PUT /api/user-limits/ann/max-connections {"value":1}"#).is(204);
+    export["users"][0]["limits"] = json!({"max-channels": 2});
+    write(&site, "export.json", &export.to_string());
+    done(&site, import);
+    let limits = json!({"max-connections": 1, "max-channels": 2});
+    assert_eq!(call(at, "GET /api/users/ann").is(200)["limits"], limits);
 }

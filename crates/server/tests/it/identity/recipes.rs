@@ -36,7 +36,13 @@ fn check(heading: &str, provider: &Provider, key: &Value, tokens: [(&str, Value)
     let (at, time) = (site.addresses(), now().as_secs());
     for ((name, claims), is_admin) in tokens.into_iter().zip([true, false]) {
         let claims = merged(json!({"iss": issuer, "iat": time, "exp": time + 3600}), &claims);
-        let token = RSA.sign_with(&json!({"typ": "JWT"}), &claims);
+        let media_type = match (heading, is_admin) {
+            ("Amazon Cognito", _) => None,
+            // This token has the profile of RFC 9068.
+            ("Auth0", false) => Some("at+jwt"),
+            _ => Some("JWT"),
+        };
+        let token = RSA.sign_with(&json!({"typ": media_type}), &claims);
         let me = token.call(at, "GET /v1/me").is(200);
         assert!(me["user"] == name && (me["sees_all"] == true) == is_admin, "{me}");
         token.text(at).unwrap().put("topic:news", b"x").unwrap();
@@ -64,8 +70,10 @@ fn entra_id() {
         "oid": "5e1f", "sub": "5e1f", "tid": "TENANT_ID", "ver": "2.0", "roles": ["shop"]});
     let user = json!({"preferred_username": "kim@example.com", "scp": "access", "roles": ["ops"]});
     let tokens = [("sso-kim@example.com", merged(service.clone(), &user)), ("sso-5e1f", service)];
-    let key = json!({"alg": null, "x5c": ["AAAA"], "x5t": "AAAA", "issuer": "TENANT_ID"});
-    check("Microsoft Entra ID", &Provider::start(), &key, tokens);
+    let provider = Provider::start();
+    let issuer = format!("{}/TENANT_ID/v2.0", provider.issuer);
+    let key = json!({"alg": null, "x5c": ["AAAA"], "x5t": "AAAA", "issuer": issuer});
+    check("Microsoft Entra ID", &provider, &key, tokens);
 }
 
 #[test]
@@ -90,6 +98,7 @@ fn okta() {
 #[test]
 fn cognito() {
     let user = json!({"sub": "1d2d", "aud": "DASHBOARD_ID", "token_use": "id",
+        "auth_time": 1, "jti": "2", "origin_jti": "3", "email_verified": true,
         "cognito:username": "kim", "cognito:groups": ["ops"]});
     let service = json!({"sub": "SERVICE_ID", "client_id": "SERVICE_ID", "token_use": "access",
         "scope": "courant/other courant/shop"});
@@ -102,7 +111,8 @@ fn google() {
     let (provider, email) = (Provider::start(), "mailer@PROJECT.iam.gserviceaccount.com");
     let user = json!({"iss": provider.issuer.strip_prefix("http://"), "aud": "DASHBOARD_ID",
         "sub": "USER_ID", "email": "kim@example.com", "email_verified": true, "hd": "example.com"});
-    let service = json!({"aud": "courant", "azp": "1", "sub": "SERVICE_ID", "email": email});
+    let service = json!({"aud": "courant", "azp": "1", "sub": "SERVICE_ID", "email": email,
+        "email_verified": true});
     let name = format!("sso-{email}");
     check(
         "Google",

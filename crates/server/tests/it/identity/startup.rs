@@ -116,13 +116,10 @@ fn an_empty_variable_stops_only_a_new_broker() {
         relaunch(&broker, &format!("[storage]\nurl = \"{url}\"\n")).with("SHOP_DB", &"")
     };
     assert_stops(&launch("${SHOP_DB}"), cause);
-    let direct = relaunch(&broker, "").with("COURANT_STORAGE_URL", &"");
-    assert_stops(&direct, "COURANT_STORAGE_URL is empty");
     assert!(!broker.data().exists());
     let log = launch("${SHOP_DB:-}").with("COURANT_AUDIT_FILE", &"").start().unwrap().stop();
     let log = log.unwrap().stderr;
     assert!(!log.contains("SHOP_DB") && log.contains("COURANT_AUDIT_FILE is empty"), "{log}");
-    relaunch(&broker, "").with("COURANT_STORAGE_URL", &"").start().unwrap().stop().unwrap();
     let server = launch("${SHOP_DB}").start().unwrap();
     until("it warns", || server.stderr().contains(cause));
     reload(&server, "configuration: reloaded");
@@ -154,4 +151,31 @@ fn an_empty_reference_is_an_error_where_it_weakens_the_broker() {
         let outcome = (ended.status.success(), ended.stderr.contains("is empty"));
         assert_eq!(outcome, (is_valid, !is_valid), "{text}: {ended:?}");
     }
+}
+
+#[test]
+fn an_empty_option_variable_is_ignored_with_a_warning() {
+    let broker = Broker::launched(|launch| launch.with("COURANT_STORAGE_URL", &""));
+    until("it warns", || broker.server().stderr().contains("COURANT_STORAGE_URL is empty"));
+}
+
+#[test]
+fn a_reload_removes_the_last_configured_user_once_one_is_stored() {
+    let mut site = site("");
+    let mut at = site.addresses();
+    site.terminate(WITHIN);
+    let server = relaunch(&site, &super::root()).start().unwrap();
+    at.native = server.address().unwrap();
+    write(&site, "other.toml", "users = []");
+    reload(&server, "no users are left");
+    let login =
+        format!("COURANT_ADDR={} COURANT_USER={ROOT} COURANT_PASSWORD={PASSWORD}", at.native);
+    let mut command = std::process::Command::new("sh");
+    let line =
+        format!("echo {PASSWORD} | {login} \"$0\" user set ann --role admin --password-stdin");
+    let stored = command.args(["-c", &line]).arg(courant_e2e::binary::path().unwrap()).output();
+    assert!(stored.unwrap().status.success());
+    reload(&server, "configuration: reloaded");
+    assert_eq!(["ann", ROOT].map(|it| super::Login::of(it).outcome(at)), ["ok", "bad-credentials"]);
+    assert!(Client::connect(at.native).is_err());
 }

@@ -5,6 +5,7 @@ use crate::access::directory::{BUILT_IN_SOURCE, CONFIG_SOURCE, Directory};
 use crate::access::new_token;
 use crate::access::stored::{ROLE, USER};
 use crate::access::table::{Role, TokenRecord, User, UserRecord};
+use crate::access::tags::TagsAndLimits;
 use crate::clock::wall_ms;
 use crate::error::Refused;
 use crate::limits::{ACCOUNT_BYTES_MAX, ROLES_MAX, TOKENS_PER_USER_MAX, USERS_MAX};
@@ -61,7 +62,13 @@ impl<'a> Changes<'a> {
         let (mut this, mut answer) =
             (Self { directory, entries, keys, tokens, counts }, Answer::Done);
         match request {
-            Request::SetUser(new) => this.set_user(new)?,
+            Request::SetUser(new) => {
+                let mut record = this.changed_user(new)?;
+                if let Some(old) = this.stored_user(&new.name)? {
+                    record.note_revocations(&old);
+                }
+                this.store_user(&new.name, record)?;
+            }
             Request::DeleteUser { name } => {
                 this.existing_user(name)?;
                 this.entries.push((format!("{USER}{name}").into(), None));
@@ -80,14 +87,14 @@ impl<'a> Changes<'a> {
             Request::ImportUsers { roles, users, dry_run } => {
                 roles.iter().try_for_each(|role| this.set_role(role))?;
                 for user in users {
-                    this.set_user(user).map_err(|it| at_line(user, &it))?;
+                    this.import_user(user).map_err(|it| at_line(user, &it))?;
                 }
                 this.entries.retain(|_| !dry_run);
             }
-            Request::MergeUsers { users: all, replace_credentials, dry_run } => {
+            Request::MergeUsers { users: all, replace_credentials, replace_roles, dry_run } => {
                 let mut users = Vec::new();
                 for user in all {
-                    let merged = this.merge_user(user, *replace_credentials);
+                    let merged = this.merge_user(user, *replace_credentials, *replace_roles);
                     users.extend(merged.map_err(|it| at_line(user, &it))?);
                 }
                 this.entries.retain(|_| !dry_run);
@@ -113,7 +120,7 @@ impl<'a> Changes<'a> {
         self.stored_user(name)?.ok_or_else(|| Refused::about(Refusal::NoSuchUser, name))
     }
 
-    fn set_user(&mut self, new: &NewUser) -> Result<(), Refused> {
+    fn import_user(&mut self, new: &NewUser) -> Result<(), Refused> {
         self.store_user(&new.name, self.changed_user(new)?)
     }
 
@@ -122,11 +129,23 @@ impl<'a> Changes<'a> {
         &mut self,
         new: &NewUser,
         replace_credentials: bool,
+        replace_roles: bool,
     ) -> Result<Option<MergedUser>, Refused> {
         let (old, mut merged) = (self.stored_user(&new.name)?, MergedUser::default());
         let mut user = self.changed_user(new)?;
+        // The limits are stored among the tags, and remain unless the definition names them.
+        let mut limits =
+            TagsAndLimits::parse(old.as_ref().and_then(|it| it.tags.as_deref())).limits;
+        if !limits.is_empty() {
+            let given = TagsAndLimits::parse(user.tags.as_deref());
+            limits.extend(given.limits);
+            user.tags = Some(TagsAndLimits { tags: given.tags, limits }.into_stored());
+        }
         if let Some(old) = old.as_ref().filter(|_| !replace_credentials) {
             merged.kept = user.keep_rotations(&new.name, old);
+        }
+        if !replace_roles && old.as_ref().is_some_and(|old| user.omit_revoked_roles(old)) {
+            merged.kept.push("roles".to_owned());
         }
         merged.created = old.is_none();
         if let Some(old) = old {
@@ -221,6 +240,9 @@ impl<'a> Changes<'a> {
         let old = stored.users.get(name).map(|it| &it.record);
         if let Some(old) = old {
             record.supersede(name, old);
+        } else {
+            record.created_without_login =
+                record.tokens.is_empty() && record.password_hash.is_none();
         }
         let user = User::new(name, record).map_err(invalid)?;
         if user.record.tokens.len() > TOKENS_PER_USER_MAX {

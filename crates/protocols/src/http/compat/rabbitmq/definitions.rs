@@ -14,10 +14,12 @@ use super::bindings::{self, Binding};
 use super::fields::Fields;
 use super::listing::Scope;
 use super::policies::{self, OPERATOR_POLICY};
+use super::users::Granted;
 use super::{Answer, Reply, VERSION, exchanges, limits, queues, translate, users, vhosts};
 use crate::amqp;
 use crate::http::caller::Caller;
 use crate::http::problem::Problem;
+use crate::http::warning::Warning;
 
 /// The sections that are imported, in order. Policies come first so that they apply at once.
 const SECTIONS: [&str; 5] = ["parameters", "policies", "exchanges", "queues", "bindings"];
@@ -126,7 +128,11 @@ pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fie
             }
         }
     }
-    skipped.extend(import_access(&caller, access, only.is_none() && caller.is_admin()).await?);
+    let (more, warning) =
+        import_access(&caller, access, only.is_none() && caller.is_admin()).await?;
+    skipped.extend(more);
+    // A later entry can fail, which does not undo these changes.
+    warning.log(&caller);
     for (section, entries) in &sections {
         for (index, entry) in entries.iter().enumerate() {
             let is_applied = |it| it == OPERATOR_POLICY || it == VHOST_LIMITS && caller.is_admin();
@@ -148,7 +154,7 @@ pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fie
         }
     }
     skipped.dedup();
-    let mut response = report(&caller, &skipped.join(", "));
+    let mut response = warning.attach(report(&caller, &skipped.join(", ")));
     let version = document.0.get("rabbit_version").or(document.0.get("rabbitmq_version"));
     if version.and_then(|it| it.as_str()?.split('.').next()?.parse::<u32>().ok()) >= Some(4) {
         let queues = sections.iter().filter(|it| it.0 == "queues").flat_map(|it| &it.1);
@@ -157,7 +163,7 @@ pub(super) async fn import(caller: Caller, Scope(only): Scope, mut document: Fie
         if report_delivery_limits(&caller, vhosts).await? {
             response
                 .headers_mut()
-                .insert("courant-warning", HeaderValue::from_static(NO_DELIVERY_LIMIT));
+                .append("courant-warning", HeaderValue::from_static(NO_DELIVERY_LIMIT));
         }
     }
     Ok(response)
@@ -188,12 +194,13 @@ async fn report_delivery_limits(caller: &Caller, vhosts: BTreeSet<&str>) -> Resu
 }
 
 /// Imports users and permissions, if `is_allowed` is true. Returns the sections with skipped
-/// entries.
+/// entries. As in `RabbitMQ`, the file overwrites existing users, so a warning names those.
 async fn import_access(
     caller: &Caller,
     [users, permissions, topics]: [Vec<Fields>; 3],
     is_allowed: bool,
-) -> Result<Vec<&'static str>, Problem> {
+) -> Result<(Vec<&'static str>, Warning), Problem> {
+    let (mut created, mut changed) = (BTreeSet::new(), Vec::new());
     let mut counts = [users.len(), permissions.len(), topics.len()];
     let topics = serde_json::from_value::<Vec<_>>(topics.into_iter().map(|it| it.0).collect());
     let mut note = |section: usize, result: Result<(), Problem>| {
@@ -210,14 +217,26 @@ async fn import_access(
             if let Some(name) =
                 user.text("name")?.filter(|it| !["guest", caller.user()].contains(it))
             {
-                note(0, users::set(caller, name, &user).await)?;
+                let result = users::import(caller, name, &user).await.map(|effect| {
+                    created.extend(effect.created.then(|| name.to_owned()));
+                    changed.extend(effect.replaced.iter().map(|it| format!("{it} of {name:?}")));
+                });
+                note(0, result)?;
             }
         }
         for permission in permissions {
-            note(1, users::set_permission(caller, permission, &topics).await.map(drop))?;
+            let [user, vhost] =
+                ["user", "vhost"].map(|it| permission.required(it).unwrap_or_default().to_owned());
+            let result = users::set_permission(caller, permission, &topics).await;
+            if matches!(result, Ok(Granted::New | Granted::Changed)) && !created.contains(&user) {
+                changed.push(format!("permission of {user:?} in {vhost:?}"));
+            }
+            note(1, result.map(drop))?;
         }
     }
-    Ok(ACCESS_SECTIONS.into_iter().zip(counts).filter(|it| it.1 > 0).map(|it| it.0).collect())
+    let skipped = ACCESS_SECTIONS.into_iter().zip(counts).filter(|it| it.1 > 0).map(|it| it.0);
+    let advice = "If the file is outdated, this has restored revoked access. Revoke it again";
+    Ok((skipped.collect(), Warning::list("the import changed existing users", &changed, advice)))
 }
 
 fn in_entry(problem: &Problem, section: &str, index: usize) -> Problem {

@@ -2,8 +2,9 @@
 
 use axum::Json;
 use axum::http::StatusCode;
+use axum::response::IntoResponse as _;
 use courant::access::ListenerKind;
-use courant::access::tags::{TagsAndLimits, effective};
+use courant::access::tags::{Tagged, TagsAndLimits, effective};
 use courant::{Credentials, Operation, Principal, Refusal};
 use courant_wire::admin::{self as model, NewUser, Request, Secret, User};
 use serde_json::{Value, json};
@@ -15,6 +16,7 @@ use super::{Answer, Reply, Status, user_limits};
 use crate::amqp::permission::{Permission, TAGS, TopicPermission, password_hash, role, role_name};
 use crate::http::caller::Caller;
 use crate::http::input::{Names, Path};
+use crate::http::owned;
 use crate::http::problem::{Problem, not_found};
 
 /// The value that is returned for the hash of a stored password. Sending it back changes nothing.
@@ -30,10 +32,12 @@ fn tags(user: &Principal) -> &'static [&'static str] {
 
 pub(super) async fn whoami(caller: Caller) -> Json<Value> {
     let name = caller.user();
-    let Some(own) = caller.tagged().and_then(|it| it.tags) else {
-        return Json(json!({"name": name, "tags": tags(caller.principal())}));
+    let tags = match caller.tagged() {
+        Some(Tagged { tags: Some(own), .. }) => json!(own),
+        Some(user) if caller.principal().has_jwt() => json!(tags(&user.without_permissions)),
+        _ => json!(tags(caller.principal())),
     };
-    Json(json!({"name": name, "tags": own}))
+    Json(json!({"name": name, "tags": tags}))
 }
 
 pub(super) async fn ask(caller: &Caller, request: Request) -> Result<model::Answer, Problem> {
@@ -111,7 +115,8 @@ pub(super) async fn put(caller: Caller, Path(name): Path<String>, fields: Fields
     {
         return Ok(StatusCode::NO_CONTENT);
     }
-    set(&caller, &name, &fields).await.map(|()| declared(old.is_none()))
+    let new = definition(&caller, &name, &fields).await?;
+    ask(&caller, Request::SetUser(new.into())).await.map(|_| declared(old.is_none()))
 }
 
 /// Returns true if a request repeats the password and the tag of a configured administrator.
@@ -125,8 +130,30 @@ async fn is_unchanged(caller: &Caller, old: &User, fields: &Fields) -> Result<bo
     Ok(user.is_ok_and(|it| it.is_admin() && it.name == old.name))
 }
 
-/// Creates or changes a user. Without a password or tags, the old ones stay.
-pub(super) async fn set(caller: &Caller, name: &str, fields: &Fields) -> Result<(), Problem> {
+/// Creates or changes a user. Returns its effect, which omits that of a plaintext password.
+pub(super) async fn import(
+    caller: &Caller,
+    name: &str,
+    fields: &Fields,
+) -> Result<model::MergedUser, Problem> {
+    let new = definition(caller, name, fields).await?;
+    let mut hashed = new.clone();
+    hashed.password.take_if(|it| !it.0.is_empty());
+    let preview = Request::MergeUsers {
+        users: vec![hashed],
+        replace_credentials: true,
+        replace_roles: true,
+        dry_run: true,
+    };
+    let effect = match ask(caller, preview).await {
+        Ok(model::Answer::Merged { mut users }) => users.pop(),
+        _ => None,
+    };
+    ask(caller, Request::SetUser(new.into())).await.map(|_| effect.unwrap_or_default())
+}
+
+/// Converts the fields of a user. Without a password or tags, the old ones stay.
+async fn definition(caller: &Caller, name: &str, fields: &Fields) -> Result<NewUser, Problem> {
     let mut new = NewUser::new(name);
     // As in `RabbitMQ`, an empty hash removes the password.
     let hash = fields.text("password_hash")?;
@@ -164,26 +191,28 @@ pub(super) async fn set(caller: &Caller, name: &str, fields: &Fields) -> Result<
         }
         new.tags = Some(entries.into_stored());
     }
-    ask(caller, Request::SetUser(new.into())).await.map(drop)
+    Ok(new)
 }
 
-pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Status {
-    remove(&caller, name).await
+pub(super) async fn delete(caller: Caller, Path(name): Path<String>) -> Reply {
+    let warning = owned::warning(&caller, std::slice::from_ref(&name)).await;
+    Ok(warning.report(&caller, remove(&caller, name).await?.into_response()))
 }
 
 /// Deletes several users. As in `RabbitMQ`, unknown names are not an error.
-pub(super) async fn delete_many(caller: Caller, fields: Fields) -> Status {
+pub(super) async fn delete_many(caller: Caller, fields: Fields) -> Reply {
     let mut names =
         fields.words("users")?.ok_or_else(|| Problem::bad("the field \"users\" is missing"))?;
     // The caller needs its permissions until the end.
     names.sort_by_key(|name| name == caller.user());
+    let warning = owned::warning(&caller, &names).await;
     for name in names {
         match remove(&caller, name).await {
             Err(problem) if problem.status() != StatusCode::NOT_FOUND => return Err(problem),
             _ => {}
         }
     }
-    Ok(StatusCode::NO_CONTENT)
+    Ok(warning.report(&caller, StatusCode::NO_CONTENT.into_response()))
 }
 
 async fn remove(caller: &Caller, name: String) -> Status {
@@ -204,15 +233,23 @@ pub(super) async fn put_permission(
     mut fields: Fields,
 ) -> Status {
     fields.0.extend([("user".to_owned(), json!(name)), ("vhost".to_owned(), json!(vhost))]);
-    set_permission(&caller, fields, &[]).await.map(declared)
+    set_permission(&caller, fields, &[]).await.map(|it| declared(it == Granted::New))
 }
 
-/// Sets the role of a permission, and gives it to its user. Returns true if it is new.
+/// The relation of a permission to the user's previous one in the same virtual host.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Granted {
+    New,
+    Changed,
+    Unchanged,
+}
+
+/// Sets the role of a permission, and gives it to its user.
 pub(super) async fn set_permission(
     caller: &Caller,
     fields: Fields,
     topics: &[TopicPermission],
-) -> Result<bool, Problem> {
+) -> Result<Granted, Problem> {
     let permission: Permission = serde_json::from_value(fields.0.into())
         .map_err(|error| Problem::bad(format!("invalid permission: {error}")))?;
     if let Some((regex, cause)) = permission.unsupported() {
@@ -231,19 +268,23 @@ pub(super) async fn set_permission(
         && derived(&principal, &permission.vhost)
             == Some([&role.configure, &role.publish, &role.consume].map(|it| regex(it)))
     {
-        return Ok(false);
+        return Ok(Granted::Unchanged);
     }
+    let before = find(caller, Request::ShowRole { name: role.name.clone() }).await?;
     // The user `a@b` in `c` and the user `a` in `b@c` would share a role.
-    if let Some(model::Answer::Role(it)) =
-        find(caller, Request::ShowRole { name: role.name.clone() }).await?
+    if let Some(model::Answer::Role(it)) = &before
         && it.namespace != role.namespace
     {
         return Err(Problem::bad(format!("role {:?} exists for another virtual host", it.name)));
     }
-    let is_new = !old.roles.contains(&role.name);
+    let granted = match before.filter(|_| old.roles.contains(&role.name)) {
+        Some(model::Answer::Role(it)) if it.rabbitmq == role.rabbitmq => Granted::Unchanged,
+        Some(_) => Granted::Changed,
+        None => Granted::New,
+    };
     new.add_roles.push(role.name.clone());
     let request = Request::ImportUsers { roles: vec![role], users: vec![new], dry_run: false };
-    ask(caller, request).await.map(|_| is_new)
+    ask(caller, request).await.map(|_| granted)
 }
 
 pub(super) async fn delete_permission(caller: Caller, Path((vhost, name)): Names) -> Status {

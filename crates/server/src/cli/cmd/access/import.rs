@@ -1,6 +1,6 @@
 //! Stores many users and roles. The broker checks all users before the first is stored.
 //!
-//! An import names what it replaces. It restores a revoked credential only if a flag asks for that.
+//! An import names what it replaces. It restores revoked access only if a flag asks for that.
 //! The import of another broker's users also needs a flag to change a role, or to give an existing
 //! user a role or another password.
 
@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use clap::Args;
+use courant::access::tags::TagsAndLimits;
 use courant_wire::admin::{Answer, MergedUser, NewUser, REQUEST_BYTES_MAX, Request, Role, User};
 
 use super::{CommonFlags, open, role};
@@ -32,9 +33,13 @@ pub(crate) struct ImportFile {
     #[arg(long)]
     dry_run: bool,
 
-    /// Also replace rotated passwords and tokens, and restore revoked ones
+    /// Also replace rotated passwords and tokens, restore revoked ones, and enable disabled users
     #[arg(long)]
     replace_credentials: bool,
+
+    /// Also restore the roles that an administrator has taken from a user
+    #[arg(long)]
+    replace_roles: bool,
 
     #[command(flatten)]
     common: CommonFlags,
@@ -54,11 +59,12 @@ pub(crate) struct Replace {
 
 impl ImportFile {
     pub(super) async fn run(self) -> anyhow::Result<()> {
-        let Self { file, dry_run, replace_credentials, common } = self;
+        let Self { file, dry_run, replace_credentials, replace_roles, common } = self;
+        let replace = Replace { roles: replace_roles, credentials: replace_credentials };
         let cannot = || format!("cannot import {}", file.display());
         let users = read(&file).with_context(cannot)?;
         let session = open(&common.endpoint).await.with_context(cannot)?;
-        let run = |dry_run| merge(&session, &users, replace_credentials, dry_run);
+        let run = |dry_run| merge(&session, &users, &replace, dry_run);
         let mut merged = run(true).await.with_context(cannot)?;
         if !dry_run {
             merged = run(false).await.with_context(cannot)?;
@@ -150,7 +156,7 @@ pub(in crate::cli::cmd) async fn configuration(
     for user in &mut without_roles {
         user.roles = None;
     }
-    let mut merged = merge(&session, &without_roles, replace.credentials, true).await?;
+    let mut merged = merge(&session, &without_roles, replace, true).await?;
     let changed = role::differing(&session, &roles).await?;
     let (widened, narrowed) = reassigned(&users, &existing);
     if !replace.roles {
@@ -165,7 +171,7 @@ pub(in crate::cli::cmd) async fn configuration(
     if dry_run {
         note("would replace the roles of", "user", &[widened, narrowed].concat());
     } else {
-        merged = merge(&session, &users, replace.credentials, false).await?;
+        merged = merge(&session, &users, replace, false).await?;
     }
     note(if dry_run { "would replace" } else { "replaced" }, "role", &changed);
     report(&merged, dry_run);
@@ -192,7 +198,8 @@ fn reassigned<'a>(
     for user in users {
         let Some((old, new)) = existing.get(&*user.name).zip(user.roles.as_ref()) else { continue };
         let is_new = |tag: &String| !old.tags.iter().flatten().any(|it| it == tag);
-        let gains_tag = user.tags.iter().flatten().any(is_new);
+        let gains_tag =
+            TagsAndLimits::parse(user.tags.as_deref()).tags.iter().flatten().any(is_new);
         let [old, new] = [&old.roles, new].map(HashSet::<_>::from_iter);
         if gains_tag || !new.is_subset(&old) {
             widened.push(user.name.as_str());
@@ -242,13 +249,18 @@ fn check_credentials(merged: &[MergedUser]) -> anyhow::Result<()> {
 async fn merge(
     session: &Session,
     all: &[NewUser],
-    replace_credentials: bool,
+    replace: &Replace,
     dry_run: bool,
 ) -> anyhow::Result<Vec<MergedUser>> {
     let (progress, total, mut merged) = (Progress::counting(), all.len(), Vec::new());
     for (done, users) in batches(all) {
         progress.show((done + if dry_run { 0 } else { total }) as u64, 2 * total as u64);
-        let request = Request::MergeUsers { users: users.clone(), replace_credentials, dry_run };
+        let request = Request::MergeUsers {
+            users: users.clone(),
+            replace_credentials: replace.credentials,
+            replace_roles: replace.roles,
+            dry_run,
+        };
         let mut answer = session.admin(request).await;
         if answer.as_ref().is_err_and(is_unsupported) {
             if dry_run && done == 0 {
@@ -290,10 +302,15 @@ fn report(merged: &[MergedUser], dry_run: bool) {
         note(&format!("{replace} the {property} of"), "user", &names);
     }
     for (property, names) in by(|it| &it.kept) {
+        let (effect, flag) = match property {
+            "roles" => ("removed roles stay removed", "roles"),
+            "state" => ("they stay disabled", "credentials"),
+            _ => ("the file's credentials may not work, and added ones stay valid", "credentials"),
+        };
         warn(&format!(
-            "{keep} the changes that were made in the broker to the {property} of {}: what was \
-             added stays valid, and the file's credentials may not work. To use exactly those, \
-             even if they were revoked, import these users with --replace-credentials",
+            "{keep} the changes that were made in the broker to the {property} of {}: {effect}. To \
+             apply the file even if that restores revoked access, import these users with \
+             --replace-{flag}",
             listed("user", &names)
         ));
     }

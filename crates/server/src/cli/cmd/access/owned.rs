@@ -169,7 +169,7 @@ async fn find(endpoint: &Endpoint, user: &str) -> anyhow::Result<Vec<Owned>> {
             }
         };
         for Schedule { name, owner, ttl_ms, .. } in schedules(&session).await? {
-            // The user who sets the time to live becomes the owner.
+            // A node with 0.4.0 changes the owner only along with a part of the message.
             let ttl_ms = ttl_ms.or(Some(0));
             let new = NewSchedule { name: name.clone(), ttl_ms, ..NewSchedule::default() };
             add("schedule", owner, name, Request::SetSchedule(new.into()));
@@ -183,7 +183,7 @@ async fn find(endpoint: &Endpoint, user: &str) -> anyhow::Result<Vec<Owned>> {
 }
 
 /// Returns the schedules of a session's namespace.
-pub(in crate::cli::cmd) async fn schedules(session: &Session) -> anyhow::Result<Vec<Schedule>> {
+async fn schedules(session: &Session) -> anyhow::Result<Vec<Schedule>> {
     let page = |answer| expect_answer!(Schedules, answer);
     session.all(|after| list(Collection::Schedules, after), page).await
 }
