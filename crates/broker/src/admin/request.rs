@@ -194,6 +194,10 @@ impl Refused {
         let refused = Self::about(Refusal::DeclaredOtherwise, name);
         let Some(option) = option else { return refused };
         let other = match what {
+            Resource::Queue(_) if !matches!(option, "durable" | "exclusive") => {
+                "change a queue's setting with courant set. To keep the current value and accept \
+                 this declaration, set it to that value"
+            }
             Resource::Queue(_) => "change a queue's setting with courant set",
             _ => "use another name",
         };

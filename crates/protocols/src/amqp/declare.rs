@@ -2,7 +2,7 @@
 
 use courant::{
     AdminRequest, BindTo, BindingRule, ExchangeExtras, ExchangeKind, ExchangeOptions, LABEL_NOTE,
-    Name, Operation, QueueType, Refusal, Resource, Session,
+    Name, Operation, Policy, QueuePolicies, QueueType, Refusal, Resource, Session,
 };
 use courant_wire::amqp::{Field, Table, TableWriter};
 
@@ -20,6 +20,11 @@ pub(super) const BUILT_IN: [&str; 5] =
     ["amq.direct", "amq.fanout", "amq.topic", "amq.headers", "amq.match"];
 const ALTERNATE: &str = "alternate-exchange";
 
+fn was_declared_over_amqp(queue: &QueuePolicies) -> bool {
+    let is_from_operator = |it: &Policy| it.was_changed(queue);
+    queue.follows_rabbitmq() && !Policy::find("queue_type").is_some_and(is_from_operator)
+}
+
 /// Creates a queue, or verifies that it exists with the same arguments. `flags` are durable,
 /// exclusive and auto-delete. Returns true if the queue is new.
 pub(crate) async fn queue(
@@ -34,8 +39,8 @@ pub(crate) async fn queue(
             Err(queue_problem(Refusal::QueueExclusive, name))
         }
         Ok(there) => match wanted.difference(&there) {
-            // A publisher of another protocol may have created the queue without settings.
-            Some(argument) if !there.follows_rabbitmq() => {
+            // A publisher of another protocol or a topology file may have omitted the setting.
+            Some(argument) if !was_declared_over_amqp(&there) => {
                 let settings = wanted.for_native_queue();
                 if there.defined_by(&settings).is_none() {
                     return Err(inequivalent(argument, "queue", name));

@@ -1,7 +1,7 @@
 //! A worker's declaration succeeds after an operator or a publisher has touched its queue.
 
 use courant_e2e::broker::Broker;
-use courant_e2e::broker::site::{ADMIN, Site};
+use courant_e2e::broker::site::{ADMIN, PASSWORD, Site, user};
 use courant_wire::amqp::Field;
 use courant_wire::amqp::method::id;
 use serde_json::{Value, json};
@@ -76,4 +76,48 @@ fn a_declaration_does_not_delete_a_backlog() {
     broker.refused("declare queue q --expires 1s", "205 ");
     broker.done("declare queue q --max-length 2 --overflow drop-oldest");
     assert_eq!(broker.done("get queue:q"), "one\n");
+}
+
+#[test]
+fn workers_start_on_a_topology_that_was_exported_with_the_changes_of_an_operator() {
+    let (first, second) = (Site::start(""), Site::start(""));
+    let start_workers = |site: &Site| {
+        for name in ["set", "reset"] {
+            site.declare(&format!("DECLARE queue:{name} max_attempts:5 max_length:5"));
+            let (name, length) = (format!("amqp-{name}"), Field::Int(b'I', 5));
+            let reply = site.amqp(ADMIN).declare(&name, 2, |it| _ = it.add("x-max-length", length));
+            assert!(reply.unwrap().id == id::QUEUE_DECLARE_OK, "{name}");
+        }
+    };
+    start_workers(&first);
+    for prefix in ["", "amqp-"] {
+        first.declare(&format!("DECLARE queue:{prefix}set change:yes max_length:50"));
+        first.declare(&format!("DECLARE queue:{prefix}reset change:yes max_length:default"));
+    }
+    let login = format!("--user {ADMIN} --password {PASSWORD}");
+    let file = first.done(&format!("export {login}"));
+    second.run_with(&format!("apply - {login}"), &file).success().unwrap();
+    assert_eq!(second.done(&format!("export {login}")), file);
+    start_workers(&second);
+    for name in ["set", "amqp-set"] {
+        assert_eq!(shown(&second, name)["max_length"], 50);
+    }
+}
+
+#[test]
+fn a_conflict_explains_how_to_keep_the_current_value() {
+    let site = Site::start("");
+    site.declare("DECLARE queue:q max_attempts:8");
+    let reply = site.http(ADMIN).call("PUT /v1/queues/q", r#"{"max_attempts":5}"#).unwrap();
+    assert!(reply.body.contains("To keep the current value"), "{}", reply.body);
+    site.declare("DECLARE queue:q change:yes max_attempts:8\nDECLARE queue:q max_attempts:5");
+    assert_eq!(shown(&site, "q")["max_attempts"], 8);
+}
+
+#[test]
+fn apply_creates_a_queue_that_its_user_cannot_inspect() {
+    let site = Site::start(&user("ann", "configure = ['q']\ninspect = ['other']"));
+    let apply = format!("apply - --user ann --password {PASSWORD}");
+    site.run_with(&apply, "queues.q.max_length = 5").success().unwrap();
+    assert_eq!(shown(&site, "q")["max_length"], 5);
 }

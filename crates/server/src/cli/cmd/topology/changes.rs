@@ -6,7 +6,7 @@ use std::fmt;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use anyhow::{Context as _, bail};
-use courant::{POLICIES, Policy, QueuePolicies};
+use courant::{POLICIES, Policy, QueuePolicies, Refusal};
 use courant_wire::admin::Request;
 use courant_wire::limits::LINE_BYTES_MAX;
 use courant_wire::text::{DestinationKind, request};
@@ -22,6 +22,7 @@ use crate::cli::cmd::topology::schedules::Change;
 use crate::cli::cmd::topology::there::There;
 use crate::cli::destination::{Escaped, parse_name};
 use crate::cli::folder_report::plural;
+use crate::cli::refused::Refused;
 use crate::cli::session::Session;
 use crate::visible::percent_encoded;
 
@@ -235,12 +236,40 @@ fn changes(now: &QueuePolicies, wanted: &QueuePolicies) -> Vec<(&'static str, St
     both.filter(|(_, now, wanted)| now != wanted).collect()
 }
 
+/// Returns the settings of a new queue as an operator's changes. They then override a worker's
+/// declaration, as they would if the worker had created the queue first.
+fn overrides(settings: &QueuePolicies) -> Vec<(&'static str, String, String)> {
+    let mut all = changes(&QueuePolicies::default(), settings);
+    all.retain(|(name, _, value)| match *name {
+        "durable" | "exclusive" | "auto_delete" => false,
+        // Every AMQP queue without priorities has this value.
+        "max_priority" => value != "0",
+        _ => true,
+    });
+    all
+}
+
 impl Step {
     /// Makes the change.
     pub(super) async fn run(&self, session: &Session) -> anyhow::Result<()> {
         let request = match self {
             Self::SetPush(change) => Request::SetPush(Box::new(change.new.clone())),
             Self::DeletePush(name) => Request::DeletePush { name: name.clone() },
+            Self::MakeQueue(name, settings) => {
+                session.ask(|out| self.write(out)).await?;
+                let overrides = overrides(settings);
+                if overrides.is_empty() {
+                    return Ok(());
+                }
+                let change = Self::ChangeQueue(name.clone(), overrides);
+                let changed = session.ask(|out| change.write(out)).await;
+                // A user who cannot inspect the queue can only declare it.
+                let is_denial = |it: &Refused| it.number() == Refusal::NotAllowed.number();
+                return match changed {
+                    Err(error) if error.downcast_ref().is_some_and(is_denial) => Ok(()),
+                    changed => changed,
+                };
+            }
             _ => return session.ask(|out| self.write(out)).await,
         };
         session.admin(request).await.map(drop)
