@@ -32,6 +32,8 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 const STOPPED_MS_MAX: u64 = 366 * 24 * 3_600_000;
 /// The deviation from the expected time above which the wall clock is assumed to have been set.
 const SET_MS: u64 = 1_000;
+/// The smallest step of the wall clock that is logged.
+const LOGGED_STEP_MS: u64 = 60_000;
 /// The largest error of a time that another node has sent in a slow response.
 const ROUGH_ERROR_MS: u64 = 10_000;
 
@@ -164,8 +166,10 @@ pub(crate) struct Clock {
 impl Clock {
     /// Resumes from the stored reading, but never before `last_ms`, the last timestamp in the WAL.
     pub(crate) fn start(clocks: Clocks, keeper: Keeper, last_ms: u64) -> Self {
-        let now = clocks.read();
-        let offset_ms = go_on(keeper.read(), last_ms, &now).wrapping_sub(now.boot_ms).into();
+        let (now, stored) = (clocks.read(), keeper.read());
+        let caller_ms = go_on(stored, last_ms, &now);
+        log_step(stored, &ClockReading { caller_ms, ..now });
+        let offset_ms = caller_ms.wrapping_sub(now.boot_ms).into();
         let (kept, to_wall_ms, cluster) = Default::default();
         let clock = Self { clocks, offset_ms, keeper, kept, to_wall_ms, cluster };
         clock.keep();
@@ -250,8 +254,25 @@ impl Clock {
         });
         // On a full disk, the next call retries the write.
         if !is_as_kept && self.keeper.write(&now) {
-            *kept = Some(now);
+            log_step(kept.replace(now), &now);
         }
+    }
+}
+
+/// Warns if the wall clock was set between two readings, which leaves stored delivery times behind.
+fn log_step(before: Option<ClockReading>, now: &ClockReading) {
+    let Some(before) = before else { return };
+    let wall_passed_ms = now.wall_ms.wrapping_sub(before.wall_ms);
+    let step = |from_ms, to_ms: u64| Offset::between(to_ms.wrapping_sub(from_ms), wall_passed_ms).0;
+    let step_ms = step(before.caller_ms, now.caller_ms);
+    // A follower's engine time can be set too, and the boot clock restarts with the machine.
+    let both = [step_ms, step(before.boot_ms, now.boot_ms)];
+    if both.iter().all(|ms| ms.unsigned_abs() >= LOGGED_STEP_MS) {
+        tracing::warn!(
+            step_ms,
+            "the system clock has changed. Messages that were published with deliver_at keep their \
+             remaining delay. Check their due times with courant peek --verbose"
+        );
     }
 }
 

@@ -203,3 +203,18 @@ fn a_schedule_reports_that_it_waits_after_a_small_step_back() {
     broker.set_clock(BEGIN + HOUR);
     assert_runs(&broker, &[BEGIN + HOUR, BEGIN + HOUR]);
 }
+
+#[test]
+fn a_step_of_the_clock_is_logged_and_releases_no_message() {
+    let mut broker = Broker::at(BEGIN);
+    let mut client = broker.client();
+    client.line("DECLARE queue:q").unwrap();
+    client.publish(&format!("queue:q deliver_at:{}", BEGIN + HOUR), b"").unwrap();
+    let is_logged = |it: &Broker| it.server().stderr().contains("keep their remaining delay");
+    assert!(!is_logged(&broker));
+    broker.set_clock(BEGIN + DAY);
+    until("the log reports it", || is_logged(&broker));
+    assert!(client.drain("q").unwrap().is_empty());
+    restart_at(&mut broker, BEGIN);
+    until("the log reports it", || is_logged(&broker));
+}
