@@ -62,6 +62,13 @@ impl Broker {
         std::fs::write(self.folder().join(CLOCK), ms.to_string()).expect("a file");
     }
 
+    /// Puts the clock of TTLs, delays and leases `ms` ahead of the real elapsed time.
+    /// [`Broker::set_clock`] does not affect those.
+    pub fn skip_time(&self, ms: u64) {
+        let file = self.folder().join(CLOCK).with_extension("skipped");
+        std::fs::write(file, ms.to_string()).expect("a file");
+    }
+
     /// The process; a broker that was ended and not started again has none.
     pub fn server(&self) -> &Server {
         self.server.as_ref().expect("the broker runs")

@@ -1,5 +1,6 @@
 //! A wall clock that end-to-end tests control. `COURANT_CLOCK` names a file that contains the Unix
 //! time in milliseconds, and `COURANT_CLOCK_OFFSET_MS` shifts the clock. No release includes it.
+//! A file with the added extension `skipped` has milliseconds that count as elapsed time.
 
 use std::path::PathBuf;
 use std::sync::LazyLock;
@@ -14,10 +15,19 @@ static OFFSET_MS: LazyLock<Option<i64>> =
 static MACHINE: LazyLock<Clocks> = LazyLock::new(Clocks::of_machine);
 /// What it said last: the file may just be written.
 static LAST_MS: AtomicU64 = AtomicU64::new(0);
+static SKIPPED_MS: AtomicU64 = AtomicU64::new(0);
 
-/// The clocks of the machine, but for the wall clock; `None` if no test controls it.
+/// Returns the clocks that a test controls, if one does.
 pub(crate) fn clocks() -> Option<Clocks> {
-    (FILE.is_some() || OFFSET_MS.is_some()).then(|| Clocks { wall_ms, ..*MACHINE })
+    (FILE.is_some() || OFFSET_MS.is_some()).then(|| Clocks { wall_ms, boot_ms, ..*MACHINE })
+}
+
+fn boot_ms() -> u64 {
+    let file = FILE.as_ref().map(|file| file.with_extension("skipped"));
+    if let Some(ms) = file.and_then(|file| std::fs::read_to_string(file).ok()?.parse().ok()) {
+        SKIPPED_MS.fetch_max(ms, Ordering::Relaxed);
+    }
+    (MACHINE.boot_ms)() + SKIPPED_MS.load(Ordering::Relaxed)
 }
 
 fn wall_ms() -> u64 {

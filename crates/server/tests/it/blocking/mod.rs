@@ -249,7 +249,10 @@ fn the_time_to_live_of_a_blocked_message_starts_when_it_is_stored() {
     publisher.publish("queue:q", b"first").unwrap();
     publisher.send(b"PUB queue:q ttl:10000 6\nsecond\nPING\n").unwrap();
     assert!(matches!(publisher.reply().unwrap(), Incoming::Pong));
-    broker.set_clock(START_MS + 20_000);
+    consumer.line("DECLARE queue:control").unwrap();
+    consumer.publish("queue:control ttl:10000", b"expires").unwrap();
+    broker.skip_time(20_000);
+    assert!(consumer.drain("control").unwrap().is_empty());
     consumer.line("SUB queue:q ack:auto").unwrap();
     assert_eq!([(); 2].map(|()| consumer.message().unwrap().body), [&b"first"[..], b"second"]);
 }
