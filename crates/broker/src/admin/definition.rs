@@ -125,6 +125,9 @@ impl Session {
                 engine.admit_exchange(id, (name, options, &extras), effects)
             });
             let is_new = written.await?;
+            if is_new {
+                self.restore_subscribers(name).await?;
+            }
             // After the loss of a node, this takes seconds, in which the last binding can end.
             self.report_routes().await?;
             if is_new || !may_end || self.try_defer_deletion(name).await? {

@@ -75,9 +75,28 @@ impl Session {
     pub(crate) async fn change_one(&mut self, request: Topology<'_>) -> Result<(), Refusal> {
         let mut audit = Audit::new(&self.reporter.party);
         match self.retry_append(|it| it.begin_change(request, Urgency::Now, &mut audit)).await? {
-            Some(ticket) => audit.end(self.outbox.committed(ticket).await),
-            None => Ok(()),
+            Some(ticket) => audit.end(self.outbox.committed(ticket).await)?,
+            None => return Ok(()),
         }
+        if let Topology::DeclareExchange(name, _) = request {
+            self.restore_subscribers(name).await?;
+        }
+        Ok(())
+    }
+
+    /// Binds a new topic to the subscribers that have kept consuming since it was deleted.
+    pub(crate) fn restore_subscribers<'a>(
+        &'a mut self,
+        topic: &'a str,
+    ) -> Boxed<'a, Result<(), Refusal>> {
+        Box::pin(async move {
+            let id = self.id;
+            if self.shard.lock().engine.waiting_subscribers(id, topic).is_empty() {
+                return Ok(());
+            }
+            self.write_records(|engine, _| Ok(engine.restore_subscribers(id, topic))).await?;
+            Ok(())
+        })
     }
 
     /// Waits until all nodes route by the changes that this shard has made.

@@ -1,13 +1,18 @@
 //! Finds the role of an existing queue, and keeps a queue in step with its owner.
 
+use super::sample::POLLED_WITHIN_MS;
 use crate::delivery::Cause;
 use crate::effect::{Cancelled, Effects};
 use crate::engine::Engine;
-use crate::exchange::{ALL_TOPICS, Target};
+use crate::exchange::{ALL_TOPICS, BindTo, Exchange, Target};
 use crate::id::{SessionId, SubscriptionId};
-use crate::internal::role::{QueueOwner, QueueRole, results_queue, subscriber_name};
-use crate::name::{ExchangeId, Name, NamespaceId};
+use crate::internal::role::{
+    QueueOwner, QueueRole, results_queue, subscriber_name, subscriber_queue,
+};
+use crate::name::{ExchangeId, Name, NamespaceId, QueueId};
 use crate::queue::{Queue, QueuePolicies};
+use crate::record::Record;
+use crate::state::topology::Admission;
 
 /// Why a subscriber's queue, which has no binding, receives nothing from its topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +111,58 @@ impl Engine {
         }
     }
 
+    fn is_topic(&self, exchange: ExchangeId) -> bool {
+        self.durable.exchanges.get(&exchange).is_some_and(Exchange::is_topic)
+    }
+
+    /// Returns the queues that are called `TOPIC/NAME`.
+    fn named_like_subscribers(&self, namespace: NamespaceId, topic: &str) -> Vec<QueueId> {
+        let prefix = subscriber_queue(topic, "");
+        let (Ok(first), Some(space)) =
+            (Name::new(prefix.as_bytes()), self.durable.namespaces.get(&namespace))
+        else {
+            return Vec::new();
+        };
+        let matches = |name: &Name| name.as_str().starts_with(&prefix);
+        let durable = space.queues.range::<Name, _>(first.clone()..).take_while(|it| matches(it.0));
+        let transient = self.volatile.transient_names.range((namespace, first)..);
+        let transient = transient.take_while(|(key, _)| key.0 == namespace && matches(&key.1));
+        durable.map(|it| *it.1).chain(transient.map(|it| *it.1)).collect()
+    }
+
+    /// Returns the queues that lost their bindings with the predecessor of a new topic, and are
+    /// still being consumed. AMQP's queues stay unbound, as in `RabbitMQ`.
+    pub fn waiting_subscribers(&self, session: SessionId, topic: &str) -> Vec<Name> {
+        let Some(who) = self.volatile.sessions.get(session.0) else { return Vec::new() };
+        if !self.find_exchange(who.namespace, topic).is_some_and(|id| self.is_topic(id)) {
+            return Vec::new();
+        }
+        let polled_from_ms = self.volatile.now_ms.saturating_sub(POLLED_WITHIN_MS);
+        self.named_like_subscribers(who.namespace, topic)
+            .into_iter()
+            .filter_map(|id| self.queues.get(id))
+            .filter(|it| it.lost_topic_bytes.map(usize::from) == Some(topic.len()))
+            .filter(|it| !it.policies.follows_rabbitmq())
+            .filter(|it| !it.consumers.all.is_empty() || it.polled_ms > polled_from_ms)
+            .map(|it| it.name.clone())
+            .collect()
+    }
+
+    /// Binds the [waiting subscribers](Self::waiting_subscribers) again, and returns the records.
+    /// This checks no permission, because each binding was permitted for the same two names.
+    pub fn restore_subscribers(&mut self, session: SessionId, topic: &str) -> Vec<Record<'static>> {
+        let Some(who) = self.volatile.sessions.get(session.0) else { return Vec::new() };
+        let (who, mut records) = ((session, who.namespace), Vec::new());
+        for queue in self.waiting_subscribers(session, topic) {
+            // A queue that cannot be bound, as at a quota, is diagnosed as unbound.
+            let admitted = self.bind(who, topic, BindTo::Queue(queue.as_str()), b"");
+            if let Ok(Admission::Log(record)) = admitted {
+                records.push(record);
+            }
+        }
+        records
+    }
+
     /// Cancels the durable subscribers of an exchange that is about to be deleted. Their queues
     /// keep their messages, and the consumers that have subscribed to a queue by its own name.
     pub(crate) fn cancel_subscribers(&mut self, exchange: ExchangeId, effects: &mut Effects) {
@@ -114,6 +171,18 @@ impl Engine {
         let mut bound = std::collections::BTreeSet::new();
         for table in tables.into_iter().flatten() {
             bound.extend(table.iter().map(|(_, target)| target));
+        }
+        if let Some(namespace) = self.durable.exchanges.get(&exchange).map(|it| it.namespace) {
+            let is_topic = self.is_topic(exchange);
+            let bytes = u8::try_from(topic.as_str().len()).ok();
+            for id in self.named_like_subscribers(namespace, topic.as_str()) {
+                let Some(queue) = self.queues.all.get_mut(&id) else { continue };
+                if is_topic && bound.contains(&Target::Queue(id)) {
+                    queue.lost_topic_bytes = bytes;
+                } else if queue.lost_topic_bytes == bytes {
+                    queue.lost_topic_bytes = None;
+                }
+            }
         }
         for target in bound {
             let Target::Queue(id) = target else { continue };

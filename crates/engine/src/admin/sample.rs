@@ -20,7 +20,7 @@ use std::sync::Arc;
 const WAITING_MAX: usize = 64;
 
 /// A queue that was polled this recently counts as having a consumer.
-const POLLED_WITHIN_MS: u64 = 60_000;
+pub(super) const POLLED_WITHIN_MS: u64 = 60_000;
 /// A consumer that holds this many messages and acks none is unlikely to be running them all.
 const LONG_JOBS_MAX: u32 = 100;
 /// Consumers that have extended a lease this recently count as running long jobs.

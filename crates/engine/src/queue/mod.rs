@@ -215,6 +215,8 @@ pub(crate) struct Queue {
     pub(crate) source: Option<ExchangeId>,
     /// The length of `TOPIC`, once this process has seen it act as the subscriber `TOPIC/NAME`.
     pub(crate) topic_bytes: Option<u8>,
+    /// The length of `TOPIC`, if the latest deletion of that topic removed the queue's binding.
+    pub(crate) lost_topic_bytes: Option<u8>,
 }
 
 impl Queue {
@@ -267,6 +269,7 @@ impl Queue {
             owner: None,
             source: None,
             topic_bytes: None,
+            lost_topic_bytes: None,
         }
     }
 

@@ -20,7 +20,7 @@ const LIMITS: [&str; 6] =
 const SESSION_LIMITS: [&str; 4] = ["max_length", "max_bytes", "max_message_bytes", "message_ttl"];
 /// The limits that need not remove a message.
 const CAPACITY: [&str; 2] = ["max_length", "max_bytes"];
-/// The settings that reject or remove results. An operator can still impose the first two.
+/// The settings that reject or remove results.
 const AGAINST_RESULTS: &[&str] = &[
     "max_bytes",
     "max_message_bytes",
@@ -281,6 +281,8 @@ impl Compiled {
             return None;
         }
         let owner = role.owning_queue(name).filter(|_| !own.follows_rabbitmq());
+        // `a/results/results` must not avoid a policy for `/results$`.
+        let owner = owner.filter(|it| role != QueueRole::Results || QueueRole::of_name(it) != role);
         // A pattern that only excludes the owner, such as `^(?!pay$)`, is not meant for this queue
         // either. Unlike `/dead$` or `^pay/`, it also matches with an arbitrary suffix.
         let is_for_owner = owner
@@ -301,12 +303,11 @@ impl Compiled {
             QueueRole::Subscription => Some(Reach::Only(&SESSION_LIMITS)),
             // A policy for a queue must not expire or drop that queue's dead letters.
             QueueRole::DeadLetters if is_for_owner => limits(&CAPACITY),
-            // The number of results grows with the throughput, and says nothing about a backlog.
-            QueueRole::Results if is_for_owner && own.is_for_results() => limits(&["max_bytes"]),
+            // Results grow with the throughput, and say nothing about a backlog.
+            QueueRole::Results if is_for_owner && own.is_for_results() => None,
             // An application may consume this queue, and rely on its retries and retention.
             QueueRole::Results if is_for_owner => {
-                let imposed = if self.rule.is_operator { 2 } else { 0 };
-                let reach = Reach::Except(&AGAINST_RESULTS[imposed..]);
+                let reach = Reach::Except(AGAINST_RESULTS);
                 self.rule.settings.iter().any(|(it, _)| reach.includes(it)).then_some(reach)
             }
             QueueRole::Ordinary

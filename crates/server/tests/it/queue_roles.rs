@@ -49,8 +49,10 @@ fn results_follow_only_the_policies_that_are_meant_for_them() {
         run_jobs(&mut client, 3);
         let results = show(&broker, "pay/results");
         assert_eq!(results["message_ttl"], 86_400_000);
-        assert_eq!(results["max_bytes"] == 9000, !flag.is_empty());
-        broker.done("policy set r /results$ max-length=3");
+        assert_ne!(results["max_bytes"], 9000);
+        broker.done(&format!("policy set r /results$ max-length=3 --priority 1{flag}"));
+        client.line("DECLARE queue:pay/results/results").unwrap();
+        assert_eq!(show(&broker, "pay/results/results")["max_length"], 3);
         assert!(broker.done("explain pay").contains("Jobs cannot store their results"));
     }
 }
@@ -154,13 +156,44 @@ fn a_subscriber_learns_that_its_topic_was_deleted() {
     replace_topic(&mut broker.client(), &mut broker.client(), "t");
 }
 
+/// Replaces a topic while its subscribers' queues are consumed by their own names.
+fn replace_topic_of_queues(admin: &mut Client, consumer: &mut Client, topic: &str) {
+    let replace = format!("DELETE topic:{topic}\nDECLARE topic:{topic}");
+    for name in ["running", "transient durable:no", "polled", "abandoned"] {
+        admin.line(&format!("DECLARE topic:{topic} name:{name}")).unwrap();
+    }
+    admin.line(&format!("DECLARE queue:{topic}/unrelated")).unwrap();
+    for name in ["running", "transient"] {
+        consumer.line(&format!("SUB queue:{topic}/{name} sub_id:{name}")).unwrap();
+    }
+    let poll = |it: &mut Client, name: &str| it.drain(&format!("{topic}/{name}")).unwrap().len();
+    assert_eq!(["polled", "unrelated"].map(|name| poll(admin, name)), [0, 0]);
+    admin.lines(&replace).unwrap();
+    admin.put(&format!("topic:{topic}"), b"1").unwrap();
+    assert_eq!(["polled", "unrelated", "abandoned"].map(|name| poll(admin, name)), [1, 0, 0]);
+    assert_eq!([(); 2].map(|()| consumer.message().unwrap().body), [b"1", b"1"]);
+
+    admin.line(&format!("UNBIND exchange:{topic} queue:{topic}/polled")).unwrap();
+    admin.lines(&format!("DECLARE topic:{topic}\n{replace}")).unwrap();
+    admin.put(&format!("topic:{topic}"), b"2").unwrap();
+    assert_eq!(poll(admin, "polled"), 0);
+}
+
+#[test]
+fn a_new_topic_binds_the_subscribers_that_are_still_consumed() {
+    let broker = Broker::start();
+    broker.done("declare topic t");
+    replace_topic_of_queues(&mut broker.client(), &mut broker.client(), "t");
+}
+
 #[test]
 fn explain_finds_a_subscriber_that_has_lost_its_topic() {
     let mut broker = Broker::start();
     let mut client = broker.client();
-    client.lines("DECLARE topic:t\nDECLARE topic:t name:a\nSUB queue:t/a\nDELETE topic:t").unwrap();
+    client.lines("DECLARE topic:t\nDECLARE topic:t name:a\nDELETE topic:t").unwrap();
     assert!(broker.done("explain t/a").contains("topic t was deleted"));
     client.line("DECLARE topic:t").unwrap();
+    client.line("SUB queue:t/a").unwrap();
     assert!(broker.done("explain t/a").starts_with("The subscriber receives no new messages"));
     assert!(client.told().is_empty());
     broker.restart();
@@ -191,6 +224,7 @@ fn topics_on_other_shards_behave_alike() {
     assert!(ended.stderr.contains("matches only itself"), "{ended:?}");
     client.line(&format!("DELETE exchange:{name}")).unwrap();
     replace_topic(&mut client, &mut cluster.client(0), &name);
+    replace_topic_of_queues(&mut client, &mut cluster.client(0), &name);
 }
 
 #[test]
