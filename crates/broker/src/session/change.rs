@@ -5,7 +5,7 @@ use crate::sharding::partition::Boxed;
 use crate::stats::audit::Audit;
 use courant_engine::{
     Admission, BindTo, Effects, Engine, ExchangeKind, ExchangeOptions, Operation, Overflow,
-    QueueOptions, QueuePolicies, QueueRole, Record, Refusal, Topology, WRITTEN_FORMAT,
+    QueueCounts, QueueOptions, QueuePolicies, QueueRole, Record, Refusal, Topology, WRITTEN_FORMAT,
 };
 use courant_storage::{Purpose, Ticket, Urgency};
 use futures_util::FutureExt as _;
@@ -264,12 +264,8 @@ impl Session {
             }
             let all = current.defined_by(&declared).ok_or(Refusal::DeclaredOtherwise)?;
             // Only an operator may put the messages that are already there at risk.
-            let (counts, _) = self.routed().probe_queue(name).await?;
-            let length = counts.ready + counts.delayed + counts.leased;
-            let is_over = all.max_length.is_some_and(|it| length > it)
-                || all.max_bytes.is_some_and(|it| counts.bytes > it);
-            let trims = is_over && (all.overflow == Overflow::DropOldest || all.follows_rabbitmq());
-            if trims || (length > 0 && all.expires_ms != current.expires_ms) {
+            let (counts, applied) = self.routed().probe_queue(name).await?;
+            if may_remove(&counts, &current, &applied, &all) {
                 return Err(Refusal::DeclaredOtherwise);
             }
             self.change(Topology::ChangeQueue(name, &all)).await
@@ -281,4 +277,25 @@ impl Session {
         self.change(Topology::DeclareExchange(name, ExchangeOptions::of(ExchangeKind::Fanout)))
             .await
     }
+}
+
+/// Returns true if a queue can lose messages when its own settings change from `old` to `new`.
+/// `applied` includes its policies, which can supply either a limit or the overflow behavior.
+fn may_remove(
+    counts: &QueueCounts,
+    old: &QueuePolicies,
+    applied: &QueuePolicies,
+    new: &QueuePolicies,
+) -> bool {
+    let length = counts.ready + counts.delayed + counts.leased;
+    let is_over = |it: &QueuePolicies| {
+        it.max_length.is_some_and(|max| length > max)
+            || it.max_bytes.is_some_and(|max| counts.bytes > max)
+    };
+    let drops = |it: &QueuePolicies| it.overflow == Overflow::DropOldest;
+    let retention = |it: &QueuePolicies| (it.retain_ms, it.retain_bytes);
+    (is_over(new) && (drops(new) || drops(applied) || new.follows_rabbitmq()))
+        || (is_over(applied) && drops(new))
+        || (length + counts.retained > 0 && new.expires_ms != old.expires_ms)
+        || (counts.retained > 0 && retention(new) != retention(old))
 }

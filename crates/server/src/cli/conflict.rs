@@ -4,6 +4,7 @@ use courant::{Policy, PolicyForm, subscriber_queue};
 use courant_wire::text::{DestinationKind, Fields};
 
 use crate::cli::destination::Destination;
+use crate::cli::folder_report::warn;
 use crate::cli::item::{Item, setting_kind, shown};
 use crate::cli::refused::Refused;
 use crate::cli::session::Session;
@@ -25,7 +26,28 @@ pub(crate) async fn with_values(
     error
 }
 
-async fn describe(session: &Session, declare: &[u8], option: &str) -> Option<String> {
+/// Warns about the settings of a successful DECLARE that are not in effect.
+pub(crate) async fn warn_if_overridden(session: &Session, declare: &[u8]) {
+    let Some((kind @ DestinationKind::Queue, name, wanted)) = parse(declare) else { return };
+    let stated: Vec<_> = wanted.iter().filter_map(|(key, _)| Policy::find(key)).collect();
+    if stated.is_empty() {
+        return;
+    }
+    let Some(current) = session.visible(kind, &name).await else { return };
+    for setting in stated {
+        let [has, wants] = [&current, &wanted].map(|it| value_of(it, setting.name, Some(setting)));
+        if has != wants {
+            warn(&format!(
+                "an operator's change or a policy overrides {} (current: {has}, requested: \
+                 {wants}) of queue \"{name}\". Change it with courant set or courant policy",
+                setting.name
+            ));
+        }
+    }
+}
+
+/// Returns the type and the name of the object that a DECLARE creates, and its options.
+fn parse(declare: &[u8]) -> Option<(DestinationKind, String, Item)> {
     let wanted = Item::of(Fields::new(declare.trim_ascii_end().strip_prefix(b"DECLARE ")?));
     let (kind, name) = match (wanted.iter().next()?, wanted.get("name")) {
         (("queue", name), _) => (DestinationKind::Queue, name.to_owned()),
@@ -33,13 +55,20 @@ async fn describe(session: &Session, declare: &[u8], option: &str) -> Option<Str
         (("exchange", name), _) => (DestinationKind::Exchange, name.to_owned()),
         _ => return None,
     };
+    Some((kind, name, wanted))
+}
+
+fn value_of(item: &Item, option: &str, setting: Option<&Policy>) -> String {
+    let default = setting.and_then(|it| Some(it.text(&it.usual()?)));
+    let value = item.get(option).or(default.as_deref());
+    value.map_or_else(|| "not set".to_owned(), |value| shown(setting_kind(option), value))
+}
+
+async fn describe(session: &Session, declare: &[u8], option: &str) -> Option<String> {
+    let (kind, name, wanted) = parse(declare)?;
     let current = session.show(kind, &name).await.ok()?;
     let policy = Policy::find(option).filter(|_| kind == DestinationKind::Queue);
-    let default = policy.and_then(|policy| Some(policy.text(&policy.usual()?)));
-    let [has, wants] = [&current, &wanted].map(|item| {
-        let value = item.get(option).or(default.as_deref());
-        value.map_or_else(|| "not set".to_owned(), |value| shown(setting_kind(option), value))
-    });
+    let [has, wants] = [&current, &wanted].map(|item| value_of(item, option, policy));
     if has == wants {
         return None;
     }

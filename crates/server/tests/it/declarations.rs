@@ -79,6 +79,33 @@ fn a_declaration_does_not_delete_a_backlog() {
 }
 
 #[test]
+fn a_declaration_does_not_delete_messages_together_with_a_policy() {
+    let broker = Broker::start();
+    broker.run_with("pub queue:q --lines --declare", "1\n2\n3\n").success().unwrap();
+    broker.done("policy set p ^q max-length=9 overflow=drop-oldest");
+    broker.refused("declare queue q --max-length 1", "205 ");
+    broker.done("policy set p ^q max-length=1 overflow=reject retain=1h");
+    broker.refused("declare queue q --overflow drop-oldest", "205 ");
+    assert_eq!(broker.client().drain("q").unwrap().len(), 3);
+    broker.done("pub queue:q retained");
+    broker.client().drain("q").unwrap();
+    broker.refused("declare queue q --retain 1s", "205 ");
+    broker.done("declare queue q --max-attempts 5");
+}
+
+#[test]
+fn declare_warns_about_a_value_that_is_overridden() {
+    let broker = Broker::start();
+    let declare = "declare queue q --max-attempts 5 --retry-delay 10s --overflow reject \
+                   --max-bytes 1MiB --dead-letter none --visibility 30s";
+    assert_eq!(broker.run(declare).stderr, "");
+    broker.done("set queue:q max-attempts=default");
+    let ended = broker.run(declare);
+    assert_eq!((ended.code(), ended.stderr.lines().count()), (Some(0), 1), "{ended:?}");
+    assert!(ended.stderr.contains("max_attempts (current: not set, requested: 5)"), "{ended:?}");
+}
+
+#[test]
 fn workers_start_on_a_topology_that_was_exported_with_the_changes_of_an_operator() {
     let (first, second) = (Site::start(""), Site::start(""));
     let start_workers = |site: &Site| {

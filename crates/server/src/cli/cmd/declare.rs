@@ -175,7 +175,10 @@ impl Declare {
         let mut command = Vec::new();
         self.write(&mut command);
         match session.ask(|out| out.extend_from_slice(&command)).await {
-            Ok(()) => Ok(name.to_owned()),
+            Ok(()) => {
+                conflict::warn_if_overridden(session, &command).await;
+                Ok(name.to_owned())
+            }
             Err(error) => Err(conflict::with_values(error, session, &command).await),
         }
     }
