@@ -51,6 +51,8 @@ pub use admin::explain::Finding;
 #[doc(hidden)]
 pub use admin::handlers::lists::{list_fields, object_fields};
 pub use admin::metrics::{Metrics, QueueMetrics};
+#[doc(hidden)]
+pub use admin::overview::NOTICES;
 pub use admin::overview::{
     Find, FoundQueue, History, Memory, Overview, SortBy, Stuck, View, Volume,
 };
@@ -109,8 +111,6 @@ pub use message::envelope::FirstId;
 pub use message::envelope::{encode_properties, split_properties};
 pub use options::Options;
 pub use options::quota::Limits;
-#[doc(hidden)]
-pub use push::DRILL as DRILL_NOTICE;
 pub use schedule::calendar::Calendar;
 pub use schedule::{Missed, ScheduleChange, ScheduleMessage, ScheduleReport};
 pub use session::Session;

@@ -31,6 +31,8 @@ const DISK_LOW: &str = "the disk is nearly full: consume messages, or free some 
 const SHUTTING_DOWN: &str = "the broker is shutting down";
 const CLOCK_SET_BACK: &str =
     "schedules are waiting because the clock was set back: see `courant schedule ls`";
+/// The problems in the overview that do not fail a health check.
+pub const NOTICES: [&str; 2] = [CLOCK_SET_BACK, crate::push::DRILL];
 /// All problems that a shard can have.
 pub(crate) const PROBLEMS: [&str; 7] = [
     LOG_FAILED,

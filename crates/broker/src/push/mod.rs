@@ -57,5 +57,5 @@ pub const RESPONSE_TEXT_BYTES_MAX: usize = 200;
 
 /// How a restore drill describes itself.
 #[doc(hidden)]
-pub const DRILL: &str = "this broker is a restore drill, so it runs no push subscriptions \
+pub(crate) const DRILL: &str = "this broker is a restore drill, so it runs no push subscriptions \
                          or outbox relays: to end the drill, use `courant activate`";

@@ -198,6 +198,7 @@ fn a_schedule_reports_that_it_waits_after_a_small_step_back() {
     await_listed(&broker, "the clock was set back");
     until("the log reports it", || broker.server().stderr().contains("clock was set back"));
     until("the overview reports it", || broker.done("top --json").contains("clock was set back"));
+    broker.done(&format!("health --addr {}", broker.address()));
     broker.done("schedule pause s");
     broker.done("schedule resume s");
     broker.set_clock(BEGIN + HOUR);

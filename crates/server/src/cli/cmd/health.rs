@@ -149,8 +149,7 @@ impl Health {
             let session = Session::open(&self.endpoint, "courant health").await?;
             let request = Request::Overview { sort: Some("ready".to_owned()), count: Some(0) };
             let mut problems = expect_answer!(Overview, session.admin(request).await?)?.problems;
-            // A drill is healthy, as it is for `/readyz`.
-            problems.retain(|it| !it.ends_with(courant::DRILL_NOTICE));
+            problems.retain(|it| !courant::NOTICES.iter().any(|notice| it.ends_with(notice)));
             anyhow::Ok(problems)
         });
         let timed_out = |_| Err(anyhow!("no response within {} seconds", LOGIN_WITHIN.as_secs()));
