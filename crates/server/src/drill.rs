@@ -20,9 +20,14 @@ pub(crate) fn is_drill(data: &Path) -> bool {
     data.join(DRILL_FILE).is_file()
 }
 
+/// Returns true if a directory itself has a write-ahead log.
+pub(crate) fn has_manifest(data: &Path) -> bool {
+    ["manifest", "manifest.2"].iter().any(|name| data.join(name).exists())
+}
+
 /// Returns true if a directory has the write-ahead log of at least one shard.
 pub(crate) fn has_data(data: &Path) -> bool {
-    ["manifest", "manifest.2"].iter().any(|name| data.join(name).exists())
+    has_manifest(data)
         || Shards::find(data).is_ok_and(|found| found.is_some_and(|it| !it.present.is_empty()))
 }
 
@@ -39,9 +44,8 @@ pub(crate) fn fill<T>(
 ) -> anyhow::Result<T> {
     let write = || -> anyhow::Result<T> {
         // No broker starts without shard 0, so its format protects the other shards too.
-        let has_first_shard = || data.join("manifest").exists();
-        let (is_new, written) = (!has_first_shard(), write());
-        if is_new && has_first_shard() && is_drill(data) {
+        let (is_new, written) = (!has_manifest(data), write());
+        if is_new && has_manifest(data) && is_drill(data) {
             let raised = raise_drill_format(data);
             if written.is_ok() {
                 raised?;

@@ -19,7 +19,7 @@ impl Settings {
     pub(crate) fn has_store(&self) -> bool {
         match self.storage_url() {
             Some(url) => Url::parse(url).is_ok_and(|it| it.sqlite_path().is_none_or(Path::exists)),
-            None => ["manifest", "manifest.2"].iter().any(|it| self.data.join(it).exists()),
+            None => crate::drill::has_manifest(&self.data),
         }
     }
 
