@@ -90,6 +90,8 @@ async fn stored_results_are_neither_publishes_nor_a_backlog() {
     static CLOCK: AtomicU64 = AtomicU64::new(1000);
     let broker = open(&SimDisk::new(), || CLOCK.load(Ordering::SeqCst));
     let mut client = Client::new(&broker);
+    let expiring = QueueOptions { message_ttl_ms: Some(3_600_000), ..QueueOptions::default() };
+    client.session.declare_queue("pay/results", expiring).await.unwrap();
     for round in 1..=2 {
         for name in ["pay/results", "pay"] {
             client.declare(name).await;

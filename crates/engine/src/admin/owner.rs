@@ -36,6 +36,8 @@ impl Engine {
         match queue.own_settings().role(name, exists) {
             // An application that consumes its results uses them as work.
             QueueRole::Results if is_consumed => QueueRole::Ordinary,
+            // Without a TTL, the queue grows until something consumes it.
+            QueueRole::Results if queue.policies.message_ttl_ms.is_none() => QueueRole::Ordinary,
             QueueRole::Ordinary if !queue.policies.follows_rabbitmq() => {
                 let mut ends = name.rmatch_indices('/').map(|(end, _)| end);
                 let end = ends.find(|end| self.find_exchange(namespace, &name[..*end]).is_some());

@@ -30,6 +30,10 @@ const AGAINST_RESULTS: &[&str] = &[
     "overflow",
     "amqp_overflow",
 ];
+/// The number of limits on size at the start of [`AGAINST_RESULTS`].
+const SIZE_LIMITS: usize = 2;
+/// A text that no pattern is likely to name, so only a wildcard matches it.
+const ARBITRARY: &str = "zq";
 const DEFINITION_BYTES_MAX: usize = 64 << 10;
 
 named_enum! {
@@ -285,8 +289,13 @@ impl Compiled {
         let owner = owner.filter(|it| role != QueueRole::Results || QueueRole::of_name(it) != role);
         // A pattern that only excludes the owner, such as `^(?!pay$)`, is not meant for this queue
         // either. Unlike `/dead$` or `^pay/`, it also matches with an arbitrary suffix.
-        let is_for_owner = owner
-            .is_some_and(|it| self.pattern.matches(it) || self.pattern.matches(&format!("{it}zq")));
+        let excludes = |owner: &str| {
+            ["(?!", "(?<!"].iter().any(|it| self.rule.pattern.contains(it))
+                && self.pattern.matches(&format!("{owner}{ARBITRARY}"))
+        };
+        let is_for_owner = owner.is_some_and(|it| self.pattern.matches(it) || excludes(it));
+        // An operator's limit for all names bounds a tenant's storage, so no name may avoid it.
+        let is_for_all = || self.rule.is_operator && self.pattern.matches(ARBITRARY);
         let is_server_named = name.starts_with('$');
         if !self.rule.is_operator && is_server_named {
             return None;
@@ -304,10 +313,13 @@ impl Compiled {
             // A policy for a queue must not expire or drop that queue's dead letters.
             QueueRole::DeadLetters if is_for_owner => limits(&CAPACITY),
             // Results grow with the throughput, and say nothing about a backlog.
-            QueueRole::Results if is_for_owner && own.is_for_results() => None,
+            QueueRole::Results if is_for_owner && own.is_for_results() => {
+                limits(&["max_bytes"]).filter(|_| is_for_all())
+            }
             // An application may consume this queue, and rely on its retries and retention.
             QueueRole::Results if is_for_owner => {
-                let reach = Reach::Except(AGAINST_RESULTS);
+                let imposed = if is_for_all() { SIZE_LIMITS } else { 0 };
+                let reach = Reach::Except(&AGAINST_RESULTS[imposed..]);
                 self.rule.settings.iter().any(|(it, _)| reach.includes(it)).then_some(reach)
             }
             QueueRole::Ordinary

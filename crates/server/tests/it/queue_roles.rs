@@ -58,6 +58,27 @@ fn results_follow_only_the_policies_that_are_meant_for_them() {
 }
 
 #[test]
+fn an_operator_limits_the_size_of_results_only_together_with_all_queues() {
+    let broker = Broker::start();
+    let declared = format!("{PAY}\nDECLARE queue:pay2\nDECLARE queue:pay2/results");
+    broker.client().lines(&declared).unwrap();
+    for (pattern, expected) in [("^pay", false), (".*", true)] {
+        broker.done(&format!("policy set p {pattern} max-bytes=9000 --operator"));
+        for queue in ["pay/results", "pay2/results"] {
+            assert_eq!(show(&broker, queue)["max_bytes"] == 9000, expected, "{pattern} {queue}");
+        }
+    }
+}
+
+#[test]
+fn results_that_never_expire_are_a_backlog() {
+    let site = Site::start("");
+    site.declare("DECLARE queue:lab\nDECLARE queue:lab/results");
+    site.text(ADMIN).put("queue:lab/results", b"x").unwrap();
+    assert_eq!(site.count("courant_queue_ready"), 1);
+}
+
+#[test]
 fn a_name_alone_does_not_make_a_results_queue() {
     let mut broker = Broker::start();
     broker.done("policy set p ^ max-length=2 max-attempts=5");
@@ -288,6 +309,7 @@ fn a_policy_that_excludes_a_queue_skips_its_dead_letters_and_results() {
         for (pattern, expected) in [
             ("^(?!pay$)", [false, false, true]),
             ("^pay/", [true, true, false]),
+            ("^pay.+", [true, true, false]),
             ("/dead$", [true, false, false]),
         ] {
             broker.done(&format!("policy set idle {pattern} expires=1h{flag}"));
