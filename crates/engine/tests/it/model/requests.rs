@@ -10,7 +10,7 @@ use crate::log::Fact;
 use courant_engine::exchange::Target;
 use courant_engine::{
     Admission, BindTo, ExchangeId, ExchangeKind, ExchangeOptions, ExchangeSpec, NamespaceId,
-    QueueId, QueueOptions, QueuePolicies, Refusal, SessionId, Topology,
+    POLICIES, QueueId, QueueOptions, QueuePolicies, Refusal, SessionId, Topology,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -288,7 +288,7 @@ impl Rig {
             if there.owner.is_some_and(|owner| owner != who.0) {
                 return Err(Refusal::QueueExclusive);
             }
-            return same(policies.differing(&there.policies).is_none(), Outcome::Done);
+            return same(conflict(policies, &there.policies).is_none(), Outcome::Done);
         }
         let is_given = self.given.contains(&(self.oracle.term, name.to_owned()));
         if name.starts_with('$') && !is_given {
@@ -301,7 +301,7 @@ impl Rig {
             _ => None,
         });
         if let Some(there) = pending {
-            return same(policies.differing(there).is_none(), Outcome::Pending);
+            return same(conflict(policies, there).is_none(), Outcome::Pending);
         }
         self.expect_room_for_queue(who.1)?;
         Ok(if policies.durable { Outcome::Log } else { Outcome::Done })
@@ -536,7 +536,7 @@ impl Rig {
         }
         let differing = self.engine.queue_difference(session, &name, &policies);
         if let Some(there) = self.find_queue(who.1, &name) {
-            assert_eq!(differing, policies.differing(&there.policies), "{name}");
+            assert_eq!(differing, conflict(&policies, &there.policies), "{name}");
             self.count("looks", 1);
         }
     }
@@ -594,6 +594,17 @@ impl Rig {
 
 fn within(most: usize, there: usize) -> Result<(), Refusal> {
     if there < most { Ok(()) } else { Err(Refusal::NamespaceQuota) }
+}
+
+/// Returns the first setting in which a declaration conflicts with a queue. The model's
+/// declarations state the lifetime of a queue and the values that differ from the defaults.
+fn conflict(declared: &QueuePolicies, queue: &QueuePolicies) -> Option<&'static str> {
+    let defaults = QueuePolicies::default();
+    let mut stated = POLICIES.iter().filter(|it| {
+        matches!(it.name, "durable" | "exclusive" | "auto_delete")
+            || it.get(declared) != it.get(&defaults)
+    });
+    stated.find(|it| it.get(declared) != it.get(queue)).map(|it| it.name)
 }
 
 fn same(is: bool, then: Outcome) -> Result<Outcome, Refusal> {
