@@ -14,6 +14,7 @@ use rustls::AlertDescription as Alert;
 use std::borrow::Borrow;
 use std::io::{self, Write as _};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::{timeout, timeout_at};
 
@@ -41,6 +42,8 @@ pub(super) struct Endpoint {
     id_prefix: String,
     /// The current secret, and the previous one if there was a rotation.
     keys: Vec<Key>,
+    /// Whether this URL has accepted a message, so that a dropped connection needs no probe.
+    has_delivered: AtomicBool,
 }
 
 impl Endpoint {
@@ -60,6 +63,7 @@ impl Endpoint {
             head,
             id_prefix: format!("msg_{}_", push.id),
             keys: secrets.map(|secret| Key::new(secret.key())).collect(),
+            has_delivered: AtomicBool::new(false),
         }
     }
 
@@ -128,6 +132,7 @@ impl Endpoint {
         // A request is counted as one socket.
         drop(connection);
         if !is_reused
+            && (is_garbled || reply.status.is_some() || !self.has_delivered.load(Ordering::Relaxed))
             && let Some(problem) =
                 Box::pin(mismatch::find(&self.dialer, &self.target, is_garbled)).await
         {
@@ -159,6 +164,9 @@ impl Endpoint {
     /// Reads the body of a response. Returns true as well if the connection can be reused.
     async fn read_reply(&self, connection: &mut Connection, head: Head) -> (Reply, bool) {
         let (mut outcome, mut excerpt) = (Outcome::of(&head), Vec::new());
+        if outcome == Outcome::Delivered {
+            self.has_delivered.store(true, Ordering::Relaxed);
+        }
         let is_redirect = head.is_redirect();
         let has_moved = outcome == Outcome::Failed && mismatch::has_moved(&self.target, &head);
         let wants_text = !is_redirect && !matches!(outcome, Outcome::Delivered | Outcome::Rejected);

@@ -56,3 +56,28 @@ fn a_redirect_that_applies_to_every_message() {
     costs_no_attempt("", "HTTP/1.1 302 X\r\nLocation: https://127.0.0.1/\r\n\r\n", "final URL");
     costs_no_attempt("", "HTTP/1.1 308 X\r\nLocation: /hooks/\r\n\r\n", "Location: /hooks/");
 }
+
+#[test]
+fn a_dropped_connection_costs_an_attempt_at_a_working_port_that_also_has_tls() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        let mut response = "HTTP/1.0 204 X\r\nConnection: close\r\n\r\n";
+        for mut stream in listener.incoming().flatten() {
+            let mut first = [0];
+            if stream.read_exact(&mut first).is_ok() {
+                let reply = if first == [22] { ALERT } else { std::mem::take(&mut response) };
+                let _ = stream.write_all(reply.as_bytes());
+                let _ = stream.shutdown(Shutdown::Write);
+                let _ = io::copy(&mut stream, &mut io::sink());
+            }
+        }
+    });
+    let site = Site::start(ALLOW);
+    site.declare("DECLARE queue:q max_attempts:1");
+    site.http(ADMIN).call("PUT /v1/pushes/q", definition("q", &url, json!({}))).unwrap().is(201);
+    for outcome in ["delivered", "failed"] {
+        publish(&site, "q", 1);
+        wait_count(&site, "q", outcome, 1);
+    }
+}
