@@ -187,6 +187,7 @@ func (c *Client) Publish(
 	defer cancel()
 	done, start := make(chan struct{}), time.Now()
 	m.finish = func(*outgoing) { close(done) }
+	m.jobQueue = jobQueue(ctx)
 	c.link.sender.add(m)
 	select {
 	case <-done:

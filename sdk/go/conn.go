@@ -50,6 +50,8 @@ type conn struct {
 	done chan struct{}
 	// features lists the broker's optional features, and is set by the login.
 	features []string
+	// blocked means that the broker has announced a memory or disk alarm.
+	blocked atomic.Bool
 	// silentTicks counts the ticks of watch since the node was last heard from.
 	silentTicks atomic.Int32
 

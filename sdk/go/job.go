@@ -119,6 +119,7 @@ type rawStatus struct {
 	}
 	Since  unixMilli
 	Result *rawCopy
+	Alarm  bool
 }
 
 type rawCopy struct {

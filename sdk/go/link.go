@@ -36,7 +36,11 @@ type link struct {
 func newLink(s *settings, out *sender, receive receiver, restore func(*conn)) *link {
 	d := dialer{settings: s, idle: defaultLease}
 	d.receive = func(c *conn, frame byte, body []byte) error {
-		if frame == wire.FrameUnblocked {
+		switch frame {
+		case wire.FrameBlocked:
+			c.blocked.Store(true)
+		case wire.FrameUnblocked:
+			c.blocked.Store(false)
 			out.resume()
 		}
 		return receive(c, frame, body)
@@ -44,6 +48,13 @@ func newLink(s *settings, out *sender, receive receiver, restore func(*conn)) *l
 	l := &link{dialer: d, sender: out, restore: restore, changed: make(chan struct{})}
 	l.life, l.end = context.WithCancelCause(context.Background())
 	return l
+}
+
+// present returns the connection, or nil if there is none.
+func (l *link) present() *conn {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.conn
 }
 
 // start runs the link in the background, beginning with c unless that is nil.

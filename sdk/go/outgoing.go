@@ -112,7 +112,9 @@ type outgoing struct {
 	finish  func(*outgoing)
 	// outputs is set if the ack of a job waits for this message.
 	outputs *outputs
-	serial  uint64
+	// jobQueue is set for a message of a handler.
+	jobQueue string
+	serial   uint64
 	// lane is a hash of the ordering key, or 0 if there is none.
 	lane  uint32
 	flags byte

@@ -41,7 +41,12 @@ func (e stalledError) Unwrap() error { return e.error }
 
 // waitError returns the error of a context that has ended a wait for the broker.
 func waitError(ctx context.Context, start time.Time) error {
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(start) >= stalledAfter {
+	return stallError(ctx, time.Since(start) >= stalledAfter)
+}
+
+// stallError returns the error of a context, and blames a timeout on the broker if it has stalled.
+func stallError(ctx context.Context, hasStalled bool) error {
+	if hasStalled && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return stalledError{ctx.Err()}
 	}
 	return ctx.Err()
@@ -52,6 +57,8 @@ type outputsKey struct{}
 
 // outputs keeps a job from being acked before the broker has its handler's buffered messages.
 type outputs struct {
+	// queue is that of the job. It is set before the handler starts.
+	queue   string
 	mu      sync.Mutex
 	pending int
 	// idle is closed when pending returns to 0.
@@ -59,6 +66,28 @@ type outputs struct {
 	failure error
 	// returned means that later messages do not belong to the job.
 	returned bool
+}
+
+// jobQueue returns the queue of the job whose handler is running with ctx, if there is one.
+func jobQueue(ctx context.Context) string {
+	o, ok := ctx.Value(outputsKey{}).(*outputs)
+	if !ok {
+		return ""
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.returned {
+		return ""
+	}
+	return o.queue
+}
+
+// named returns the queue of a job, unless there is no connection or its broker is too old.
+func (c *conn) named(jobQueue string) string {
+	if jobQueue == "" || c == nil || !slices.Contains(c.features, "output") {
+		return ""
+	}
+	return jobQueue
 }
 
 // beginOutput counts a message until end is called. It returns nil outside a handler.

@@ -93,7 +93,8 @@ func Request[T any](
 	case d := <-replies:
 		return newMessage[T](c, d)
 	case <-ctx.Done():
-		err = ctx.Err()
+		present := c.link.present()
+		err = stallError(ctx, present != nil && present.blocked.Load())
 	case <-c.link.life.Done():
 		err = context.Cause(c.link.life)
 	}

@@ -74,7 +74,7 @@ func Result[T any](ctx context.Context, c *Client, id string) (*Message[T], erro
 func (c *Client) awaitResult(ctx context.Context, id string) (*rawCopy, error) {
 	ctx, cancel := c.limit(ctx)
 	defer cancel()
-	why := "the broker did not reply"
+	why, hasMetAlarm := "the broker did not reply", false
 	for attempt := 1; ; attempt++ {
 		var rejected *Error
 		switch raw, err := c.pollResult(ctx, id); {
@@ -93,10 +93,11 @@ func (c *Client) awaitResult(ctx context.Context, id string) (*rawCopy, error) {
 			}
 			return nil, &NoResultError{id, status}
 		default:
-			why = "it is still " + string(raw.State)
+			why, hasMetAlarm = "it is still "+string(raw.State), hasMetAlarm || raw.Alarm
 		}
 		if !sleep(ctx, backoff(attempt, 20*time.Millisecond, time.Second)) {
-			return nil, fmt.Errorf("no result for job %s (%s): %w", id, why, c.link.explain(ctx.Err()))
+			cause := c.link.explain(stallError(ctx, hasMetAlarm))
+			return nil, fmt.Errorf("no result for job %s (%s): %w", id, why, cause)
 		}
 	}
 }

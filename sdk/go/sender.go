@@ -209,7 +209,8 @@ func (s *sender) frameLength() int {
 	first, limit := s.next, min(wire.BatchMax, s.window-s.inFlight)
 	count, size := 1, len(first.data)
 	for m := first.after; m != nil && count < limit; m = m.after {
-		if size += len(m.data); size > frameBytes || m.flags != first.flags || m.to != first.to {
+		isAlike := m.flags == first.flags && m.to == first.to && m.jobQueue == first.jobQueue
+		if size += len(m.data); size > frameBytes || !isAlike {
 			break
 		}
 		count++
@@ -224,7 +225,7 @@ func (s *sender) sendFrame(c *conn, count int) bool {
 	}
 	sent := c.send(func(b []byte, req uint32) []byte {
 		start := len(b)
-		b = wire.BeginPublish(b, req, batch[0].flags, batch[0].to)
+		b = wire.BeginOutput(b, req, batch[0].flags, batch[0].to, c.named(batch[0].jobQueue))
 		for _, m := range batch {
 			b = append(b, m.data...)
 		}

@@ -108,8 +108,13 @@ func (t *Transaction) sendPatiently(ctx context.Context) error {
 
 func (t *Transaction) send(ctx context.Context) (err error) {
 	var frames []byte
+	var queue string
+	if len(t.leases) == 0 {
+		queue = t.client.link.present().named(jobQueue(ctx))
+	}
 	for _, m := range t.messages {
-		frames = wire.End(append(wire.BeginPublish(frames, 0, m.flags, m.to), m.data...), len(frames))
+		head := wire.BeginOutput(frames, 0, m.flags, m.to, queue)
+		frames, queue = wire.End(append(head, m.data...), len(frames)), ""
 	}
 	ctx, cancel := t.client.limit(ctx)
 	defer cancel()

@@ -4,6 +4,7 @@ import asyncio
 import contextlib
 import functools
 import itertools
+import shutil
 import socket
 import time
 from asyncio.subprocess import DEVNULL, PIPE
@@ -38,6 +39,7 @@ class Stage:
         self._shared: dict[str, Broker] = {}
         self._variables: dict[str, str | int] = {"password": quote(PASSWORD, safe="")}
         self._variables["alarm_ms"] = alarm_ms
+        self._variables["twice_free_disk"] = f"{shutil.disk_usage(directory).free >> 19} MiB"
         self._senders: dict[str, Driver] = {}
         self._senders_lock = asyncio.Lock()
 

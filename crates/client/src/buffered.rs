@@ -220,7 +220,7 @@ impl BufferedPublisher {
         message.check()?;
         let BufferOptions { queue_size, when_full, .. } = self.options;
         let is_lossy = matches!(when_full, WhenFull::DropNew | WhenFull::DropOld);
-        let output = if is_lossy { None } else { Output::begin() };
+        let output = if is_lossy { None } else { Output::begin(&mut message) };
         let mut entry = Some(Entry { to: to.clone(), message, output });
         loop {
             self.state.send_if_modified(|state| {
@@ -330,7 +330,7 @@ async fn collect(
     state: watch::Sender<State>,
     options: BufferOptions,
 ) {
-    while let Some((Entry { to, message, output }, sent)) = confirms.recv().await {
+    while let Some((Entry { to, mut message, output }, sent)) = confirms.recv().await {
         let error = match sent {
             Ok(sent) => sent.await.err(),
             Err(error) => Some(error),
@@ -342,6 +342,7 @@ async fn collect(
             {
                 output.fail(error.clone());
             }
+            message.job_queue = None;
             let on_error = options.on_error.as_deref().unwrap_or(&log_failure);
             let report = || on_error(Failed { to, message, error });
             // A panic in the application's function must not leave `flush` waiting forever.

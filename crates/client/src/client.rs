@@ -40,8 +40,8 @@ use crate::worker::outputs::{Output, Outputs};
 const CLOSE_WITHIN: Duration = Duration::from_secs(10);
 /// The pause before a rejected commit is sent again.
 const COMMIT_PAUSE: Duration = Duration::from_millis(500);
-/// How long a handler's commit waits for a full queue, if the client has no timeout.
-const FULL_WAIT: Duration = Duration::from_secs(30);
+/// How long a commit waits for capacity, if the client has no timeout.
+const COMMIT_WAIT: Duration = Duration::from_secs(30);
 
 /// A client of a Courant broker.
 ///
@@ -205,7 +205,7 @@ impl Client {
     ) -> Result<Receipt, PublishError> {
         let mut message = message.into();
         trace::propagate(&mut message);
-        let _output = Output::begin();
+        let _output = Output::begin(&mut message);
         let Some(timeout) = message.timeout.or(self.options().timeouts.request) else {
             return self.send_with(to, &message, None).await?.receipt().await;
         };
@@ -226,7 +226,7 @@ impl Client {
     ) -> Result<Sent, PublishError> {
         let mut message = message.into();
         trace::propagate(&mut message);
-        let output = Output::begin();
+        let output = Output::begin(&mut message);
         Ok(self.send_with(to, &message, None).await?.tracked(output))
     }
 
@@ -293,7 +293,12 @@ impl Client {
         within: Duration,
     ) -> Result<Message, ReplyError> {
         let reply = self.inner.requester.ask(self, to, message.into());
-        tokio::time::timeout(within, reply).await.unwrap_or(Err(ReplyError::TimedOut))
+        tokio::time::timeout(within, reply).await.unwrap_or_else(|_| {
+            if self.current_status().is_blocked {
+                Outputs::note_alarm(true);
+            }
+            Err(ReplyError::TimedOut)
+        })
     }
 
     /// Fetches up to `count` ready messages (1 to 1,024) from a queue. It does not wait for
@@ -381,8 +386,8 @@ impl Client {
     /// The whole transaction fails if any of its deliveries is no longer unacked. The response
     /// contains the IDs of the published messages.
     ///
-    /// The commit waits during an alarm, as a publish does. If it acks a handler's job, only the
-    /// worker's timeout limits that wait, and it also waits for a full queue, by default for 30 s.
+    /// A commit without acks waits during an alarm, by default for 30 s. One that acks a handler's
+    /// job waits that long for a full queue, and until the worker's timeout during an alarm.
     ///
     /// After [`RequestError::Unknown`], the transaction may or may not have been committed. Give
     /// each message a [`NewMessage::dedup_key`] so that it is safe to send again.
@@ -392,21 +397,19 @@ impl Client {
         }
         let job = Outputs::current().filter(|_| transaction.has_verdicts);
         if let Some(outputs) = &job {
-            outputs.confirmed().await.map_err(|error| match error {
-                PublishError::Refused(refusal) => RequestError::Refused(refusal),
-                _ => RequestError::Unknown,
-            })?;
+            outputs.confirmed().await.map_err(RequestError::after_failed_output)?;
         }
         let (start, limit) = (Instant::now(), self.options().timeouts.request);
         loop {
             let commit = |answer| Command::Commit { transaction: transaction.clone(), answer };
             let result = self.request_of_task(commit).await;
             let Err(RequestError::Refused(error)) = &result else { return result };
-            let is_within = |limit: Duration| start.elapsed() < limit;
+            let has_time = start.elapsed() < limit.unwrap_or(COMMIT_WAIT);
             let waits = match job {
-                Some(_) if error.is_full() => is_within(limit.unwrap_or(FULL_WAIT)),
+                Some(_) if error.is_full() => has_time,
                 Some(_) => error.is_alarm(),
-                None => error.is_alarm() && limit.is_none_or(is_within),
+                // Nothing extends a lease outside a worker.
+                None => error.is_alarm() && has_time && !transaction.has_verdicts,
             };
             if let Some(outputs) = &job {
                 outputs

@@ -257,6 +257,26 @@ pub enum RequestError {
     KeyNotUtf8,
 }
 
+impl RequestError {
+    /// Returns the error for a commit that was not sent, because a message of its job has failed.
+    pub(crate) fn after_failed_output(error: PublishError) -> Self {
+        match error {
+            PublishError::Refused(refusal) => Self::Refused(refusal),
+            PublishError::Returned(returned) => Self::Refused(Refusal {
+                number: 209,
+                name: "no-such-binding".to_owned(),
+                sentence: format!("cannot ack the job after a failed publish: {returned}"),
+                retry: Retry::Never,
+            }),
+            PublishError::Unknown | PublishError::TimedOut { .. } => Self::Unknown,
+            PublishError::Closed => Self::Closed,
+            PublishError::Property(_)
+            | PublishError::TooMuchSaid
+            | PublishError::TooLarge { .. } => Self::Unsayable,
+        }
+    }
+}
+
 /// An error that occurred while acking, nacking or rejecting a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettleError {

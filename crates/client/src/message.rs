@@ -36,13 +36,14 @@ pub struct Message {
 pub(crate) struct Origin {
     pub(crate) client: Client,
     /// The name of their queue, unless they are live or the broker chose it.
-    pub(crate) queue: Option<String>,
+    pub(crate) queue: Option<Arc<str>>,
     /// Whether the user may not declare the queue for the results of its jobs.
     pub(crate) no_declare: std::sync::atomic::AtomicBool,
 }
 
 impl Origin {
     pub(crate) fn new(client: &Client, queue: Option<String>) -> Arc<Self> {
+        let queue = queue.map(Arc::from);
         Arc::new(Self { client: client.clone(), queue, no_declare: false.into() })
     }
 }

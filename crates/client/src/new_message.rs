@@ -1,5 +1,6 @@
 //! Outgoing messages and their properties.
 
+use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -34,6 +35,8 @@ pub struct NewMessage {
     pub(crate) is_mandatory: bool,
     pub(crate) is_urgent: bool,
     pub(crate) timeout: Option<Duration>,
+    /// The queue of the job whose ack waits for this message.
+    pub(crate) job_queue: Option<Arc<str>>,
 }
 
 impl<T: Into<Bytes>> From<T> for NewMessage {

@@ -1,10 +1,10 @@
 //! Publishing with a window that limits unconfirmed messages and applies backpressure.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 
 use courant_wire::MessageId;
@@ -104,35 +104,43 @@ pub(crate) struct Account {
     has_failures: AtomicBool,
     /// Unreported failures. There is at most one window of them, because `send` reports them first.
     failures: Mutex<VecDeque<Unconfirmed>>,
+    /// The unconfirmed messages of handlers, by number. Only its job receives such a failure.
+    outputs: Mutex<BTreeMap<u64, Output>>,
     news: Notify,
 }
 
 impl Account {
+    fn outputs(&self) -> MutexGuard<'_, BTreeMap<u64, Output>> {
+        self.outputs.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Records a failure. Call this before freeing the message's window capacity.
-    pub(crate) fn fail(&self, number: u64, error: PublishError) {
+    pub(crate) fn fail(self: &Arc<Self>, number: u64, error: PublishError) {
+        if let Some(output) = self.outputs().remove(&number) {
+            output.report(self, Unconfirmed { number, error });
+            return;
+        }
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         failures.push_back(Unconfirmed { number, error });
         self.has_failures.store(true, Ordering::Release);
     }
 
     /// Frees the window capacity of messages that have a result.
-    pub(crate) fn free(&self, messages: u64, bytes: u64) {
+    pub(crate) fn free(&self, numbers: Range<u64>, bytes: u64) {
+        let mut outputs = self.outputs();
+        while let Some(number) = outputs.range(numbers.clone()).next().map(|it| *it.0) {
+            outputs.remove(&number);
+        }
         self.bytes.fetch_add(bytes, Ordering::Release);
-        self.messages.fetch_add(messages, Ordering::Release);
+        self.messages.fetch_add(numbers.end - numbers.start, Ordering::Release);
         self.news.notify_one();
     }
 
-    /// Once these messages have their results, returns the first unreported failure among them.
-    pub(crate) fn outcome(&self, sent: &Range<u64>) -> Option<Result<(), PublishError>> {
-        (self.messages.load(Ordering::Acquire) >= sent.end).then(|| {
-            let failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
-            let own = failures.iter().find(|it| sent.contains(&it.number));
-            own.map_or(Ok(()), |it| Err(it.error.clone()))
-        })
-    }
-
     #[inline]
-    fn take_failure(&self) -> Result<(), Unconfirmed> {
+    fn take_failure(self: &Arc<Self>) -> Result<(), Unconfirmed> {
+        if let Some(job) = Outputs::current() {
+            job.take_failure_of(self)?;
+        }
         if !self.has_failures.load(Ordering::Acquire) {
             return Ok(());
         }
@@ -167,7 +175,8 @@ impl Publisher {
     /// # Errors
     ///
     /// Fails if the message is invalid, the client is closed, or an earlier message failed. Each
-    /// earlier failure is reported once. In all cases, this message is not queued.
+    /// earlier failure is reported once, and that of a handler's message only to its job.
+    /// In all cases, this message is not queued.
     #[inline]
     pub async fn send(&mut self, message: impl Into<NewMessage>) -> Result<u64, Unconfirmed> {
         let (mut message, number) = (message.into(), self.sent);
@@ -178,15 +187,18 @@ impl Publisher {
         if !self.has_room(bytes) {
             self.wait_for_room(bytes).await?;
         }
+        if let Some(output) = Output::begin(&mut message) {
+            self.account.outputs().insert(number, output);
+        }
         let mode = self.options.mode(&message);
         let recipient = Recipient::Publisher(&self.account, number);
         let handed_over = self.client.outbox().publish(&self.to, mode, &message, recipient);
-        handed_over.map_err(|_| Unconfirmed { number, error: PublishError::Closed })?;
+        if handed_over.is_err() {
+            self.account.outputs().remove(&number);
+            return Err(Unconfirmed { number, error: PublishError::Closed });
+        }
         self.sent += 1;
         self.sent_bytes += bytes;
-        if let Some(outputs) = Outputs::current() {
-            outputs.include(&self.account, number);
-        }
         Ok(number)
     }
 
@@ -249,6 +261,18 @@ impl Window {
 #[must_use = "only the confirm shows that the broker has the message"]
 pub struct Sent {
     receiver: oneshot::Receiver<Result<Receipt, PublishError>>,
+    /// The job that fails with an error that its handler does not await.
+    job: Option<Arc<Outputs>>,
+}
+
+impl Drop for Sent {
+    fn drop(&mut self) {
+        let Some(job) = &self.job else { return };
+        self.receiver.close();
+        if let Ok(Err(unseen)) = self.receiver.try_recv() {
+            job.fail(unseen);
+        }
+    }
 }
 
 impl Sent {
@@ -261,12 +285,12 @@ impl Sent {
                 output.fail(unseen);
             }
         });
-        Self { receiver }
+        Self { receiver, job: Outputs::current() }
     }
 
     /// Waits for the confirm, and returns it with more detail.
-    pub async fn receipt(self) -> Result<Receipt, PublishError> {
-        self.receiver.await.unwrap_or(Err(PublishError::Closed))
+    pub async fn receipt(mut self) -> Result<Receipt, PublishError> {
+        (&mut self.receiver).await.unwrap_or(Err(PublishError::Closed))
     }
 }
 
@@ -293,6 +317,6 @@ impl Client {
         let mode = PublisherOptions::default().mode(message);
         let recipient = Recipient::Waiter(Waiter { sender, ticket, _room: room });
         self.outbox().publish(to, mode, message, recipient).map_err(|_| PublishError::Closed)?;
-        Ok(Sent { receiver })
+        Ok(Sent { receiver, job: None })
     }
 }

@@ -106,7 +106,8 @@ final class Transaction
             json_encode($ids),
             implode(',', array_column($this->messages, 'json')),
         );
-        $request = new Request('POST', Request::queuePath($queue, 'commit'), body: $body);
+        $path = Request::queuePath($queue, 'commit');
+        $request = new Request('POST', $path, Trouble::query(), $body);
         $send = fn (): array => $this->session->transport->call($request, $repeatable);
         try {
             $result = $this->session->declaring($destinations, $send);

@@ -49,6 +49,9 @@ final class Action
         if (isset($action['forward'])) {
             $client->publish($action['forward'], 'forwarded');
         }
+        if (isset($action['result'])) {
+            $client->result($action['result'], 2);
+        }
         if ($to = $action['enqueue'] ?? $action['detach'] ?? null) {
             $publisher ??= $client->publisher();
             $publisher->publish($to, 'enqueued');
@@ -56,7 +59,9 @@ final class Action
         if (isset($action['commit'])) {
             $client->transaction(static function (Transaction $both) use ($action, $message): void {
                 $both->publish($action['commit'], 'committed');
-                $both->ack($message);
+                if (!isset($action['ackless'])) {
+                    $both->ack($message);
+                }
             });
         }
     }

@@ -22,6 +22,25 @@ def test_both_apis_have_the_same_methods(name: str) -> None:
     assert methods(courant) == methods(courant.aio)
 
 
+@pytest.mark.parametrize("state", ["acked", "dead"])
+def test_a_failed_task_fails_its_job_unless_it_is_awaited(broker: Broker, state: str) -> None:
+    async def main() -> None:
+        async with await courant.aio.connect(broker.url) as client:
+
+            async def handler(job: str) -> None:
+                task = asyncio.create_task(client.publish("exchange:missing", job))
+                await asyncio.wait([task])
+                if state == "acked":
+                    await asyncio.gather(task, return_exceptions=True)
+
+            await client.declare(f"queue:early-{state}", max_attempts=1)
+            await client.start_worker(f"queue:early-{state}", handler)
+            with pytest.raises(courant.NoResultError, match=state):
+                await client.result((await client.publish(f"queue:early-{state}", "job")).id)
+
+    asyncio.run(main())
+
+
 def test_a_blocked_event_loop_neither_fails_nor_repeats_other_jobs(
     app: courant.Client, broker: Broker
 ) -> None:

@@ -96,10 +96,13 @@ class Driver:
             time.sleep(action.get("block_ms", 0) / 1000)
             if "forward" in action:
                 self.app.publish(action["forward"], "forwarded")
+            if "result" in action:
+                self.app.result(action["result"], 2)
             if to := action.get("enqueue") or action.get("detach"):
                 self.app.publisher().publish(to, "enqueued")
             if "commit" in action:
-                with self.app.transaction(ack=message) as transaction:
+                ack = None if "ackless" in action else message
+                with self.app.transaction(ack=ack) as transaction:
                     transaction.publish(action["commit"], "committed")
             if "reply" in action:
                 self.app.reply(message, action["reply"])

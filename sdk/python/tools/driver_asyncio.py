@@ -91,6 +91,8 @@ class Driver:
         @self.app.worker(command["from"], middleware=layers, **worker_options(command))
         async def handle(_: Any, message: courant.Message) -> None:
             action = action_for(command, message)
+            if "detach" in action:
+                tasks.append(asyncio.create_task(self.app.publish(action["detach"], "detached")))
             try:
                 await asyncio.sleep(action.get("sleep_ms", 0) / 1000)
             except asyncio.CancelledError:
@@ -99,12 +101,13 @@ class Driver:
             time.sleep(action.get("block_ms", 0) / 1000)
             if "forward" in action:
                 await self.app.publish(action["forward"], "forwarded")
-            if "detach" in action:
-                tasks.append(asyncio.create_task(self.app.publish(action["detach"], "detached")))
+            if "result" in action:
+                await self.app.result(action["result"], 2)
             if "enqueue" in action:
                 await self.app.publisher().publish(action["enqueue"], "enqueued")
             if "commit" in action:
-                async with self.app.transaction(ack=message) as transaction:
+                ack = None if "ackless" in action else message
+                async with self.app.transaction(ack=ack) as transaction:
                     transaction.publish(action["commit"], "committed")
             if "reply" in action:
                 await self.app.reply(message, action["reply"])

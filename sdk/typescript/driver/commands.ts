@@ -28,11 +28,12 @@ interface Sendable
 
 interface Action
   extends Optional<"sleep_ms" | "block_ms" | "snooze_ms", number>,
-    Optional<"crash_on" | "reply" | "fail" | "reject", string> {
+    Optional<"crash_on" | "result" | "reply" | "fail" | "reject", string> {
   forward?: Destination;
   detach?: Destination;
   enqueue?: Destination;
   commit?: Destination;
+  ackless?: boolean;
   complete?: unknown;
 }
 
@@ -186,16 +187,17 @@ export class Driver {
       message: { ...describe(job), id: job.id, attempt: job.attempt },
     });
     if (action.crash_on === job.data) process.kill(process.pid, "SIGKILL");
+    const { detach, enqueue, commit } = action;
+    if (detach) void this.#host.forward(this.#client, job, detach, "detached");
     if (action.sleep_ms) await this.#sleep(action.sleep_ms, job.signal);
     if (action.block_ms) block(action.block_ms);
     if (action.forward) await this.#host.forward(this.#client, job, action.forward, "forwarded");
-    const { detach, enqueue, commit } = action;
-    if (detach) void this.#host.forward(this.#client, job, detach, "detached");
+    if (action.result) await this.#client.result(action.result, { timeout: 2000 });
     if (enqueue) await this.#client.publisher().send(enqueue, "enqueued");
     if (commit) {
       await this.#client.transaction((transaction) => {
         transaction.publish(commit, "committed");
-        transaction.ack(job);
+        if (!action.ackless) transaction.ack(job);
       });
     }
     if (action.reply !== undefined) await job.reply(action.reply);

@@ -99,7 +99,13 @@ export class Client extends Admin implements AsyncDisposable {
     data: unknown,
     options: RequestOptions = {},
   ): Promise<ReceivedMessage<T>> {
-    this.#requester ??= new Requester(this.#link.context, this.#live, this, this.#publish);
+    this.#requester ??= new Requester(
+      this.#link.context,
+      this.#live,
+      this,
+      this.#publish,
+      () => this.#confirmed.isBlocked,
+    );
     return this.#requester.request(to, data, options);
   }
 

@@ -36,6 +36,24 @@ async function handleOne(
 }
 
 describe("jobs", { concurrency: true, timeout: 60_000 }, () => {
+  test("a failed publish fails its job unless the handler awaits it", async () => {
+    const ignore = () => {};
+    const cases: [string, (call: Promise<unknown>) => unknown][] = [
+      ["dead", ignore],
+      ["dead", (call) => void call.finally(ignore).catch(ignore)],
+      ["acked", (call) => call.catch(ignore)],
+      ["acked", (call) => sleep(100).then(() => Promise.allSettled([call]))],
+    ];
+    for (const [index, [state, use]] of cases.entries()) {
+      await app.declare(`queue:early${index}`, { maxAttempts: 1 });
+      const { id } = await handleOne(`early${index}`, async (job) => {
+        await use(job.publish("exchange:missing", "x"));
+        await sleep(100);
+      });
+      await assert.rejects(app.result(id), (it: NoResultError) => it.status.state === state);
+    }
+  });
+
   test("a status describes each copy, and queue selects one", async () => {
     await app.declare("topic:fan");
     for (const subscriber of ["a", "b"]) await app.declare("topic:fan", { subscriber });

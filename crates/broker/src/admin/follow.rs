@@ -9,6 +9,7 @@ use crate::error::Refused;
 use crate::message::dead_letter::QUEUE;
 use crate::message::destination::Destination;
 use crate::session::Session;
+use crate::stats::alarm::AlarmSet;
 use courant_engine::internal::DELAYED;
 use courant_engine::internal::role::results_queue;
 use courant_engine::partition::{ShardSet, shard_of_seq};
@@ -151,6 +152,7 @@ impl Session {
             let (part, time_ms) =
                 part?.map_err(|it| Refused::about(it, only.unwrap_or_default()))?;
             all.copies.extend(part.copies);
+            all.alarm |= part.alarm;
             let offset = self.shard.clock.offset_to(shard).reversed();
             let wall_ms = |ms| now.to_wall(EngineTime(offset.add_to(ms))).0;
             let events = part.events.into_iter();
@@ -267,6 +269,7 @@ crate::delivery::link::calls! {
         }
         let state = session.shard.lock();
         status.since = state.history.since_ms();
+        status.alarm = session.shard.alarms.on() != AlarmSet::default();
         let is_new = is_own && id.seq > state.history.start_seq;
         // The timeline can underestimate an age by up to 1/16.
         let error_ms = state.timeline.age_ms(id.seq) / 15;

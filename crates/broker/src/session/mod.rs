@@ -98,6 +98,8 @@ pub struct Session {
     pub(crate) confirms: Option<output::Confirms>,
     /// The stake of the current publish, as it is sent on links or has been received on one.
     pub(crate) linked_stake: Stake,
+    /// The queues of the jobs that wait for the current publish, as the client has named them.
+    pub(crate) job_queues: Vec<Box<[u8]>>,
     /// The session that holds the jobs, if this one only publishes their output.
     pub(crate) acts_for: Option<SessionId>,
     /// Set if the broker is one of several shards, unless the session itself serves a link.
@@ -140,6 +142,7 @@ impl Session {
             hold: None,
             confirms: None,
             linked_stake: Stake::Nothing,
+            job_queues: Vec::new(),
             acts_for: None,
             links: None,
             resumable: None,

@@ -9,6 +9,9 @@
 //! - If the client does not await a confirm, it waits for the end of any further alarm.
 //! - If it is dropped anyway, the session ends and ignores further acks, so the jobs return.
 //!
+//! A client that publishes on another connection names the queue of its job instead. It then keeps
+//! the order and the lease itself, and the broker only ensures that it does not wait for that ack.
+//!
 //! `docs/decisions/job-output.md` has the reasons.
 
 use crate::delivery::link::{Link, Stake};
@@ -20,12 +23,14 @@ use crate::session::route_cache::CachedRoute;
 use crate::session::transaction::{Transaction, With};
 use crate::shard::state::State;
 use courant_engine::{
-    Engine, NoRoom, Output, OutputCapacity, PartialRoute, Patience, Refusal, Route,
+    Engine, NoRoom, Output, OutputCapacity, PartialRoute, Patience, QueueId, Refusal, Route,
 };
 use std::sync::{Arc, Weak};
 
 /// How long one call of [`Session::keep_jobs`] protects the leases.
 const KEEP_LEASES_MS: u64 = 2_000;
+/// The most queues whose jobs count as waiting for one batch.
+const JOB_QUEUES_MAX: usize = 64;
 
 /// Whether a client learns the outcome of a publish before it acks the job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,15 +60,51 @@ impl Session {
         self.confirms = Some(confirms);
     }
 
+    /// Treats the following publishes as the output of a job from this queue.
+    #[doc(hidden)]
+    pub fn add_job_queue(&mut self, name: &[u8]) {
+        let all = &mut self.job_queues;
+        if all.len() < JOB_QUEUES_MAX && !all.iter().any(|it| **it == *name) {
+            all.push(name.into());
+        }
+    }
+
+    /// Ends the effect of [`Self::add_job_queue`].
+    #[doc(hidden)]
+    #[inline]
+    pub fn clear_job_queues(&mut self) {
+        self.job_queues.clear();
+    }
+
+    /// Returns true if [`Self::add_job_queue`] is in effect.
+    #[doc(hidden)]
+    #[inline]
+    pub fn has_job_queue(&self) -> bool {
+        !self.job_queues.is_empty()
+    }
+
+    /// Returns the named queues that the user may consume, with the IDs of those on this shard.
+    fn sources(&self, engine: &Engine) -> impl Iterator<Item = Option<QueueId>> {
+        let names = self.job_queues.iter().filter_map(|it| std::str::from_utf8(it).ok());
+        let permitted = names.filter(move |name| engine.may_hold_job(self.id, name));
+        permitted.map(move |name| engine.queue_id(&self.reporter.party.namespace, name))
+    }
+
     /// Returns what depends on the current batch.
     pub(super) fn stake(&self, engine: &Engine, transaction: &Transaction) -> Stake {
+        let named = self.sources(engine).next().map_or(Stake::Nothing, |_| Stake::Job);
+        self.own_stake(engine, transaction).max(named)
+    }
+
+    /// Returns the stake of the connection's own jobs.
+    fn own_stake(&self, engine: &Engine, transaction: &Transaction) -> Stake {
         match transaction {
             Transaction::Pending(With::Settles(acks) | With::DryRun(acks)) if !acks.is_empty() => {
                 Stake::Job
             }
             Transaction::Pending(With::SettlesIn(_, acks)) if !acks.is_empty() => Stake::Job,
             // A transaction cannot wait, and its client sees any error.
-            Transaction::Pending(_) => self.stake(engine, &Transaction::None).min(Stake::Job),
+            Transaction::Pending(_) => self.own_stake(engine, &Transaction::None).min(Stake::Job),
             _ => self.stake_if(|| self.holds_job_here(engine)).max(self.linked_stake),
         }
     }
@@ -115,7 +156,7 @@ impl Session {
         let Some(links) = self.links.as_ref().filter(|_| self.confirms.is_some()) else { return };
         let stake = self.whole_stake();
         for link in links.spread.sent.iter().filter_map(|(shard, _)| links.open.get(shard)) {
-            link.set_stake(stake);
+            link.set_stake(stake, &self.job_queues);
         }
         self.linked_stake = stake;
     }
@@ -130,7 +171,7 @@ impl Session {
     #[doc(hidden)]
     pub fn keep_jobs(&self) -> bool {
         if !self.holds_job() {
-            return self.linked_stake != Stake::Nothing;
+            return self.linked_stake != Stake::Nothing || self.has_job_queue();
         }
         self.keep_leases_here();
         if let Some(links) = &self.links {
@@ -160,9 +201,10 @@ impl Session {
         transaction: &Transaction,
     ) -> Result<(), Refusal> {
         state.check_shares(route).or_else(|refusal| {
+            let held = state.engine.unacked_of(self.id).map(|(queue, _)| queue);
             let passes = !state.transient.is_used_up()
                 && self.stake(&state.engine, transaction) != Stake::Nothing
-                && state.engine.unacked_of(self.id).any(|(queue, _)| !queue.is_durable());
+                && held.chain(self.sources(&state.engine).flatten()).any(|it| !it.is_durable());
             if passes { Ok(()) } else { Err(refusal) }
         })
     }
@@ -177,8 +219,9 @@ impl Session {
         partial: &mut PartialRoute,
     ) -> Result<(), NoRoom> {
         let Overflowing { known, route, sizes, rule, transaction, .. } = *message;
-        let stake = self.stake(engine, transaction);
-        if stake == Stake::Nothing {
+        let stake = self.own_stake(engine, transaction);
+        let sources: Vec<_> = self.sources(engine).flatten().collect();
+        if stake == Stake::Nothing && sources.is_empty() {
             return Ok(());
         }
         let has_other_recipient =
@@ -193,8 +236,21 @@ impl Session {
         };
         let position = |id| partial.full.binary_search_by_key(&id, |(id, _)| *id).ok();
         let is_full = |id| position(id).is_some_and(|at| partial.full[at].1 == Refusal::QueueFull);
+        let has_acks = matches!(
+            transaction,
+            Transaction::Pending(With::Settles(acks) | With::DryRun(acks)) if !acks.is_empty()
+        );
         let mut overdrawn = Vec::new();
         for id in needed.queues().filter(|id| is_full(*id)) {
+            if sources.iter().any(|source| engine.overdraws_for(id, *source, sizes)) {
+                overdrawn.push(id);
+                continue;
+            }
+            if stake == Stake::Nothing {
+                continue;
+            }
+            let is_own = has_acks && engine.unacked_of(self.id).any(|(queue, _)| queue == id);
+            let output = Output { must_not_fail: output.must_not_fail || is_own, ..output };
             match engine.find_output_capacity(id, output) {
                 OutputCapacity::Overflows => {}
                 OutputCapacity::Overdraws => overdrawn.push(id),

@@ -68,6 +68,10 @@ async fn apply(layer: Value, job: Job, next: Next) -> Result<(), JobError> {
 }
 
 async fn perform(client: &Client, job: &Job, action: &Value) -> Result<(), JobError> {
+    let _unawaited = match action["detach"].as_str() {
+        Some(to) => Some(client.send(&to.parse()?, NewMessage::text("detached")).await?),
+        None => None,
+    };
     if action["crash_on"].as_str().is_some_and(|text| job.payload() == text) {
         std::process::exit(1);
     }
@@ -83,8 +87,9 @@ async fn perform(client: &Client, job: &Job, action: &Value) -> Result<(), JobEr
     if let Some(to) = action["forward"].as_str() {
         client.publish(&to.parse()?, NewMessage::text("forwarded")).await?;
     }
-    if let Some(to) = action["detach"].as_str() {
-        drop(client.send(&to.parse()?, NewMessage::text("detached")).await?);
+    if let Some(id) = action["result"].as_str() {
+        let id = courant_client::Handle::parse(id.as_bytes()).map_err(|it| it.to_string())?.id;
+        client.result::<Value>(id, std::time::Duration::from_secs(2)).await?;
     }
     if let Some(to) = action["enqueue"].as_str() {
         let publisher = client.buffered_publisher(BufferOptions::new()).await?;

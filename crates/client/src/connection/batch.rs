@@ -61,6 +61,7 @@ enum Recipients {
 pub(crate) struct Batch {
     to: Destination,
     mode: PublishMode,
+    job_queue: Option<Arc<str>>,
     bytes: Vec<u8>,
     /// The end offset of each message in `bytes`.
     ends: Vec<usize>,
@@ -84,7 +85,9 @@ impl Batch {
             Recipient::Waiter(_) => Recipients::Waiters(Vec::new()),
         };
         let (bytes, ends) = (Vec::new(), Vec::new());
-        let mut batch = Self { to: to.clone(), mode, bytes, ends, recipients, answered: 0 };
+        let job_queue = message.job_queue.clone();
+        let mut batch =
+            Self { to: to.clone(), mode, job_queue, bytes, ends, recipients, answered: 0 };
         batch.push(message, recipient);
         batch
     }
@@ -107,6 +110,7 @@ impl Batch {
         };
         has_same_recipients
             && self.mode == mode
+            && self.job_queue == message.job_queue
             && self.ends.len() < FRAME_MESSAGES_MAX
             && self.bytes.len() + wire_bytes(message) <= FRAME_BYTES_MAX
             && self.to.is(to)
@@ -131,6 +135,11 @@ impl Batch {
 
     pub(crate) fn mode(&self) -> PublishMode {
         self.mode
+    }
+
+    /// Returns true for the output of a job, which the broker may take during an alarm.
+    pub(crate) fn is_output(&self) -> bool {
+        self.job_queue.is_some()
     }
 
     /// Returns the number of messages without a result.
@@ -180,7 +189,12 @@ impl Batch {
     }
 
     /// Appends a PUBLISH frame with all messages of the batch.
-    pub(crate) fn write(&self, req: u32, out: &mut Vec<u8>) -> Result<(), RequestError> {
+    pub(crate) fn write(
+        &self,
+        req: u32,
+        names_job: bool,
+        out: &mut Vec<u8>,
+    ) -> Result<(), RequestError> {
         let head = PublishHead {
             destination: self.to.wire(),
             is_transient: self.mode.is_transient,
@@ -188,7 +202,8 @@ impl Batch {
             confirm: self.mode.level,
             has_properties: self.mode.has_properties,
         };
-        let open = request::begin_publish(out, req, &head)?;
+        let job_queue = self.job_queue.as_deref().filter(|_| names_job).map(str::as_bytes);
+        let open = request::begin_output(out, req, &head, job_queue)?;
         out.extend_from_slice(&self.bytes);
         open.end(out);
         Ok(())
@@ -211,7 +226,7 @@ impl Batch {
                         account.fail(number, error);
                     }
                 }
-                account.free(place(end - start), place(bytes));
+                account.free(*first + place(start)..*first + place(end), place(bytes));
             }
             Recipients::Waiters(waiters) => {
                 let waiters = waiters.get_mut(start..end).unwrap_or_default();
@@ -228,11 +243,11 @@ impl Batch {
     /// Confirms the next `count` messages. A publisher does not need the individual confirms, so
     /// they are built only for waiters.
     pub(crate) fn confirm(&mut self, count: usize, confirm: impl Fn(u64) -> Receipt) {
-        if let Recipients::Publisher { account, .. } = &self.recipients {
+        if let Recipients::Publisher { account, first } = &self.recipients {
             let start = self.answered;
             let end = start.saturating_add(count).min(self.ends.len());
             let bytes = self.start_of(end) - self.start_of(start);
-            account.free(place(end - start), place(bytes));
+            account.free(*first + place(start)..*first + place(end), place(bytes));
             self.answered = end;
         } else {
             self.answer(count, |after| Ok(confirm(after)));
@@ -257,7 +272,8 @@ impl Batch {
             }
         };
         let ends = ends.iter().map(|end| end - from).collect();
-        Self { to: self.to.clone(), mode: self.mode, bytes, ends, recipients, answered: 0 }
+        let (to, job_queue) = (self.to.clone(), self.job_queue.clone());
+        Self { to, mode: self.mode, job_queue, bytes, ends, recipients, answered: 0 }
     }
 
     /// Returns the messages without a result, for resending.

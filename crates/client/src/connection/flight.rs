@@ -22,6 +22,10 @@ pub(crate) struct Flight {
     postponed: VecDeque<Batch>,
     unsent: VecDeque<Batch>,
     frames: VecDeque<Frame>,
+    /// Whether the output of a job is among the postponed messages.
+    pub(crate) has_postponed_output: bool,
+    /// Whether the broker has the feature `output`.
+    pub(crate) names_jobs: bool,
 }
 
 /// A PUBLISH that was sent.
@@ -61,12 +65,13 @@ impl Flight {
 
     /// Moves the postponed messages to the front of the unsent queue.
     pub(crate) fn resume(&mut self) {
+        self.has_postponed_output = false;
         self.postponed.append(&mut self.unsent);
         std::mem::swap(&mut self.postponed, &mut self.unsent);
     }
 
     /// Appends the next PUBLISH, or returns false if there is none. During a resource alarm
-    /// (`is_short`), only urgent messages are sent.
+    /// (`is_short`), only urgent messages and the output of jobs are sent.
     pub(crate) fn send(
         &mut self,
         outbox: &Outbox,
@@ -77,12 +82,14 @@ impl Flight {
         if self.unsent.is_empty() || is_short {
             outbox.take_batches(&mut self.unsent, is_short);
         }
-        let is_next = |batch: &Batch| !is_short || batch.mode().is_urgent;
+        let sends_output = self.names_jobs && !self.has_postponed_output;
+        let is_next =
+            |it: &Batch| !is_short || it.mode().is_urgent || sends_output && it.is_output();
         let Some(next) = self.unsent.iter().position(is_next) else { return false };
         let Some(mut batch) = self.unsent.remove(next) else { return false };
         batch.begin_send();
         // invariant: the name and key were validated when the destination was created.
-        if batch.left() > 0 && batch.write(req, out).is_ok() {
+        if batch.left() > 0 && batch.write(req, self.names_jobs, out).is_ok() {
             self.frames.push_back(Frame { req, batch, returned: Vec::new() });
         }
         true
@@ -142,6 +149,7 @@ impl Flight {
         if is_postponed {
             let batch = frame.batch.split_off(count);
             batch.undo_send();
+            self.has_postponed_output |= batch.is_output();
             self.postponed.push_back(batch);
         } else {
             frame.batch.answer(count, |_| Err(PublishError::Refused(refusal.clone())));

@@ -23,6 +23,7 @@ const CONNECT_REQ: u32 = 1;
 
 /// A connection that the broker has accepted.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent features")]
 pub(crate) struct Link {
     pub(crate) transport: Transport,
     pub(crate) input: BytesMut,
@@ -39,6 +40,8 @@ pub(crate) struct Link {
     pub(crate) has_fallback_delay: bool,
     /// The broker supports a reject that keeps the message.
     pub(crate) can_keep: bool,
+    /// The broker supports the output flag of PUBLISH.
+    pub(crate) knows_output: bool,
     /// The broker supports the worker flag of SUBSCRIBE.
     pub(crate) knows_workers: bool,
 }
@@ -92,6 +95,7 @@ impl Link {
             address: 0,
             has_fallback_delay: false,
             can_keep: false,
+            knows_output: false,
             knows_workers: false,
         };
         request::connect(&mut link.out, CONNECT_REQ, &options.json(is_legacy).await?);
@@ -117,6 +121,7 @@ impl Link {
                 } => {
                     link.has_fallback_delay = has_feature(fields.raw(), "fallback_delay");
                     link.can_keep = has_feature(fields.raw(), "keep");
+                    link.knows_output = has_feature(fields.raw(), "output");
                     link.knows_workers = has_feature(fields.raw(), "worker");
                     consumed
                 }

@@ -29,7 +29,7 @@ pub(crate) struct Outbox {
 #[derive(Debug, Default)]
 struct State {
     batches: VecDeque<Batch>,
-    /// At least one batch is urgent and does not wait during a resource alarm.
+    /// At least one batch is urgent or a job's output, and is sent during a resource alarm.
     has_urgent: bool,
     settles: Settles,
     /// The task has already been notified.
@@ -117,13 +117,13 @@ impl Outbox {
             // A large message gets its own batch. Copy it before taking the lock.
             let batch = Batch::of(to, mode, message, recipient);
             let mut state = self.lock_open()?;
-            state.has_urgent |= mode.is_urgent;
+            state.has_urgent |= mode.is_urgent || message.job_queue.is_some();
             state.batches.push_back(batch);
             self.tell(state);
             return Ok(());
         }
         let mut state = self.lock_open()?;
-        state.has_urgent |= mode.is_urgent;
+        state.has_urgent |= mode.is_urgent || message.job_queue.is_some();
         match state.batches.back_mut() {
             Some(last) if last.takes(to, mode, message, &recipient) => {
                 last.push(message, recipient);

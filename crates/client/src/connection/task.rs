@@ -234,6 +234,7 @@ impl Task {
         let (mut again, mut tries_again) = (tokio::time::interval(AGAIN_AFTER), false);
         let mut batch = Vec::with_capacity(COMMAND_BATCH_MAX);
         let shared = Arc::clone(&self.shared);
+        self.flight.names_jobs = link.knows_output;
         // Process any frames that arrived with the response to CONNECT.
         self.take_replies(link)?;
         loop {
@@ -244,7 +245,8 @@ impl Task {
             }
             let has_room = link.has_room();
             let takes_more = matches!(self.end, End::Open) && has_room;
-            let waits = self.flight.is_waiting() && !self.is_blocked;
+            let waits =
+                self.flight.is_waiting() && !self.is_blocked || self.flight.has_postponed_output;
             if waits && !std::mem::replace(&mut tries_again, waits) {
                 again.reset();
             }

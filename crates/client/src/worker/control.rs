@@ -10,6 +10,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::sleep;
 
 use super::handler::{Job, JobError, Reject};
+use super::outputs::Outputs;
 use crate::payload::{CodecError, decode};
 use crate::{Client, Destination, NewMessage, QueueSettings, RequestError, Transaction};
 
@@ -51,12 +52,18 @@ impl Client {
         id: MessageId,
         timeout: Duration,
     ) -> Result<T, ResultError> {
+        let mut has_met_alarm = false;
         let poll = async {
             let mut pause = Duration::from_millis(20);
             loop {
                 let turn = self.result_polls().acquire().await;
                 match status(self, id, None, true).await {
-                    Ok(it) if it.is_pending() && it.result.is_none() => {}
+                    Ok(it) if it.is_pending() && it.result.is_none() => {
+                        if it.alarm {
+                            has_met_alarm = true;
+                            Outputs::note_alarm(false);
+                        }
+                    }
                     Err(RequestError::Refused(it)) if it.retry == Retry::Later => {}
                     Err(RequestError::Unknown | RequestError::TimedOut) => {}
                     ended => return ended,
@@ -66,8 +73,11 @@ impl Client {
                 pause = Duration::from_secs(1).min(pause * 2);
             }
         };
-        let mut status =
-            tokio::time::timeout(timeout, poll).await.or(Err(RequestError::TimedOut))??;
+        let polled = tokio::time::timeout(timeout, poll).await;
+        if polled.is_err() && has_met_alarm {
+            Outputs::note_alarm(true);
+        }
+        let mut status = polled.or(Err(RequestError::TimedOut))??;
         let result = status.result.take().ok_or_else(|| ResultError::NoResult(Box::new(status)))?;
         Ok(decode(result.listed.message.content_type.as_deref(), &result.listed.message.payload)?)
     }

@@ -1,30 +1,32 @@
 //! Keeps a job from being acked before the broker has its messages, and from failing an attempt
 //! because the broker cannot take them.
 
+use std::collections::VecDeque;
 use std::error::Error;
-use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use crate::error::{PublishError, ReplyError, RequestError};
+use crate::new_message::NewMessage;
 use crate::publisher::{Account, Unconfirmed};
 
 /// The delay of a job that the broker has kept from finishing.
 pub(super) const TROUBLE_DELAY: Duration = Duration::from_secs(5);
 /// A handler that has waited this long for a confirm is not to blame for its timeout.
 const STALLED_AFTER: Duration = Duration::from_millis(500);
-const POLL_MAX: Duration = Duration::from_millis(100);
 
 tokio::task_local! {
     static CURRENT: Arc<Outputs>;
 }
 
 /// The unconfirmed messages of one handler.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Outputs {
+    /// The queue of the job.
+    pub(crate) queue: Option<Arc<str>>,
     state: Mutex<State>,
     idle: Notify,
 }
@@ -34,8 +36,8 @@ struct State {
     pending: usize,
     /// The start of the wait for the next confirm.
     since: Option<Instant>,
-    /// The publishers that the handler has used, each with the numbers of its messages.
-    accounts: Vec<(Arc<Account>, Range<u64>)>,
+    /// The failures that a publisher has yet to return to the handler.
+    unreported: VecDeque<(Arc<Account>, Unconfirmed)>,
     /// The first error that the handler has not seen.
     failure: Option<PublishError>,
     has_waited: bool,
@@ -43,6 +45,21 @@ struct State {
 }
 
 impl Outputs {
+    pub(super) fn new(queue: Option<Arc<str>>) -> Self {
+        Self { queue, state: Mutex::default(), idle: Notify::new() }
+    }
+
+    /// Records that an alarm delays the result or reply for which this task's handler waits.
+    pub(crate) fn note_alarm(has_timed_out: bool) {
+        if let Some(outputs) = Self::current() {
+            outputs.note_rejection(true, has_timed_out);
+        }
+    }
+
+    pub(crate) fn fail(&self, error: PublishError) {
+        self.lock().failure.get_or_insert(error);
+    }
+
     /// Returns those of the handler that runs in this task.
     pub(crate) fn current() -> Option<Arc<Self>> {
         CURRENT.try_with(Arc::clone).ok()
@@ -56,13 +73,11 @@ impl Outputs {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Includes a message of a publisher.
-    pub(crate) fn include(&self, account: &Arc<Account>, number: u64) {
-        let mut state = self.lock();
-        let run = state.accounts.pop_if(|it| Arc::ptr_eq(&it.0, account) && it.1.end == number);
-        let (first, end) = (run.map_or(number, |it| it.1.start), number + 1);
-        state.accounts.push((Arc::clone(account), first..end));
-        state.since = Some(Instant::now());
+    /// Returns the next failure among the handler's messages of one publisher.
+    pub(crate) fn take_failure_of(&self, account: &Arc<Account>) -> Result<(), Unconfirmed> {
+        let all = &mut self.lock().unreported;
+        let at = all.iter().position(|it| Arc::ptr_eq(&it.0, account));
+        at.and_then(|at| all.remove(at)).map_or(Ok(()), |it| Err(it.1))
     }
 
     /// Records a rejected commit. It is stale if it acks a delivery of a lost connection.
@@ -72,33 +87,25 @@ impl Outputs {
         state.was_interrupted = is_stale;
     }
 
-    /// Returns true if a lost connection has failed the handler's commit.
+    /// Returns true if a lost connection has failed the handler's commit, or an alarm its wait.
     pub(super) fn was_interrupted(&self) -> bool {
         self.lock().was_interrupted
     }
 
     pub(super) fn is_stalled(&self) -> bool {
         let state = self.lock();
-        let is_waiting =
-            state.pending > 0 || state.accounts.iter().any(|it| it.0.outcome(&it.1).is_none());
         state.has_waited
-            || (is_waiting && state.since.is_some_and(|it| it.elapsed() >= STALLED_AFTER))
+            || (state.pending > 0 && state.since.is_some_and(|it| it.elapsed() >= STALLED_AFTER))
     }
 
     /// Waits until every message has its outcome.
     pub(crate) async fn confirmed(&self) -> Result<(), PublishError> {
-        let (accounts, mut pause) = (self.lock().accounts.clone(), Duration::from_millis(1));
-        for (account, sent) in accounts {
-            // An account can wake only its publisher.
-            while account.outcome(&sent).transpose()?.is_none() {
-                sleep(pause).await;
-                pause = POLL_MAX.min(pause * 2);
-            }
-        }
         loop {
             let idle = self.idle.notified();
             if self.lock().pending == 0 {
-                return self.lock().failure.clone().map_or(Ok(()), Err);
+                let state = self.lock();
+                let unreported = state.unreported.front().map(|it| &it.1.error);
+                return state.failure.as_ref().or(unreported).cloned().map_or(Ok(()), Err);
             }
             idle.await;
         }
@@ -110,9 +117,10 @@ impl Outputs {
 pub(crate) struct Output(Arc<Outputs>);
 
 impl Output {
-    /// Returns `None` outside a handler.
-    pub(crate) fn begin() -> Option<Self> {
+    /// Marks the message as the output of the job. Returns `None` outside a handler.
+    pub(crate) fn begin(message: &mut NewMessage) -> Option<Self> {
         let outputs = Outputs::current()?;
+        message.job_queue.clone_from(&outputs.queue);
         let mut state = outputs.lock();
         state.pending += 1;
         if state.pending == 1 {
@@ -123,7 +131,12 @@ impl Output {
     }
 
     pub(crate) fn fail(&self, error: PublishError) {
-        self.0.lock().failure.get_or_insert(error);
+        self.0.fail(error);
+    }
+
+    /// Fails the job, unless its handler takes the failure from the publisher.
+    pub(crate) fn report(&self, account: &Arc<Account>, failure: Unconfirmed) {
+        self.0.lock().unreported.push_back((Arc::clone(account), failure));
     }
 }
 

@@ -3,6 +3,7 @@
 //! The acks of those deliveries wait until the message is stored. The message exceeds the limits of
 //! a queue that waits for these acks, or that would reject it. That is the queue's *overdraft*.
 
+use crate::access::Operation;
 use crate::delivery::Handle;
 use crate::engine::Engine;
 use crate::id::SessionId;
@@ -98,6 +99,42 @@ impl Engine {
         false
     }
 
+    /// Returns true if a session's user may consume from a queue, which can be on another shard.
+    pub fn may_hold_job(&self, session: SessionId, queue: &str) -> bool {
+        let Some(who) = self.volatile.sessions.get(session.0) else { return false };
+        // The queue of a subscriber, `TOPIC/NAME`, needs the permission on its topic.
+        let topic = queue.rsplit_once('/').map(|(topic, _)| topic);
+        topic.into_iter().chain([queue]).any(|name| who.may(Operation::Consume, name))
+    }
+
+    /// Returns true if the full queue `id` takes the output of a job from `source` beyond its
+    /// limits. It does if it is that queue, or if its own jobs wait for capacity there.
+    pub fn overdraws_for(&mut self, id: QueueId, source: QueueId, sizes: (u32, u32)) -> bool {
+        let (queues, all) = (&self.queues, &mut self.volatile.output_targets);
+        if !all.contains_key(&source) && all.len().is_power_of_two() {
+            all.retain(|it, _| queues.get(*it).is_some());
+        }
+        let targets = all.entry(source).or_default();
+        if targets.insert(id) && targets.len().is_power_of_two() {
+            targets.retain(|it| queues.get(*it).is_some());
+        }
+        let is_full = |id| queues.get(id).is_some_and(|it| it.is_full(sizes.0));
+        let (mut reached, mut next) = (BTreeSet::from([id]), vec![id]);
+        while let Some(queue) = next.pop() {
+            let targets = all.get(&queue).into_iter().flatten().copied();
+            next.extend(targets.filter(|it| is_full(*it) && reached.insert(*it)));
+        }
+        reached.contains(&source) && self.has_overdraft(id, sizes)
+    }
+
+    fn has_overdraft(&self, id: QueueId, (size, body): (u32, u32)) -> bool {
+        self.queues.get(id).is_some_and(|queue| {
+            let size = if queue.policies.counts_bodies() { body } else { size };
+            !queue.is_full_of_dead_letters
+                && !queue.is_full_beyond(size, OVERDRAFT_MESSAGES_MAX, OVERDRAFT_BYTES_MAX)
+        })
+    }
+
     /// Decides what a full queue does with the output of a job.
     pub fn find_output_capacity(&mut self, id: QueueId, output: Output) -> OutputCapacity {
         let Output { session, sizes: (size, body), must_not_fail, patience } = output;
@@ -108,8 +145,7 @@ impl Engine {
             return OutputCapacity::Overflows;
         }
         let size = if settings.counts_bodies() { body } else { size };
-        let fits = !queue.is_full_of_dead_letters
-            && !queue.is_full_beyond(size, OVERDRAFT_MESSAGES_MAX, OVERDRAFT_BYTES_MAX);
+        let fits = self.has_overdraft(id, output.sizes);
         let is_own = patience != Patience::Early && self.awaits_acks_of(id, session);
         let is_overdue = patience == Patience::Overdue;
         let capacity = if fits && (is_own || is_overdue || !blocks) {

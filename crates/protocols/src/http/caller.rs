@@ -336,6 +336,7 @@ impl Caller {
     /// canceled request is not cached.
     pub(crate) fn keep(self, mut session: Session) {
         session.forget_destinations();
+        session.clear_job_queues();
         let Self { connection, principal, namespace, .. } = self;
         let idle = Idle { principal, namespace, session };
         *connection.idle.lock().unwrap_or_else(PoisonError::into_inner) = Some(idle);

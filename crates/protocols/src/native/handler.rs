@@ -12,7 +12,7 @@ use crate::net::write_buffer;
 use crate::publish::{Publisher, Reports};
 use crate::subscriptions::Subscriptions;
 use courant::{Closes, Confirms, Refusal, Refused, Session};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,6 +28,8 @@ pub(super) struct Handler<D: Dialect> {
     pub(super) replies: Vec<u8>,
     /// The ack commands that wait in the input, with their results if only their replies wait.
     pub(super) postponed_acks: VecDeque<Option<Vec<Result<u32, Refusal>>>>,
+    /// The number of publishes that wait in the input, by the queue of the job that they name.
+    pub(super) postponed_outputs: BTreeMap<Box<[u8]>, usize>,
     /// Whether the client awaits the confirms of the batch that is being read.
     pub(super) confirms: Confirms,
     /// Whether a synced ack was written to a full disk, so that reading has to pause.
@@ -101,6 +103,7 @@ impl<D: Dialect> Handler<D> {
             publisher: Publisher::default(),
             replies: Vec::new(),
             postponed_acks: VecDeque::new(),
+            postponed_outputs: BTreeMap::new(),
             confirms: Confirms::Awaited,
             must_pause: false,
             is_committing: false,
@@ -118,7 +121,14 @@ impl<D: Dialect> Handler<D> {
         }
         self.session.set_confirms(std::mem::replace(&mut self.confirms, Confirms::Awaited));
         self.publish(Some(&mut batches.publishes));
-        if self.publisher.is_blocked() { Err(Stop::Blocked) } else { Ok(()) }
+        if !self.publisher.is_blocked() {
+            return Ok(());
+        }
+        // A job also waits for the messages that are ahead of its output.
+        for name in self.postponed_outputs.keys() {
+            self.session.add_job_queue(name);
+        }
+        Err(Stop::Blocked)
     }
 
     /// Offers the blocked messages again, and adds the replies.
@@ -137,6 +147,9 @@ impl<D: Dialect> Handler<D> {
             Ok::<_, Infallible>(())
         };
         let Ok(()) = self.publisher.submit(&mut self.session, batch, reply);
+        if !self.publisher.is_blocked() {
+            self.session.clear_job_queues();
+        }
     }
 
     /// Adds the replies that have been written to the outbox.

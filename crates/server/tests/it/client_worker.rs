@@ -404,6 +404,47 @@ fn the_broker_excuses_a_nack_that_follows_a_commit_without_capacity() {
 }
 
 #[test]
+fn output_does_not_wait_behind_a_producer_that_waits_for_its_job() {
+    let broker = start();
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let (client, shared) = (broker.connect().await.unwrap(), broker.connect().await.unwrap());
+        client.command("DECLARE queue:jobs max_length:1 overflow:block").await.unwrap();
+        let out = client.declare_queue("out", QueueSettings::new()).await.unwrap();
+        let jobs: Destination = "queue:jobs".parse().unwrap();
+        shared.publish(&jobs, "first").await.unwrap();
+        let blocked = shared.send(&jobs, "second").await.unwrap();
+        tokio::spawn(client.worker(&jobs).run(async move |_: Job| {
+            shared.publish(&out, "result").await?;
+            Ok(())
+        }));
+        blocked.await.unwrap();
+    });
+}
+
+#[test]
+fn a_shared_publisher_fails_only_the_job_of_the_failed_message() {
+    with_client(async |client| {
+        let jobs =
+            client.declare_queue("jobs", QueueSettings::new().max_attempts(1)).await.unwrap();
+        client.command("DECLARE exchange:unbound kind:direct").await.unwrap();
+        let options = courant_client::PublisherOptions::default();
+        let publisher = client.publisher(&"exchange:unbound".parse().unwrap(), options);
+        let publisher = Arc::new(tokio::sync::Mutex::new(publisher));
+        tokio::spawn(client.worker(&jobs).run(async move |job: Job| {
+            let message = NewMessage::new("output");
+            let message = if job.payload().len() == 1 { message.mandatory() } else { message };
+            publisher.lock().await.send(message).await?;
+            job.complete("1").await
+        }));
+        for (payload, is_dead) in [("x", true), ("healthy", false)] {
+            let id = client.publish(&jobs, payload).await.unwrap().id.unwrap();
+            let result = client.result::<u8>(id, Duration::from_secs(20)).await;
+            assert_eq!(result.is_err_and(|it| it.to_string().ends_with("dead")), is_dead);
+        }
+    });
+}
+
+#[test]
 fn a_job_fails_with_a_message_that_its_handler_did_not_flush() {
     with_client(async |client| {
         let settings = QueueSettings::new().max_attempts(1);

@@ -129,6 +129,9 @@ pub struct MessageStatus {
     pub since: u64,
     /// The job's stored result, if it was requested and exists.
     pub result: Option<FoundMessage>,
+    /// Whether a memory or disk alarm is raised, which can keep the job from finishing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub alarm: bool,
 }
 
 impl MessageStatus {

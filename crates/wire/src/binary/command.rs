@@ -131,6 +131,8 @@ pub struct PublishHead<'a> {
 pub struct Publish<'a> {
     /// What they have in common.
     pub head: PublishHead<'a>,
+    /// The queue of a job whose ack waits for their confirms.
+    pub job_queue: Option<&'a [u8]>,
     /// The messages, at least one.
     pub messages: Messages<'a>,
 }

@@ -28,7 +28,8 @@ pub(super) mod flag {
     pub(in crate::binary) const WRITTEN: u8 = 0x04;
     pub(in crate::binary) const MEMORY: u8 = 0x08;
     pub(in crate::binary) const PROPERTIES: u8 = 0x10;
-    pub(in crate::binary) const PUBLISH: u8 = 0x1f;
+    pub(in crate::binary) const OUTPUT: u8 = 0x20;
+    pub(in crate::binary) const PUBLISH: u8 = 0x3f;
 
     pub(in crate::binary) const AUTO: u8 = 0x01;
     pub(in crate::binary) const LIVE: u8 = 0x02;
@@ -114,6 +115,7 @@ impl<'a> Fields<'a> {
     fn publish(&mut self, limits: &Limits) -> Result<Publish<'a>, WireError> {
         let flags = self.flags(flag::PUBLISH)?;
         let destination = self.destination()?;
+        let job_queue = if flags & flag::OUTPUT == 0 { None } else { Some(self.read(Body::str8)?) };
         let confirm = match flags & (flag::WRITTEN | flag::MEMORY) {
             0 => Confirm::Committed,
             flag::WRITTEN => Confirm::Written,
@@ -129,7 +131,7 @@ impl<'a> Fields<'a> {
             confirm,
             has_properties,
         };
-        Ok(Publish { head, messages })
+        Ok(Publish { head, job_queue, messages })
     }
 
     /// Checks the messages to the end of the body.

@@ -40,6 +40,19 @@ pub fn begin_publish(
     req: u32,
     publish: &PublishHead<'_>,
 ) -> Result<OpenFrame, RequestError> {
+    begin_output(out, req, publish, None)
+}
+
+/// Like [`begin_publish`], for the output of a job. Naming its queue requires the feature `output`.
+pub fn begin_output(
+    out: &mut Vec<u8>,
+    req: u32,
+    publish: &PublishHead<'_>,
+    job_queue: Option<&[u8]>,
+) -> Result<OpenFrame, RequestError> {
+    if job_queue.is_some_and(|name| name.len() > NAME_BYTES_MAX) {
+        return Err(RequestError::NameTooLong);
+    }
     let kind = check(&publish.destination)?;
     let frame = begin(out, CommandKind::Publish, req);
     let level = match publish.confirm {
@@ -49,9 +62,13 @@ pub fn begin_publish(
     };
     let flags = bit(publish.is_transient, flag::TRANSIENT)
         | bit(publish.is_mandatory, flag::MANDATORY)
+        | bit(job_queue.is_some(), flag::OUTPUT)
         | bit(publish.has_properties, flag::PROPERTIES);
     out.push(level | flags);
     destination(out, kind, &publish.destination);
+    if let Some(name) = job_queue {
+        push_str8(out, name);
+    }
     Ok(frame)
 }
 

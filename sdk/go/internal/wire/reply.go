@@ -15,6 +15,7 @@ const (
 	FramePing         = 0x85
 	FramePong         = 0x86
 	FrameCancel       = 0x87
+	FrameBlocked      = 0x89
 	FrameUnblocked    = 0x8a
 	FrameRefused      = 0x8f
 )

@@ -46,6 +46,7 @@ const (
 	Written       = 0x04
 	Memory        = 0x08
 	HasProperties = 0x10
+	hasJobQueue   = 0x20
 )
 
 // The flags of SUBSCRIBE.
@@ -153,6 +154,15 @@ func SplitMessage(message []byte, flags byte) (properties, payload []byte) {
 // BeginPublish starts a PUBLISH frame. The caller appends the messages and calls [End].
 func BeginPublish(b []byte, req uint32, flags byte, to Destination) []byte {
 	return appendDestination(append(begin(b, cmdPublish, req), flags), to)
+}
+
+// BeginOutput is like BeginPublish, for messages for which the ack of a job from jobQueue waits. It
+// requires the feature "output", unless jobQueue is empty.
+func BeginOutput(b []byte, req uint32, flags byte, to Destination, jobQueue string) []byte {
+	if jobQueue == "" {
+		return BeginPublish(b, req, flags, to)
+	}
+	return appendStr8(BeginPublish(b, req, flags|hasJobQueue, to), jobQueue)
 }
 
 // AppendSubscribe appends a SUBSCRIBE frame.

@@ -35,6 +35,7 @@ final class Lane
     private bool $connecting = false;
     private int $setbacks = 0;
     private float $retryAt = 0;
+    private float $sentAt = 0;
 
     public function __construct(
         private readonly Session $session,
@@ -67,6 +68,7 @@ final class Lane
     {
         if ($this->inFlight !== [] || $this->connecting) {
             $this->connection->watch($poll);
+            Trouble::noteWait($this->connecting ? INF : $this->sentAt);
         } elseif (!$this->waiting->isEmpty()) {
             $poll->until(max($this->retryAt, $this->pacer->readyAt()));
         }
@@ -108,6 +110,7 @@ final class Lane
             $this->inFlight[] = $this->waiting->shift();
         }
         if ($count > 0) {
+            $this->sentAt = Clock::now();
             $this->connection->send(Outgoing::request($this->inFlight, $this->session->options));
         }
     }

@@ -48,7 +48,8 @@ final class Outgoing
     public static function request(array $messages, Options $options): Request
     {
         $body = '{"messages":[' . implode(',', array_column($messages, 'json')) . ']}';
-        return new Request('POST', '/v1/publish', ['confirm' => $options->confirm->value], $body);
+        $query = ['confirm' => $options->confirm->value] + Trouble::query();
+        return new Request('POST', '/v1/publish', $query, $body);
     }
 
     public function end(?\Throwable $error): void

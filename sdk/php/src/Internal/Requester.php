@@ -6,6 +6,7 @@ namespace Courant\Internal;
 
 use Courant\Exception\BrokerException;
 use Courant\Exception\TimeoutException;
+use Courant\Internal\Http\Request;
 use Courant\Message;
 use Courant\Properties;
 use Courant\Subscription;
@@ -36,9 +37,21 @@ final class Requester
         $properties = $properties->with(replyTo: $address, correlationId: $id);
         $replies = $this->subscribe($id, $deadline);
         $message = $this->session->prepare($to, $data, $properties, $key);
-        $this->session->publish($message, $deadline - Clock::now());
-        return $replies->next($deadline - Clock::now())
-            ?? throw new TimeoutException("no reply from $to arrived in time", unknown: true);
+        $confirm = $this->session->publish($message, $deadline - Clock::now());
+        return $replies->next($deadline - Clock::now()) ?? throw $this->timedOut($to, $confirm->id);
+    }
+
+    /** Returns the error for a missing reply, which costs a job no attempt during an alarm. */
+    private function timedOut(string $to, string $id): TimeoutException
+    {
+        $error = new TimeoutException("no reply from $to arrived in time", unknown: true);
+        $request = Request::json('/v1/admin', ['op' => 'message_status', 'id' => $id]);
+        try {
+            $status = Trouble::$job ? $this->session->transport->call($request, timeout: 1) : [];
+        } catch (BrokerException | TimeoutException) {
+            return $error;
+        }
+        return isset($status['alarm']) ? Trouble::blame($error) : $error;
     }
 
     private function subscribe(string $key, float $deadline): Subscription

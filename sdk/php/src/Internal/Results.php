@@ -54,7 +54,7 @@ final class Results
         }
         $fields = ['op' => 'message_status', 'id' => $id, 'result' => true];
         $request = Request::json('/v1/admin', $fields);
-        [$deadline, $state, $last] = [Clock::now() + $timeout, '', null];
+        [$deadline, $state, $last, $hasMetAlarm] = [Clock::now() + $timeout, '', null, false];
         for ($delay = 0.02; ($left = $deadline - Clock::now()) > 0; $delay = min($delay * 2, 1)) {
             try {
                 $json = $this->session->transport->call($request, timeout: $left);
@@ -62,6 +62,10 @@ final class Results
                     return $result;
                 }
                 [$state, $last] = [": its state was {$json['state']}", null];
+                if (isset($json['alarm'])) {
+                    $hasMetAlarm = true;
+                    Trouble::$job?->noteStall();
+                }
             } catch (BrokerException $error) {
                 $last = $error->retry === Retry::Later ? $error : throw $error;
             } catch (TimeoutException $error) {
@@ -69,7 +73,8 @@ final class Results
             }
             (new Poll())->wait(min(Clock::now() + $delay, $deadline));
         }
-        throw new TimeoutException("no result of job $id within $timeout s$state", false, $last);
+        $late = new TimeoutException("no result of job $id within $timeout s$state", false, $last);
+        throw $hasMetAlarm ? Trouble::blame($late) : $late;
     }
 
     public function store(Message $job, mixed $data, ?string $contentType): void

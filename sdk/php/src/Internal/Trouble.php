@@ -19,6 +19,8 @@ final class Trouble
     public const DELAY = 5;
     /** The seconds before a rejected commit is sent again. */
     private const PAUSE = 0.5;
+    /** A handler that has waited this long for a response is not to blame for its timeout. */
+    private const STALLED_AFTER = 0.5;
     /** The errors of a full queue or namespace, and of a broker that has too much to write. */
     private const FULL = [403, 604, 608, 612];
     /** The errors of a broker that is stopping or is changing its leader. */
@@ -29,12 +31,26 @@ final class Trouble
     /** @var ?\WeakMap<TimeoutException, true> */
     private static ?\WeakMap $blamed = null;
 
-    /** Marks a timeout as the broker's fault, unlike one of a reply or a result. */
+    /** Marks a timeout as the broker's fault. */
     public static function blame(TimeoutException $error): TimeoutException
     {
         self::$blamed ??= new \WeakMap();
         self::$blamed[$error] = true;
         return $error;
+    }
+
+    /** @return array<string, string> The parameter that marks messages as a job's output. */
+    public static function query(): array
+    {
+        return self::$job === null ? [] : ['job_queue' => self::$job->queue];
+    }
+
+    /** Notes that the broker has yet to send a response that has been due since then. */
+    public static function noteWait(float $since): void
+    {
+        if (Clock::now() - $since >= self::STALLED_AFTER) {
+            self::$job?->noteStall();
+        }
     }
 
     public static function explains(?\Throwable $error): bool

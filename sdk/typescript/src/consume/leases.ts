@@ -33,7 +33,7 @@ export class Lease {
   connection: Connection;
   readonly origin: Origin;
   readonly sub: number;
-  readonly outputs = new Outputs();
+  readonly outputs: Outputs;
   /** Set after the connection is lost. It resolves at the redelivery or the cancellation. */
   detached: Deferred | undefined;
   /** The handler was told to stop, so its result does not count. */
@@ -66,6 +66,7 @@ export class Lease {
     this.delivery = delivery;
     this.sub = sub;
     this.origin = origin;
+    this.outputs = new Outputs(origin.queue);
     this.connection = connection;
     this.renewedAt = now;
   }

@@ -3,7 +3,7 @@
  * because the broker cannot take them.
  */
 
-import { BrokerError, ConnectionError, type TimeoutError } from "../errors.js";
+import { asError, BrokerError, ConnectionError, type TimeoutError } from "../errors.js";
 import type { Platform } from "../net/platform.js";
 import { Deferred } from "../time.js";
 
@@ -21,7 +21,7 @@ const blamed = new WeakSet<Error>();
 /** Set during `job.publish`, because browsers have no async context. */
 let explicit: Outputs | undefined;
 
-/** Marks a timeout as the broker's fault, unlike one of a reply or a result. */
+/** Marks a timeout as the broker's fault. */
 export function blameBroker(error: TimeoutError): TimeoutError {
   blamed.add(error);
   return error;
@@ -39,26 +39,62 @@ export function isTrouble(error: unknown): boolean {
 
 type Output = "messages" | "commits";
 
+/** A promise that records whether it, or one that is derived from it, has been awaited. */
+class Call<T> extends Promise<T> {
+  chain = { isAwaited: false };
+
+  // biome-ignore lint/suspicious/noThenProperty: this is a promise
+  override then<A = T, B = never>(
+    onValue?: ((value: T) => A | PromiseLike<A>) | null,
+    onError?: ((error: unknown) => B | PromiseLike<B>) | null,
+  ): Promise<A | B> {
+    // `await`, `return` and the combinators pass both functions.
+    if (onValue && onError) this.chain.isAwaited = true;
+    const next = super.then(onValue, onError) as Call<A | B>;
+    next.chain = this.chain;
+    return next;
+  }
+
+  override finally(onEnd?: (() => void) | null): Promise<T> {
+    const { isAwaited } = this.chain;
+    const next = super.finally(onEnd);
+    this.chain.isAwaited = isAwaited;
+    return next;
+  }
+}
+
 /** The unconfirmed messages and transactions of one handler. */
 export class Outputs {
+  /** The queue of the job. */
+  readonly queue: string | undefined;
   /** The handler has returned, so later messages do not belong to its job. */
   hasReturned = false;
-  /** The broker has made a commit wait. */
+  /** The broker has made a commit or a result wait. */
   hasWaited = false;
   messages = 0;
   commits = 0;
   /** The first error that the handler has not seen. */
   #failure: Error | undefined;
+  /** The calls that failed before the handler awaited them. */
+  #early: { call: Call<unknown>; error: Error }[] | undefined;
   #since = 0;
   #idle: Deferred | undefined;
 
-  /** Counts an output of the running handler, if there is one, until `end`. */
-  static begin(platform: Platform, type: Output): Outputs | undefined {
+  constructor(queue: string | undefined) {
+    this.queue = queue;
+  }
+
+  /** Returns those of the running handler, if there is one. */
+  static current(platform: Platform): Outputs | undefined {
     const outputs = explicit ?? platform.currentScope()?.outputs;
-    if (!outputs || outputs.hasReturned) return undefined;
-    if (outputs.messages === 0) outputs.#since = performance.now();
-    outputs[type] += 1;
-    return outputs;
+    return outputs?.hasReturned ? undefined : outputs;
+  }
+
+  /** Counts an output until `end`. */
+  begin(type: Output): this {
+    if (this.messages === 0) this.#since = performance.now();
+    this[type] += 1;
+    return this;
   }
 
   end(type: Output, failure?: Error): void {
@@ -70,10 +106,27 @@ export class Outputs {
     this.#idle = undefined;
   }
 
-  /** Ends a call. If the handler has returned, its error fails the job instead of the process. */
-  endCall(type: Output, call: Promise<unknown>, error?: Error): void {
-    if (this.hasReturned) call.catch(() => {});
-    this.end(type, this.hasReturned ? error : undefined);
+  /** Counts a call. Unless the handler awaits it, its error fails the job and not the process. */
+  track<T>(type: Output, outcome: Promise<T>): Promise<T> {
+    this.begin(type);
+    const call = new Call<T>((resolve, reject) => {
+      const succeed = (value: T) => {
+        this.end(type);
+        resolve(value);
+      };
+      outcome.then(succeed, (error) => {
+        call.catch(() => {});
+        this.#early ??= [];
+        if (!call.chain.isAwaited) this.#early.push({ call, error: asError(error) });
+        this.end(type, this.hasReturned ? asError(error) : undefined);
+        reject(error);
+      });
+    });
+    return call;
+  }
+
+  get #unseen(): Error | undefined {
+    return this.#failure ?? this.#early?.find(({ call }) => !call.chain.isAwaited)?.error;
   }
 
   /** Counts what a function publishes before it returns. */
@@ -88,7 +141,7 @@ export class Outputs {
   }
 
   get isConfirmed(): boolean {
-    return this.messages + this.commits === 0 && !this.#failure;
+    return this.messages + this.commits === 0 && !this.#unseen;
   }
 
   get isStalled(): boolean {
@@ -101,6 +154,6 @@ export class Outputs {
       this.#idle ??= new Deferred();
       await this.#idle.promise;
     }
-    if (this.#failure) throw this.#failure;
+    if (this.#unseen) throw this.#unseen;
   }
 }

@@ -7,6 +7,7 @@ import { type Destination, type Target, toTarget } from "../wire/destination.js"
 import type { Content } from "../wire/replies.js";
 import type { LiveListener, LiveSubscriptions } from "./live.js";
 import type { Publish } from "./origin.js";
+import { blameBroker } from "./outputs.js";
 import { ReceivedMessage } from "./received.js";
 
 export type RequestOptions = Omit<PublishOptions, "replyTo" | "correlationId" | "mandatory">;
@@ -22,11 +23,18 @@ export class Requester implements LiveListener {
   readonly #live: LiveSubscriptions;
   readonly #admin: Admin;
   readonly #publish: Publish;
+  readonly #isBlocked: () => boolean;
   readonly #pending = new Map<unknown, Deferred<Content>>();
   #subscribed: Promise<unknown> | undefined;
   #last = 0;
 
-  constructor(context: Context, live: LiveSubscriptions, admin: Admin, publish: Publish) {
+  constructor(
+    context: Context,
+    live: LiveSubscriptions,
+    admin: Admin,
+    publish: Publish,
+    isBlocked: () => boolean,
+  ) {
     const random = crypto.getRandomValues(new Uint8Array(16));
     const key = Array.from(random, (byte) => byte.toString(16).padStart(2, "0")).join("");
     this.target = toTarget(EXCHANGE, key);
@@ -34,6 +42,7 @@ export class Requester implements LiveListener {
     this.#live = live;
     this.#admin = admin;
     this.#publish = publish;
+    this.#isBlocked = isBlocked;
   }
 
   async request<T>(to: Destination, data: unknown, options: RequestOptions) {
@@ -47,7 +56,8 @@ export class Requester implements LiveListener {
     let wasSent = false;
     const timer = after(timeout, () => {
       const text = `no reply from ${to} within ${timeout} ms: check that a worker is running`;
-      reply.reject(new TimeoutError(text, { outcomeUnknown: wasSent }));
+      const error = new TimeoutError(text, { outcomeUnknown: wasSent });
+      reply.reject(this.#isBlocked() ? blameBroker(error) : error);
     });
     const send = async () => {
       await this.#subscribe();

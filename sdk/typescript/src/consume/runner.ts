@@ -219,23 +219,31 @@ export class Runner<T> {
     lease.startedAt = now;
     this.#running.set(lease, job);
     if (this.#timeoutTimer === undefined) this.#checkTimeouts();
+    const scope = { trace: traceOf(job.properties), outputs: lease.outputs };
     try {
-      const scope = { trace: traceOf(job.properties), outputs: lease.outputs };
       const result = platform.withScope(scope, () =>
         tracing ? tracing.process(job, () => this.#call(job)) : this.#call(job),
       );
       if (typeof (result as PromiseLike<unknown> | undefined)?.then === "function") {
         this.#unfinished?.set(lease.key, lease);
         Promise.resolve(result).then(
-          (value) => this.#finish(this.#returned(job), value),
-          (error) => this.#fail(this.#returned(job), error),
+          (value) => this.#finish(this.#returned(this.#leave(job)), value),
+          (error) => this.#fail(this.#returned(this.#leave(job)), error),
         );
       } else {
-        this.#finish(job, result);
+        this.#finish(this.#leave(job), result);
       }
     } catch (error) {
-      this.#fail(job, error);
+      this.#fail(this.#leave(job), error);
     }
+  }
+
+  /** Ends the scope of a handler that has returned or thrown. */
+  #leave(job: Job<T>): Job<T> {
+    const { outputs } = job.lease;
+    if (!outputs.hasReturned) this.#context.platform.endScope();
+    outputs.hasReturned = true;
+    return job;
   }
 
   #returned(job: Job<T>): Job<T> {
@@ -276,12 +284,12 @@ export class Runner<T> {
       .finally(() => {
         lease.completion = undefined;
       });
-    return lease.completion;
+    const { outputs, completion } = lease;
+    return outputs.hasReturned ? completion : outputs.track("commits", completion);
   };
 
   #finish(job: Job<T>, result: unknown): void {
     const { completion, outputs, isCancelled } = job.lease;
-    outputs.hasReturned = true;
     if (completion || !(outputs.isConfirmed || isCancelled)) {
       // A missing `await` must not ack the job without its result or its messages.
       this.#unfinished?.set(job.lease.key, job.lease);

@@ -3,6 +3,7 @@
 import { callAdmin } from "../admin/admin.js";
 import { optionCheck } from "../checks.js";
 import type { Job } from "../consume/job.js";
+import { blameBroker, Outputs } from "../consume/outputs.js";
 import {
   BrokerError,
   ConfigError,
@@ -128,6 +129,7 @@ export class Results {
     const deadline = performance.now() + timeout;
     const left = () => Math.max(deadline - performance.now(), 0);
     let why = "the broker did not reply";
+    let hasMetAlarm = false;
     for (let attempt = 1; left() > 0; attempt++) {
       try {
         const status = await this.#pollOnce(id, left(), found.promise);
@@ -135,6 +137,7 @@ export class Results {
         if (status.result) return found.resolve(status.result);
         if (ENDINGS.has(status.state)) throw new NoResultError(id, toStatus(status));
         why = `it is still ${status.state}`;
+        hasMetAlarm = this.#noteAlarm(status) || hasMetAlarm;
       } catch (error) {
         if (!(error instanceof CourantError) || error.retry !== "later") throw error;
         if (error instanceof BrokerError) why = error.message;
@@ -144,7 +147,15 @@ export class Results {
     }
     const cause = this.#link.problem;
     const text = `no result for job ${id} within ${timeout} ms: ${cause?.message ?? why}`;
-    throw new TimeoutError(text, { cause });
+    const error = new TimeoutError(text, { cause });
+    throw hasMetAlarm ? blameBroker(error) : error;
+  }
+
+  /** An alarm excuses the timeout of a handler that waits for a result. */
+  #noteAlarm({ alarm = false }: RawStatus): boolean {
+    const outputs = Outputs.current(this.#link.context.platform);
+    if (outputs) outputs.hasWaited ||= alarm;
+    return alarm;
   }
 
   /** Returns undefined if `ms` pass or `ended` settles before the reply. */

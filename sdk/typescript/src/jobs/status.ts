@@ -82,6 +82,7 @@ export interface RawStatus {
     Partial<Pick<JobEvent, "cause" | "consumer" | "reason">> & { time: number })[];
   since: number;
   result?: RawCopy | null;
+  alarm?: boolean;
 }
 
 const checkOptions = optionCheck<JobOptions>("job", { queue: true });

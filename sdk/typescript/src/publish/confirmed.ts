@@ -39,6 +39,7 @@ export class ConfirmedPublisher {
   }
 
   publish(destination: string, data: unknown, options: PublishOptions): Promise<Confirm> {
+    const outputs = Outputs.current(this.#sender.link.context.platform);
     const call: Promise<Confirm> = new Promise((resolve, reject) => {
       const { context, ended } = this.#sender.link;
       const { signal, timeout } = options;
@@ -48,9 +49,8 @@ export class ConfirmedPublisher {
       const ms = timeout === undefined ? context.timeout : toTimeout("timeout", timeout);
       const message = encode(context, this.#slab, destination, data, options);
       const abort = signal && (() => this.#sender.finish(entry, asError(signal.reason)));
-      const outputs = Outputs.begin(context.platform, "messages");
+      message.outputs = outputs;
       const done: Done = (outcome, offset) => {
-        outputs?.endCall("messages", call, outcome instanceof Error ? outcome : undefined);
         this.#bytes -= costOf(message);
         if (abort) signal.removeEventListener("abort", abort);
         if (this.#bytes === 0) this.#idle?.resolve();
@@ -62,7 +62,11 @@ export class ConfirmedPublisher {
       const entry = this.#sender.add(message, done, ms);
       if (abort) signal.addEventListener("abort", abort);
     });
-    return call;
+    return outputs?.track("messages", call) ?? call;
+  }
+
+  get isBlocked(): boolean {
+    return this.#sender.isBlocked;
   }
 
   /** Resolves when no message is waiting for its outcome. */

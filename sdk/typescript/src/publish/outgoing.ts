@@ -40,7 +40,7 @@ export interface Outgoing {
   readonly record: Uint8Array;
   /** Ends the message's span. */
   readonly traced: ((error?: Error) => void) | undefined;
-  /** Set if the ack of a job waits for this buffered message. */
+  /** Set if the ack of a job waits for this message. */
   outputs: Outputs | undefined;
 }
 

@@ -128,15 +128,13 @@ export class Publisher implements AsyncDisposable {
       if (this.#closing) throw new ClosedError("the publisher is closed");
       const message = encode(this.#context, this.#slab, destination, data, options);
       const sender = this.#choose(options.ordering ?? (data as Message)?.properties?.ordering);
-      if (this.#whenFull === "block" || this.#whenFull === "fail") {
-        message.outputs = Outputs.begin(this.#context.platform, "messages");
-      }
+      message.outputs = this.#outputs()?.begin("messages");
       if (sender.link.ended) return this.#refuse(message, sender.link.ended);
       if (this.#isFull() || this.#blocked.length > 0) return this.#overflow(message, sender);
       this.#add(message, sender);
       return ACCEPTED;
     } catch (error) {
-      return Promise.reject(error);
+      return this.#reject(error);
     }
   }
 
@@ -195,7 +193,18 @@ export class Publisher implements AsyncDisposable {
   #refuse(message: Outgoing, error: Error): Promise<void> {
     message.traced?.(error);
     message.outputs?.end("messages");
-    return Promise.reject(error);
+    return this.#reject(error);
+  }
+
+  #reject(error: unknown): Promise<void> {
+    const call = Promise.reject(error);
+    return this.#outputs()?.track("messages", call) ?? call;
+  }
+
+  /** A publisher that drops messages does not hold a job. */
+  #outputs(): Outputs | undefined {
+    const holdsJob = this.#whenFull === "block" || this.#whenFull === "fail";
+    return holdsJob ? Outputs.current(this.#context.platform) : undefined;
   }
 
   #overflow(message: Outgoing, sender: Sender): Promise<void> {

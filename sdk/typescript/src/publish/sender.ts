@@ -66,6 +66,8 @@ export class Sender implements LinkListener {
   #rejected: Entry[] = [];
   #inFlightBytes = 0;
   #isDrainDue = false;
+  /** The output of a job may be behind other unsent messages. */
+  #hasNewOutput = false;
   #blocked: string | undefined;
   #rejection: Error | undefined;
   #rounds = 0;
@@ -77,6 +79,11 @@ export class Sender implements LinkListener {
     this.link = link;
     this.#options = options;
     link.listen(this);
+  }
+
+  /** The broker has announced a memory or disk alarm. */
+  get isBlocked(): boolean {
+    return this.#blocked !== undefined;
   }
 
   /** Queues a message. The caller checks that the link has not ended. */
@@ -95,6 +102,7 @@ export class Sender implements LinkListener {
     this.link.demand();
     this.length += 1;
     this.#unsent.push(entry);
+    if (message.outputs) this.#hasNewOutput = true;
     if (entry.deadline < this.#sweepAt - SWEEP_MS) this.#sweepLater(entry.deadline);
     this.#drainSoon();
     return entry;
@@ -172,25 +180,40 @@ export class Sender implements LinkListener {
 
   #drain(): void {
     const { connection } = this.link;
-    if (!connection || this.#blocked !== undefined || this.#rejected.length > 0) return;
+    if (!connection || this.#rejected.length > 0) return;
+    const namesJobs = connection.features.includes("output");
+    if (this.isBlocked && namesJobs && this.#hasNewOutput) this.#advanceOutput();
     while (this.#pause === undefined && this.#inFlightBytes < WINDOW_BYTES) {
       const first = this.oldestUnsent()?.message;
-      if (!first) break;
-      this.#sendBatch(connection, first);
+      const jobQueue = namesJobs ? first?.outputs?.queue : undefined;
+      if (!first || (this.isBlocked && !jobQueue)) break;
+      this.#sendBatch(connection, first, jobQueue);
     }
     connection.flush();
   }
 
+  /** Moves the output of jobs to the front, because an alarm may end only through their acks. */
+  #advanceOutput(): void {
+    this.#hasNewOutput = false;
+    const [all, isOutput] = [this.#unsent.toArray(), (it: Entry) => it.message?.outputs?.queue];
+    this.#unsent.replace(all.filter(isOutput).concat(all.filter((it) => !isOutput(it))));
+  }
+
   /** Writes one frame with the leading messages that share a destination and flags. */
-  #sendBatch(connection: Connection, { target, flags }: Outgoing): void {
+  #sendBatch(
+    connection: Connection,
+    { target, flags, outputs }: Outgoing,
+    jobQueue?: string,
+  ): void {
     const { out } = connection;
     const [req, start] = [connection.nextReq(), out.length];
-    const mark = beginPublish(out, req, flags, target);
+    const mark = beginPublish(out, req, flags, target, jobQueue);
     const entries: Entry[] = [];
     let bytes = 0;
     for (let entry = this.#unsent.peek(); entry?.message; entry = this.#unsent.peek()) {
       const { message } = entry;
       if (message.target !== target || message.flags !== flags) break;
+      if (message.outputs?.queue !== outputs?.queue) break;
       if (bytes > 0 && bytes + message.record.length > FRAME_BYTES) break;
       if (entries.length === BATCH_MAX || !this.#isWithinRate()) break;
       this.#unsent.shift();
@@ -277,6 +300,7 @@ export class Sender implements LinkListener {
     if (this.#rejected.length === 0) return;
     const again = this.#rejected.sort((a, b) => a.order - b.order);
     this.#rejected = [];
+    this.#hasNewOutput = true;
     this.#unsent.replace(again.concat(this.#unsent.toArray()));
   }
 

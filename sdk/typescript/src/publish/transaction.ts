@@ -37,18 +37,9 @@ export function transact<T>(
   build: (transaction: Transaction) => T | Promise<T>,
   keepsLeases = false,
 ): Promise<T> {
-  const outputs = keepsLeases ? undefined : Outputs.begin(link.context.platform, "commits");
-  const call: Promise<T> = run(link, build, keepsLeases).then(
-    (result) => {
-      outputs?.end("commits");
-      return result;
-    },
-    (error) => {
-      outputs?.endCall("commits", call, asError(error));
-      throw error;
-    },
-  );
-  return call;
+  const outputs = keepsLeases ? undefined : Outputs.current(link.context.platform);
+  const call = run(link, build, keepsLeases);
+  return outputs?.track("commits", call) ?? call;
 }
 
 async function run<T>(
@@ -113,8 +104,10 @@ async function commitOnce(link: Link, messages: Outgoing[], jobs: Job[], keepsLe
   const redeliveries = jobs.flatMap(({ lease }) => lease.detached?.promise ?? []);
   if (redeliveries.length > 0) await settlesWithin(Promise.all(redeliveries), link.context.timeout);
   const body = new Writer(4096);
+  const namesJobs = (jobs[0]?.lease ?? link).connection?.features.includes("output");
+  const jobQueue = namesJobs ? Outputs.current(link.context.platform)?.queue : undefined;
   for (const { target, flags, record } of messages) {
-    const mark = frames.beginPublish(body, 0, flags, target);
+    const mark = frames.beginPublish(body, 0, flags, target, body.length ? undefined : jobQueue);
     body.raw(record).close(4, mark);
   }
   for (const { lease } of jobs)

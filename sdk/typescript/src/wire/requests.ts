@@ -3,6 +3,9 @@
 import type { Writer } from "./bytes.js";
 import type { Target } from "./destination.js";
 
+/** The flag of a PUBLISH that names the queue of a job. It needs the feature `output`. */
+const OUTPUT = 0x20;
+
 export const Command = {
   publish: 0x01,
   subscribe: 0x02,
@@ -47,9 +50,19 @@ export function pong(out: Writer): void {
 }
 
 /** Starts a PUBLISH frame. Write its messages, and then call `out.close(4, mark)`. */
-export function beginPublish(out: Writer, req: number, flags: number, target: Target): number {
+export function beginPublish(
+  out: Writer,
+  req: number,
+  flags: number,
+  target: Target,
+  jobQueue?: string,
+): number {
   const mark = out.u8(Command.publish).open(4);
-  out.u32(req).u8(flags).raw(target.bytes);
+  out
+    .u32(req)
+    .u8(jobQueue ? flags | OUTPUT : flags)
+    .raw(target.bytes);
+  if (jobQueue) out.sized(1, jobQueue);
   return mark;
 }
 

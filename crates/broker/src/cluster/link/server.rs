@@ -146,7 +146,10 @@ impl Server {
                 request::BARRIER => self.barrier(Fields(&frame)).await?,
                 request::GONE => self.session.set_credit(Some(0), None),
                 request::STAKE => {
-                    self.session.linked_stake = Stake::from_number(Fields(&frame).u64()?);
+                    let mut fields = Fields(&frame);
+                    self.session.linked_stake = Stake::from_number(fields.u64()?);
+                    let names = std::iter::from_fn(|| fields.field());
+                    self.session.job_queues = names.map(Box::from).collect();
                     if let Some((publish, _)) = self.blocked.take() {
                         self.publish(publish)?;
                     }

@@ -35,7 +35,8 @@ pub(crate) mod request {
     pub(crate) const END: u8 = 8;
     /// Nothing more can be written to the client, so it should get no more deliveries.
     pub(crate) const GONE: u8 = 9;
-    /// The `Stake` (u64) of the publish that waits, and of the following ones.
+    /// The `Stake` (u64) of the publish that waits, and of the following ones. One field follows
+    /// for each queue whose jobs the client has named.
     pub(crate) const STAKE: u8 = 10;
     /// The client cannot ack because its output waits, so its leases should not expire.
     pub(crate) const KEEP_LEASES: u8 = 11;

@@ -103,6 +103,7 @@ struct State {
     is_quiet: bool,
     /// The stake that the other end has been told.
     stake: Stake,
+    job_queues: Vec<Box<[u8]>>,
     /// The ID in the last `BLOCKED` event, unless the journal keeps it.
     blocked: u64,
     is_ended: bool,
@@ -175,13 +176,19 @@ impl Link {
     }
 
     /// Tells the other end what depends on the client's publishes.
-    pub(crate) fn set_stake(&self, stake: Stake) {
+    pub(crate) fn set_stake(&self, stake: Stake, job_queues: &[Box<[u8]>]) {
         let state = &mut *self.0.state.lock();
-        if std::mem::replace(&mut state.stake, stake) == stake {
+        if state.stake == stake && state.job_queues == job_queues {
             return;
         }
+        (state.stake, state.job_queues) = (stake, job_queues.to_vec());
         let mut frame = Vec::new();
-        put(&mut frame, request::STAKE, |out| out.extend((stake as u64).to_le_bytes()));
+        put(&mut frame, request::STAKE, |out| {
+            out.extend((stake as u64).to_le_bytes());
+            for name in job_queues {
+                put_field(out, name);
+            }
+        });
         match &mut state.journal {
             Some(journal) => {
                 journal.send_once(&frame);

@@ -235,8 +235,8 @@ impl Session {
             links.unsynced = links.unsynced.with(shard);
         }
         let failure = if self.is_open { Refusal::CrossShard } else { Refusal::Closing };
-        let stake = self.linked_stake;
-        let link = self.link(shard).inspect(|link| link.set_stake(stake));
+        let (stake, job_queues) = (self.linked_stake, self.job_queues.clone());
+        let link = self.link(shard).inspect(|link| link.set_stake(stake, &job_queues));
         let reply = link.map(|link| link.call(request));
         Box::pin(async move { reply.ok_or(failure)?.await })
     }

@@ -250,7 +250,7 @@ impl Session {
                 self.outbox.list_later_deliveries();
             }
             let link = links.to(shard, &self.outbox);
-            link.set_stake(self.linked_stake);
+            link.set_stake(self.linked_stake, &self.job_queues);
             let pending = link.start(request::PUBLISH, |out| {
                 out.push(modes);
                 put_messages(

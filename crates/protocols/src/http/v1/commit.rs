@@ -1,12 +1,12 @@
 //! Acknowledges claims and publishes messages in one transaction.
 
 use crate::http::caller::Caller;
-use crate::http::input::{Json, Path};
+use crate::http::input::{Json, Path, Query};
 use crate::http::message::Id;
 use crate::http::problem::Problem;
 use crate::http::request_headers::RequestHeaders;
 use crate::http::schema::{self, SETTLE_MAX};
-use crate::http::v1::publish::{Confirmed, NewMessage, Prepared};
+use crate::http::v1::publish::{Confirmed, NewMessage, Output, Prepared};
 use crate::publish::Scratch;
 use axum::Json as Answer;
 use courant::{ConfirmLevel, Handle, Outgoing, Refusal, Session, TransactionError, Verdict};
@@ -46,12 +46,15 @@ pub(crate) struct Committed {
 /// duplicates. The broker responds once the transaction is on disk.
 #[utoipa::path(
     post, path = "/v1/queues/{queue}/commit", tag = "messages",
-    params(("queue" = String, Path, description = "Name of the queue that holds the claims")),
+    params(
+        ("queue" = String, Path, description = "Name of the queue that holds the claims"), Output
+    ),
     request_body = Transaction, responses((status = 200, body = Committed))
 )]
 pub(crate) async fn commit(
     caller: Caller,
     Path(queue): Path<String>,
+    Query(output): Query<Output>,
     head: RequestHeaders,
     Json(Transaction { ack, reject, mut messages }): Json<Transaction, 3>,
 ) -> Result<Answer<Committed>, Problem> {
@@ -62,6 +65,9 @@ pub(crate) async fn commit(
     }
     head.give_to_all(messages.iter_mut().map(|it| &mut it.properties))?;
     let mut session = caller.kept_session()?;
+    if let Some(name) = if ack.is_empty() { output.job_queue.as_ref() } else { Some(&queue) } {
+        session.add_job_queue(name.as_bytes());
+    }
     let prepared =
         Prepared::new(&mut session, &messages).map_err(|(index, it)| it.of_message(index))?;
     let (batch, mut scratch) = (prepared.batch(ConfirmLevel::Committed), Scratch::default());

@@ -80,6 +80,14 @@ pub(crate) struct HowToRoute {
     key: String,
 }
 
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct Output {
+    /// The queue of a job whose ack waits for this request. The messages then exceed the limits
+    /// that only such acks can relieve.
+    pub(crate) job_queue: Option<String>,
+}
+
 /// The confirm of a published message.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Confirmed {
@@ -407,17 +415,21 @@ impl<'a> Prepared<'a> {
 /// The messages are published in order. Each has its own result, so check `outcomes`: the status is
 /// 200 even if some messages are rejected.
 #[utoipa::path(
-    post, path = "/v1/publish", tag = "messages", params(HowToPublish), request_body = NewMessages,
-    responses((status = 200, body = Outcomes))
+    post, path = "/v1/publish", tag = "messages", params(HowToPublish, Output),
+    request_body = NewMessages, responses((status = 200, body = Outcomes))
 )]
 pub(crate) async fn many(
     caller: Caller,
     Query(how): Query<HowToPublish>,
+    Query(output): Query<Output>,
     head: RequestHeaders,
     Json(NewMessages { mut messages }): Json<NewMessages, 3>,
 ) -> Result<Answer<Outcomes>, Problem> {
     head.give_to_all(messages.iter_mut().map(|it| &mut it.properties))?;
     let mut session = caller.kept_session()?;
+    if let Some(name) = output.job_queue {
+        session.add_job_queue(name.as_bytes());
+    }
     let prepared =
         Prepared::new(&mut session, &messages).map_err(|(index, it)| it.of_message(index))?;
     let (batch, mut scratch) = (prepared.batch(how.confirm.into()), Scratch::default());

@@ -45,7 +45,11 @@ impl Handler {
             Command::Admin { json } => {
                 fields = Box::pin(admin::execute_json(&mut self.session, json)).await?.into_bytes();
             }
-            Command::Commit { frames } => fields = self.commit(frames).await?,
+            Command::Commit { frames } => {
+                let result = self.commit(frames).await;
+                self.session.clear_job_queues();
+                fields = result?;
+            }
             Command::Connect { .. } => return Err(Refusal::AlreadyConnected.into()),
             Command::Quit => next = Next::Close(End::Quit),
             Command::Publish(_) | Command::Settle(_) | Command::Ping | Command::Pong => {}

@@ -32,6 +32,9 @@ impl Handler {
                     let to = (to.kind, to.name()?);
                     self.first_use.provide(&mut self.session, to, Operation::Publish).await?;
                     let to = self.find(&publish.head.destination)?;
+                    if let Some(name) = publish.job_queue {
+                        self.session.add_job_queue(name);
+                    }
                     add_messages(&mut messages, publish, to, ConfirmLevel::Committed);
                 }
                 Command::Settle(settle) if !matches!(settle.verdict, Verdict::Extend { .. }) => {

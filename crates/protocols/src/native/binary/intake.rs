@@ -149,6 +149,12 @@ impl Backpressured for Handler {
             let mut batch = AckBatch::default();
             self.add_ack(req, &ack, &mut batch);
             self.postpone_ack(&batch, turn);
+        } else if let Decoded::Command { command: Command::Publish(publish), .. } =
+            decode(command, &Limits::DEFAULT)
+            && let Some(name) = publish.job_queue
+        {
+            *self.postponed_outputs.entry(name.into()).or_default() += 1;
+            self.session.add_job_queue(name);
         }
     }
 }
@@ -187,7 +193,11 @@ impl Handler {
     ) -> Result<(), Untaken> {
         let Batches { publishes, acks } = batches;
         let extends_batch = match &command {
-            Command::Publish(_) => acks.is_empty() && publishes.len() < BATCH_MAX,
+            Command::Publish(publish) => {
+                acks.is_empty()
+                    && publishes.len() < BATCH_MAX
+                    && publish.job_queue.is_some() == self.session.has_job_queue()
+            }
             Command::Settle(_) => publishes.is_empty() && acks.verdicts.all.len() < BATCH_MAX,
             _ => false,
         };

@@ -27,7 +27,7 @@ pub(crate) struct Receipt {
 #[inline]
 pub(super) fn add_messages<'a, T: Copy>(
     batch: &mut Batch<'a, T, binary::Properties<'a>>,
-    Publish { head, messages }: Publish<'a>,
+    Publish { head, messages, .. }: Publish<'a>,
     to: DestinationId,
     level: ConfirmLevel,
 ) {
@@ -49,10 +49,21 @@ impl Handler {
         batch: &mut PublishBatch<'a, Binary>,
     ) -> Result<(), Untaken> {
         let head = publish.head;
+        if let Some(name) = publish.job_queue
+            && let Some(count) = self.postponed_outputs.get_mut(name)
+        {
+            *count -= 1;
+            if *count == 0 {
+                self.postponed_outputs.remove(name);
+            }
+        }
         let binary::Destination { kind, raw_name, key } = head.destination;
         let to = self.find(&head.destination)?;
         if self.first_use.is_on {
             self.first_use.check(&self.session, kind, to)?;
+        }
+        if let Some(name) = publish.job_queue {
+            self.session.add_job_queue(name);
         }
         add_messages(batch, publish, to, level_in(head.confirm));
         if req == 0 {

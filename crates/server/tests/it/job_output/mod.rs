@@ -1,6 +1,7 @@
 //! A job is not gone before its output is stored, and no worker waits for its own ack.
 
 mod faults;
+mod named;
 mod worker;
 
 use std::thread::sleep;

@@ -105,9 +105,9 @@ pub(crate) fn reply(out: &mut Vec<u8>, reply: &Reply<'_>) {
     }
 }
 
-fn publish(out: &mut Vec<u8>, req: u32, Publish { head, messages }: &Publish<'_>) {
+fn publish(out: &mut Vec<u8>, req: u32, Publish { head, job_queue, messages }: &Publish<'_>) {
     names(&head.destination);
-    let Ok(frame) = request::begin_publish(out, req, head) else { panic!("{head:?}") };
+    let Ok(frame) = request::begin_output(out, req, head, *job_queue) else { panic!("{head:?}") };
     let said = messages.len();
     assert_eq!(messages.clone().count(), said);
     for one in messages.clone() {

@@ -280,6 +280,8 @@ type action struct {
 	Snooze                       millis `json:"snooze_ms"`
 	CrashOn                      string `json:"crash_on"`
 	Forward, Reply, Fail, Reject string
+	Result                       string
+	Ackless                      bool
 	Detach, Enqueue, Commit      string
 	Complete                     any
 }
@@ -300,6 +302,13 @@ func (a *action) perform(ctx context.Context, c *courant.Client, m *courant.Mess
 			return err
 		}
 	}
+	if a.Result != "" {
+		limited, cancel := context.WithTimeout(ctx, 2*time.Second)
+		defer cancel()
+		if _, err := courant.Result[any](limited, c, a.Result); err != nil {
+			return err
+		}
+	}
 	if to := a.Enqueue + a.Detach; to != "" {
 		p, _ := c.NewPublisher() // The defaults are valid.
 		if err := p.Publish(ctx, to, "enqueued"); err != nil {
@@ -309,7 +318,9 @@ func (a *action) perform(ctx context.Context, c *courant.Client, m *courant.Mess
 	if a.Commit != "" {
 		tx := c.Begin()
 		tx.Publish(ctx, a.Commit, "committed")
-		tx.Ack(m)
+		if !a.Ackless {
+			tx.Ack(m)
+		}
 		if err := tx.Commit(ctx); err != nil {
 			return err
 		}

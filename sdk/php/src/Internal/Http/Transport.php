@@ -96,8 +96,10 @@ final class Transport
     {
         $this->connect($deadline);
         $this->connection->send($request);
+        $due = Clock::now() + $request->wait;
         try {
             while (($response = $this->connection->receive()) === null) {
+                Trouble::noteWait($due);
                 $this->await($deadline);
             }
         } catch (ConnectionException $error) {

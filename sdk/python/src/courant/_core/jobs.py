@@ -91,7 +91,7 @@ def _event(item: Answer) -> JobEvent:
 
 def result(session: Session, id: str, timeout: float) -> Flow[Message]:
     """Polls until the job has ended. The caller enforces `timeout`."""
-    delay, cause = _FIRST_POLL_SECONDS, ""
+    delay, cause, has_met_alarm = _FIRST_POLL_SECONDS, "", False
     poll = functools.partial(admin.send, session, "message_status", id=id, result=True)
     session.check_open()
     try:
@@ -108,11 +108,17 @@ def result(session: Session, id: str, timeout: float) -> Flow[Message]:
                 if ending := _ENDINGS.get(answer["state"]):
                     raise NoResultError(f"job {id} has no result: {ending}", _status(answer))
                 cause = f": its state is {answer['state']}"
+                if answer.get("alarm"):
+                    cause, has_met_alarm = f"{cause}, and the broker has raised an alarm", True
+                    if job := publishing.handled.get():
+                        job._is_stalled = True
             yield from session.sleep(delay)
             delay = min(delay * 2, _LAST_POLL_SECONDS)
     except TimedOutError:
         problem = f"no result of job {id} within {timeout:g} s{session.hint() or cause}"
-        raise TimedOutError(problem) from None
+        late = TimedOutError(problem)
+        late._is_trouble = has_met_alarm
+        raise late from None
 
 
 def _message(settings: Settings, id: str, found: Answer) -> Message:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 from urllib.parse import unquote
 
-from ..errors import BrokerError, ClosedError, ConfigError, CourantError
+from ..errors import BrokerError, ClosedError, ConfigError, CourantError, TimedOutError
 from ..message import Message, PublishOptions, received
 from . import admin, wire
 from .calls import Call, Condition, Flow
@@ -156,6 +156,9 @@ class Requester:
             yield from publish(self._session, item)
             self._session.check_open()
             reply: Message = yield call
+        except TimedOutError as error:
+            error._is_trouble |= self._session.is_blocked
+            raise
         finally:
             del self._pending[correlation_id]
         return reply

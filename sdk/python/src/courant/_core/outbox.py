@@ -25,6 +25,8 @@ class Outgoing:
     call: Call | None = None
     #: Set if the ack of a job waits for this buffered message.
     outputs: Outputs | None = None
+    #: The queue of the job whose ack waits for this message.
+    job_queue: str | None = None
     retries = 0
     is_abandoned = False
     #: True once a connection was lost while the message was unconfirmed.
@@ -100,18 +102,20 @@ class Outbox:
             self._flights[req] = items, 0
             self.in_flight += len(items)
             # Joining the messages first would allocate large buffers, which costs page faults.
-            start = len(out)
-            out += wire.frame(wire.Command.PUBLISH, req, items[0].head)
+            start, head, job_queue = len(out), items[0].head, items[0].job_queue
+            if job_queue and b"output" in self._session.features:
+                head = wire.output_head(head, job_queue)
+            out += wire.frame(wire.Command.PUBLISH, req, head)
             for item in items:
                 out += item.body
             wire.U32.pack_into(out, start + 1, len(out) - start - 5)
 
     def _next_batch(self) -> list[Outgoing]:
         waiting = self.waiting
-        head, room, count = waiting[0].head, BATCH_BYTES, 0
+        head, job_queue, room, count = waiting[0].head, waiting[0].job_queue, BATCH_BYTES, 0
         for item in itertools.islice(waiting, wire.BATCH_MAX):
             room -= len(item.body)
-            if item.head != head or (room < 0 and count):
+            if item.head != head or item.job_queue != job_queue or (room < 0 and count):
                 break
             count += 1
         count = self._sender.allowance(count)

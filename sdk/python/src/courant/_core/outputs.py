@@ -4,6 +4,7 @@ because the broker cannot take them."""
 from __future__ import annotations
 
 import contextlib
+import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -12,6 +13,8 @@ from typing import TYPE_CHECKING
 from ..errors import CourantError, HandlerCancelledError
 
 if TYPE_CHECKING:
+    import asyncio
+
     from ..message import Message
 
 #: The errors of a broker that is low on memory or disk space, or has too much to write.
@@ -41,11 +44,14 @@ def is_trouble(error: BaseException | None) -> bool:
 class Outputs:
     """The unconfirmed messages of one handler. Their confirms can arrive on any thread."""
 
-    def __init__(self) -> None:
+    def __init__(self, queue: str | None) -> None:
+        self.queue = queue
+        #: The tasks in which a call has failed.
+        self.tasks: set[asyncio.Task[object]] = set()
         #: The handler has returned, so later messages do not belong to its job.
         self.has_returned = False
         #: The first error that the handler has not seen.
-        self.failure: CourantError | None = None
+        self.failure: BaseException | None = None
         self._messages = self._commits = 0
         self._since = 0.0
         self._lock = threading.Lock()
@@ -56,7 +62,7 @@ class Outputs:
         """Counts a message or a commit of a running handler, until `end`."""
         if job is None:
             return None
-        outputs = job._outputs = job._outputs or Outputs()
+        outputs = job._outputs = job._outputs or Outputs(job.queue)
         with outputs._lock:
             if outputs.has_returned:
                 return None
@@ -84,19 +90,34 @@ class Outputs:
             if self._messages or (is_final and self._commits):
                 self._waiters.append(wake)
                 return True
+        for task in tuple(self.tasks):
+            # This is asyncio's only record of an exception that was never retrieved.
+            if getattr(task, "_log_traceback", False):
+                self.failure = self.failure or task.exception()
         if self.failure:
             raise self.failure
         return False
 
 
+def watch_task(job: Message | None) -> None:
+    """Makes a job fail if the current task ends with an error that the handler never retrieves."""
+    if job and (module := sys.modules.get("asyncio")):
+        # A blocking handler has no running loop.
+        with contextlib.suppress(RuntimeError):
+            job._outputs = job._outputs or Outputs(job.queue)
+            if not job._outputs.has_returned:
+                job._outputs.tasks.add(module.current_task())
+
+
 @contextlib.contextmanager
-def tracked(job: Message | None, *, is_commit: bool = False) -> Iterator[None]:
-    """Covers a call that raises its error, which fails the job only if the handler has returned."""
+def tracked(job: Message | None, *, is_commit: bool = False) -> Iterator[Outputs | None]:
+    """Covers a call that raises its error, which fails the job unless the handler sees it."""
     outputs, failure = Outputs.begin(job, is_commit=is_commit), None
     try:
-        yield
+        yield outputs
     except CourantError as error:
         failure = error
+        watch_task(job)
         raise
     finally:
         if outputs:

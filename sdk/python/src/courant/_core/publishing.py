@@ -16,7 +16,7 @@ from ..options import PublisherOptions, Settings, Tracer, check_names, integer
 from . import properties, wire
 from .calls import Call, Condition, Flow
 from .outbox import Outgoing
-from .outputs import Outputs, is_trouble, tracked
+from .outputs import Outputs, is_trouble, tracked, watch_task
 from .session import Session
 
 logger = logging.getLogger("courant")
@@ -133,9 +133,11 @@ def publish(session: Session, item: Outgoing) -> Flow[Confirm]:
         session.outbox.withdraw(item)
 
     call.abandon = abandon
-    session.outbox.waiting.append(item)
-    session.wake()
-    with tracked(handled.get()):
+    with tracked(handled.get()) as outputs:
+        if outputs:
+            item.job_queue = outputs.queue
+        session.outbox.waiting.append(item)
+        session.wake()
         confirm: Confirm = yield call
     return confirm
 
@@ -183,6 +185,7 @@ class Pool:
         self.pending += 1
         if (job := handled.get()) and self._when_full in ("block", "fail"):
             item.outputs = Outputs.begin(job)
+            item.job_queue = item.outputs.queue if item.outputs else None
         session.outbox.waiting.append(item)
         if not session.is_lingering:
             session.wake_soon()
@@ -194,6 +197,7 @@ class Pool:
 
     def _make_room(self, session: Session) -> bool:
         if self._when_full == "fail":
+            watch_task(handled.get())
             raise PublisherFullError(
                 f"the publisher has {self.pending} unconfirmed messages{session.hint()}"
             )

@@ -98,6 +98,8 @@ class Session:
         #: Lets a worker send the acks that it has collected.
         self.before_write: Callable[[], None] = lambda: None
         self.is_lingering = False
+        #: The broker has announced a memory or disk alarm.
+        self.is_blocked = False
         self.address_index = first_address
         self.dial_at = 0.0
         #: Why the last connection ended, or why the session is closed.
@@ -354,7 +356,7 @@ class Session:
                 logger.info("connected to %s", self.address)
             self.state, self.error, self._rejected = State.READY, None, None
             self._has_logged_in, self._fails_fast = True, False
-            self.features = wire.features(body[8:])
+            self.features, self.is_blocked = wire.features(body[8:]), False
             self._failures, self._rejection, self._rounds = [], None, 0
             unsent = list(self._requests.values())
             for subscriber in list(self.subscribers.values()):
@@ -404,6 +406,8 @@ class Session:
             self._on_refused(wire.refused(body))
         elif number == Reply.PING:
             self._write(wire.PONG)
+        elif number in (Reply.BLOCKED, Reply.UNBLOCKED):
+            self.is_blocked = number == Reply.BLOCKED
 
     def _on_refused(self, refused: wire.Refused) -> None:
         request = self._requests.get(refused.req)

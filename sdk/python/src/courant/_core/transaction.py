@@ -10,8 +10,9 @@ from ..options import Settings
 from . import wire
 from .calls import Flow
 from .consumer import COMMIT_PAUSE, Consumer, runs_in_child
+from .outbox import Outgoing
 from .outputs import BLOCKED_ERRORS
-from .publishing import encode
+from .publishing import encode, handled
 from .session import Session
 from .wire import Command
 
@@ -34,6 +35,8 @@ class Transaction:
         self._consumer = consumer if isinstance(consumer, Consumer) else None
         self._settings, self._ack = settings, ack
         self._frames: bytearray | None = bytearray()
+        #: The first message, which names the queue of the job if the broker supports that.
+        self._first: Outgoing | None = None
 
     def publish(self, to: str, value: object, **options: Unpack[PublishOptions]) -> None:
         """Adds a message. Nothing is sent until the block ends without an exception."""
@@ -41,13 +44,19 @@ class Transaction:
             raise ClosedError("the transaction has ended")
         item = encode(self._settings, to, value, options)
         frame = wire.frame(Command.PUBLISH, 0, item.head + item.body)
-        if len(self._frames) + len(frame) > wire.CLIENT_FRAME_MAX - 64:
+        if len(self._frames) + len(frame) > wire.CLIENT_FRAME_MAX - 320:
             problem = "the transaction exceeds 16 MiB: split it into several"
             raise BrokerError(118, "frame-too-large", "changed", problem)
         self._frames += frame
+        self._first = self._first or item
 
     def _commit(self, session: Session) -> Flow[None]:
         frames, self._frames = self._frames or bytearray(), None
+        job, first = handled.get(), self._first
+        if job and job.queue and first and b"output" in session.features:
+            size = len(wire.frame(Command.PUBLISH, 0, first.head)) + len(first.body)
+            head = wire.output_head(first.head, job.queue)
+            frames[:size] = wire.frame(Command.PUBLISH, 0, head + first.body)
         if self._ack and self._consumer:
             yield from self._consumer.commit(session, self._ack, bytes(frames))
         elif frames:

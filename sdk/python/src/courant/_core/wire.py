@@ -61,6 +61,7 @@ class Reply(IntEnum):
     LIVE_WITH_MORE = 0x84
     PING = 0x85
     CANCEL = 0x87
+    BLOCKED = 0x89
     UNBLOCKED = 0x8A
     REFUSED = 0x8F
 
@@ -135,6 +136,11 @@ def destination(text: str, key: str = "") -> bytes:
 def publish_head(text: str, key: str = "", flags: int = 0) -> bytes:
     """Returns the fields of a PUBLISH between its `req` and its messages."""
     return bytes([flags]) + destination(text, key)
+
+
+def output_head(head: bytes, job_queue: str) -> bytes:
+    """Adds the queue of the job whose ack waits for the messages. It needs the feature `output`."""
+    return bytes([head[0] | 0x20]) + head[1:] + str8(job_queue, "queue name")
 
 
 def features(fields: bytes) -> list[bytes]:

@@ -18,7 +18,7 @@ from .._core.base import BaseClient
 from .._core.calls import Flow
 from .._core.consumer import WorkerSpec
 from .._core.live import Live, reply_arguments
-from .._core.outputs import tracked
+from .._core.outputs import tracked, watch_task
 from .._core.transaction import Transaction
 from .._time import Duration
 from ..config import Config
@@ -117,8 +117,12 @@ class Client(BaseClient):
         The message is resent after a lost connection, which can store it twice unless it has a
         `dedup` key. After `timeout`, a `TimedOutError` tells whether the outcome is unknown.
         """
-        item = publishing.encode(self._settings, to, value, options)
-        return await self._run(publishing.publish(self._session, item), timeout)
+        try:
+            item = publishing.encode(self._settings, to, value, options)
+            return await self._run(publishing.publish(self._session, item), timeout)
+        except Exception:
+            watch_task(publishing.handled.get())
+            raise
 
     def publisher(self, **options: Unpack[PublisherOptions]) -> Publisher:
         """Creates a publisher, which does not wait for confirms."""

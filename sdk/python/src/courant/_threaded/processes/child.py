@@ -46,8 +46,9 @@ class _Completer:
         """The parent enforces the timeout, so it has to know whether the broker is to blame."""
         if self._lock.acquire(blocking=False):
             try:
-                outputs = self._message._outputs if self._message else None
-                if outputs and outputs.is_stalled() != self._is_stalled:
+                job = self._message
+                waits = job and (job._is_stalled or (job._outputs and job._outputs.is_stalled()))
+                if bool(waits) != self._is_stalled:
                     self._is_stalled = not self._is_stalled
                     self._channel.send(Stalled(self._is_stalled))
             finally:
