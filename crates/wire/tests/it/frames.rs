@@ -107,7 +107,7 @@ fn flags_and_numbers_that_there_are_not() {
     let bad = |command, field, value| WireError::BadNumber { command, field, value };
 
     let command = CommandKind::Publish;
-    assert_eq!(wrong(command, &[&[0xe1], QUEUE, &[0; 4]]), unknown(command, 0xe0));
+    assert_eq!(wrong(command, &[&[0xe1], QUEUE, &[0; 4]]), unknown(command, 0xc0));
     for kind in [0, 4, 255] {
         let error = bad(command, "kind", u64::from(kind));
         assert_eq!(wrong(command, &[&[0, kind], b"\x01q\x00", &[0; 4]]), error);
