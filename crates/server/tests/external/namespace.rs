@@ -70,7 +70,8 @@ requests
 const LOOPBACKS: &str = r#"
 set -eu
 ip link set lo up
-export COURANT_ADMIN_USER=ann COURANT_ADMIN_PASSWORD=secret
+printf '[[users]]\nname = "ann"\ntoken_hashes = ["%064d"]\nroles = ["admin"]\n' 0 > courant.toml
+export COURANT_CONFIG=courant.toml
 for hosts in '127.0.0.1 ::1' 127.0.0.1; do
     : > out
     "$0" serve --http-anonymous-user ann --http-anonymous-networks 127.0.0.0/8 >> out &

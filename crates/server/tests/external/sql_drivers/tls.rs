@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::process::Command;
 use std::sync::Arc;
 
+use courant_e2e::server::Launch;
 use courant_e2e::sql::{DbServer, Kind, Setup};
 use courant_sql::ErrorKind;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
@@ -141,14 +142,20 @@ fn postgres_is_verified_with_its_self_signed_certificate() {
 #[test]
 fn the_fix_for_a_self_signed_mariadb_certificate_works() {
     let certificates = Certificates::new();
+    let start_broker = || {
+        let server = certificates.setup(Kind::Mariadb).start().unwrap();
+        let (url, ca) = (server.database().unwrap().url(), certificates.path("server"));
+        let url = format!("{url}?ssl-mode=VERIFY_IDENTITY&ssl-ca={ca}");
+        let launch = Launch::new(&certificates.0.path().join("unused")).unwrap();
+        launch.arguments(&["--storage-url", &url]).start().map(drop)
+    };
     certificates.run(SELF_SIGNED);
-    let server = certificates.setup(Kind::Mariadb).start().unwrap();
-    let error = certificates.verify(&server, "127.0.0.1", "verify-ca", "server").unwrap_err();
-    drop(server);
-    certificates.run(&error.split('`').nth(1).unwrap().replace("KEY_FILE", "server.key"));
+    let error = format!("{:#}", start_broker().unwrap_err());
+    assert!(error.contains("subjectAltName=IP:127.0.0.1"), "{error}");
+    let command = error.split('`').find(|it| it.starts_with("openssl")).unwrap();
+    certificates.run(&command.replace("KEY_FILE", "server.key"));
     certificates.run("mv new-cert.pem server");
-    let server = certificates.setup(Kind::Mariadb).start().unwrap();
-    certificates.verify(&server, "127.0.0.1", "verify-full", "server").unwrap();
+    start_broker().unwrap();
 }
 
 #[test]
