@@ -29,6 +29,10 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 use tokio::runtime::Handle;
 
+/// How long the schedules of owners wait for [`Broker::set_access`] after a start. Until that call,
+/// the broker looks as if it had no users, and they would run with all permissions.
+const USERS_WAIT_MS: u64 = 5000;
+
 /// The interval between progress messages during recovery.
 const PROGRESS_MS: u64 = 1_000;
 
@@ -252,7 +256,7 @@ impl Broker {
             }
         });
         let _ = inner.shard.mqtt_state.set(Arc::downgrade(&inner.persistent) as Weak<Persistent>);
-        let weak = Arc::downgrade(&inner);
+        let (weak, started) = (Arc::downgrade(&inner), Stopwatch::start());
         let open_session = move |namespace: &str, owner: Option<(&str, &str)>| {
             let broker = Self { inner: weak.upgrade()? };
             let client = Client {
@@ -261,6 +265,9 @@ impl Broker {
                 ..Client::default()
             };
             let principal = match owner {
+                Some(_) if !broker.has_credentials() && started.passed_ms() < USERS_WAIT_MS => {
+                    Err(Refusal::LoginUnavailable)
+                }
                 Some((user, _)) => broker.principal_of_owner(user),
                 None => Ok(Arc::new(Principal::unrestricted(schedule::PUBLISHER))),
             };
