@@ -213,7 +213,8 @@ impl Broker {
         Self::run(shard, &replayed, options, opened, runtime)
     }
 
-    /// Starts the background jobs.
+    /// Starts the background jobs. All parts get weak references to the broker, because a strong
+    /// one would keep it alive forever.
     fn run(
         shard: Arc<Shard>,
         replayed: &Replayed,
@@ -228,7 +229,6 @@ impl Broker {
         runtime.spawn(Shard::follow_users(Arc::downgrade(&shard), shard.users.changes.subscribe()));
         shard.join_authenticator();
         let limits = Mutex::new(options.limits);
-        // A strong reference to the broker in any of its parts would keep it alive forever.
         let inner = Arc::new_cyclic(|weak: &Weak<Inner>| {
             let weak = weak.clone();
             let persistent = Persistent::new(
