@@ -157,6 +157,16 @@ impl Engine {
         self.volatile.add_session(session)
     }
 
+    /// Stops counting a connection and its channels toward the limits of its user and namespace.
+    pub fn exempt_from_limits(&mut self, first: SessionId) {
+        let channels = self.volatile.sessions.get(first.0).map(|it| it.channels.clone());
+        for key in channels.into_iter().flatten().chain([first.0]) {
+            if let Some(session) = self.volatile.sessions.get_mut(key) {
+                self.volatile.usage.exempt(session);
+            }
+        }
+    }
+
     /// Returns the place where the failed permission checks of a session leave their details.
     pub fn last_denial(&self, session: SessionId) -> LastDenial {
         self.volatile.sessions.get(session.0).map(|who| who.last_denial.clone()).unwrap_or_default()

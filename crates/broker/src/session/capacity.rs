@@ -70,7 +70,8 @@ impl Session {
         let mut needed = route.clone();
         needed.retain(|id| is_direct || !is_offline(engine, id));
         let mut partial = Box::new(engine.without_full(route, sizes));
-        self.overdraw(engine, message, &mut needed, &mut partial)?;
+        self.overdraw(state, message, &mut needed, &mut partial)?;
+        let engine = &mut state.engine;
         let refusal = match engine.find_room(&needed, sizes, may_hold) {
             Ok(()) => return Ok((Some(partial), false)),
             Err(NoRoom::Refused(it)) if rule != PartialDelivery::Never => it,

@@ -266,7 +266,7 @@ impl Session {
         verdicts: &[(Selector, Verdict)],
         results: &mut Vec<Result<u32, Refusal>>,
     ) {
-        if self.outbox.has_lost_output() {
+        if !self.outbox.admit_acks() {
             return self.ignore_verdicts(verdicts.len(), results);
         }
         if self.links.is_some() {
@@ -284,7 +284,7 @@ impl Session {
         verdicts: &[(Selector, Verdict, &str)],
         results: &mut Vec<Result<u32, Refusal>>,
     ) {
-        if self.outbox.has_lost_output() {
+        if !self.outbox.admit_acks() {
             return self.ignore_verdicts(verdicts.len(), results);
         }
         if self.links.is_some() {
@@ -465,6 +465,16 @@ impl Session {
             _ if shard != SHARD => Selector::One(Handle { seq, lease: Lease::NONE }),
             Some(lease) => Selector::One(Handle { seq, lease }),
             None => Selector::Message(seq),
+        }
+    }
+
+    /// Stops counting the connection toward the limits of its user and namespace. Its client has
+    /// gone, and only its blocked publishes remain.
+    #[doc(hidden)]
+    pub fn exempt_from_limits(&self) {
+        self.shard.lock().engine.exempt_from_limits(self.id);
+        for link in self.links.iter().flat_map(|links| links.open.values()) {
+            link.exempt_from_limits();
         }
     }
 

@@ -23,7 +23,7 @@ use crate::session::route_cache::CachedRoute;
 use crate::session::transaction::{Transaction, With};
 use crate::shard::state::State;
 use courant_engine::{
-    Engine, NoRoom, Output, OutputCapacity, PartialRoute, Patience, QueueId, Refusal, Route,
+    Engine, NoRoom, Output, OutputCapacity, PartialRoute, QueueId, Refusal, Route, WaitStage,
 };
 use std::sync::{Arc, Weak};
 
@@ -213,12 +213,13 @@ impl Session {
     /// the message anyway leave `needed`, and become part of `partial` again.
     pub(super) fn overdraw(
         &self,
-        engine: &mut Engine,
+        state: &mut State,
         message: &Overflowing<'_>,
         needed: &mut Route,
         partial: &mut PartialRoute,
     ) -> Result<(), NoRoom> {
         let Overflowing { known, route, sizes, rule, transaction, .. } = *message;
+        let State { engine, effects, .. } = state;
         let stake = self.own_stake(engine, transaction);
         let sources: Vec<_> = self.sources(engine).flatten().collect();
         if stake == Stake::Nothing && sources.is_empty() {
@@ -226,13 +227,13 @@ impl Session {
         }
         let has_other_recipient =
             partial.route.reach() > 0 || !known.live.is_empty() || known.share != Share::Whole;
-        let skips_full = has_other_recipient && rule.tolerates(Refusal::QueueFull);
         let is_evicted = self.hold.as_ref().is_some_and(|it| it.is_evicted);
         let output = Output {
             session: self.acts_for.unwrap_or(self.id),
             sizes,
-            must_not_fail: stake == Stake::UnguardedJob && !skips_full,
-            patience: self.patience(stake, transaction),
+            must_not_fail: stake == Stake::UnguardedJob,
+            has_other_recipient: has_other_recipient && rule.tolerates(Refusal::QueueFull),
+            wait_stage: self.wait_stage(stake, transaction),
         };
         let position = |id| partial.full.binary_search_by_key(&id, |(id, _)| *id).ok();
         let is_full = |id| position(id).is_some_and(|at| partial.full[at].1 == Refusal::QueueFull);
@@ -259,6 +260,7 @@ impl Session {
                     if stake == Stake::UnguardedJob {
                         let name = engine.queue_name(id).map_or("", |(_, name)| name.as_str());
                         self.return_jobs(Refusal::QueueFull, name);
+                        engine.snooze_jobs(output.session, id, self.shard.clock.now_ms(), effects);
                     }
                     return Err(NoRoom::Refused(Refusal::QueueFull));
                 }
@@ -271,17 +273,17 @@ impl Session {
         Ok(())
     }
 
-    fn patience(&self, stake: Stake, transaction: &Transaction) -> Patience {
+    fn wait_stage(&self, stake: Stake, transaction: &Transaction) -> WaitStage {
         let (hold, now_ms) = (self.hold.as_ref(), self.shard.clock.now_ms());
         if transaction.is_pending() {
-            Patience::None
+            WaitStage::Transaction
         } else if stake == Stake::Job && hold.is_none_or(|it| it.is_early(now_ms)) {
             // This paces a producer that shares its connection with a worker.
-            Patience::Early
+            WaitStage::Early
         } else if hold.is_some_and(|it| it.is_over(now_ms)) {
-            Patience::Overdue
+            WaitStage::Overdue
         } else {
-            Patience::Normal
+            WaitStage::Normal
         }
     }
 

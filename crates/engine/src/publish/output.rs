@@ -3,16 +3,21 @@
 //! The acks of those deliveries wait until the message is stored. The message exceeds the limits of
 //! a queue that waits for these acks, or that would reject it. That is the queue's *overdraft*.
 
+use crate::Effects;
 use crate::access::Operation;
-use crate::delivery::Handle;
+use crate::delivery::{Handle, Verdict};
 use crate::engine::Engine;
 use crate::id::SessionId;
+use crate::internal::role::QueueRole;
 use crate::limits::{OVERDRAFT_BYTES_MAX, OVERDRAFT_MESSAGES_MAX};
 use crate::name::QueueId;
 use crate::queue::Overflow;
 use crate::state::subscription::Subscription;
 use crate::state::volatile::VolatileState;
 use std::collections::BTreeSet;
+
+/// The delay of jobs whose output has used up the overdraft of their own queue.
+const EXHAUSTED_DELAY_MS: u64 = 5_000;
 
 /// A job's output that has found a queue full.
 #[derive(Debug, Clone, Copy)]
@@ -23,13 +28,15 @@ pub struct Output {
     pub sizes: (u32, u32),
     /// Whether a native queue takes the message even if it rejects others.
     pub must_not_fail: bool,
+    /// Whether it would still reach other recipients if this queue rejected it.
+    pub has_other_recipient: bool,
     /// How long it has waited.
-    pub patience: Patience,
+    pub wait_stage: WaitStage,
 }
 
-/// How much longer an [`Output`] can wait.
+/// How long an [`Output`] has waited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Patience {
+pub enum WaitStage {
     /// Nothing shows yet that an ack depends on it, so it waits even for its own queue.
     Early,
     /// It waits unless that would deadlock.
@@ -37,7 +44,7 @@ pub enum Patience {
     /// It has waited for as long as any publish does.
     Overdue,
     /// It is part of a transaction, which cannot wait.
-    None,
+    Transaction,
 }
 
 /// What a full queue does with an [`Output`].
@@ -137,20 +144,27 @@ impl Engine {
 
     /// Decides what a full queue does with the output of a job.
     pub fn find_output_capacity(&mut self, id: QueueId, output: Output) -> OutputCapacity {
-        let Output { session, sizes: (size, body), must_not_fail, patience } = output;
+        let Output { session, sizes: (size, body), wait_stage, .. } = output;
         let Some(queue) = self.queues.get(id) else { return OutputCapacity::Overflows };
         let settings = &queue.policies;
         let blocks = settings.overflow == Overflow::Block;
-        if !blocks && (!must_not_fail || settings.follows_rabbitmq()) {
+        if !blocks && (!output.must_not_fail || settings.follows_rabbitmq()) {
             return OutputCapacity::Overflows;
         }
         let size = if settings.counts_bodies() { body } else { size };
         let fits = self.has_overdraft(id, output.sizes);
-        let is_own = patience != Patience::Early && self.awaits_acks_of(id, session);
-        let is_overdue = patience == Patience::Overdue;
+        // An abandoned queue or a slow device must not stop the flow to the other recipients.
+        if !blocks
+            && output.has_other_recipient
+            && (!fits || self.role_of(queue) == QueueRole::MqttSession)
+        {
+            return OutputCapacity::Overflows;
+        }
+        let is_own = wait_stage != WaitStage::Early && self.awaits_acks_of(id, session);
+        let is_overdue = wait_stage == WaitStage::Overdue;
         let capacity = if fits && (is_own || is_overdue || !blocks) {
             OutputCapacity::Overdraws
-        } else if patience == Patience::None {
+        } else if wait_stage == WaitStage::Transaction {
             OutputCapacity::Overflows
         } else if is_overdue || is_own && self.stalled_deliveries(id, session) >= queue.leased {
             OutputCapacity::Exhausted
@@ -177,6 +191,24 @@ impl Engine {
             waiting.chain([&session]).map(|it| self.connection_of(*it)).collect();
         let held = all.into_iter().flat_map(|it| self.unacked_of(it));
         held.filter(|(source, _)| *source == queue).count() as u64
+    }
+
+    /// Snoozes the jobs that a connection has from a queue whose overdraft is used up. At the head
+    /// of that queue, they would keep its backlog from draining.
+    pub fn snooze_jobs(
+        &mut self,
+        session: SessionId,
+        queue: QueueId,
+        now_ms: u64,
+        effects: &mut Effects,
+    ) {
+        let holders = self.holders_of(session).filter(|it| !it.is_acked_by_node);
+        let held = holders.flat_map(|it| self.volatile.leases.iter(it.open));
+        let jobs: Vec<_> =
+            held.filter(|it| it.queue == queue).map(|it| (it.subscription, it.lease)).collect();
+        for (id, lease) in jobs {
+            self.settle_one(id, lease, (Verdict::Snooze(EXHAUSTED_DELAY_MS), ""), now_ms, effects);
+        }
     }
 
     /// Forgets the outputs whose queues have capacity again. Returns true if there were any.

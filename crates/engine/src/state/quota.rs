@@ -66,7 +66,22 @@ impl Usage {
         } else {
             &mut self.user_connections
         };
-        (session.presence == Presence::Connection).then_some(tally)
+        (session.counts_as == Presence::Connection).then_some(tally)
+    }
+
+    /// Frees the places of a session in the limits of its namespace and its user.
+    pub(crate) fn exempt(&mut self, session: &mut Session) {
+        if session.is_limited() {
+            self.sessions.remove(&session.namespace, 1);
+            self.users.remove(&session.principal.name, 1);
+            if session.is_connection() {
+                self.connections.remove(&session.namespace, 1);
+            }
+        }
+        if let Some(tally) = self.tally_of(session) {
+            tally.remove(&session.principal.name, 1);
+        }
+        session.counts_as = Presence::Internal;
     }
 }
 
@@ -103,20 +118,11 @@ impl VolatileState {
 
     /// Takes a session out.
     pub(crate) fn take_session(&mut self, id: SessionId) -> Option<Session> {
-        let session = self.sessions.remove(id.0)?;
+        let mut session = self.sessions.remove(id.0)?;
         if let Some(first) = session.beside.and_then(|first| self.sessions.get_mut(first)) {
             first.channels.retain(|channel| *channel != id.0);
         }
-        if session.is_connection() {
-            self.usage.connections.remove(&session.namespace, 1);
-        }
-        if session.is_limited() {
-            self.usage.sessions.remove(&session.namespace, 1);
-            self.usage.users.remove(&session.principal.name, 1);
-        }
-        if let Some(tally) = self.usage.tally_of(&session) {
-            tally.remove(&session.principal.name, 1);
-        }
+        self.usage.exempt(&mut session);
         Some(session)
     }
 

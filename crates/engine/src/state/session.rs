@@ -82,6 +82,8 @@ pub(crate) struct Session {
     pub(crate) is_excused: bool,
     /// See [`crate::Engine::keep_leases`].
     pub(crate) keeps_leases_until_ms: u64,
+    /// The way in which it counts toward the limits. That is `presence` until its client has gone.
+    pub(crate) counts_as: Presence,
     /// Only a connection's first session keeps this. Reports take `exclusive` from `owned`.
     pub(crate) queue_use: QueueUse,
     /// The last result of [`crate::Engine::take_queue_use_change`].
@@ -137,6 +139,7 @@ impl Session {
             counts_returns: false,
             is_excused: false,
             keeps_leases_until_ms: 0,
+            counts_as: presence,
             queue_use: QueueUse::default(),
             reported_use: None,
             logs_transient_queues: false,
@@ -150,7 +153,7 @@ impl Session {
 
     /// Returns true if the session counts toward the limits of its user and namespace.
     pub(crate) fn is_limited(&self) -> bool {
-        self.beside.is_none() && self.presence != Presence::Internal
+        self.beside.is_none() && self.counts_as != Presence::Internal
     }
 
     /// Returns true for the first session of a client's connection.

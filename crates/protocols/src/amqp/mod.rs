@@ -98,9 +98,13 @@ impl Serve for AmqpDoor {
             let connected = handshake::accept(stream, &mut carry, (&self, from)).await;
             let Some(Connected { mut handler, mut reader, writer }) = connected else { return };
             let user = handler.user.clone();
-            let end =
-                converse(&mut handler, Input::new(&mut reader, &mut carry), &self.door, &user)
-                    .await;
+            let end = converse(
+                &mut handler,
+                Input::new(&mut reader, &mut carry, &mut counted),
+                &self.door,
+                &user,
+            )
+            .await;
             let has_quit = handler.has_quit;
             drop(handler);
             if matches!(end, End::Refused(refusal) if refusal.is_shutdown()) {

@@ -156,7 +156,7 @@ impl Serve for MqttDoor {
             let Some(Connected { mut handler, mut reader, writer }) = connected else { return };
             let user = handler.principal.name.clone();
             let recorder = handler.recorder();
-            let input = Input::new(&mut reader, &mut carry);
+            let input = Input::new(&mut reader, &mut carry, &mut counted);
             let end = tokio::select! {
                 biased;
                 never = recorder => match never {},

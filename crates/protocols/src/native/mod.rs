@@ -62,7 +62,7 @@ async fn talk(stream: Stream, (source, mut counted): (IpAddr, CountedConnection)
     let mut carry = Vec::new();
     let accepted = handshake::accept(stream, &mut carry, (door, source, &mut counted)).await;
     let Some(Accepted { handler, principal, mut reader, writer }) = accepted else { return };
-    let (input, user) = (Input::new(&mut reader, &mut carry), &principal.name);
+    let (input, user) = (Input::new(&mut reader, &mut carry, &mut counted), &principal.name);
     let end = match handler {
         AnyHandler::Text(mut handler) => converse(&mut handler, input, door, user).await,
         AnyHandler::Binary(mut handler) => converse(&mut handler, input, door, user).await,

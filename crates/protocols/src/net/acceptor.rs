@@ -132,11 +132,16 @@ impl Port {
         admitted
     }
 
+    /// Returns the number of clients that can still connect.
+    pub(super) fn free_places(&self) -> usize {
+        let sockets = usize::try_from(self.descriptors.headroom()).unwrap_or(0);
+        self.permits.available_permits().min(sockets)
+    }
+
     /// Returns how many places of the reserve are in use. The reserve is a tenth of all places.
     fn used_reserve(&self) -> usize {
-        let permits = self.permits.available_permits();
-        let free = permits.min(usize::try_from(self.descriptors.headroom()).unwrap_or(0));
-        let all = self.connections_max - permits + free;
+        let free = self.free_places();
+        let all = self.connections_max - self.permits.available_permits() + free;
         (all / 10).clamp(1, RESERVE_MAX).saturating_sub(free)
     }
 
@@ -152,8 +157,8 @@ impl Port {
         self.wanted_places.load(Ordering::Relaxed) > 0 && self.used_reserve() > 0
     }
 
-    /// Returns true if the caller has to close for that reason.
-    pub(super) fn give_place(&self) -> bool {
+    /// Takes one such request. If there was one, the caller has to close.
+    pub(super) fn take_place_request(&self) -> bool {
         let take = |count: usize| count.checked_sub(1);
         self.wanted_places.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }

@@ -36,7 +36,8 @@ pub(crate) const CHECK_EVERY: Duration = Duration::from_millis(250);
 /// How long the commands of a lost client may make no progress, if others wait for its end.
 const LOST_AFTER: Duration = Duration::from_secs(1);
 
-/// That time if the messages will be sent again. It exceeds the wait for a full queue.
+/// That time if the messages will be sent again, or follow the ack of their job. It exceeds the
+/// wait for a full queue.
 const ABANDONED_AFTER: Duration = courant::FULL_QUEUE_WAIT.saturating_add(LOST_AFTER);
 
 /// What a connection knows about its wait, from its first blocked publish until it reads normally.
@@ -50,6 +51,8 @@ pub(super) struct Stall {
     /// The time at which the stream ended.
     ended_at: Option<Instant>,
     is_reset: bool,
+    /// Whether the connection has left the limits of its source, user and namespace.
+    is_exempt: bool,
     /// Whether the last check found that the listener needs a place for another client.
     was_crowded: bool,
 }
@@ -64,6 +67,7 @@ impl Stall {
             probed_at: now,
             ended_at: None,
             is_reset: false,
+            is_exempt: false,
             was_crowded: false,
         }
     }
@@ -91,9 +95,13 @@ impl Stall {
     fn check<P: Backpressured + Keepalive>(
         &mut self,
         protocol: &mut P,
-        carry: &[u8],
+        input: &mut Input<'_>,
         port: &Port,
     ) -> Option<End> {
+        if self.ended_at.is_some() && !std::mem::replace(&mut self.is_exempt, true) {
+            input.counted.exempt();
+            protocol.session().exempt_from_limits();
+        }
         // During an election, only the keepalive rule ends the connection.
         if protocol.blocked().is_some_and(|(session, _)| session.waits_for_leader()) {
             self.progress_at = clock::now();
@@ -102,12 +110,14 @@ impl Stall {
         if stalled < LOST_AFTER {
             return None;
         }
+        let carry = &input.carry[..];
+        let may_be_lost = stalled >= ABANDONED_AFTER || !input.follows_ack(protocol);
         // Any other client believes that its messages have arrived.
         let is_abandoned = stalled >= ABANDONED_AFTER
             && (protocol.expects_confirms()
                 || protocol.blocked().is_some_and(|(session, _)| session.holds_job()));
         if self.ended_at.is_some_and(|time| clock::since(time) >= LOST_AFTER)
-            && (is_abandoned || protocol.is_awaited(carry, self.is_reset))
+            && (is_abandoned || may_be_lost && protocol.is_awaited(carry, self.is_reset))
         {
             return Some(End::Disconnected);
         }
@@ -117,10 +127,10 @@ impl Stall {
             self.probed_at = clock::now();
             probe(protocol);
         }
-        // Closed connections give up their places one check before the others.
-        let is_due = std::mem::replace(&mut self.was_crowded, port.wants_place());
-        let is_due = self.was_crowded && (is_due || self.ended_at.is_some());
-        if is_due && !protocol.is_consumer() && port.give_place() {
+        // Closed connections give up their places first, and the others only if none is free.
+        let was_crowded = std::mem::replace(&mut self.was_crowded, port.wants_place());
+        let is_due = self.ended_at.is_some() || was_crowded && port.free_places() == 0;
+        if self.was_crowded && is_due && !protocol.is_consumer() && port.take_place_request() {
             protocol.refuse(Refusal::TooManyConnections);
             return Some(End::Refused(Refusal::TooManyConnections));
         }
@@ -162,7 +172,7 @@ pub(super) async fn wait<P: Backpressured + Keepalive>(
         }
         if clock::now() >= stall.check_at {
             stall.check_at = ahead(CHECK_EVERY);
-            if let Some(end) = stall.check(protocol, input.carry, port) {
+            if let Some(end) = stall.check(protocol, input, port) {
                 return discard(protocol, input, end);
             }
             input.presume_hidden_acks(&outbox);
@@ -171,7 +181,9 @@ pub(super) async fn wait<P: Backpressured + Keepalive>(
             }
         }
         let is_ended = stall.ended_at.is_some();
-        let checks_keepalive = !is_ended || protocol.is_awaited(input.carry, stall.is_reset);
+        let checks_keepalive = !is_ended
+            || (waits_for_shards || !input.follows_ack(protocol))
+                && protocol.is_awaited(input.carry, stall.is_reset);
         let may_read = !is_ended && input.carry.len() < AHEAD_BYTES_MAX && !outbox.is_leaving();
         tokio::select! {
             biased;

@@ -3,6 +3,7 @@
 use crate::net::protocol::{Backpressured, Next, Protocol, Stop, Turn};
 use crate::net::read_buffer::{self, READ_BYTES, poll_take};
 use crate::net::socket::Reader;
+use crate::net::source::CountedConnection;
 use courant::Outbox;
 use courant::memory::Reservation;
 use std::future::poll_fn;
@@ -12,6 +13,9 @@ pub(crate) struct Input<'a> {
     pub(super) reader: &'a mut Reader,
     /// The bytes that were carried over from earlier reads.
     pub(super) carry: &'a mut Vec<u8>,
+    pub(super) counted: &'a mut CountedConnection,
+    /// The number of batches of acks before each of the last two reads.
+    acks_before: [u64; 2],
     /// The size of the commands at the start of the carry that wait for their turn.
     postponed: usize,
     /// The end of the last [`Turn::Ack`] among them that has kept its place, or 0.
@@ -24,8 +28,21 @@ pub(crate) struct Input<'a> {
 
 impl<'a> Input<'a> {
     /// `carry` has the bytes that came after the handshake.
-    pub(crate) fn new(reader: &'a mut Reader, carry: &'a mut Vec<u8>) -> Self {
-        Self { reader, carry, postponed: 0, acks_end: 0, arriving: None, taken: None }
+    pub(crate) fn new(
+        reader: &'a mut Reader,
+        carry: &'a mut Vec<u8>,
+        counted: &'a mut CountedConnection,
+    ) -> Self {
+        Self {
+            reader,
+            carry,
+            counted,
+            acks_before: [0; 2],
+            postponed: 0,
+            acks_end: 0,
+            arriving: None,
+            taken: None,
+        }
     }
 
     /// Waits until the memory for a large command is reserved.
@@ -41,6 +58,7 @@ impl<'a> Input<'a> {
 
     /// Reads once and runs the commands. Returns `None` at the end of the stream.
     pub(super) async fn read_and_take(&mut self, protocol: &mut impl Protocol) -> Option<Stop> {
+        self.acks_before = [self.acks_before[1], protocol.session().outbox().ack_batches()];
         let Self { reader, carry, .. } = self;
         // A command that starts now could be cut off.
         let mut take = |input: &[u8]| {
@@ -81,6 +99,12 @@ impl<'a> Input<'a> {
     /// Returns true if an ack waits for the blocked publishes.
     pub(super) fn has_waiting_ack(&self) -> bool {
         self.acks_end > 0
+    }
+
+    /// Returns true if the blocked publishes may be all that is left of a job, because the client
+    /// has acked just before them, and not after them.
+    pub(super) fn follows_ack(&self, protocol: &mut impl Protocol) -> bool {
+        !self.has_waiting_ack() && protocol.session().outbox().ack_batches() != self.acks_before[0]
     }
 
     /// Removes the first command from the carry.

@@ -27,8 +27,8 @@ pub struct SourceCaps {
 struct Counts {
     connections: usize,
     unauthenticated: usize,
-    /// The connections that count toward the limit of another node.
-    forwarded: usize,
+    /// The connections that count toward the limit of another node, or whose clients have gone.
+    exempt: usize,
 }
 
 #[derive(Debug, Default)]
@@ -59,7 +59,7 @@ pub(crate) struct CountedConnection {
     source: Source,
     pub(crate) peer_port: PeerPort,
     is_unauthenticated: bool,
-    is_forwarded: bool,
+    is_exempt: bool,
     /// Its place among all connections of the listener, and its socket if it has one.
     permit: Option<(OwnedSemaphorePermit, Option<Descriptor>)>,
 }
@@ -91,12 +91,12 @@ impl Sources {
     fn enter(
         self: &Arc<Self>,
         source: Source,
-        is_forwarded: bool,
+        is_exempt: bool,
     ) -> Result<CountedConnection, Refusal> {
         let mut table = self.0.lock();
         let Table { caps, by_source } = &mut *table;
         let before = by_source.get(&source).copied().unwrap_or_default();
-        if !is_forwarded && before.connections - before.forwarded >= caps.connections_max {
+        if !is_exempt && before.connections - before.exempt >= caps.connections_max {
             return Err(Refusal::TooManyConnections);
         }
         if before.unauthenticated >= caps.unauthenticated_max {
@@ -104,14 +104,14 @@ impl Sources {
         }
         let counts = by_source.entry(source).or_default();
         counts.connections += 1;
-        counts.forwarded += usize::from(is_forwarded);
+        counts.exempt += usize::from(is_exempt);
         counts.unauthenticated += 1;
         Ok(CountedConnection {
             sources: Arc::clone(self),
             source,
             peer_port: PeerPort::default(),
             is_unauthenticated: true,
-            is_forwarded,
+            is_exempt,
             permit: None,
         })
     }
@@ -126,6 +126,15 @@ impl CountedConnection {
     ) -> Self {
         self.permit = Some((permit, socket));
         self
+    }
+
+    /// Frees its place in the limit of its source. It keeps its place in the listener.
+    pub(crate) fn exempt(&mut self) {
+        if !std::mem::replace(&mut self.is_exempt, true)
+            && let Some(counts) = self.sources.0.lock().by_source.get_mut(&self.source)
+        {
+            counts.exempt += 1;
+        }
     }
 
     /// Notes that it has logged in.
@@ -143,7 +152,7 @@ impl Drop for CountedConnection {
         let mut table = self.sources.0.lock();
         let Some(counts) = table.by_source.get_mut(&self.source) else { return };
         counts.connections -= 1;
-        counts.forwarded -= usize::from(self.is_forwarded);
+        counts.exempt -= usize::from(self.is_exempt);
         counts.unauthenticated -= usize::from(self.is_unauthenticated);
         if counts.connections == 0 {
             table.by_source.remove(&self.source);

@@ -155,6 +155,7 @@ impl Server {
                     }
                 }
                 request::KEEP_LEASES => self.session.keep_leases_here(),
+                request::EXEMPT => self.session.exempt_from_limits(),
                 request::END => {
                     let endings =
                         [Ending::Close, Ending::CloseLost, Ending::Leave, Ending::Interrupted];

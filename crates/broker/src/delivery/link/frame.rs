@@ -40,6 +40,8 @@ pub(crate) mod request {
     pub(crate) const STAKE: u8 = 10;
     /// The client cannot ack because its output waits, so its leases should not expire.
     pub(crate) const KEEP_LEASES: u8 = 11;
+    /// The client has gone, so it no longer counts toward the connection limits.
+    pub(crate) const EXEMPT: u8 = 12;
 }
 
 /// The points at which a barrier completes.

@@ -203,6 +203,11 @@ impl Link {
         self.0.signal(request::KEEP_LEASES, 0);
     }
 
+    /// Frees the client's place in the connection limits of the shard.
+    pub(crate) fn exempt_from_limits(&self) {
+        self.0.signal(request::EXEMPT, 0);
+    }
+
     /// Calls a method. The request is sent at once, and dropping the future cancels it.
     pub(crate) fn call<R: DeserializeOwned>(
         &self,

@@ -9,7 +9,7 @@ use crate::delivery::body::Placed;
 use courant_engine::{Handle, Lease};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The most later deliveries that are listed. The acks of any others wait.
 const LATER_MAX: usize = 1 << 17;
@@ -22,6 +22,7 @@ pub(super) struct AckOrder {
     later: Mutex<BTreeSet<(u64, Lease)>>,
     has_waiting_ack: AtomicBool,
     has_lost_output: AtomicBool,
+    ack_batches: AtomicU64,
 }
 
 impl Outbox {
@@ -80,9 +81,19 @@ impl Outbox {
         self.ack_order().has_lost_output.store(true, Ordering::Relaxed);
     }
 
+    /// Counts a batch of acks, nacks or rejects. Returns false if it follows a dropped publish.
     #[inline]
-    pub(crate) fn has_lost_output(&self) -> bool {
-        self.ack_order().has_lost_output.load(Ordering::Relaxed)
+    pub(crate) fn admit_acks(&self) -> bool {
+        let order = self.ack_order();
+        order.ack_batches.fetch_add(1, Ordering::Relaxed);
+        !order.has_lost_output.load(Ordering::Relaxed)
+    }
+
+    /// Returns the number of such batches that the connection has sent to any shard.
+    #[doc(hidden)]
+    #[inline]
+    pub fn ack_batches(&self) -> u64 {
+        self.ack_order().ack_batches.load(Ordering::Relaxed)
     }
 }
 

@@ -215,7 +215,7 @@ impl Session {
         verdicts: &[(Selector, Verdict, &str)],
         results: &mut Vec<Result<u32, Refusal>>,
     ) {
-        if self.outbox.has_lost_output() {
+        if !self.outbox.admit_acks() {
             return self.ignore_verdicts(verdicts.len(), results);
         }
         let start = results.len();

@@ -32,12 +32,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 /// The size limit of a client's message.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
 /// An idle client is pinged at this interval.
 const PING_EVERY: Duration = Duration::from_secs(15);
-/// A client whose request waits is pinged at this interval, because only a write shows its end.
+/// A worker whose output waits is pinged at this interval, because only a write shows its end.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 /// How long the last messages of a closed session may take to reach the client.
 const LINGER: Duration = Duration::from_secs(5);
@@ -243,6 +244,7 @@ async fn receive_all(
     has_sent: &AtomicBool,
 ) -> End {
     let outbox = Arc::clone(client.session.outbox());
+    let output_waits = Arc::clone(&client.output_waits);
     loop {
         let (mut text, mut memory) = (Vec::new(), outbox.memory().input());
         let is_text = loop {
@@ -268,7 +270,7 @@ async fn receive_all(
         tokio::select! {
             biased;
             () = Listener::hear(client, &text) => {}
-            () = probe(reader.pinger()) => {}
+            () = probe(&output_waits, reader.pinger()) => {}
         }
         drop((text, memory));
         if !outbox.accepts_commands() {
@@ -277,9 +279,11 @@ async fn receive_all(
     }
 }
 
-/// Pings the client until the future is dropped.
-async fn probe(ping: impl Fn()) {
+/// Pings a worker while its output waits, so that its jobs return if it has gone. The publishes of
+/// any other client outlive it.
+async fn probe(output_waits: &Notify, ping: impl Fn()) {
     loop {
+        output_waits.notified().await;
         tokio::time::sleep(PROBE_EVERY).await;
         ping();
     }
@@ -287,7 +291,7 @@ async fn probe(ping: impl Fn()) {
 
 /// Publishes a message, and waits for capacity. Nothing is read meanwhile, so the acks of all
 /// unacked deliveries depend on it.
-async fn send(session: &mut Session, message: Outgoing<'_>) -> Outcome {
+async fn send(session: &mut Session, message: Outgoing<'_>, output_waits: &Notify) -> Outcome {
     let mut check_at = None;
     loop {
         let outcome = try_send(session, message, true);
@@ -297,8 +301,8 @@ async fn send(session: &mut Session, message: Outgoing<'_>) -> Outcome {
         }
         let deadline = *check_at.get_or_insert_with(|| clock::ahead(CHECK_EVERY));
         let _ = tokio::time::timeout_at(deadline, session.room()).await;
-        if check_at.take_if(|time| clock::now() >= *time).is_some() {
-            session.keep_jobs();
+        if check_at.take_if(|time| clock::now() >= *time).is_some() && session.keep_jobs() {
+            output_waits.notify_one();
         }
     }
 }
@@ -330,6 +334,7 @@ pub(crate) struct Client<F> {
     pub(crate) format: Arc<F>,
     pub(crate) session: Session,
     pub(crate) next_tag: Tag,
+    output_waits: Arc<Notify>,
 }
 
 impl<F: Format> Client<F> {
@@ -337,7 +342,7 @@ impl<F: Format> Client<F> {
         let format = Arc::new(format);
         let (mailbox, outlet) = Mailbox::new(Arc::clone(&format), caller.client());
         let session = caller.attach(outlet)?;
-        Ok((Self { caller, format, session, next_tag: 0 }, mailbox))
+        Ok((Self { caller, format, session, output_waits: Arc::default(), next_tag: 0 }, mailbox))
     }
 
     pub(crate) fn tell(&self, what: &impl Serialize, after: Option<(Ticket, ConfirmLevel)>) {
@@ -465,7 +470,7 @@ impl Client<Names> {
         let (batch, mut scratch) = (prepared.batch((*confirm).into()), Scratch::default());
         let outgoing = batch.messages(&self.session, &mut scratch)[0];
         self.session.set_confirms(req.map_or(Confirms::Ignored, |_| Confirms::Awaited));
-        let outcome = send(&mut self.session, outgoing).await;
+        let outcome = send(&mut self.session, outgoing, &self.output_waits).await;
         self.session.forget_destinations();
         let name = message.to.split_once(':').map_or("", |(_, name)| name);
         let published = outcome.map_err(|refusal| Problem::about(refusal, name))?;

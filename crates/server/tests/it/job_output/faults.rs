@@ -12,27 +12,38 @@ use courant_e2e::random::{Random, seed, soak_seed};
 
 use super::*;
 
+/// A limit that the results meet.
 #[derive(Debug, Clone, Copy)]
-enum Fault {
-    /// The connections to the leader of the results carry nothing for four seconds.
-    StalledLink,
+enum Limit {
     FullQueue(&'static str),
     Alarm(&'static str),
+    /// A disk alarm whose margin admits the results.
+    MildAlarm,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Failure {
+    /// The connections to the leader of the results carry nothing for four seconds.
+    StalledLink,
     Kill,
     Stop,
 }
 
-const FAULTS: [Fault; 7] = [
-    Fault::StalledLink,
-    Fault::FullQueue("block"),
-    Fault::Alarm(ALARMS[0]),
-    Fault::Kill,
-    Fault::FullQueue("reject"),
-    Fault::Alarm(ALARMS[1]),
-    Fault::Stop,
+const LIMITS: [Option<Limit>; 7] = [
+    None,
+    Some(Limit::FullQueue("block")),
+    Some(Limit::Alarm(ALARMS[0])),
+    Some(Limit::FullQueue("reject")),
+    Some(Limit::MildAlarm),
+    None,
+    Some(Limit::Alarm(ALARMS[1])),
 ];
 
-/// What the test shares with its workers.
+/// The lengths have no common factor, so four rounds combine each limit with each failure.
+const FAILURES: [Option<Failure>; 4] =
+    [Some(Failure::StalledLink), Some(Failure::Kill), Some(Failure::Stop), None];
+
+/// The state that the test shares with its workers.
 #[derive(Default)]
 struct Pace {
     /// The number of jobs that each worker may have run, so that every fault finds some left.
@@ -121,49 +132,58 @@ impl Run {
         for node in 0..self.size() {
             self.cluster[node].reload(configuration(threshold)).unwrap();
         }
+        // The broker checks its thresholds once a second.
+        sleep(Duration::from_millis(1100));
     }
 
-    /// Lets each worker run `jobs` more jobs into a fault.
-    fn inject(&mut self, fault: Fault, jobs: usize) {
-        let pace = Arc::clone(&self.pace);
-        let work = |time| {
-            pace.allowed.fetch_add(jobs, Ordering::SeqCst);
-            sleep(time);
-        };
-        let results = self.results.clone();
-        match fault {
-            Fault::StalledLink => {
-                let leader = self.leader_of_results();
-                work(Duration::from_millis(20));
+    fn change_results(&self, settings: &str) {
+        self.command(&format!("DECLARE queue:{} change:yes {settings}", self.results));
+    }
+
+    fn impose(&mut self, limit: Limit) {
+        match limit {
+            Limit::FullQueue(overflow) => {
+                self.change_results(&format!("max_length:1 overflow:{overflow}"));
+            }
+            Limit::Alarm(threshold) => self.set_threshold(threshold),
+            Limit::MildAlarm => {
+                let disk = rustix::fs::statvfs(std::env::temp_dir()).unwrap();
+                let free = disk.f_bavail * disk.f_frsize;
+                self.set_threshold(&format!("limits.disk_free_min_bytes = {}", free * 2));
+            }
+        }
+    }
+
+    /// Lets each worker run `jobs` more jobs into a limit and a failure.
+    fn inject(&mut self, limit: Option<Limit>, failure: Option<Failure>, jobs: usize) {
+        let (own, leader) = (self.pace.node.load(Ordering::SeqCst), self.leader_of_results());
+        if let Some(limit) = limit {
+            self.impose(limit);
+        }
+        self.pace.allowed.fetch_add(jobs, Ordering::SeqCst);
+        sleep(Duration::from_millis(self.random.between(15, 60)));
+        let node = &mut self.cluster[if self.random.one_in(3) { leader } else { own }];
+        match failure {
+            None => sleep(GRACE),
+            Some(Failure::StalledLink) => {
                 self.links.get(leader).inspect(|link| link.stall(Duration::from_secs(4)));
             }
-            Fault::FullQueue(overflow) => {
-                self.command(&format!(
-                    "DECLARE queue:{results} change:yes max_length:1 overflow:{overflow}"
-                ));
-                work(GRACE);
-                self.command(&format!("DECLARE queue:{results} change:yes max_length:100000000"));
+            Some(Failure::Kill) => {
+                node.kill();
+                node.start().unwrap();
             }
-            Fault::Alarm(threshold) => {
-                self.set_threshold(threshold);
-                sleep(Duration::from_millis(1100));
-                work(GRACE);
-                self.set_threshold("");
-                sleep(Duration::from_millis(1100));
+            Some(Failure::Stop) => {
+                node.stop().unwrap();
+                node.start().unwrap();
             }
-            Fault::Kill | Fault::Stop => {
-                let own = pace.node.load(Ordering::SeqCst);
-                let node = if self.random.one_in(3) { self.leader_of_results() } else { own };
-                work(Duration::from_millis(self.random.between(15, 60)));
-                match fault {
-                    Fault::Kill => self.cluster[node].kill(),
-                    _ => self.cluster[node].stop().unwrap(),
-                }
-                self.cluster[node].start().unwrap();
-                if !self.links.is_empty() {
-                    self.cluster.wait_ready();
-                }
-            }
+        }
+        match limit {
+            None => {}
+            Some(Limit::FullQueue(_)) => self.change_results("max_length:100000000"),
+            Some(Limit::Alarm(_) | Limit::MildAlarm) => self.set_threshold(""),
+        }
+        if !self.links.is_empty() {
+            self.cluster.wait_ready();
         }
         sleep(GRACE);
     }
@@ -191,8 +211,8 @@ fn every_job_has_its_result(size: usize, shards: u16) {
         queue
     });
     drop(admin);
-    for fault in FAULTS.repeat(rounds) {
-        run.inject(fault, count / FAULTS.len() / rounds);
+    for (limit, failure) in LIMITS.repeat(rounds).into_iter().zip(FAILURES.into_iter().cycle()) {
+        run.inject(limit, failure, count / LIMITS.len() / rounds);
     }
     run.pace.allowed.store(usize::MAX, Ordering::SeqCst);
     for queue in queues {

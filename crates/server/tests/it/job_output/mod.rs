@@ -1,5 +1,6 @@
 //! A job is not gone before its output is stored, and no worker waits for its own ack.
 
+mod closed_clients;
 mod faults;
 mod named;
 mod worker;
@@ -91,6 +92,28 @@ fn a_queue_that_rejects_publishes_takes_an_unconfirmed_result() {
 }
 
 #[test]
+fn a_full_queue_among_several_takes_unconfirmed_results_until_its_overdraft_is_used_up() {
+    let site = Site::start("");
+    let (mut admin, mut worker) = (site.text(ADMIN), site.amqp(ADMIN));
+    declare(&mut admin, "jobs", "");
+    for (queue, settings) in [("results", "max_length:1"), ("audit", "")] {
+        declare(&mut admin, queue, settings);
+        admin.line(&format!("BIND exchange:amq.fanout queue:{queue}")).unwrap();
+    }
+    worker
+        .call(1, MethodId(60, 20), |it| it.u16(0).short(b"jobs").short(b"").u8(0).u32(0))
+        .unwrap();
+    worker.expect(id::DELIVER).unwrap();
+    for _ in 0..10_001 {
+        worker.publish(("amq.fanout", ""), Basic::default(), b"result").unwrap();
+    }
+    worker.say(1, id::ACK, |it| it.u64(1).u8(0)).unwrap();
+    await_length(&mut admin, "jobs", 0);
+    await_length(&mut admin, "audit", 10_002);
+    await_length(&mut admin, "results", 10_001);
+}
+
+#[test]
 fn the_job_of_a_worker_that_dies_with_a_blocked_result_is_redelivered() {
     let (site, follower) = (Site::start(""), Site::at_follower(""));
     let forwarding = Cluster::sharded_with(1, 3, |node| {
@@ -129,15 +152,32 @@ fn a_result_and_its_ack_wait_for_the_end_of_an_alarm() {
 }
 
 #[test]
-fn only_workers_publish_during_an_alarm_that_their_acks_could_end() {
+fn only_workers_publish_during_a_disk_alarm_that_their_acks_could_end() {
+    only_workers_publish("courant_disk_free_bytes", |free| {
+        format!("limits.disk_free_min_bytes = {}", free * 2)
+    });
+}
+
+#[test]
+fn only_workers_publish_during_a_memory_alarm_that_their_acks_could_end() {
+    only_workers_publish("courant_memory_bytes", |used| {
+        format!("limits.memory_max_bytes = {}", used * 3 / 4)
+    });
+}
+
+fn only_workers_publish(metric: &str, threshold: fn(u64) -> String) {
     let site = Site::start("");
     let jobs = declare_jobs(&mut site.text(ADMIN));
     site.declare("DECLARE queue:results");
-    until("the disk is measured", || site.count("courant_disk_free_bytes") > 0);
-    let threshold = site.count("courant_disk_free_bytes") * 2;
-    set_alarm(&site, &format!("limits.disk_free_min_bytes = {threshold}"));
-    let _workers = forward_jobs(site.addresses());
+    // The margin is a share of the threshold, so it needs a broker that is not empty.
+    site.declare("DECLARE queue:backlog durable:no");
     let mut admin = site.text(ADMIN);
+    for _ in 0..128 {
+        admin.publish("queue:backlog", &vec![1; 1 << 19]).unwrap();
+    }
+    until("the backlog is measured", || site.count(metric) > 64 << 20);
+    set_alarm(&site, &threshold(site.count(metric)));
+    let _workers = forward_jobs(site.addresses());
     await_length(&mut admin, "results", 5);
     for queue in &jobs {
         await_length(&mut admin, queue, 0);
@@ -246,7 +286,10 @@ fn a_worker_that_exhausts_the_overdraft_gives_its_job_back() {
     worker.send(format!("PUB queue:q 1\nx\nACK msg_id:{handle}\n").as_bytes()).unwrap();
     let last = String::from_utf8(worker.rest(PROMPTLY).unwrap()).unwrap();
     assert!(last.contains("queue-full"), "{last}");
-    assert_eq!(length(&mut admin, "q"), 10_001);
+    // The job makes way for the backlog, and then returns.
+    admin.line("SUB queue:q credit:1").unwrap();
+    assert_eq!(admin.message().unwrap().body, b"x");
+    await_length(&mut admin, "q", 10_001);
 }
 
 #[test]
@@ -290,39 +333,4 @@ fn neither_a_blocked_result_nor_its_job_times_out() {
     for _ in ["PUB", "ACK"] {
         assert!(matches!(worker.reply().unwrap(), Incoming::Ok(_)));
     }
-}
-
-#[test]
-fn blocked_publishers_leave_a_place_for_a_worker() {
-    for stay_connected in [false, true] {
-        let site = Site::start(&format!("native.connections_max = 4\n{}", ALARMS[0]));
-        site.declare("DECLARE queue:jobs");
-        until("the alarm is on", || site.count("courant_alarm{") == 1);
-        let _publishers = [(); 4].map(|()| {
-            let mut publisher = site.amqp(ADMIN);
-            publisher.publish(("", "jobs"), Basic::default(), b"job").unwrap();
-            stay_connected.then_some(publisher)
-        });
-        let worker = poll(PROMPTLY, || Protocol::Amqp.connect(site.addresses(), "jobs").ok());
-        assert!(worker.is_some());
-    }
-}
-
-#[test]
-fn a_publisher_that_closes_during_an_alarm_is_released_if_it_expected_a_confirm() {
-    let site = Site::start(ALARMS[0]);
-    site.declare("DECLARE queue:jobs");
-    until("the alarm is on", || site.count("courant_alarm{") == 1);
-    site.amqp(ADMIN).publish(("", "jobs"), Basic::default(), b"job").unwrap();
-    site.mqtt(ADMIN, "", 0).publish(("$queue/jobs", "job"), 0, 0).unwrap();
-    sleep(GRACE);
-    let mut confirming = site.amqp(ADMIN);
-    confirming.call(1, MethodId(85, 10), |it| it.u8(0)).unwrap();
-    confirming.publish(("", "jobs"), Basic::default(), b"job").unwrap();
-    drop(confirming);
-    site.mqtt(ADMIN, "", 0).publish(("$queue/jobs", "job"), 1, 1).unwrap();
-    let released = || site.server().stderr().matches("dropped the blocked publishes").count();
-    assert!(poll(PROMPTLY * 3, || (released() >= 2).then_some(())).is_some());
-    set_alarm(&site, "");
-    await_length(&mut site.text(ADMIN), "jobs", 2);
 }
