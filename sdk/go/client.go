@@ -187,7 +187,7 @@ func (c *Client) Publish(
 	defer cancel()
 	done, start := make(chan struct{}), time.Now()
 	m.finish = func(*outgoing) { close(done) }
-	m.jobQueue = jobQueue(ctx)
+	m.jobQueue = c.jobQueue(ctx)
 	c.link.sender.add(m)
 	select {
 	case <-done:

@@ -49,6 +49,20 @@ func expectError(t *testing.T, got, want error) {
 
 func echo(ctx context.Context, m *text) error { return m.Complete(ctx, m.Data) }
 
+func TestOutputKeepsTheLimitOnAnotherBroker(t *testing.T) {
+	ctx, _, c := start(t)
+	remote := couranttest.Start(t).Connect()
+	check(t, remote.DeclareQueue(ctx, "q", courant.QueueSettings{MaxLength: 1}))
+	publishJob(ctx, t, remote)
+	publishJob(ctx, t, c)
+	runJob(ctx, t, c, "q", func(ctx context.Context, _ *text) error {
+		if _, err := remote.Publish(ctx, "queue:q", "copy"); err == nil {
+			t.Error("the full queue accepted the copy")
+		}
+		return nil
+	})
+}
+
 func TestAJobStatusDescribesEachCopy(t *testing.T) {
 	ctx, _, c := start(t)
 	var none courant.QueueSettings

@@ -1,6 +1,7 @@
 package courant
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -57,7 +58,8 @@ type outputsKey struct{}
 
 // outputs keeps a job from being acked before the broker has its handler's buffered messages.
 type outputs struct {
-	// queue is that of the job. It is set before the handler starts.
+	// worker and queue are those of the job. They are set before the handler starts.
+	worker  *endpoint
 	queue   string
 	mu      sync.Mutex
 	pending int
@@ -68,10 +70,11 @@ type outputs struct {
 	returned bool
 }
 
-// jobQueue returns the queue of the job whose handler is running with ctx, if there is one.
-func jobQueue(ctx context.Context) string {
+// jobQueue returns the queue of the job whose handler is running with ctx, if there is one
+// on the client's broker and namespace.
+func (c *Client) jobQueue(ctx context.Context) string {
 	o, ok := ctx.Value(outputsKey{}).(*outputs)
-	if !ok {
+	if !ok || o.worker == nil || !c.settings.sharesQueuesWith(o.worker) {
 		return ""
 	}
 	o.mu.Lock()
@@ -80,6 +83,13 @@ func jobQueue(ctx context.Context) string {
 		return ""
 	}
 	return o.queue
+}
+
+// sharesQueuesWith reports whether both have the same namespace and an address in common.
+func (e *endpoint) sharesQueuesWith(other *endpoint) bool {
+	isShared := func(address string) bool { return slices.Contains(other.addresses, address) }
+	return cmp.Or(e.namespace, "/") == cmp.Or(other.namespace, "/") &&
+		slices.ContainsFunc(e.addresses, isShared)
 }
 
 // named returns the queue of a job, unless there is no connection or its broker is too old.

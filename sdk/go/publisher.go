@@ -141,7 +141,7 @@ func (p *Publisher) Publish(
 	}
 	if err == nil {
 		if p.whenFull == Block || p.whenFull == Fail {
-			m.outputs, m.jobQueue = beginOutput(ctx), jobQueue(ctx)
+			m.outputs, m.jobQueue = beginOutput(ctx), p.client.jobQueue(ctx)
 		}
 		p.lane(m.lane, m.serial).add(m)
 		return nil

@@ -110,7 +110,7 @@ func (t *Transaction) send(ctx context.Context) (err error) {
 	var frames []byte
 	var queue string
 	if len(t.leases) == 0 {
-		queue = t.client.link.present().named(jobQueue(ctx))
+		queue = t.client.link.present().named(t.client.jobQueue(ctx))
 	}
 	for _, m := range t.messages {
 		head := wire.BeginOutput(frames, 0, m.flags, m.to, queue)

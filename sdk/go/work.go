@@ -156,7 +156,7 @@ func Work[T any](
 			return undecodableError{err}
 		}
 		m.lease = l
-		l.outputs.queue = m.Queue()
+		l.outputs.worker, l.outputs.queue = &c.settings.endpoint, m.Queue()
 		ctx = WithTrace(ctx, m.Headers.Text("traceparent"), m.Headers.Text("tracestate"))
 		if tracer := c.settings.tracer; tracer != nil {
 			var end func(error)

@@ -203,5 +203,6 @@ final class Publisher
             }
         }
         $poll->wait($deadline);
+        Trouble::$job?->endStall();
     }
 }

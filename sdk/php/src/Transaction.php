@@ -107,7 +107,7 @@ final class Transaction
             implode(',', array_column($this->messages, 'json')),
         );
         $path = Request::queuePath($queue, 'commit');
-        $request = new Request('POST', $path, Trouble::query(), $body);
+        $request = new Request('POST', $path, Trouble::query($this->session->endpoint), $body);
         $send = fn (): array => $this->session->transport->call($request, $repeatable);
         try {
             $result = $this->session->declaring($destinations, $send);

@@ -9,8 +9,10 @@ use Courant\Bytes;
 use Courant\Envelope;
 use Courant\Format;
 use Courant\Message;
+use Courant\Options;
 use Courant\Properties;
 use Courant\Reject;
+use Courant\Testing\Broker;
 
 /** Ordinary code in a handler. */
 final class HandlerTest extends WorkerCase
@@ -25,6 +27,36 @@ final class HandlerTest extends WorkerCase
         ));
         $this->awaitEmpty();
         self::assertSame(500, $this->app->admin->queue('next')->ready);
+    }
+
+    public function testOutputKeepsTheLimitOnAnotherBroker(): void
+    {
+        $other = Broker::start();
+        $remote = $other->connect();
+        $remote->admin->declareQueue('q', new QueueSettings(maxLength: 1));
+        $remote->publish('queue:q', 'first');
+        $this->app->publish('queue:q', 'job');
+        $this->work(fn () => $remote->publish('queue:q', 'copy'));
+        $this->await(fn () => $this->noted('postponed') || $remote->admin->queue('q')->ready > 1);
+        self::assertSame(1, $remote->admin->queue('q')->ready);
+    }
+
+    public function testAWaitThatHasEndedDoesNotExcuseATimeout(): void
+    {
+        $other = Broker::start();
+        $remote = $other->connect(new Options(timeout: 1.5));
+        $other->kill();
+        $this->app->publish('queue:q', 'job')->id;
+        $this->work(function (Message $job) use ($remote): void {
+            $this->note("started $job->attempt");
+            try {
+                $remote->publish('queue:q', 'copy');
+            } finally {
+                sleep(60);
+            }
+        }, timeout: 4);
+        $this->await(fn () => $this->noted('started') > 1);
+        self::assertSame(1, $this->noted('started 2'));
     }
 
     public function testAFailedFlushFailsTheAttempt(): void

@@ -41,6 +41,44 @@ def test_a_failed_task_fails_its_job_unless_it_is_awaited(broker: Broker, state:
     asyncio.run(main())
 
 
+@pytest.mark.parametrize("how", ["except", "callback"])
+def test_a_task_can_handle_its_error_after_the_handler_returns(broker: Broker, how: str) -> None:
+    async def main() -> None:
+        async with await courant.aio.connect(broker.url) as client:
+
+            async def publish() -> None:
+                try:
+                    await client.publish("exchange:missing", "x")
+                except courant.BrokerError:
+                    if how == "callback":
+                        raise
+
+            async def handler(job: str) -> None:
+                asyncio.create_task(publish()).add_done_callback(lambda it: it.exception())
+
+            await client.declare(f"queue:late-{how}", max_attempts=1)
+            await client.start_worker(f"queue:late-{how}", handler)
+            with pytest.raises(courant.NoResultError, match="acked"):
+                await client.result((await client.publish(f"queue:late-{how}", "job")).id)
+
+    asyncio.run(main())
+
+
+def test_output_keeps_the_limit_on_another_broker(app: courant.Client, queue: str) -> None:
+    def handler(job: str) -> None:
+        with pytest.raises(courant.BrokerError, match="full"):
+            remote.publish(queue, job)
+        with pytest.raises(courant.BrokerError, match="full"), remote.transaction() as transaction:
+            transaction.publish(queue, job)
+
+    with Broker() as other, courant.connect(other.url) as remote:
+        remote.declare(queue, max_length=1)
+        remote.publish(queue, "first")
+        app.start_worker(queue, handler)
+        with pytest.raises(courant.NoResultError, match="acked"):
+            app.result(app.publish(queue, "job").id)
+
+
 def test_a_blocked_event_loop_neither_fails_nor_repeats_other_jobs(
     app: courant.Client, broker: Broker
 ) -> None:

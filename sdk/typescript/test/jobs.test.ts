@@ -36,11 +36,13 @@ async function handleOne(
 }
 
 describe("jobs", { concurrency: true, timeout: 60_000 }, () => {
-  test("a failed publish fails its job unless the handler awaits it", async () => {
+  test("a failed publish fails its job unless the program handles the error", async () => {
     const ignore = () => {};
     const cases: [string, (call: Promise<unknown>) => unknown][] = [
       ["dead", ignore],
-      ["dead", (call) => void call.finally(ignore).catch(ignore)],
+      ["acked", (call) => void call.finally(ignore).catch(ignore)],
+      ["acked", (call) => void call.catch(ignore)],
+      ["acked", (call) => new Promise((ok, no) => call.then(ok).catch(no)).catch(ignore)],
       ["acked", (call) => call.catch(ignore)],
       ["acked", (call) => sleep(100).then(() => Promise.allSettled([call]))],
     ];
@@ -52,6 +54,27 @@ describe("jobs", { concurrency: true, timeout: 60_000 }, () => {
       });
       await assert.rejects(app.result(id), (it: NoResultError) => it.status.state === state);
     }
+  });
+
+  test("catch handles an error that follows the handler's return", async () => {
+    await app.declare("queue:caught", { maxAttempts: 1 });
+    const { id } = await handleOne("caught", async (job) => {
+      job.publish("exchange:missing", "x").catch(() => {});
+    });
+    await assert.rejects(app.result(id), (it: NoResultError) => it.status.state === "acked");
+  });
+
+  test("output keeps the limit on another broker", async (t) => {
+    const other = await startBroker();
+    t.after(() => other.stop());
+    const remote = await other.connect({ logger });
+    await remote.declare("queue:copied", { maxLength: 1 });
+    await remote.publish("queue:copied", "first");
+    await handleOne("copied", async () => {
+      await assert.rejects(remote.publish("queue:copied", "x"), /full/);
+      const commit = remote.transaction((it) => it.publish("queue:copied", "x"));
+      await assert.rejects(commit, /full/);
+    });
   });
 
   test("a status describes each copy, and queue selects one", async () => {

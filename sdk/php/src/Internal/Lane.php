@@ -111,7 +111,7 @@ final class Lane
         }
         if ($count > 0) {
             $this->sentAt = Clock::now();
-            $this->connection->send(Outgoing::request($this->inFlight, $this->session->options));
+            $this->connection->send(Outgoing::request($this->inFlight, $this->session->endpoint));
         }
     }
 

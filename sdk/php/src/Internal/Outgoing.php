@@ -7,8 +7,8 @@ namespace Courant\Internal;
 use Courant\Codec\Json;
 use Courant\Envelope;
 use Courant\Exception\ConfigException;
+use Courant\Internal\Http\Endpoint;
 use Courant\Internal\Http\Request;
-use Courant\Options;
 
 /**
  * A validated and encoded message. The broker rejects a whole batch if one message is malformed.
@@ -45,10 +45,10 @@ final class Outgoing
     }
 
     /** @param list<self> $messages */
-    public static function request(array $messages, Options $options): Request
+    public static function request(array $messages, Endpoint $to): Request
     {
         $body = '{"messages":[' . implode(',', array_column($messages, 'json')) . ']}';
-        $query = ['confirm' => $options->confirm->value] + Trouble::query();
+        $query = ['confirm' => $to->options->confirm->value] + Trouble::query($to);
         return new Request('POST', '/v1/publish', $query, $body);
     }
 

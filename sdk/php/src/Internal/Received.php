@@ -78,6 +78,14 @@ final class Received
         }
     }
 
+    public function endStall(): void
+    {
+        if ($this->stalled) {
+            $this->stalled = false;
+            $this->report($this->committing);
+        }
+    }
+
     public function hasParent(): bool
     {
         return $this->parent !== null;

@@ -73,6 +73,7 @@ final class Results
             }
             (new Poll())->wait(min(Clock::now() + $delay, $deadline));
         }
+        Trouble::$job?->endStall();
         $late = new TimeoutException("no result of job $id within $timeout s$state", false, $last);
         throw $hasMetAlarm ? Trouble::blame($late) : $late;
     }

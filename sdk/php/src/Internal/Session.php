@@ -80,7 +80,7 @@ final class Session
 
     public function publish(Outgoing $message, ?float $timeout = null): Confirm
     {
-        $request = Outgoing::request([$message], $this->options);
+        $request = Outgoing::request([$message], $this->endpoint);
         $send = fn (): array => $this->transport->call($request, timeout: $timeout);
         try {
             return Confirm::fromJson($this->declaring([$message->to], $send)['outcomes'][0]);

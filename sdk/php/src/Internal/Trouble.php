@@ -7,6 +7,7 @@ namespace Courant\Internal;
 use Courant\Exception\BrokerException;
 use Courant\Exception\ConnectionException;
 use Courant\Exception\TimeoutException;
+use Courant\Internal\Http\Endpoint;
 
 /**
  * Recognizes the temporary errors of the broker, which cost a job no attempt.
@@ -28,6 +29,8 @@ final class Trouble
 
     /** The message whose handler this process is running. */
     public static ?Received $job = null;
+    /** The broker and namespace of that message. */
+    public static ?Endpoint $source = null;
     /** @var ?\WeakMap<TimeoutException, true> */
     private static ?\WeakMap $blamed = null;
 
@@ -40,9 +43,9 @@ final class Trouble
     }
 
     /** @return array<string, string> The parameter that marks messages as a job's output. */
-    public static function query(): array
+    public static function query(Endpoint $to): array
     {
-        return self::$job === null ? [] : ['job_queue' => self::$job->queue];
+        return self::$source?->sharesQueuesWith($to) ? ['job_queue' => self::$job->queue] : [];
     }
 
     /** Notes that the broker has yet to send a response that has been due since then. */

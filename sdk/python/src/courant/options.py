@@ -247,6 +247,13 @@ class Settings:
         token = self.login.get("token")
         return token if callable(token) else None
 
+    def shares_queues_with(self, other: Settings) -> bool:
+        """Returns True if both have the same namespace and an address in common."""
+        return self is other or (
+            (self.login.get("namespace") or "/") == (other.login.get("namespace") or "/")
+            and any(it in other.addresses for it in self.addresses)
+        )
+
     def renewed_tls(self) -> ssl.SSLContext | None:
         """Returns the context for a new connection, after reading the certificate again."""
         if self.tls and (files := _certificate_files.get(self.tls)):

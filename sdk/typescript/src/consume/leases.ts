@@ -66,7 +66,7 @@ export class Lease {
     this.delivery = delivery;
     this.sub = sub;
     this.origin = origin;
-    this.outputs = new Outputs(origin.queue);
+    this.outputs = new Outputs(origin);
     this.connection = connection;
     this.renewedAt = now;
   }

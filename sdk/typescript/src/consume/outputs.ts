@@ -4,8 +4,10 @@
  */
 
 import { asError, BrokerError, ConnectionError, type TimeoutError } from "../errors.js";
+import type { Context } from "../net/options.js";
 import type { Platform } from "../net/platform.js";
 import { Deferred } from "../time.js";
+import type { Origin } from "./origin.js";
 
 /** Errors about the broker and not the message: too much in flight, memory, disk, no leader. */
 export const ALARMS = new Set([604, 613, 703, 704]);
@@ -39,34 +41,32 @@ export function isTrouble(error: unknown): boolean {
 
 type Output = "messages" | "commits";
 
-/** A promise that records whether it, or one that is derived from it, has been awaited. */
+/** A promise that records whether it, or one that is derived from it, has an error handler. */
 class Call<T> extends Promise<T> {
-  chain = { isAwaited: false };
+  chain = { isHandled: false };
 
   // biome-ignore lint/suspicious/noThenProperty: this is a promise
   override then<A = T, B = never>(
     onValue?: ((value: T) => A | PromiseLike<A>) | null,
     onError?: ((error: unknown) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
-    // `await`, `return` and the combinators pass both functions.
-    if (onValue && onError) this.chain.isAwaited = true;
+    if (onError) this.chain.isHandled = true;
     const next = super.then(onValue, onError) as Call<A | B>;
     next.chain = this.chain;
     return next;
   }
 
   override finally(onEnd?: (() => void) | null): Promise<T> {
-    const { isAwaited } = this.chain;
+    const { isHandled } = this.chain;
     const next = super.finally(onEnd);
-    this.chain.isAwaited = isAwaited;
+    this.chain.isHandled = isHandled;
     return next;
   }
 }
 
 /** The unconfirmed messages and transactions of one handler. */
 export class Outputs {
-  /** The queue of the job. */
-  readonly queue: string | undefined;
+  readonly #origin: Origin;
   /** The handler has returned, so later messages do not belong to its job. */
   hasReturned = false;
   /** The broker has made a commit or a result wait. */
@@ -75,13 +75,23 @@ export class Outputs {
   commits = 0;
   /** The first error that the handler has not seen. */
   #failure: Error | undefined;
-  /** The calls that failed before the handler awaited them. */
+  /** The calls that failed before they had an error handler. */
   #early: { call: Call<unknown>; error: Error }[] | undefined;
   #since = 0;
   #idle: Deferred | undefined;
 
-  constructor(queue: string | undefined) {
-    this.queue = queue;
+  constructor(origin: Origin) {
+    this.#origin = origin;
+  }
+
+  /** Returns the job's queue, if a client has the worker's namespace and one of its addresses. */
+  queueFor(client: Context): string | undefined {
+    const { queue, context: worker } = this.#origin;
+    if (client === worker) return queue;
+    const isShared =
+      (client.login.namespace || "/") === (worker?.login.namespace || "/") &&
+      client.endpoints.some((a) => worker?.endpoints.some((b) => a.address === b.address));
+    return isShared ? queue : undefined;
   }
 
   /** Returns those of the running handler, if there is one. */
@@ -106,7 +116,7 @@ export class Outputs {
     this.#idle = undefined;
   }
 
-  /** Counts a call. Unless the handler awaits it, its error fails the job and not the process. */
+  /** Counts a call. An unhandled error fails the job and not the process. */
   track<T>(type: Output, outcome: Promise<T>): Promise<T> {
     this.begin(type);
     const call = new Call<T>((resolve, reject) => {
@@ -115,10 +125,11 @@ export class Outputs {
         resolve(value);
       };
       outcome.then(succeed, (error) => {
-        call.catch(() => {});
+        // This prevents an unhandled rejection, but does not count as an error handler.
+        Promise.prototype.then.call(call, undefined, () => {});
         this.#early ??= [];
-        if (!call.chain.isAwaited) this.#early.push({ call, error: asError(error) });
-        this.end(type, this.hasReturned ? asError(error) : undefined);
+        if (!call.chain.isHandled) this.#early.push({ call, error: asError(error) });
+        this.end(type, this.hasReturned && isTrouble(error) ? asError(error) : undefined);
         reject(error);
       });
     });
@@ -126,7 +137,7 @@ export class Outputs {
   }
 
   get #unseen(): Error | undefined {
-    return this.#failure ?? this.#early?.find(({ call }) => !call.chain.isAwaited)?.error;
+    return this.#failure ?? this.#early?.find(({ call }) => !call.chain.isHandled)?.error;
   }
 
   /** Counts what a function publishes before it returns. */

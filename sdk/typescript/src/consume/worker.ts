@@ -119,7 +119,7 @@ export class Worker implements AsyncDisposable {
       const target = toTarget(source, options.key);
       const own = target.kind === "queue" ? target.name : undefined;
       const queue = subscriber === undefined ? own : `${target.name}/${subscriber}`;
-      return { target, queue, codec, codecs: context.codecs, publish };
+      return { target, queue, context, codec, codecs: context.codecs, publish };
     });
     check(this.#origins, handler, options);
     this.#grace = toTimeout("grace", setting("grace") ?? "25s", 0);

@@ -185,17 +185,21 @@ export class Sender implements LinkListener {
     if (this.isBlocked && namesJobs && this.#hasNewOutput) this.#advanceOutput();
     while (this.#pause === undefined && this.#inFlightBytes < WINDOW_BYTES) {
       const first = this.oldestUnsent()?.message;
-      const jobQueue = namesJobs ? first?.outputs?.queue : undefined;
+      const jobQueue = namesJobs ? this.#jobQueue(first) : undefined;
       if (!first || (this.isBlocked && !jobQueue)) break;
       this.#sendBatch(connection, first, jobQueue);
     }
     connection.flush();
   }
 
+  #jobQueue(message: Outgoing | undefined): string | undefined {
+    return message?.outputs?.queueFor(this.link.context);
+  }
+
   /** Moves the output of jobs to the front, because an alarm may end only through their acks. */
   #advanceOutput(): void {
     this.#hasNewOutput = false;
-    const [all, isOutput] = [this.#unsent.toArray(), (it: Entry) => it.message?.outputs?.queue];
+    const [all, isOutput] = [this.#unsent.toArray(), (it: Entry) => this.#jobQueue(it.message)];
     this.#unsent.replace(all.filter(isOutput).concat(all.filter((it) => !isOutput(it))));
   }
 
@@ -213,7 +217,7 @@ export class Sender implements LinkListener {
     for (let entry = this.#unsent.peek(); entry?.message; entry = this.#unsent.peek()) {
       const { message } = entry;
       if (message.target !== target || message.flags !== flags) break;
-      if (message.outputs?.queue !== outputs?.queue) break;
+      if (this.#jobQueue(message) !== outputs?.queueFor(this.link.context)) break;
       if (bytes > 0 && bytes + message.record.length > FRAME_BYTES) break;
       if (entries.length === BATCH_MAX || !this.#isWithinRate()) break;
       this.#unsent.shift();

@@ -105,7 +105,9 @@ async function commitOnce(link: Link, messages: Outgoing[], jobs: Job[], keepsLe
   if (redeliveries.length > 0) await settlesWithin(Promise.all(redeliveries), link.context.timeout);
   const body = new Writer(4096);
   const namesJobs = (jobs[0]?.lease ?? link).connection?.features.includes("output");
-  const jobQueue = namesJobs ? Outputs.current(link.context.platform)?.queue : undefined;
+  const jobQueue = namesJobs
+    ? Outputs.current(link.context.platform)?.queueFor(link.context)
+    : undefined;
   for (const { target, flags, record } of messages) {
     const mark = frames.beginPublish(body, 0, flags, target, body.length ? undefined : jobQueue);
     body.raw(record).close(4, mark);

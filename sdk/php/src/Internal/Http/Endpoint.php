@@ -55,6 +55,15 @@ final class Endpoint
         $this->authorization = $this->authorize($login);
     }
 
+    /** Whether both have the same namespace and an address in common. */
+    public function sharesQueuesWith(self $other): bool
+    {
+        $namespace = static fn (self $it): string => $it->namespace === '' ? '/' : $it->namespace;
+        $isShared = static fn (array $it): bool => in_array($it, $other->addresses, true);
+        return $namespace($this) === $namespace($other)
+            && array_filter($this->addresses, $isShared) !== [];
+    }
+
     /** Returns the header line with the credentials, or an empty string. */
     public function authorization(): string
     {

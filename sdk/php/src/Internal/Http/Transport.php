@@ -44,6 +44,8 @@ final class Transport
                 if (!$error->isUnavailable() || !self::pause($attempt, $deadline)) {
                     throw $error;
                 }
+            } finally {
+                Trouble::$job?->endStall();
             }
         }
     }
@@ -66,6 +68,7 @@ final class Transport
             } catch (ConnectionException $last) {
                 $unknown = $unknown || $last->unknown;
                 if ($unknown && !$repeatable) {
+                    Trouble::$job?->endStall();
                     throw $last;
                 }
             } catch (BrokerException $last) {
@@ -75,6 +78,7 @@ final class Transport
             }
             Trouble::$job?->noteStall();
         } while (self::pause(++$attempt, $deadline));
+        Trouble::$job?->endStall();
         $outcome = $unknown ? 'it may or may not have been applied' : 'it was not applied';
         $problem = "the request timed out, and $outcome";
         throw Trouble::blame(new TimeoutException($problem, $unknown, $last));
@@ -107,6 +111,7 @@ final class Transport
                 ? $this->exchange($request, $deadline)
                 : throw $error;
         }
+        Trouble::$job?->endStall();
         $json = $response->json();
         if (isset($json['outcomes'][0]['number'])) {
             throw Response::error($json['outcomes'][0]);

@@ -21,6 +21,8 @@ final class Child
 {
     /** The seconds between the cancellation of a handler and the end of its process. */
     private const PATIENCE = 2;
+    /** The seconds for which a wait for the broker still excuses a timeout after it has ended. */
+    private const STALL_GAP = 0.5;
 
     /** @var array<int, Pipe> The parent's ends of all pipes, by process ID. */
     private static array $pipes = [];
@@ -132,7 +134,8 @@ final class Child
         for ($frame = $this->pipe->read(); isset($frame['commit']); $frame = $this->pipe->read()) {
             if ($frame['of'] === $this->claim?->messageId) {
                 $claim = $this->claim;
-                [$claim->committing, $claim->committed, $claim->stalled] = $frame['commit'];
+                [$claim->committing, $claim->committed, $stalled] = $frame['commit'];
+                $claim->stalledUntil = $stalled ? INF : min($claim->stalledUntil, Clock::now());
             }
         }
         return $frame;
@@ -157,10 +160,10 @@ final class Child
     private function finish(Verdict $verdict): void
     {
         $cause = $verdict->action === 'nack' ? $this->claim->canceled : null;
+        $stalled = $this->claim->stalledUntil >= $this->claim->giveUp - self::STALL_GAP;
         $this->claim->verdict = match ($cause) {
             CancelReason::Shutdown => Verdict::giveBack(),
-            CancelReason::Timeout
-                => $this->claim->stalled ? Verdict::giveBack(Trouble::DELAY) : $verdict,
+            CancelReason::Timeout => $stalled ? Verdict::giveBack(Trouble::DELAY) : $verdict,
             default => $verdict,
         };
         $this->claim->committing = false;

@@ -29,8 +29,8 @@ final class Claim
     public ?float $graceUntil = null;
     /** Whether the handler is waiting for a transaction that acks the message. */
     public bool $committing = false;
-    /** Whether the broker has kept the handler waiting. */
-    public bool $stalled = false;
+    /** When the broker last kept the handler waiting, or INF while it does. */
+    public float $stalledUntil = -INF;
     /** Whether such a transaction has succeeded, so that there is no lease and no verdict. */
     public bool $committed = false;
     /** Whether the verdict must not be applied to a redelivery. */

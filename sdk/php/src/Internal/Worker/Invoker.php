@@ -29,8 +29,8 @@ final class Invoker
         Received $received,
         float $flushWait = INF,
     ): Verdict {
-        $outer = [Session::$trace, Trouble::$job];
-        Trouble::$job = $received;
+        $outer = [Session::$trace, Trouble::$job, Trouble::$source];
+        [Trouble::$job, Trouble::$source] = [$received, $session->endpoint];
         [$message, $endSpan, $error] = [null, null, null];
         try {
             $message = new Message($session, $received);
@@ -56,7 +56,7 @@ final class Invoker
             }
             return self::judge($session, $received, $error);
         } finally {
-            [Session::$trace, Trouble::$job] = $outer;
+            [Session::$trace, Trouble::$job, Trouble::$source] = $outer;
             $endSpan?->__invoke($error);
         }
     }

@@ -44,8 +44,7 @@ def is_trouble(error: BaseException | None) -> bool:
 class Outputs:
     """The unconfirmed messages of one handler. Their confirms can arrive on any thread."""
 
-    def __init__(self, queue: str | None) -> None:
-        self.queue = queue
+    def __init__(self) -> None:
         #: The tasks in which a call has failed.
         self.tasks: set[asyncio.Task[object]] = set()
         #: The handler has returned, so later messages do not belong to its job.
@@ -62,7 +61,7 @@ class Outputs:
         """Counts a message or a commit of a running handler, until `end`."""
         if job is None:
             return None
-        outputs = job._outputs = job._outputs or Outputs(job.queue)
+        outputs = job._outputs = job._outputs or Outputs()
         with outputs._lock:
             if outputs.has_returned:
                 return None
@@ -101,12 +100,19 @@ class Outputs:
 
 def watch_task(job: Message | None) -> None:
     """Makes a job fail if the current task ends with an error that the handler never retrieves."""
-    if job and (module := sys.modules.get("asyncio")):
+    if job and (task := _current_task()):
+        job._outputs = job._outputs or Outputs()
+        if not job._outputs.has_returned:
+            job._outputs.tasks.add(task)
+
+
+def _current_task() -> asyncio.Task[object] | None:
+    module = sys.modules.get("asyncio")
+    try:
+        return module.current_task() if module else None
+    except RuntimeError:
         # A blocking handler has no running loop.
-        with contextlib.suppress(RuntimeError):
-            job._outputs = job._outputs or Outputs(job.queue)
-            if not job._outputs.has_returned:
-                job._outputs.tasks.add(module.current_task())
+        return None
 
 
 @contextlib.contextmanager
@@ -117,7 +123,10 @@ def tracked(job: Message | None, *, is_commit: bool = False) -> Iterator[Outputs
         yield outputs
     except CourantError as error:
         failure = error
-        watch_task(job)
+        if outputs and (task := _current_task()):
+            outputs.tasks.add(task)
+            # The task may handle the error. A temporary one still postpones the job.
+            failure = error if is_trouble(error) else None
         raise
     finally:
         if outputs:

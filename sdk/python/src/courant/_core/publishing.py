@@ -8,7 +8,7 @@ import logging
 import zlib
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from ..errors import BrokerError, ClosedError, ConfigError, CourantError, PublisherFullError
 from ..message import Confirm, Level, Message, received, to_properties
@@ -18,6 +18,9 @@ from .calls import Call, Condition, Flow
 from .outbox import Outgoing
 from .outputs import Outputs, is_trouble, tracked, watch_task
 from .session import Session
+
+if TYPE_CHECKING:
+    from .consumer import Consumer
 
 logger = logging.getLogger("courant")
 
@@ -124,6 +127,14 @@ class DirectSender:
             item.call.finish(error=error)
 
 
+def job_queue(session: Session) -> str | None:
+    """Returns the queue of the handler's job, unless it is on another broker or namespace."""
+    if (job := handled.get()) is None:
+        return None
+    worker = cast("Consumer", job._consumer).session.settings
+    return job.queue if session.settings.shares_queues_with(worker) else None
+
+
 def publish(session: Session, item: Outgoing) -> Flow[Confirm]:
     session.demand()
     call = item.call = Call("confirm")
@@ -135,7 +146,7 @@ def publish(session: Session, item: Outgoing) -> Flow[Confirm]:
     call.abandon = abandon
     with tracked(handled.get()) as outputs:
         if outputs:
-            item.job_queue = outputs.queue
+            item.job_queue = job_queue(session)
         session.outbox.waiting.append(item)
         session.wake()
         confirm: Confirm = yield call
@@ -185,7 +196,7 @@ class Pool:
         self.pending += 1
         if (job := handled.get()) and self._when_full in ("block", "fail"):
             item.outputs = Outputs.begin(job)
-            item.job_queue = item.outputs.queue if item.outputs else None
+            item.job_queue = job_queue(session) if item.outputs else None
         session.outbox.waiting.append(item)
         if not session.is_lingering:
             session.wake_soon()

@@ -12,12 +12,15 @@ from .calls import Flow
 from .consumer import COMMIT_PAUSE, Consumer, runs_in_child
 from .outbox import Outgoing
 from .outputs import BLOCKED_ERRORS
-from .publishing import encode, handled
+from .publishing import encode, job_queue
 from .session import Session
 from .wire import Command
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
+
+#: A commit adds its own header and an ack, and the name of the job's queue with its length.
+_RESERVED_BYTES = 64 + 256
 
 
 class Transaction:
@@ -44,7 +47,7 @@ class Transaction:
             raise ClosedError("the transaction has ended")
         item = encode(self._settings, to, value, options)
         frame = wire.frame(Command.PUBLISH, 0, item.head + item.body)
-        if len(self._frames) + len(frame) > wire.CLIENT_FRAME_MAX - 320:
+        if len(self._frames) + len(frame) > wire.CLIENT_FRAME_MAX - _RESERVED_BYTES:
             problem = "the transaction exceeds 16 MiB: split it into several"
             raise BrokerError(118, "frame-too-large", "changed", problem)
         self._frames += frame
@@ -52,10 +55,10 @@ class Transaction:
 
     def _commit(self, session: Session) -> Flow[None]:
         frames, self._frames = self._frames or bytearray(), None
-        job, first = handled.get(), self._first
-        if job and job.queue and first and b"output" in session.features:
+        queue, first = job_queue(session), self._first
+        if queue and first and b"output" in session.features:
             size = len(wire.frame(Command.PUBLISH, 0, first.head)) + len(first.body)
-            head = wire.output_head(first.head, job.queue)
+            head = wire.output_head(first.head, queue)
             frames[:size] = wire.frame(Command.PUBLISH, 0, head + first.body)
         if self._ack and self._consumer:
             yield from self._consumer.commit(session, self._ack, bytes(frames))
