@@ -18,6 +18,7 @@ use crate::destination::Destination;
 use crate::error::{ConnectError, PublishError};
 use crate::limits::{BUFFER_IN_FLIGHT_MAX, RATE_SLACK};
 use crate::new_message::NewMessage;
+use crate::options::Options;
 use crate::options::setters::setters;
 use crate::publisher::Sent;
 use crate::trace;
@@ -142,6 +143,7 @@ pub struct BufferedPublisher {
     state: watch::Sender<State>,
     /// The connections other than the client's own.
     pool: Vec<Client>,
+    client_options: Arc<Options>,
 }
 
 #[derive(Debug, Default)]
@@ -206,7 +208,7 @@ impl BufferedPublisher {
         };
         let lanes = std::iter::once(client).chain(&pool).map(lane).collect();
         tokio::spawn(pump(lanes, state.clone(), options.clone()));
-        Ok(Self { options, state, pool })
+        Ok(Self { options, state, pool, client_options: client.shared_options() })
     }
 
     /// Queues a message. This waits only if the queue is full and the mode is [`WhenFull::Block`].
@@ -220,7 +222,8 @@ impl BufferedPublisher {
         message.check()?;
         let BufferOptions { queue_size, when_full, .. } = self.options;
         let is_lossy = matches!(when_full, WhenFull::DropNew | WhenFull::DropOld);
-        let output = if is_lossy { None } else { Output::begin(&mut message) };
+        let output =
+            if is_lossy { None } else { Output::begin(&self.client_options, &mut message) };
         let mut entry = Some(Entry { to: to.clone(), message, output });
         loop {
             self.state.send_if_modified(|state| {

@@ -163,6 +163,10 @@ impl Client {
         Ok(Self::start(options, link, Some(acceptor)))
     }
 
+    pub(crate) fn shared_options(&self) -> Arc<Options> {
+        Arc::clone(&self.inner.shared.options)
+    }
+
     fn start(options: Arc<Options>, link: Link, acceptor: Option<Acceptor>) -> Self {
         let window = Window::new(options.window);
         let shared = Arc::new(Shared {
@@ -205,7 +209,7 @@ impl Client {
     ) -> Result<Receipt, PublishError> {
         let mut message = message.into();
         trace::propagate(&mut message);
-        let _output = Output::begin(&mut message);
+        let _output = Output::begin(self.options(), &mut message);
         let Some(timeout) = message.timeout.or(self.options().timeouts.request) else {
             return self.send_with(to, &message, None).await?.receipt().await;
         };
@@ -226,7 +230,7 @@ impl Client {
     ) -> Result<Sent, PublishError> {
         let mut message = message.into();
         trace::propagate(&mut message);
-        let output = Output::begin(&mut message);
+        let output = Output::begin(self.options(), &mut message);
         Ok(self.send_with(to, &message, None).await?.tracked(output))
     }
 
@@ -295,7 +299,7 @@ impl Client {
         let reply = self.inner.requester.ask(self, to, message.into());
         tokio::time::timeout(within, reply).await.unwrap_or_else(|_| {
             if self.current_status().is_blocked {
-                Outputs::note_alarm(true);
+                Outputs::note_alarm_timeout();
             }
             Err(ReplyError::TimedOut)
         })

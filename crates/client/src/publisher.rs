@@ -187,7 +187,7 @@ impl Publisher {
         if !self.has_room(bytes) {
             self.wait_for_room(bytes).await?;
         }
-        if let Some(output) = Output::begin(&mut message) {
+        if let Some(output) = Output::begin(self.client.options(), &mut message) {
             self.account.outputs().insert(number, output);
         }
         let mode = self.options.mode(&message);

@@ -192,7 +192,7 @@ impl Batch {
     pub(crate) fn write(
         &self,
         req: u32,
-        names_job: bool,
+        supports_output: bool,
         out: &mut Vec<u8>,
     ) -> Result<(), RequestError> {
         let head = PublishHead {
@@ -202,7 +202,7 @@ impl Batch {
             confirm: self.mode.level,
             has_properties: self.mode.has_properties,
         };
-        let job_queue = self.job_queue.as_deref().filter(|_| names_job).map(str::as_bytes);
+        let job_queue = self.job_queue.as_deref().filter(|_| supports_output).map(str::as_bytes);
         let open = request::begin_output(out, req, &head, job_queue)?;
         out.extend_from_slice(&self.bytes);
         open.end(out);

@@ -25,7 +25,7 @@ pub(crate) struct Flight {
     /// Whether the output of a job is among the postponed messages.
     pub(crate) has_postponed_output: bool,
     /// Whether the broker has the feature `output`.
-    pub(crate) names_jobs: bool,
+    pub(crate) supports_output: bool,
 }
 
 /// A PUBLISH that was sent.
@@ -82,14 +82,14 @@ impl Flight {
         if self.unsent.is_empty() || is_short {
             outbox.take_batches(&mut self.unsent, is_short);
         }
-        let sends_output = self.names_jobs && !self.has_postponed_output;
+        let sends_output = self.supports_output && !self.has_postponed_output;
         let is_next =
             |it: &Batch| !is_short || it.mode().is_urgent || sends_output && it.is_output();
         let Some(next) = self.unsent.iter().position(is_next) else { return false };
         let Some(mut batch) = self.unsent.remove(next) else { return false };
         batch.begin_send();
         // invariant: the name and key were validated when the destination was created.
-        if batch.left() > 0 && batch.write(req, self.names_jobs, out).is_ok() {
+        if batch.left() > 0 && batch.write(req, self.supports_output, out).is_ok() {
             self.frames.push_back(Frame { req, batch, returned: Vec::new() });
         }
         true

@@ -41,7 +41,7 @@ pub(crate) struct Link {
     /// The broker supports a reject that keeps the message.
     pub(crate) can_keep: bool,
     /// The broker supports the output flag of PUBLISH.
-    pub(crate) knows_output: bool,
+    pub(crate) supports_output: bool,
     /// The broker supports the worker flag of SUBSCRIBE.
     pub(crate) knows_workers: bool,
 }
@@ -95,7 +95,7 @@ impl Link {
             address: 0,
             has_fallback_delay: false,
             can_keep: false,
-            knows_output: false,
+            supports_output: false,
             knows_workers: false,
         };
         request::connect(&mut link.out, CONNECT_REQ, &options.json(is_legacy).await?);
@@ -121,7 +121,7 @@ impl Link {
                 } => {
                     link.has_fallback_delay = has_feature(fields.raw(), "fallback_delay");
                     link.can_keep = has_feature(fields.raw(), "keep");
-                    link.knows_output = has_feature(fields.raw(), "output");
+                    link.supports_output = has_feature(fields.raw(), "output");
                     link.knows_workers = has_feature(fields.raw(), "worker");
                     consumed
                 }

@@ -234,7 +234,7 @@ impl Task {
         let (mut again, mut tries_again) = (tokio::time::interval(AGAIN_AFTER), false);
         let mut batch = Vec::with_capacity(COMMAND_BATCH_MAX);
         let shared = Arc::clone(&self.shared);
-        self.flight.names_jobs = link.knows_output;
+        self.flight.supports_output = link.supports_output;
         // Process any frames that arrived with the response to CONNECT.
         self.take_replies(link)?;
         loop {

@@ -110,6 +110,12 @@ pub struct WindowSize {
 }
 
 impl Options {
+    /// Returns true if both have the same namespace and an address in common.
+    pub(crate) fn shares_queues_with(&self, other: &Self) -> bool {
+        self.namespace.as_deref().unwrap_or("/") == other.namespace.as_deref().unwrap_or("/")
+            && self.addresses.iter().any(|it| other.addresses.contains(it))
+    }
+
     /// Creates options for the broker at `host:port`, without TLS or credentials. The default port
     /// is 7530.
     ///

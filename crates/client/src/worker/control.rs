@@ -61,7 +61,7 @@ impl Client {
                     Ok(it) if it.is_pending() && it.result.is_none() => {
                         if it.alarm {
                             has_met_alarm = true;
-                            Outputs::note_alarm(false);
+                            Outputs::note_alarm_wait();
                         }
                     }
                     Err(RequestError::Refused(it)) if it.retry == Retry::Later => {}
@@ -75,7 +75,7 @@ impl Client {
         };
         let polled = tokio::time::timeout(timeout, poll).await;
         if polled.is_err() && has_met_alarm {
-            Outputs::note_alarm(true);
+            Outputs::note_alarm_timeout();
         }
         let mut status = polled.or(Err(RequestError::TimedOut))??;
         let result = status.result.take().ok_or_else(|| ResultError::NoResult(Box::new(status)))?;

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 
 use crate::error::{PublishError, ReplyError, RequestError};
 use crate::new_message::NewMessage;
+use crate::options::Options;
 use crate::publisher::{Account, Unconfirmed};
 
 /// The delay of a job that the broker has kept from finishing.
@@ -26,7 +27,9 @@ tokio::task_local! {
 #[derive(Debug)]
 pub(crate) struct Outputs {
     /// The queue of the job.
-    pub(crate) queue: Option<Arc<str>>,
+    queue: Option<Arc<str>>,
+    /// The options of the worker's client.
+    worker: Arc<Options>,
     state: Mutex<State>,
     idle: Notify,
 }
@@ -45,14 +48,21 @@ struct State {
 }
 
 impl Outputs {
-    pub(super) fn new(queue: Option<Arc<str>>) -> Self {
-        Self { queue, state: Mutex::default(), idle: Notify::new() }
+    pub(super) fn new(queue: Option<Arc<str>>, worker: Arc<Options>) -> Self {
+        Self { queue, worker, state: Mutex::default(), idle: Notify::new() }
     }
 
     /// Records that an alarm delays the result or reply for which this task's handler waits.
-    pub(crate) fn note_alarm(has_timed_out: bool) {
+    pub(crate) fn note_alarm_wait() {
         if let Some(outputs) = Self::current() {
-            outputs.note_rejection(true, has_timed_out);
+            outputs.note_rejection(true, false);
+        }
+    }
+
+    /// Records that the handler's wait for a result or reply has timed out during an alarm.
+    pub(crate) fn note_alarm_timeout() {
+        if let Some(outputs) = Self::current() {
+            outputs.note_rejection(true, true);
         }
     }
 
@@ -118,9 +128,12 @@ pub(crate) struct Output(Arc<Outputs>);
 
 impl Output {
     /// Marks the message as the output of the job. Returns `None` outside a handler.
-    pub(crate) fn begin(message: &mut NewMessage) -> Option<Self> {
+    pub(crate) fn begin(sender: &Options, message: &mut NewMessage) -> Option<Self> {
         let outputs = Outputs::current()?;
-        message.job_queue.clone_from(&outputs.queue);
+        // Elsewhere, the same name belongs to an unrelated queue.
+        if sender.shares_queues_with(&outputs.worker) {
+            message.job_queue.clone_from(&outputs.queue);
+        }
         let mut state = outputs.lock();
         state.pending += 1;
         if state.pending == 1 {

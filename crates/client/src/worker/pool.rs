@@ -385,7 +385,8 @@ impl Drop for Pool {
 
 /// Runs a handler with its timeout, in the trace context of its message.
 async fn run<A>(handler: impl Handler<A>, job: Job, time_max: Duration) -> Result<(), JobError> {
-    let outputs = Arc::new(Outputs::new(job.origin.queue.clone()));
+    let outputs =
+        Arc::new(Outputs::new(job.origin.queue.clone(), job.origin.client.shared_options()));
     let work = pin!(Arc::clone(&outputs).scope(async {
         handler.handle(job.clone()).await.map_err(|JobError(failure)| match failure {
             Failure::Retry(reason) if outputs.was_interrupted() => {

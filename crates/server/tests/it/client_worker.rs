@@ -422,6 +422,25 @@ fn output_does_not_wait_behind_a_producer_that_waits_for_its_job() {
 }
 
 #[test]
+fn output_keeps_the_limit_of_a_queue_with_the_same_name_on_another_broker() {
+    let other = start();
+    with_client(async |client| {
+        let remote = other.connect().await.unwrap();
+        remote.command("DECLARE queue:jobs max_length:1 overflow:reject").await.unwrap();
+        let jobs = client.declare_queue("jobs", QueueSettings::new()).await.unwrap();
+        remote.publish(&jobs, "first").await.unwrap();
+        client.publish(&jobs, "job").await.unwrap();
+        let ((done, mut outcomes), to) = (mpsc::channel(1), jobs.clone());
+        tokio::spawn(client.worker(&jobs).run(async move |_: Job| {
+            let is_rejected = remote.publish(&to, "copy").await.is_err();
+            done.send(is_rejected).await.unwrap();
+            Ok(())
+        }));
+        assert!(outcomes.recv().await.unwrap());
+    });
+}
+
+#[test]
 fn a_shared_publisher_fails_only_the_job_of_the_failed_message() {
     with_client(async |client| {
         let jobs =
