@@ -62,7 +62,7 @@ impl UserRecord {
         self.revoked = revoked[revoked.len() - count..].into();
         let lacking = self.revoked_roles.iter().filter(|it| !self.roles.contains(it));
         self.revoked_roles = lacking.cloned().collect();
-        self.locked &= self.disabled;
+        self.disabled_by_admin &= self.disabled;
     }
 
     /// Remembers the access that `set_user` takes away. A file may undo its own changes, so imports
@@ -72,16 +72,17 @@ impl UserRecord {
         let all = old.revoked_roles.iter().chain(&old.roles);
         let lost: Vec<_> = all.filter(|it| !held.contains(it)).cloned().collect();
         self.revoked_roles = lost[lost.len().saturating_sub(REVOKED_MAX)..].into();
-        self.locked |= self.disabled && !old.disabled;
+        self.disabled_by_admin |= self.disabled && !old.disabled;
     }
 
     /// Omits the roles that were revoked. Returns false if there are none.
     pub(crate) fn omit_revoked_roles(&mut self, old: &Self) -> bool {
-        let count = self.roles.extract_if(.., |it| old.revoked_roles.contains(it)).count();
-        if count > 0 && self.roles.is_empty() {
-            self.roles.clone_from(&old.roles);
+        // An administrator can take any role, so its demotion restores no access.
+        let is_admin = |user: &Self| user.roles.iter().any(|it| it == "admin");
+        if is_admin(old) && !is_admin(self) {
+            return false;
         }
-        count > 0
+        self.roles.extract_if(.., |it| old.revoked_roles.contains(it)).count() > 0
     }
 
     /// Takes back the changes from `old` that would undo a rotation or a revocation. Returns the
@@ -89,7 +90,7 @@ impl UserRecord {
     pub(crate) fn keep_rotations(&mut self, user: &str, old: &Self) -> Vec<String> {
         let is_revoked = |hash: &str| old.revoked.contains(&fingerprint(user, hash));
         let mut kept = Vec::new();
-        if old.locked && !self.disabled {
+        if old.disabled_by_admin && !self.disabled {
             self.disabled = true;
             kept.push("state".to_owned());
         }

@@ -25,7 +25,7 @@ pub(crate) struct UserRecord {
     pub(crate) revoked_roles: Box<[String]>,
     /// Whether `set_user`, rather than an import, has disabled the user.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) locked: bool,
+    pub(crate) disabled_by_admin: bool,
     /// Distinguishes a new user from one whose tokens an earlier release has revoked.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) created_without_login: bool,

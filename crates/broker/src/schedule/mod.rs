@@ -74,8 +74,6 @@ pub struct ScheduleChange<'a> {
     pub ttl_ms: Option<u64>,
     /// The properties and payload of the message.
     pub message: Option<(&'a Properties<'a>, &'a [u8])>,
-    /// Makes the session's user the owner, even if the message and its destination are unchanged.
-    pub(crate) sets_owner: bool,
 }
 
 /// The settings and state of a schedule. More fields may be added in later releases.
@@ -209,11 +207,7 @@ impl Session {
         let there = self.schedule(name).map_err(about)?;
         let now_ms = self.shard.clock.wall_ms();
         let (mut definition, done_ms) = merge(there.as_ref(), change, now_ms)?;
-        if change.sets_owner
-            || change.to.is_some()
-            || change.message.is_some()
-            || change.ttl_ms.is_some()
-        {
+        if change.to.is_some() || change.message.is_some() || change.ttl_ms.is_some() {
             let client_id = self.outbox.client.id.to_string();
             definition.owner = self.as_owner()?.map(|user| Owner { user, client_id });
         }

@@ -1,4 +1,4 @@
-//! Format 14, which adds values to the fields of existing records.
+//! Format 14, which adds values and optional fields to existing records.
 //!
 //! Release 0.4.0 can decode these records, so a cluster that may have such a member writes them
 //! without raising its format. [`check_users`] rejects the values that are not safe to ignore.
@@ -22,7 +22,7 @@ pub(crate) fn is_extended(record: &Record<'_>) -> bool {
         Record::ScheduleSet { definition, .. } => definition.contains(r#","reached_ms":"#),
         Record::Defined(definition) => match &**definition {
             Definition::Accounts(_, entries) => users(entries).any(|(_, user)| {
-                features(&user).contains(&true) || user.tokens.iter().any(|it| it.name.is_empty())
+                Features::of(&user) != Features::default() || has_import_hints(&user)
             }),
             _ => false,
         },
@@ -36,11 +36,14 @@ pub(crate) fn check_users(shard: &Shard, entries: &[Account]) -> Result<(), Refu
     let Some(check) = shard.pushes.format_check.get() else { return Ok(()) };
     let Err(cause) = check(EXTENDED_FORMAT) else { return Ok(()) };
     for (name, user) in users(entries) {
-        let old = shard.authenticator().directory().user(name).map(|it| features(&it.record));
-        let what = match (old.unwrap_or_default(), features(&user)) {
-            ([false, _], [true, _]) => "a SHA-512 password hash",
-            ([_, false], [_, true]) => "a limit",
-            _ => continue,
+        let old = shard.authenticator().directory().user(name).map(|it| Features::of(&it.record));
+        let (old, new) = (old.unwrap_or_default(), Features::of(&user));
+        let what = if new.has_sha_512 && !old.has_sha_512 {
+            "a SHA-512 password hash"
+        } else if new.has_limits && !old.has_limits {
+            "a limit"
+        } else {
+            continue;
         };
         let text = format!("cannot store {what} for user \"{name}\": {cause}");
         return Err(Refused::new(Refusal::ClusterConflict, text));
@@ -48,12 +51,29 @@ pub(crate) fn check_users(shard: &Shard, entries: &[Account]) -> Result<(), Refu
     Ok(())
 }
 
-/// Returns whether a user has a SHA-512 hash from `RabbitMQ`, and whether it has limits.
-fn features(user: &UserRecord) -> [bool; 2] {
-    [
-        user.password_hash.as_deref().is_some_and(|it| it.starts_with(RABBITMQ_512)),
-        !TagsAndLimits::parse(user.tags.as_deref()).limits.is_empty(),
-    ]
+/// The properties of a user that a member cannot safely ignore.
+#[derive(Default, PartialEq, Eq)]
+struct Features {
+    has_sha_512: bool,
+    has_limits: bool,
+}
+
+impl Features {
+    fn of(user: &UserRecord) -> Self {
+        let hash = user.password_hash.as_deref();
+        Self {
+            has_sha_512: hash.is_some_and(|it| it.starts_with(RABBITMQ_512)),
+            has_limits: !TagsAndLimits::parse(user.tags.as_deref()).limits.is_empty(),
+        }
+    }
+}
+
+/// Returns true if a stored user has a value that only imports read.
+fn has_import_hints(user: &UserRecord) -> bool {
+    user.tokens.iter().any(|it| it.name.is_empty())
+        || !user.revoked_roles.is_empty()
+        || user.disabled_by_admin
+        || user.created_without_login
 }
 
 fn users(entries: &[Account]) -> impl Iterator<Item = (&str, UserRecord)> {

@@ -253,6 +253,11 @@ impl Endpoint {
         Ok(login)
     }
 
+    /// Returns true if `user` is certainly the user who logs in.
+    pub(crate) fn uses_password(&self) -> bool {
+        self.token.is_none() && self.user.is_some() && self.password.is_some()
+    }
+
     /// Returns the credentials. A token takes precedence over a user name and password.
     fn credentials(&self) -> anyhow::Result<Option<Login>> {
         if let Some(why) = &self.addr_error {

@@ -123,7 +123,7 @@ async fn run_topology(session: &mut Session, request: &Request) -> Result<Answer
             let is_bind = matches!(request, Request::Bind { .. });
             exchanges::set_binding(session, from, to, &input::rule(rule)?, is_bind).await?;
         }
-        Request::SetSchedule(new) => schedules::set(session, new, false).await?,
+        Request::SetSchedule(new) => schedules::set(session, new).await?,
         Request::RunSchedule { name } => session.run_schedule(name).await?,
         Request::DeleteSchedule { name } => schedules::delete(session, name).await?,
         Request::SetPolicy(new) => policies::set(session, new).await?,
@@ -194,18 +194,14 @@ async fn run_other(session: &mut Session, request: &Request) -> Result<Answer, R
             messages::fork(session, what, start, name).await.map(count)
         }
         Request::WithOwner { owner, request } => {
-            Box::pin(run_as(&mut users::session_of_owner(session, owner, request)?, request)).await
+            let mut owner = users::session_of_owner(session, owner, request)?;
+            let mut request = Request::clone(request);
+            if let Request::SetSchedule(new) = &mut request {
+                Box::pin(schedules::repeat_ttl(session, new)).await?;
+            }
+            run(&mut owner, &request).await
         }
         _ if users::serves(request) => Box::pin(users::run(session, request)).await,
         _ => Box::pin(pushes::run(session, request)).await,
-    }
-}
-
-/// Runs a request in the session of the owner that an administrator has chosen.
-async fn run_as(owner: &mut Session, request: &Request) -> Result<Answer, Refused> {
-    let Request::SetSchedule(new) = request else { return run(owner, request).await };
-    match schedules::set(owner, new, true).await {
-        Ok(()) => Ok(Answer::Done),
-        Err(refused) => Err(Quota::of(request).explain(owner, refused).await),
     }
 }

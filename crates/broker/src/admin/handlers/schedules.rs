@@ -4,13 +4,9 @@ use crate::admin::convert::input;
 use crate::error::Refused;
 use crate::schedule::{Missed, ScheduleChange};
 use crate::session::Session;
-use courant_wire::admin::NewSchedule;
+use courant_wire::admin::{Answer, Collection, List, NewSchedule, Request};
 
-pub(super) async fn set(
-    session: &mut Session,
-    new: &NewSchedule,
-    sets_owner: bool,
-) -> Result<(), Refused> {
+pub(super) async fn set(session: &mut Session, new: &NewSchedule) -> Result<(), Refused> {
     let missed = new.missed.as_deref().map(|word| {
         Missed::from_word(word)
             .ok_or_else(|| Refused::bad_option("missed must be once, all or skip"))
@@ -27,10 +23,26 @@ pub(super) async fn set(
         paused: new.paused,
         to,
         ttl_ms: new.ttl_ms,
-        sets_owner,
         message: properties.as_ref().zip(new.message.as_ref().map(|it| &it.payload[..])),
     };
     session.set_schedule(&new.name, &change).await
+}
+
+/// Makes a change set the owner, who changes only along with the message or its destination.
+pub(super) async fn repeat_ttl(
+    session: &mut Session,
+    new: &mut NewSchedule,
+) -> Result<(), Refused> {
+    let mut after = None;
+    while new.to.is_none() && new.ttl_ms.is_none() {
+        let list = Request::List(List { what: Collection::Schedules, after, ..List::default() });
+        let Answer::Schedules(page) = super::run(session, &list).await? else { break };
+        let old = page.items.iter().find(|it| it.name == new.name);
+        new.ttl_ms = old.map(|it| it.ttl_ms.unwrap_or(0));
+        let Some(next) = page.next else { break };
+        after = Some(next);
+    }
+    Ok(())
 }
 
 pub(super) async fn delete(session: &mut Session, name: &str) -> Result<(), Refused> {

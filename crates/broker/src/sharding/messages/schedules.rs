@@ -40,21 +40,18 @@ pub(crate) struct SentChange<'a> {
     ttl_ms: Option<u64>,
     /// The envelope and the payload.
     message: Option<ByteBuf>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    sets_owner: bool,
 }
 
 impl<'a> From<&ScheduleChange<'a>> for SentChange<'a> {
     fn from(change: &ScheduleChange<'a>) -> Self {
-        let ScheduleChange { cron, zone, missed, paused, to, ttl_ms, message, sets_owner } =
-            *change;
+        let ScheduleChange { cron, zone, missed, paused, to, ttl_ms, message } = *change;
         let message = message.map(|(properties, payload)| {
             let mut body = Vec::new();
             envelope::encode(&mut body, (b"", b""), b"", properties);
             body.extend_from_slice(payload);
             ByteBuf::from(body)
         });
-        Self { cron, zone, missed, paused, to, ttl_ms, message, sets_owner }
+        Self { cron, zone, missed, paused, to, ttl_ms, message }
     }
 }
 
@@ -62,14 +59,13 @@ crate::delivery::link::calls! {
     pub(crate) async fn set_schedule_at(session, name: &str, change: SentChange<'_>)
         -> Result<(), Refused>
     {
-        let SentChange { cron, zone, missed, paused, to, ttl_ms, message: body, sets_owner } =
-            change;
+        let SentChange { cron, zone, missed, paused, to, ttl_ms, message: body } = change;
         let envelope = body.as_ref().and_then(|it| envelope::decode(it));
         let mut headers = Vec::new();
         let encoded = envelope.map_or(&b""[..], |it| it.properties);
         let properties = envelope::decode_properties(encoded, &mut headers);
         let message = envelope.map(|it| (&properties, it.payload));
-        let change = ScheduleChange { cron, zone, missed, paused, to, ttl_ms, message, sets_owner };
+        let change = ScheduleChange { cron, zone, missed, paused, to, ttl_ms, message };
         session.set_schedule(name, &change).await
     }
 

@@ -7,6 +7,7 @@ use courant_wire::admin::{Collection, NewSchedule, Request};
 use courant_wire::envelope::Envelope;
 use courant_wire::text::{DestinationKind, Line};
 
+use crate::cli::cmd::access::owned::{schedules, ttl_for_transfer};
 use crate::cli::cmd::list::Pages;
 use crate::cli::cmd::print_done;
 use crate::cli::cmd::push::with_owner;
@@ -189,7 +190,11 @@ fn row(item: &Item) -> [String; 8] {
 impl Set {
     async fn run(self) -> anyhow::Result<()> {
         let session = Session::open(&self.common.endpoint, "courant schedule").await?;
-        let Self { cron, zone, missed, content_type, ttl: ttl_ms, .. } = self;
+        let Self { cron, zone, missed, content_type, ttl: mut ttl_ms, .. } = self;
+        if self.owner.is_some() && self.to.is_none() && ttl_ms.is_none() {
+            let all = schedules(&session).await?;
+            ttl_ms = all.iter().find(|it| it.name == self.name).map(ttl_for_transfer);
+        }
         let message = self.body.map(|it| Envelope {
             payload: it.into(),
             content_type,

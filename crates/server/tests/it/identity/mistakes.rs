@@ -162,13 +162,13 @@ fn removing_an_owner_lists_its_work_and_offers_another_owner() {
 fn a_schedule_can_change_only_its_owner() {
     let site = site("");
     add_user(site.addresses(), "ann", "member");
-    done(&site, "courant schedule set s --cron @yearly --to topic:news");
+    done(&site, "courant schedule set s --cron @yearly --to topic:news --ttl 7s");
     done(&site, "courant schedule set s --owner ann");
     prints(&site, "schedule ls --json", &[r#""owner":"ann""#]);
     let request =
         json!({"op": "with_owner", "owner": ROOT, "request": {"op": "set_schedule", "name": "s"}});
     call(site.addresses(), &format!("POST /v1/admin {request}")).is(200);
-    prints(&site, "schedule ls --json", &[r#""owner":"root""#]);
+    prints(&site, "schedule ls --json", &[r#""owner":"root""#, "7000"]);
 }
 
 #[test]
@@ -248,7 +248,7 @@ fn a_file_undoes_its_own_changes_of_roles_and_state_but_not_those_of_a_command()
     site.kill();
     for _ in 0..2 {
         prints(&site, "user import users", &["--replace-roles", "stay disabled"]);
-        check(&site, &["monitor"], true);
+        check(&site, &[], true);
     }
     for flags in ["--replace-roles --replace-credentials", ""] {
         let output = done(&site, &format!("courant user import users {flags} 2>&1"));
@@ -353,4 +353,36 @@ fn an_import_keeps_the_limits_that_it_does_not_name() {
     done(&site, import);
     let limits = json!({"max-connections": 1, "max-channels": 2});
     assert_eq!(call(at, "GET /api/users/ann").is(200)["limits"], limits);
+}
+
+#[track_caller]
+fn has_roles(site: &Site, user: &str, roles: &[&str]) {
+    let user = call(site.addresses(), &format!("GET /v1/users/{user}")).is(200);
+    assert_eq!(user["roles"], json!(roles));
+}
+
+#[test]
+fn a_file_demotes_a_user_that_a_command_has_promoted() {
+    let site = site("");
+    write(&site, "users", r#"{"name":"d","roles":["monitor"]}"#);
+    done(&site, "courant user import users; courant user set d --role admin");
+    for _ in 0..2 {
+        done(&site, "courant user import users");
+        has_roles(&site, "d", &["monitor"]);
+    }
+}
+
+#[test]
+fn posted_definitions_record_no_revocation() {
+    let site = site("");
+    write(&site, "users", r#"{"name":"ann","roles":["monitor"]}"#);
+    done(&site, "courant user import users");
+    let plaintext = json!({"name": "ann", "tags": "", "password": "new"});
+    for user in [definitions("")["users"][0].clone(), plaintext] {
+        warning(&site, "POST", "/api/definitions", &json!({"users": [user]}).to_string());
+        has_roles(&site, "ann", &[]);
+        done(&site, "courant user import users");
+        has_roles(&site, "ann", &["monitor"]);
+    }
+    assert_eq!(Login::password("ann", "new").outcome(site.addresses()), "ok");
 }

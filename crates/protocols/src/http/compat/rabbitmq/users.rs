@@ -138,9 +138,9 @@ pub(super) async fn import(
 ) -> Result<model::MergedUser, Problem> {
     let new = definition(caller, name, fields).await?;
     let mut hashed = new.clone();
-    hashed.password.take_if(|it| !it.0.is_empty());
+    let password = hashed.password.take_if(|it| !it.0.is_empty());
     let preview = Request::MergeUsers {
-        users: vec![hashed],
+        users: vec![hashed.clone()],
         replace_credentials: true,
         replace_roles: true,
         dry_run: true,
@@ -149,7 +149,19 @@ pub(super) async fn import(
         Ok(model::Answer::Merged { mut users }) => users.pop(),
         _ => None,
     };
-    ask(caller, Request::SetUser(new.into())).await.map(|_| effect.unwrap_or_default())
+    let effect = effect.unwrap_or_default();
+    // Only `set_user` takes a plaintext password. It must not remove roles, because it would record
+    // that as an administrator's revocation.
+    if effect.created {
+        return ask(caller, Request::SetUser(new.into())).await.map(|_| effect);
+    }
+    if password.is_some() {
+        let mut login = NewUser::new(name);
+        (login.password, login.password_hash) = (password, new.password_hash);
+        ask(caller, Request::SetUser(login.into())).await?;
+    }
+    let request = Request::ImportUsers { roles: Vec::new(), users: vec![hashed], dry_run: false };
+    ask(caller, request).await.map(|_| effect)
 }
 
 /// Converts the fields of a user. Without a password or tags, the old ones stay.

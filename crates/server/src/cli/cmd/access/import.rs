@@ -121,9 +121,8 @@ pub(in crate::cli::cmd) struct RoleConflict {
     pub(in crate::cli::cmd) advice: &'static str,
 }
 
-/// Stores the users and roles of a generated configuration. Returns the rest of it. It keeps the
-/// existing administrators, one of whom may be running the import. `plaintext` names the users
-/// whose hashes have a new salt on every run.
+/// Stores the users and roles of a generated configuration. Returns the rest of it. `plaintext`
+/// names the users whose hashes have a new salt on every run.
 pub(in crate::cli::cmd) async fn configuration(
     endpoint: &Endpoint,
     text: &str,
@@ -140,12 +139,7 @@ pub(in crate::cli::cmd) async fn configuration(
     let (roles, mut users): (Vec<Role>, Vec<NewUser>) = (roles.try_into()?, users.try_into()?);
     let existing = super::user::all(endpoint).await?;
     let existing: HashMap<_, _> = existing.iter().map(|it| (it.name.as_str(), it)).collect();
-    let is_admin = |it: &&User| {
-        endpoint.user.as_ref() == Some(&it.name) || it.roles.iter().any(|role| role == "admin")
-    };
-    for admin in users.extract_if(.., |it| existing.get(&*it.name).is_some_and(is_admin)) {
-        warn(&format!("user {:?} is already an administrator, and keeps its login", admin.name));
-    }
+    omit_administrators(&mut users, &existing, endpoint, replace);
     if !replace.credentials {
         let is_known = |name: &str| plaintext.contains(name) && existing.contains_key(name);
         users.iter_mut().filter(|it| is_known(&it.name)).for_each(keep_login);
@@ -187,6 +181,30 @@ pub(in crate::cli::cmd) async fn configuration(
         writeln!(std::io::stderr(), "stored {users} ({replaced} replaced) and {roles}")
     };
     Ok(toml::to_string(&rest)?)
+}
+
+/// Omits the existing administrators. With both flags, it omits only the configured ones and those
+/// who may be running the import.
+fn omit_administrators(
+    users: &mut Vec<NewUser>,
+    existing: &HashMap<&str, &User>,
+    endpoint: &Endpoint,
+    replace: &Replace,
+) {
+    let is_forced = replace.roles && replace.credentials && endpoint.uses_password();
+    let is_kept = |it: &&User| {
+        let is_protected = !is_forced || it.source != "stored";
+        endpoint.user.as_ref() == Some(&it.name)
+            || is_protected && it.roles.iter().any(|role| role == "admin")
+    };
+    for admin in users.extract_if(.., |it| existing.get(&*it.name).is_some_and(is_kept)) {
+        warn(&format!(
+            "user {:?} is already an administrator, and keeps its login and roles. To replace a \
+             stored administrator, log in with another one's password, and add --replace-roles \
+             --replace-credentials",
+            admin.name
+        ));
+    }
 }
 
 /// Returns the existing users that would gain a role or a tag, and those that only lose roles.
@@ -303,7 +321,7 @@ fn report(merged: &[MergedUser], dry_run: bool) {
     }
     for (property, names) in by(|it| &it.kept) {
         let (effect, flag) = match property {
-            "roles" => ("removed roles stay removed", "roles"),
+            "roles" => ("removed roles stay removed, even if none is left", "roles"),
             "state" => ("they stay disabled", "credentials"),
             _ => ("the file's credentials may not work, and added ones stay valid", "credentials"),
         };

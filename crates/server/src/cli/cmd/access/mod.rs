@@ -1,7 +1,7 @@
 //! The commands for users, tokens and roles, and what they share.
 
 pub(super) mod import;
-mod owned;
+pub(super) mod owned;
 mod password;
 pub(super) mod role;
 pub(super) mod token;

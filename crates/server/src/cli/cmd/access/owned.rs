@@ -168,9 +168,9 @@ async fn find(endpoint: &Endpoint, user: &str) -> anyhow::Result<Vec<Owned>> {
                 all.push(Owned { noun, name, namespace: namespace.name.clone(), transfer });
             }
         };
-        for Schedule { name, owner, ttl_ms, .. } in schedules(&session).await? {
-            // A node with 0.4.0 changes the owner only along with a part of the message.
-            let ttl_ms = ttl_ms.or(Some(0));
+        for schedule in schedules(&session).await? {
+            let ttl_ms = Some(ttl_for_transfer(&schedule));
+            let Schedule { name, owner, .. } = schedule;
             let new = NewSchedule { name: name.clone(), ttl_ms, ..NewSchedule::default() };
             add("schedule", owner, name, Request::SetSchedule(new.into()));
         }
@@ -182,8 +182,14 @@ async fn find(endpoint: &Endpoint, user: &str) -> anyhow::Result<Vec<Owned>> {
     Ok(all)
 }
 
+/// Returns the time to live that a transfer repeats, because 0.4.0 changes the owner only along
+/// with the message or its destination.
+pub(in crate::cli::cmd) fn ttl_for_transfer(schedule: &Schedule) -> u64 {
+    schedule.ttl_ms.unwrap_or(0)
+}
+
 /// Returns the schedules of a session's namespace.
-async fn schedules(session: &Session) -> anyhow::Result<Vec<Schedule>> {
+pub(in crate::cli::cmd) async fn schedules(session: &Session) -> anyhow::Result<Vec<Schedule>> {
     let page = |answer| expect_answer!(Schedules, answer);
     session.all(|after| list(Collection::Schedules, after), page).await
 }
