@@ -37,6 +37,8 @@ const JOB_QUEUES_MAX: usize = 64;
 pub enum Confirms {
     /// It has asked for a confirm.
     Awaited,
+    /// It may not be a worker at all, so a queue that rejects messages must not block it.
+    Unknown,
     /// It acks whatever happens to the publish.
     Ignored,
 }
@@ -115,6 +117,7 @@ impl Session {
             Some(_) if self.outbox.has_waiting_ack() => Stake::UnguardedJob,
             Some(_) if !holds_job() => Stake::Nothing,
             Some(Confirms::Awaited) => Stake::Job,
+            Some(Confirms::Unknown) => Stake::PossibleJob,
             Some(Confirms::Ignored) => Stake::UnguardedJob,
         }
     }
@@ -231,8 +234,10 @@ impl Session {
         let output = Output {
             session: self.acts_for.unwrap_or(self.id),
             sizes,
-            must_not_fail: stake == Stake::UnguardedJob,
-            has_other_recipient: has_other_recipient && rule.tolerates(Refusal::QueueFull),
+            must_not_fail: stake >= Stake::PossibleJob,
+            // An abandoned queue must not stop the flow to the other recipients.
+            may_be_dropped: stake == Stake::PossibleJob
+                || has_other_recipient && rule.tolerates(Refusal::QueueFull),
             wait_stage: self.wait_stage(stake, transaction),
         };
         let position = |id| partial.full.binary_search_by_key(&id, |(id, _)| *id).ok();
@@ -241,9 +246,12 @@ impl Session {
             transaction,
             Transaction::Pending(With::Settles(acks) | With::DryRun(acks)) if !acks.is_empty()
         );
-        let mut overdrawn = Vec::new();
+        let (mut overdrawn, now_ms) = (Vec::new(), self.shard.clock.now_ms());
         for id in needed.queues().filter(|id| is_full(*id)) {
-            if sources.iter().any(|source| engine.overdraws_for(id, *source, sizes)) {
+            for source in &sources {
+                engine.note_full_target(id, *source, now_ms);
+            }
+            if sources.iter().any(|source| engine.overdraws_for(id, *source, sizes, now_ms)) {
                 overdrawn.push(id);
                 continue;
             }
@@ -260,7 +268,7 @@ impl Session {
                     if stake == Stake::UnguardedJob {
                         let name = engine.queue_name(id).map_or("", |(_, name)| name.as_str());
                         self.return_jobs(Refusal::QueueFull, name);
-                        engine.snooze_jobs(output.session, id, self.shard.clock.now_ms(), effects);
+                        engine.snooze_jobs(output.session, id, now_ms, effects);
                     }
                     return Err(NoRoom::Refused(Refusal::QueueFull));
                 }
@@ -277,7 +285,7 @@ impl Session {
         let (hold, now_ms) = (self.hold.as_ref(), self.shard.clock.now_ms());
         if transaction.is_pending() {
             WaitStage::Transaction
-        } else if stake == Stake::Job && hold.is_none_or(|it| it.is_early(now_ms)) {
+        } else if stake < Stake::UnguardedJob && hold.is_none_or(|it| it.is_early(now_ms)) {
             // This paces a producer that shares its connection with a worker.
             WaitStage::Early
         } else if hold.is_some_and(|it| it.is_over(now_ms)) {

@@ -86,8 +86,15 @@ impl Engine {
     /// A subscription whose messages do not become suspects fails its oldest one. For a worker,
     /// even a single message becomes a suspect first.
     pub fn lose(&mut self, session: SessionId, effects: &mut Effects) {
+        let connection = self.volatile.sessions.get(self.connection_of(session).0);
+        let was_blocked = connection.is_some_and(|it| self.volatile.now_ms < it.keeps_leases_until_ms);
         let Some(who) = self.volatile.sessions.get_mut(session.0) else { return };
         who.is_stalled = true;
+        if was_blocked {
+            // The client gave up while the broker made its output wait.
+            who.counts_returns = false;
+            return;
+        }
         if self.volatile.unresponsive.contains(&session.0) {
             // The timeout has already cost an attempt.
             return;

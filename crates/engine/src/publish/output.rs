@@ -18,6 +18,8 @@ use std::collections::BTreeSet;
 
 /// The delay of jobs whose output has used up the overdraft of their own queue.
 const EXHAUSTED_DELAY_MS: u64 = 5_000;
+/// How long the jobs of a queue count as waiting for a queue that one of them has found full.
+const FULL_TARGET_MS: u64 = 60_000;
 
 /// A job's output that has found a queue full.
 #[derive(Debug, Clone, Copy)]
@@ -28,8 +30,8 @@ pub struct Output {
     pub sizes: (u32, u32),
     /// Whether a native queue takes the message even if it rejects others.
     pub must_not_fail: bool,
-    /// Whether it would still reach other recipients if this queue rejected it.
-    pub has_other_recipient: bool,
+    /// Whether such a queue rejects it after all once the overdraft is used up. Otherwise it waits.
+    pub may_be_dropped: bool,
     /// How long it has waited.
     pub wait_stage: WaitStage,
 }
@@ -114,21 +116,34 @@ impl Engine {
         topic.into_iter().chain([queue]).any(|name| who.may(Operation::Consume, name))
     }
 
-    /// Returns true if the full queue `id` takes the output of a job from `source` beyond its
-    /// limits. It does if it is that queue, or if its own jobs wait for capacity there.
-    pub fn overdraws_for(&mut self, id: QueueId, source: QueueId, sizes: (u32, u32)) -> bool {
+    /// Notes that the output of a job from `source` has found the queue `id` full.
+    pub fn note_full_target(&mut self, id: QueueId, source: QueueId, now_ms: u64) {
         let (queues, all) = (&self.queues, &mut self.volatile.output_targets);
         if !all.contains_key(&source) && all.len().is_power_of_two() {
             all.retain(|it, _| queues.get(*it).is_some());
         }
         let targets = all.entry(source).or_default();
-        if targets.insert(id) && targets.len().is_power_of_two() {
-            targets.retain(|it| queues.get(*it).is_some());
+        if targets.insert(id, now_ms + FULL_TARGET_MS).is_none() && targets.len().is_power_of_two()
+        {
+            targets.retain(|_, until_ms| now_ms < *until_ms);
         }
+    }
+
+    /// Returns true if the full queue `id` takes the output of a job from `source` beyond its
+    /// limits. It does if it is that queue, or if its own jobs wait for capacity there.
+    pub fn overdraws_for(
+        &self,
+        id: QueueId,
+        source: QueueId,
+        sizes: (u32, u32),
+        now_ms: u64,
+    ) -> bool {
+        let (queues, all) = (&self.queues, &self.volatile.output_targets);
         let is_full = |id| queues.get(id).is_some_and(|it| it.is_full(sizes.0));
         let (mut reached, mut next) = (BTreeSet::from([id]), vec![id]);
         while let Some(queue) = next.pop() {
-            let targets = all.get(&queue).into_iter().flatten().copied();
+            let targets = all.get(&queue).into_iter().flatten();
+            let targets = targets.filter(|(_, until_ms)| now_ms < **until_ms).map(|(it, _)| *it);
             next.extend(targets.filter(|it| is_full(*it) && reached.insert(*it)));
         }
         reached.contains(&source) && self.has_overdraft(id, sizes)
@@ -153,11 +168,19 @@ impl Engine {
         }
         let size = if settings.counts_bodies() { body } else { size };
         let fits = self.has_overdraft(id, output.sizes);
-        // An abandoned queue or a slow device must not stop the flow to the other recipients.
-        if !blocks
-            && output.has_other_recipient
-            && (!fits || self.role_of(queue) == QueueRole::MqttSession)
-        {
+        // A slow listener or device must not stop the workers.
+        let is_dropped = match self.role_of(queue) {
+            QueueRole::MqttSession => output.may_be_dropped || !fits,
+            QueueRole::Subscription => !fits,
+            QueueRole::Ordinary
+            | QueueRole::DeadLetters
+            | QueueRole::Results
+            | QueueRole::Subscriber { .. }
+            | QueueRole::MqttState
+            | QueueRole::Delayed
+            | QueueRole::Records => output.may_be_dropped && !fits,
+        };
+        if is_dropped && !blocks {
             return OutputCapacity::Overflows;
         }
         let is_own = wait_stage != WaitStage::Early && self.awaits_acks_of(id, session);

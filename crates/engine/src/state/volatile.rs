@@ -54,8 +54,8 @@ pub(crate) struct VolatileState {
     pub(crate) held: Vec<(QueueId, u32, u64)>,
     /// For each full queue, the size of the smallest output that waits, and the waiting sessions.
     pub(crate) waiting_outputs: BTreeMap<QueueId, (u32, BTreeSet<SessionId>)>,
-    /// For each queue, the queues that the output of its jobs has found full.
-    pub(crate) output_targets: BTreeMap<QueueId, BTreeSet<QueueId>>,
+    /// For each queue, the queues that its jobs have found full, and until when that counts.
+    pub(crate) output_targets: BTreeMap<QueueId, BTreeMap<QueueId, u64>>,
     /// Dead letters of before the opening that are still in their queues; the oldest last.
     pub(crate) unmoved: Vec<(QueueId, u64)>,
     /// Queues that go because nobody uses them any more, and why: their subscribers are told.

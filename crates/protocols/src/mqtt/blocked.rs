@@ -78,6 +78,10 @@ impl Backpressured for Handler {
         }
     }
 
+    fn has_will(&self) -> bool {
+        self.will.is_some()
+    }
+
     fn is_awaited(&mut self, mut carry: &[u8], _: bool) -> bool {
         while let Read::Packet(packet) = self.read(carry) {
             if packet.kind == PacketKind::Disconnect {

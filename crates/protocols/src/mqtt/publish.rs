@@ -131,7 +131,7 @@ impl Handler {
     fn set_guarantee(&mut self, is_acked: bool) {
         // MQTT libraries ack a job when its handler returns, whatever the `QoS` of its output. A
         // plain subscriber must not be blocked by a queue that rejects its telemetry.
-        let confirms = if self.is_worker() { Confirms::Ignored } else { Confirms::Awaited };
+        let confirms = if self.is_worker() { Confirms::Ignored } else { Confirms::Unknown };
         self.session.set_confirms(confirms);
         self.session.publish_mode_mut().partial_delivery = match (is_acked, self.agreed.version) {
             (false, _) => PartialDelivery::IfTooLargeOrFull,

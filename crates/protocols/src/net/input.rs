@@ -14,8 +14,8 @@ pub(crate) struct Input<'a> {
     /// The bytes that were carried over from earlier reads.
     pub(super) carry: &'a mut Vec<u8>,
     pub(super) counted: &'a mut CountedConnection,
-    /// The number of batches of acks before each of the last two reads.
-    acks_before: [u64; 2],
+    /// The number of batches of acks before the last read.
+    acks_before: u64,
     /// The size of the commands at the start of the carry that wait for their turn.
     postponed: usize,
     /// The end of the last [`Turn::Ack`] among them that has kept its place, or 0.
@@ -37,7 +37,7 @@ impl<'a> Input<'a> {
             reader,
             carry,
             counted,
-            acks_before: [0; 2],
+            acks_before: 0,
             postponed: 0,
             acks_end: 0,
             arriving: None,
@@ -58,7 +58,7 @@ impl<'a> Input<'a> {
 
     /// Reads once and runs the commands. Returns `None` at the end of the stream.
     pub(super) async fn read_and_take(&mut self, protocol: &mut impl Protocol) -> Option<Stop> {
-        self.acks_before = [self.acks_before[1], protocol.session().outbox().ack_batches()];
+        self.acks_before = protocol.session().outbox().ack_batches();
         let Self { reader, carry, .. } = self;
         // A command that starts now could be cut off.
         let mut take = |input: &[u8]| {
@@ -102,9 +102,15 @@ impl<'a> Input<'a> {
     }
 
     /// Returns true if the blocked publishes may be all that is left of a job, because the client
-    /// has acked just before them, and not after them.
-    pub(super) fn follows_ack(&self, protocol: &mut impl Protocol) -> bool {
-        !self.has_waiting_ack() && protocol.session().outbox().ack_batches() != self.acks_before[0]
+    /// acks before it publishes.
+    pub(super) fn follows_ack(&self, protocol: &mut impl Backpressured) -> bool {
+        let batches = protocol.session().outbox().ack_batches();
+        if batches == 0 || self.has_waiting_ack() {
+            return false;
+        }
+        // An older ack proves too little to delay the return of a job, or a will.
+        batches != self.acks_before
+            || !protocol.has_will() && protocol.blocked().is_some_and(|(it, _)| !it.holds_job())
     }
 
     /// Removes the first command from the carry.

@@ -142,6 +142,11 @@ pub(crate) trait Backpressured: Protocol {
     /// each.
     fn note_postponed(&mut self, _command: &[u8], _turn: Turn) {}
 
+    /// Returns true if the loss of the client publishes a message.
+    fn has_will(&self) -> bool {
+        false
+    }
+
     /// Returns true if the end of the stream means that the client is lost, and other clients wait
     /// for that. `is_reset` is false if the client may have closed only its own side.
     fn is_awaited(&mut self, carry: &[u8], is_reset: bool) -> bool;

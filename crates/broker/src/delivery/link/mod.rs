@@ -62,8 +62,10 @@ pub(crate) enum Stake {
     Nothing = 0,
     /// It may be the output of a job. The client sees an error before it acks that job.
     Job = 1,
+    /// Like `UnguardedJob`, from a subscriber that may only be sending unrelated messages.
+    PossibleJob = 2,
     /// It may be the output of a job that the client acks without waiting for a confirm.
-    UnguardedJob = 2,
+    UnguardedJob = 3,
 }
 
 impl Stake {
@@ -71,6 +73,7 @@ impl Stake {
         match number {
             0 => Self::Nothing,
             1 => Self::Job,
+            2 => Self::PossibleJob,
             _ => Self::UnguardedJob,
         }
     }

@@ -82,11 +82,28 @@ fn a_result_that_follows_its_ack_outlives_the_worker() {
             let mut worker = protocol.connect(site.addresses(), &queue).unwrap();
             worker.take().unwrap();
             worker.ack().unwrap();
-            worker.publish("results", &queue).unwrap();
+            sleep(GRACE);
+            worker.publish("results", &"x".repeat(100_000)).unwrap();
             sleep(GRACE);
         }
         sleep(EVICTION);
         admin.line("DECLARE queue:results change:yes max_length:10").unwrap();
         await_length(&mut admin, "results", 6);
     }
+}
+
+#[test]
+fn the_ack_of_its_previous_job_does_not_delay_the_job_of_a_lost_worker() {
+    let site = Site::start("");
+    let mut admin = site.text(ADMIN);
+    declare(&mut admin, "results", "max_length:2 overflow:block");
+    declare(&mut admin, "jobs", "");
+    admin.publish("queue:jobs", b"second").unwrap();
+    let mut worker = Protocol::Amqp.connect(site.addresses(), "jobs").unwrap();
+    worker.forward("results").unwrap();
+    worker.take().unwrap();
+    worker.publish("results", "blocked").unwrap();
+    drop(worker);
+    admin.line("SUB queue:jobs").unwrap();
+    assert_eq!(admin.message_within(PROMPTLY).unwrap().body, b"second");
 }

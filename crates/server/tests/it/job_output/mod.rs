@@ -125,6 +125,10 @@ fn the_job_of_a_worker_that_dies_with_a_blocked_result_is_redelivered() {
         let mut admin = at.text(ADMIN).unwrap();
         let jobs = declare_jobs(&mut admin);
         declare(&mut admin, "results", "max_length:1 overflow:block");
+        for queue in &jobs {
+            // A client that gives up on a blocked connection has not crashed.
+            admin.line(&format!("DECLARE queue:{queue} change:yes max_attempts:1")).unwrap();
+        }
         drop(forward_jobs(at));
         for queue in jobs {
             admin.line(&format!("SUB queue:{queue}")).unwrap();
@@ -253,6 +257,36 @@ fn a_retained_result_is_the_output_of_its_job() {
         await_length(&mut admin, "results", 2);
         await_length(&mut admin, "jobs", 0);
     }
+}
+
+#[test]
+fn a_queue_that_rejects_publishes_takes_the_result_of_a_plain_mqtt_subscriber() {
+    for site in [Site::start(""), Site::at_follower("")] {
+        let (mut admin, mut worker) = (site.text(ADMIN), site.mqtt(ADMIN, "worker", 60));
+        declare(&mut admin, "results", "max_length:1");
+        worker.subscribe("jobs", 1).unwrap();
+        admin.publish("exchange:amq.topic key:jobs", b"job").unwrap();
+        worker.message().unwrap();
+        for qos in [0, 1] {
+            worker.publish(("$queue/results", "result"), qos, qos.into()).unwrap();
+        }
+        await_length(&mut admin, "results", 3);
+    }
+}
+
+#[test]
+fn a_slow_listener_does_not_stop_a_worker() {
+    let broker = Broker::start();
+    let (mut admin, mut listener) = (broker.client(), broker.client());
+    broker.done("policy set all .* max-length=5 --operator");
+    declare(&mut admin, "jobs", "");
+    listener.lines("DECLARE topic:events\nSUB topic:events credit:1").unwrap();
+    let mut worker = Client::connect_quiet(broker.address()).unwrap();
+    worker.line("SUB queue:jobs req:1").unwrap();
+    let handle = worker.message().unwrap().handle.unwrap();
+    worker.send("PUB topic:events 1\nx\n".repeat(10_010).as_bytes()).unwrap();
+    worker.send(format!("ACK msg_id:{handle}\n").as_bytes()).unwrap();
+    await_length(&mut admin, "jobs", 0);
 }
 
 #[test]
