@@ -18,6 +18,7 @@ use crate::delivery::link::{Link, Stake};
 use crate::error::Refused;
 use crate::session::Session;
 use crate::session::links::Share;
+use crate::session::publish::Outgoing;
 use crate::session::publish_mode::PartialDelivery;
 use crate::session::route_cache::CachedRoute;
 use crate::session::transaction::{Transaction, With};
@@ -31,6 +32,8 @@ use std::sync::{Arc, Weak};
 const KEEP_LEASES_MS: u64 = 2_000;
 /// The most queues whose jobs count as waiting for one batch.
 const JOB_QUEUES_MAX: usize = 64;
+/// The largest batch that counts as control messages.
+const CONTROL_BYTES_MAX: usize = 64 * 1024;
 
 /// Whether a client learns the outcome of a publish before it acks the job.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -192,6 +195,21 @@ impl Session {
     #[cold]
     pub(super) fn passes_alarms(&self, engine: &Engine, transaction: &Transaction) -> bool {
         self.shard.alarms.has_margin() && self.stake(engine, transaction) != Stake::Nothing
+    }
+
+    /// Returns true if a batch passes the memory alarm because it only coordinates workers. Celery
+    /// sends such messages before it consumes, and so could otherwise not end the alarm.
+    pub(super) fn passes_as_control(&mut self, engine: &Engine, batch: &[Outgoing<'_>]) -> bool {
+        self.shard.alarms.has_margin()
+            && self.outbox.client().door == "amqp"
+            && batch.iter().map(|it| it.payload.len()).sum::<usize>() <= CONTROL_BYTES_MAX
+            && batch.iter().all(|message| {
+                self.refresh(engine, message.to);
+                let known = self.known.get(message.to.0 as usize).filter(|it| it.live.is_empty());
+                let route =
+                    known.and_then(|it| it.resolve(engine, self.id, Some(message.properties)).ok());
+                route.is_some_and(|it| it.queues().all(|id| engine.is_control_queue(id)))
+            })
     }
 
     /// Fails if a transient queue has reached its share of memory. The shares depend on each other,

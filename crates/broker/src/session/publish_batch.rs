@@ -82,7 +82,8 @@ impl Session {
     ) -> Option<Result<(), Backpressure>> {
         let shard = Arc::clone(&self.shard);
         let engine = &mut shard.lock().engine;
-        if self.passes_alarms(engine, &buffers.transaction) {
+        if self.passes_alarms(engine, &buffers.transaction) || self.passes_as_control(engine, batch)
+        {
             return None;
         }
         if self.guard_rejected(engine, refusal, &buffers.transaction) {

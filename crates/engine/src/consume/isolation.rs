@@ -87,7 +87,8 @@ impl Engine {
     /// even a single message becomes a suspect first.
     pub fn lose(&mut self, session: SessionId, effects: &mut Effects) {
         let connection = self.volatile.sessions.get(self.connection_of(session).0);
-        let was_blocked = connection.is_some_and(|it| self.volatile.now_ms < it.keeps_leases_until_ms);
+        let was_blocked =
+            connection.is_some_and(|it| self.volatile.now_ms < it.keeps_leases_until_ms);
         let Some(who) = self.volatile.sessions.get_mut(session.0) else { return };
         who.is_stalled = true;
         if was_blocked {

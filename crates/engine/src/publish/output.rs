@@ -3,9 +3,9 @@
 //! The acks of those deliveries wait until the message is stored. The message exceeds the limits of
 //! a queue that waits for these acks, or that would reject it. That is the queue's *overdraft*.
 
-use crate::Effects;
 use crate::access::Operation;
 use crate::delivery::{Handle, Verdict};
+use crate::effect::Effects;
 use crate::engine::Engine;
 use crate::id::SessionId;
 use crate::internal::role::QueueRole;
@@ -20,6 +20,8 @@ use std::collections::BTreeSet;
 const EXHAUSTED_DELAY_MS: u64 = 5_000;
 /// How long the jobs of a queue count as waiting for a queue that one of them has found full.
 const FULL_TARGET_MS: u64 = 60_000;
+/// The number of messages from which a control queue has a backlog.
+const CONTROL_BACKLOG_MAX: u64 = 100;
 
 /// A job's output that has found a queue full.
 #[derive(Debug, Clone, Copy)]
@@ -147,6 +149,17 @@ impl Engine {
             next.extend(targets.filter(|it| is_full(*it) && reached.insert(*it)));
         }
         reached.contains(&source) && self.has_overdraft(id, sizes)
+    }
+
+    /// Returns true for an AMQP queue that ends with its client and has no backlog. Frameworks use
+    /// such queues to coordinate their workers.
+    pub fn is_control_queue(&self, id: QueueId) -> bool {
+        self.queues.get(id).is_some_and(|queue| {
+            let settings = &queue.policies;
+            settings.follows_rabbitmq()
+                && (settings.auto_delete || settings.exclusive)
+                && queue.limited_load().0 + queue.leased < CONTROL_BACKLOG_MAX
+        })
     }
 
     fn has_overdraft(&self, id: QueueId, (size, body): (u32, u32)) -> bool {

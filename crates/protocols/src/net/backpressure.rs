@@ -91,6 +91,18 @@ impl Stall {
         }
     }
 
+    /// Returns false if the keepalive rule would drop publishes that have to outlive their client.
+    fn checks_keepalive(
+        &self,
+        protocol: &mut impl Backpressured,
+        input: &Input<'_>,
+        waits_for_shards: bool,
+    ) -> bool {
+        self.ended_at.is_none()
+            || (waits_for_shards || !input.follows_ack(protocol))
+                && protocol.is_awaited(input.carry, self.is_reset)
+    }
+
     /// Returns the reason if the connection has to give up its blocked publishes.
     fn check<P: Backpressured + Keepalive>(
         &mut self,
@@ -181,9 +193,7 @@ pub(super) async fn wait<P: Backpressured + Keepalive>(
             }
         }
         let is_ended = stall.ended_at.is_some();
-        let checks_keepalive = !is_ended
-            || (waits_for_shards || !input.follows_ack(protocol))
-                && protocol.is_awaited(input.carry, stall.is_reset);
+        let checks_keepalive = stall.checks_keepalive(protocol, input, waits_for_shards);
         let may_read = !is_ended && input.carry.len() < AHEAD_BYTES_MAX && !outbox.is_leaving();
         tokio::select! {
             biased;

@@ -164,12 +164,21 @@ fn only_workers_publish_during_a_disk_alarm_that_their_acks_could_end() {
 
 #[test]
 fn only_workers_publish_during_a_memory_alarm_that_their_acks_could_end() {
-    only_workers_publish("courant_memory_bytes", |used| {
+    let site = only_workers_publish("courant_memory_bytes", |used| {
         format!("limits.memory_max_bytes = {}", used * 3 / 4)
     });
+    // Celery's workers greet each other like this before they consume.
+    let mut worker = site.amqp(ADMIN);
+    worker.publish(("amq.fanout", ""), Basic::default(), b"hello").unwrap();
+    worker.call(1, MethodId(50, 10), |it| it.u16(0).short(b"reply").u8(8).u32(0)).unwrap();
+    worker.publish(("", "reply"), Basic::default(), b"hello").unwrap();
+    await_length(&mut site.text(ADMIN), "reply", 1);
+    worker.publish(("", "results"), Basic::default(), b"no job").unwrap();
+    sleep(GRACE);
+    assert_eq!(length(&mut site.text(ADMIN), "results"), 5);
 }
 
-fn only_workers_publish(metric: &str, threshold: fn(u64) -> String) {
+fn only_workers_publish(metric: &str, threshold: fn(u64) -> String) -> Site {
     let site = Site::start("");
     let jobs = declare_jobs(&mut site.text(ADMIN));
     site.declare("DECLARE queue:results");
@@ -187,6 +196,7 @@ fn only_workers_publish(metric: &str, threshold: fn(u64) -> String) {
         await_length(&mut admin, queue, 0);
     }
     assert!(admin.put("queue:results", b"no job").is_err());
+    site
 }
 
 #[test]
