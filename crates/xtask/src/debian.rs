@@ -25,7 +25,7 @@ pub(crate) const TO_CHECK: &[Package] = &[
 /// Makes the package of this tree, in `target/debian`.
 pub(crate) fn build() -> Result<()> {
     let root = workspace::root()?;
-    let binary = process::shipped_binary(&root)?;
+    let binary = process::packaged_binary(&root)?;
     let version = version(&root, "HEAD")?;
     let package = pack(&root, &binary, &version, &root.join("target/debian"), &[])?;
     eprintln!("{}", package.display());

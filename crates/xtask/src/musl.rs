@@ -19,7 +19,7 @@ pub(crate) fn build() -> Result<()> {
         process::run(Command::new("rustup").args(["target", "add", &platform]).current_dir(&root))?;
     }
     let mut build = process::cargo(&root);
-    build.args(["build", "--release", "--locked", "-p", "courant-server", "--target", &platform]);
+    build.args(process::FOR_PACKAGES).args(["--target", &platform]);
     let built = process::built(&mut build, "courant")?;
     let headers = process::output(Command::new("readelf").arg("--program-headers").arg(&built))?;
     ensure!(!headers.contains("INTERP"), "{} is not static", built.display());

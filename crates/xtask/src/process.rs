@@ -114,6 +114,15 @@ pub(crate) fn shipped_binary(root: &Path) -> Result<PathBuf> {
     named_binary().map_or_else(|| release_binary(root, "courant-server", "courant"), Ok)
 }
 
+/// The Cargo arguments that build the broker for packages, with link-time optimization.
+pub(crate) const FOR_PACKAGES: [&str; 5] =
+    ["build", "--profile=dist", "--locked", "-p", "courant-server"];
+
+/// Returns the broker that `COURANT_BIN` names, or else builds the one for packages.
+pub(crate) fn packaged_binary(root: &Path) -> Result<PathBuf> {
+    named_binary().map_or_else(|| built(cargo(root).args(FOR_PACKAGES), "courant"), Ok)
+}
+
 /// Returns the broker that `COURANT_BIN` names, or else builds the one that the tests use.
 pub(crate) fn dev_binary(root: &Path) -> Result<PathBuf> {
     named_binary().map_or_else(|| test_binary(root, "courant"), Ok)
