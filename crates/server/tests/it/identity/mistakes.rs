@@ -386,3 +386,17 @@ fn posted_definitions_record_no_revocation() {
     }
     assert_eq!(Login::password("ann", "new").outcome(site.addresses()), "ok");
 }
+
+#[test]
+fn an_import_demotes_another_administrator_only_on_request() {
+    let (site, import) = (site(""), "import rabbitmq export.json --store --replace-roles");
+    add_user(site.addresses(), "ann", ROOT);
+    done(&site, "courant user set ann --add-role admin");
+    write(&site, "export.json", &definitions("").to_string());
+    for flags in ["", "--replace-credentials --user ann"] {
+        prints(&site, &format!("{import} {flags}"), &["already an administrator"]);
+        has_roles(&site, "ann", &[ROOT, "admin"]);
+    }
+    prints(&site, &format!("{import} --replace-credentials"), &["replaced the roles"]);
+    has_roles(&site, "ann", &["ann@/"]);
+}
