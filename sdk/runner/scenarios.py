@@ -39,7 +39,6 @@ class Stage:
         self._shared: dict[str, Broker] = {}
         self._variables: dict[str, str | int] = {"password": quote(PASSWORD, safe="")}
         self._variables["alarm_ms"] = alarm_ms
-        self._variables["twice_free_disk"] = f"{shutil.disk_usage(directory).free >> 19} MiB"
         self._senders: dict[str, Driver] = {}
         self._senders_lock = asyncio.Lock()
 
@@ -118,6 +117,8 @@ class Stage:
         name = f"{spec.name}-{next(self._numbers)}"
         directory = self._directory / name
         directory.mkdir()
+        # Each broker preallocates about 100 MB.
+        cleanup.callback(shutil.rmtree, directory, ignore_errors=True)
         issuer = f"{self._provider.url}/{name}"
         for action in scenario.get("provider", ()):
             await control(issuer, action)
@@ -135,6 +136,7 @@ class Stage:
             "queue": f"queue:{name}",
             "topic": f"topic:{name}",
             "directory": str(directory),
+            "twice_free_disk": f"{shutil.disk_usage(directory).free >> 19} MiB",
             "scheme": spec.schemes[0],
             "tls_scheme": spec.schemes[1],
             "address": address,
