@@ -362,9 +362,9 @@ async fn typed_headers_reach_the_consumer() {
     ])
     .await;
     let (_broker, listening) = open().await;
-    let typed = "DECLARE queue:q\nPUB queue:q hi:n=-5 h:t=a%20b hb:b=no hn:z= 2\nhi\n\
-                 DECLARE queue:other\nGET queue:q\n";
-    let said = said(&listening, typed).await;
+    let typed = "DECLARE queue:q\nPUB queue:q hi:n=-5 h:t=a%20b hb:b=no hn:z= 2\nhi\n";
+    said(&listening, typed).await;
+    let said = said(&listening, "GET queue:q\n").await;
     assert!(said.contains(" hi:n=-5 h:t=a%20b hb:b=no hn:z= 2\nhi\nOK count:1\n"), "{said}");
 }
 
