@@ -8,6 +8,7 @@ use std::io::{Read as _, Write as _};
 use std::net::Ipv4Addr;
 use std::os::fd::AsFd as _;
 use std::process::{Child, Command, Stdio};
+use std::sync::Mutex;
 
 use anyhow::{Context, Result, ensure};
 
@@ -38,7 +39,7 @@ impl Network {
     /// Creates the namespaces. Clusters that run at the same time need different subnets.
     pub(super) fn new(subnet: u8, size: usize) -> Result<Self> {
         ensure!(super::sandbox::is_inside(), "the network can only be set up in the sandbox");
-        std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")?;
+        enable_forwarding()?;
         let mut network = Self { subnet, holders: Vec::new(), rules: Vec::new() };
         for node in 0..size {
             let mut unshare = Command::new("unshare");
@@ -144,6 +145,13 @@ impl Drop for Network {
             let _ = holder.wait();
         }
     }
+}
+
+/// If two threads enable forwarding at once, Linux can report success and leave it off.
+fn enable_forwarding() -> std::io::Result<()> {
+    static WRITER: Mutex<()> = Mutex::new(());
+    let _writer = WRITER.lock();
+    std::fs::write("/proc/sys/net/ipv4/ip_forward", "1")
 }
 
 fn run_ip(mut command: Command, batch: &str) -> Result<()> {
