@@ -72,6 +72,8 @@ pub mod limits;
 mod maintenance;
 pub mod message;
 pub mod name;
+#[doc(hidden)]
+pub mod order;
 pub mod partition;
 mod publish;
 pub mod queue;
