@@ -57,6 +57,13 @@ func (l *link) present() *conn {
 	return l.conn
 }
 
+// isObstructed reports whether the connection is blocked or down. A first dial does not count.
+func (l *link) isObstructed() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.problem != nil && l.err == nil || l.conn != nil && l.conn.blocked.Load()
+}
+
 // start runs the link in the background, beginning with c unless that is nil.
 func (l *link) start(ctx context.Context, c *conn) {
 	ctx, l.stop = context.WithCancel(ctx)

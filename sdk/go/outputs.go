@@ -18,8 +18,10 @@ const stalledAfter = 500 * time.Millisecond
 var postpone = wire.Verdict{Action: wire.Snooze, MS: 5000}
 
 func hasNumber(err error, numbers ...int) bool {
-	var rejected *Error
-	return errors.As(err, &rejected) && slices.Contains(numbers, rejected.Number)
+	// Unlike errors.As, errors.Is does not stop at the first *Error of a joined error.
+	return err != nil && slices.ContainsFunc(numbers, func(number int) bool {
+		return errors.Is(err, &Error{Number: number})
+	})
 }
 
 // isAlarm reports whether the broker is low on memory or disk space, or has too much to write.
@@ -35,7 +37,7 @@ func isTrouble(err error) bool {
 		hasNumber(err, 614, 700, 701, 704, 705, 709, 710)
 }
 
-// A stalledError is a timeout for which the broker is to blame.
+// A stalledError is a timeout or a full publisher for which the broker is to blame.
 type stalledError struct{ error }
 
 func (e stalledError) Unwrap() error { return e.error }
@@ -66,6 +68,8 @@ type outputs struct {
 	// idle is closed when pending returns to 0.
 	idle    chan struct{}
 	failure error
+	// since is when the latest message had its outcome, or when pending rose from 0.
+	since time.Time
 	// returned means that later messages do not belong to the job.
 	returned bool
 }
@@ -112,7 +116,7 @@ func beginOutput(ctx context.Context) *outputs {
 		return nil
 	}
 	if o.pending++; o.pending == 1 {
-		o.idle = make(chan struct{})
+		o.idle, o.since = make(chan struct{}), time.Now()
 	}
 	return o
 }
@@ -123,15 +127,37 @@ func (o *outputs) end(failure error) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.failure == nil {
+	// A permanent error does not keep a job from being rejected, but a temporary one must.
+	if o.failure == nil || isTrouble(failure) && !isTrouble(o.failure) {
 		o.failure = failure
 	}
+	o.since = time.Now()
 	if o.pending--; o.pending == 0 {
 		close(o.idle)
 	}
 }
 
-// wait returns the first failure, once all messages have their outcomes.
+// close makes the goroutines that outlive the handler ordinary producers.
+func (o *outputs) close() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.returned = true
+}
+
+// conclude waits for the messages if the handler's result removes its job from the queue. It
+// returns the error that decides the job's outcome.
+func (o *outputs) conclude(ctx context.Context, result error) error {
+	if result != nil && !errors.As(result, new(*RejectError)) {
+		return result
+	}
+	err := o.wait(ctx, true)
+	if result == nil || isTrouble(err) || err != nil && errors.Is(err, ctx.Err()) {
+		return err
+	}
+	return result
+}
+
+// wait returns the failure, if any, once all messages have their outcomes.
 func (o *outputs) wait(ctx context.Context, hasReturned bool) error {
 	o.mu.Lock()
 	o.returned = o.returned || hasReturned
@@ -140,11 +166,12 @@ func (o *outputs) wait(ctx context.Context, hasReturned bool) error {
 	if pending == 0 {
 		return failure
 	}
-	start := time.Now()
 	select {
 	case <-idle:
 		return o.wait(ctx, hasReturned)
 	case <-ctx.Done():
-		return waitError(ctx, start)
+		o.mu.Lock()
+		defer o.mu.Unlock()
+		return waitError(ctx, o.since)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"time"
 )
@@ -90,6 +91,8 @@ type flush struct {
 	last uint64
 	open int64
 	done chan struct{}
+	// since is when the flush began, or when the latest of its messages had its outcome.
+	since time.Time
 }
 
 // NewPublisher starts a publisher, which connects in the background. Call [Publisher.Close] to
@@ -182,6 +185,9 @@ func (p *Publisher) reserve(ctx context.Context, hash uint32) error {
 		case DropNew:
 			return errDropped
 		case Fail:
+			if slices.ContainsFunc(p.links, (*link).isObstructed) {
+				return stalledError{ErrPublisherFull}
+			}
 			return ErrPublisherFull
 		}
 		// The new message inherits the slot of the one that it evicts.
@@ -245,6 +251,7 @@ func (p *Publisher) record(m *outgoing) {
 	}
 	for f := range p.flushes {
 		if m.serial <= f.last {
+			f.since = time.Now()
 			if f.open--; f.open == 0 {
 				close(f.done)
 			}
@@ -280,13 +287,12 @@ func (p *Publisher) Flush(ctx context.Context) error {
 // wait returns an error if ctx ends before the queued messages have their outcomes.
 func (p *Publisher) wait(ctx context.Context) error {
 	p.mu.Lock()
-	f := &flush{last: p.serial, open: p.stats.Pending, done: make(chan struct{})}
+	f := &flush{last: p.serial, open: p.stats.Pending, done: make(chan struct{}), since: time.Now()}
 	p.flushes[f] = struct{}{}
 	if f.open == 0 {
 		close(f.done)
 	}
 	p.mu.Unlock()
-	start := time.Now()
 	select {
 	case <-f.done:
 	case <-ctx.Done():
@@ -296,7 +302,7 @@ func (p *Publisher) wait(ctx context.Context) error {
 	delete(p.flushes, f)
 	if f.open > 0 {
 		return fmt.Errorf("cannot flush (unconfirmed messages: %d): %w",
-			f.open, p.links[0].explain(waitError(ctx, start)))
+			f.open, p.links[0].explain(waitError(ctx, f.since)))
 	}
 	return nil
 }

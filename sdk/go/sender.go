@@ -290,7 +290,7 @@ func (s *sender) retry(m *outgoing, err error) bool {
 		m.failures++
 	case errors.Is(err, ErrMemoryAlarm) || errors.Is(err, ErrDiskFull):
 		wait = time.Second // UNBLOCKED ends the wait early.
-	case errors.Is(err, ErrNoLeader):
+	case isAlarm(err) || errors.Is(err, ErrNoLeader):
 		wait = 200 * time.Millisecond
 	case s.retryLater && !isPermanent(err):
 		m.failures++

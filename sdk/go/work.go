@@ -19,7 +19,7 @@ const (
 //
 //   - nil acks it, once the messages that it gave to a [Publisher] with ctx are confirmed.
 //   - A temporary error of the broker, such as [ErrQueueFull], snoozes it for 5 seconds.
-//   - An error from [Reject] dead-letters it without a retry.
+//   - An error from [Reject] dead-letters it without a retry, after the same wait.
 //   - An error from [Snooze] redelivers it later, without counting a failed attempt.
 //   - Any other error, a panic or [runtime.Goexit] nacks it. The retry delay comes from the queue's
 //     settings, or else starts at 1 second and doubles up to 5 minutes, with jitter.
@@ -164,10 +164,8 @@ func Work[T any](
 			err = errors.New("the handler did not return")
 			defer func() { end(err) }()
 		}
-		if err := handle(context.WithValue(ctx, outputsKey{}, &l.outputs), m); err != nil {
-			return err
-		}
-		return l.outputs.wait(ctx, true)
+		defer l.outputs.close()
+		return l.outputs.conclude(ctx, handle(context.WithValue(ctx, outputsKey{}, &l.outputs), m))
 	}
 	return w.run(ctx)
 }

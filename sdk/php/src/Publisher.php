@@ -90,7 +90,8 @@ final class Publisher
             );
             $message->end($full);
             if ($this->whenFull === WhenFull::Fail) {
-                throw $full;
+                $obstructed = array_filter($this->lanes, Trouble::obstructs(...));
+                throw $obstructed === [] ? $full : Trouble::blame($full);
             }
             $this->tally->dropped++;
             return;
@@ -120,10 +121,17 @@ final class Publisher
     public function flush(?float $timeout = null): void
     {
         $deadline = Clock::now() + ($timeout ?? $this->session->options->timeout);
+        [$confirmed, $confirmedAt] = [$this->stats()['confirmed'], -INF];
         for ($this->poll(); $this->pending() > 0; $this->poll()) {
+            if ($this->tally->confirmed > $confirmed) {
+                [$confirmed, $confirmedAt] = [$this->tally->confirmed, Clock::now()];
+            }
             if (Clock::now() >= $deadline) {
                 $text = "cannot flush in time (unconfirmed messages: {$this->pending()})";
-                throw Trouble::blame(new TimeoutException($text, true, $this->lanes[0]->problem));
+                $error = new TimeoutException($text, true, $this->lanes[0]->problem);
+                // A publisher that is only slow would time out on every run of the job.
+                $isSlow = Clock::now() - $confirmedAt < Trouble::STALLED_AFTER;
+                throw $isSlow ? $error : Trouble::blame($error);
             }
             $this->wait($deadline);
         }

@@ -11,7 +11,6 @@ use Courant\Format;
 use Courant\Message;
 use Courant\Options;
 use Courant\Properties;
-use Courant\Reject;
 use Courant\Testing\Broker;
 
 /** Ordinary code in a handler. */
@@ -137,22 +136,6 @@ final class HandlerTest extends WorkerCase
         $this->app->publish('queue:q', 'job');
         $this->app->drain('queue:q', fn () => $publisher->publish('queue:missing', 'result'));
         self::assertSame(1, $this->app->admin->queue('q')->delayed);
-    }
-
-    /**
-     * @testWith ["queue:missing", null]
-     *           ["queue:next", 0.001]
-     */
-    public function testAFailedOrSlowFlushDoesNotReplaceAReject(string $to, ?float $rate): void
-    {
-        $publisher = $this->app->publisher(rate: $rate);
-        $this->app->publish('queue:q', 'job');
-        $this->work(function () use ($publisher, $to): void {
-            array_map(fn (int $number) => $publisher->publish($to, $number), range(1, 3));
-            throw new Reject('invalid');
-        });
-        $this->awaitEmpty();
-        self::assertSame(1, $this->noted('publisher failed'));
     }
 
     public function testOtherUndecodableDataFailsOnlyTheAttempt(): void

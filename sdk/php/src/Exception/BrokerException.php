@@ -17,6 +17,7 @@ final class BrokerException extends \RuntimeException implements CourantExceptio
     public const LOGIN_UNAVAILABLE = 310;
     public const QUEUE_FULL = 403;
     public const NOT_OPEN = 502;
+    public const TOO_MANY_IN_FLIGHT = 604;
     public const MEMORY_ALARM = 613;
     public const TOO_MANY_REQUESTS = 614;
     public const CLOSING = 701;
@@ -61,6 +62,7 @@ final class BrokerException extends \RuntimeException implements CourantExceptio
     {
         return in_array($this->number, [
             self::LOGIN_UNAVAILABLE,
+            self::TOO_MANY_IN_FLIGHT,
             self::MEMORY_ALARM,
             self::TOO_MANY_REQUESTS,
             self::DISK_FULL,

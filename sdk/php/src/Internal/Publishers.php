@@ -4,7 +4,9 @@ declare(strict_types=1);
 
 namespace Courant\Internal;
 
+use Courant\Exception\TimeoutException;
 use Courant\Publisher;
+use Courant\Reject;
 use Courant\WhenFull;
 
 /**
@@ -19,7 +21,7 @@ final class Publishers
 {
     /** The seconds to wait for a publisher whose user prefers dropping messages to waiting. */
     private const LOSSY_WAIT = 1;
-    /** The seconds to wait if no ack depends on the result. */
+    /** The seconds to wait if no ack or reject depends on the result. */
     private const SHORT_WAIT = 3;
 
     private static ?self $current = null;
@@ -34,7 +36,8 @@ final class Publishers
     }
 
     /**
-     * Calls a function and flushes the publishers that it has used, also if it throws.
+     * Calls a function and flushes the publishers that it has used, also if it throws. A `Reject`
+     * is thrown again, unless messages are unconfirmed or have met a temporary error.
      *
      * @return ?\Throwable The first failure of a publisher that may not drop messages.
      */
@@ -45,14 +48,19 @@ final class Publishers
     ): ?\Throwable {
         [$outer, $limit] = [self::$current, min($wait, self::SHORT_WAIT)];
         $scope = self::$current = new self();
+        $reject = null;
         try {
             $function();
+            $limit = $wait;
+        } catch (Reject $reject) {
             $limit = $wait;
         } finally {
             self::flush($session, $limit);
             self::$current = $outer;
         }
-        return $scope->failure;
+        $failure = $scope->failure;
+        $mustRepeat = $failure instanceof TimeoutException || Trouble::explains($failure);
+        return $reject === null || $mustRepeat ? $failure : throw $reject;
     }
 
     /** Flushes the publishers before a transaction acks a job, and throws their first failure. */
@@ -75,7 +83,7 @@ final class Publishers
     public static function fail(Publisher $publisher, \Throwable $error): void
     {
         if ((self::$current?->used[$publisher] ?? null) === false) {
-            self::$current->failure ??= $error;
+            self::$current->failure = Trouble::prevailing(self::$current->failure, $error);
         }
     }
 

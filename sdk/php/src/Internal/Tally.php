@@ -63,7 +63,9 @@ final class Tally
     {
         while ($this->unreported !== []) {
             [$error, $message] = array_shift($this->unreported);
-            $this->first ??= $this->onError === null ? $error : null;
+            if ($this->onError === null) {
+                $this->first = Trouble::prevailing($this->first, $error);
+            }
             $this->onError?->__invoke($error, $message->to->text, $message->envelope);
         }
     }

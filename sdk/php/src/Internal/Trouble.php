@@ -6,6 +6,7 @@ namespace Courant\Internal;
 
 use Courant\Exception\BrokerException;
 use Courant\Exception\ConnectionException;
+use Courant\Exception\CourantException;
 use Courant\Exception\TimeoutException;
 use Courant\Internal\Http\Endpoint;
 
@@ -21,9 +22,9 @@ final class Trouble
     /** The seconds before a rejected commit is sent again. */
     private const PAUSE = 0.5;
     /** A handler that has waited this long for a response is not to blame for its timeout. */
-    private const STALLED_AFTER = 0.5;
-    /** The errors of a full queue or namespace, and of a broker that has too much to write. */
-    private const FULL = [403, 604, 608, 612];
+    public const STALLED_AFTER = 0.5;
+    /** The errors of a full queue or namespace. */
+    private const FULL = [403, 608, 612];
     /** The errors of a broker that is stopping or is changing its leader. */
     private const CHANGING = [700, 701, 705, 709, 710];
 
@@ -31,11 +32,11 @@ final class Trouble
     public static ?Received $job = null;
     /** The broker and namespace of that message. */
     public static ?Endpoint $source = null;
-    /** @var ?\WeakMap<TimeoutException, true> */
+    /** @var ?\WeakMap<CourantException, true> */
     private static ?\WeakMap $blamed = null;
 
-    /** Marks a timeout as the broker's fault. */
-    public static function blame(TimeoutException $error): TimeoutException
+    /** Marks a timeout or a full publisher as the broker's fault. */
+    public static function blame(CourantException $error): CourantException
     {
         self::$blamed ??= new \WeakMap();
         self::$blamed[$error] = true;
@@ -65,6 +66,20 @@ final class Trouble
                 || in_array($error->number, [...self::FULL, ...self::CHANGING], true),
             default => self::explains($error->getPrevious()),
         };
+    }
+
+    /** Whether a lane's last attempt met an alarm or had no connection. */
+    public static function obstructs(Lane $lane): bool
+    {
+        return $lane->problem instanceof ConnectionException
+            || $lane->problem instanceof BrokerException && $lane->problem->isUnavailable();
+    }
+
+    /** A permanent error does not keep a job from being rejected, but a temporary one must. */
+    public static function prevailing(?\Throwable $first, \Throwable $next): \Throwable
+    {
+        $takesPrecedence = self::$job !== null && self::explains($next) && !self::explains($first);
+        return $takesPrecedence ? $next : $first ?? $next;
     }
 
     /**

@@ -3,40 +3,49 @@
  * because the broker cannot take them.
  */
 
-import { asError, BrokerError, ConnectionError, type TimeoutError } from "../errors.js";
+import { asError, BrokerError, ConnectionError } from "../errors.js";
 import type { Context } from "../net/options.js";
 import type { Platform } from "../net/platform.js";
 import { Deferred } from "../time.js";
 import type { Origin } from "./origin.js";
 
-/** Errors about the broker and not the message: too much in flight, memory, disk, no leader. */
-export const ALARMS = new Set([604, 613, 703, 704]);
+/** The errors of a broker that is low on memory or disk space, or has too much to write. */
+export const ALARMS = new Set([604, 613, 703]);
 /** The errors of a full queue or namespace. */
 export const FULL = new Set([403, 608, 612]);
 /** The others come from a broker that is overloaded, is stopping or is changing its leader. */
-const TROUBLES = new Set([...ALARMS, ...FULL, 614, 700, 701, 705, 709, 710]);
+const TROUBLES = new Set([...ALARMS, ...FULL, 614, 700, 701, 704, 705, 709, 710]);
 /** A handler that has waited this long for a confirm is not to blame for its timeout. */
 const STALLED_MS = 500;
-const CAUSES_MAX = 16;
 
 const blamed = new WeakSet<Error>();
 /** Set during `job.publish`, because browsers have no async context. */
 let explicit: Outputs | undefined;
 
-/** Marks a timeout as the broker's fault. */
-export function blameBroker(error: TimeoutError): TimeoutError {
+/** Marks a timeout or a full publisher as the broker's fault. */
+export function blameBroker<E extends Error>(error: E): E {
   blamed.add(error);
   return error;
 }
 
-/** Returns true if an error or one of its causes is a temporary error of the broker. */
+/** Returns true if an error is, wraps or aggregates a temporary error of the broker. */
 export function isTrouble(error: unknown): boolean {
-  for (let it = error, depth = 0; it instanceof Error && depth < CAUSES_MAX; depth++) {
+  // The loop also visits what it adds to the set, and ends despite a cycle.
+  const errors = new Set([error]);
+  for (const it of errors) {
+    if (!(it instanceof Error)) continue;
     if (blamed.has(it) || it instanceof ConnectionError) return true;
     if (it instanceof BrokerError && TROUBLES.has(it.number)) return true;
-    it = Object.getOwnPropertyDescriptor(it, "cause")?.value;
+    errors.add(Object.getOwnPropertyDescriptor(it, "cause")?.value);
+    const members = it instanceof AggregateError && Object.getOwnPropertyDescriptor(it, "errors");
+    if (members && Array.isArray(members.value)) for (const each of members.value) errors.add(each);
   }
   return false;
+}
+
+/** A permanent error does not keep a job from being rejected, but a temporary one must. */
+function prevailing(first: Error | undefined, next: Error): Error | undefined {
+  return !first || (isTrouble(next) && !isTrouble(first)) ? next : first;
 }
 
 type Output = "messages" | "commits";
@@ -73,7 +82,7 @@ export class Outputs {
   hasWaited = false;
   messages = 0;
   commits = 0;
-  /** The first error that the handler has not seen. */
+  /** The first error that the handler has not seen. A temporary one takes precedence. */
   #failure: Error | undefined;
   /** The calls that failed before they had an error handler. */
   #early: { call: Call<unknown>; error: Error }[] | undefined;
@@ -109,7 +118,7 @@ export class Outputs {
 
   end(type: Output, failure?: Error): void {
     this[type] -= 1;
-    this.#failure ??= failure;
+    if (failure) this.#failure = prevailing(this.#failure, failure);
     this.#since = performance.now();
     if (this.messages > 0) return;
     this.#idle?.resolve();
@@ -137,7 +146,9 @@ export class Outputs {
   }
 
   get #unseen(): Error | undefined {
-    return this.#failure ?? this.#early?.find(({ call }) => !call.chain.isHandled)?.error;
+    if (!this.#early) return this.#failure;
+    const unhandled = this.#early.filter(({ call }) => !call.chain.isHandled);
+    return unhandled.reduce((first, { error }) => prevailing(first, error), this.#failure);
   }
 
   /** Counts what a function publishes before it returns. */

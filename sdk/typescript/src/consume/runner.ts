@@ -228,13 +228,13 @@ export class Runner<T> {
         this.#unfinished?.set(lease.key, lease);
         Promise.resolve(result).then(
           (value) => this.#finish(this.#returned(this.#leave(job)), value),
-          (error) => this.#fail(this.#returned(this.#leave(job)), error),
+          (error) => this.#threw(this.#returned(this.#leave(job)), error),
         );
       } else {
         this.#finish(this.#leave(job), result);
       }
     } catch (error) {
-      this.#fail(this.#leave(job), error);
+      this.#threw(this.#leave(job), error);
     }
   }
 
@@ -306,6 +306,24 @@ export class Runner<T> {
     // If a commit was not applied, a plain ack would lose its messages.
     this.#outcomes.add(job.lease, job.lease.isCancelled || job.lease.isInDoubt ? GIVE_BACK : ACK);
     this.#release(job);
+  }
+
+  /** A reject removes the job, so it waits for the handler's messages as an ack does. */
+  #threw(job: Job<T>, error: unknown): void {
+    const { completion, outputs, isCancelled } = job.lease;
+    if (!(error instanceof Reject) || outputs.isConfirmed || isCancelled) {
+      this.#fail(job, error);
+      return;
+    }
+    this.#unfinished?.set(job.lease.key, job.lease);
+    outputs.confirmed(!completion).then(
+      () => this.#fail(this.#returned(job), error),
+      (failure) => {
+        const what = `a message of the rejected job ${job.id}`;
+        if (!isTrouble(failure)) this.#context.logger.warn(`${what} failed: ${messageOf(failure)}`);
+        this.#fail(this.#returned(job), isTrouble(failure) ? failure : error);
+      },
+    );
   }
 
   #fail(job: Job<T>, error: unknown): void {

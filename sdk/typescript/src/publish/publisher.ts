@@ -143,9 +143,13 @@ export class Publisher implements AsyncDisposable {
     const ms = toTimeout("timeout", timeout, 0);
     if (this.stats.pending > 0) {
       this.#idle ??= new Deferred();
+      const [outputs, before] = [this.#outputs(), this.#totals.confirmed];
       if (!(await settlesWithin(this.#idle.promise, ms))) {
         const text = `the publisher did not flush within ${ms} ms (${this.stats.pending} pending)`;
-        throw blameBroker(new TimeoutError(text, { outcomeUnknown: true }));
+        const error = new TimeoutError(text, { outcomeUnknown: true });
+        // A publisher that is only slow would time out on every run of the job.
+        const isSlow = outputs && !outputs.isStalled && this.#totals.confirmed > before;
+        throw isSlow ? error : blameBroker(error);
       }
     }
     return this.stats;
@@ -217,7 +221,10 @@ export class Publisher implements AsyncDisposable {
     if (this.#whenFull === "block" || this.#whenFull === "fail") {
       const fix = this.#whenFull === "fail" ? "Send more slowly, or raise queueSize" : "Await send";
       const text = `the publisher is full (${this.stats.pending} pending). ${fix}.`;
-      return this.#refuse(message, new QueueFullError(text));
+      const full = new QueueFullError(text);
+      // A link that is making its first connection has no problem, and is not down.
+      const isExcused = this.#senders.some(({ isBlocked, link }) => isBlocked || link.problem);
+      return this.#refuse(message, isExcused ? blameBroker(full) : full);
     }
     while (this.#whenFull === "drop-old" && this.#isFull() && this.#dropOldest());
     if (this.#isFull()) {

@@ -46,6 +46,7 @@ const WINDOW_BYTES = 8 * 1024 * 1024;
 /** The approximate memory for one message, in addition to its record. */
 const ENTRY_BYTES = 400;
 const SWEEP_MS = 25;
+const NO_LEADER = 704;
 
 let published = 0;
 
@@ -269,9 +270,10 @@ export class Sender implements LinkListener {
     const { maxRetries, retriesAll } = this.#options;
     const entries = count === 0 ? batch.entries : batch.entries.slice(index, index + count);
     const canRetry = retriesAll && error.retry === "later";
+    const mustWait = ALARMS.has(error.number) || error.number === NO_LEADER;
     for (const entry of entries) {
       entry.isInFlight = false;
-      if (ALARMS.has(error.number) || (canRetry && entry.retries++ < maxRetries)) {
+      if (mustWait || (canRetry && entry.retries++ < maxRetries)) {
         this.#rejection = error;
         this.#rejected.push(entry);
       } else {

@@ -4,18 +4,21 @@ because the broker cannot take them."""
 from __future__ import annotations
 
 import contextlib
+import logging
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
-from ..errors import CourantError, HandlerCancelledError
+from ..errors import CourantError, HandlerCancelledError, Reject
 
 if TYPE_CHECKING:
     import asyncio
 
     from ..message import Message
+
+logger = logging.getLogger("courant")
 
 #: The errors of a broker that is low on memory or disk space, or has too much to write.
 BLOCKED_ERRORS = frozenset({604, 613, 703})
@@ -27,18 +30,30 @@ _TROUBLES = BLOCKED_ERRORS | FULL_ERRORS | {614, 700, 701, 704, 705, 709, 710}
 TROUBLE_DELAY_MS = 5000
 #: A handler that has waited this many seconds for a confirm is not to blame for its timeout.
 STALLED_AFTER = 0.5
-_CAUSES_MAX = 16
 
 
 def is_trouble(error: BaseException | None) -> bool:
-    """Returns True if an exception or one of its causes is a temporary error of the broker."""
-    for _ in range(_CAUSES_MAX):
-        if error is None:
-            break
+    """Returns True if an exception is, wraps or groups a temporary error of the broker."""
+    errors, seen = [error], set()
+    while errors:
+        if (error := errors.pop()) is None or id(error) in seen:
+            continue
+        seen.add(id(error))
         if isinstance(error, CourantError) and (error._is_trouble or error.number in _TROUBLES):
             return True
-        error = error.__cause__
+        errors.append(error.__cause__)
+        # Python 3.10 has this class only as a backport.
+        if any(each.__name__ == "BaseExceptionGroup" for each in type(error).__mro__):
+            errors += getattr(error, "exceptions", ())
     return False
+
+
+def instead_of_reject(job: Message, reject: Reject, error: BaseException) -> BaseException:
+    """Chooses a job's outcome if the wait for its messages has failed after a `Reject`."""
+    if job._cancellation or is_trouble(error) or not isinstance(error, Exception):
+        return error
+    logger.warning("could not publish a message of the rejected job %s: %s", job.id, error)
+    return reject
 
 
 class Outputs:
@@ -49,7 +64,7 @@ class Outputs:
         self.tasks: set[asyncio.Task[object]] = set()
         #: The handler has returned, so later messages do not belong to its job.
         self.has_returned = False
-        #: The first error that the handler has not seen.
+        #: The first error that the handler has not seen. A temporary one takes precedence.
         self.failure: BaseException | None = None
         self._messages = self._commits = 0
         self._since = 0.0
@@ -73,11 +88,18 @@ class Outputs:
 
     def end(self, failure: CourantError | None = None, *, is_commit: bool = False) -> None:
         with self._lock:
-            self.failure, self._since = self.failure or failure, time.monotonic()
+            if failure:
+                self._fail(failure)
+            self._since = time.monotonic()
             self._commits -= is_commit
             self._messages -= not is_commit
             while self._waiters and not self._messages:
                 self._waiters.pop()()
+
+    def _fail(self, error: BaseException | None) -> None:
+        # A permanent error does not keep a job from being rejected, but a temporary one must.
+        if not self.failure or (is_trouble(error) and not is_trouble(self.failure)):
+            self.failure = error
 
     def is_stalled(self) -> bool:
         return self._messages > 0 and time.monotonic() - self._since >= STALLED_AFTER
@@ -92,10 +114,23 @@ class Outputs:
         for task in tuple(self.tasks):
             # This is asyncio's only record of an exception that was never retrieved.
             if getattr(task, "_log_traceback", False):
-                self.failure = self.failure or task.exception()
+                self._fail(task.exception())
         if self.failure:
             raise self.failure
         return False
+
+
+#: Shared by the jobs whose handlers have ended without publishing.
+_NONE = Outputs()
+_NONE.has_returned = True
+
+
+def close(job: Message) -> None:
+    """Makes the tasks that outlive a job's handler ordinary producers."""
+    if job._outputs:
+        job._outputs.has_returned = True
+    else:
+        job._outputs = _NONE
 
 
 def watch_task(job: Message | None) -> None:

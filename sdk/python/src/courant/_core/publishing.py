@@ -10,7 +10,14 @@ from collections.abc import Callable, Mapping
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, cast
 
-from ..errors import BrokerError, ClosedError, ConfigError, CourantError, PublisherFullError
+from ..errors import (
+    BrokerError,
+    ClosedError,
+    ConfigError,
+    CourantError,
+    PublisherFullError,
+    TimedOutError,
+)
 from ..message import Confirm, Level, Message, received, to_properties
 from ..options import PublisherOptions, Settings, Tracer, check_names, integer
 from . import properties, wire
@@ -128,8 +135,8 @@ class DirectSender:
 
 
 def job_queue(session: Session) -> str | None:
-    """Returns the queue of the handler's job, unless it is on another broker or namespace."""
-    if (job := handled.get()) is None:
+    """Returns the queue of the running handler's job, if it has the same broker and namespace."""
+    if (job := handled.get()) is None or (job._outputs and job._outputs.has_returned):
         return None
     worker = cast("Consumer", job._consumer).session.settings
     return job.queue if session.settings.shares_queues_with(worker) else None
@@ -209,9 +216,12 @@ class Pool:
     def _make_room(self, session: Session) -> bool:
         if self._when_full == "fail":
             watch_task(handled.get())
-            raise PublisherFullError(
+            full = PublisherFullError(
                 f"the publisher has {self.pending} unconfirmed messages{session.hint()}"
             )
+            # A session that is making its first connection has no error, and is not down.
+            full._is_trouble = any(each.is_blocked or each.error for each in self.sessions)
+            raise full
         if not self.dropped_count:
             logger.warning("the publisher is full and has started to drop messages")
         self.dropped_count += 1
@@ -225,7 +235,14 @@ class Pool:
             yield from self._wait(lambda: self.pending < self.queue_size or self.is_closing)
 
     def flush(self) -> Flow[None]:
-        yield from self._wait(lambda: not self.pending)
+        job, before = handled.get(), self.confirmed_count
+        try:
+            yield from self._wait(lambda: not self.pending)
+        except TimedOutError as error:
+            # A publisher that is only slow would time out on every run of the job.
+            if job and job._outputs and self.confirmed_count > before:
+                error._is_trouble = job._outputs.is_stalled()
+            raise
 
     def begin_close(self) -> Flow[None]:
         self.is_closing = True

@@ -12,7 +12,7 @@ from .._core.base import CLEANUP_SECONDS
 from .._core.consumer import Consumer, runs_in_child
 from .._core.handlers import check_result
 from .._core.publishing import handled
-from ..errors import ConfigError
+from ..errors import ConfigError, Reject
 from ..message import Message
 from .link import Link
 
@@ -122,8 +122,16 @@ def run_handler(consumer: Consumer, message: Message) -> BaseException | None:
             check_result(result)
         if message._outputs:
             outputs.wait(message, is_final=True)
+    except Reject as reject:
+        error = reject
+        try:
+            outputs.wait(message, is_final=True)
+        except BaseException as raised:
+            error = outputs.instead_of_reject(message, reject, raised)
     except BaseException as raised:
         error = raised
+    outputs.close(message)
+    if error is not None:
         consumer.log_failure(message, error)
     if django_db.MODULE in sys.modules:
         django_db.close_connections(old=True, broken=False)

@@ -10,13 +10,13 @@ import sys
 import time
 from collections.abc import Callable
 
-from .._core import django_db
+from .._core import django_db, outputs
 from .._core.base import CLEANUP_SECONDS
 from .._core.consumer import Consumer
 from .._core.handlers import check_result
 from .._core.publishing import handled
 from .._core.session import LINGER
-from ..errors import HandlerCancelledError
+from ..errors import HandlerCancelledError, Reject
 from ..message import Message
 from ._link import Link, spawn
 
@@ -31,6 +31,19 @@ async def confirmed(job: Message | None, *, is_final: bool = False) -> None:
         if job.cancelled:
             raise HandlerCancelledError(job._cancellation)
         await idle.wait()
+
+
+async def _before_reject(job: Message, reject: Reject) -> BaseException:
+    """Waits for the messages of a rejected job, and returns the error that decides its outcome."""
+    try:
+        # A publish in a new task has to begin before the job can wait for it.
+        on_cancel, job._on_cancel = job._on_cancel, ()
+        await asyncio.sleep(0)
+        job._on_cancel = on_cancel
+        await confirmed(job, is_final=True)
+    except (Exception, asyncio.CancelledError) as error:
+        return outputs.instead_of_reject(job, reject, error)
+    return reject
 
 
 def _wake(loop: asyncio.AbstractEventLoop, event: asyncio.Event) -> None:
@@ -136,11 +149,15 @@ class Worker:
                     message._on_cancel = on_cancel
                 if message._outputs:
                     await confirmed(message, is_final=True)
+            except Reject as reject:
+                error = await _before_reject(message, reject)
             except (KeyboardInterrupt, GeneratorExit):
                 # These come from the interpreter, and are not failures of the handler.
                 raise
             except BaseException as raised:
                 error = raised
+            outputs.close(message)
+            if error is not None:
                 consumer.log_failure(message, error)
             message._on_cancel = ()
             consumer.finish(message, error)
