@@ -13,13 +13,16 @@
 //!   before space can be reclaimed.
 //! - The current segment always has space for the few records that a restart writes, so recovery
 //!   succeeds on a completely full disk.
+//!
+//! The disk is *nearly full* one segment earlier. Appends are still admitted then, so the caller
+//! can keep the last segment for the messages that help to free space.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::disk::Disk;
+use crate::disk::{Disk, Space};
 use crate::limits::{FRAME_ROOM_BYTES_MAX, OPENING_BYTES, RESTART_BYTES, UPKEEP_BYTES_MAX};
 use crate::store::Purpose;
 
@@ -64,6 +67,8 @@ pub(crate) struct Room {
     #[default(AtomicU64::new(u64::MAX))]
     restart_bytes: AtomicU64,
     is_full: AtomicBool,
+    /// Whether the volume had less free space than one segment when it was last measured.
+    lacks_segment: AtomicBool,
 }
 
 impl Room {
@@ -128,6 +133,17 @@ impl Room {
     /// Messages are refused until there is room on the disk.
     pub(crate) fn is_full(&self) -> bool {
         self.is_full.load(Ordering::Acquire)
+    }
+
+    /// Returns true if the disk is full, or cannot hold another segment.
+    pub(crate) fn is_nearly_full(&self) -> bool {
+        self.is_full() || self.lacks_segment.load(Ordering::Acquire)
+    }
+
+    /// Notes a measurement of the volume.
+    pub(crate) fn note_space(&self, space: Option<Space>) {
+        let lacks_segment = space.is_some_and(|it| it.available < self.segment_bytes);
+        self.lacks_segment.store(lacks_segment, Ordering::Release);
     }
 
     /// What upkeep may still take of a full disk; `None` while it is not full.

@@ -122,7 +122,7 @@ pub struct Usage {
     pub disk_bytes: u64,
     /// Bytes of frames that were committed since the store was opened.
     pub appended_bytes: u64,
-    /// Messages are refused because the disk is full.
+    /// The result of [`Store::is_nearly_full`].
     pub is_full: bool,
     /// What upkeep may still take of a full disk; `None` while it is not full.
     pub left_bytes: Option<u64>,
@@ -259,6 +259,12 @@ pub trait Store: Send + Sync {
     /// How much room the volume below has; `None` if nobody knows. A system call.
     fn space(&self) -> Option<Space> {
         None
+    }
+
+    /// Returns true if the remaining space should be kept for appends that help to free space.
+    /// This does not wait. Once space is free again, [`Self::space`] updates the result.
+    fn is_nearly_full(&self) -> bool {
+        false
     }
 
     /// Returns the name of the database, without secrets, if the store is in one.

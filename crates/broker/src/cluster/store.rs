@@ -228,9 +228,6 @@ impl Store for ReplicatedStore {
         purpose: Purpose,
         fill: &mut dyn FnMut(&mut OpenBatch),
     ) -> Result<Ticket, AppendError> {
-        if purpose != Purpose::Upkeep && self.shared.peers.is_disk_low() {
-            return Err(AppendError::DiskFull);
-        }
         self.pipeline().ok_or(AppendError::Closed)?.append(urgency, purpose, fill)
     }
 
@@ -331,8 +328,11 @@ impl Store for ReplicatedStore {
     }
 
     fn usage(&self) -> Usage {
-        let usage = self.wal().usage();
-        Usage { is_full: usage.is_full || self.shared.peers.is_disk_low(), ..usage }
+        Usage { is_full: self.is_nearly_full(), ..self.wal().usage() }
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        self.wal().is_nearly_full() || self.shared.peers.is_disk_low()
     }
 
     fn look_for_loss(&self) {

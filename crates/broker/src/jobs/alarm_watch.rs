@@ -7,7 +7,6 @@ use crate::shard::{Shard, flush};
 use crate::stats::Stats;
 use crate::stats::alarm::{Alarm, AlarmSet};
 use courant_engine::Name;
-use courant_storage::Space;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,12 +14,16 @@ use std::time::Duration;
 /// The interval between checks.
 pub(crate) const LOOK: Duration = Duration::from_secs(1);
 
+/// The most space that the output of jobs may take once the store is nearly full.
+const NEARLY_FULL_MARGIN_BYTES: u64 = 512 << 20;
+
 /// The result of one check.
 #[derive(Debug, Clone, Copy, Default)]
 struct Found {
     used_bytes: u64,
     /// `None` if the free space is unknown.
     free_bytes: Option<u64>,
+    volume_bytes: u64,
     is_full: bool,
 }
 
@@ -43,6 +46,12 @@ fn memory_ceiling(first: u64, max: u64) -> u64 {
 /// Returns the free space at which the margin of a disk alarm ends that began at `first`.
 fn disk_floor(first: u64, least: u64) -> u64 {
     first.saturating_sub(least / 4).max(least / 4)
+}
+
+/// Like [`disk_floor`], for an alarm of the store. The margin is a quarter of the space that a
+/// cluster node keeps free.
+fn nearly_full_floor(first: u64, volume_bytes: u64) -> u64 {
+    first.saturating_sub(NEARLY_FULL_MARGIN_BYTES.min(volume_bytes / 32))
 }
 
 /// The job that checks memory and disk space.
@@ -105,8 +114,13 @@ impl Watch {
         let transient_bytes = shard.lock().transient.bytes();
         let held = shard.held_bytes(transient_bytes, self.budget.held());
         let used_bytes = held.max(memory::resident_bytes().unwrap_or(0));
-        let free_bytes = shard.store.space().map(|Space { available, .. }| available);
-        Found { used_bytes, free_bytes, is_full: shard.store.usage().is_full }
+        let space = shard.store.space();
+        Found {
+            used_bytes,
+            free_bytes: space.map(|it| it.available),
+            volume_bytes: space.map_or(0, |it| it.total),
+            is_full: shard.store.is_nearly_full(),
+        }
     }
 
     /// Logs when a non-durable queue reaches its share of memory, and when it has capacity again.
@@ -153,12 +167,15 @@ impl Watch {
         let was_above = before.has(Alarm::Memory);
         now.set(Alarm::Memory, is_above(was_above, found.used_bytes, max));
         now.set(Alarm::Disk, is_short || found.is_full);
-        let Found { used_bytes, free_bytes, .. } = found;
+        let Found { used_bytes, free_bytes, volume_bytes, .. } = found;
         self.first_used_bytes =
             self.first_used_bytes.or(Some(used_bytes)).filter(|_| now.has(Alarm::Memory));
-        self.first_free_bytes = self.first_free_bytes.or(free_bytes).filter(|_| is_short);
+        self.first_free_bytes =
+            self.first_free_bytes.or(free_bytes).filter(|_| now.has(Alarm::Disk));
         let ceiling = self.first_used_bytes.map(|first| memory_ceiling(first, max));
-        let floor = self.first_free_bytes.map(|first| disk_floor(first, least));
+        let floor = self.first_free_bytes.map(|first| {
+            if is_short { disk_floor(first, least) } else { nearly_full_floor(first, volume_bytes) }
+        });
         let has_margin = ceiling.is_none_or(|it| used_bytes <= it) && free_bytes >= floor;
         alarms.set_margin(ceiling.unwrap_or(0), has_margin);
         alarms.store(now, is_short);
@@ -173,7 +190,7 @@ impl Watch {
 }
 
 fn log(alarm: Alarm, is_on: bool, found: Found) {
-    let Found { used_bytes, free_bytes, is_full } = found;
+    let Found { used_bytes, free_bytes, is_full, .. } = found;
     match (alarm, is_on) {
         (Alarm::Memory, true) => tracing::warn!(
             used_bytes,

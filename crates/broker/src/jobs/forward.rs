@@ -129,7 +129,7 @@ impl Shard {
         if route.reach() == 0 {
             return Err(Refusal::NoSuchTopic);
         }
-        if self.alarms.is_disk_short() && !route.durable.is_empty() {
+        if self.is_disk_short() && !route.durable.is_empty() {
             return Err(Refusal::DiskFull);
         }
         let (envelope, bytes) = moved.encode()?;

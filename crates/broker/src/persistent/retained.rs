@@ -262,7 +262,7 @@ impl Retained {
 
     /// At the limit, a message may still replace one that is at least as large.
     fn check_capacity(&self, writer: &Session, topic: &str, body: &[u8]) -> Result<(), Refusal> {
-        if writer.shard.alarms.is_disk_short() || writer.shard.store.usage().is_full {
+        if writer.shard.is_disk_short() {
             return Err(Refusal::DiskFull);
         }
         let mut topics = self.topics.write();

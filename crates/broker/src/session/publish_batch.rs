@@ -177,8 +177,7 @@ impl Session {
         let may_hold = self.mode.on_blocking_queue == OnBlockingQueue::Wait
             && self.hold.as_ref().is_none_or(|hold| !hold.is_over(now_ms));
         let is_over_quota = shard.memory_bounds.is_used_up(&self.account);
-        let is_disk_short =
-            shard.alarms.is_disk_short() && !self.passes_alarms(engine, transaction);
+        let is_disk_short = shard.is_disk_short() && !self.passes_alarms(engine, transaction);
         Admission { now_ms, may_hold, is_over_quota, is_disk_short, transient }
     }
 

@@ -326,6 +326,11 @@ impl Shard {
         })
     }
 
+    /// Returns true if the disk has space only for the output of jobs.
+    pub(crate) fn is_disk_short(&self) -> bool {
+        self.alarms.is_disk_short() || self.store.is_nearly_full()
+    }
+
     /// Marks all tickets up to `up_to` as applied, which releases their confirms.
     pub(crate) fn commit(&self, up_to: Ticket, touched: &mut Touched) {
         let Ok(mut guard) = self.lock_intact() else { return };

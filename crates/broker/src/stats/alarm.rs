@@ -3,12 +3,11 @@
 //! A background thread checks once per second. The memory alarm is raised when the memory held by
 //! the broker or used by the process exceeds the limit, and is cleared below 90% of it. Storing
 //! transient messages raises it immediately if the broker then holds too much. The disk alarm is
-//! raised when free space on the volume falls below the limit or the WAL finds the disk full. It is
-//! cleared when free space is 10% above the limit and the WAL has capacity.
+//! raised when free space on the volume falls below the limit or the store is nearly full. It is
+//! cleared when free space is 10% above the limit and the store has capacity.
 //!
-//! During a memory alarm, every publish is rejected. While free disk space is below the limit,
-//! messages that need the WAL are rejected. If the WAL itself finds the disk full, it rejects
-//! messages individually, as it would without an alarm.
+//! During a memory alarm, every publish is rejected. During a disk alarm, messages that need the
+//! WAL are rejected. That starts as soon as the store is nearly full, without waiting for a check.
 //!
 //! The acks that would end an alarm can wait for the output of their jobs. That output is therefore
 //! admitted within a *margin*: until the alarm has worsened by a quarter of its threshold, and

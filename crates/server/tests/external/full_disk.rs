@@ -11,6 +11,7 @@ use courant_e2e::client::{Client, Incoming};
 use courant_e2e::mqtt::Hello;
 use courant_e2e::random::soak_seed;
 use courant_e2e::scenario::volume::{self, Kind, Volume};
+use courant_wire::amqp::Basic;
 use courant_wire::amqp::method::{MethodId, id};
 use courant_wire::mqtt::Version;
 use courant_wire::mqtt::packet::PacketKind;
@@ -147,6 +148,38 @@ fn drain_a_full_disk(protocol: &str) {
     site.declare("PURGE queue:q");
     until("publishing works after a purge", || publish(&mut site.text(ADMIN), body_bytes) == 500);
     site.declare("DELETE queue:q");
+}
+
+/// The acks that free the disk wait for the results of their jobs.
+fn work_off_a_full_disk(site: &Site) {
+    let mut admin = site.text(ADMIN);
+    admin.lines("DECLARE queue:q\nDECLARE queue:results").unwrap();
+    let fill = std::iter::repeat_with(|| publish(&mut admin, 4000));
+    let jobs: u64 = fill.take_while(|count| *count > 0).sum();
+    let mut worker = site.amqp(ADMIN);
+    worker.call(1, MethodId(60, 10), |it| it.u32(0).u16(100).u8(0)).unwrap();
+    worker.call(1, MethodId(60, 20), |it| it.u16(0).short(b"q").short(b"c").u8(0).u32(0)).unwrap();
+    let mut done = 0;
+    while done < jobs {
+        let said = worker.hear().unwrap_or_else(|error| panic!("{done} of {jobs}: {error:#}"));
+        if said.id == id::DELIVER {
+            worker.publish(("", "results"), Basic::default(), &[0; 100]).unwrap();
+            worker.say(1, id::ACK, |it| it.u64(said.tag()).u8(0)).unwrap();
+            done += 1;
+        }
+    }
+    until("every job has its result", || site.count("courant_queue_ready") == jobs);
+}
+
+#[test]
+fn workers_that_publish_results_drain_a_full_disk_with_the_default_settings() {
+    if let Some(reason) = volume::why_not(Kind::Tmpfs) {
+        return println!("skipped: {reason}");
+    }
+    let directory = tempfile::tempdir().unwrap();
+    let volume = Volume::new(Kind::Tmpfs, 24 << 20, directory.path()).unwrap();
+    let launch = |_| courant_e2e::server::Launch::new(&volume.data()).unwrap();
+    work_off_a_full_disk(&Site::launched("", launch));
 }
 
 fn repeat(protocol: &str) {

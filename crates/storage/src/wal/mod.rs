@@ -322,7 +322,7 @@ impl Store for Wal {
             files: segments.len() as u64,
             disk_bytes: segments.iter().map(|segment| segment.size()).sum(),
             appended_bytes: self.pipeline.committed_bytes(),
-            is_full: self.directory.room.is_full(),
+            is_full: self.is_nearly_full(),
             left_bytes: self.directory.room.left_bytes(),
             segment_bytes: self.directory.options.segment_bytes,
         }
@@ -339,7 +339,11 @@ impl Store for Wal {
     }
 
     fn space(&self) -> Option<Space> {
-        self.directory.disk.space().ok().flatten()
+        self.directory.measure_space()
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        self.directory.room.is_nearly_full()
     }
 
     fn start(&self, listener: Arc<dyn Listener>) -> Result<(), StartError> {

@@ -163,6 +163,13 @@ impl Directory {
         }
     }
 
+    /// Measures the volume, and tells the admission control.
+    pub(crate) fn measure_space(&self) -> Option<Space> {
+        let space = self.disk.space().ok().flatten();
+        self.room.note_space(space);
+        space
+    }
+
     fn prepare(&self, id: u64, bytes: u64) -> Result<Arc<Segment>, Poison> {
         let mut listed = self.listed.lock();
         if let Some(next) = self.after(id) {
@@ -175,6 +182,7 @@ impl Directory {
         match &made {
             Ok(segment) => {
                 self.add(Arc::clone(segment));
+                self.measure_space();
                 self.room.state_next(segment.id, segment.room());
             }
             Err(cause) if cause.passes() => {}
