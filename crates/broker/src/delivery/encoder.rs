@@ -95,6 +95,7 @@ impl Pipe {
                     self.waiting.items.push_back(item);
                 }
                 Item::Blocked(alarm) => self.outlet.blocked(alarm),
+                Item::Waiting(alarm) => self.outlet.waiting(alarm),
                 Item::Unblocked => self.outlet.unblocked(),
                 // The end of a subscription or a session must not overtake its deliveries.
                 _ if self.waiting.items.is_empty() => announce_end(&mut *self.outlet, &item),

@@ -3,6 +3,7 @@
 //! A session that can open links gives its adapter only joint tickets, which have the top bit set.
 //! They complete in order, so a higher one covers all lower ones, as with the tickets of one log.
 
+use crate::stats::alarm::Alarm;
 use courant_engine::partition::{SHARDS_MAX, ShardSet};
 use courant_storage::Ticket;
 use std::collections::VecDeque;
@@ -35,6 +36,8 @@ pub(crate) struct Joint {
     ids: [[u64; 2]; SHARDS_MAX as usize],
     /// The shards that block the client's messages.
     pub(crate) blocking: ShardSet,
+    /// The latest alarm among those shards.
+    pub(crate) alarm: Option<Alarm>,
 }
 
 impl Joint {

@@ -132,6 +132,10 @@ pub trait Outlet: Send {
     /// Notifies the client that an alarm blocks publishing.
     fn blocked(&mut self, alarm: Alarm);
 
+    /// Reports that a publish has waited for the alarm of an earlier [`Self::blocked`].
+    #[doc(hidden)]
+    fn waiting(&mut self, _alarm: Alarm) {}
+
     /// Notifies the client that publishing can resume.
     fn unblocked(&mut self);
 

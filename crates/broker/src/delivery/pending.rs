@@ -31,6 +31,8 @@ pub(crate) enum Item {
     Cancelled(Tag, Cause),
     /// An alarm was raised.
     Blocked(Alarm),
+    /// A publish has waited for an alarm.
+    Waiting(Alarm),
     /// All alarms have cleared.
     Unblocked,
     /// The session ends.

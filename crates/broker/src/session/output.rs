@@ -91,7 +91,7 @@ impl Session {
     /// Returns the named queues that the user may consume, with the IDs of those on this shard.
     fn sources(&self, engine: &Engine) -> impl Iterator<Item = Option<QueueId>> {
         let names = self.job_queues.iter().filter_map(|it| std::str::from_utf8(it).ok());
-        let permitted = names.filter(move |name| engine.may_hold_job(self.id, name));
+        let permitted = names.filter(move |name| engine.may_name_job_queue(self.id, name));
         permitted.map(move |name| engine.queue_id(&self.reporter.party.namespace, name))
     }
 
@@ -176,6 +176,7 @@ impl Session {
     /// second. Returns true if the publish should be offered again, in case its stake has changed.
     #[doc(hidden)]
     pub fn keep_jobs(&self) -> bool {
+        self.outbox.tell_waiting();
         if !self.holds_job() {
             return self.linked_stake != Stake::Nothing || self.has_job_queue();
         }

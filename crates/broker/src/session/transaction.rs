@@ -5,6 +5,7 @@ use crate::log::codec;
 use crate::message::admission::{conditions_of, size_of_message};
 use crate::message::envelope;
 use crate::session::Session;
+use crate::session::output::Confirms;
 use crate::session::output::Overflowing;
 use crate::session::publish::{Backpressure, DestinationId, Outgoing, PublishBuffers};
 use crate::session::publish_batch::Admission;
@@ -165,6 +166,7 @@ impl Session {
         batch: &[Outgoing<'_>],
         verdicts: &[(Selector, Verdict)],
     ) -> Result<(), TransactionError> {
+        self.set_confirms(Confirms::Awaited);
         if self.links.is_some() {
             return self.commit(batch, verdicts).await;
         }

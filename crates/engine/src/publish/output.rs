@@ -111,7 +111,7 @@ impl Engine {
     }
 
     /// Returns true if a session's user may consume from a queue, which can be on another shard.
-    pub fn may_hold_job(&self, session: SessionId, queue: &str) -> bool {
+    pub fn may_name_job_queue(&self, session: SessionId, queue: &str) -> bool {
         let Some(who) = self.volatile.sessions.get(session.0) else { return false };
         // The queue of a subscriber, `TOPIC/NAME`, needs the permission on its topic.
         let topic = queue.rsplit_once('/').map(|(topic, _)| topic);

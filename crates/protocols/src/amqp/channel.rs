@@ -20,6 +20,7 @@ pub(super) struct Channel {
     pub(super) session: Session,
     pub(super) consumer: Consumer,
     pub(super) unsettled: Arc<Unsettled>,
+    pub(super) line: Arc<Line>,
     pub(super) frame_max: usize,
     /// The number of messages published since `confirm.select`, or `None` outside confirm mode.
     pub(super) confirmed: Option<u64>,
@@ -80,6 +81,7 @@ impl Channel {
             session,
             consumer,
             unsettled,
+            line: Arc::clone(line),
             frame_max: line.agreed.frame_max,
             confirmed: None,
             transaction: None,

@@ -60,6 +60,9 @@ impl Channel {
             Problem::connection(code::NOT_ALLOWED, text)
         })?;
         let priority = priority(consume.arguments)?;
+        if !no_ack {
+            self.line.mark_worker();
+        }
         let (timeout_ms, is_quorum, _) = self.rules_of(&queue).await;
         let credit = if no_ack || self.prefetch == 0 { CREDIT_MAX } else { self.prefetch.into() };
         let settling = if no_ack { Settling::Auto } else { Settling::Manual };
@@ -154,6 +157,9 @@ impl Channel {
     pub(super) async fn get(&mut self, queue: &str, no_ack: bool) -> Result<(), Problem> {
         let queue = self.queue_named(queue)?;
         let settling = if no_ack { Settling::Auto } else { Settling::Manual };
+        if !no_ack {
+            self.line.mark_worker();
+        }
         let (timeout_ms, is_quorum, is_single_active) = self.rules_of(&queue).await;
         if is_quorum && is_single_active {
             let text = format!(

@@ -44,6 +44,8 @@ pub(super) struct Line {
     pub(super) first: OnceLock<Weak<Outbox>>,
     /// Whether the client was sent `connection.blocked`.
     is_blocked: AtomicBool,
+    /// Whether the client consumes messages that it has to ack.
+    is_worker: AtomicBool,
 }
 
 #[derive(Debug)]
@@ -56,8 +58,19 @@ struct Sent {
 impl Line {
     pub(super) fn new(socket: Arc<Writer>, agreed: Agreed) -> Self {
         let sent = Sent { sending: Sending::new(socket), added: 0 };
-        let (first, is_blocked) = (OnceLock::new(), AtomicBool::new(false));
-        Self { sent: Mutex::new(sent), agreed, first, is_blocked }
+        Self {
+            sent: Mutex::new(sent),
+            agreed,
+            first: OnceLock::new(),
+            is_blocked: AtomicBool::new(false),
+            is_worker: AtomicBool::new(false),
+        }
+    }
+
+    /// Postpones `connection.blocked` until a publish waits. The output of a job passes most
+    /// alarms, and libraries stop publishing or disconnect when they receive that method.
+    pub(super) fn mark_worker(&self) {
+        self.is_worker.store(true, Ordering::Relaxed);
     }
 }
 
@@ -168,6 +181,12 @@ impl Outlet for ChannelOutlet {
     }
 
     fn blocked(&mut self, alarm: Alarm) {
+        if !self.line.is_worker.load(Ordering::Relaxed) {
+            self.waiting(alarm);
+        }
+    }
+
+    fn waiting(&mut self, alarm: Alarm) {
         if self.line.agreed.hears_blocked && !self.line.is_blocked.swap(true, Ordering::SeqCst) {
             method::write(&mut self.out, 0, id::BLOCKED, |arguments| {
                 arguments.short(format!("low on {}", alarm.as_str()).as_bytes())

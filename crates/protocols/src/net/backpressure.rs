@@ -141,8 +141,9 @@ impl Stall {
         }
         // Closed connections give up their places first, and the others only if none is free.
         let was_crowded = std::mem::replace(&mut self.was_crowded, port.wants_place());
-        let is_due = self.ended_at.is_some() || was_crowded && port.free_places() == 0;
-        if self.was_crowded && is_due && !protocol.is_consumer() && port.take_place_request() {
+        let is_due = self.ended_at.is_some()
+            || was_crowded && port.free_places() == 0 && !protocol.is_consumer();
+        if self.was_crowded && is_due && port.take_place_request() {
             protocol.refuse(Refusal::TooManyConnections);
             return Some(End::Refused(Refusal::TooManyConnections));
         }

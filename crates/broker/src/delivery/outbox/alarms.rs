@@ -2,7 +2,7 @@
 
 use super::{Outbox, lock};
 use crate::delivery::pending::Item;
-use crate::stats::alarm::Alarm;
+use crate::stats::alarm::{Alarm, AlarmSet};
 use std::sync::atomic::Ordering;
 
 impl Outbox {
@@ -19,6 +19,18 @@ impl Outbox {
     /// Returns true if the client was told of an alarm, and not yet of its end.
     pub(crate) fn is_blocked(&self) -> bool {
         self.is_blocked.load(Ordering::SeqCst)
+    }
+
+    /// Tells the outlet that a publish waits, if the client was told of an alarm.
+    pub(crate) fn tell_waiting(&self) {
+        let inbox = &mut *lock(&self.inbox);
+        let own = inbox.told.without(AlarmSet::default()).next();
+        if let Some(alarm) = own.or_else(|| inbox.joint.as_ref()?.alarm)
+            && !matches!(inbox.queue.items.back(), Some(Item::Waiting(_)))
+        {
+            inbox.queue.items.push_back(Item::Waiting(alarm));
+            self.mark();
+        }
     }
 
     /// Notifies a publishing client of new alarms, or that all have cleared. Returns true if it

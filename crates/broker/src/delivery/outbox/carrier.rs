@@ -69,10 +69,14 @@ impl Outbox {
         self.carrier.get().is_some_and(|it| it.is_cut.load(Ordering::SeqCst))
     }
 
-    /// Returns true if a shutdown, or the loss of a node or a leader, has ended the session.
+    /// Returns true if the broker's trouble has ended the session: a shutdown, the loss of a node
+    /// or a leader, or a lack of capacity for the output of its jobs.
     #[doc(hidden)]
     pub fn is_interrupted(&self) -> bool {
-        let is_outage = |it: Refusal| it.is_shutdown() || it == Refusal::NoLeader;
+        let is_outage = |it: Refusal| {
+            it.is_shutdown()
+                || matches!(it, Refusal::NoLeader | Refusal::QueueFull | Refusal::NamespaceQuota)
+        };
         self.is_cut_off()
             || self.is_closed()
                 && self.refusal().is_some_and(is_outage)

@@ -2,7 +2,7 @@
 
 use super::{Outbox, lock};
 use crate::delivery::client_info::LinkedNames;
-use crate::delivery::joint::Part;
+use crate::delivery::joint::{Joint, Part};
 use crate::delivery::outlet::Tag;
 use crate::delivery::pending::{Item, Span};
 use crate::message::confirm::ConfirmLevel;
@@ -74,9 +74,10 @@ impl Outbox {
     /// Tells the client that another shard blocks its messages, or that the last one has stopped.
     pub(crate) fn set_alarm_of(&self, shard: u16, alarm: Option<Alarm>) {
         let inbox = &mut *lock(&self.inbox);
-        let blocking = &mut inbox.joint.get_or_insert_default().blocking;
+        let Joint { blocking, alarm: latest, .. } = &mut **inbox.joint.get_or_insert_default();
         let was_blocked = !blocking.is_empty();
         *blocking = if alarm.is_some() { blocking.with(shard) } else { blocking.without(shard) };
+        *latest = alarm.or(*latest).filter(|_| !blocking.is_empty());
         if was_blocked == blocking.is_empty() && inbox.told.is_empty() {
             inbox.queue.items.push_back(alarm.map_or(Item::Unblocked, Item::Blocked));
             self.mark();

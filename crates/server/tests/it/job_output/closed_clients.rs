@@ -22,6 +22,21 @@ fn blocked_publishers_leave_a_place_for_a_worker() {
 }
 
 #[test]
+fn closed_subscribers_with_blocked_publishes_leave_a_place_for_a_worker() {
+    let site = Site::start(&format!("native.connections_max = 4\n{}", ALARMS[0]));
+    site.declare("DECLARE queue:jobs");
+    until("the alarm is on", || site.count("courant_alarm{") == 1);
+    for _ in 0..4 {
+        let mut device = site.mqtt(ADMIN, "", 0);
+        device.subscribe("commands", 0).unwrap();
+        device.publish(("$queue/jobs", "job"), 0, 0).unwrap();
+        device.send(&[0xe0, 0]).unwrap();
+    }
+    let worker = poll(PROMPTLY, || Protocol::Mqtt.connect(site.addresses(), "jobs").ok());
+    assert!(worker.is_some());
+}
+
+#[test]
 fn a_publisher_that_closes_during_an_alarm_is_released_if_it_expected_a_confirm() {
     let site = Site::start(ALARMS[0]);
     site.declare("DECLARE queue:jobs");

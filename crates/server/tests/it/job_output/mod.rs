@@ -1,5 +1,6 @@
 //! A job is not gone before its output is stored, and no worker waits for its own ack.
 
+mod amqp;
 mod closed_clients;
 mod faults;
 mod named;
