@@ -239,7 +239,7 @@ impl Session {
         Ok(name)
     }
 
-    /// Gives the settings of a declaration to a queue that was created without any.
+    /// Gives a queue the further settings of a declaration.
     fn define_queue<'a>(
         &'a mut self,
         name: &'a str,

@@ -49,6 +49,16 @@ fn a_queue_without_settings_gets_those_of_the_first_declaration() {
 }
 
 #[test]
+fn a_worker_starts_whether_or_not_a_publisher_has_declared_some_of_its_settings_first() {
+    let site = Site::start("");
+    let [publisher, worker] = ["max_length:9", "max_length:9 max_attempts:5"];
+    for (queue, first, second) in [("a", publisher, worker), ("b", worker, publisher)] {
+        site.declare(&format!("DECLARE queue:{queue} {first}\nDECLARE queue:{queue} {second}"));
+        assert_eq!(shown(&site, queue)["max_attempts"], 5);
+    }
+}
+
+#[test]
 fn amqp_rejects_only_what_conflicts_with_another_declaration() {
     let site = Site::start("");
     let declare = |queue, length| {

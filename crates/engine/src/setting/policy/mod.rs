@@ -325,14 +325,15 @@ impl QueuePolicies {
         POLICIES.iter().find(differs).map(|policy| policy.name)
     }
 
-    /// Returns these settings with those of a declaration added, if the queue was created without
-    /// any, as by a publisher.
+    /// Returns these settings with those of a declaration added, if it repeats all that earlier
+    /// declarations have stated. The result is then the same as if it had come first.
     #[doc(hidden)]
     pub fn defined_by(&self, declaration: &Self) -> Option<Self> {
         let is_open = |it: &Policy| !LIFETIME.contains(&it.name) && !it.was_changed(self);
         // AMQP always sets the first two, and release 0.4.0 did not mark a pause as a change.
         let is_implied = |it: &Policy| ["queue_type", "max_priority", "paused"].contains(&it.name);
-        if self.declared().any(|(it, _)| is_open(it) && !is_implied(it)) {
+        let is_omitted = |it: &Policy| it.declared(declaration).is_none();
+        if self.declared().any(|(it, _)| is_open(it) && !is_implied(it) && is_omitted(it)) {
             return None;
         }
         let mut all = self.clone();
