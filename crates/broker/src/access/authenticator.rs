@@ -46,6 +46,8 @@ pub(crate) struct Authenticator {
     directory: RwLock<Directory>,
     /// Set once the stored users have been loaded.
     has_copy: SetOnce<()>,
+    /// Set once the configured users are known.
+    has_configuration: SetOnce<()>,
     backoff: Mutex<Backoff>,
     hashing: Hashing,
     pub(crate) failures: Mutex<Failures>,
@@ -70,10 +72,17 @@ impl Authenticator {
 
     /// Replaces the configured users and roles, and forgets all failed logins.
     pub(crate) fn configure(&self, access: Access) -> Revoked {
-        self.change(|directory| {
+        let revoked = self.change(|directory| {
             (directory.config, *self.backoff.lock()) = (access, Backoff::default());
             None
-        })
+        });
+        let _ = self.has_configuration.set(());
+        revoked
+    }
+
+    /// Returns true once [`Self::configure`] has been called.
+    pub(crate) fn has_configuration(&self) -> bool {
+        self.has_configuration.initialized()
     }
 
     /// Replaces the verifier of JWTs, and with it the configured users if they are given. Sessions

@@ -30,7 +30,7 @@ use std::sync::{Arc, Weak};
 use tokio::runtime::Handle;
 
 /// How long the schedules of owners wait for [`Broker::set_access`] after a start. Until that call,
-/// the broker looks as if it had no users, and they would run with all permissions.
+/// they could run with the wrong permissions. An embedding program may never make it.
 const USERS_WAIT_MS: u64 = 5000;
 
 /// The interval between progress messages during recovery.
@@ -264,10 +264,10 @@ impl Broker {
                 door: "schedule",
                 ..Client::default()
             };
+            let awaits_users =
+                !broker.authenticator().has_configuration() && started.passed_ms() < USERS_WAIT_MS;
             let principal = match owner {
-                Some(_) if !broker.has_credentials() && started.passed_ms() < USERS_WAIT_MS => {
-                    Err(Refusal::LoginUnavailable)
-                }
+                Some(_) if awaits_users => Err(Refusal::LoginUnavailable),
                 Some((user, _)) => broker.principal_of_owner(user),
                 None => Ok(Arc::new(Principal::unrestricted(schedule::PUBLISHER))),
             };
