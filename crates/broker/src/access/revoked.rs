@@ -75,14 +75,19 @@ impl UserRecord {
         self.disabled_by_admin |= self.disabled && !old.disabled;
     }
 
-    /// Omits the roles that were revoked. Returns false if there are none.
+    /// Omits the roles that were revoked. If no other is left, the user keeps those that have
+    /// replaced them. Returns false if none was revoked.
     pub(crate) fn omit_revoked_roles(&mut self, old: &Self) -> bool {
         // An administrator can take any role, so its demotion restores no access.
         let is_admin = |user: &Self| user.roles.iter().any(|it| it == "admin");
         if is_admin(old) && !is_admin(self) {
             return false;
         }
-        self.roles.extract_if(.., |it| old.revoked_roles.contains(it)).count() > 0
+        let count = self.roles.extract_if(.., |it| old.revoked_roles.contains(it)).count();
+        if count > 0 && self.roles.is_empty() {
+            self.roles.clone_from(&old.roles);
+        }
+        count > 0
     }
 
     /// Takes back the changes from `old` that would undo a rotation or a revocation. Returns the

@@ -1,6 +1,5 @@
 //! `courant import`: imports the configuration or definitions of another broker.
 
-use std::collections::HashSet;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
@@ -138,7 +137,7 @@ impl Mosquitto {
         let mut rest = store::configuration(
             &self.endpoint,
             &text,
-            &HashSet::new(),
+            &store::SpecialUsers::default(),
             &self.replace,
             self.dry_run,
         )
@@ -189,9 +188,12 @@ impl Rabbitmq {
         } else if self.store {
             let (endpoint, replace) = (&self.endpoint, &self.replace);
             let plaintext = definitions.users.iter().filter(|it| it.password.is_some());
-            let plaintext = plaintext.map(|it| it.name.as_str()).collect();
+            let special = store::SpecialUsers {
+                plaintext: plaintext.map(|it| it.name.as_str()).collect(),
+                without_roles: users::without_roles(&definitions),
+            };
             let stored =
-                store::configuration(endpoint, &configuration, &plaintext, replace, self.dry_run);
+                store::configuration(endpoint, &configuration, &special, replace, self.dry_run);
             match stored.await {
                 // A dry run also works without a broker.
                 Err(error) if self.dry_run => warn(&format!("--store would fail: {error:#}")),

@@ -1,6 +1,6 @@
 //! Converts users, permissions and limits to a part of the configuration.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Write as _;
 
 use courant::access::tags::TagsAndLimits;
@@ -48,6 +48,15 @@ pub(crate) fn configuration(definitions: &Definitions, is_stored: bool) -> (Stri
     }
     text.push_str(&limits::section(definitions, &mut notes));
     (text, notes)
+}
+
+/// Returns the users who have neither a permission nor a tag that grants a role.
+pub(crate) fn without_roles(definitions: &Definitions) -> Vec<&str> {
+    let permitted: HashSet<_> = definitions.permissions.iter().map(|it| &it.user).collect();
+    let grants_role = |tag: &String| TAGS.iter().any(|it| it.0 == tag);
+    let has_none =
+        |it: &&User| !permitted.contains(&it.name) && !tags_of(it).iter().any(grants_role);
+    definitions.users.iter().filter(has_none).map(|it| it.name.as_str()).collect()
 }
 
 /// Appends a user, as a comment if the entry is incomplete or unsafe.

@@ -248,7 +248,7 @@ fn a_file_undoes_its_own_changes_of_roles_and_state_but_not_those_of_a_command()
     site.kill();
     for _ in 0..2 {
         prints(&site, "user import users", &["--replace-roles", "stay disabled"]);
-        check(&site, &[], true);
+        check(&site, &["monitor"], true);
     }
     for flags in ["--replace-roles --replace-credentials", ""] {
         let output = done(&site, &format!("courant user import users {flags} 2>&1"));
@@ -397,6 +397,22 @@ fn an_import_demotes_another_administrator_only_on_request() {
         prints(&site, &format!("{import} {flags}"), &["already an administrator"]);
         has_roles(&site, "ann", &[ROOT, "admin"]);
     }
-    prints(&site, &format!("{import} --replace-credentials"), &["replaced the roles"]);
+    let notes = ["replaced the roles", r#"replaces the administrator "ann""#];
+    prints(&site, &format!("{import} --replace-credentials"), &notes);
     has_roles(&site, "ann", &["ann@/"]);
+}
+
+#[test]
+fn an_import_removes_the_last_role_of_a_user_only_on_request() {
+    let (site, import) = (site(""), "import rabbitmq export.json --store");
+    let mut export = definitions("");
+    write(&site, "export.json", &export.to_string());
+    prints(&site, import, &[]);
+    export["permissions"] = json!([]);
+    write(&site, "export.json", &export.to_string());
+    prints(&site, import, &[r#"kept the roles of 1 existing user ("ann")"#]);
+    has_roles(&site, "ann", &["ann@/"]);
+    prints(&site, &format!("{import} --replace-roles"), &["replaced the roles"]);
+    has_roles(&site, "ann", &[]);
+    prints(&site, "token create ann --name 2", &["can replace it"]);
 }

@@ -121,12 +121,20 @@ pub(in crate::cli::cmd) struct RoleConflict {
     pub(in crate::cli::cmd) advice: &'static str,
 }
 
-/// Stores the users and roles of a generated configuration. Returns the rest of it. `plaintext`
-/// names the users whose hashes have a new salt on every run.
+/// The users of another broker that a generated configuration does not describe completely.
+#[derive(Debug, Default)]
+pub(in crate::cli::cmd) struct SpecialUsers<'a> {
+    /// Their hashes have a new salt on every run.
+    pub(in crate::cli::cmd) plaintext: HashSet<&'a str>,
+    /// They are left out because they have no permissions.
+    pub(in crate::cli::cmd) without_roles: Vec<&'a str>,
+}
+
+/// Stores the users and roles of a generated configuration. Returns the rest of it.
 pub(in crate::cli::cmd) async fn configuration(
     endpoint: &Endpoint,
     text: &str,
-    plaintext: &HashSet<&str>,
+    special: &SpecialUsers<'_>,
     replace: &Replace,
     dry_run: bool,
 ) -> anyhow::Result<String> {
@@ -139,9 +147,10 @@ pub(in crate::cli::cmd) async fn configuration(
     let (roles, mut users): (Vec<Role>, Vec<NewUser>) = (roles.try_into()?, users.try_into()?);
     let existing = super::user::all(endpoint).await?;
     let existing: HashMap<_, _> = existing.iter().map(|it| (it.name.as_str(), it)).collect();
+    users.extend(demotions(&special.without_roles, &existing, replace));
     omit_administrators(&mut users, &existing, endpoint, replace);
     if !replace.credentials {
-        let is_known = |name: &str| plaintext.contains(name) && existing.contains_key(name);
+        let is_known = |name: &str| special.plaintext.contains(name) && existing.contains_key(name);
         users.iter_mut().filter(|it| is_known(&it.name)).for_each(keep_login);
     }
     let session = open(endpoint).await?;
@@ -183,6 +192,29 @@ pub(in crate::cli::cmd) async fn configuration(
     Ok(toml::to_string(&rest)?)
 }
 
+/// Returns the changes for the stored users who have lost all permissions in the other broker.
+/// Without the flag, it only warns about them.
+fn demotions(names: &[&str], existing: &HashMap<&str, &User>, replace: &Replace) -> Vec<NewUser> {
+    let has_roles = |it: &&User| it.source == "stored" && !it.roles.is_empty();
+    let names: Vec<_> =
+        names.iter().copied().filter(|it| existing.get(it).is_some_and(has_roles)).collect();
+    if !replace.roles && !names.is_empty() {
+        warn(&format!(
+            "kept the roles of {}, although the file grants no permissions. To remove them, add \
+             --replace-roles",
+            listed("existing user", &names)
+        ));
+        return Vec::new();
+    }
+    let demote = |name| {
+        let mut user = NewUser::new(name);
+        user.roles = Some(Vec::new());
+        user.tags = Some(Vec::new());
+        user
+    };
+    names.into_iter().map(demote).collect()
+}
+
 /// Omits the existing administrators. With both flags, it omits only the configured ones and those
 /// who may be running the import.
 fn omit_administrators(
@@ -192,10 +224,10 @@ fn omit_administrators(
     replace: &Replace,
 ) {
     let is_forced = replace.roles && replace.credentials && endpoint.uses_password();
+    let is_admin = |it: &&User| it.roles.iter().any(|role| role == "admin");
     let is_kept = |it: &&User| {
         let is_protected = !is_forced || it.source != "stored";
-        endpoint.user.as_ref() == Some(&it.name)
-            || is_protected && it.roles.iter().any(|role| role == "admin")
+        endpoint.user.as_ref() == Some(&it.name) || is_protected && is_admin(it)
     };
     for admin in users.extract_if(.., |it| existing.get(&*it.name).is_some_and(is_kept)) {
         warn(&format!(
@@ -204,6 +236,9 @@ fn omit_administrators(
              --replace-credentials",
             admin.name
         ));
+    }
+    for admin in users.iter().filter(|it| existing.get(&*it.name).is_some_and(is_admin)) {
+        warn(&format!("the file replaces the administrator {:?}", admin.name));
     }
 }
 
@@ -321,7 +356,7 @@ fn report(merged: &[MergedUser], dry_run: bool) {
     }
     for (property, names) in by(|it| &it.kept) {
         let (effect, flag) = match property {
-            "roles" => ("removed roles stay removed, even if none is left", "roles"),
+            "roles" => ("removed roles stay removed", "roles"),
             "state" => ("they stay disabled", "credentials"),
             _ => ("the file's credentials may not work, and added ones stay valid", "credentials"),
         };

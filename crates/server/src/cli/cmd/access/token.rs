@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use courant_wire::admin::{NewToken, Request, Token};
 
 use super::CommonFlags;
-use crate::cli::folder_report::{print, print_json};
+use crate::cli::folder_report::{print, print_json, warn};
 use crate::cli::moment::moment_text;
 use crate::cli::session::expect_answer;
 use crate::quantity::parse_ms;
@@ -60,10 +60,21 @@ pub(crate) struct Owner {
     common: CommonFlags,
 }
 
+/// Returns true for a name that imports give to tokens.
+pub(super) fn looks_imported(name: &str) -> bool {
+    name.parse().is_ok_and(|it: usize| it <= courant::limits::TOKENS_PER_USER_MAX)
+}
+
 impl Tokens {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self {
             Self::Create { of: Owner { owner, common }, name, expires } => {
+                if expires.is_none() && looks_imported(&name) {
+                    warn(&format!(
+                        "the name {name:?} is that of an imported token, so `courant user import` \
+                         can replace it. To prevent that, use a name with letters"
+                    ));
+                }
                 let mut new = NewToken::default();
                 (new.user, new.name, new.expires_in_ms) = (owner, name, expires);
                 let made = expect_answer!(Token, common.ask(Request::CreateToken(new)).await?)?;
