@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until};
 
-use crate::client::Client;
+use crate::client::{Client, Status};
 use crate::connection::ticket::Ticket;
 use crate::destination::Destination;
 use crate::error::{ConnectError, PublishError};
@@ -22,7 +22,7 @@ use crate::options::Options;
 use crate::options::setters::setters;
 use crate::publisher::Sent;
 use crate::trace;
-use crate::worker::outputs::{Output, is_trouble};
+use crate::worker::outputs::{Output, Outputs, is_trouble};
 
 /// What a [`BufferedPublisher`] does with a new message when its queue is full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -144,6 +144,7 @@ pub struct BufferedPublisher {
     /// The connections other than the client's own.
     pool: Vec<Client>,
     client_options: Arc<Options>,
+    client_status: watch::Receiver<Status>,
 }
 
 #[derive(Debug, Default)]
@@ -208,7 +209,13 @@ impl BufferedPublisher {
         };
         let lanes = std::iter::once(client).chain(&pool).map(lane).collect();
         tokio::spawn(pump(lanes, state.clone(), options.clone()));
-        Ok(Self { options, state, pool, client_options: client.shared_options() })
+        Ok(Self {
+            options,
+            state,
+            pool,
+            client_options: client.shared_options(),
+            client_status: client.status(),
+        })
     }
 
     /// Queues a message. This waits only if the queue is full and the mode is [`WhenFull::Block`].
@@ -245,6 +252,10 @@ impl BufferedPublisher {
                 return Ok(());
             }
             if when_full == WhenFull::Fail {
+                let status = *self.client_status.borrow();
+                if status.is_blocked || !status.is_connected {
+                    Outputs::note_trouble();
+                }
                 return Err(EnqueueError::Full);
             }
             until(&self.state, |state| state.stats.pending < queue_size).await;

@@ -299,7 +299,7 @@ impl Client {
         let reply = self.inner.requester.ask(self, to, message.into());
         tokio::time::timeout(within, reply).await.unwrap_or_else(|_| {
             if self.current_status().is_blocked {
-                Outputs::note_alarm_timeout();
+                Outputs::note_trouble();
             }
             Err(ReplyError::TimedOut)
         })

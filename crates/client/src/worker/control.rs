@@ -75,7 +75,7 @@ impl Client {
         };
         let polled = tokio::time::timeout(timeout, poll).await;
         if polled.is_err() && has_met_alarm {
-            Outputs::note_alarm_timeout();
+            Outputs::note_trouble();
         }
         let mut status = polled.or(Err(RequestError::TimedOut))??;
         let result = status.result.take().ok_or_else(|| ResultError::NoResult(Box::new(status)))?;

@@ -59,8 +59,8 @@ impl Outputs {
         }
     }
 
-    /// Records that the handler's wait for a result or reply has timed out during an alarm.
-    pub(crate) fn note_alarm_timeout() {
+    /// Records that an alarm or an outage has failed a call of this task's handler.
+    pub(crate) fn note_trouble() {
         if let Some(outputs) = Self::current() {
             outputs.note_rejection(true, true);
         }

@@ -388,13 +388,20 @@ async fn run<A>(handler: impl Handler<A>, job: Job, time_max: Duration) -> Resul
     let outputs =
         Arc::new(Outputs::new(job.origin.queue.clone(), job.origin.client.shared_options()));
     let work = pin!(Arc::clone(&outputs).scope(async {
-        handler.handle(job.clone()).await.map_err(|JobError(failure)| match failure {
-            Failure::Retry(reason) if outputs.was_interrupted() => {
-                JobError(Failure::Trouble(reason))
+        match handler.handle(job.clone()).await {
+            Ok(()) => outputs.confirmed().await.map_err(JobError::from),
+            Err(JobError(Failure::Retry(reason))) if outputs.was_interrupted() => {
+                Err(JobError(Failure::Trouble(reason)))
             }
-            other => JobError(other),
-        })?;
-        outputs.confirmed().await.map_err(JobError::from)
+            // A rejected job does not run again either, so its messages come first.
+            Err(rejection @ JobError(Failure::Reject(_))) => {
+                match outputs.confirmed().await.map_err(JobError::from) {
+                    Err(trouble @ JobError(Failure::Trouble(_))) => Err(trouble),
+                    _ => Err(rejection),
+                }
+            }
+            failed => failed,
+        }
     }));
     let handled = timeout(time_max, work);
     let handled = match TraceContext::of(&job) {

@@ -9,7 +9,7 @@ use courant_client::admin::{Answer, Backoff, Collection, ExchangeKind, List, Ove
 use courant_client::testing::TestBroker;
 use courant_client::{
     BufferOptions, Bytes, Client, Data, Destination, Job, Json, Login, NewMessage, Options,
-    QueueSettings, Transaction, WorkerError,
+    QueueSettings, Reject, Transaction, WhenFull, WorkerError,
 };
 use courant_e2e::random::soak_seed;
 use courant_e2e::server::Launch;
@@ -476,5 +476,48 @@ fn a_job_fails_with_a_message_that_its_handler_did_not_flush() {
         }));
         let error = client.result::<u8>(id, Duration::from_secs(20)).await.unwrap_err();
         assert!(error.to_string().ends_with("dead"), "{error}");
+    });
+}
+
+#[test]
+fn a_rejected_job_waits_for_its_buffered_messages() {
+    with_client(async |client| {
+        let settings = QueueSettings::new().max_attempts(1);
+        let jobs = client.declare_queue("jobs", settings).await.unwrap();
+        let notices = client.declare_queue("notices", QueueSettings::new()).await.unwrap();
+        let publisher = client.buffered_publisher(BufferOptions::new().rate(20)).await.unwrap();
+        let (id, publisher) =
+            (client.publish(&jobs, "job").await.unwrap().id.unwrap(), Arc::new(publisher));
+        tokio::spawn(client.worker(&jobs).run(async move |_: Job| {
+            for _ in 0..40 {
+                publisher.publish(&notices, "failed").await?;
+            }
+            Err(Reject::new("invalid").into())
+        }));
+        client.result::<u8>(id, Duration::from_secs(20)).await.unwrap_err();
+        assert_eq!(client.queue("notices").await.unwrap().ready, 40);
+    });
+}
+
+#[test]
+fn a_buffer_that_an_outage_has_filled_costs_no_attempt() {
+    with_client(async |client| {
+        let other = start();
+        let remote = other.connect().await.unwrap();
+        let results = remote.declare_queue("results", QueueSettings::new()).await.unwrap();
+        let options = BufferOptions::new().queue_size(1).when_full(WhenFull::Fail);
+        let publisher = Arc::new(remote.buffered_publisher(options).await.unwrap());
+        drop(other);
+        let ping = async || tokio::time::timeout(Duration::from_secs(1), remote.ping()).await;
+        while let Ok(Ok(_)) = ping().await {}
+        publisher.publish(&results, "filler").await.unwrap();
+        let jobs = client.declare_queue("jobs", QueueSettings::new()).await.unwrap();
+        client.publish(&jobs, "job").await.unwrap();
+        let (started, mut attempts) = mpsc::channel(1);
+        tokio::spawn(client.worker(&jobs).run(async move |job: Job| {
+            started.send(job.attempt()).await?;
+            Ok(publisher.publish(&results, "result").await?)
+        }));
+        assert_eq!([attempts.recv().await, attempts.recv().await], [Some(1); 2]);
     });
 }
