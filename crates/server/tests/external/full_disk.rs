@@ -154,8 +154,13 @@ fn drain_a_full_disk(protocol: &str) {
 fn work_off_a_full_disk(site: &Site) {
     let mut admin = site.text(ADMIN);
     admin.lines("DECLARE queue:q\nDECLARE queue:results").unwrap();
-    let fill = std::iter::repeat_with(|| publish(&mut admin, 4000));
-    let jobs: u64 = fill.take_while(|count| *count > 0).sum();
+    let mut jobs = 0;
+    // Compaction frees a little at first, and the last round leaves no space for a result.
+    for body_bytes in [4000, 4000, 4000, 100] {
+        let fill = std::iter::repeat_with(|| publish(&mut admin, body_bytes));
+        jobs += fill.take_while(|count| *count > 0).sum::<u64>();
+        std::thread::sleep(Duration::from_secs(1));
+    }
     let mut worker = site.amqp(ADMIN);
     worker.call(1, MethodId(60, 10), |it| it.u32(0).u16(100).u8(0)).unwrap();
     worker.call(1, MethodId(60, 20), |it| it.u16(0).short(b"q").short(b"c").u8(0).u32(0)).unwrap();
@@ -163,7 +168,7 @@ fn work_off_a_full_disk(site: &Site) {
     while done < jobs {
         let said = worker.hear().unwrap_or_else(|error| panic!("{done} of {jobs}: {error:#}"));
         if said.id == id::DELIVER {
-            worker.publish(("", "results"), Basic::default(), &[0; 100]).unwrap();
+            worker.publish(("", "results"), Basic::default(), &[0; 1000]).unwrap();
             worker.say(1, id::ACK, |it| it.u64(said.tag()).u8(0)).unwrap();
             done += 1;
         }
