@@ -72,8 +72,6 @@ pub use courant_engine::internal::REPLY as REPLY_ADDRESS_PREFIX;
 #[doc(hidden)]
 pub use courant_engine::internal::role as queue_role;
 pub use courant_engine::internal::role::subscriber_queue;
-#[doc(hidden)]
-pub use courant_engine::order;
 pub use courant_engine::{
     AmqpOverflow, AppliedPolicies, ApplyTo, ExchangeExtras, PolicyRule, QueueType,
 };

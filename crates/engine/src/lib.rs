@@ -72,8 +72,6 @@ pub mod limits;
 mod maintenance;
 pub mod message;
 pub mod name;
-#[doc(hidden)]
-pub mod order;
 pub mod partition;
 mod publish;
 pub mod queue;
