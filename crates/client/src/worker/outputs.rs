@@ -41,7 +41,7 @@ struct State {
     since: Option<Instant>,
     /// The failures that a publisher has yet to return to the handler.
     unreported: VecDeque<(Arc<Account>, Unconfirmed)>,
-    /// The first error that the handler has not seen.
+    /// The first error that the handler has not seen, or a later one that is temporary.
     failure: Option<PublishError>,
     has_waited: bool,
     was_interrupted: bool,
@@ -67,7 +67,10 @@ impl Outputs {
     }
 
     pub(crate) fn fail(&self, error: PublishError) {
-        self.lock().failure.get_or_insert(error);
+        let failure = &mut self.lock().failure;
+        if failure.is_none() || is_trouble(&error) {
+            *failure = Some(error);
+        }
     }
 
     /// Returns those of the handler that runs in this task.
@@ -114,8 +117,10 @@ impl Outputs {
             let idle = self.idle.notified();
             if self.lock().pending == 0 {
                 let state = self.lock();
-                let unreported = state.unreported.front().map(|it| &it.1.error);
-                return state.failure.as_ref().or(unreported).cloned().map_or(Ok(()), Err);
+                let unreported = state.unreported.iter().map(|it| &it.1.error);
+                let all = state.failure.iter().chain(unreported);
+                // A temporary error comes first, because the job has to run again for its message.
+                return all.min_by_key(|it| !is_trouble(*it)).cloned().map_or(Ok(()), Err);
             }
             idle.await;
         }

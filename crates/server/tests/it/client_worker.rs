@@ -521,3 +521,22 @@ fn a_buffer_that_an_outage_has_filled_costs_no_attempt() {
         assert_eq!([attempts.recv().await, attempts.recv().await], [Some(1); 2]);
     });
 }
+
+#[test]
+fn a_permanent_error_of_one_message_does_not_hide_a_temporary_one() {
+    with_client(async |client| {
+        let jobs = client.declare_queue("jobs", QueueSettings::new()).await.unwrap();
+        let full = client.declare_queue("full", QueueSettings::new().max_length(1)).await.unwrap();
+        client.publish(&full, "filler").await.unwrap();
+        client.publish(&jobs, "job").await.unwrap();
+        let publisher = Arc::new(client.buffered_publisher(BufferOptions::new()).await.unwrap());
+        let (started, mut attempts) = mpsc::channel(1);
+        tokio::spawn(client.worker(&jobs).run(async move |job: Job| {
+            started.send(job.attempt()).await?;
+            publisher.publish(&"exchange:missing".parse()?, "notice").await?;
+            publisher.publish(&full, "notice").await?;
+            Err(Reject::new("invalid").into())
+        }));
+        assert_eq!([attempts.recv().await, attempts.recv().await], [Some(1); 2]);
+    });
+}
