@@ -14,8 +14,8 @@
 //! - The current segment always has space for the few records that a restart writes, so recovery
 //!   succeeds on a completely full disk.
 //!
-//! The disk is *nearly full* one segment earlier. Appends are still admitted then, so the caller
-//! can keep the last segment for the messages that help to free space.
+//! The disk is *nearly full* while the current segment is the last one that fits. Appends are still
+//! admitted then, so the caller can keep that segment for the messages that help to free space.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -69,6 +69,7 @@ pub(crate) struct Room {
     is_full: AtomicBool,
     /// Whether the volume had less free space than one segment when it was last measured.
     lacks_segment: AtomicBool,
+    has_next_segment: AtomicBool,
 }
 
 impl Room {
@@ -135,9 +136,12 @@ impl Room {
         self.is_full.load(Ordering::Acquire)
     }
 
-    /// Returns true if the disk is full, or cannot hold another segment.
+    /// Returns true if the disk is full, or has no segment to follow the current one.
     pub(crate) fn is_nearly_full(&self) -> bool {
-        self.is_full() || self.lacks_segment.load(Ordering::Acquire)
+        // Stopping before a prepared segment would keep the current one from being reclaimed.
+        self.is_full()
+            || self.lacks_segment.load(Ordering::Acquire)
+                && !self.has_next_segment.load(Ordering::Acquire)
     }
 
     /// Notes a measurement of the volume.
@@ -190,6 +194,7 @@ impl Room {
         self.upkeep_bytes.store(figures.for_upkeep(), Ordering::Release);
         self.restart_bytes.store(figures.for_restart(), Ordering::Release);
         self.is_full.store(figures.is_full(), Ordering::Release);
+        self.has_next_segment.store(figures.next > 0, Ordering::Release);
     }
 }
 
@@ -287,6 +292,18 @@ mod tests {
         room.state_next(2, 6 << 20);
         assert_eq!(room.check(messages(5 << 20), 0, false), Ok(()));
         assert!(!room.is_full());
+    }
+
+    #[test]
+    fn a_disk_is_nearly_full_only_in_its_last_segment() {
+        let room = room();
+        room.note_space(Some(Space { total: 64 << 20, used: 63 << 20, available: 1 << 20 }));
+        room.state_next(2, 4 << 20);
+        assert!(!room.is_nearly_full());
+        room.state_rest(2, 4 << 20);
+        assert!(room.is_nearly_full() && !room.is_full());
+        room.note_space(Some(Space { total: 64 << 20, used: 59 << 20, available: 5 << 20 }));
+        assert!(!room.is_nearly_full());
     }
 
     #[test]

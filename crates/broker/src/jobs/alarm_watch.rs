@@ -15,7 +15,7 @@ use std::time::Duration;
 pub(crate) const LOOK: Duration = Duration::from_secs(1);
 
 /// The most space that the output of jobs may take once the store is nearly full.
-const NEARLY_FULL_MARGIN_BYTES: u64 = 512 << 20;
+const NEARLY_FULL_MARGIN_BYTES: u64 = 64 << 20;
 
 /// The result of one check.
 #[derive(Debug, Clone, Copy, Default)]
@@ -162,7 +162,7 @@ impl Watch {
         let alarms = &self.shard.alarms;
         let max = alarms.memory_max_bytes();
         let least = alarms.disk_free_min_bytes();
-        let is_short = is_below(alarms.is_disk_short(), found.free_bytes, least);
+        let is_short = is_below(alarms.is_below_disk_threshold(), found.free_bytes, least);
         let mut now = AlarmSet::default();
         let was_above = before.has(Alarm::Memory);
         now.set(Alarm::Memory, is_above(was_above, found.used_bytes, max));

@@ -328,7 +328,7 @@ impl Shard {
 
     /// Returns true if the disk has space only for the output of jobs.
     pub(crate) fn is_disk_short(&self) -> bool {
-        self.alarms.is_disk_short() || self.store.is_nearly_full()
+        self.alarms.is_below_disk_threshold() || self.store.is_nearly_full()
     }
 
     /// Marks all tickets up to `up_to` as applied, which releases their confirms.

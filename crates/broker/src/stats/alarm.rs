@@ -136,8 +136,8 @@ impl Alarms {
         self.on().has(Alarm::Memory).then_some(Refusal::MemoryAlarm)
     }
 
-    /// Returns true if messages that need the disk must be rejected.
-    pub(crate) fn is_disk_short(&self) -> bool {
+    /// Returns true if the disk alarm is on because of the configured threshold.
+    pub(crate) fn is_below_disk_threshold(&self) -> bool {
         self.is_disk_short.load(Ordering::SeqCst) && self.on().has(Alarm::Disk)
     }
 }

@@ -179,7 +179,7 @@ impl RaftLog {
         self.0.wal.space()
     }
 
-    /// Returns true if the log is using its reserve because the disk is full.
+    /// Returns true if the log has reached the last segment that fits on the disk.
     pub(crate) fn is_full(&self) -> bool {
         self.0.wal.usage().is_full
     }
