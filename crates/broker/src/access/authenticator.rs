@@ -80,7 +80,7 @@ impl Authenticator {
         revoked
     }
 
-    /// Returns true once [`Self::configure`] has been called.
+    /// Returns true once the configured users have been set.
     pub(crate) fn has_configuration(&self) -> bool {
         self.has_configuration.initialized()
     }
@@ -100,7 +100,8 @@ impl Authenticator {
         // There can be many tokens, so logins continue while most of them are read.
         let known = self.directory().jwts.clone();
         let mut read: HashMap<_, _> = known.iter().map(|(id, jwt)| (*id, reread(jwt))).collect();
-        self.change(|directory| {
+        let has_access = access.is_some();
+        let revoked = self.change(|directory| {
             if let Some(access) = access {
                 (directory.config, *self.backoff.lock()) = (access, Backoff::default());
             }
@@ -111,7 +112,11 @@ impl Authenticator {
                 new.map(|new| *jwt = new).is_some()
             });
             None
-        })
+        });
+        if has_access {
+            let _ = self.has_configuration.set(());
+        }
+        revoked
     }
 
     pub(crate) fn status(&self) -> LoginStatus {

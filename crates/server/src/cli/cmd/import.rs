@@ -144,6 +144,7 @@ impl Mosquitto {
         .await;
         if let Err(error) = &mut rest
             && let Some(conflict) = error.downcast_mut::<RoleConflict>()
+            && prefix.is_empty()
         {
             conflict.advice = "For a second broker, keep its roles apart with --role-prefix. ";
         }
