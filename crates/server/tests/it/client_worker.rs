@@ -509,7 +509,7 @@ fn a_buffer_that_an_outage_has_filled_costs_no_attempt() {
         let publisher = Arc::new(remote.buffered_publisher(options).await.unwrap());
         drop(other);
         let ping = async || tokio::time::timeout(Duration::from_secs(1), remote.ping()).await;
-        while let Ok(Ok(_)) = ping().await {}
+        while let Ok(Ok(())) = ping().await {}
         publisher.publish(&results, "filler").await.unwrap();
         let jobs = client.declare_queue("jobs", QueueSettings::new()).await.unwrap();
         client.publish(&jobs, "job").await.unwrap();
