@@ -124,8 +124,9 @@ test("a Buffer in JSON data is sent as its toJSON(), with one warning", limit, a
     signal: stop.signal,
   });
   assert.deepEqual(seen, [{ file: file.toJSON() }, { file: file.toJSON() }]);
-  assert.equal(warn.mock.callCount(), 1);
-  assert.match(String(warn.mock.calls[0]?.arguments[0]), /Buffer at the key "file"/);
+  // The connections of other tests log to the same console.
+  const warnings = warn.mock.calls.map((call) => String(call.arguments[0]));
+  assert.equal(warnings.filter((text) => text.includes('Buffer at the key "file"')).length, 1);
 });
 
 test("a typed queue leaves the refinements of its schema to the workers", limit, async (t) => {
