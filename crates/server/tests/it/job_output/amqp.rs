@@ -1,4 +1,4 @@
-//! What AMQP adds to the rule: notifications, transactions and delivery limits.
+//! The output of AMQP workers: notifications, transactions and delivery limits.
 
 use courant_e2e::amqp::Amqp;
 use courant_wire::amqp::Field;
