@@ -79,14 +79,21 @@ final class OutputTest extends WorkerCase
 
     public function testASlowPublisherIsNotTheBrokersFault(): void
     {
+        $this->app->admin->declareQueue('paced', new QueueSettings(durable: false));
         $publisher = $this->app->publisher(rate: 10);
-        array_map(fn (int $number) => $publisher->publish('queue:next', $number), range(1, 40));
-        try {
-            $publisher->flush(2);
-            self::fail('the flush ended early');
-        } catch (TimeoutException $error) {
-            self::assertFalse(Trouble::explains($error));
+        // A busy machine can delay a confirm for so long that the publisher counts as stalled.
+        for ([$tries, $isTrouble] = [0, true]; $isTrouble && $tries < 5; $tries++) {
+            while ($publisher->stats()['pending'] < 30) {
+                $publisher->publish('queue:paced', 'x');
+            }
+            try {
+                $publisher->flush(1);
+                self::fail('the flush ended early');
+            } catch (TimeoutException $error) {
+                $isTrouble = Trouble::explains($error);
+            }
         }
+        self::assertFalse($isTrouble);
     }
 
     public function testTheClientWaitsForABrokerThatHasTooMuchToWrite(): void

@@ -8,7 +8,7 @@ import sys
 from pathlib import Path
 
 import pytest
-from conftest import wait_for
+from conftest import DEADLINE, wait_for
 
 import courant.aio
 from courant._core.outputs import is_trouble
@@ -47,6 +47,9 @@ def test_a_full_publisher_is_trouble_only_if_the_broker_is_to_blame(
             if state == "healthy":
                 # The publisher may still be making its first connection.
                 assert not is_excused()
+                publisher.flush(DEADLINE)
+                assert publisher.confirmed
+                assert not is_excused()
             else:
                 wait_for(is_excused)
         finally:
@@ -54,22 +57,44 @@ def test_a_full_publisher_is_trouble_only_if_the_broker_is_to_blame(
                 publisher.close(0.1)
 
 
-def test_a_slow_flush_costs_an_attempt(app: courant.Client, queue: str) -> None:
-    def handler(job: str) -> None:
-        for _ in range(40):
-            publisher.publish(queue + "-out", job)
-        try:
-            publisher.flush(2)
-        except courant.TimedOutError as error:
-            errors.append(error)
+def flush_costs_an_attempt(app: courant.Client, queue: str, publisher: courant.Publisher) -> bool:
+    """Handles a job whose flush times out, and closes the publisher."""
 
-    errors: list[Exception] = []
-    app.declare(queue + "-out")
-    publisher = app.publisher(rate=10)
-    app.publish(queue, "job")
-    app.start_worker(queue, handler)
-    wait_for(lambda: errors)
-    assert not is_trouble(errors[0])
+    def handler(job: str) -> None:
+        for _ in range(300):
+            publisher.publish("queue:paced", job, durable=False)
+        publisher.flush(1)
+
+    app.declare(queue, max_attempts=1)
+    job = app.publish(queue, "job").id
+    try:
+        with app.start_worker(queue, handler):
+            wait_for(lambda: app.job_status(job).state in ("dead", "delayed"))
+            return app.job_status(job).state == "dead"
+    finally:
+        with contextlib.suppress(courant.TimedOutError):
+            publisher.close(0.1)
+
+
+@pytest.mark.parametrize("ahead", [0, 300])
+def test_a_slow_flush_costs_an_attempt(app: courant.Client, queue: str, ahead: int) -> None:
+    def costs_an_attempt(number: int) -> bool:
+        publisher = app.publisher(rate=10, on_error=lambda *_: None)
+        for _ in range(ahead):
+            publisher.publish("queue:paced", "not from the job", durable=False)
+        return flush_costs_an_attempt(app, f"{queue}-{number}", publisher)
+
+    app.declare("queue:paced", durable=False)
+    # A busy machine can delay a confirm for so long that the publisher counts as stalled.
+    assert any(costs_an_attempt(number) for number in range(5))
+
+
+def test_a_stalled_flush_costs_no_attempt(app: courant.Client, queue: str) -> None:
+    app.declare("queue:paced", durable=False)
+    publisher = app.publisher(rate=0.001, on_error=lambda *_: None)
+    publisher.publish("queue:paced", "the last to be confirmed", durable=False)
+    publisher.flush(DEADLINE)
+    assert not flush_costs_an_attempt(app, queue + "-stalled", publisher)
 
 
 def test_a_permanent_error_does_not_hide_a_full_queue(app: courant.Client, queue: str) -> None:

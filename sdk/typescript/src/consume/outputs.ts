@@ -16,7 +16,7 @@ export const FULL = new Set([403, 608, 612]);
 /** The others come from a broker that is overloaded, is stopping or is changing its leader. */
 const TROUBLES = new Set([...ALARMS, ...FULL, 614, 700, 701, 704, 705, 709, 710]);
 /** A handler that has waited this long for a confirm is not to blame for its timeout. */
-const STALLED_MS = 500;
+export const STALLED_MS = 500;
 
 const blamed = new WeakSet<Error>();
 /** Set during `job.publish`, because browsers have no async context. */

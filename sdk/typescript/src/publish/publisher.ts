@@ -1,5 +1,5 @@
 import { guard, optionCheck } from "../checks.js";
-import { blameBroker, isTrouble, Outputs } from "../consume/outputs.js";
+import { blameBroker, isTrouble, Outputs, STALLED_MS } from "../consume/outputs.js";
 import { Deque } from "../deque.js";
 import { ClosedError, ConfigError, messageOf, QueueFullError, TimeoutError } from "../errors.js";
 import { Link } from "../net/link.js";
@@ -143,12 +143,11 @@ export class Publisher implements AsyncDisposable {
     const ms = toTimeout("timeout", timeout, 0);
     if (this.stats.pending > 0) {
       this.#idle ??= new Deferred();
-      const [outputs, before] = [this.#outputs(), this.#totals.confirmed];
       if (!(await settlesWithin(this.#idle.promise, ms))) {
         const text = `the publisher did not flush within ${ms} ms (${this.stats.pending} pending)`;
         const error = new TimeoutError(text, { outcomeUnknown: true });
         // A publisher that is only slow would time out on every run of the job.
-        const isSlow = outputs && !outputs.isStalled && this.#totals.confirmed > before;
+        const isSlow = this.#senders.some((it) => performance.now() - it.confirmedAt < STALLED_MS);
         throw isSlow ? error : blameBroker(error);
       }
     }

@@ -60,6 +60,8 @@ export class Sender implements LinkListener {
   readonly link: Link;
   /** The number of messages without an outcome. */
   length = 0;
+  /** When the last confirm arrived, on the clock of `performance.now()`. */
+  confirmedAt = -Infinity;
   readonly #options: SenderOptions;
   readonly #unsent = new Deque<Entry>();
   readonly #inFlight = new Map<number, Batch>();
@@ -254,6 +256,7 @@ export class Sender implements LinkListener {
   #confirm(confirmed: Confirmed): void {
     const batch = this.#inFlight.get(confirmed.req);
     if (!batch) return;
+    this.confirmedAt = performance.now();
     this.#rounds = 0;
     this.#rejection = undefined;
     for (let offset = 0; offset < confirmed.count; offset++) {

@@ -5,6 +5,7 @@ from __future__ import annotations
 import inspect
 import itertools
 import logging
+import math
 import zlib
 from collections.abc import Callable, Mapping
 from contextvars import ContextVar
@@ -23,7 +24,7 @@ from ..options import PublisherOptions, Settings, Tracer, check_names, integer
 from . import properties, wire
 from .calls import Call, Condition, Flow
 from .outbox import Outgoing
-from .outputs import Outputs, is_trouble, tracked, watch_task
+from .outputs import STALLED_AFTER, Outputs, is_trouble, tracked, watch_task
 from .session import Session
 
 if TYPE_CHECKING:
@@ -181,6 +182,7 @@ class Pool:
         self.sessions = [new_session(self) for _ in range(count)]
         self.pending = self.confirmed_count = self.dropped_count = self.failed_count = 0
         self.is_closing = False
+        self._confirmed_at = -math.inf
         self._turns = itertools.cycle(self.sessions)
         self._changed = Condition("confirm of the queued messages")
         self._tokens, self._refilled = 1.0, self.sessions[0].clock()
@@ -235,13 +237,11 @@ class Pool:
             yield from self._wait(lambda: self.pending < self.queue_size or self.is_closing)
 
     def flush(self) -> Flow[None]:
-        job, before = handled.get(), self.confirmed_count
         try:
             yield from self._wait(lambda: not self.pending)
         except TimedOutError as error:
             # A publisher that is only slow would time out on every run of the job.
-            if job and job._outputs and self.confirmed_count > before:
-                error._is_trouble = job._outputs.is_stalled()
+            error._is_trouble = self.sessions[0].clock() - self._confirmed_at >= STALLED_AFTER
             raise
 
     def begin_close(self) -> Flow[None]:
@@ -286,6 +286,7 @@ class Pool:
 
     def confirmed(self, items: list[Outgoing], entry: wire.Confirmed) -> None:
         self.confirmed_count += len(items)
+        self._confirmed_at = self.sessions[0].clock()
         for item in items:
             if item.outputs:
                 item.outputs.end()
