@@ -14,8 +14,8 @@ use std::time::Duration;
 /// The interval between checks.
 pub(crate) const LOOK: Duration = Duration::from_secs(1);
 
-/// The most space that the output of jobs may take once the store is nearly full.
-const NEARLY_FULL_MARGIN_BYTES: u64 = 64 << 20;
+/// The size of a WAL segment on a large volume. The free space shrinks in steps of this size.
+const SEGMENT_BYTES: u64 = 64 << 20;
 
 /// The result of one check.
 #[derive(Debug, Clone, Copy, Default)]
@@ -45,13 +45,15 @@ fn memory_ceiling(first: u64, max: u64) -> u64 {
 
 /// Returns the free space at which the margin of a disk alarm ends that began at `first`.
 fn disk_floor(first: u64, least: u64) -> u64 {
-    first.saturating_sub(least / 4).max(least / 4)
+    // The empty segment that crossed a small threshold is always within the margin.
+    let lowest = (least / 4).min(least.saturating_sub(SEGMENT_BYTES));
+    first.saturating_sub(least / 4).max(lowest)
 }
 
 /// Like [`disk_floor`], for an alarm of the store. The margin is a quarter of the space that a
 /// cluster node keeps free.
 fn nearly_full_floor(first: u64, volume_bytes: u64) -> u64 {
-    first.saturating_sub(NEARLY_FULL_MARGIN_BYTES.min(volume_bytes / 32))
+    first.saturating_sub(SEGMENT_BYTES.min(volume_bytes / 32))
 }
 
 /// The job that checks memory and disk space.
@@ -215,7 +217,25 @@ mod tests {
     #[test]
     fn a_margin_is_a_quarter_of_the_threshold_and_ends_at_a_factor_of_four() {
         assert_eq!([101, 200, 390].map(|first| memory_ceiling(first, 100)), [126, 225, 400]);
-        assert_eq!([99, 60, 30].map(|first| disk_floor(first, 100)), [74, 35, 25]);
+        assert_eq!([990, 600, 300].map(|first| floor_mib(first, 1000)), [740, 350, 250]);
+    }
+
+    fn floor_mib(first_mib: u64, least_mib: u64) -> u64 {
+        disk_floor(first_mib << 20, least_mib << 20) >> 20
+    }
+
+    #[test]
+    fn one_segment_cannot_use_up_the_margin_of_a_small_threshold() {
+        for least in [1_u64, 50, 64, 80, 200] {
+            let first = least.saturating_sub(64);
+            assert!(floor_mib(first, least) <= first, "{least}");
+        }
+    }
+
+    #[test]
+    fn the_margin_of_a_nearly_full_store_is_at_most_one_segment() {
+        let floors = [1 << 30, 1 << 40].map(|volume| nearly_full_floor(128 << 20, volume) >> 20);
+        assert_eq!(floors, [96, 64]);
     }
 
     #[test]

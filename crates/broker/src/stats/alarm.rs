@@ -75,7 +75,7 @@ pub(crate) struct Alarms {
     on: AtomicU8,
     /// Whether free disk space is below its threshold. This is stored after `on` and counts only
     /// while `on` has the disk alarm, so that rejections end exactly when the alarm does.
-    is_disk_short: AtomicBool,
+    is_below_disk_threshold: AtomicBool,
     memory_max_bytes: AtomicU64,
     disk_free_min_bytes: AtomicU64,
     /// The memory usage at which the margin ends, or 0 without a memory alarm.
@@ -101,9 +101,9 @@ impl Alarms {
     }
 
     /// Stores the result of a check.
-    pub(crate) fn store(&self, on: AlarmSet, is_disk_short: bool) {
+    pub(crate) fn store(&self, on: AlarmSet, is_below_disk_threshold: bool) {
         self.on.store(on.0, Ordering::SeqCst);
-        self.is_disk_short.store(is_disk_short, Ordering::SeqCst);
+        self.is_below_disk_threshold.store(is_below_disk_threshold, Ordering::SeqCst);
     }
 
     /// Raises the memory alarm if the broker holds too much.
@@ -138,7 +138,7 @@ impl Alarms {
 
     /// Returns true if the disk alarm is on because of the configured threshold.
     pub(crate) fn is_below_disk_threshold(&self) -> bool {
-        self.is_disk_short.load(Ordering::SeqCst) && self.on().has(Alarm::Disk)
+        self.is_below_disk_threshold.load(Ordering::SeqCst) && self.on().has(Alarm::Disk)
     }
 }
 
