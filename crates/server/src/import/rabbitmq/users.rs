@@ -52,7 +52,9 @@ pub(crate) fn configuration(definitions: &Definitions, is_stored: bool) -> (Stri
 
 /// Returns the users who have neither a permission nor a tag that grants a role.
 pub(crate) fn without_roles(definitions: &Definitions) -> Vec<&str> {
-    let permitted: HashSet<_> = definitions.permissions.iter().map(|it| &it.user).collect();
+    let open = definitions.permissions.iter();
+    let open = open.filter(|it| !limits::is_closed(definitions, &it.vhost));
+    let permitted: HashSet<_> = open.map(|it| &it.user).collect();
     let grants_role = |tag: &String| TAGS.iter().any(|it| it.0 == tag);
     let has_none =
         |it: &&User| !permitted.contains(&it.name) && !tags_of(it).iter().any(grants_role);

@@ -408,10 +408,13 @@ fn an_import_removes_the_last_role_of_a_user_only_on_request() {
     let mut export = definitions("");
     write(&site, "export.json", &export.to_string());
     prints(&site, import, &[]);
-    export["permissions"] = json!([]);
-    write(&site, "export.json", &export.to_string());
-    prints(&site, import, &[r#"kept the roles of 1 existing user ("ann")"#]);
-    has_roles(&site, "ann", &["ann@/"]);
+    let closed = json!([{"name": "/", "limits": {"max-connections": 0}}]);
+    for (list, value) in [("vhosts", closed), ("permissions", json!([]))] {
+        export[list] = value;
+        write(&site, "export.json", &export.to_string());
+        prints(&site, import, &[r#"kept the roles of 1 existing user ("ann")"#]);
+        has_roles(&site, "ann", &["ann@/"]);
+    }
     prints(&site, &format!("{import} --replace-roles"), &["replaced the roles"]);
     has_roles(&site, "ann", &[]);
     prints(&site, "token create ann --name 2", &["can replace it"]);

@@ -89,7 +89,7 @@ impl Remove {
 /// Lists the consequences of removing a user. Returns false if it certainly stops nothing.
 async fn warn_of_removal(endpoint: &Endpoint, user: &User) -> bool {
     let name = &user.name;
-    if user.tokens.iter().any(|it| it.expires.is_none() && super::token::looks_imported(&it.name)) {
+    if user.tokens.iter().any(|it| super::token::looks_imported(&it.name, it.expires.is_some())) {
         warn(&format!(
             "if {name:?} came from a file, remove its line too. Otherwise, the next import \
              restores the user and its tokens"

@@ -60,16 +60,16 @@ pub(crate) struct Owner {
     common: CommonFlags,
 }
 
-/// Returns true for a name that imports give to tokens.
-pub(super) fn looks_imported(name: &str) -> bool {
-    name.parse().is_ok_and(|it: usize| it <= courant::limits::TOKENS_PER_USER_MAX)
+/// Returns true for a token that an import could have created.
+pub(super) fn looks_imported(name: &str, expires: bool) -> bool {
+    !expires && name.parse().is_ok_and(|it: usize| it <= courant::limits::TOKENS_PER_USER_MAX)
 }
 
 impl Tokens {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         match self {
             Self::Create { of: Owner { owner, common }, name, expires } => {
-                if expires.is_none() && looks_imported(&name) {
+                if looks_imported(&name, expires.is_some()) {
                     warn(&format!(
                         "the name {name:?} is that of an imported token, so `courant user import` \
                          can replace it. To prevent that, use a name with letters"
