@@ -597,3 +597,36 @@ async fn one_denied_routing_key_denies_the_message() {
         assert_eq!(session.send(message).await.err(), Some(Refusal::NotAllowed));
     }
 }
+
+#[tokio::test]
+async fn the_schedule_of_a_stored_user_waits_for_the_configured_users() {
+    use courant_wire::admin::{NewUser, Request, Role, Secret};
+
+    let started = std::time::Instant::now();
+    let broker = Broker::in_memory(Options::default()).unwrap();
+    let mut host = Client::new(&broker);
+    host.declare("q").await;
+    let (mut user, mut role) = (NewUser::new("u"), Role::default());
+    role.name = "r".to_owned();
+    role.namespace = Some("/".to_owned());
+    (role.publish, role.configure) = (vec!["*".to_owned()], vec!["*".to_owned()]);
+    user.token_hashes = Some(vec![Secret(TOKEN_HASH.to_owned())]);
+    user.roles = Some(vec!["r".to_owned()]);
+    let import = Request::ImportUsers { roles: vec![role], users: vec![user], dry_run: false };
+    host.session.execute(&import).await.unwrap();
+    let owner = broker.login(&Credentials::Token(TOKEN), HERE).await.unwrap();
+    let mut owner = Client::of(&broker, "/", &owner).unwrap();
+    let (mut change, properties) =
+        (courant::ScheduleChange::default(), courant::Properties::default());
+    (change.cron, change.to) = (Some("* * * * * *"), Some(Destination::Queue("q")));
+    change.message = Some((&properties, b"tick"));
+    owner.session.set_schedule("s", &change).await.unwrap();
+
+    let has_run = || host.session.inspect("q").unwrap().ready > 0;
+    let is_late = || host.session.schedules(None, 1).unwrap().0[0].problem.is_some();
+    client::until("the schedule is due", || has_run() || is_late()).await;
+    // The broker waits for five seconds at most.
+    assert!(!has_run() || started.elapsed().as_secs() >= 5);
+    broker.set_access(Access::default());
+    client::until("the schedule runs", has_run).await;
+}

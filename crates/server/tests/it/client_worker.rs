@@ -494,7 +494,8 @@ fn a_rejected_job_waits_for_its_buffered_messages() {
             }
             Err(Reject::new("invalid").into())
         }));
-        client.result::<u8>(id, Duration::from_secs(20)).await.unwrap_err();
+        let error = client.result::<u8>(id, Duration::from_secs(20)).await.unwrap_err();
+        assert!(error.to_string().ends_with("dead"), "{error}");
         assert_eq!(client.queue("notices").await.unwrap().ready, 40);
     });
 }
@@ -524,17 +525,31 @@ fn a_buffer_that_an_outage_has_filled_costs_no_attempt() {
 
 #[test]
 fn a_permanent_error_of_one_message_does_not_hide_a_temporary_one() {
+    std::thread::scope(|scope| {
+        for is_buffered in [true, false] {
+            scope.spawn(move || reject_after_two_failed_messages(is_buffered));
+        }
+    });
+}
+
+fn reject_after_two_failed_messages(is_buffered: bool) {
     with_client(async |client| {
         let jobs = client.declare_queue("jobs", QueueSettings::new()).await.unwrap();
         let full = client.declare_queue("full", QueueSettings::new().max_length(1)).await.unwrap();
         client.publish(&full, "filler").await.unwrap();
         client.publish(&jobs, "job").await.unwrap();
         let publisher = Arc::new(client.buffered_publisher(BufferOptions::new()).await.unwrap());
-        let (started, mut attempts) = mpsc::channel(1);
+        let ((started, mut attempts), own) = (mpsc::channel(1), client.clone());
         tokio::spawn(client.worker(&jobs).run(async move |job: Job| {
             started.send(job.attempt()).await?;
-            publisher.publish(&"exchange:missing".parse()?, "notice").await?;
-            publisher.publish(&full, "notice").await?;
+            for to in ["exchange:missing".parse()?, full] {
+                if is_buffered {
+                    publisher.publish(&to, "notice").await?;
+                } else {
+                    let options = courant_client::PublisherOptions::default();
+                    own.publisher(&to, options).send("notice").await?;
+                }
+            }
             Err(Reject::new("invalid").into())
         }));
         assert_eq!([attempts.recv().await, attempts.recv().await], [Some(1); 2]);
