@@ -100,10 +100,11 @@ class Checks:
         return [spec for sdk in self._sdks if await self._setups[sdk.name] for spec in sdk.drivers]
 
     async def _run_scenarios(self, sdks: list[Sdk]) -> None:
+        # The drivers take turns, so that the load of a slow one is spread over the whole run.
         jobs = [
             (each, spec)
-            for sdk in sdks
             for each in self._scenarios
+            for sdk in sdks
             for spec in sdk.drivers
             if spec.name in each.get("drivers", [spec.name])
         ]
@@ -169,7 +170,8 @@ class Checks:
             self._counts[spec.name, "skipped"] += 1
             return
         is_cluster = scenario.get("broker") == "cluster"
-        async with spec.slots, self._cluster_slots if is_cluster else self._scenario_slots:
+        # A scenario that waits for its driver keeps its slot, which lets that driver catch up.
+        async with self._cluster_slots if is_cluster else self._scenario_slots, spec.slots:
             passed = await self._report(title, self._stage.run(scenario, spec), quiet=True)
         self._counts[spec.name, "passed" if passed else "failed"] += 1
 
