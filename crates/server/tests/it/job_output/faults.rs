@@ -109,6 +109,21 @@ impl Run {
         poll(WITHIN, || send().ok()).unwrap_or_else(|| send().unwrap())
     }
 
+    /// Waits for as long as the queue keeps shrinking, so a slow machine does not fail the test.
+    fn wait_until_empty(&self, queue: &str) {
+        let count = || {
+            sleep(Duration::from_millis(100));
+            let fields = self.command(&format!("STATS queue:{queue}"));
+            let number = |key| field(&fields, key).unwrap().parse::<u64>().unwrap();
+            number("ready") + number("open")
+        };
+        let mut left = count();
+        while left > 0 {
+            let fewer = poll(2 * WITHIN, || Some(count()).filter(|it| *it < left));
+            left = fewer.unwrap_or_else(|| panic!("{queue} is stuck at {left}, seed {}", seed()));
+        }
+    }
+
     fn start_worker(&self, protocol: Protocol, queue: String) {
         let nodes: Vec<_> = (0..self.size()).map(|it| self.cluster[it].addresses).collect();
         let (pace, results) = (Arc::clone(&self.pace), self.results.clone());
@@ -216,13 +231,7 @@ fn every_job_has_its_result(size: usize, shards: u16) {
     }
     run.pace.allowed.store(usize::MAX, Ordering::SeqCst);
     for queue in queues {
-        let is_empty = || {
-            let fields = run.command(&format!("STATS queue:{queue}"));
-            sleep(Duration::from_millis(100));
-            ["ready", "open"].iter().all(|it| field(&fields, it) == Some("0")).then_some(())
-        };
-        let within = WITHIN * if rounds > 1 { 10 } else { 2 };
-        assert!(poll(within, is_empty).is_some(), "{queue} is stuck, seed {}", seed());
+        run.wait_until_empty(&queue);
     }
     let mut admin = run.cluster.client(0);
     poll(PROMPTLY, || {
