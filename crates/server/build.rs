@@ -1,4 +1,4 @@
-//! Passes the version and its commit to the compiler.
+//! Passes the version and its commit to the compiler, and decides whether the test hooks exist.
 //!
 //! `COURANT_COMMIT` names the commit for a build outside a clone, such as that of the image.
 
@@ -10,6 +10,12 @@ fn main() {
     let named = std::env::var("COURANT_COMMIT").ok().filter(|commit| !commit.is_empty());
     let commit = named.or_else(checked_out).map(|it| format!(" ({it:.8})")).unwrap_or_default();
     println!("cargo::rustc-env=VERSION_WITH_COMMIT={}{commit}", env!("CARGO_PKG_VERSION"));
+    println!("cargo::rustc-check-cfg=cfg(test_hooks)");
+    // A plain `cargo build --release` also has the feature, from `crates/test-features`.
+    let is_dev = std::env::var("PROFILE").is_ok_and(|profile| profile == "debug");
+    if is_dev && cfg!(feature = "testing") {
+        println!("cargo::rustc-cfg=test_hooks");
+    }
 }
 
 fn checked_out() -> Option<String> {

@@ -23,13 +23,13 @@ impl Bug {
             Self::Gap => "gap",
             Self::ReusedId => "reused-id",
         };
-        cfg!(feature = "testing") && NAME.as_deref() == Some(name)
+        cfg!(test_hooks) && NAME.as_deref() == Some(name)
     }
 }
 
 /// Reads an environment variable that only test builds know.
 pub(crate) fn test_variable(name: &str) -> Option<String> {
-    cfg!(feature = "testing").then(|| std::env::var(name).ok()).flatten()
+    cfg!(test_hooks).then(|| std::env::var(name).ok()).flatten()
 }
 
 /// The state of [`Bug::Gap`].

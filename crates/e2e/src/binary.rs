@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 /// The environment variable that selects another binary, such as the release build.
 pub const VARIABLE: &str = "COURANT_BIN";
 
-/// The environment variable that selects another build with the `testing` feature.
+/// The environment variable that selects another dev build with the `testing` feature.
 pub const TESTING_VARIABLE: &str = "COURANT_TESTING_BIN";
 
 /// Cargo sets this variable for the tests of `courant-server`, after it has rebuilt the binary.

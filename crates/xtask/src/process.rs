@@ -10,8 +10,8 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
-/// What makes `cargo build` share the build of the tests. With `--examples` dependencies have the
-/// features that development dependencies turn on; without, most of our crates are built twice.
+/// The arguments that make `cargo build` share the tests' build of the tools too. With
+/// `--examples`, dependencies have the features that development dependencies turn on.
 pub(crate) const AS_THE_TESTS: &[&str] = &["--locked", "--workspace", "--examples"];
 
 /// How a step ended, when it did not fail.

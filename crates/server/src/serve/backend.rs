@@ -69,9 +69,9 @@ impl Backend {
         tasks: Tasks,
         without_users: Option<String>,
     ) -> anyhow::Result<Self> {
-        #[cfg_attr(not(feature = "testing"), expect(unused_mut, reason = "tests set the clock"))]
+        #[cfg_attr(not(test_hooks), expect(unused_mut, reason = "tests set the clock"))]
         let mut options = settings.broker();
-        #[cfg(feature = "testing")]
+        #[cfg(test_hooks)]
         {
             options.testing.clocks = crate::serve::test_clock::clocks();
         }
@@ -271,9 +271,9 @@ async fn open(settings: &Settings) -> anyhow::Result<Broker> {
     }
     let cannot = || format!("cannot open the data directory {name}");
     shards::reject_standalone(&settings.data).with_context(cannot)?;
-    #[cfg(feature = "testing")]
+    #[cfg(test_hooks)]
     let opened = crate::serve::fail_point::open(&settings.data, options).await;
-    #[cfg(not(feature = "testing"))]
+    #[cfg(not(test_hooks))]
     let opened = Broker::open(&settings.data, options).await;
     opened.with_context(cannot)
 }

@@ -4,7 +4,7 @@ pub(crate) mod assemble;
 pub(crate) mod backend;
 pub(crate) mod banner;
 pub(crate) mod descriptors;
-#[cfg(feature = "testing")]
+#[cfg(test_hooks)]
 pub(crate) mod fail_point;
 pub(crate) mod log;
 mod options;
@@ -12,7 +12,7 @@ pub(crate) mod prepared;
 pub(crate) mod reload;
 pub(crate) mod signals;
 pub(crate) mod tasks;
-#[cfg(feature = "testing")]
+#[cfg(test_hooks)]
 pub(crate) mod test_clock;
 pub(crate) mod tls_files;
 pub(crate) mod warnings;

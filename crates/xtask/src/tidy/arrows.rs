@@ -22,6 +22,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("bench", &["load", "client", "wire", "broker", "engine"]),
     ("e2e", &["client", "wire", "faultfs", "sql"]),
     ("faultfs", &[]),
+    ("test-features", &["server", "load"]),
     ("xtask", &[]),
 ];
 

@@ -126,6 +126,20 @@ mod tests {
     }
 
     #[test]
+    fn cargo_run_has_the_features_of_the_tests() {
+        let packages = |selection: &str| {
+            let mut cargo = crate::process::cargo(&workspace::root().unwrap());
+            cargo.args(["tree", "--frozen", "--prefix=none", "--format={p} {f}"]);
+            let tree = crate::process::output(cargo.args(selection.split(' '))).unwrap();
+            tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect::<Vec<_>>()
+        };
+        let of_tests = packages("--workspace --edges=normal,dev,no-proc-macro");
+        let mut of_run = packages("--edges=normal,no-proc-macro");
+        of_run.retain(|line| !of_tests.contains(line));
+        assert!(of_run.is_empty(), "add the missing features to crates/test-features: {of_run:#?}");
+    }
+
+    #[test]
     fn the_dev_profile_disables_none_of_our_debug_assertions() {
         let root = workspace::root().unwrap();
         let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
