@@ -122,7 +122,8 @@ prints ok inside courant health --config $config
 prints courant inside stat -c %U "/proc/$(unit MainPID)"
 prints "root:courant 640" inside stat -c '%U:%G %a' $config
 prints "courant:courant 750" inside stat -c '%U:%G %a' $data
-readme_examples
+readme_demo
+readme_worker
 inside courant pub queue:orders kept --declare
 
 step "the broker comes back after a kill, and after a boot"

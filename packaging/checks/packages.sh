@@ -2,7 +2,7 @@
 # Installs the wheel and the npm package outside the checkout, and runs them. It needs uv and npm.
 # Usage: packages.sh [DIRECTORY], by default the output directory of packaging/build-packages.sh.
 set -euo pipefail
-smoke_arguments=(--version) smoke_output='courant '
+smoke_arguments=(demo --free-ports --duration 1s) smoke_output='order 1003 was dead-lettered'
 
 packages=$(cd "${1:-$(dirname "$0")/../../target/packages}" && pwd)
 wheel=$(ls "$packages"/*.whl)

@@ -37,7 +37,9 @@ step "$(courant --version) reads them"
 start "$binary"
 prints "$(seq 1000)" courant sub queue:stored -n 1000
 
-step "the quick start and the worker"
-readme_examples
+step "the demo and the worker"
+# The demo starts its own executable, which an emulator would not run.
+[[ -v ARM64_BINARY ]] || readme_demo
+readme_worker
 stop
 "$writer" check courant-data

@@ -2,11 +2,15 @@
 # Runs the examples of the README. The caller defines `courant` and `python` for its broker.
 repository=$(realpath "$(dirname "${BASH_SOURCE[0]}")/../..")
 
-readme_examples() {
-    local commands worker output
-    commands=$(grep -E '^courant (pub|sub) ' "$repository/README.md")
-    prints hello eval "$commands"
-    courant pub queue:orders "order 7"
+readme_demo() {
+    local output
+    output=$(courant demo --free-ports --duration 1s)
+    [[ $output == *"order 1003 was dead-lettered"* ]] || fail "the demo printed '$output'"
+}
+
+readme_worker() {
+    local worker output
+    courant pub queue:orders "order 7" --declare
     worker=$(sed -n '/^import courant$/,/^app.run()$/p' "$repository/README.md")
     # The worker runs until it is stopped, so its first output schedules a SIGTERM.
     output=$(python -c "import builtins, os, threading

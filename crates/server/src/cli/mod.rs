@@ -19,5 +19,6 @@ pub(crate) mod session;
 pub(crate) mod similar;
 pub(crate) mod suggested;
 pub(crate) mod table;
+pub(crate) mod temporary_broker;
 pub(crate) mod url;
 pub(crate) mod verdict;

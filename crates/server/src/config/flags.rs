@@ -21,6 +21,21 @@ pub(crate) struct Flags {
 
 const FILE: &str = "config";
 
+/// The options that `-h` lists, with their short descriptions. `--help` lists all options.
+const COMMON: [(&str, &str); 11] = [
+    ("data", "Data directory"),
+    ("listen", "Host for all listeners, such as 0.0.0.0"),
+    ("native.address", "Native protocol, for the commands and SDKs"),
+    ("http.address", "HTTP API and dashboard, or `off`"),
+    ("amqp.address", "AMQP listener, or `off`"),
+    ("mqtt.address", "MQTT listener, or `off`"),
+    ("tls.certificate", "PEM file with the certificate and its chain"),
+    ("tls.key", "PEM file with the private key"),
+    ("cluster.peers", "Cluster addresses of all nodes"),
+    ("log.level", "Minimum level to log"),
+    ("log.format", "`human` or `json`"),
+];
+
 impl Args for Flags {
     fn augment_args(command: Command) -> Command {
         let file = Arg::new(FILE)
@@ -67,14 +82,20 @@ fn flag(option: &'static Row, key: &'static str) -> Arg {
         .long(options::flag(key))
         .value_name(option.field.value_name())
         .value_parser(clap::builder::StringValueParser::new().try_map(check))
-        .help(format!("{about}{allowed} [default: {default}] [env: {variable}]"));
+        .long_help(format!("{about}{allowed} [default: {default}] [env: {variable}]"));
+    let summary = COMMON.iter().find(|(common, _)| *common == key).map(|(_, summary)| summary);
+    let arg = match summary {
+        Some(summary) if option.default_text().is_empty() => arg.help(*summary),
+        Some(summary) => arg.help(format!("{summary} [default: {default}]")),
+        None => arg.help(about).hide_short_help(true),
+    };
     let arg = match option.field {
         Field::Switch(_) => arg.num_args(0..=1).require_equals(true).default_missing_value("yes"),
         _ => arg,
     };
     let arg = match option.section() {
-        "" => arg,
-        section => arg.help_heading(format!("Options in [{section}]")),
+        section if section.is_empty() || summary.is_some() => arg,
+        section => arg.help_heading(format!("Further options in [{section}]")),
     };
     arg.visible_aliases(option.alias)
 }

@@ -107,6 +107,16 @@ impl Config {
         row.map_or(&Origin::Default, |(_, origin)| origin)
     }
 
+    /// Returns a hint if no file was named although the working directory has one.
+    pub(crate) fn unused_file_hint(&self) -> Option<String> {
+        let mut names = ["toml", "yaml", "yml", "json"].iter().map(|it| format!("courant.{it}"));
+        let name = names.find(|name| self.file.is_none() && Path::new(name).is_file())?;
+        Some(format!(
+            "ignored {name} in the working directory, because no file is read by default. To use \
+             it, add --config {name}"
+        ))
+    }
+
     /// Validates the users and roles.
     pub(crate) fn access(&self) -> Result<Access, Fault> {
         let path = self.file.clone().unwrap_or_default();

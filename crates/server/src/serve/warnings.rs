@@ -19,6 +19,9 @@ const LIBPQ_VARIABLES: [(&str, &str); 3] = [
 /// Logs the warnings that do not depend on the listeners.
 pub(crate) fn before_start(config: &Config, environment: &Environment) {
     let settings = &config.settings;
+    if let Some(hint) = config.unused_file_hint() {
+        tracing::warn!("{hint}");
+    }
     for fault in config.empty_references() {
         tracing::warn!(store = settings.store_name(), "{fault}");
     }

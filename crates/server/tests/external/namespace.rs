@@ -116,3 +116,25 @@ fn another_machine_needs_credentials_even_after_a_reload_without_users() {
     assert!(output.starts_with("declared queue:jobs\n"), "{output}");
     assert!(output.contains("303 credentials-required"), "{output}");
 }
+
+/// Prints the addresses of a demo that is alone, and of one that starts beside a broker.
+const DEMOS: &str = r#"
+set -eu
+ip link set lo up
+"$0" demo --duration 1ms | grep -E 'Dashboard|Clients'
+mkfifo ready
+"$0" serve --mqtt off > ready 2> log &
+exec 3< ready
+read -r _ <&3
+"$0" demo --duration 1ms | grep -E 'Dashboard|Clients'
+"#;
+
+#[test]
+fn the_demo_uses_the_default_ports_unless_they_are_taken() {
+    let output = run_isolated(DEMOS);
+    let counts = [7530, 7531, 5672, 1883].map(|port| {
+        let words = output.split([' ', ',', '/', '\n']);
+        words.filter(|word| *word == format!("127.0.0.1:{port}")).count()
+    });
+    assert_eq!((output.lines().count(), counts), (4, [1, 1, 1, 2]), "{output}");
+}

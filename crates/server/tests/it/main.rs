@@ -39,6 +39,7 @@ mod crowd;
 mod dashboard;
 mod dead_letters;
 mod declarations;
+mod demo;
 mod denials;
 mod drill;
 mod drops;

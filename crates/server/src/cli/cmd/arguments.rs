@@ -55,7 +55,7 @@ pub(super) fn normalize(
     normal
 }
 
-/// Gives a usage error the usage line of the help, and the choices for a missing argument.
+/// Gives a usage error the usage line of the help, the choices for a missing argument, and a tip.
 ///
 /// The parser's own line lists the options that the environment sets as if they were required.
 pub(super) fn clarify(
@@ -83,6 +83,7 @@ pub(super) fn clarify(
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
         }
     }
+    super::tips::add(&mut error, command);
     error.insert(ContextKind::Usage, ContextValue::StyledStr(command.clone().render_usage()));
     error
 }

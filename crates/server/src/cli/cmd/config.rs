@@ -94,6 +94,7 @@ impl Configuration {
             Self::Show { json, flags } => {
                 let sources = Sources { flags, environment: Environment::read() };
                 let config = sources.load().context("invalid configuration")?;
+                config.unused_file_hint().iter().for_each(|hint| warn(hint));
                 print(&if json { lines(&config) } else { table(&config) })
             }
             Self::Check { file } => {

@@ -26,10 +26,12 @@ mod copy;
 mod dead_letters;
 mod declare;
 mod delete;
+mod demo;
 mod dump;
 mod explain;
 mod find;
 mod get;
+mod groups;
 mod header;
 mod health;
 mod import;
@@ -53,6 +55,7 @@ mod show;
 mod sql;
 mod stats;
 mod subscribe;
+mod tips;
 mod top;
 mod topology;
 
@@ -67,9 +70,12 @@ Exit codes:
 
 const FIRST_STEPS: &str = "\
 Getting started:
+  courant demo                                    # a temporary broker with example orders
   courant serve                                   # in one terminal
   courant pub hello \"first message\" --declare     # in another
   courant sub hello
+
+Run \"courant help COMMAND\" for a command's options and examples.
 
 A name without a prefix is a queue. Write topic:NAME for a topic and exchange:NAME
 for an exchange. A queue name that contains a colon needs the prefix queue:. In a
@@ -100,6 +106,7 @@ fn with_exit_codes(command: clap::Command) -> clap::Command {
 
 #[derive(Subcommand)]
 enum Command {
+    Demo(demo::Demo),
     Serve(serve::Serve),
     #[command(visible_alias = "publish")]
     Pub(publish::Publish),
@@ -194,7 +201,7 @@ impl Cli {
     fn read_from<W: Into<OsString>>(
         words: impl IntoIterator<Item = W>,
     ) -> Result<Self, clap::Error> {
-        let mut command = arguments::without_empty_variables(Self::command());
+        let mut command = groups::in_help(arguments::without_empty_variables(Self::command()));
         let words = arguments::normalize(&command, words.into_iter().map(Into::into));
         let matches = command.try_get_matches_from_mut(&words);
         let matches =
@@ -207,6 +214,7 @@ impl Cli {
 pub(crate) fn run(cli: Cli) -> anyhow::Result<()> {
     cli.command.check().unwrap_or_else(|error| error.exit());
     match cli.command {
+        Command::Demo(demo) => run_client(demo.run()),
         Command::Serve(serve) => run_broker(serve.run()),
         Command::Pub(publish) => run_client(publish.run()),
         Command::Sub(subscribe) => run_client(subscribe.run()),
@@ -267,6 +275,7 @@ impl Command {
             Self::Pub(publish) => publish.check(),
             Self::Sub(subscribe) => subscribe.check(),
             Self::Delete(delete) => delete.check(),
+            Self::Set(set) => set.check(),
             Self::List(list) => list.check(),
             Self::Rewind(rewind) => rewind.of.check("rewind"),
             Self::Fork(fork) => fork.of.check("fork"),
@@ -410,6 +419,8 @@ mod tests {
         "courant purge topic:t",
         "courant set queue:q",
         "courant set queue:q speed=5",
+        "courant set queue:q --max-length many",
+        "courant set queue:q --max-length 5 max-length=6",
         "courant mv queue:q 4000001",
         "courant dlq",
         "courant dlq ls queue:q --cause boredom",

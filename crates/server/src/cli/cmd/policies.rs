@@ -74,13 +74,18 @@ fn flag(policy: &'static Policy) -> Arg {
     }
 }
 
+/// Returns the flags of all settings.
+pub(super) fn flags() -> impl Iterator<Item = Arg> {
+    settable().map(flag)
+}
+
 impl Args for Policies {
     fn augment_args(command: Command) -> Command {
         let transient = Arg::new(TRANSIENT)
             .long(TRANSIENT)
             .help("Keep the queue in memory only. It is lost when the broker stops")
             .action(ArgAction::SetTrue);
-        command.arg(transient).args(settable().map(flag))
+        command.arg(transient).args(flags())
     }
 
     fn augment_args_for_update(command: Command) -> Command {

@@ -4,8 +4,8 @@ use std::fmt::Write as _;
 
 use clap::{Arg, Args as _, Command, Id};
 
-use crate::cli::cmd::policies::Policies;
-use crate::cli::cmd::{COMMON_EXIT_CODES, Cli};
+use crate::cli::cmd::policies::{self, Policies};
+use crate::cli::cmd::{COMMON_EXIT_CODES, Cli, groups};
 use crate::cli::endpoint::HEADING;
 use crate::config::Flags;
 
@@ -17,10 +17,13 @@ pub(super) fn page() -> String {
     let mut page = format!("{HEAD}\n");
     let connection = cli.find_subcommand("ls").into_iter().flat_map(Command::get_arguments);
     options(&mut page, connection.filter(|arg| is_connection(arg)));
-    page.push_str("\n## Commands\n\n| Command | Description |\n| --- | --- |\n");
-    for command in subcommands(&cli) {
-        let name = command.get_name();
-        let _ = writeln!(page, "| [`{name}`](#courant-{name}) | {} |", about(command));
+    page.push_str("\n## Commands\n");
+    for (heading, commands) in groups::of(&cli) {
+        let _ = writeln!(page, "\n| {heading} | Description |\n| --- | --- |");
+        for command in commands {
+            let name = command.get_name();
+            let _ = writeln!(page, "| [`{name}`](#courant-{name}) | {} |", about(command));
+        }
     }
     let mut notes = Vec::new();
     for command in subcommands(&cli) {
@@ -88,6 +91,7 @@ fn shared_flags(command: &Command, page: &mut String) -> Vec<Id> {
     for (group, link) in [
         (Flags::augment_args(empty()), "[configuration option](config.md)"),
         (Policies::augment_args(empty()), "[queue setting](queue-settings.md)"),
+        (empty().args(policies::flags()), "[queue setting](queue-settings.md)"),
     ] {
         let ids = group.get_arguments().map(Arg::get_id).filter(|id| *id != "config");
         let ids: Vec<Id> = ids.cloned().collect();

@@ -28,6 +28,17 @@ use crate::serve::signals::{Signals, hangups};
 use crate::serve::tls_files::{self, TlsFiles};
 use crate::serve::warnings;
 
+const SHORT_HELP: &str = "\
+These are the most common options. \"courant serve --help\" lists all of them, with
+their environment variables. Without users, the broker listens only on loopback.
+
+Examples:
+  courant serve
+  courant serve --config /etc/courant/courant.toml
+
+Exit codes: 0 after a signal, 1 on failure, 2 on invalid usage, and 3 if the node
+was removed from its cluster.";
+
 const HELP: &str = "\
 Flags override environment variables, which override the configuration file.
 SIGHUP reloads the file.
@@ -54,7 +65,7 @@ Exit codes:
 
 /// Run a broker
 #[derive(Debug, Args)]
-#[command(after_help = HELP)]
+#[command(after_help = SHORT_HELP, after_long_help = HELP)]
 pub(crate) struct Serve {
     #[command(flatten)]
     flags: Flags,

@@ -1,10 +1,11 @@
 //! `courant set`, `pause` and `resume`: change the settings of an existing queue.
 
-use clap::Args;
+use clap::builder::PossibleValue;
+use clap::{ArgAction, ArgMatches, Args, Command, FromArgMatches};
 use courant::{Policy, PolicyForm, QueuePolicies};
 use courant_wire::text::{DestinationKind, request};
 
-use crate::cli::cmd::print_done;
+use crate::cli::cmd::{policies, print_done, usage};
 use crate::cli::destination::Destination;
 use crate::cli::endpoint::CommonFlags;
 use crate::cli::session::Session;
@@ -14,13 +15,13 @@ use crate::quantity::{bytes, parse_bytes, parse_ms, time};
 const USUAL: &str = "default";
 
 const HELP: &str = "\
-The queue keeps its messages and its other settings. For the available settings,
-see \"courant declare queue --help\". The value \"default\" resets a setting. Durations
-need a unit (500ms, 30s, 5m, 2h), and sizes can have one (64KiB, 1GiB).
+The queue keeps its messages and its other settings. Write each setting as a flag
+or as SETTING=VALUE. The value \"default\" resets a setting. Durations need a unit
+(500ms, 30s, 5m, 2h), and sizes can have one (64KiB, 1GiB).
 
 Examples:
-  courant set orders max-attempts=5 retry-delay=10s retry-backoff=exponential
-  courant set orders max-length=default
+  courant set orders --max-attempts 5 --retry-delay 10s --retry-backoff exponential
+  courant set orders max-length=default auto-delete=no
 ";
 
 /// Change the settings of an existing queue
@@ -32,21 +33,62 @@ pub(crate) struct Set {
     queue: Destination,
 
     /// Queue setting and its new value
-    #[arg(value_name = "SETTING=VALUE", required = true, value_parser = parse_change)]
-    changes: Vec<(&'static str, String)>,
+    #[arg(value_name = "SETTING=VALUE", value_parser = parse_change)]
+    changes: Vec<Change>,
+
+    #[command(flatten)]
+    flags: ChangeFlags,
 
     #[command(flatten)]
     common: CommonFlags,
 }
 
-/// Returns the name of a setting and its new value, in the syntax of DECLARE.
-fn parse_change(typed: &str) -> Result<(&'static str, String), String> {
+/// The name of a setting and its new value, in the syntax of DECLARE.
+type Change = (&'static str, String);
+
+/// The flags of `declare`. Here they also take the value `default`, and switches take `=no`.
+#[derive(Debug, Default)]
+struct ChangeFlags(Vec<Change>);
+
+impl Args for ChangeFlags {
+    fn augment_args(command: Command) -> Command {
+        command.args(policies::flags().map(|flag| {
+            let name = flag.get_id().to_string();
+            let words = flag.get_possible_values();
+            let words: Vec<_> = words.iter().map(PossibleValue::get_name).collect();
+            let flag = if flag.get_action().takes_values() {
+                if words.is_empty() { flag } else { flag.value_name(words.join("|")) }
+            } else {
+                let flag = flag.action(ArgAction::Set).value_name("yes|no").num_args(0..=1);
+                flag.require_equals(true).default_missing_value("yes")
+            };
+            flag.value_parser(move |value: &str| parse_change(&format!("{name}={value}")))
+        }))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for ChangeFlags {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let given = policies::flags().filter_map(|flag| matches.get_one(flag.get_id().as_str()));
+        Ok(Self(given.cloned().collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
+
+fn parse_change(typed: &str) -> Result<Change, String> {
     let (name, value) =
         typed.split_once('=').ok_or("expected SETTING=VALUE, such as max-length=1000")?;
     let name = name.trim().to_lowercase().replace('-', "_");
-    let policy = Policy::find(&name).ok_or_else(|| {
-        format!("unknown queue setting {name}. See \"courant declare queue --help\"")
-    })?;
+    let policy = Policy::find(&name)
+        .ok_or_else(|| format!("unknown queue setting {name}. See \"courant set --help\""))?;
     let value = value.trim();
     let value = if value == USUAL { USUAL.to_owned() } else { value_of(policy, value)? };
     if value != USUAL {
@@ -96,6 +138,17 @@ pub(crate) struct Pause {
 }
 
 impl Set {
+    /// Checks that there is a change, and that no flag repeats a `SETTING=VALUE`.
+    pub(crate) fn check(&self) -> Result<(), clap::Error> {
+        if self.changes.is_empty() && self.flags.0.is_empty() {
+            return Err(usage("set", "name a setting to change, such as --max-attempts 5"));
+        }
+        match self.changes.iter().find(|it| self.flags.0.iter().any(|flag| flag.0 == it.0)) {
+            Some((name, _)) => Err(usage("set", &format!("the setting {name} is given twice"))),
+            None => Ok(()),
+        }
+    }
+
     /// Changes the settings.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         self.change("courant set", "changed").await
@@ -106,7 +159,7 @@ impl Set {
             let line =
                 request::declare_line(out, DestinationKind::Queue, self.queue.name.as_bytes());
             let line = line.yes_no("change", true);
-            let changes = self.changes.iter();
+            let changes = self.changes.iter().chain(&self.flags.0);
             changes.fold(line, |line, (name, value)| line.text(name, value.as_bytes())).end();
         };
         Session::once(&self.common.endpoint, command, write).await?;
@@ -123,7 +176,8 @@ impl Pause {
             ("courant resume", "no", "resumed")
         };
         let changes = vec![("paused", value.to_owned())];
-        Set { queue: self.queue, changes, common: self.common }.change(command, done).await
+        let flags = ChangeFlags::default();
+        Set { queue: self.queue, changes, flags, common: self.common }.change(command, done).await
     }
 }
 

@@ -30,7 +30,8 @@ fn every_guide_has_a_test() {
 
 #[test]
 fn readme() {
-    Page::read("README.md").skip("cargo install --locked --path crates/server").run();
+    let page = Page::read("README.md").skip_starting("cargo test --workspace");
+    page.replace("cargo run -- demo", "courant demo --free-ports --duration 1s").run();
 }
 
 #[test]

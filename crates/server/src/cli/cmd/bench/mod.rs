@@ -26,12 +26,11 @@ use crate::quantity::{parse_bytes, time};
 use crate::shell;
 
 mod compare;
-mod own_broker;
 mod way;
 mod worker;
 
-use crate::cli::cmd::bench::own_broker::OwnBroker;
 use crate::cli::cmd::bench::way::Way;
+use crate::cli::temporary_broker::{FREE_PORT, TemporaryBroker};
 
 /// Connections on each side; those that have a thread each.
 const CONNECTIONS_MAX: u64 = 1000;
@@ -307,7 +306,7 @@ impl Bench {
         session.run(&mut loads, usize::try_from(self.rounds)?);
         machine.load_average[1] = machine::load_average();
         let mut remarks = std::mem::take(&mut session.remarks);
-        let data = own.as_ref().and_then(OwnBroker::file_system);
+        let data = own.as_ref().and_then(|it| machine::file_system(it.directory()));
         if data.as_deref() == Some("tmpfs") && loads.iter().any(|load| load.kind == Kind::Durable) {
             remarks.push(
                 "durable: the data directory is in memory (tmpfs). Use --data to measure a disk"
@@ -339,7 +338,7 @@ impl Bench {
     }
 
     /// The way to the broker, and the broker if it is one of its own.
-    fn way(&self) -> anyhow::Result<(Way, Option<OwnBroker>)> {
+    fn way(&self) -> anyhow::Result<(Way, Option<TemporaryBroker>)> {
         let addresses = self.endpoint.addresses();
         let is_reachable = |address: &&String| std::net::TcpStream::connect(address).is_ok();
         // A single address is not probed, and its error is reported later.
@@ -350,14 +349,16 @@ impl Bench {
             return Ok((Way::of(&self.endpoint, address)?, None));
         }
         let folder = self.data.clone().unwrap_or_else(std::env::temp_dir);
-        let own = OwnBroker::start(&folder)?;
-        let (directory, kind) = (folder.display(), own.file_system().unwrap_or_default());
+        let flags = ["--native", FREE_PORT, "--amqp", "off", "--mqtt", "off"];
+        let own = TemporaryBroker::start(&folder, "bench", &flags)?;
+        let (directory, kind) =
+            (folder.display(), machine::file_system(own.directory()).unwrap_or_default());
         // A closed stderr does not stop the benchmark.
         let _ = writeln!(
             io::stderr(),
             "started a temporary broker with its data in {directory} ({kind})"
         );
-        Ok((Way::open_to_all(own.address.clone()), Some(own)))
+        Ok((Way::open_to_all(own.address("native").to_owned()), Some(own)))
     }
 
     /// What to type to measure the same again, without credentials.
