@@ -39,7 +39,8 @@ fn unread_bytes_on_macos(pipe: impl AsFd) -> rustix::io::Result<u64> {
     if is_closed(&pipe)? { Err(Errno::PIPE) } else { Ok(bytes) }
 }
 
-fn is_closed(pipe: impl AsFd) -> rustix::io::Result<bool> {
+/// Returns true if the reader has closed the pipe.
+pub(crate) fn is_closed(pipe: impl AsFd) -> rustix::io::Result<bool> {
     let mut polled = [PollFd::new(&pipe, PollFlags::OUT)];
     retry_on_intr(|| poll(&mut polled, Some(&Timespec::default())))?;
     Ok(polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP))

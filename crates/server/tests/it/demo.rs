@@ -67,6 +67,29 @@ fn a_demo_with_a_duration_exits_and_leaves_nothing() {
 }
 
 #[test]
+fn a_demo_ends_with_its_reader() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = Command::new("sh");
+    command.args(["-c", r#""$0" demo --free-ports | head -1"#]).arg(binary::path().unwrap());
+    command.env("TMPDIR", directory.path());
+    run(command).success().unwrap();
+    assert!(is_empty(directory.path()));
+}
+
+#[test]
+fn the_demo_continues_after_its_queue_is_deleted() {
+    let directory = tempfile::tempdir().unwrap();
+    let demo = cli::start_command(courant(directory.path(), "demo --free-ports --json")).unwrap();
+    let address = event(&demo, "ready")["native"].as_str().unwrap().parse().unwrap();
+    cli::run(address, &["delete", "orders"]).unwrap().success().unwrap();
+    let publish = || cli::run(address, &["pub", "orders", "mine"]).unwrap().status.success();
+    until("the queue exists again", publish);
+    assert_eq!(event(&demo, "received")["body"], "mine");
+    demo.signal(Signal::TERM).unwrap();
+    demo.end().unwrap().success().unwrap();
+}
+
+#[test]
 fn the_broker_ends_with_a_killed_demo() {
     let directory = tempfile::tempdir().unwrap();
     let demo = cli::start_command(courant(directory.path(), "demo --free-ports --json")).unwrap();
@@ -130,7 +153,7 @@ fn set_accepts_the_flags_of_declare() {
     };
     let settings = || {
         let export = done("export");
-        ["max_length", "retry_delay", "single_active"].map(|name| export.contains(name))
+        ["max_length = 7", "retry_delay", "single_active = true"].map(|it| export.contains(it))
     };
     done("declare orders");
     done("set orders --max-length 7 --single-active retry-delay=10s");

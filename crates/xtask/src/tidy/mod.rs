@@ -129,7 +129,7 @@ mod tests {
     fn cargo_run_has_the_features_of_the_tests() {
         let packages = |selection: &str| {
             let mut cargo = crate::process::cargo(&workspace::root().unwrap());
-            cargo.args(["tree", "--frozen", "--prefix=none", "--format={p} {f}"]);
+            cargo.args(["tree", "--locked", "--prefix=none", "--format={p} {f}"]);
             let tree = crate::process::output(cargo.args(selection.split(' '))).unwrap();
             tree.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect::<Vec<_>>()
         };

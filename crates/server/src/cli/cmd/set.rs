@@ -84,8 +84,10 @@ impl FromArgMatches for ChangeFlags {
 }
 
 fn parse_change(typed: &str) -> Result<Change, String> {
-    let (name, value) =
-        typed.split_once('=').ok_or("expected SETTING=VALUE, such as max-length=1000")?;
+    let (name, value) = typed.split_once('=').ok_or(match typed {
+        "yes" | "no" => "join a switch and its value with =, as in --paused=no",
+        _ => "expected SETTING=VALUE, such as max-length=1000",
+    })?;
     let name = name.trim().to_lowercase().replace('-', "_");
     let policy = Policy::find(&name)
         .ok_or_else(|| format!("unknown queue setting {name}. See \"courant set --help\""))?;

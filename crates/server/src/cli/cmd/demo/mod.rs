@@ -16,6 +16,7 @@ use self::shop::Shop;
 use crate::cli::folder_report::warn;
 use crate::cli::temporary_broker::{FREE_PORT, TemporaryBroker};
 use crate::config::{Environment, Settings};
+use crate::platform;
 use crate::quantity::parse_ms;
 use crate::serve::signals::{Signals, hangups};
 
@@ -98,7 +99,7 @@ impl Demo {
         {
             return Ok(broker);
         }
-        start(&|_| true)
+        start(&|_| true).context("cannot start the demo in the temporary directory (TMPDIR)")
     }
 
     async fn show(
@@ -116,18 +117,16 @@ impl Demo {
                 warn(&format!("{name} is set. Unset it before you run these commands"));
             }
         }
-        let trade = async {
-            // The user may have deleted the queue, and can still use the broker.
-            warn(&format!("the demo publishes no more orders: {:#}", shop.trade().await));
-            std::future::pending::<()>().await;
-        };
+        // Without a reader, nobody would know that the demo is still running.
+        let is_abandoned =
+            || self.duration_ms.is_none() && platform::is_closed(std::io::stdout()) == Ok(true);
         let exit = async {
-            while !broker.has_exited() {
+            while !broker.has_exited() && !is_abandoned() {
                 sleep(CHECK_EVERY).await;
             }
         };
         tokio::select! {
-            () = trade => {}
+            () = shop.trade() => {}
             () = exit => {}
             () = sleep(self.duration_ms.map_or(Duration::MAX, Duration::from_millis)) => {}
         }

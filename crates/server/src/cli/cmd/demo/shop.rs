@@ -15,6 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::report::{Report, Totals};
+use crate::cli::folder_report::warn;
 
 pub(super) const QUEUE: &str = "orders";
 /// The README's worker declares the queue with the same value, so it can join the demo.
@@ -79,12 +80,9 @@ impl Shop {
     /// Connects, declares the queue and starts the worker.
     pub(super) async fn open(address: &str, report: Report) -> anyhow::Result<Self> {
         let client = Client::connect(Options::new(address)).await?;
-        let settings = QueueSettings::new().max_attempts(ATTEMPTS_MAX);
-        let queue = client.declare_queue(QUEUE, settings).await?;
-        let warehouse = Arc::<Mutex<Warehouse>>::default();
-        let shared = Arc::clone(&warehouse);
-        let worker = client.worker(&queue).concurrency(4).backoff(RETRY_DELAY, RETRY_DELAY);
-        let worker = tokio::spawn(worker.run(move |job: Job| ship(job, shared, report)));
+        let warehouse = Arc::default();
+        let worker = start_worker(&client, &warehouse, report).await?;
+        let queue = Destination::queue(QUEUE)?;
         Ok(Self { client, queue, report, warehouse, worker, next_order: FIRST_ORDER })
     }
 
@@ -103,15 +101,25 @@ impl Shop {
         self.report.dead_lettered(DECLINED_ORDER)
     }
 
-    /// Publishes orders until that fails, and returns the error.
-    pub(super) async fn trade(&mut self) -> anyhow::Error {
+    /// Publishes orders forever. It outlasts whatever the user does to the queue.
+    pub(super) async fn trade(&mut self) {
         let mut ticks = interval(ORDER_EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut was_failing = false;
         loop {
             ticks.tick().await;
-            if let Err(error) = self.publish().await {
-                return error;
+            let published = async {
+                if self.worker.is_finished() {
+                    self.worker = start_worker(&self.client, &self.warehouse, self.report).await?;
+                    warn(&format!("the worker had stopped, so the demo declared {QUEUE} again"));
+                }
+                self.publish().await
+            };
+            let error = published.await.err();
+            if let Some(error) = error.as_ref().filter(|_| !was_failing) {
+                warn(&format!("cannot publish an order, but the demo keeps trying: {error:#}"));
             }
+            was_failing = error.is_some();
         }
     }
 
@@ -128,6 +136,19 @@ impl Shop {
         self.worker.abort();
         self.warehouse.lock().totals
     }
+}
+
+/// Declares the queue, and starts a worker for it.
+async fn start_worker(
+    client: &Client,
+    warehouse: &Arc<Mutex<Warehouse>>,
+    report: Report,
+) -> anyhow::Result<JoinHandle<Result<(), WorkerError>>> {
+    let settings = QueueSettings::new().max_attempts(ATTEMPTS_MAX);
+    let queue = client.declare_queue(QUEUE, settings).await?;
+    let worker = client.worker(&queue).concurrency(4).backoff(RETRY_DELAY, RETRY_DELAY);
+    let warehouse = Arc::clone(warehouse);
+    Ok(tokio::spawn(worker.run(move |job: Job| ship(job, warehouse, report))))
 }
 
 /// Handles one message. Returning `Ok` acks it, and an error makes the broker retry it.
