@@ -30,7 +30,7 @@ fn every_guide_has_a_test() {
 
 #[test]
 fn readme() {
-    let page = Page::read("README.md").skip_starting("cargo test --workspace");
+    let page = Page::read("README.md").skip("cargo test --workspace");
     page.replace("cargo run -- demo", "courant demo --free-ports --duration 1s").run();
 }
 

@@ -45,13 +45,6 @@ impl Page {
         self
     }
 
-    /// Skips the first command that starts with `start`.
-    pub(super) fn skip_starting(self, start: &str) -> Self {
-        let mut commands = self.steps.iter().map(Step::text);
-        let command = commands.find(|it| it.starts_with(start)).unwrap_or(start).to_owned();
-        self.skip(&command)
-    }
-
     /// Runs `commands` before the first step that starts with `start`. They do what the page
     /// assumes or describes in prose.
     pub(super) fn before(mut self, start: &str, commands: &[&str]) -> Self {
