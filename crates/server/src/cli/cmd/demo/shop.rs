@@ -111,7 +111,7 @@ impl Shop {
             let published = async {
                 if self.worker.is_finished() {
                     self.worker = start_worker(&self.client, &self.warehouse, self.report).await?;
-                    warn(&format!("the worker had stopped, so the demo declared {QUEUE} again"));
+                    warn("restarted the worker, whose subscription had ended");
                 }
                 self.publish().await
             };
@@ -138,14 +138,17 @@ impl Shop {
     }
 }
 
-/// Declares the queue, and starts a worker for it.
+/// Declares the queue if it is missing, and starts a worker for it.
 async fn start_worker(
     client: &Client,
     warehouse: &Arc<Mutex<Warehouse>>,
     report: Report,
 ) -> anyhow::Result<JoinHandle<Result<(), WorkerError>>> {
-    let settings = QueueSettings::new().max_attempts(ATTEMPTS_MAX);
-    let queue = client.declare_queue(QUEUE, settings).await?;
+    // A queue that the user has created keeps its settings.
+    if client.queue(QUEUE).await.is_err() {
+        client.declare_queue(QUEUE, QueueSettings::new().max_attempts(ATTEMPTS_MAX)).await?;
+    }
+    let queue = Destination::queue(QUEUE)?;
     let worker = client.worker(&queue).concurrency(4).backoff(RETRY_DELAY, RETRY_DELAY);
     let warehouse = Arc::clone(warehouse);
     Ok(tokio::spawn(worker.run(move |job: Job| ship(job, warehouse, report))))
