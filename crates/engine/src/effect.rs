@@ -1,11 +1,11 @@
 //! The actions that the engine asks its caller to perform. Buffers are reused, and deliveries are
 //! grouped into runs.
 
+use crate::collections::slab::Key;
 use crate::delivery::{Cause, Lease, Outcome};
 use crate::id::{SessionId, SubscriptionId};
 use crate::name::QueueId;
 use crate::name::{Name, NamespaceId};
-use crate::slab::Key;
 use serde::{Deserialize, Serialize};
 
 /// One message handed over to one subscription.

@@ -1,6 +1,6 @@
 //! Identifiers of sessions, subscriptions and tasks, which records, queues and effects refer to.
 
-use crate::slab::Key;
+use crate::collections::slab::Key;
 use serde::{Deserialize, Serialize};
 
 /// Identifies a session within its shard.

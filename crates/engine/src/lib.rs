@@ -60,6 +60,7 @@ macro_rules! named_enum {
 pub mod access;
 mod admin;
 mod bytes;
+pub mod collections;
 pub mod conditions;
 mod consume;
 pub mod delivery;
@@ -78,7 +79,6 @@ pub mod queue;
 pub mod record;
 pub mod refusal;
 mod setting;
-pub mod slab;
 pub mod snapshot;
 mod state;
 

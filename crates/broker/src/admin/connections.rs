@@ -12,9 +12,10 @@ use crate::delivery::outlet::Tag;
 use crate::jobs::report::Word;
 use crate::session::Session;
 use crate::shard::state::State;
+use courant_engine::collections::slab;
 use courant_engine::exchange::{Key, Target};
 use courant_engine::{
-    BindTo, ListedSession, ListedSubscription, Name, Operation, Refusal, SessionId, slab,
+    BindTo, ListedSession, ListedSubscription, Name, Operation, Refusal, SessionId,
 };
 use serde::{Deserialize, Deserializer, Serialize};
 use std::sync::Arc;

@@ -5,6 +5,7 @@
 //! at most [`LOOKED_AT_MAX`] items, plus the subscriptions of one session.
 
 use crate::access::Operation;
+use crate::collections::slab;
 use crate::engine::Engine;
 use crate::exchange::{BindTo, Key, Target};
 use crate::id::{SessionId, SubscriptionId};
@@ -12,7 +13,6 @@ use crate::internal;
 use crate::limits::LOOKED_AT_MAX;
 use crate::name::{ExchangeId, Name};
 use crate::refusal::Refusal;
-use crate::slab;
 use crate::state::session::Session;
 use crate::state::subscription::{Settling, Subscription};
 use serde::{Deserialize, Serialize};

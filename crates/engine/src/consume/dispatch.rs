@@ -4,6 +4,7 @@
 //! dirty queues in turn. Within a queue, each subscription gets up to [`TURN_MESSAGES_MAX`]
 //! messages and then moves to the back of the line, so shares differ by at most one turn.
 
+use crate::collections::slab::{Key, Slab};
 use crate::consume::isolation::{WAIT_MS_MAX, unacked};
 use crate::delivery::{Cause, Lease};
 use crate::effect::{Delivery, DeliveryRun, Effects};
@@ -14,7 +15,6 @@ use crate::name::QueueId;
 use crate::queue::consumers::Turn;
 use crate::queue::leases::Leases;
 use crate::queue::{Need, Queue, Taken};
-use crate::slab::{Key, Slab};
 use crate::state::session::{Isolation, Session};
 use crate::state::subscription::{Settling, Subscription};
 use crate::state::volatile::VolatileState;

@@ -10,6 +10,7 @@
 //! Auto-ack subscriptions and exclusive queues are exempt, because they carry the replies that a
 //! job may be waiting for.
 
+use crate::collections::slab::Slab;
 use crate::delivery::{Outcome, ReturnCause};
 use crate::effect::Effects;
 use crate::engine::Engine;
@@ -17,7 +18,6 @@ use crate::id::{SessionId, SubscriptionId};
 use crate::internal::is_internal;
 use crate::queue::Queue;
 use crate::queue::leases::Open;
-use crate::slab::Slab;
 use crate::state::session::{Isolation, Session};
 use crate::state::subscription::Subscription;
 

@@ -1,8 +1,8 @@
 //! Changes to prefetch limits. `state/credit.rs` describes how they are counted.
 
+use crate::collections::slab::Key;
 use crate::engine::Engine;
 use crate::id::SessionId;
-use crate::slab::Key;
 use crate::state::subscription::Share;
 
 impl Engine {

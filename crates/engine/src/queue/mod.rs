@@ -33,6 +33,7 @@ mod suspects;
 mod take;
 pub(crate) mod totals;
 
+use crate::collections::slab::Key;
 use crate::conditions::{Conditions, NEVER};
 use crate::delivery::{Attempts, Cause, ReturnCause};
 use crate::effect::Effects;
@@ -43,7 +44,6 @@ pub use crate::setting::options::{Overflow, QueueOptions};
 pub use crate::setting::policies::{AmqpOverflow, Backoff, DeadLetters, QueuePolicies, QueueType};
 pub use crate::setting::policy::{BadValue, POLICIES, Policy, PolicyForm, PolicyValue};
 pub use crate::setting::{options, policies, policy};
-use crate::slab::Key;
 use chunks::{Entry, Next, Position, split};
 pub(crate) use consumers::Consumers;
 use disuse::Disuse;

@@ -5,13 +5,13 @@ use crate::queue::QueuePolicies;
 use serde::{Deserialize, Serialize};
 
 use crate::access::{Operation, Principal};
+use crate::collections::slab::Key;
 use crate::exchange::{ALL_TOPICS, BindTo, ExchangeOptions, provided};
 use crate::id::{SessionId, SubscriptionId};
 use crate::internal::REPLY;
 use crate::name::{Name, NamespaceId, QueueId};
 use crate::queue::{DeadLetters, Queue};
 use crate::refusal::Refusal;
-use crate::slab::Key;
 use crate::state::credit::Credit;
 use crate::state::denial::{Denial, LastDenial};
 use crate::state::topology::{Topology, is_generated};

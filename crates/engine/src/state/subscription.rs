@@ -1,11 +1,11 @@
 //! A consumer's subscription to a queue, and its prefetch limits.
 
+use crate::collections::slab::Key;
 pub use crate::id::SubscriptionId;
 use crate::limits::{CREDIT_DEFAULT, CREDIT_MAX};
 use crate::name::{ExchangeId, QueueId};
 use crate::queue::Queue;
 use crate::queue::leases::OpenList;
-use crate::slab::Key;
 use crate::state::credit::Credit;
 use crate::state::session::Session;
 use serde::{Deserialize, Serialize};

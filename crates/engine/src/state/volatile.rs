@@ -3,6 +3,7 @@
 //!
 //! It is empty after every start. Anything that must survive a restart is written as a record.
 
+use crate::collections::slab::Slab;
 use crate::delivery::Lease;
 use crate::exchange::bindings::Bindings;
 use crate::exchange::generations::Generations;
@@ -14,7 +15,6 @@ use crate::partition::Layout;
 use crate::queue::QueuePolicies;
 use crate::queue::chunks::Chunks;
 use crate::queue::leases::Leases;
-use crate::slab::Slab;
 use crate::state::dedup::LooseKeys;
 use crate::state::quota::Usage;
 use crate::state::routing_table::{RoutingItem, RoutingTable};
@@ -41,9 +41,9 @@ pub(crate) struct VolatileState {
     pub(crate) subscriptions: Slab<Subscription>,
     pub(crate) leases: Leases,
     /// The sessions that wait for a suspect or hold one.
-    pub(crate) isolating: Vec<crate::slab::Key>,
+    pub(crate) isolating: Vec<crate::collections::slab::Key>,
     /// The sessions of workers that have not responded since a lease timed out.
-    pub(crate) unresponsive: BTreeSet<crate::slab::Key>,
+    pub(crate) unresponsive: BTreeSet<crate::collections::slab::Key>,
     /// Watched deliveries that ended, until somebody takes them.
     pub(crate) closed: Vec<Closed>,
     /// At most one entry per subscription: when its oldest delivery may be due.
@@ -112,7 +112,7 @@ pub(crate) struct Pending {
     /// in flight.
     pub(crate) bindings: BTreeMap<Binding, (bool, u32)>,
     /// The sessions that own the exclusive ones among those queues.
-    pub(crate) owners: BTreeMap<QueueId, crate::slab::Key>,
+    pub(crate) owners: BTreeMap<QueueId, crate::collections::slab::Key>,
     pub(crate) gone_queues: BTreeSet<QueueId>,
     pub(crate) gone_exchanges: BTreeSet<ExchangeId>,
     pub(crate) next_queue: u32,

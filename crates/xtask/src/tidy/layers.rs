@@ -14,9 +14,9 @@ const ENTRIES_MAX: usize = 25;
 const LAYERS: &[(&str, &str)] = &[
     (
         "engine",
-        "bytes delivery limits message refusal slab id name internal effect partition exchange \
-         access setting conditions record queue state engine snapshot maintenance publish consume \
-         admin lib",
+        "bytes collections delivery limits message refusal id name internal effect partition \
+         exchange access setting conditions record queue state engine snapshot maintenance publish \
+         consume admin lib",
     ),
     (
         "broker",

@@ -1,0 +1,3 @@
+//! Containers and algorithms that know nothing about messages.
+
+pub mod slab;
