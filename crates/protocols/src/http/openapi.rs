@@ -8,6 +8,7 @@ use crate::http::v1::websocket;
 use axum::Router;
 use axum::http::header::{CONTENT_TYPE, HeaderValue};
 use axum::routing::get;
+use std::sync::LazyLock;
 use utoipa::OpenApi;
 use utoipa::openapi::path::{Operation, ParameterBuilder, ParameterIn};
 use utoipa::openapi::security::{Http, HttpAuthScheme, SecurityScheme};
@@ -192,21 +193,29 @@ fn documented_routes() -> OpenApiRouter {
     }
 }
 
-pub(crate) fn routes() -> Router {
+/// Returns the documented routes, with the description of the API.
+fn api() -> OpenApiRouter {
     let sent_events = axum::Extension(std::sync::Arc::new(super::v1::sent::SentEvents::default()));
-    let (router, mut api) = OpenApiRouter::with_openapi(Api::openapi())
+    OpenApiRouter::with_openapi(Api::openapi())
         .merge(documented_routes())
         .merge(routes! { sse::of_subscriber; }.layer(sent_events))
-        .split_for_parts();
-    add_security(&mut api);
-    complete(&mut api);
-    let mut json = serde_json::to_value(&api).unwrap_or_default();
+}
+
+/// The document as JSON. Few brokers are ever asked for it, so it is not written at startup.
+static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
+    let mut document = api().into_openapi();
+    add_security(&mut document);
+    complete(&mut document);
+    let mut json = serde_json::to_value(&document).unwrap_or_default();
     annotations::add(&mut json);
-    let json = json.to_string();
+    json.to_string()
+});
+
+pub(crate) fn routes() -> Router {
     let kind = [(CONTENT_TYPE, HeaderValue::from_static("application/json"))];
-    router
+    Router::from(api())
         .route("/v1/ws", get(websocket::open))
-        .route("/openapi.json", get(async move || (kind, json)))
+        .route("/openapi.json", get(async move || (kind, DOCUMENT.as_str())))
 }
 
 #[cfg(test)]

@@ -33,10 +33,14 @@ pub(super) fn normalize(
     command: &Command,
     words: impl IntoIterator<Item = OsString>,
 ) -> Vec<OsString> {
-    let mut command = command.clone();
-    command.build();
-    let mut words = words.into_iter();
+    let mut words = words.into_iter().peekable();
     let mut normal: Vec<OsString> = words.next().into_iter().collect();
+    // Building all commands would double the time that the program takes to start.
+    let mut command = match words.peek().and_then(|name| command.find_subcommand(name)) {
+        Some(named) => Command::new(command.get_name().to_owned()).subcommand(named.clone()),
+        None => command.clone(),
+    };
+    command.build();
     let mut place = Place { command: &command, positional: 0, kind: None, is_subscriber: false };
     let mut has_options = true;
     while let Some(word) = words.next() {
