@@ -118,6 +118,7 @@ fn the_short_help_of_serve_fits_a_screen_and_the_long_one_has_everything() {
 fn words_from_other_programs_get_a_tip() {
     for (words, tip) in [
         ("start", "'courant serve'"),
+        ("--port 5672", "'courant serve -h'"),
         ("serve --port 5672", "'--native 127.0.0.1:PORT'"),
         ("serve --host=0.0.0.0", "'--listen HOST'"),
         ("ls queues --port 5672", "'--addr HOST:PORT'"),

@@ -38,6 +38,10 @@ const FLAGS: [(&[&str], &str, &str); 4] = [
     ),
 ];
 
+/// The tip for one of those flags before any command.
+const WITHOUT_COMMAND: &str =
+    "to start a broker, run 'courant serve'. 'courant serve -h' lists its addresses";
+
 /// Replaces the parser's suggestions, which go by spelling, if the mistake is a known one.
 pub(super) fn add(error: &mut clap::Error, command: &Command) {
     let Some(tip) = find(error, command) else { return };
@@ -52,6 +56,10 @@ fn find(error: &clap::Error, command: &Command) -> Option<&'static str> {
         ErrorKind::InvalidSubcommand if command.find_subcommand("serve").is_some() => {
             let word = error.get(ContextKind::InvalidSubcommand)?.to_string();
             COMMANDS.iter().find(|(words, _)| words.contains(&&*word)).map(|(_, tip)| *tip)
+        }
+        ErrorKind::UnknownArgument if command.find_subcommand("serve").is_some() => {
+            let flag = error.get(ContextKind::InvalidArg)?.to_string();
+            FLAGS.iter().any(|(flags, ..)| flags.contains(&&*flag)).then_some(WITHOUT_COMMAND)
         }
         ErrorKind::UnknownArgument => {
             let flag = error.get(ContextKind::InvalidArg)?.to_string();
