@@ -67,6 +67,8 @@ pub use clock::{EngineTime, Now, WallTime};
 pub use courant_engine::Since;
 pub use courant_engine::Topology;
 pub use courant_engine::access::Pattern;
+#[doc(hidden)]
+pub use courant_engine::collections::OrderBy;
 pub use courant_engine::exchange::{ALL_TOPICS, Target, has_wildcard};
 pub use courant_engine::internal::REPLY as REPLY_ADDRESS_PREFIX;
 #[doc(hidden)]
@@ -111,6 +113,8 @@ pub use message::envelope::FirstId;
 pub use message::envelope::{encode_properties, split_properties};
 pub use options::Options;
 pub use options::quota::Limits;
+#[doc(hidden)]
+pub use platform::tasks;
 pub use schedule::calendar::Calendar;
 pub use schedule::{Missed, ScheduleChange, ScheduleMessage, ScheduleReport};
 pub use session::Session;

@@ -25,7 +25,6 @@ mod offline;
 mod options;
 mod raft;
 mod secret;
-mod sync;
 
 pub use error::{ClusterError, ConfigError};
 pub use files::shards::{set_shard_count, shard_count, shard_directory};

@@ -21,7 +21,6 @@ pub mod push;
 mod refusal;
 mod status;
 mod subscriptions;
-mod task;
 mod telemetry;
 pub mod udp;
 

@@ -14,6 +14,7 @@ use super::jwt::{Jwt, LoginStatus, TokenVerifier, jwt_in};
 use super::stored::Update;
 use super::{Access, ListenerKind, Revoked, Source};
 use crate::clock::{Stopwatch, wall_ms};
+use crate::platform::tasks;
 use courant_engine::{Principal, Refusal};
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use std::collections::{BTreeSet, HashMap, HashSet};
@@ -290,7 +291,7 @@ impl Authenticator {
     fn schedule_expiry(self: &Arc<Self>, at_ms: u64, digest: [u8; 32]) {
         let mut expiries = self.expiries.lock();
         if expiries.is_empty() {
-            tokio::spawn(Self::end_expired(Arc::downgrade(self)));
+            tasks::spawn(Self::end_expired(Arc::downgrade(self)));
         }
         expiries.insert((at_ms, digest));
     }

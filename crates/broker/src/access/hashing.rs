@@ -4,7 +4,7 @@
 //! Each passes on only as many logins as can run, so the next one serves its sources in turn.
 
 use super::{ListenerKind, Source};
-use crate::platform::threads;
+use crate::platform::tasks;
 use courant_engine::Refusal;
 use std::hash::{BuildHasher, RandomState};
 use std::num::NonZero;
@@ -56,6 +56,6 @@ impl Hashing {
             return result;
         }
         // The turn ends with the hash, even if the client leaves first.
-        Ok(threads::blocking(move || (hash(), turn).0).await)
+        Ok(tasks::blocking(move || (hash(), turn).0).await)
     }
 }

@@ -4,7 +4,7 @@ use crate::clock::EngineTime;
 use crate::delivery::link::calls;
 use crate::limits::SHARD;
 use crate::message::envelope;
-use crate::platform::threads;
+use crate::platform::tasks;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::stats::Stats;
@@ -133,7 +133,7 @@ impl Session {
         let durable = messages.iter().filter(|message| message.arrival == Arrival::Logged);
         let seqs: Vec<_> = durable.map(|message| message.id.seq).collect();
         let shard = Arc::clone(&self.shard);
-        let logged = threads::blocking(move || shard.logged_times(&seqs)).await;
+        let logged = tasks::blocking(move || shard.logged_times(&seqs)).await;
         let (now, state) = (self.now(), self.shard.lock());
         let time = |message: &BrowsedMessage| match message.arrival {
             Arrival::Logged => logged.get(&message.id.seq).map(|it| now.to_wall(*it).0),
@@ -171,7 +171,7 @@ impl Session {
                 seen[..some].iter().filter_map(|seen| shard.show(seen, is_durable).transpose());
             shown.collect::<Result<_, _>>()
         };
-        Ok((threads::blocking(show).await?, next))
+        Ok((tasks::blocking(show).await?, next))
     }
 
     /// Reads a message, if a readable queue has it. Reserves no memory, because a large command
@@ -189,7 +189,7 @@ impl Session {
             Err(refusal) => return Some(Err(refusal)),
         };
         let (seen, shard) = (part.messages.pop_if(|it| it.seq == seq)?, Arc::clone(&self.shard));
-        threads::blocking(move || shard.show(&seen, part.is_durable)).await.transpose()
+        tasks::blocking(move || shard.show(&seen, part.is_durable)).await.transpose()
     }
 
     /// Like `browse_more`, but omits the bodies, which might require disk reads.

@@ -12,6 +12,7 @@ use crate::delivery::outlet::Tag;
 use crate::jobs::report::Word;
 use crate::session::Session;
 use crate::shard::state::State;
+use courant_engine::collections::OrderBy as _;
 use courant_engine::collections::slab;
 use courant_engine::exchange::{Key, Target};
 use courant_engine::{
@@ -201,7 +202,7 @@ impl Session {
         });
         let mut reports: Vec<_> = reports.collect();
         drop(state);
-        reports.sort_unstable_by_key(|report| report.number);
+        reports.order_by_key(|report| report.number);
         reports
     }
 

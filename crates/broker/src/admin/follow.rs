@@ -10,6 +10,7 @@ use crate::message::dead_letter::QUEUE;
 use crate::message::destination::Destination;
 use crate::session::Session;
 use crate::stats::alarm::AlarmSet;
+use courant_engine::collections::OrderBy as _;
 use courant_engine::internal::DELAYED;
 use courant_engine::internal::role::results_queue;
 use courant_engine::partition::{ShardSet, shard_of_seq};
@@ -167,8 +168,8 @@ impl Session {
             all.events.retain(|it| is_known && it.queue.starts_with(DELAYED));
         }
         let finished = ["leaving", "dead", "retained"];
-        all.copies.sort_by_key(|it| finished.iter().position(|state| *state == it.listed.state));
-        all.events.sort_by_key(|it| it.time);
+        all.copies.order_by_key(|it| finished.iter().position(|state| *state == it.listed.state));
+        all.events.order_by_key(|it| it.time);
         // A delayed exchange holds a copy on each bound shard, and only some of them may match.
         if all.events.iter().any(|it| it.event == "moved") {
             all.events.retain(|it| it.event == "moved" || !it.queue.starts_with(DELAYED));

@@ -7,7 +7,7 @@ use crate::jobs::forward::{Forwarding, Moved};
 use crate::message::dead_letter::Letter;
 use crate::message::destination::{Destination, Target, name_of};
 use crate::message::envelope::Envelope;
-use crate::platform::threads;
+use crate::platform::tasks;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::sharding::messages::parcel::{
@@ -76,10 +76,8 @@ impl Session {
             results.push(match self.take_to_move(queue, *id).await {
                 Ok(leaving) => {
                     let (shard, to, session) = (Arc::clone(&self.shard), Arc::clone(&to), self.id);
-                    threads::blocking(move || {
-                        shard.send_on(session, &leaving, to.as_ref().as_ref())
-                    })
-                    .await
+                    tasks::blocking(move || shard.send_on(session, &leaving, to.as_ref().as_ref()))
+                        .await
                 }
                 Err(refusal @ (Refusal::NoSuchMessage | Refusal::BodyUnreadable)) => Err(refusal),
                 Err(refusal) => return Err(refusal),
@@ -101,7 +99,7 @@ impl Session {
         while results.len() < messages.len() {
             let taken = self.take_batch(queue, &messages[results.len()..]).await?;
             let (to, session) = (Arc::clone(to), self.id);
-            let (mut taken, mut prepared) = threads::blocking(move || {
+            let (mut taken, mut prepared) = tasks::blocking(move || {
                 let mut read = Ok(());
                 let plan = |leaving: &Result<Leaving, Refusal>| {
                     read?;
@@ -129,7 +127,7 @@ impl Session {
             Taken { shard: Arc::clone(&self.shard), messages: vec![Ok(leaving.clone())] };
         let (shard, it) = (Arc::clone(&self.shard), leaving.clone());
         let prepare = move || shard.with_delayed(&it, |moved, how| shard.prepare(&it, moved, how));
-        let mut prepared = threads::blocking(prepare).await?;
+        let mut prepared = tasks::blocking(prepare).await?;
         if let Some(partition) = self.shard.partition.get() {
             let all = std::slice::from_mut(&mut prepared);
             send_prepared(partition, &self.reporter.party.namespace, all).await;

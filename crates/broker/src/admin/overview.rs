@@ -11,6 +11,7 @@ use crate::session::Session;
 use crate::shard::Shard;
 use crate::stats::Stats;
 use crate::stats::alarm::Alarm;
+use courant_engine::collections::OrderBy as _;
 use courant_engine::{Denial, LastDenial};
 use courant_engine::{Name, NamespaceId, Operation, Operations, Principal, QueueCounts, Refusal};
 use serde::{Deserialize, Serialize};
@@ -309,8 +310,8 @@ impl View {
         match (find.sort, find.descending) {
             (SortBy::Name, true) => rows.reverse(),
             (SortBy::Name, false) => {}
-            (_, true) => rows.sort_by_key(|row| Reverse(number(row))),
-            (_, false) => rows.sort_by_key(|row| number(row)),
+            (_, true) => rows.order_by_key(|row| Reverse(number(row))),
+            (_, false) => rows.order_by_key(|row| number(row)),
         }
         let total = rows.len();
         let page = rows.into_iter().skip(find.skip).take(find.count);

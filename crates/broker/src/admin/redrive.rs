@@ -11,12 +11,13 @@ use crate::jobs::Jobs;
 use crate::jobs::redrive::Deaths;
 use crate::message::dead_letter::LastDeath;
 use crate::message::destination::Destination;
-use crate::platform::threads;
+use crate::platform::tasks;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::sharding::messages::parcel::Address;
 use crate::sharding::partition::Boxed;
 use crate::stats::audit::Audit;
+use courant_engine::collections::OrderBy as _;
 use courant_engine::{MessageId, MessageState, Properties, Refusal, RouteBy, Seen};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -265,7 +266,7 @@ impl Session {
             is_complete &= has_all;
         }
         // The groups of a queue come from one shard, and are in order.
-        groups.sort_by(|one, other| one.queue.cmp(&other.queue));
+        groups.order_by(|one, other| one.queue.cmp(&other.queue));
         is_complete &= groups.len() <= GROUPS_MAX;
         groups.truncate(GROUPS_MAX);
         Ok((groups, is_complete))
@@ -399,7 +400,7 @@ impl Session {
             |seen: &&Seen| matches!(seen.state, MessageState::Ready | MessageState::Delayed(_));
         let seqs: Vec<_> = messages.iter().filter(is_free).map(|seen| seen.seq).collect();
         let (shard, jobs) = (Arc::clone(&self.shard), Arc::clone(&self.jobs));
-        threads::blocking(move || shard.deaths_of(&jobs.deaths, &seqs, is_durable)).await
+        tasks::blocking(move || shard.deaths_of(&jobs.deaths, &seqs, is_durable)).await
     }
 
     /// Starts to redrive dead letters to the queues that dead-lettered them, and returns
@@ -417,7 +418,7 @@ impl Session {
         let redrives = &self.jobs.redrives;
         let id =
             redrives.begin((self.here(), namespace.to_string()), queue, messages.len() as u64)?;
-        drop(tokio::spawn(self.send_back(id, queue.to_owned(), messages, rate)));
+        drop(tasks::spawn(self.send_back(id, queue.to_owned(), messages, rate)));
         Ok(id)
     }
 

@@ -3,6 +3,7 @@
 use super::about::{About, ShardLabel};
 use super::disk::{ArchiveDisk, Part};
 use super::error::{BackupError, failed};
+use courant_engine::collections::OrderBy as _;
 use courant_storage::Disk;
 use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
@@ -44,7 +45,7 @@ impl Series {
                 }
             }
         }
-        series.archives.sort_by_key(|archive| (archive.created_ms(), Arc::clone(&archive.path)));
+        series.archives.order_by_key(|archive| (archive.created_ms(), Arc::clone(&archive.path)));
         Ok(series)
     }
 }

@@ -10,6 +10,7 @@ use super::archive::{Archive, LAST};
 use super::error::{BackupError, failed};
 use super::write::{Progress, STEP_BYTES};
 use crate::log::{EXTENDED_FORMAT, skip};
+use courant_engine::collections::OrderBy as _;
 use courant_storage::{ClockReading, OpenError, RealDisk, Wal, raise_format};
 use std::fs;
 use std::io::{self, Read, Write as _};
@@ -48,7 +49,7 @@ pub fn restore(
     watch: &mut dyn FnMut(Progress),
 ) -> Result<Restored, BackupError> {
     let mut parts: Vec<_> = archive.whole(others)?.into_iter().collect();
-    parts.sort_by_key(|(name, _)| name.starts_with(LAST));
+    parts.order_by_key(|(name, _)| name.starts_with(LAST));
     let source = archive.path().display().to_string();
     let mut folder = NewFolder::begin(folder, &archive.about, source, watch)?;
     folder.progress.of = parts.iter().map(|(_, part)| part.bytes).sum();

@@ -3,7 +3,6 @@
 use super::Broker;
 use crate::delivery::outbox::Outbox;
 use crate::error::CloseError;
-use crate::platform::threads;
 use crate::shard::phase::Phase;
 use courant_engine::{Engine, Refusal};
 use courant_storage::{Purpose, Urgency};
@@ -147,10 +146,9 @@ impl Broker {
             inner.jobs.stop();
             inner.shard.store.close()
         };
-        let closing = {
-            let _context = self.inner.runtime.enter();
-            threads::blocking(close)
-        };
-        Ok(closing.await?)
+        match self.inner.runtime.spawn_blocking(close).await {
+            Ok(closed) => Ok(closed?),
+            Err(error) => std::panic::resume_unwind(error.into_panic()),
+        }
     }
 }

@@ -3,7 +3,7 @@
 use super::Broker;
 use crate::error::OpenError;
 use crate::options::Options;
-use crate::platform::threads;
+use crate::platform::tasks;
 use courant_storage::Store;
 use courant_storage::tables::{OUTAGE_MAX, TableOptions, TableStore, Tables, Waiting};
 use std::ops::ControlFlow;
@@ -82,7 +82,7 @@ impl Broker {
                 error
             })
         };
-        let opened = threads::blocking(open).await;
+        let opened = tasks::blocking(open).await;
         drop(caller);
         opened
     }

@@ -11,7 +11,7 @@ use crate::log::skip;
 use crate::memory::budget::Budget;
 use crate::options::Options;
 use crate::persistent::Persistent;
-use crate::platform::threads;
+use crate::platform::tasks;
 use crate::schedule;
 use crate::shard::Shard;
 use crate::shard::local_log::LocalLog;
@@ -94,7 +94,7 @@ impl Broker {
             let disk = RealDisk::new(path).map_err(OpenError::Folder)?;
             Self::open_disk(Arc::new(disk), options)
         };
-        threads::blocking(open).await
+        tasks::blocking(open).await
     }
 
     /// Opens a broker on any `Disk` implementation. Requires a tokio runtime.
@@ -226,7 +226,10 @@ impl Broker {
         shard.set_limits(&options.limits);
         let budget = Budget::new(options.outboxes_bytes_max);
         let jobs = Jobs::start(&shard, &budget, replayed, &options)?;
-        runtime.spawn(Shard::follow_users(Arc::downgrade(&shard), shard.users.changes.subscribe()));
+        tasks::spawn_on(
+            &runtime,
+            Shard::follow_users(Arc::downgrade(&shard), shard.users.changes.subscribe()),
+        );
         shard.join_authenticator();
         let limits = Mutex::new(options.limits);
         let inner = Arc::new_cyclic(|weak: &Weak<Inner>| {
@@ -278,9 +281,10 @@ impl Broker {
         })?;
         inner.shard.scheduler.register(scheduler);
         if inner.shard.partition.get().is_some_and(|it| !it.is_home()) {
-            inner.runtime.spawn(crate::sharding::topology::namespaces::reconcile(Arc::downgrade(
-                &inner.shard,
-            )));
+            tasks::spawn_on(
+                &inner.runtime,
+                crate::sharding::topology::namespaces::reconcile(Arc::downgrade(&inner.shard)),
+            );
         }
         crate::sharding::topology::table::start(&inner.shard);
         Ok(Self { inner })

@@ -6,6 +6,7 @@ use crate::access::{Access, Credentials, ListenerKind, Revoked, TokenVerifier};
 use crate::broker::Broker;
 use crate::clock::Stopwatch;
 use crate::delivery::link::{Hello, Link};
+use crate::platform::tasks;
 use crate::session::Session;
 use crate::sharding::partition::Partition;
 use courant_engine::{Principal, Refusal};
@@ -30,7 +31,7 @@ impl Logins {
     /// copy, only configured users can log in. Requires a tokio runtime.
     pub fn start(partition: Partition) -> Self {
         let authenticator = Arc::default();
-        tokio::spawn(follow(Arc::downgrade(&authenticator), partition));
+        tasks::spawn(follow(Arc::downgrade(&authenticator), partition));
         Self { authenticator, started: Stopwatch::start() }
     }
 

@@ -17,6 +17,7 @@ use crate::log::codec::{self, Scratch};
 use crate::log::rebuild::rebuild;
 use crate::log::recovery;
 use crate::log::snapshot::{self, state_lane};
+use courant_engine::collections::OrderBy as _;
 use courant_engine::{
     Effects, Engine, MessageId, QueueCounts, QueueId, QueueOptions, QueuePolicies,
 };
@@ -379,7 +380,7 @@ impl Report {
         let engine = &*engine;
         let mut living = Living::new(&self.log, now);
         let (mut queues, mut details) = (engine.queues(), Vec::new());
-        queues.sort_by(|one, other| one.0.as_str().cmp(other.0.as_str()));
+        queues.order_by(|one, other| one.0.as_str().cmp(other.0.as_str()));
         for (name, id, counts) in queues {
             let mut queue = QueueSeen {
                 name: name.to_string(),

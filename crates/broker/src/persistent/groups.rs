@@ -13,6 +13,7 @@ use courant_engine::{Name, Operation, QueueId, QueuePolicies, Refusal, Topology}
 use tokio::sync::Mutex;
 
 use crate::persistent::session::{LENGTH_MAX, filters_in, queue_settings, short_hash};
+use crate::platform::tasks;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
 use courant_engine::internal::role::subscriber_queue;
@@ -83,7 +84,7 @@ impl Groups {
         }
         let groups = Arc::new(Self(Mutex::new(Index { writer, members })));
         let weak = Arc::downgrade(&groups);
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             loop {
                 tokio::time::sleep(SWEEP_EVERY).await;
                 let Some(groups) = weak.upgrade() else { return };

@@ -16,6 +16,7 @@ use tokio::sync::Mutex;
 
 use crate::message::envelope;
 use crate::persistent::extension::MqttExtension;
+use crate::platform::tasks;
 use crate::session::Session;
 use crate::session::embedded::EmbeddedSession;
 use crate::session::publish::{Backpressure, Outgoing, Published};
@@ -161,7 +162,7 @@ impl Retained {
         let writer = Mutex::new(Writer { session: writer, replaced: Vec::new() });
         let retained = Arc::new(Self { writer, topics: RwLock::new(topics), bytes_max });
         let weak = Arc::downgrade(&retained);
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             loop {
                 tokio::time::sleep(CLEANUP_INTERVAL).await;
                 let Some(retained) = weak.upgrade() else { return };

@@ -12,6 +12,7 @@ use crate::persistent::deliveries::{
 };
 use std::collections::{BTreeMap, HashMap};
 
+use courant_engine::collections::OrderBy as _;
 use courant_engine::internal::{SESSION, STATE};
 use courant_engine::limits::{TTL_MS_MAX, VISIBILITY_MS_MAX};
 use courant_engine::{
@@ -265,7 +266,7 @@ impl ClientState {
     /// Takes the deliveries that earlier connections have started, the oldest message first.
     pub fn take_deliveries(&mut self) -> Vec<StoredDelivery> {
         let mut all: Vec<_> = std::mem::take(&mut self.deliveries).into_values().collect();
-        all.sort_by_key(|it| it.sent.seq);
+        all.order_by_key(|it| it.sent.seq);
         all
     }
 

@@ -1,9 +1,10 @@
-//! The services of the operating system: threads, the boot clock and memory figures.
+//! The services of the operating system: threads, tasks, the boot clock and memory figures.
 
 #[cfg(not(target_os = "macos"))]
 mod linux;
 #[cfg(target_os = "macos")]
 mod macos;
+pub mod tasks;
 pub(crate) mod threads;
 
 #[cfg(not(target_os = "macos"))]

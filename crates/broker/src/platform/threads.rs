@@ -1,4 +1,4 @@
-//! Helpers that start named threads, wake them, and run blocking work off the async runtime.
+//! Helpers that start named threads and wake them.
 
 use std::sync::{Mutex, PoisonError};
 use std::thread::{JoinHandle, Thread};
@@ -8,6 +8,8 @@ pub(crate) fn spawn<T: Send + 'static>(
     name: &str,
     run: impl FnOnce() -> T + Send + 'static,
 ) -> std::io::Result<JoinHandle<T>> {
+    // With a box, the code that starts a thread is not compiled again for each closure.
+    let run: Box<dyn FnOnce() -> T + Send> = Box::new(run);
     std::thread::Builder::new().name(name.to_owned()).spawn(run)
 }
 
@@ -23,19 +25,6 @@ impl Wakeup {
     pub(crate) fn wake(&self) {
         if let Some(thread) = &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
             thread.unpark();
-        }
-    }
-}
-
-/// Runs blocking work on the runtime's blocking pool and waits for it. A panic propagates.
-pub(crate) fn blocking<T: Send + 'static>(
-    run: impl FnOnce() -> T + Send + 'static,
-) -> impl Future<Output = T> {
-    let running = tokio::task::spawn_blocking(run);
-    async {
-        match running.await {
-            Ok(done) => done,
-            Err(error) => std::panic::resume_unwind(error.into_panic()),
         }
     }
 }

@@ -12,7 +12,7 @@ use crate::error::Refused;
 use crate::message::confirm::ConfirmLevel;
 use crate::message::destination::{Destination, Target, bound_queue_problem, name_of};
 use crate::message::envelope::{self, Envelope};
-use crate::platform::threads;
+use crate::platform::tasks;
 use crate::session::Session;
 use crate::session::publish::Outgoing;
 use crate::session::transaction::{Run, With};
@@ -249,7 +249,7 @@ impl Session {
 
     pub(crate) async fn template_of(&self, schedule: &Schedule) -> Result<Vec<u8>, Refusal> {
         let (shard, template) = (Arc::clone(&self.shard), schedule.template);
-        threads::blocking(move || shard.body_of(template, true)).await
+        tasks::blocking(move || shard.body_of(template, true)).await
     }
 
     /// A schedule of the session's namespace.

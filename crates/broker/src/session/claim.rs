@@ -3,6 +3,7 @@
 use crate::delivery::body::find;
 use crate::delivery::outlet::Message;
 use crate::memory::pool::SMALL_BYTES_MAX;
+use crate::platform::tasks;
 use crate::session::Session;
 use crate::session::settle_by_id::page_loaded;
 use crate::shard::receiver::Received;
@@ -129,7 +130,7 @@ impl Session {
             let _memory = self.outbox.reserve(bytes).await?;
             let (shard, session, wanted) = (Arc::clone(&self.shard), self.id, on_disk.clone());
             let read = move || reader::read(&shard, session, &wanted);
-            let (batch, count) = crate::platform::threads::blocking(read).await?;
+            let (batch, count) = tasks::blocking(read).await?;
             complete = received.iter().take_while(|it| Some(&it.0) != on_disk.get(count)).count();
             if complete == 0 {
                 return Err(Refusal::BodyUnreadable);

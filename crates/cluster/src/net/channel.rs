@@ -3,6 +3,7 @@
 use super::messages::Method;
 use super::tls::{Tls, is_wrong_key};
 use super::wire::{self, Lane, Target};
+use courant::tasks;
 use futures_util::future::{BoxFuture, Shared};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -67,7 +68,7 @@ impl Channels {
             return attempt.clone();
         }
         let connect = connect(self.tls.clone(), address.to_owned(), lane);
-        let task = self.runtimes.of(lane).spawn(async {
+        let task = tasks::spawn_on(self.runtimes.of(lane), async {
             let connected = tokio::time::timeout(wire::HANDSHAKE_TIMEOUT, connect).await;
             connected.unwrap_or_else(|_| Err(io::Error::other("the connection timed out")))
         });
@@ -110,7 +111,7 @@ async fn connect(tls: Tls, address: String, lane: Lane) -> io::Result<SendReques
         .handshake(TokioIo::new(stream))
         .await
         .map_err(io::Error::other)?;
-    tokio::spawn(connection);
+    tasks::spawn(connection);
     Ok(sender)
 }
 

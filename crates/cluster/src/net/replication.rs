@@ -6,6 +6,7 @@ use super::wire::Target;
 use crate::raft::machine::SnapshotFiles;
 use crate::raft::record::{self, Checkpoint};
 use crate::raft::types::{Types, Vote};
+use courant::tasks;
 use futures_util::future::{self, BoxFuture};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{Stream, StreamExt as _};
@@ -124,7 +125,7 @@ impl Peer {
         // would keep openraft's state locked, so it has to end together with the responses.
         let (guard, ended) = tokio::sync::oneshot::channel::<()>();
         let (sender, mut receiver) = tokio::sync::mpsc::channel(1);
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             let mut requests = std::pin::pin!(requests.take_until(ended));
             while let Some(request) = requests.next().await
                 && sender.send(request).await.is_ok()

@@ -4,6 +4,7 @@ use super::channel::{Runtimes, only};
 use super::messages::Method;
 use super::tls::Tls;
 use super::wire::{self, Lane, Target};
+use courant::tasks;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{self, BoxStream};
 use futures_util::{FutureExt as _, StreamExt as _};
@@ -125,12 +126,12 @@ pub(crate) async fn run(
             continue;
         };
         let (tls, runtimes, service) = (tls.clone(), runtimes.clone(), Arc::clone(&service));
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             stream.set_nodelay(true)?;
             wire::write_preface(&mut stream, Lane::Control).await?;
             let lane = timeout(wire::HANDSHAKE_TIMEOUT, wire::read_preface(&mut stream)).await??;
             let stream = stream.into_std()?;
-            runtimes.of(lane).spawn(serve(stream, lane, tls, service, permit));
+            tasks::spawn_on(runtimes.of(lane), serve(stream, lane, tls, service, permit));
             io::Result::Ok(())
         });
     }

@@ -16,7 +16,7 @@ use crate::net::messages::Hello;
 use crate::options::{ClusterOptions, Difference};
 use crate::raft::log::RaftLog;
 use crate::raft::record::Checkpoint;
-use crate::sync::blocking;
+use courant::tasks::blocking;
 use futures_util::future::try_join_all;
 use std::collections::BTreeMap;
 use std::sync::Arc;

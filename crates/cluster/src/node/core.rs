@@ -9,6 +9,7 @@ use crate::net::channel::{Channels, Client, Runtimes};
 use crate::net::wire::Target;
 use crate::options::ClusterOptions;
 use courant::cluster::{ClusterClock, Frontend, SHARDS_MAX, SharedLayout};
+use courant::tasks;
 use futures_util::FutureExt as _;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -220,8 +221,7 @@ impl Core {
                 core.failure.send_modify(|failure| *failure = failure.take().or(Some(cause)));
             }
         };
-        // The box keeps Tokio's task code from being compiled for each type of future.
-        runtime.spawn(supervised.boxed())
+        tasks::spawn_on(runtime, supervised)
     }
 
     /// Returns the address of a member of any shard, if it is known.

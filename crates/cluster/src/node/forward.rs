@@ -7,6 +7,7 @@ use crate::net::messages::{Forwarded, Method};
 use crate::net::server::Responses;
 use bytes::Bytes;
 use courant::cluster::{Boxed, Carrier, Layout, Origin, Partition, Route, Shards, Tunnel};
+use courant::tasks;
 use courant::{Broker, Refusal, Refused};
 use futures_util::StreamExt as _;
 use futures_util::stream::{self, BoxStream};
@@ -206,7 +207,7 @@ async fn open(core: &Core, shard: u16, leader: u64, seeker: Seeker<'_>) -> Resul
     let client = core.client(leader).ok_or_else(members::not_leader)?;
     let mut stream = client.stream(method, outgoing).await?;
     let leaders = core.slot(shard).leader.subscribe();
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         tokio::select! {
             () = pass_on(&mut stream, incoming, Arc::default()) => {}
             () = replaced(leaders, leader) => return,
@@ -321,7 +322,7 @@ fn serve(
 ) -> Result<Responses<Forwarded>, Status> {
     let tunnel = tunnel.ok_or_else(members::not_leader)?;
     let (chunks, own) = (tunnel.requests, Arc::clone(&carrier));
-    tokio::spawn(async move { pass_on(&mut requests, chunks, own).await });
+    tasks::spawn(async move { pass_on(&mut requests, chunks, own).await });
     let responses = stream::unfold(Outgoing(tunnel.responses, carrier), |mut it| async move {
         Some((Ok(Forwarded { data: it.0.recv().await?, ..Forwarded::default() }), it))
     });

@@ -11,6 +11,7 @@ use crate::files::identity::show;
 use crate::net::messages::{Hello, Join, Method, Number};
 use crate::net::wire::Target;
 use crate::options::NODES_MAX;
+use courant::OrderBy as _;
 use openraft::{BasicNode, ChangeMembers};
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -230,7 +231,7 @@ pub(super) fn successors(core: &Core, member: &Member, leader: u64) -> Vec<u64> 
     let others = member.voters().into_iter().filter(|id| *id != leader);
     let mut healthy: Vec<_> = others.filter_map(|id| core.peers.member(id)).collect();
     healthy.retain(|it| !it.is_repairing && !it.host.is_stopping && it.host.impairment.is_none());
-    healthy.sort_by_key(|it| (it.host.is_disk_low, Reverse(it.applied)));
+    healthy.order_by_key(|it| (it.host.is_disk_low, Reverse(it.applied)));
     healthy.iter().map(|it| it.node).collect()
 }
 

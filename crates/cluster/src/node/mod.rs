@@ -54,6 +54,7 @@ use crate::net::tls::Tls;
 use crate::options::ClusterOptions;
 use courant::Refused;
 use courant::cluster::{Boxed, Cluster, ClusterStatus, Frontend, Layout, Origin, Partition, Route};
+use courant::tasks;
 use futures_util::future::join_all;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -111,10 +112,10 @@ impl Node {
         let core = Arc::new(Core::new(options, data, broker, runtimes.clone(), channels));
         let listener =
             server::bind(address).map_err(|cause| ClusterError::Listen { address, cause })?;
-        let resumed = runtimes.raft.spawn(bootstrap::resume(Arc::clone(&core)));
+        let resumed = tasks::spawn_on(&runtimes.raft, bootstrap::resume(Arc::clone(&core)));
         resumed.await.map_err(ClusterError::failed)??;
         let service = Arc::clone(&core) as Arc<dyn server::Service>;
-        runtimes.raft.spawn(server::run(listener, tls, runtimes.clone(), service));
+        tasks::spawn_on(&runtimes.raft, server::run(listener, tls, runtimes.clone(), service));
         Ok(Self { core, _thread: thread })
     }
 

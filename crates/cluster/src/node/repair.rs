@@ -7,8 +7,9 @@ use crate::files::copy::Incoming;
 use crate::net::channel::Client;
 use crate::net::messages::{Hello, Method, Number, Piece};
 use crate::net::server::Responses;
-use crate::sync::blocking;
 use courant::cluster::{Missing, Peers};
+use courant::tasks;
+use courant::tasks::blocking;
 use futures_util::{StreamExt as _, stream};
 use std::io;
 use std::sync::atomic::Ordering;
@@ -149,7 +150,7 @@ impl Peers for Others {
     fn read_body(&self, seq: u64) -> Result<Vec<u8>, Missing> {
         let (core, shard) = (self.core.upgrade().ok_or(Missing::ForNow)?, self.shard);
         let (runtime, (sender, result)) = (core.runtimes.raft.clone(), mpsc::sync_channel(1));
-        runtime.spawn(async move { sender.send(fetch_body(&core, shard, seq).await) });
+        tasks::spawn_on(&runtime, async move { sender.send(fetch_body(&core, shard, seq).await) });
         result.recv().unwrap_or(Err(Missing::ForNow))
     }
 

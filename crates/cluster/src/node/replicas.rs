@@ -13,7 +13,8 @@ use crate::raft::log::RaftLog;
 use crate::raft::machine::{Machine, Setup, StateMachine};
 use crate::raft::record::Checkpoint;
 use crate::raft::{Raft, types};
-use crate::sync::blocking;
+use courant::tasks;
+use courant::tasks::blocking;
 use openraft::BasicNode;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -222,7 +223,7 @@ pub(super) async fn host(core: &Arc<Core>, shard: u64) -> Result<(), Status> {
         return Err(Status::unavailable("the node accepts no replicas at the moment"));
     }
     // The caller may give up, but the work must not stop halfway.
-    let created = core.runtimes.raft.spawn(add(Arc::clone(core), shard)).await;
+    let created = tasks::spawn_on(&core.runtimes.raft, add(Arc::clone(core), shard)).await;
     created.map_err(|cause| Status::internal(cause.to_string()))?
 }
 

@@ -9,6 +9,7 @@ use super::watch::SKEW_MS_MAX;
 use super::{balance, fitness};
 use crate::files::identity::show;
 use crate::net::messages::{Hello, Seat};
+use courant::OrderBy as _;
 use courant::cluster::{
     ClusterState, ClusterStatus, NodeRole, NodeStatus, ReplicaStatus, ShardStatus,
 };
@@ -202,7 +203,7 @@ fn describe_shards(core: &Core, status: &mut ClusterStatus) {
         item.term = view.shard(shard).map_or(0, |report| report.term);
         let seats = view.seats(shard).iter();
         item.replicas = seats.map(|seat| replica(&view, shard, seat, leader)).collect();
-        item.replicas.sort_by(|a, b| a.address.cmp(&b.address));
+        item.replicas.order_by(|a, b| a.address.cmp(&b.address));
         let is_healthy = |it: &ReplicaStatus| {
             let is_current = it.online && !it.repairing && it.lag.is_none_or(|it| it <= LAG_MAX);
             is_current && it.role != NodeRole::Joining

@@ -6,7 +6,7 @@ use super::{fitness, members, status};
 use crate::clock;
 use crate::error::ClusterError;
 use crate::net::messages::{Method, Number};
-use crate::sync::blocking;
+use courant::tasks::blocking;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{sleep, timeout};

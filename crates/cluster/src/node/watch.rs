@@ -8,6 +8,7 @@ use crate::bugs::Bug;
 use crate::clock;
 use crate::error::ClusterError;
 use crate::net::wire::Target;
+use courant::tasks;
 use openraft::async_runtime::WatchReceiver as _;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -111,7 +112,7 @@ fn addresses(core: &Core) -> Vec<String> {
 pub(super) fn greet_due(core: &Arc<Core>, interval: Duration) {
     for address in core.peers.take_due(addresses(core), interval) {
         let own = Arc::clone(core);
-        core.runtimes.raft.spawn(async move { greet(&own, &address).await });
+        tasks::spawn_on(&core.runtimes.raft, async move { greet(&own, &address).await });
     }
 }
 

@@ -10,7 +10,7 @@ use crate::bugs::Bug;
 use crate::clock::{self, Instant};
 use crate::error::ClusterError;
 use crate::options::{SEGMENT_BYTES_MIN, part_of};
-use crate::sync::blocking;
+use courant::tasks::blocking;
 use courant_storage::limits::{FILL_AHEAD_BYTES, RESERVE_BYTES, RESERVE_BYTES_MIN};
 use courant_storage::{
     AppendError, Batch, Disk, Listener, OpenBatch, OpenError, Poison, Purpose, Seq, Space, Store,

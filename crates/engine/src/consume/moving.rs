@@ -6,6 +6,7 @@
 //! committed, the message is still in its old queue, and a dead letter is dead-lettered again for
 //! the same reason.
 
+use crate::collections::OrderBy as _;
 use crate::delivery::Cause;
 use crate::effect::Effects;
 use crate::engine::Engine;
@@ -36,7 +37,7 @@ impl Engine {
             let of_queue = past.filter(|(_, past)| queue.cause_of_death(past).is_some());
             unmoved.extend(of_queue.map(|(seq, _)| (queue.id, *seq)));
         }
-        unmoved.sort_unstable_by(|one, other| other.cmp(one));
+        unmoved.order_by(|one, other| other.cmp(one));
     }
 
     /// Makes those dead letters again, a step's worth. Returns true if there is more to do: where

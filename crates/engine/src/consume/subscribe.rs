@@ -1,5 +1,6 @@
 //! Consumers: subscriptions, their prefetch limits, and claims without a subscription.
 
+use crate::collections::OrderBy as _;
 use crate::consume::dispatch::delivery;
 use crate::delivery::{Cause, Lease};
 use crate::effect::{Delivery, Effects};
@@ -153,7 +154,7 @@ impl Engine {
         };
         let mut others = there.consumers.all.clone();
         if there.policies.queue_type != QueueType::Classic {
-            others.sort_by_key(|id| std::cmp::Reverse(priority(id)));
+            others.order_by_key(|id| std::cmp::Reverse(priority(id)));
         }
         for id in others {
             self.offer_turn(id);

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::collections::OrderBy as _;
 use crate::internal::role::QueueRole;
 use crate::limits::{POLICY_COMPILED_BYTES_MAX, POLICY_PATTERN_BYTES_MAX};
 use crate::name::{Name, NamespaceId};
@@ -202,7 +203,7 @@ impl AppliedPolicies {
         changes.retain(|(setting, _)| reach.includes(setting));
         // A setting that depends on another one comes later in the table.
         let place = |setting| super::policy::POLICIES.iter().position(|it| it == setting);
-        changes.sort_by_key(|(setting, _)| place(*setting));
+        changes.order_by_key(|(setting, _)| place(*setting));
         let mut all = self.settings.clone();
         let fit_together =
             changes.iter().all(|(it, value)| it.set(&mut all, value.clone()).is_ok())
@@ -370,7 +371,7 @@ impl PolicyRules {
     /// Returns the policies of a namespace by name, and then its operator policies.
     pub(crate) fn of(&self, namespace: NamespaceId) -> impl Iterator<Item = &Arc<PolicyRule>> {
         let mut rules: Vec<_> = self.ranked(namespace).iter().map(|it| &it.rule).collect();
-        rules.sort_by_key(|rule| rule.key());
+        rules.order_by_key(|rule| rule.key());
         rules.into_iter()
     }
 

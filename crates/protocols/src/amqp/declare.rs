@@ -1,5 +1,6 @@
 //! Declares queues, exchanges and bindings from AMQP arguments. The management API uses this too.
 
+use courant::OrderBy as _;
 use courant::{
     AdminRequest, BindTo, BindingRule, ExchangeExtras, ExchangeKind, ExchangeOptions, LABEL_NOTE,
     Name, Operation, Policy, QueuePolicies, QueueType, Refusal, Resource, Session,
@@ -237,7 +238,7 @@ pub(crate) async fn binding(
         (BindingRule::Headers(filter(arguments, &nested)?), &encoded[..])
     } else {
         let mut entries: Vec<_> = arguments.entries().collect();
-        entries.sort_by_key(|(name, _)| *name);
+        entries.order_by_key(|(name, _)| *name);
         TableWriter::write(&mut encoded, |table| {
             for (name, field) in entries {
                 table.add_entry(name, field);

@@ -3,6 +3,7 @@
 //! A tag is assigned when its delivery is written, so that tags increase on the wire. A
 //! `basic.get-ok` waits among the other replies, and gets its tag when they are written.
 
+use courant::OrderBy as _;
 use courant::{Handle, Lease};
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -110,7 +111,7 @@ impl Unsettled {
         let mut tags = self.tags.lock();
         tags.open.retain(|(_, handle)| handle.lease != Lease::NONE);
         tags.open.extend(deliveries);
-        tags.open.make_contiguous().sort_by_key(|(tag, _)| *tag);
+        tags.open.make_contiguous().order_by_key(|(tag, _)| *tag);
         tags.count = tags.open.len();
     }
 

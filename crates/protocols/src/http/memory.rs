@@ -6,6 +6,7 @@ use axum::http::header::CONTENT_LENGTH;
 use axum::http::{Response, Version};
 use courant::Refusal;
 use courant::memory::{Reservation, SMALL_BYTES_MAX, UserMemory};
+use courant::tasks;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::Frame;
 use std::cell::RefCell;
@@ -154,7 +155,7 @@ pub(super) fn paced(
             }
         }
     };
-    crate::task::spawn(async move {
+    tasks::spawn(async move {
         tokio::select! {
             _ = copy => {}
             () = abort => {}

@@ -29,6 +29,7 @@ use axum::http::header::{EXPECT, HOST, WWW_AUTHENTICATE};
 use axum::http::{Method, Request, Response, StatusCode, Uri, Version};
 use axum::response::IntoResponse;
 use courant::cluster::{Cluster, Home, Logins, Origin, Route, Tunnel};
+use courant::tasks;
 use courant::{Broker, Refusal, Refused};
 use hyper::body::Incoming;
 use hyper::client::conn::http1::{self, SendRequest};
@@ -137,12 +138,12 @@ impl NodeListener {
         let door = self.current.get(shard)?;
         let ((requests, incoming), (outgoing, responses)) = (mpsc::channel(1), mpsc::channel(2));
         let (mut stream, relay) = relay::stream(outgoing, incoming);
-        crate::task::spawn(relay);
+        tasks::spawn(relay);
         match self.port.sources.admit_forwarded(origin.source.into()) {
             Ok(counted) => door.serve_forwarded(stream, origin, Arc::new(Mutex::new(counted))),
             Err(refusal) => {
                 let response = serve::rejection(&about_source(refusal, origin.source.into()));
-                crate::task::spawn(async move { stream.write_all(&response).await });
+                tasks::spawn(async move { stream.write_all(&response).await });
             }
         }
         Some(Tunnel { requests, responses })
@@ -341,7 +342,7 @@ impl Client {
             // The protocol in a WebSocket limits the connections that have not logged in.
             self.counted.lock().unwrap_or_else(PoisonError::into_inner).set_logged_in();
             let (leader, counted) = (hyper::upgrade::on(&mut response), Arc::clone(&self.counted));
-            crate::task::spawn(async move {
+            tasks::spawn(async move {
                 if let Ok((client, leader)) = tokio::try_join!(client, leader) {
                     splice(TokioIo::new(client), TokioIo::new(leader)).await;
                 }
@@ -385,7 +386,7 @@ impl Client {
         };
         let (link, connection) =
             http1::handshake(TokioIo::new(stream)).await.map_err(|_| Refusal::NoLeader)?;
-        crate::task::spawn(connection.with_upgrades());
+        tasks::spawn(connection.with_upgrades());
         Ok(link)
     }
 
@@ -393,7 +394,7 @@ impl Client {
         // The leader limits the connections that have not logged in.
         self.counted.lock().unwrap_or_else(PoisonError::into_inner).set_logged_in();
         let ((stream, relay), port) = (relay::stream(requests, responses), self.node.port.clone());
-        crate::task::spawn(async move {
+        tasks::spawn(async move {
             tokio::select! {
                 () = relay => {}
                 () = port.stopped_for(STOP_GRACE) => {}

@@ -1,6 +1,7 @@
 //! The metrics about the shards of a cluster, as one node sees them.
 
 use crate::telemetry::metrics::{Labels, Metric};
+use courant::OrderBy as _;
 use courant::cluster::{ClusterStatus, NodeRole, ShardStatus};
 
 /// Returns the metrics that only a cluster with several shards has.
@@ -19,7 +20,7 @@ pub(super) fn of_shards(status: &ClusterStatus) -> Vec<Metric> {
     for shard in &status.shards {
         // A replica and its replacement have the same address. The one that is online wins.
         let mut replicas: Vec<_> = shard.replicas.iter().collect();
-        replicas.sort_by_key(|it| (&it.address, !it.online));
+        replicas.order_by_key(|it| (&it.address, !it.online));
         replicas.dedup_by_key(|it| &it.address);
         lags.extend(replicas.into_iter().filter_map(|it| {
             Some((Labels::from([label(shard), ("node", it.address.clone())]), it.lag?))

@@ -23,6 +23,7 @@ use axum::http::{Request, Response};
 use axum::response::IntoResponse;
 use axum::response::Redirect;
 use courant::cluster::{Boxed, Carrier, Cluster, Origin};
+use courant::tasks;
 use courant::{Broker, Refusal, Refused};
 use futures_util::FutureExt as _;
 use hyper::body::Incoming;
@@ -163,7 +164,7 @@ impl Door {
             (self.responder(origin.source, counted, origin.is_tls), Carrier::current());
         let responder: Responder =
             Box::new(move |request| Box::pin(Carrier::scope(carrier.clone(), inner(request))));
-        crate::task::spawn(async move {
+        tasks::spawn(async move {
             answer(stream, &self.gate, &self.proxy, responder).await;
         });
     }

@@ -9,6 +9,7 @@ use axum::extract::{FromRequestParts, WebSocketUpgrade};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use courant::tasks;
 use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use std::io::Cursor;
@@ -56,7 +57,7 @@ impl Upgrade {
         serve: impl FnOnce(Socket) -> F + Send + 'static,
     ) -> Response {
         let Self { checked, stream, accept_key } = self;
-        crate::task::spawn(async move {
+        tasks::spawn(async move {
             let (read, write) = tokio::io::split(TokioIo::new(stream?.await.ok()?));
             let (controls, due) = mpsc::channel(CONTROLS_MAX);
             let half = BufReader::with_capacity(READ_BYTES, read);

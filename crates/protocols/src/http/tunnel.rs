@@ -19,6 +19,7 @@ use axum::{Extension, Router};
 use courant::Refusal;
 use courant::access::Source;
 use courant::cluster::Carrier;
+use courant::tasks;
 use std::sync::Arc;
 
 /// Routes `/PROTOCOL` to the listener of that protocol.
@@ -50,7 +51,7 @@ async fn open(
     let gate = Arc::clone(&connection.gate);
     Ok(upgrade.accept(&protocols, async move |mut socket| {
         let work = Arc::clone(&door).serve(Stream::Pipe(Box::new(pipe)), source, counted);
-        let served = crate::task::spawn(Carrier::scope(carrier, work));
+        let served = tasks::spawn(Carrier::scope(carrier, work));
         pump(&mut socket, far_end).await;
         let is_shutdown = gate.is_stopped() || door.port().is_stopped() || gate.broker.is_closing();
         let code = if is_shutdown { close_code::AWAY } else { close_code::NORMAL };

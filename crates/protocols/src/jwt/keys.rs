@@ -5,8 +5,9 @@
 
 use super::jwk::{self, Key};
 use super::source::Source;
-use crate::{clock, task};
+use crate::clock;
 use courant::access::KeyStatus;
+use courant::tasks;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -102,7 +103,7 @@ impl KeySet {
         let (requests, receiver) = watch::channel((Arc::clone(source), 1));
         let served = watch::Sender::new(0);
         let this = Arc::new(Self { saved, requests, served, state: state.into() });
-        task::spawn(Self::refresh(Arc::downgrade(&this), receiver));
+        tasks::spawn(Self::refresh(Arc::downgrade(&this), receiver));
         this
     }
 

@@ -7,6 +7,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 
+use courant::OrderBy as _;
 use courant::persistent::{MessageCopy, Progress, SentDelivery, StoredDelivery};
 use courant::{Handle, Lease, MessageId, Name, Principal, Reporter, Selector, Tag, Verdict};
 use parking_lot::{Mutex, MutexGuard};
@@ -278,7 +279,7 @@ impl State {
     pub(super) fn list(&self, select: impl Fn(&Open) -> bool) -> Vec<(u16, Open)> {
         let all = self.open.iter().filter(|(_, open)| select(open));
         let mut all: Vec<_> = all.map(|(packet_id, open)| (*packet_id, open.clone())).collect();
-        all.sort_unstable_by_key(|(packet_id, open)| (open.seq, *packet_id));
+        all.order_by_key(|(packet_id, open)| (open.seq, *packet_id));
         all
     }
 

@@ -41,6 +41,7 @@ use crate::net::socket::Stream;
 use crate::net::source::CountedConnection;
 use courant::Broker;
 use courant::persistent::{Adapter, LeftWill, Persistent};
+use courant::tasks;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -202,7 +203,7 @@ async fn recover(door: Arc<MqttDoor>) {
             "cannot recover stored wills, so they are not published until the next start"
         );
     }
-    crate::task::spawn(async move {
+    tasks::spawn(async move {
         let groups = door.state.groups_by(&|it| door.group_of(it)).await.map(drop);
         if let Err(refusal) = groups.and(door.state.limit_session_expiry().await)
             && !refusal.is_shutdown()

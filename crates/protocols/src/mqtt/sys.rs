@@ -7,6 +7,7 @@ use super::MqttDoor;
 use crate::clock::wall_ms;
 use courant::Client;
 use courant::persistent::ClientCounts;
+use courant::tasks;
 use courant::{
     ConfirmLevel, Destination, EmbeddedSession, ExchangeKind, ExchangeOptions, Merged, Outgoing,
     Principal, Properties, Refusal, Session, Topology,
@@ -45,7 +46,7 @@ pub(super) async fn listen(door: &Arc<MqttDoor>) -> Result<Arc<Listener>, Refusa
     let listener = Arc::new(Listener);
     *there = Arc::downgrade(&listener);
     let (alive, door) = (Arc::downgrade(&listener), Arc::downgrade(door));
-    crate::task::spawn(async move {
+    tasks::spawn(async move {
         loop {
             tokio::time::sleep(EVERY).await;
             let Some(door) = door.upgrade().filter(|_| alive.strong_count() > 0) else { return };

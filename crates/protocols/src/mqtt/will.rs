@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use courant::mode::{PartialDelivery, PublishMode};
 use courant::persistent::{LeftWill, Reconnect, StoredWill, WillDue, WillId};
+use courant::tasks;
 use courant::{
     Client, ConfirmLevel, DestinationId, EmbeddedSession, Outgoing, Principal, Published, Refusal,
     Retry, Session,
@@ -211,7 +212,7 @@ impl Will {
         let (door, will) = (Arc::clone(door), Self { id: None, stored });
         let reconnect = (due.at_ms > now_ms).then(|| id_guard.leave_will());
         let mut id_guard = reconnect.is_none().then_some(id_guard);
-        crate::task::spawn(async move {
+        tasks::spawn(async move {
             let mut tries = TRIES_MAX;
             if let Some(reconnect) = reconnect {
                 let delay = tokio::time::sleep(Duration::from_millis(due.at_ms - now_ms));

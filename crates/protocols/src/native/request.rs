@@ -3,6 +3,7 @@
 use crate::native::option::{read_header, text, words};
 use crate::native::schedule;
 use crate::refusal::invalid_line;
+use courant::OrderBy as _;
 use courant::convert::object::header_value;
 use courant::convert::properties::value_in;
 use courant::{BadValue, Policy, QueuePolicies, Refusal, Refused};
@@ -224,7 +225,7 @@ fn settings(options: &Options<'_>, is_change: bool) -> Result<Settings, Refused>
         named.retain(|(name, _)| *name != ARGUMENTS);
     }
     // The ranges of some settings depend on the type.
-    named.sort_by_key(|(name, _)| *name != "queue_type");
+    named.order_by_key(|(name, _)| *name != "queue_type");
     for (name, text) in named {
         let setting = Policy::find(name).ok_or_else(|| unknown(name))?;
         if settings.contains_key(setting.name) {

@@ -8,6 +8,7 @@ use crate::net::socket::Stream;
 use crate::net::source::PeerPort;
 use crate::refusal::about_source;
 use courant::access::Source;
+use courant::tasks;
 use courant::{Refusal, Refused};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -42,7 +43,7 @@ pub(crate) fn bind(address: SocketAddr) -> io::Result<TcpListener> {
 
 /// Accepts connections until the door stops.
 pub(crate) fn start(listener: TcpListener, door: Arc<dyn Serve>) {
-    crate::task::spawn(async move {
+    tasks::spawn(async move {
         let mut log_period = tokio::time::interval(log::PERIOD);
         loop {
             let accepted = tokio::select! {
@@ -76,12 +77,12 @@ async fn admit(mut stream: TcpStream, address: SocketAddr, door: &Arc<dyn Serve>
     }
     if !door.port().is_trusted(peer) {
         if let Some(work) = enter(stream, address, permit, door).await {
-            tokio::spawn(work);
+            tasks::spawn(work);
         }
         return;
     }
     let door = Arc::clone(door);
-    crate::task::spawn(async move {
+    tasks::spawn(async move {
         let header = tokio::select! {
             header = timeout(PROXY_HEADER_WITHIN, proxy::read_header(&mut stream)) => header,
             () = door.port().stopped() => return,

@@ -15,6 +15,7 @@ use crate::net::tls::Certificate;
 use crate::net::trust::Trust;
 use courant::Broker;
 use courant::push::{PushDefinition, PushResponse, PushSender, SenderFuture};
+use courant::tasks;
 use std::collections::HashMap;
 use std::io;
 use std::net::SocketAddr;
@@ -90,7 +91,7 @@ impl Pusher {
         let shared = Arc::new(Shared { broker: broker.clone(), settings, has_begun });
         broker.set_push_sender(&(Arc::clone(&shared) as Arc<dyn PushSender>));
         let (stop, stopped) = oneshot::channel();
-        let supervisor = crate::task::spawn(supervise(Arc::clone(&shared), stopped));
+        let supervisor = tasks::spawn(supervise(Arc::clone(&shared), stopped));
         Ok(Self { shared, stop, supervisor })
     }
 

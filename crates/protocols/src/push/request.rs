@@ -6,6 +6,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use courant::OrderBy as _;
 use courant::convert::object::header_value;
 use courant::convert::properties::delivered_rows;
 use courant::push::{MessageHeaders, PushDefinition};
@@ -139,7 +140,7 @@ fn write_properties(out: &mut Vec<u8>, properties: &Properties<'_>, push: &PushD
 fn write_bundle(out: &mut Vec<u8>, headers: &[(&str, Value<'_>)]) {
     let mut members: Vec<_> = headers.iter().map(|(name, value)| member(name, *value)).collect();
     let mut by_length: Vec<_> = members.iter_mut().collect();
-    by_length.sort_by_key(|member| member.len());
+    by_length.order_by_key(|member| member.len());
     let mut bytes = 1;
     for member in by_length {
         bytes += member.len() + 1;

@@ -6,6 +6,7 @@
 //! In a cluster with several shards, a node reports the shards that it leads. Their samples have a
 //! `shard` label, except those that describe the process.
 
+use courant::OrderBy as _;
 use courant::access::{KeyStatus, LoginStatus};
 use courant::cluster::{ClusterStatus, NodeRole, NodeStatus};
 use courant::queue_role::QueueRole;
@@ -99,7 +100,7 @@ pub(crate) fn of_cluster(status: &ClusterStatus) -> Vec<Metric> {
     let per_node = |name: &str, help: &str, value: fn(&NodeStatus) -> Option<u64>| {
         // A node and its replacement have the same address. The one that is online wins.
         let mut nodes: Vec<_> = members().collect();
-        nodes.sort_by_key(|node| (&node.address, !node.online));
+        nodes.order_by_key(|node| (&node.address, !node.online));
         nodes.dedup_by_key(|node| &node.address);
         let sample = |node: &NodeStatus| Some((label("node", &node.address), value(node)?));
         Metric::new(name, help, nodes.into_iter().filter_map(sample))
@@ -305,7 +306,7 @@ const PER_QUEUE: [PerQueue; 10] = [
 fn queues(all: &mut Vec<Metric>, mut queues: Vec<QueueMetrics>, queues_max: usize) {
     all.push(Metric::single("queues", "Number of queues.", queues.len() as u64));
     if queues.len() > queues_max {
-        queues.sort_unstable_by_key(|it| std::cmp::Reverse(it.counts.ready + it.counts.leased));
+        queues.order_by_key(|it| std::cmp::Reverse(it.counts.ready + it.counts.leased));
         queues.truncate(queues_max);
     }
     let labels = |it: &QueueMetrics| {

@@ -11,6 +11,7 @@ use super::{PROTOCOL, Shared};
 use crate::clock;
 use axum::body::Bytes;
 use courant::cluster::{Cluster, Origin, Route, Tunnel};
+use courant::tasks;
 use std::collections::VecDeque;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -169,7 +170,7 @@ pub(super) fn accept(shared: &Arc<Shared>) -> Option<Tunnel> {
     let (publisher, counters) = (Publisher::current(shared, true)?, Arc::clone(&shared.counters));
     let ((requests, incoming), (outgoing, responses)) =
         (mpsc::channel(CHUNKS_MAX), mpsc::channel(2));
-    crate::task::spawn(async move {
+    tasks::spawn(async move {
         tokio::select! {
             _ = brokers.changed() => {}
             () = serve(publisher, &counters, incoming, outgoing) => {}

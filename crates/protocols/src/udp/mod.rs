@@ -16,6 +16,7 @@ use crate::net::proxy::TrustedProxies;
 use counters::{Cause, Counters};
 use courant::Broker;
 use courant::cluster::{Cluster, Tunnel};
+use courant::tasks;
 use forward::Forwarder;
 use publish::Publisher;
 use receive::Batch;
@@ -121,7 +122,7 @@ impl UdpListener {
         thread.spawn(move || receive::run(socket, reader, &batches))?;
         let (running, is_running) = watch::channel(());
         let delivering = deliver(waiting, Arc::clone(&shared), cluster);
-        let publishing = crate::task::spawn(async move {
+        let publishing = tasks::spawn(async move {
             delivering.await;
             drop(is_running);
         });

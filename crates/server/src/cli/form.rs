@@ -2,6 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
+use courant::OrderBy as _;
 use courant_client::{Confirm, Header, Message, Property, Returned, Value};
 use courant_wire::property::{Scalar, TABLE};
 use courant_wire::text::{DestinationKind, HeaderForm};
@@ -165,7 +166,7 @@ fn properties(from: &Destination, seen: &Seen<'_>) -> Vec<(&'static str, String)
     let mut fields: Vec<(&str, String)> = redelivered.into_iter().chain(place).collect();
     fields.extend(seen.properties.iter().filter_map(shown));
     // In the order of the text protocol.
-    fields.sort_by_key(|(name, _)| field_names().position(|known| known == *name));
+    fields.order_by_key(|(name, _)| field_names().position(|known| known == *name));
     fields
 }
 

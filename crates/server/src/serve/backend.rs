@@ -6,8 +6,10 @@ use std::io;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
+use courant::OrderBy as _;
 use courant::access::Revoked;
 use courant::cluster::{Boxed, Frontend, Home, Logins, Origin, Tunnel};
+use courant::tasks;
 use courant::{Access, AccessOptions, Broker};
 use courant_cluster::{ClusterOptions, Node};
 use courant_protocols::cluster::Listeners;
@@ -295,8 +297,8 @@ fn describe_users(settings: &Settings) -> String {
     for user in users.iter_mut().filter(|user| user.name == admin.trim()) {
         user.password_hash = None;
     }
-    users.sort_by(|one, other| one.name.cmp(&other.name));
-    roles.sort_by(|one, other| one.name.cmp(&other.name));
+    users.order_by(|one, other| one.name.cmp(&other.name));
+    roles.order_by(|one, other| one.name.cmp(&other.name));
     let users = users.into_iter().map(|it| (it.name, it.password_hash, it.token_hashes, it.roles));
     let roles = roles
         .into_iter()
@@ -334,7 +336,7 @@ impl Frontend for Terms {
     fn stop(&self, shard: u16) {
         self.listeners.stop(shard);
         self.state.lock().brokers.remove(&shard);
-        tokio::spawn(self.tasks.stop(shard, async {}));
+        tasks::spawn(self.tasks.stop(shard, async {}));
     }
 
     fn accept(&self, shard: u16, origin: Origin) -> Option<Tunnel> {

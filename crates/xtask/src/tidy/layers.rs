@@ -24,10 +24,10 @@ const LAYERS: &[(&str, &str)] = &[
          push delivery access shard jobs session schedule admin persistent broker cluster \
          testing lib",
     ),
-    ("cluster", "error clock sync bugs secret options files raft net node offline lib"),
+    ("cluster", "error clock bugs secret options files raft net node offline lib"),
     (
         "protocols",
-        "clock task refusal status subscriptions consumer net publish telemetry amqp jwt native \
+        "clock refusal status subscriptions consumer net publish telemetry amqp jwt native \
          mqtt http push udp cluster lib",
     ),
 ];

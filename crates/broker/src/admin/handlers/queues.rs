@@ -4,6 +4,7 @@ use crate::admin::convert::settings::Change;
 use crate::admin::request::Resource;
 use crate::error::Refused;
 use crate::session::Session;
+use courant_engine::collections::OrderBy as _;
 use courant_engine::internal::role::subscriber_queue;
 use courant_engine::{PolicyValue, QueuePolicies, Refusal, Topology};
 use std::borrow::Cow;
@@ -69,7 +70,7 @@ pub(super) async fn current_name<'a>(session: &mut Session, name: &'a str) -> Co
 /// Applies changes to queue settings.
 fn changed(mut all: QueuePolicies, mut changes: Vec<Change>) -> Result<QueuePolicies, Refusal> {
     // The ranges of some settings depend on the type.
-    changes.sort_by_key(|(setting, _)| setting.name != "queue_type");
+    changes.order_by_key(|(setting, _)| setting.name != "queue_type");
     for (setting, value) in changes {
         // Resuming a queue must not exempt it from a policy that pauses queues.
         match value.filter(|it| setting.name != "paused" || *it != PolicyValue::Number(0)) {

@@ -9,6 +9,7 @@ use crate::delivery::link::decode;
 use crate::delivery::link::frame::{self, Reader, Writer, stream};
 use crate::delivery::link::journal::{LinkState, Unacked};
 use crate::delivery::link::stream::Open;
+use crate::platform::tasks;
 use crate::session::outcome_log::home_record;
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
@@ -161,8 +162,8 @@ impl Homes {
         let (this, writer) = (Arc::clone(self), Arc::<Writer>::default());
         let mut phase = self.shard().phase.subscribe();
         let sender = Arc::clone(&writer);
-        self.broker.runtime().spawn(async move { sender.run(outgoing).await });
-        self.broker.runtime().spawn(async move {
+        tasks::spawn_on(self.broker.runtime(), async move { sender.run(outgoing).await });
+        tasks::spawn_on(self.broker.runtime(), async move {
             let serve = AssertUnwindSafe(this.serve(Reader::new(incoming), &writer));
             tokio::select! {
                 _ = serve.catch_unwind() => {}

@@ -17,6 +17,7 @@ pub use homes::Homes;
 use crate::broker::Broker;
 use crate::delivery::link::frame::{Reader, request};
 use crate::delivery::link::{Hello, decode};
+use crate::platform::tasks;
 use crate::shard::phase::Phase;
 use crate::sharding::partition::Tunnel;
 use outlet::{LinkOutlet, Window, put_closed};
@@ -35,7 +36,7 @@ impl Broker {
         let ((requests, incoming), (outgoing, responses)) =
             (mpsc::channel(CHUNKS), mpsc::channel(CHUNKS));
         let (broker, window) = (self.clone(), Arc::<Window>::default());
-        self.runtime().spawn(async move {
+        tasks::spawn_on(self.runtime(), async move {
             let work = async {
                 serve(broker, Requests::new(Reader::new(incoming), Arc::clone(&window)), &window)
                     .await;

@@ -9,6 +9,7 @@ use super::frame::{Fields, Writer, event, put, request, stream};
 use super::hello::Hello;
 use crate::delivery::body::Placed;
 use crate::delivery::outlet::Tag;
+use courant_engine::collections::OrderBy as _;
 use courant_engine::limits::VISIBILITY_MS_MAX;
 use courant_engine::{Handle, Lease, QueueId, QueueUse, Selector, Verdict};
 use serde::{Deserialize, Serialize};
@@ -332,7 +333,7 @@ impl Journal {
     /// Returns the state for the next leader.
     pub(super) fn state(&self) -> LinkState {
         let mut unacked: Vec<_> = self.unacked.values().collect();
-        unacked.sort_unstable_by_key(|(at, _)| *at);
+        unacked.order_by_key(|(at, _)| *at);
         let open = self.subscriptions.iter().filter(|it| !it.1.description.is_empty());
         let subscriptions = open.map(|(tag, it)| (*tag, it.holder.number, it.description.clone()));
         let settings = self.settings.as_ref().and_then(|it| it.arguments.as_deref());

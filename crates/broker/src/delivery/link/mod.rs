@@ -29,6 +29,7 @@ use crate::delivery::joint::Part;
 use crate::delivery::outbox::Outbox;
 use crate::delivery::outlet::{LiveFormat, Tag};
 use crate::error::Refused;
+use crate::platform::tasks;
 use crate::sharding::partition::Partition;
 use bytes::Bytes;
 use courant_engine::{Handle, Refusal, Selector, Verdict};
@@ -132,7 +133,7 @@ impl Link {
         let shared = Shared::new(shard, outbox);
         shared.writer.frame(request::HELLO, |out| out.extend(encode(hello).unwrap_or_default()));
         let (shards, running) = (Arc::clone(&partition.shards), Running(Arc::clone(&shared)));
-        partition.runtime.spawn(async move {
+        tasks::spawn_on(&partition.runtime, async move {
             let shared = &running.0;
             match shards.connect(shard).await {
                 Ok(tunnel) => {

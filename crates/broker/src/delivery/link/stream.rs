@@ -10,6 +10,7 @@ use super::journal::{Journal, LinkState};
 use super::{Hello, Link, Shared, encode, events};
 use crate::delivery::outbox::Outbox;
 use crate::error::Refused;
+use crate::platform::tasks;
 use crate::sharding::partition::{Partition, Tunnel};
 use crate::stats::losses::Losses;
 use bytes::Bytes;
@@ -113,7 +114,7 @@ impl Stream {
     ) -> Arc<Self> {
         let (state, status) = (Mutex::default(), watch::Sender::new(Status::Waiting));
         let this = Arc::new(Self { partition, shard, transient_queues, reports, state, status });
-        this.partition.runtime.spawn(Arc::clone(&this).run());
+        tasks::spawn_on(&this.partition.runtime, Arc::clone(&this).run());
         this
     }
 
@@ -300,7 +301,7 @@ impl Stream {
         entry.events = Some(events);
         entry.link.with_journal(|journal| journal.attach(Arc::clone(&to.writer), is_resumed));
         let (this, link, running) = (Arc::clone(self), Arc::clone(&entry.link), to.running.clone());
-        self.partition.runtime.spawn(async move {
+        tasks::spawn_on(&self.partition.runtime, async move {
             events::run(&link, reader).await;
             if !this.state.lock().links.contains_key(&id) {
                 link.fail(Refusal::LeaderChanged, false);

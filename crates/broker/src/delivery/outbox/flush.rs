@@ -6,6 +6,7 @@ use crate::delivery::outbox::{Outbox, lock};
 use crate::delivery::outlet::Flush;
 use crate::delivery::pending::{Item, Queue};
 use crate::memory::pool::SMALL_BYTES_MAX;
+use crate::platform::tasks;
 use courant_engine::{Delivery, Refusal};
 use courant_storage::Batch;
 use std::sync::Arc;
@@ -48,7 +49,7 @@ impl Outbox {
 
     fn spawn_flush(all: &[Arc<Self>]) {
         let (Some(first), owned) = (all.first(), all.to_vec()) else { return };
-        first.runtime.spawn(async move { owned.iter().for_each(Self::flush) });
+        tasks::spawn_on(&first.runtime, async move { owned.iter().for_each(Self::flush) });
     }
 
     /// Writes to a full socket without waiting for its readiness. Linux reports that only when a
@@ -190,7 +191,7 @@ impl Outbox {
                 let writable = pipe.outlet.writable();
                 let this = Arc::clone(self);
                 // The writer exists only while the socket is full.
-                self.runtime.spawn(async move {
+                tasks::spawn_on(&self.runtime, async move {
                     tokio::select! {
                         biased;
                         () = Arc::clone(&this).write_when_ready(writable) => {}

@@ -10,6 +10,7 @@ use crate::delivery::outlet::LiveFormat;
 use crate::delivery::pending::Item;
 use crate::limits::LAGGING_BYTES_MAX;
 use crate::memory::pool::{Purpose, Reservation, SMALL_BYTES_MAX, UserMemory};
+use crate::platform::tasks;
 use courant_engine::Refusal;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -104,7 +105,7 @@ impl Outbox {
     pub(super) fn await_gate(self: &Arc<Self>, pipe: &mut Pipe, bytes: usize) {
         pipe.has_waiter = true;
         let this = Arc::clone(self);
-        self.runtime.spawn(async move {
+        tasks::spawn_on(&self.runtime, async move {
             let reserved = this.reserve(bytes).await;
             let mut pipe = lock(&this.pipe);
             if let Ok(reservation) = reserved {

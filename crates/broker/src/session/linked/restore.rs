@@ -8,6 +8,7 @@ use crate::session::links::Source;
 use crate::session::resumable::Description;
 use crate::session::subscribe::Held;
 use crate::shard::state::State;
+use courant_engine::collections::OrderBy as _;
 use courant_engine::{Cause, Refusal, Restored, SubscriptionId};
 use std::collections::HashMap;
 use std::time::Duration;
@@ -28,7 +29,7 @@ impl Session {
         let each = state.subscriptions.iter();
         let mut all: Vec<(Tag, u64, Description)> =
             each.filter_map(|(tag, number, it)| Some((*tag, *number, decode(it)?))).collect();
-        all.sort_by_key(|(_, number, it)| (!it.is_delivering, *number));
+        all.order_by_key(|(_, number, it)| (!it.is_delivering, *number));
         // Other consumers may already have replaced those of a closing session.
         if state.is_closing {
             let engine = &mut self.shard.lock().engine;

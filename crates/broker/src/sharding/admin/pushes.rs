@@ -9,6 +9,7 @@ use crate::push::{PushReport, Secret};
 use crate::session::Session;
 use crate::sharding::admin::merged::{Merged, merge_by_name};
 use courant_engine::Refusal;
+use courant_engine::collections::OrderBy as _;
 use courant_engine::partition::ShardSet;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -101,7 +102,7 @@ impl Session {
                 Err(_) => missing = missing.with(shard),
             }
         }
-        pushes.sort_by(|one, other| one.name.cmp(&other.name));
+        pushes.order_by(|one, other| one.name.cmp(&other.name));
         self.note_missing_queues(pushes).await;
         missing
     }

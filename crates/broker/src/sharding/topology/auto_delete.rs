@@ -4,6 +4,7 @@
 //! lost its connection can return before that, and declare the exchange in order to bind again.
 
 use super::table::{POLL_TIME, alive};
+use crate::platform::tasks;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::sharding::partition::Partition;
@@ -25,7 +26,7 @@ pub(super) fn delete_if_unused(shard: &Arc<Shard>, partition: Partition, place: 
     let ((owner, id), deletion) = (place, (shard.routes.changes(), place));
     let (deletions, shard) = (shard.routing.deletions.clone(), Arc::downgrade(shard));
     deletions.send_if_modified(|all| all.insert(deletion));
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         while alive(&shard).is_some() {
             let request = request::delete_unused_at(name.as_str(), id);
             let result = partition.call(owner, namespace.as_str(), request).await.flatten();

@@ -7,6 +7,7 @@
 use crate::access::stored::{PAGE_BYTES_MAX, Update};
 use crate::delivery::link::stream::PATIENCE;
 use crate::delivery::link::{Hello, Link, calls};
+use crate::platform::tasks;
 use crate::session::Session;
 use crate::shard::Shard;
 use crate::shard::phase::Phase;
@@ -41,9 +42,9 @@ pub(crate) fn start(shard: &Arc<Shard>) {
         shard.routing.copies.send_replace([(None, (None, Instant::now() + LEASE))].into());
         apply(shard, &stored);
     }
-    partition.runtime.spawn(follow(Arc::downgrade(shard), partition.clone(), known));
+    tasks::spawn_on(&partition.runtime, follow(Arc::downgrade(shard), partition.clone(), known));
     if !partition.is_home() {
-        partition.runtime.spawn(report(Arc::downgrade(shard), partition.clone()));
+        tasks::spawn_on(&partition.runtime, report(Arc::downgrade(shard), partition.clone()));
     }
 }
 

@@ -9,6 +9,7 @@ mod assign;
 mod tests;
 
 use self::assign::{Costs, assign};
+use courant::OrderBy as _;
 use std::time::Duration;
 
 /// How long the nodes and leaders must have been stable before a move that only improves balance.
@@ -221,7 +222,7 @@ impl Layout {
                 all.push((is_short, Step { shard: number, address, action: Action::Add }));
             }
         }
-        all.sort_by_key(|(is_short, _)| !is_short);
+        all.order_by_key(|(is_short, _)| !is_short);
         all
     }
 

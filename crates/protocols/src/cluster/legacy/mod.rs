@@ -13,6 +13,7 @@ use crate::net::socket::{Reader, Stream, Writer};
 use crate::refusal::about_source;
 use axum::body::Bytes;
 use courant::cluster::{Carrier, Origin, Route, Tunnel};
+use courant::tasks;
 use courant::{Refusal, Refused};
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ pub(super) fn accept(adapter: Arc<dyn Serve>, origin: Origin) -> Tunnel {
     match adapter.port().sources.admit_forwarded(source.into()) {
         Ok(counted) => {
             let work = adapter.serve(Stream::Pipe(Box::new(pipe)), source, counted);
-            crate::task::spawn(Carrier::scope(Carrier::current(), work));
+            tasks::spawn(Carrier::scope(Carrier::current(), work));
         }
         Err(refusal) => {
             adapter.port().log.refused(Stranger { source, user: None, client_id: None }, refusal);

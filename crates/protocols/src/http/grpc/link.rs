@@ -7,6 +7,7 @@ use crate::http::problem::Problem;
 use axum::body::{Body, Bytes};
 use axum::http::{Request, Response};
 use courant::Refusal;
+use courant::tasks;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper::client::conn::http2::{self, SendRequest};
@@ -93,7 +94,7 @@ impl Link {
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES);
         let shaken = builder.handshake(TokioIo::new(stream)).await;
         let (sender, connection) = shaken.map_err(|_| Refusal::NoLeader)?;
-        crate::task::spawn(connection);
+        tasks::spawn(connection);
         *state = State::Open(sender.clone());
         Ok(sender)
     }

@@ -9,6 +9,7 @@ use crate::net::acceptor::Port;
 use crate::refusal::CLOSED_BY_ADMIN;
 use axum::body::Body;
 use axum::http::Response;
+use courant::tasks;
 use courant::{Cause, Refusal, Refused, Session};
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,7 +52,7 @@ impl Stream {
     /// Starts the task, and returns the response that carries its output.
     pub(super) fn start(self, handler: impl Handler) -> Response<Body> {
         let response = frame::response(self.feed.body());
-        crate::task::spawn(denial::scope(self.serve(handler)));
+        tasks::spawn(denial::scope(self.serve(handler)));
         response
     }
 

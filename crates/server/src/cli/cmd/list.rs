@@ -4,6 +4,7 @@
 //! follow the columns as `key:value`. A narrow terminal shows only the most important columns.
 
 use clap::{Args, ValueEnum};
+use courant::OrderBy as _;
 use courant_client::RequestError;
 use courant_wire::admin::{self, Collection, Page};
 
@@ -341,7 +342,7 @@ impl Columns {
         let keys: std::collections::BTreeSet<_> = always.iter().copied().chain(found).collect();
         let mut keys: Vec<_> = keys.into_iter().map(str::to_owned).collect();
         let first = first_columns(what);
-        keys.sort_by_key(|key| first.iter().position(|first| first == key).unwrap_or(first.len()));
+        keys.order_by_key(|key| first.iter().position(|first| first == key).unwrap_or(first.len()));
         let rest = width.is_none().then(|| (String::new(), Align::Left));
         let label = if what == "messages" { message_heading } else { heading };
         let kinds: Vec<_> = keys.iter().map(|key| column_kind(items, key)).collect();

@@ -7,6 +7,7 @@ use std::io::{self, IsTerminal};
 use std::time::Duration;
 
 use clap::Args;
+use courant::OrderBy as _;
 use courant_client::RequestError;
 use courant_wire::admin::{Collection, Request};
 
@@ -108,7 +109,7 @@ async fn slow_sessions(session: &Session) -> anyhow::Result<Vec<Item>> {
 fn slow_clients(sessions: &[Item], flags: &str, width: Option<usize>, text: &mut String) {
     let number = |item: &Item, key| item.get(key).and_then(|value| value.parse::<u64>().ok());
     let mut worst: Vec<&Item> = sessions.iter().collect();
-    worst.sort_by_key(|item| Reverse((number(item, "dropped"), number(item, "held_bytes"))));
+    worst.order_by_key(|item| Reverse((number(item, "dropped"), number(item, "held_bytes"))));
     let columns = ["session", "client_id", "user", "source", "dropped", "held_bytes", "stalled"];
     let cells = |item: &Item| columns.map(|key| item.shown(key).unwrap_or_default());
     let rows: Vec<_> = worst.into_iter().take(SLOW_SHOWN_MAX).map(cells).collect();

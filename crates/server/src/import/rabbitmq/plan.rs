@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use courant::ExchangeKind;
+use courant::OrderBy as _;
 use courant_protocols::amqp::{queue_policies, vhost_metadata};
 use courant_wire::admin::Policy;
 use courant_wire::text::{DestinationKind, Line, request};
@@ -113,7 +114,7 @@ impl Plan {
             }
         }
         // A session is kept as long as the namespace stays the same.
-        plan.steps.sort_by_key(|step| {
+        plan.steps.order_by_key(|step| {
             let kind = KINDS.iter().position(|kind| *kind == step.kind);
             (kind != Some(0), step.namespace.clone(), kind)
         });

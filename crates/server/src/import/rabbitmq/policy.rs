@@ -5,6 +5,7 @@
 
 use std::cmp::Reverse;
 
+use courant::OrderBy as _;
 use courant::{ApplyTo, Pattern, PolicyRule};
 use courant_protocols::amqp::{define_policy, is_argument};
 use courant_wire::Limits;
@@ -165,7 +166,7 @@ impl Policies {
             }
             all.push(Converted::new(&policy, is_operator, notes));
         }
-        all.sort_by_key(|it| (Reverse(it.rule.priority), it.rule.name.clone()));
+        all.order_by_key(|it| (Reverse(it.rule.priority), it.rule.name.clone()));
         Self { all, major_version: definitions.major_version() }
     }
 

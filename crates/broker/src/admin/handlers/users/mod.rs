@@ -9,7 +9,7 @@ use crate::access::table::{TokenRecord, UserRecord};
 use crate::access::{HashError, hash_password};
 use crate::admin::convert::input;
 use crate::error::Refused;
-use crate::platform::threads;
+use crate::platform::tasks;
 use crate::session::Session;
 use crate::shard::extended;
 use crate::stats::audit::Audit;
@@ -79,8 +79,7 @@ async fn change(session: &mut Session, mut request: Request) -> Result<Answer, R
         && let Some(Secret(password)) = new.password.take_if(|it| !it.0.is_empty())
     {
         let old = shard.authenticator().directory().user(&new.name).map(|it| it.record.clone());
-        let hash =
-            threads::blocking(|| rehash(old.and_then(|it| it.password_hash), password)).await;
+        let hash = tasks::blocking(|| rehash(old.and_then(|it| it.password_hash), password)).await;
         let hash = hash.map_err(|it| Refused::bad_option(format!("invalid password: {it}")))?;
         if new.password_hash.replace(Secret(hash)).is_some() {
             return Err(Refused::bad_option("specify either password or password_hash, not both"));

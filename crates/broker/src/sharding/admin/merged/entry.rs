@@ -8,6 +8,7 @@ use crate::admin::overview::View;
 use crate::error::Refused;
 use crate::jobs::sample::Rates;
 use crate::session::Session;
+use courant_engine::collections::OrderBy as _;
 use courant_engine::exchange::Target;
 use courant_engine::partition::ShardSet;
 use courant_engine::{AppliedPolicies, BindTo, ExchangeExtras, ListedBinding, PolicyRule, Refusal};
@@ -150,7 +151,7 @@ impl Session {
         Ok(Merged::of_checked(None, others).map(|parts| {
             let others = parts.into_iter().flat_map(|(_, sent)| sent);
             let mut all: Vec<_> = own.into_iter().chain(others).collect();
-            all.sort_by_key(|entry| match &entry.item {
+            all.order_by_key(|entry| match &entry.item {
                 Item::Queue(name, _) => order.get(name).copied(),
                 _ => None,
             });

@@ -11,6 +11,7 @@ use crate::session::Session;
 use crate::sharding::partition::Boxed;
 use crate::stats::StatsSnapshot;
 use courant_engine::Refusal;
+use courant_engine::collections::OrderBy as _;
 use courant_engine::internal::is_internal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -229,12 +230,12 @@ impl Session {
 
 /// Sorts queues as [`View::find`](crate::View::find) does.
 fn sort_queues(queues: &mut [FoundQueue], sort: SortBy, descending: bool) {
-    queues.sort_by(|left, right| left.name.cmp(&right.name));
+    queues.order_by(|left, right| left.name.cmp(&right.name));
     let rank = |queue: &FoundQueue| sort.rank(&queue.counts, &queue.rates, queue.oldest_ms);
     match (sort, descending) {
         (SortBy::Name, true) => queues.reverse(),
-        (_, true) => queues.sort_by_key(|queue| Reverse(rank(queue))),
-        (_, false) => queues.sort_by_key(rank),
+        (_, true) => queues.order_by_key(|queue| Reverse(rank(queue))),
+        (_, false) => queues.order_by_key(rank),
     }
 }
 
@@ -252,7 +253,7 @@ fn sum_overviews(parts: Vec<(u16, OverviewPart)>) -> (Overview, Vec<FoundQueue>)
         stuck.extend(part.stuck);
         top.extend(part.top);
     }
-    stuck.sort_by(|left, right| (right.0, &left.1.queue).cmp(&(left.0, &right.1.queue)));
+    stuck.order_by(|left, right| (right.0, &left.1.queue).cmp(&(left.0, &right.1.queue)));
     all.stuck = stuck.into_iter().take(STUCK_MAX).map(|(_, stuck)| stuck).collect();
     (all, top)
 }

@@ -18,6 +18,7 @@ pub use figures::StoredTotals;
 
 use crate::error::Refused;
 use courant_engine::Refusal;
+use courant_engine::collections::OrderBy as _;
 use courant_engine::partition::ShardSet;
 
 /// The response of a shard to a request that can fail. The outer error is that of the link.
@@ -114,7 +115,7 @@ impl<T> Merged<Vec<(u16, T)>> {
                 Err(cause) => merged.note(shard, cause),
             }
         }
-        merged.value.sort_by_key(|(shard, _)| *shard);
+        merged.value.order_by_key(|(shard, _)| *shard);
         merged
     }
 
@@ -146,7 +147,7 @@ pub(crate) fn merge_by_name<K: Ord + Clone, T>(
     let end = parts.iter().filter_map(|(_, more)| more.as_ref()).min().cloned();
     let mut all: Vec<_> = parts.into_iter().flat_map(|(items, _)| items).collect();
     all.retain(|(key, _)| end.as_ref().is_none_or(|end| key <= end));
-    all.sort_by(|(left, _), (right, _)| left.cmp(right));
+    all.order_by(|(left, _), (right, _)| left.cmp(right));
     let Some(last) = all.get(count.max(1) - 1).map(|(key, _)| key.clone()) else {
         return (all, end);
     };

@@ -2,6 +2,7 @@
 
 use axum::Json;
 use axum::http::StatusCode;
+use courant::OrderBy as _;
 use courant::{Collection, Entry, Item, Refusal, Resource, Session};
 use serde_json::{Value, json};
 
@@ -72,7 +73,7 @@ pub(super) async fn of_vhost(session: &mut Session, vhost: &str) -> Result<Vec<V
             exchanges.splice(..0, unused);
         }
     }
-    exchanges.sort_by(|left, right| left["name"].as_str().cmp(&right["name"].as_str()));
+    exchanges.order_by(|left, right| left["name"].as_str().cmp(&right["name"].as_str()));
     Ok(exchanges)
 }
 

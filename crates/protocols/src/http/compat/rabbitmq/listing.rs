@@ -6,6 +6,7 @@ use axum::extract::{FromRequestParts, RawPathParams};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use axum::response::IntoResponse as _;
+use courant::OrderBy as _;
 use courant::{Collection, Entry, Item, ListRequest, PolicyRule, Refusal, Resource, Session};
 use fancy_regex::RegexBuilder;
 use serde::Deserialize;
@@ -139,7 +140,7 @@ impl Listing {
         if !self.sort.is_empty() {
             let key = |item: &T| field(&render(item), &self.sort).cloned().unwrap_or_default();
             let mut keyed: Vec<_> = items.into_iter().map(|item| (key(&item), item)).collect();
-            keyed.sort_by(|(left, _), (right, _)| compare(left, right));
+            keyed.order_by(|(left, _), (right, _)| compare(left, right));
             items = keyed.into_iter().map(|(_, item)| item).collect();
         }
         if self.sort_reverse == "true" {

@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::IntoResponse as _;
+use courant::OrderBy as _;
 use courant::access::ListenerKind;
 use courant::access::tags::{Tagged, TagsAndLimits, effective};
 use courant::{Credentials, Operation, Principal, Refusal};
@@ -216,7 +217,7 @@ pub(super) async fn delete_many(caller: Caller, fields: Fields) -> Reply {
     let mut names =
         fields.words("users")?.ok_or_else(|| Problem::bad("the field \"users\" is missing"))?;
     // The caller needs its permissions until the end.
-    names.sort_by_key(|name| name == caller.user());
+    names.order_by_key(|name| name == caller.user());
     let warning = owned::warning(&caller, &names).await;
     for name in names {
         match remove(&caller, name).await {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use courant::tasks;
 use courant_client::{
     Client, Destination, Job, JobError, MessageId, NewMessage, Options, QueueSettings, ResultError,
     WorkerError,
@@ -151,7 +152,7 @@ async fn start_worker(
     let queue = Destination::queue(QUEUE)?;
     let worker = client.worker(&queue).concurrency(4).backoff(RETRY_DELAY, RETRY_DELAY);
     let warehouse = Arc::clone(warehouse);
-    Ok(tokio::spawn(worker.run(move |job: Job| ship(job, warehouse, report))))
+    Ok(tasks::spawn(worker.run(move |job: Job| ship(job, warehouse, report))))
 }
 
 /// Handles one message. Returning `Ok` acks it, and an error makes the broker retry it.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use anyhow::{Context, anyhow, bail};
+use courant::OrderBy as _;
 use courant::{POLICIES, Policy, QueuePolicies};
 use courant_wire::text::{DestinationKind, HeaderForm, Line};
 use serde::{Deserialize, Serialize};
@@ -169,7 +170,7 @@ fn policies_of(said: &BTreeMap<String, Value>) -> anyhow::Result<QueuePolicies> 
     let mut said: Vec<_> =
         said.iter().map(|(name, it)| (name.to_lowercase().replace('-', "_"), it)).collect();
     // The ranges of some settings depend on the type.
-    said.sort_by_key(|(name, _)| name != "queue_type");
+    said.order_by_key(|(name, _)| name != "queue_type");
     for (name, value) in said {
         let policy = Policy::find(&name).filter(|policy| policy.name != "exclusive");
         let policy = policy.ok_or_else(|| {
