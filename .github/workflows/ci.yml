@@ -46,13 +46,6 @@ jobs:
           apt-get update -q
           apt-get install -q -y --no-install-recommends python3-venv
       - run: .ci/run
-      - name: Run the checks that .ci/run leaves out
-        if: ${{ !cancelled() }}
-        run: cargo xtask external browser cluster counts
-        # With the same settings as .ci/run, this step reuses its build.
-        env:
-          CARGO_INCREMENTAL: 0
-          CARGO_PROFILE_DEV_CODEGEN_UNITS: 1
 
   binaries:
     name: binary and Debian package (${{ matrix.arch }})

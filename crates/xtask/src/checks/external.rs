@@ -15,6 +15,7 @@ pub(crate) const STEPS: &[Step] = &[
         about: "the system packages and the SDKs' tools, so that other steps can overlap",
         run: |root| {
             packages::install()?;
+            packages::install_these(counts::PACKAGES)?;
             proto::grpcurl(root)?;
             sql::install(root)?;
             sdk::install(root).map(process::passed)
