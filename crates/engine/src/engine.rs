@@ -9,7 +9,6 @@
 //! together.
 
 use crate::access::{Operation, Principal};
-use crate::collections::OrderBy as _;
 use crate::conditions::Conditions;
 use crate::delivery::Cause;
 use crate::effect::Effects;
@@ -534,7 +533,7 @@ impl Engine {
     pub fn queues(&self) -> Vec<(Name, QueueId, QueueCounts)> {
         let all = self.queues.all.values();
         let mut all: Vec<_> = all.map(|q| (q.name.clone(), q.id, q.counts())).collect();
-        all.order_by_key(|(_, id, _)| *id);
+        all.sort_unstable_by_key(|(_, id, _)| *id);
         all
     }
 

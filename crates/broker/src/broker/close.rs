@@ -146,6 +146,7 @@ impl Broker {
             inner.jobs.stop();
             inner.shard.store.close()
         };
+        // The caller may be on another runtime, so `tasks::blocking` could wait forever.
         match self.inner.runtime.spawn_blocking(close).await {
             Ok(closed) => Ok(closed?),
             Err(error) => std::panic::resume_unwind(error.into_panic()),

@@ -23,8 +23,8 @@ pub fn spawn_on<T: Send + 'static>(
     runtime.spawn(work.boxed())
 }
 
-/// Runs blocking work on the current runtime's blocking pool, and returns its result. A panic
-/// propagates.
+/// Runs blocking work on the current runtime's blocking pool, and returns its result. The work starts
+/// at the first poll. A panic propagates. If the runtime shuts down first, this never returns.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let result = blocking_erased(Box::new(move || Box::new(work()))).await;
     // invariant: the result is the box that the closure above has made.
@@ -47,8 +47,8 @@ mod tests {
     #[tokio::test]
     async fn blocking_work_returns_its_result_or_its_panic() {
         assert_eq!(blocking(|| vec![1, 2]).await, [1, 2]);
-        let failed = spawn(blocking(|| std::panic::resume_unwind(Box::new(7_u8)))).await;
-        let panic = failed.map(|()| ()).unwrap_err().into_panic();
+        let failing = blocking::<()>(|| std::panic::resume_unwind(Box::new(7_u8)));
+        let panic = spawn(failing).await.unwrap_err().into_panic();
         assert_eq!(panic.downcast_ref(), Some(&7_u8));
     }
 }

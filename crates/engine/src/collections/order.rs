@@ -1,4 +1,4 @@
-//! Sorting that is compiled once, for code that does not run for each message.
+//! Sorting that is compiled once, for code outside the hot paths.
 //!
 //! The standard library compiles a whole sort for each closure that is passed to `sort_by`.
 

@@ -1,6 +1,5 @@
 //! All queues of a shard, and the lists of those that have pending work.
 
-use crate::collections::OrderBy as _;
 use crate::conditions::NEVER;
 use crate::effect::Effects;
 use crate::name::QueueId;
@@ -149,7 +148,7 @@ impl Queues {
     /// Durable queues in the order of their numbers.
     pub(crate) fn durable(&self) -> Vec<&Queue> {
         let mut durable: Vec<_> = self.all.values().filter(|q| q.id.is_durable()).collect();
-        durable.order_by_key(|queue| queue.id);
+        durable.sort_unstable_by_key(|queue| queue.id);
         durable
     }
 

@@ -193,17 +193,15 @@ fn documented_routes() -> OpenApiRouter {
     }
 }
 
-/// Returns the documented routes, with the description of the API.
+/// Returns the documented routes with their layers.
 fn api() -> OpenApiRouter {
     let sent_events = axum::Extension(std::sync::Arc::new(super::v1::sent::SentEvents::default()));
-    OpenApiRouter::with_openapi(Api::openapi())
-        .merge(documented_routes())
-        .merge(routes! { sse::of_subscriber; }.layer(sent_events))
+    documented_routes().merge(routes! { sse::of_subscriber; }.layer(sent_events))
 }
 
 /// The document as JSON. Few brokers are ever asked for it, so it is not written at startup.
 static DOCUMENT: LazyLock<String> = LazyLock::new(|| {
-    let mut document = api().into_openapi();
+    let mut document = OpenApiRouter::with_openapi(Api::openapi()).merge(api()).into_openapi();
     add_security(&mut document);
     complete(&mut document);
     let mut json = serde_json::to_value(&document).unwrap_or_default();

@@ -77,7 +77,8 @@ async fn admit(mut stream: TcpStream, address: SocketAddr, door: &Arc<dyn Serve>
     }
     if !door.port().is_trusted(peer) {
         if let Some(work) = enter(stream, address, permit, door).await {
-            tasks::spawn(work);
+            // The work is already boxed.
+            tokio::spawn(work);
         }
         return;
     }

@@ -1,6 +1,6 @@
 //! The three groups of checks besides `cargo test --workspace`. None of them changes the tree.
 //!
-//! `.ci/run` runs the tests, the lints and most of the external checks. The soak runs before a
+//! `.ci/run` runs the tests, the lints and the external checks. The soak runs before a
 //! release.
 
 mod containers;

@@ -35,7 +35,8 @@ pub(super) fn normalize(
 ) -> Vec<OsString> {
     let mut words = words.into_iter().peekable();
     let mut normal: Vec<OsString> = words.next().into_iter().collect();
-    // Building all commands would double the time that the program takes to start.
+    // Building all commands would double the time that the program takes to start. The root has
+    // no arguments of its own that the named command would inherit.
     let mut command = match words.peek().and_then(|name| command.find_subcommand(name)) {
         Some(named) => Command::new(command.get_name().to_owned()).subcommand(named.clone()),
         None => command.clone(),

@@ -38,9 +38,9 @@ const FLAGS: [(&[&str], &str, &str); 4] = [
     ),
 ];
 
-/// The tip for one of those flags before any command.
-const WITHOUT_COMMAND: &str =
-    "to start a broker, run 'courant serve'. 'courant serve -h' lists its addresses";
+/// The tip for a flag of [`FLAGS`] before any command.
+const WITHOUT_COMMAND: &str = "options follow the command. To start a broker, see \
+                               'courant serve -h'. To connect to one, use '--addr HOST:PORT'";
 
 /// Replaces the parser's suggestions, which go by spelling, if the mistake is a known one.
 pub(super) fn add(error: &mut clap::Error, command: &Command) {
