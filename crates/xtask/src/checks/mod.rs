@@ -1,7 +1,6 @@
 //! The three groups of checks besides `cargo test --workspace`. None of them changes the tree.
 //!
-//! `.ci/run` runs the tests, the lints and the external checks. The soak runs before a
-//! release.
+//! `.ci/run` runs the tests, the lints and the external checks. The soak runs before a release.
 
 mod containers;
 pub(crate) mod external;
