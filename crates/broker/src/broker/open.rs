@@ -17,6 +17,7 @@ use crate::shard::Shard;
 use crate::shard::local_log::LocalLog;
 use crate::shard::phase::Phase;
 use crate::sharding::partition::Partition;
+use crate::sharding::topology::{namespaces, table};
 use courant_engine::limits::SEQ_BLOCK;
 use courant_engine::partition::shard_of_seq;
 use courant_engine::{Engine, Principal, Record, Refusal};
@@ -226,10 +227,8 @@ impl Broker {
         shard.set_limits(&options.limits);
         let budget = Budget::new(options.outboxes_bytes_max);
         let jobs = Jobs::start(&shard, &budget, replayed, &options)?;
-        tasks::spawn_on(
-            &runtime,
-            Shard::follow_users(Arc::downgrade(&shard), shard.users.changes.subscribe()),
-        );
+        let user_changes = shard.users.changes.subscribe();
+        tasks::spawn_on(&runtime, Shard::follow_users(Arc::downgrade(&shard), user_changes));
         shard.join_authenticator();
         let limits = Mutex::new(options.limits);
         let inner = Arc::new_cyclic(|weak: &Weak<Inner>| {
@@ -281,12 +280,9 @@ impl Broker {
         })?;
         inner.shard.scheduler.register(scheduler);
         if inner.shard.partition.get().is_some_and(|it| !it.is_home()) {
-            tasks::spawn_on(
-                &inner.runtime,
-                crate::sharding::topology::namespaces::reconcile(Arc::downgrade(&inner.shard)),
-            );
+            tasks::spawn_on(&inner.runtime, namespaces::reconcile(Arc::downgrade(&inner.shard)));
         }
-        crate::sharding::topology::table::start(&inner.shard);
+        table::start(&inner.shard);
         Ok(Self { inner })
     }
 }

@@ -23,8 +23,9 @@ pub fn spawn_on<T: Send + 'static>(
     runtime.spawn(work.boxed())
 }
 
-/// Runs blocking work on the current runtime's blocking pool, and returns its result. The work starts
-/// at the first poll. A panic propagates. If the runtime shuts down first, this never returns.
+/// Runs blocking work on the current runtime's blocking pool, and returns its result. The work
+/// starts at the first poll. A panic propagates. If the runtime shuts down first, this never
+/// returns.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     let result = blocking_erased(Box::new(move || Box::new(work()))).await;
     // invariant: the result is the box that the closure above has made.
