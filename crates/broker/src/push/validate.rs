@@ -37,7 +37,7 @@ pub(super) fn url(url: &str) -> Result<bool, String> {
     }
     if !rest.bytes().all(|byte| byte.is_ascii_graphic() && !b"\"#<>\\`".contains(&byte)) {
         return Err("the URL contains a space, a character outside ASCII, or one of \" # < > \\ \
-                    and `. Percent-encode it"
+                    and `. Percent-encode it. Write an international host name in Punycode"
             .to_owned());
     }
     let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));

@@ -212,12 +212,12 @@ impl Session {
             }
             Topology::DeleteQueue { name, .. } if is_own(name) => Ok(()),
             Topology::DeclareQueueWith(name, policies) | Topology::ChangeQueue(name, policies) => {
-                self.allow_dead_letters(policies)?;
                 let is_given = policies.exclusive && is_generated(name);
                 if is_given || is_own(name) {
-                    return Ok(());
+                    return self.allow_dead_letters(policies);
                 }
                 self.allow(Operation::Configure, name)?;
+                self.allow_dead_letters(policies)?;
                 Name::check(name.as_bytes()).map_err(|_| Refusal::BadName).map(drop)
             }
             // Names that the broker gave begin with `$`: the engine looks closer.

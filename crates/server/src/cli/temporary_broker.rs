@@ -1,7 +1,8 @@
 //! A temporary broker for a benchmark or the demo. It runs this binary on loopback, with a data
 //! directory that is deleted afterward.
 //!
-//! The broker exits when its stdin closes, so it does not outlive this process even after a crash.
+//! The broker exits and deletes the directory when its stdin closes, so neither outlives this
+//! process even after a crash.
 
 use std::fs::{self, DirBuilder, File};
 use std::hash::{BuildHasher, RandomState};
@@ -60,6 +61,8 @@ impl TemporaryBroker {
             Command::new(std::env::current_exe().context("cannot find the courant executable")?);
         command
             .args(["serve", "--until-stdin-ends", "--log", "warn"])
+            .arg("--then-delete")
+            .arg(std::path::absolute(&directory.0)?)
             .args(flags)
             .current_dir(&directory.0)
             // The variables of a real broker must not apply.

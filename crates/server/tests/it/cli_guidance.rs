@@ -111,6 +111,14 @@ fn access_errors_name_the_user_the_command_and_the_flags() {
 }
 
 #[test]
+fn a_change_names_the_permission_for_the_queue_before_that_for_its_dead_letters() {
+    let site = Site::start(&user("viewer", "inspect = ['#']"));
+    site.declare("DECLARE queue:q dead_letter:queue:other");
+    let pause = format!("pause q --user viewer --password {PASSWORD}");
+    site.refused(&pause, "lacks the configure permission");
+}
+
+#[test]
 fn peek_tells_the_publisher_from_the_consumer() {
     let broker = Broker::start();
     broker.done("pub q x --declare");

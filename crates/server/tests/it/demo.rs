@@ -90,15 +90,41 @@ fn the_demo_continues_after_its_queue_is_deleted() {
 }
 
 #[test]
-fn the_broker_ends_with_a_killed_demo() {
+fn a_killed_demo_leaves_nothing() {
     let directory = tempfile::tempdir().unwrap();
     let demo = cli::start_command(courant(directory.path(), "demo --free-ports --json")).unwrap();
-    let data = format!("{}/courant-data", event(&demo, "started")["directory"].as_str().unwrap());
-    let is_unlocked = || run(courant(directory.path(), &format!("check {data}"))).status.success();
     event(&demo, "ready");
-    assert!(!is_unlocked());
+    assert!(!is_empty(directory.path()));
     demo.signal(Signal::KILL).unwrap();
-    until("the broker has released its directory", is_unlocked);
+    until("the broker has stopped and deleted its directory", || is_empty(directory.path()));
+}
+
+#[test]
+fn a_demo_without_a_terminal_survives_a_hangup() {
+    let directory = tempfile::tempdir().unwrap();
+    let demo = cli::start_command(courant(directory.path(), "demo --free-ports --json")).unwrap();
+    let redrive = &event(&demo, "ready")["commands"][1];
+    demo.signal(Signal::HUP).unwrap();
+    shell(redrive);
+    assert_eq!(event(&demo, "shipped")["order"], 1003);
+    demo.signal(Signal::TERM).unwrap();
+    demo.end().unwrap().success().unwrap();
+}
+
+#[test]
+fn the_demo_reports_that_its_orders_are_blocked() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = Command::new("sh");
+    command.args(["-c", r#"exec "$0" demo --free-ports --json 2>&1"#]).arg(binary::path().unwrap());
+    command.env("TMPDIR", directory.path());
+    let demo = cli::start_command(command).unwrap();
+    let address = event(&demo, "ready")["native"].as_str().unwrap().parse().unwrap();
+    let block = ["set", "orders", "--paused", "--max-length", "1", "--overflow", "block"];
+    cli::run(address, &block).unwrap().success().unwrap();
+    let warning = demo.line().unwrap().unwrap();
+    assert!(warning.contains("has blocked the orders"), "{warning}");
+    demo.signal(Signal::TERM).unwrap();
+    demo.end().unwrap().success().unwrap();
 }
 
 #[test]
@@ -119,6 +145,12 @@ fn words_from_other_programs_get_a_tip() {
     for (words, tip) in [
         ("start", "'courant serve'"),
         ("--port 5672", "'courant serve -h'"),
+        ("--json user ls", "options follow the command"),
+        ("--addr host declare queue q", "options follow the command"),
+        ("--verison", "'--version'"),
+        ("serve courant.toml", "'--config FILE'"),
+        ("set q --transient", "durability cannot change"),
+        ("policy set p q --max-length 5", "'max-length=1000'"),
         ("serve --port 5672", "'--native 127.0.0.1:PORT'"),
         ("serve --host=0.0.0.0", "'--listen HOST'"),
         ("ls queues --port 5672", "'--addr HOST:PORT'"),

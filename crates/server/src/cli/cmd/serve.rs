@@ -4,6 +4,7 @@
 
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
+use std::path::PathBuf;
 use std::pin::pin;
 use std::time::{Duration, Instant};
 
@@ -73,11 +74,21 @@ pub(crate) struct Serve {
     /// Exit when stdin is closed, so that the broker does not outlive its parent process
     #[arg(long, hide = true)]
     until_stdin_ends: bool,
+
+    /// Delete this temporary directory after a clean exit, in case the parent process is gone
+    #[arg(long, hide = true, value_name = "DIR", requires = "until_stdin_ends")]
+    then_delete: Option<PathBuf>,
 }
 
 impl Serve {
     /// Runs the broker until a signal stops it.
-    pub(crate) async fn run(self) -> anyhow::Result<()> {
+    pub(crate) async fn run(mut self) -> anyhow::Result<()> {
+        let temporary = self.then_delete.take();
+        self.serve().await?;
+        temporary.map_or(Ok(()), std::fs::remove_dir_all).context("cannot delete the directory")
+    }
+
+    async fn serve(self) -> anyhow::Result<()> {
         let sources = Sources { flags: self.flags, environment: Environment::read() };
         let config = load(&sources).context("invalid configuration")?;
         let tls_files = TlsFiles::read(&config.settings);

@@ -85,7 +85,7 @@ impl FromArgMatches for ChangeFlags {
 
 fn parse_change(typed: &str) -> Result<Change, String> {
     let (name, value) = typed.split_once('=').ok_or(match typed {
-        "yes" | "no" => "join a switch and its value with =, as in --paused=no",
+        "yes" | "no" | "true" | "false" => "join a switch and its value with =, as in --paused=no",
         _ => "expected SETTING=VALUE, such as max-length=1000",
     })?;
     let name = name.trim().to_lowercase().replace('-', "_");

@@ -2,6 +2,7 @@
 
 use clap::Command;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use courant::Policy;
 
 /// Words that are not commands, each with its tip.
 const COMMANDS: [(&[&str], &str); 8] = [
@@ -22,7 +23,7 @@ const COMMANDS: [(&[&str], &str); 8] = [
 ];
 
 /// Flags that a command lacks, a flag that it has instead, and the tip. The first match applies.
-const FLAGS: [(&[&str], &str, &str); 4] = [
+const FLAGS: [(&[&str], &str, &str); 6] = [
     (
         &["--port", "-p"],
         "native-address",
@@ -36,9 +37,18 @@ const FLAGS: [(&[&str], &str, &str); 4] = [
         "free-ports",
         "the demo avoids the ports that are taken. See '--free-ports'",
     ),
+    (&["-c", "-f", "courant.toml"], "config", "to read a configuration file, use '--config FILE'"),
+    (
+        &["--transient"],
+        "max-length",
+        "a queue's durability cannot change. Declare another queue, and use 'courant mv'",
+    ),
 ];
 
-/// The tip for a flag of [`FLAGS`] before any command.
+/// The tip for a queue setting that is written as a flag of `policy set`.
+const SETTING_AS_FLAG: &str = "write a policy's settings as SETTING=VALUE, as in 'max-length=1000'";
+
+/// The tip for a flag before any command.
 const WITHOUT_COMMAND: &str = "options follow the command. To start a broker, see \
                                'courant serve -h'. To connect to one, use '--addr HOST:PORT'";
 
@@ -58,11 +68,17 @@ fn find(error: &clap::Error, command: &Command) -> Option<&'static str> {
             COMMANDS.iter().find(|(words, _)| words.contains(&&*word)).map(|(_, tip)| *tip)
         }
         ErrorKind::UnknownArgument if command.find_subcommand("serve").is_some() => {
+            // A misspelled `--help` or `--version` keeps the parser's suggestion.
             let flag = error.get(ContextKind::InvalidArg)?.to_string();
-            FLAGS.iter().any(|(flags, ..)| flags.contains(&&*flag)).then_some(WITHOUT_COMMAND)
+            let is_known = FLAGS.iter().any(|(flags, ..)| flags.contains(&&*flag));
+            (is_known || error.get(ContextKind::SuggestedArg).is_none()).then_some(WITHOUT_COMMAND)
         }
         ErrorKind::UnknownArgument => {
             let flag = error.get(ContextKind::InvalidArg)?.to_string();
+            let setting = flag.trim_start_matches('-').replace('-', "_");
+            if has("apply-to") && Policy::find(&setting).is_some() {
+                return Some(SETTING_AS_FLAG);
+            }
             let mut rows = FLAGS.iter();
             rows.find(|(flags, own, _)| flags.contains(&&*flag) && has(own)).map(|row| row.2)
         }

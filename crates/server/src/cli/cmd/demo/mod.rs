@@ -3,7 +3,7 @@
 mod report;
 mod shop;
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, IsTerminal as _};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
@@ -68,10 +68,12 @@ impl Demo {
         let mut broker = self.start_broker()?;
         report.started(&broker)?;
         let mut shop = Shop::open(broker.address("native"), report).await?;
+        // `nohup` redirects both streams, and expects the command to outlive its terminal.
+        let has_terminal = std::io::stdout().is_terminal() || std::io::stderr().is_terminal();
         let outcome = tokio::select! {
             outcome = self.show(&mut shop, &mut broker, report) => outcome,
             () = signals.wait() => Ok(()),
-            _ = hangups.recv() => Ok(()),
+            _ = hangups.recv(), if has_terminal => Ok(()),
         };
         let totals = shop.close();
         if broker.has_exited() {

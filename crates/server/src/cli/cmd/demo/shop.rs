@@ -1,6 +1,7 @@
 //! The demo's application: a publisher and a worker that use the Rust client like any other.
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use courant_client::{
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use super::report::{Report, Totals};
 use crate::cli::folder_report::warn;
@@ -30,6 +31,8 @@ const PACKING_TIME: Duration = Duration::from_millis(30);
 const RETRY_DELAY: Duration = Duration::from_millis(150);
 /// The longest wait for one of the first orders.
 const ORDER_TIME_MAX: Duration = Duration::from_secs(20);
+/// A publish that takes this long is reported as blocked.
+const BLOCKED_AFTER: Duration = Duration::from_secs(3);
 
 const ITEMS: [&str; 5] = ["kettle", "desk lamp", "notebook", "backpack", "umbrella"];
 const CITIES: [&str; 7] = ["Lisbon", "Osaka", "Nairobi", "Toronto", "Lima", "Oslo", "Perth"];
@@ -109,14 +112,19 @@ impl Shop {
         let mut was_failing = false;
         loop {
             ticks.tick().await;
-            let published = async {
+            let mut publishing = pin!(async {
                 if self.worker.is_finished() {
                     self.worker = start_worker(&self.client, &self.warehouse, self.report).await?;
                     warn("restarted the worker, whose subscription had ended");
                 }
                 self.publish().await
+            });
+            let error = if let Ok(published) = timeout(BLOCKED_AFTER, &mut publishing).await {
+                published.err()
+            } else {
+                warn("the broker has blocked the orders. The dashboard shows the cause");
+                publishing.await.err()
             };
-            let error = published.await.err();
             if let Some(error) = error.as_ref().filter(|_| !was_failing) {
                 warn(&format!("cannot publish an order, but the demo keeps trying: {error:#}"));
             }
